@@ -5,10 +5,13 @@ use std::{env, fs, os::unix::fs::PermissionsExt, process::Command};
 use anyhow::{Result, ensure};
 use tidegate_tests::TestCluster;
 
-/// Writes a wheel with the module `greeting` into the directory that is its argument.
-const MAKE_WHEEL: &str = r#"
-import sys, zipfile
-with zipfile.ZipFile(sys.argv[1] + "/greeting-1-py3-none-any.whl", "w") as wheel:
+/// Writes an index with the package `greeting` into the directory that is its argument.
+const MAKE_INDEX: &str = r#"
+import pathlib, sys, zipfile
+project, name = pathlib.Path(sys.argv[1], "greeting"), "greeting-1-py3-none-any.whl"
+project.mkdir()
+(project / "index.html").write_text(f"<a href='{name}'>{name}</a>")
+with zipfile.ZipFile(project / name, "w") as wheel:
     wheel.writestr("greeting.py", "print('hello')")
     wheel.writestr("greeting-1.dist-info/METADATA", "Metadata-Version: 2.1\nName: greeting\nVersion: 1\n")
     wheel.writestr("greeting-1.dist-info/WHEEL", "Wheel-Version: 1.0\nRoot-Is-Purelib: true\nTag: py3-none-any\n")
@@ -19,8 +22,8 @@ with zipfile.ZipFile(sys.argv[1] + "/greeting-1-py3-none-any.whl", "w") as wheel
 fn typed_packages_are_installed_by_venv_and_those_of_a_job_file_are_not() -> Result<()> {
     let cluster = TestCluster::up()?;
     let wheels = tempfile::tempdir()?;
-    ensure!(Command::new("python3").args(["-c", MAKE_WHEEL]).arg(wheels.path()).status()?.success());
-    let list = format!("--no-index\n--find-links file://{}\ngreeting\n", wheels.path().display());
+    ensure!(Command::new("python3").args(["-c", MAKE_INDEX]).arg(wheels.path()).status()?.success());
+    let list = format!("--index-url file://{}\ngreeting\n", wheels.path().display());
     let list = cluster.home().write("requirements.txt", &list)?.display().to_string();
 
     let job = cluster.job("command: python3 -c 'import greeting'")?;
@@ -44,9 +47,13 @@ fn a_run_uses_the_hosts_programs_if_python_lacks_venv() -> Result<()> {
     let cluster = TestCluster::options().variable("PATH", path).up()?;
     let list = cluster.home().write("requirements.txt", "--no-index\nabsent\n")?.display().to_string();
     let job = cluster.job("command: python3 train.py")?;
-    let ran = cluster.tidegate(["submit", &job, "--stream", "--environment", &list])?.succeeded()?;
+    let ran = cluster
+        .tidegate(["submit", &job, "--name=plain", "--stream", "--environment", &list])?
+        .succeeded()?;
     assert_eq!(ran.stdout, "own Python\n");
-    ensure!(ran.stderr.contains("python3-venv") && ran.stderr.contains("host's own programs"), "{ran}");
+    ensure!(ran.stderr.contains("host's own programs"), "{ran}");
+    let shown = super::show(&cluster, "plain")?;
+    ensure!(shown.contains("python3-venv"), "{shown}");
     Ok(())
 }
 
@@ -55,7 +62,8 @@ fn a_python_of_another_version_builds_nothing() -> Result<()> {
     let cluster = TestCluster::up()?;
     let file = cluster.home().write("conda.yml", "dependencies: [python=3.1]")?.display().to_string();
     let job = cluster.job("command: 'true'")?;
-    let ran = cluster.tidegate(["submit", &job, "--wait", "--environment", &file])?.succeeded()?;
-    ensure!(ran.stderr.contains("no Python 3.1 with `venv`"), "{ran}");
+    cluster.tidegate(["submit", &job, "--name=other", "--wait", "--environment", &file])?.succeeded()?;
+    let shown = super::show(&cluster, "other")?;
+    ensure!(shown.contains("no Python 3.1 with `venv`"), "{shown}");
     Ok(())
 }

@@ -8,7 +8,7 @@ use crate::table::cut;
 use std::path::Path;
 use tidegate_api::{RunDetails, RunState, TrialState};
 use tidegate_client::{Client, LogAttempts, RunLogReader, RunOutputStream};
-use tidegate_spec::{ArrayIndices, PipelineDocument};
+use tidegate_spec::{ArrayIndices, CommandJob, PipelineDocument};
 use tidegate_worker::HOST_PROGRAMS;
 
 const LINES: usize = 10;
@@ -35,9 +35,7 @@ pub(crate) fn note_cause(client: &Client, run: &RunDetails, quotes_log: bool) {
     if quotes_log {
         note(&lines);
     }
-    let is_on_host =
-        run.attempts.last().is_some_and(|attempt| attempt.environment.as_deref() == Some(HOST_PROGRAMS));
-    if is_on_host && lines.contains("ModuleNotFoundError") {
+    if is_on_host(run) && !allows_venv(run) && lines.contains("ModuleNotFoundError") {
         match ["requirements.txt", "pyproject.toml"].into_iter().find(|file| Path::new(file).is_file()) {
             Some(file) => note(format_args!("{file} was not installed; submit with `--environment {file}`")),
             None => note(
@@ -45,6 +43,29 @@ pub(crate) fn note_cause(client: &Client, run: &RunDetails, quotes_log: bool) {
             ),
         }
     }
+}
+
+/// Warns if `venv` was to install the packages of a run that has ended, and its node could not do that.
+pub(crate) fn warn_about_packages(client: &Client, name: &str) {
+    let show = format!("tidegate run show {name}{}", client.workspace_option());
+    match client.clone().without_retries().run(name, None) {
+        Ok(run) if is_on_host(&run) => note(format_args!(
+            "warning: no packages were installed, so the run used {HOST_PROGRAMS}; `{show}` says why"
+        )),
+        Ok(_) => {}
+        Err(error) => {
+            note(format_args!("cannot tell whether packages were installed ({error}); try `{show}`"))
+        }
+    }
+}
+
+fn is_on_host(run: &RunDetails) -> bool {
+    run.attempts.last().is_some_and(|attempt| attempt.environment.as_deref() == Some(HOST_PROGRAMS))
+}
+
+/// Whether the run's node was allowed to install its packages with `venv` and pip.
+pub(crate) fn allows_venv(run: &RunDetails) -> bool {
+    CommandJob::from_json(&run.job).is_ok_and(|job| job.environment.allows_venv())
 }
 
 fn quote(client: &Client, run: &RunDetails, element: Option<u32>) -> Result<Option<String>, CliError> {

@@ -6,7 +6,7 @@ use crate::global_options::GlobalOptions;
 use crate::output::{OutputFormat, note};
 use clap::Args;
 use tidegate_api::friendly_name;
-use tidegate_spec::{CommandJob, EnvironmentRef};
+use tidegate_spec::EnvironmentRef;
 use tidegate_worker::HOST_PROGRAMS;
 
 #[derive(Debug, Args)]
@@ -49,7 +49,7 @@ impl EnvironmentBuildArgs {
                 note(format_args!("the environment is ready: {made}"));
                 Ok(())
             }
-            _ if CommandJob::from_json(&run.job).is_ok_and(|job| job.environment.allows_venv()) => {
+            _ if crate::log::failure::allows_venv(&run) => {
                 note(
                     "nothing was built, because the node has neither uv nor a suitable Python with `venv`; install uv there",
                 );
