@@ -149,12 +149,12 @@ import os, time
 def wait(name):
     while not os.path.exists(name):
         time.sleep(0.01)
-def pieces(data):
+def chunks(data):
     yield "first\\n"
     wait("go")
     yield {"n": 1 / int(data)}
 def run(data):
-    return pieces(data)
+    return chunks(data)
 """
 
 

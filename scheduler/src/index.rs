@@ -73,31 +73,7 @@ impl Index {
     /// Updates the index for something that an entry changed.
     pub fn refresh(&mut self, touched: IndexUpdate, state: &State) {
         match touched {
-            IndexUpdate::Run(id) => {
-                let run = state.run(id);
-                if run.is_some_and(Run::is_timed) {
-                    self.runs_with_deadline.insert(id, ())
-                } else {
-                    self.runs_with_deadline.remove(&id)
-                };
-                if state.home_pool(id).is_some() && run.is_some_and(|run| run.startable() > 0) {
-                    self.waiting_guests.insert(id, ())
-                } else {
-                    self.waiting_guests.remove(&id)
-                };
-                let Some(run) = run else { return };
-                self.dirty.insert(run.pool);
-                // The pool was deleted, so drop its whole queue.
-                let Some(order) = state.pool(run.pool).map(|pool| pool.settings.order) else {
-                    self.queues.remove(&run.pool);
-                    return;
-                };
-                let queue = self.queues.entry(run.pool).or_default();
-                queue.set(id, run, order);
-                if queue.is_empty() {
-                    self.queues.remove(&run.pool);
-                }
-            }
+            IndexUpdate::Run(id) => self.refresh_run(id, state),
             IndexUpdate::Node(id) => self.dirty.extend(self.nodes.refresh(id, state)),
             IndexUpdate::End { pool, fence, before } => self.nodes.refresh_end(pool, fence, before, state),
             IndexUpdate::Packing(pool) => self.nodes.repack(pool, state),
@@ -143,6 +119,32 @@ impl Index {
                 let of = |pool: &PoolId| state.pool(*pool).is_some_and(|pool| pool.workspace == workspace);
                 self.dirty.extend(self.queues.keys().copied().filter(of));
             }
+        }
+    }
+
+    fn refresh_run(&mut self, id: RunId, state: &State) {
+        let run = state.run(id);
+        if run.is_some_and(Run::is_timed) {
+            self.runs_with_deadline.insert(id, ())
+        } else {
+            self.runs_with_deadline.remove(&id)
+        };
+        if state.home_pool(id).is_some() && run.is_some_and(|run| run.startable() > 0) {
+            self.waiting_guests.insert(id, ())
+        } else {
+            self.waiting_guests.remove(&id)
+        };
+        let Some(run) = run else { return };
+        self.dirty.insert(run.pool);
+        // The pool was deleted, so drop its whole queue.
+        let Some(order) = state.pool(run.pool).map(|pool| pool.settings.order) else {
+            self.queues.remove(&run.pool);
+            return;
+        };
+        let queue = self.queues.entry(run.pool).or_default();
+        queue.set(id, run, order);
+        if queue.is_empty() {
+            self.queues.remove(&run.pool);
         }
     }
 

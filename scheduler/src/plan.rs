@@ -32,7 +32,7 @@ pub use pass::{DrainMode, Plan, PlanInput, REPLAN_INTERVAL, ReservedNodes};
 use placement::place::{PoolPlacement, QueuedPool};
 use placement::running_limit::RunningLimits;
 pub(crate) use placement::running_limit::find_reserved_gang;
-use placement::timeline::PoolView;
+use placement::timeline::PoolInPass;
 use placement::unplaced::Unplaced;
 pub(crate) use queue::team_share::share_with;
 pub(crate) use scaling::node_count::{elements_on, elements_per_node};
@@ -93,7 +93,7 @@ pub(crate) fn plan_ahead(
         requests.extend(scaling::scale::scale(input, scaled, &unplaced, &mut plan));
         // Preempt only if the pool can get no node.
         if growth.nodes(*id, pool) == 0 && !plan.unfinished.contains(id) {
-            let view = PoolView { input, id: *id, pool, nodes };
+            let view = PoolInPass { input, id: *id, pool, nodes };
             stopping::preempt::preempt(view, &unplaced, &taken, &mut plan);
         }
         // Backfill, preemption and the growth of other pools also depend on time, so plan again even if nothing

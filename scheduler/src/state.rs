@@ -128,7 +128,7 @@ pub struct State {
     #[serde(default)]
     pub(crate) guests: PageMap<RunId, guests::Guest>,
     #[serde(default)]
-    pub(crate) claims: PageMap<RunId, claims::Claim>,
+    pub(crate) claims: PageMap<RunId, claims::PreemptionClaim>,
 }
 
 impl State {

@@ -22,9 +22,10 @@ const RETIRED: [(&str, &str); 13] = [
 ];
 
 /// Released or serialized names. Any file may use them, but only the listed file may declare them.
-const RELEASED: [(&str, &str); 17] = [
+const RELEASED: [(&str, &str); 18] = [
     ("patience", "scheduler/src/limits.rs"),
     ("Piece", "nodes/wire/src/peer.rs"),
+    ("pieces", "nodes/wire/src/log_copy.rs"),
     ("usual_boot_time", "scheduler/src/state/pools.rs"),
     ("Begun", "nodes/client/src/upload.rs"),
     ("begun", "nodes/controller/src/membership.rs"),
@@ -76,7 +77,8 @@ fn collect_rust(tokens: TokenStream, declares_names: bool, found: &mut Vec<Ident
     for (index, token) in tokens.iter().enumerate() {
         match token {
             TokenTree::Ident(name) => {
-                let follows_keyword = KEYWORDS.contains(&text_at(index.wrapping_sub(1)).as_str());
+                let follows_keyword = KEYWORDS.contains(&text_at(index.wrapping_sub(1)).as_str())
+                    && text_at(index.wrapping_sub(2)) != "&";
                 let has_type = declares_names && text_at(index + 1) == ":" && text_at(index + 2) != ":";
                 in_struct |= name == "struct";
                 found
@@ -164,6 +166,7 @@ fn retired_words_are_found_in_identifiers_only() {
 fn released_names_can_be_used_but_not_declared_again() {
     let count = |text: &str| find_offenders("a.rs", text).len();
     assert_eq!(count("fn f() { Limits { patience: limits.patience }; }"), 0);
+    assert_eq!(count("fn f(scan: &mut FileSurvey) {}"), 0);
     assert_eq!(count("fn f() { let patience = 1; }"), 1);
     assert_eq!(count("fn f(patience: Duration) {}"), 1);
     assert_eq!(count("struct Client { patience: Duration }"), 1);

@@ -35,20 +35,8 @@ pub fn reasons(present: &mut IndexedFork, run: RunId) -> Vec<Blocker> {
     let Some(pool) = state.pool(found.pool) else {
         return if state.has_steps(run) { parent_reasons(&state, found) } else { Vec::new() };
     };
-    if pool.deleting {
-        return vec![Blocker::PoolDeleting { pool: pool.settings.name.clone() }];
-    }
-    if state.is_standby() {
-        return vec![Blocker::Standby];
-    }
-    if present.fork.drain > DrainMode::No {
-        return vec![Blocker::Stopping];
-    }
-    if found.elements.is_held() {
-        return vec![Blocker::Held { run: found.name.to_string() }];
-    }
-    if let Some(why) = state.pool_drain(found.pool) {
-        return vec![Blocker::PoolDrained { pool: pool.settings.name.clone(), why: why.to_owned() }];
+    if let Some(halt) = find_halt(present, found, pool) {
+        return vec![halt];
     }
     let mut reasons = Vec::new();
     run_limits(&state, found, &mut reasons);
@@ -104,6 +92,25 @@ pub fn reasons(present: &mut IndexedFork, run: RunId) -> Vec<Blocker> {
         reasons.extend(super::fallbacks::find_reasons(present, run));
     }
     reasons
+}
+
+/// Returns what keeps the run from being considered at all, which makes every other reason irrelevant.
+fn find_halt(present: &IndexedFork, run: &Run, pool: &Pool) -> Option<Blocker> {
+    let state = present.state();
+    if pool.deleting {
+        return Some(Blocker::PoolDeleting { pool: pool.settings.name.clone() });
+    }
+    if state.is_standby() {
+        return Some(Blocker::Standby);
+    }
+    if present.fork.drain > DrainMode::No {
+        return Some(Blocker::Stopping);
+    }
+    if run.elements.is_held() {
+        return Some(Blocker::Held { run: run.name.to_string() });
+    }
+    let why = state.pool_drain(run.pool)?;
+    Some(Blocker::PoolDrained { pool: pool.settings.name.clone(), why: why.to_owned() })
 }
 
 /// Names the runs that are stopping on the nodes that a run has claimed.

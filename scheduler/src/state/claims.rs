@@ -11,7 +11,7 @@ use serde::{Deserialize, Serialize};
 /// The places of a waiting run: for one element of an array, or for all members of a gang.
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
 #[non_exhaustive]
-pub struct Claim {
+pub struct PreemptionClaim {
     pub pool: PoolId,
     /// When the claim was made. Of two claims of equal rank, the older one wins.
     pub since: Millis,
@@ -21,12 +21,12 @@ pub struct Claim {
 
 impl State {
     /// Returns the claim of a run for which other runs were stopped, until it starts.
-    pub fn claim(&self, run: RunId) -> Option<&Claim> {
+    pub fn claim(&self, run: RunId) -> Option<&PreemptionClaim> {
         self.claims.get(&run)
     }
 
     /// Returns all claims, in the order of their runs.
-    pub fn claims(&self) -> impl Iterator<Item = (RunId, &Claim)> {
+    pub fn claims(&self) -> impl Iterator<Item = (RunId, &PreemptionClaim)> {
         self.claims.iter()
     }
 }

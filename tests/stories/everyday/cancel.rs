@@ -89,6 +89,7 @@ fn cancel(cluster: &TestCluster, options: &[&str], is_named: impl Fn(&str) -> bo
         now.retain(|name, state| expected.get(name) != Some(&*state));
         Ok(now)
     };
-    wait::until_value("only the named runs to be cancelled", wrong, RunStates::is_empty)?;
-    Ok(output).map(drop).with_context(|| format!("run cancel {}", options.join(" ")))
+    wait::until_value("only the named runs to be cancelled", wrong, RunStates::is_empty)
+        .with_context(|| format!("run cancel {}", options.join(" ")))?;
+    Ok(output)
 }

@@ -131,10 +131,8 @@ impl PlanCompiler<'_> {
         let mut draft = StepDraft { inherited: pipeline.inherited.clone(), ..StepDraft::default() };
         (draft.job, draft.origin) = pipeline.inherited.defaults.clone();
         for name in order::depends_on(&fields)? {
-            draft
-                .inherited
-                .depends_on
-                .extend(pipeline.positions.get(&name.text()?).cloned().into_iter().flatten());
+            let positions = pipeline.positions.get(&name.text()?).cloned();
+            draft.inherited.depends_on.extend(positions.into_iter().flatten());
         }
         draft.origin.step.clone_from(&step.key);
         draft.inherited.name = match pipeline.inherited.name.as_str() {
@@ -169,11 +167,8 @@ impl PlanCompiler<'_> {
                     let pool = pipeline.values.resolve_setting(&field, None)?.map(|pool| (pool, field.key));
                     draft.inherited.compute = pool.or(draft.inherited.compute);
                 }
-                return this.compile_pipeline_component(
-                    component,
-                    Some((step, &draft.inputs)),
-                    draft.inherited,
-                );
+                let caller = Some((step, &draft.inputs));
+                return this.compile_pipeline_component(component, caller, draft.inherited);
             }
             draft.origin.is_spark = is_spark(&component.node.to_json());
             let keys = [SHARED, OF_STEP, draft.spark_keys()].concat();

@@ -156,17 +156,14 @@ fn each_refusal_has_its_file_its_line_and_the_way_out() {
         format!("  {step}:\n    command: x\n    inputs:\n      i: ${{{{parent.{what}}}}}\n")
     };
     let cycle = reads("b", "jobs.c.outputs.o") + &reads("c", "jobs.b.outputs.o");
+    let file_as_data = train("data: '${{parent.jobs.a.outputs.file}}'");
     for (steps, place, expected) in [
         (cycle, "p.yml:11", "b needs c needs b; take one of these inputs from elsewhere"),
         (reads("b", "jobs.a.outputs.fiel"), "p.yml:7", "no output `fiel`; did you mean `file`?"),
         (reads("b", "jobs.z.outputs.o"), "p.yml:7", "the pipeline has no step `z`"),
         (reads("b", "inputs.rate"), "p.yml:7", "no input `rate`; it has none"),
         (reads("b", "job.a"), "p.yml:7", "use `parent.inputs.NAME`"),
-        (
-            train("data: '${{parent.jobs.a.outputs.file}}'"),
-            "p.yml:6",
-            "found the type uri_file; one is a file",
-        ),
+        (file_as_data, "p.yml:6", "found the type uri_file; one is a file"),
         // The Python package of 0.2.0 looks for these words.
         (train("data: d"), "p.yml:6", "write a file or folder as a map with `path`"),
         (train(&format!("{data}, seed: 1.5")), "p.yml:6", "expected the type integer"),

@@ -135,11 +135,8 @@ pub(crate) fn collect(
     }
     let limit = found.finish.assignment.settings.keep_bytes;
     let mut left_out = Vec::new();
-    let beside = if has_beside {
-        stray_files::select(&folder.work(), &code, limit, &mut left_out)
-    } else {
-        Vec::new()
-    };
+    let beside = has_beside.then(|| stray_files::select(&folder.work(), &code, limit, &mut left_out));
+    let beside = beside.unwrap_or_default();
     found.notes.extend(left_out.into_iter().map(Note::incomplete));
     match outputs::collect_default(&folder, &rest, &beside, &code, &mut found.contents, &mut found.notes) {
         Ok(default) => found.artifacts.default = default,

@@ -1,7 +1,7 @@
 //! Moves runs from a pool that can get no node: to its fallbacks, back to their home, or to a dedicated pool if their
 //! low-priority VMs were evicted too often.
 
-use super::routes::{Route, Routes, fallback_delay};
+use super::routes::{FallbackRoute, Routes, fallback_delay};
 use super::run_moves::{MoveObstacle, find_dedicated_pools, find_obstacle, is_settled, may_take, move_run};
 use crate::ids::{PoolId, RunId};
 use crate::index::{Index, Queue, Rank, ShapeQueue};
@@ -217,7 +217,7 @@ pub(crate) fn find_fallback_obstacles(input: &PlanInput<'_>, index: &Index, id: 
     if gets_nodes(run.pool, pool, pools, &mut growth) {
         return found;
     }
-    for Route { to, due } in Routes::new(input).find(id, run) {
+    for FallbackRoute { to, due } in Routes::new(input).find(id, run) {
         let name = to.1.settings.name.clone();
         match find_obstacle(input, id, run, to, pools, &mut growth) {
             None | Some(MoveObstacle::Full) if due > input.now => found.delayed.push((due, name)),

@@ -14,7 +14,7 @@ use std::collections::BTreeMap;
 
 /// A pool to which a run may move.
 #[derive(Clone, Copy)]
-pub(super) struct Route<'a> {
+pub(super) struct FallbackRoute<'a> {
     pub(super) to: (PoolId, &'a Pool),
     /// The run may not move there before this moment.
     pub(super) due: Millis,
@@ -43,11 +43,11 @@ impl<'a> Routes<'a> {
     }
 
     /// The routes of a run in order of preference: its home, the fallbacks of its home, and those of its present pool.
-    pub(super) fn find(&mut self, id: RunId, run: &Run) -> Vec<Route<'a>> {
+    pub(super) fn find(&mut self, id: RunId, run: &Run) -> Vec<FallbackRoute<'a>> {
         let state = self.state;
         let mut routes = Vec::new();
         if let Some(home) = state.home_pool(id) {
-            routes.extend(state.pool(home).map(|pool| Route { to: (home, pool), due: Millis(0) }));
+            routes.extend(state.pool(home).map(|pool| FallbackRoute { to: (home, pool), due: Millis(0) }));
             routes.extend(self.list_fallbacks(home, id, run));
             // The rules for deadlines and evictions choose the tier of such runs, and a return must not undo their choice.
             let tier = state.pool(run.pool).map(|pool| pool.settings.tier);
@@ -62,7 +62,7 @@ impl<'a> Routes<'a> {
         routes
     }
 
-    fn list_fallbacks(&mut self, pool: PoolId, id: RunId, run: &Run) -> Vec<Route<'a>> {
+    fn list_fallbacks(&mut self, pool: PoolId, id: RunId, run: &Run) -> Vec<FallbackRoute<'a>> {
         let (state, now) = (self.state, self.now);
         let all = self.find_fallbacks(pool);
         // A run that is on schedule for its deadline waits for a low-priority VM.
@@ -70,7 +70,7 @@ impl<'a> Routes<'a> {
         let due = waiting_since(run).after(fallback_delay(state, pool));
         let suitable = find_suitable(state, id, all).into_iter();
         let allowed = suitable.filter(|(_, pool)| !is_on_schedule || pool.settings.tier == Tier::LowPriority);
-        allowed.map(|to| Route { to, due }).collect()
+        allowed.map(|to| FallbackRoute { to, due }).collect()
     }
 }
 

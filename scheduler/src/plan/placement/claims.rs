@@ -1,12 +1,12 @@
-//! Turns stored [claims](Claim) into reservations, and releases those that can no longer be met.
+//! Turns stored [claims](PreemptionClaim) into reservations, and releases those that can no longer be met.
 
-use super::timeline::{PoolView, Reservation, Timeline, predict_end};
+use super::timeline::{PoolInPass, PoolTimeline, Reservation, predict_end};
 use crate::command::PlanCommand;
 use crate::ids::{NodeId, PoolId, RunId};
 use crate::plan::pass::{Plan, PlanInput};
 use crate::plan::stopping::ranking::{Stake, rank};
 use crate::state::State;
-use crate::state::claims::Claim;
+use crate::state::claims::PreemptionClaim;
 use crate::state::runs::Run;
 use crate::time::Millis;
 use std::cmp::Reverse;
@@ -20,7 +20,7 @@ pub(crate) struct LiveClaim<'a> {
     pub(crate) nodes: &'a [(NodeId, u32)],
 }
 
-fn find_waiting_run<'a>(state: &'a State, run: RunId, claim: &Claim) -> Option<&'a Run> {
+fn find_waiting_run<'a>(state: &'a State, run: RunId, claim: &PreemptionClaim) -> Option<&'a Run> {
     let is_open = state.pool(claim.pool).is_some_and(|pool| !pool.deleting);
     state.run(run).filter(|run| is_open && run.pool == claim.pool && run.startable() > 0)
 }
@@ -51,9 +51,9 @@ impl LiveClaim<'_> {
     }
 }
 
-impl Timeline {
+impl PoolTimeline {
     /// Returns whether the run fits on its claimed nodes now, beside the claims that were served before.
-    pub(crate) fn can_redeem(&self, view: PoolView<'_>, claim: LiveClaim<'_>) -> bool {
+    pub(crate) fn can_redeem(&self, view: PoolInPass<'_>, claim: LiveClaim<'_>) -> bool {
         let demand = claim.run.demand();
         claim.nodes.iter().all(|&(node, members)| {
             let opening = self.find_opening(view, node, demand.time);
@@ -64,7 +64,7 @@ impl Timeline {
     /// Reserves the resources of a claim from now on, so that what one victim frees waits for the other victims.
     ///
     /// Returns when the last victim should have ended, or `None` if the attempts that are stopping free too little.
-    pub(crate) fn reserve_claim(&mut self, view: PoolView<'_>, claim: LiveClaim<'_>) -> Option<Millis> {
+    pub(crate) fn reserve_claim(&mut self, view: PoolInPass<'_>, claim: LiveClaim<'_>) -> Option<Millis> {
         let (state, now, demand) = (view.input.state, view.input.now, claim.run.demand());
         let fences =
             claim.nodes.iter().filter_map(|(node, _)| state.node(*node)).flat_map(|node| &node.attempts);

@@ -12,7 +12,7 @@ use super::excluded_nodes::find_excluded_nodes;
 use super::gang;
 use super::node_timeline::NodeAmount;
 use super::running_limit::RunningLimit;
-use super::timeline::{Openings, PoolView, Timeline};
+use super::timeline::{Openings, PoolInPass, PoolTimeline};
 use super::unplaced::{BlockedGangs, Unplaced};
 use crate::command::{Place, PlanCommand};
 use crate::demand::Demand;
@@ -45,7 +45,7 @@ pub(crate) struct PoolPlacement<'a, 'q> {
     limit: &'a mut RunningLimit,
     /// How many more nodes the pool could request now.
     growth: u32,
-    timeline: Timeline,
+    timeline: PoolTimeline,
     /// Caches where a run may start, by its normalized expected time and the hash of its required labels.
     openings: BTreeMap<(Millis, u64), Openings>,
     known: KnownFits,
@@ -114,7 +114,7 @@ impl<'a, 'q> PoolPlacement<'a, 'q> {
             taken,
             limit,
             growth,
-            timeline: Timeline::default(),
+            timeline: PoolTimeline::default(),
             openings: BTreeMap::new(),
             known: KnownFits::default(),
             spread: BTreeMap::new(),
@@ -122,8 +122,8 @@ impl<'a, 'q> PoolPlacement<'a, 'q> {
         }
     }
 
-    fn view(&self) -> PoolView<'_> {
-        PoolView { input: self.input, id: self.id, pool: self.pool, nodes: self.nodes }
+    fn view(&self) -> PoolInPass<'_> {
+        PoolInPass { input: self.input, id: self.id, pool: self.pool, nodes: self.nodes }
     }
 
     /// Works out where a run with this demand may start: not on excluded nodes, nor on those without the labels that it

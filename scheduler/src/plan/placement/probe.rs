@@ -4,7 +4,7 @@ use super::claims::list_claims;
 use super::excluded_nodes::find_excluded_nodes;
 use super::gang;
 use super::reservation::{ReservationRequest, StartSearch};
-use super::timeline::{PoolView, Timeline};
+use super::timeline::{PoolInPass, PoolTimeline};
 use crate::demand::Demand;
 use crate::ids::{NodeId, PoolId, RunId};
 use crate::index::{PoolNodes, Queue};
@@ -62,9 +62,9 @@ fn fits_behind_queue(
     let (pool, nodes) = (input.state.pool(id)?, pools.nodes.pool(id)?);
     // Most pools are simply full, which is cheap to see.
     nodes.last_host(&demand.need, demand.members.into(), input.silent)?;
-    let view = PoolView { input, id, pool, nodes: pools.nodes };
+    let view = PoolInPass { input, id, pool, nodes: pools.nodes };
     let excluded = find_excluded_nodes(input, pool, Some(nodes));
-    let mut probe = Probe { view, nodes, excluded, timeline: Timeline::default() };
+    let mut probe = Probe { view, nodes, excluded, timeline: PoolTimeline::default() };
     if let Some(queue) = pools.queues.get(&id) {
         probe.reserve_for_queue(queue)?;
     }
@@ -73,10 +73,10 @@ fn fits_behind_queue(
 
 /// A pool's timeline with the reservations that its own pass would make.
 struct Probe<'a> {
-    view: PoolView<'a>,
+    view: PoolInPass<'a>,
     nodes: &'a PoolNodes,
     excluded: BTreeSet<NodeId>,
-    timeline: Timeline,
+    timeline: PoolTimeline,
 }
 
 impl Probe<'_> {
@@ -99,7 +99,7 @@ impl Probe<'_> {
     /// Makes the reservations of the pool's own runs. Returns `None` if it is uncertain what they leave: one of them is about
     /// to start, no run may pass them, or they are too many to tell.
     fn reserve_for_queue(&mut self, queue: &Queue) -> Option<()> {
-        let view @ PoolView { input, pool, .. } = self.view;
+        let view @ PoolInPass { input, pool, .. } = self.view;
         let backfill = Some(pool.settings.policy.backfill).filter(|backfill| *backfill != Backfill::None)?;
         for claim in list_claims(input.state, view.id) {
             self.timeline.reserve_claim(view, claim)?;
@@ -115,7 +115,9 @@ impl Probe<'_> {
                 continue;
             }
             if let Some(sides) = demands.sides() {
-                sides.into_iter().for_each(|side| walk.push(side.bounds.first, side));
+                for side in sides {
+                    walk.push(side.bounds.first, side);
+                }
                 continue;
             }
             tries.next().filter(|_| !fits)?;

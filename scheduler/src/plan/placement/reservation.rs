@@ -4,7 +4,7 @@
 //! that. An idle node that is not reserved would be released, and be missing when the new ones are ready.
 
 use super::node_timeline::AFTER_KNOWN_ENDS;
-use super::timeline::{PoolView, Reservation, Timeline};
+use super::timeline::{PoolInPass, PoolTimeline, Reservation};
 use crate::demand::Demand;
 use crate::ids::{NodeId, RunId};
 use crate::index::PoolNodes;
@@ -45,7 +45,7 @@ pub(crate) struct PlannedStart {
 
 /// A node that could take members of a waiting run.
 #[derive(Clone, Copy)]
-struct Host {
+struct HostCapacity {
     node: NodeId,
     /// How many members are known to fit.
     known: u32,
@@ -53,7 +53,7 @@ struct Host {
     max: u32,
 }
 
-impl Timeline {
+impl PoolTimeline {
     /// Returns whether the pool's backfill policy gives another run of the queue a reservation.
     pub(crate) fn takes_reservations(&self, policy: Backfill) -> bool {
         let max = match policy {
@@ -67,7 +67,13 @@ impl Timeline {
     /// Reserves the resources of a planned start.
     ///
     /// If the start is unknown, they are held from now on. Whatever becomes free then stays free until there is enough.
-    pub(crate) fn reserve(&mut self, view: PoolView<'_>, run: RunId, demand: &Demand, start: &PlannedStart) {
+    pub(crate) fn reserve(
+        &mut self,
+        view: PoolInPass<'_>,
+        run: RunId,
+        demand: &Demand,
+        start: &PlannedStart,
+    ) {
         let is_known = start.at != Millis::NEVER;
         let (at, to) = (start.at.min(AFTER_KNOWN_ENDS), start.at.after(demand.time));
         let amounts = start.nodes.iter().filter_map(|&(id, members)| {
@@ -82,15 +88,19 @@ impl Timeline {
 
 /// A search for the start of one demand.
 pub(crate) struct StartSearch<'a> {
-    timeline: &'a Timeline,
-    view: PoolView<'a>,
+    timeline: &'a PoolTimeline,
+    view: PoolInPass<'a>,
     request: ReservationRequest<'a>,
     /// When each node that is on its way, or could be requested, should be ready; the earliest first.
     new_nodes: Vec<Millis>,
 }
 
 impl<'a> StartSearch<'a> {
-    pub(crate) fn new(timeline: &'a Timeline, view: PoolView<'a>, request: ReservationRequest<'a>) -> Self {
+    pub(crate) fn new(
+        timeline: &'a PoolTimeline,
+        view: PoolInPass<'a>,
+        request: ReservationRequest<'a>,
+    ) -> Self {
         let (now, boot) = (view.input.now, view.pool.usual_boot_time());
         let mut search = StartSearch { timeline, view, request, new_nodes: Vec::new() };
         if let Some(growth) = request.growth {
@@ -183,8 +193,9 @@ impl<'a> StartSearch<'a> {
             let window = node.find_window(self.timeline.holds(id), at, at.after(demand.time));
             let count = window.count_fitting(&demand.need);
             let is_skipped = count == 0 || (mutants::is(Mutant::ReserveEmptyNodes) && !window.is_empty());
-            (!is_skipped)
-                .then(|| (Reverse((node.find_last_end(at), id)), Host { node: id, known: count, max: count }))
+            (!is_skipped).then(|| {
+                (Reverse((node.find_last_end(at), id)), HostCapacity { node: id, known: count, max: count })
+            })
         });
         self.assign(at, hosts.collect::<BTreeMap<_, _>>().into_values().collect())
     }
@@ -206,7 +217,7 @@ impl<'a> StartSearch<'a> {
             let window = node.find_window(holds, AFTER_KNOWN_ENDS, Millis::NEVER);
             let opening = node.find_opening(holds, self.view.input.now, Millis::NEVER);
             let shortfall = [window, opening].map(|window| node.measure_shortfall(&window, &demand.need));
-            Some(((shortfall, id), Host { node: id, known: window.count_fitting(&demand.need), max }))
+            Some(((shortfall, id), HostCapacity { node: id, known: window.count_fitting(&demand.need), max }))
         });
         self.assign(Millis::NEVER, hosts.collect::<BTreeMap<_, _>>().into_values().collect())
     }
@@ -224,7 +235,7 @@ impl<'a> StartSearch<'a> {
     }
 
     /// Distributes the members over hosts, which are in order of preference, and over new nodes.
-    fn assign(&self, at: Millis, hosts: Vec<Host>) -> Option<PlannedStart> {
+    fn assign(&self, at: Millis, hosts: Vec<HostCapacity>) -> Option<PlannedStart> {
         let (from, to) = (at.min(AFTER_KNOWN_ENDS), at.after(self.request.demand.time));
         let overlapping =
             self.timeline.reservations().iter().filter(|other| other.from < to && from < other.to);
@@ -233,7 +244,7 @@ impl<'a> StartSearch<'a> {
         if self.request.demand.topology != Topology::Required || hosts.is_empty() {
             return self.fill(at, &hosts, new_nodes);
         }
-        let mut domains: BTreeMap<&str, Vec<Host>> = BTreeMap::new();
+        let mut domains: BTreeMap<&str, Vec<HostCapacity>> = BTreeMap::new();
         for host in hosts {
             let domain = self.view.input.state.node(host.node).map_or("", |node| &node.domain);
             domains.entry(domain).or_default().push(host);
@@ -244,7 +255,7 @@ impl<'a> StartSearch<'a> {
     }
 
     /// Gives the members first the places that are known to be free, then new nodes, and then the other places.
-    fn fill(&self, at: Millis, hosts: &[Host], new_nodes: usize) -> Option<PlannedStart> {
+    fn fill(&self, at: Millis, hosts: &[HostCapacity], new_nodes: usize) -> Option<PlannedStart> {
         let mut missing = self.request.demand.members;
         let mut counts = Vec::with_capacity(hosts.len());
         for host in hosts {

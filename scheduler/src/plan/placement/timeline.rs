@@ -19,7 +19,7 @@ use std::rc::Rc;
 
 /// A pool with its nodes as the pass has left them so far.
 #[derive(Clone, Copy)]
-pub(crate) struct PoolView<'a> {
+pub(crate) struct PoolInPass<'a> {
     pub(crate) input: &'a PlanInput<'a>,
     pub(crate) id: PoolId,
     pub(crate) pool: &'a Pool,
@@ -30,7 +30,7 @@ pub(crate) struct PoolView<'a> {
 #[derive(Clone, Copy, Debug)]
 pub(crate) struct Reservation {
     pub(crate) run: RunId,
-    /// Whether the reservation is a stored [claim](crate::state::claims::Claim), and not the run's place in the queue.
+    /// Whether the reservation is a stored [claim](crate::state::claims::PreemptionClaim), and not the run's place in the queue.
     pub(crate) is_claim: bool,
     /// When other runs must have left the resources. This is the present if it is uncertain when the run can start.
     pub(crate) from: Millis,
@@ -41,7 +41,7 @@ pub(crate) struct Reservation {
 
 /// The reservations and starts of a pass in one pool.
 #[derive(Default)]
-pub(crate) struct Timeline {
+pub(crate) struct PoolTimeline {
     reservations: Vec<Reservation>,
     holds: BTreeMap<NodeId, Vec<Hold>>,
     /// The elements with a known end that the pass has started, which the state does not have yet. The last part of
@@ -56,7 +56,7 @@ pub(crate) fn predict_end(until: Millis, now: Millis) -> Millis {
     if until < now { now.after(now.since(until)) } else { until }
 }
 
-impl Timeline {
+impl PoolTimeline {
     pub(crate) fn reservations(&self) -> &[Reservation] {
         &self.reservations
     }
@@ -86,7 +86,7 @@ impl Timeline {
     }
 
     /// Returns the timeline of a node, or `None` if the node is not ready.
-    pub(crate) fn load_node(&self, view: PoolView<'_>, node: NodeId) -> Option<Rc<NodeTimeline>> {
+    pub(crate) fn load_node(&self, view: PoolInPass<'_>, node: NodeId) -> Option<Rc<NodeTimeline>> {
         if let Some(known) = self.cache.borrow().get(&node) {
             return Some(Rc::clone(known));
         }
@@ -98,7 +98,7 @@ impl Timeline {
     /// Builds the timeline of a node as if the attempts that `is_gone` selects ended now.
     pub(crate) fn build_node(
         &self,
-        view: PoolView<'_>,
+        view: PoolInPass<'_>,
         id: NodeId,
         is_gone: &dyn Fn(Fence, &Attempt) -> bool,
     ) -> Option<NodeTimeline> {
@@ -120,7 +120,10 @@ impl Timeline {
     }
 
     /// Returns the known ends in the pool with their nodes, the earliest first.
-    pub(crate) fn list_ends<'a>(&'a self, view: PoolView<'a>) -> impl Iterator<Item = (Millis, NodeId)> + 'a {
+    pub(crate) fn list_ends<'a>(
+        &'a self,
+        view: PoolInPass<'a>,
+    ) -> impl Iterator<Item = (Millis, NodeId)> + 'a {
         let now = view.input.now;
         let overdue = view.nodes.list_ends(view.id, Millis(0)..now).rev();
         let overdue = overdue.map(move |(until, node)| (predict_end(until, now), node));
@@ -129,7 +132,7 @@ impl Timeline {
     }
 
     /// Returns what a run that starts now and takes `time` can have of a node without delaying a reservation.
-    pub(crate) fn find_opening(&self, view: PoolView<'_>, node: NodeId, time: Millis) -> Option<Window> {
+    pub(crate) fn find_opening(&self, view: PoolInPass<'_>, node: NodeId, time: Millis) -> Option<Window> {
         let now = view.input.now;
         Some(self.load_node(view, node)?.find_opening(self.holds(node), now, now.after(time)))
     }
@@ -143,7 +146,7 @@ impl Timeline {
     /// Lists where a run that starts now and takes `time` may go, apart from the nodes in `barred`.
     pub(crate) fn find_openings(
         &self,
-        view: PoolView<'_>,
+        view: PoolInPass<'_>,
         time: Millis,
         mut barred: BTreeSet<NodeId>,
     ) -> Openings {

@@ -2,7 +2,7 @@
 //! as much as they need.
 
 use super::running_limit::RunningLimit;
-use super::timeline::Timeline;
+use super::timeline::PoolTimeline;
 use crate::demand::Demand;
 use crate::ids::{NodeId, RunId};
 use crate::index::{Demands, NeedCounts, Queue, Rank};
@@ -65,7 +65,7 @@ pub(crate) struct Unplaced<'a> {
     /// The runs for which others may be stopped.
     pub(crate) candidates: Candidates,
     /// What the pass has started and reserved.
-    pub(crate) timeline: Timeline,
+    pub(crate) timeline: PoolTimeline,
     /// The first run that lacks a node and whose elements start one by one.
     pub(crate) first_single: Option<RunId>,
     /// Nodes that are not released, because waiting runs will have them.

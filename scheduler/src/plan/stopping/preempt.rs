@@ -9,7 +9,7 @@ use crate::ids::{NodeId, RunId};
 use crate::index::TakenCapacity;
 use crate::mutants::{self, Mutant};
 use crate::plan::pass::Plan;
-use crate::plan::placement::timeline::{PoolView, Reservation};
+use crate::plan::placement::timeline::{PoolInPass, Reservation};
 use crate::plan::placement::unplaced::Unplaced;
 use crate::policy::Preemption;
 use crate::state::pools::Pool;
@@ -62,7 +62,12 @@ pub(crate) fn cooldown_ends(pool: &Pool) -> Millis {
 /// not preempt, does not hold up the runs behind it.
 ///
 /// `taken` has the runs that this pass has started. They cannot be stopped yet, so their nodes are left to the next pass.
-pub(crate) fn preempt(view: PoolView<'_>, unplaced: &Unplaced<'_>, taken: &[TakenCapacity], plan: &mut Plan) {
+pub(crate) fn preempt(
+    view: PoolInPass<'_>,
+    unplaced: &Unplaced<'_>,
+    taken: &[TakenCapacity],
+    plan: &mut Plan,
+) {
     let (state, now, timeline) = (view.input.state, view.input.now, &unplaced.timeline);
     let Some(nodes) = view.nodes.pool(view.id).filter(|_| !unplaced.candidates.0.is_empty()) else { return };
     let is_resting = cooldown_ends(view.pool) > now;

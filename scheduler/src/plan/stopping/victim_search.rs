@@ -7,7 +7,7 @@ use crate::demand::Demand;
 use crate::ids::{Fence, NodeId, RunId};
 use crate::mutants::{self, Mutant};
 use crate::plan::placement::node_timeline::Hold;
-use crate::plan::placement::timeline::{PoolView, Timeline};
+use crate::plan::placement::timeline::{PoolInPass, PoolTimeline};
 use crate::policy::Topology;
 use crate::state::State;
 use std::collections::{BTreeMap, BTreeSet};
@@ -22,8 +22,8 @@ pub(crate) struct VictimChoice {
 
 /// A search for the victims of one waiting run.
 pub(crate) struct VictimSearch<'a> {
-    pub(crate) view: PoolView<'a>,
-    pub(crate) timeline: &'a Timeline,
+    pub(crate) view: PoolInPass<'a>,
+    pub(crate) timeline: &'a PoolTimeline,
     pub(crate) challenger: &'a Challenger<'a>,
     pub(crate) demand: Demand,
     /// For each reservation of the timeline, whether the run must leave it intact.

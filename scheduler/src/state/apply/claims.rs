@@ -2,7 +2,7 @@
 
 use super::{ApplyContext, IndexUpdate, State};
 use crate::ids::{NodeId, RunId};
-use crate::state::claims::Claim;
+use crate::state::claims::PreemptionClaim;
 
 impl State {
     /// Stores a claim, unless the run no longer waits or one of the nodes can no longer take it.
@@ -17,7 +17,7 @@ impl State {
         if self.version < crate::version::CLAIMS || !nodes.iter().all(|(node, _)| is_usable(*node)) {
             return None;
         }
-        self.claims.insert(id, Claim { pool, since: self.now, nodes: nodes.to_vec() });
+        self.claims.insert(id, PreemptionClaim { pool, since: self.now, nodes: nodes.to_vec() });
         context.touch(IndexUpdate::Pool(pool));
         Some(())
     }

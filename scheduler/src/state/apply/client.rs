@@ -27,70 +27,68 @@ impl State {
         command: &ClientCommand,
         context: &mut ApplyContext<'_>,
     ) -> CommandReply {
-        use ClientCommand as Asked;
+        use ClientCommand as Cmd;
         match command {
-            Asked::Submit(submit) => self.submit_without_settings(submit, context),
-            Asked::SubmitJob(job) => self.submit_job(job, context),
-            Asked::Tree(command) => self.steer(command, context),
-            Asked::Lend(offer) => Ok(self.lend(offer, context)),
-            Asked::Cancel(which) => self.cancel(which, context),
-            Asked::Retry(which) => self.retry_tree(self.select(which)?, which, context),
-            Asked::ApplyPool(settings) => self.apply_pool(settings, context),
-            Asked::DeletePool { workspace, pool, force } => {
-                self.delete_pool(workspace, pool, *force, context)
-            }
-            Asked::SetStallRules { workspace: of, pool, rules } => {
+            Cmd::Submit(submit) => self.submit_without_settings(submit, context),
+            Cmd::SubmitJob(job) => self.submit_job(job, context),
+            Cmd::Tree(command) => self.steer(command, context),
+            Cmd::Lend(offer) => Ok(self.lend(offer, context)),
+            Cmd::Cancel(which) => self.cancel(which, context),
+            Cmd::Retry(which) => self.retry_tree(self.select(which)?, which, context),
+            Cmd::ApplyPool(settings) => self.apply_pool(settings, context),
+            Cmd::DeletePool { workspace, pool, force } => self.delete_pool(workspace, pool, *force, context),
+            Cmd::SetStallRules { workspace: of, pool, rules } => {
                 self.set_stall_rules(of, pool, **rules, context)
             }
-            Asked::SetPoolOptions { workspace: of, pool, options } => {
+            Cmd::SetPoolOptions { workspace: of, pool, options } => {
                 self.set_pool_options(of, pool, options, context)
             }
-            Asked::SetPoolOrigin { workspace, pool, origin } => self.set_origin(workspace, pool, origin),
-            Asked::AddController { voter, replaces } => self.add_controller(*voter, *replaces, context),
-            Asked::RemoveController { id } => self.remove_controller(*id, context),
-            Asked::SetWorkspace { workspace: of, limits } => self.set_workspace(of, *limits, context),
-            Asked::EvictNode { node, notice } => self.evict(*node, *notice, context),
-            Asked::SetQuota { key, allowance } => self.set_quota(key, *allowance, context),
-            Asked::Keep { workspace, run, until } => self.keep(workspace, run, *until, context),
-            Asked::Hold { workspace, run, held } => self.hold(workspace, run, *held, context),
-            Asked::SetRun { workspace, run, settings } => self.set_run(workspace, run, settings, context),
-            Asked::DeleteRun { workspace, run } => self.delete_run(workspace, run, context),
-            Asked::DrainNode { node, reason } => self.drain_node_for_client(*node, reason, context),
-            Asked::DrainNodeWithin { node, reason, time } => {
+            Cmd::SetPoolOrigin { workspace, pool, origin } => self.set_origin(workspace, pool, origin),
+            Cmd::AddController { voter, replaces } => self.add_controller(*voter, *replaces, context),
+            Cmd::RemoveController { id } => self.remove_controller(*id, context),
+            Cmd::SetWorkspace { workspace: of, limits } => self.set_workspace(of, *limits, context),
+            Cmd::EvictNode { node, notice } => self.evict(*node, *notice, context),
+            Cmd::SetQuota { key, allowance } => self.set_quota(key, *allowance, context),
+            Cmd::Keep { workspace, run, until } => self.keep(workspace, run, *until, context),
+            Cmd::Hold { workspace, run, held } => self.hold(workspace, run, *held, context),
+            Cmd::SetRun { workspace, run, settings } => self.set_run(workspace, run, settings, context),
+            Cmd::DeleteRun { workspace, run } => self.delete_run(workspace, run, context),
+            Cmd::DrainNode { node, reason } => self.drain_node_for_client(*node, reason, context),
+            Cmd::DrainNodeWithin { node, reason, time } => {
                 self.drain_node_within(*node, reason, *time, context)
             }
-            Asked::ResumeNode { node } => self.resume_node(*node, context),
-            Asked::DrainPool { workspace, pool, reason } => self.drain_pool(workspace, pool, reason, context),
-            Asked::ResumePool { workspace, pool } => self.resume_pool(workspace, pool, context),
-            Asked::SetSecret { workspace, name, key, value } => {
+            Cmd::ResumeNode { node } => self.resume_node(*node, context),
+            Cmd::DrainPool { workspace, pool, reason } => self.drain_pool(workspace, pool, reason, context),
+            Cmd::ResumePool { workspace, pool } => self.resume_pool(workspace, pool, context),
+            Cmd::SetSecret { workspace, name, key, value } => {
                 self.set_secret(workspace, name, key, value, context.user())
             }
-            Asked::DeleteSecret { workspace, name } => self.delete_secret(workspace, name),
-            Asked::Asset(command) => self.change_asset(command, self.applied, context.user()),
-            Asked::AddEnvironment { .. } | Asked::DeleteEnvironment { .. } => {
+            Cmd::DeleteSecret { workspace, name } => self.delete_secret(workspace, name),
+            Cmd::Asset(command) => self.change_asset(command, self.applied, context.user()),
+            Cmd::AddEnvironment { .. } | Cmd::DeleteEnvironment { .. } => {
                 command.asset().map_or(Ok(Outcome::Done), |asset| self.change_environment(&asset, context))
             }
-            Asked::Rental(command) => self.apply_rental(command, context),
-            Asked::Configure(command) => self.configure_and_note(command, context),
-            Asked::Webhook(command) => Ok(self.apply_webhook(command)),
-            Asked::ReportAccess(report) => Ok(self.note_access(report, context)),
-            Asked::LimitStorage { workspace, max_bytes } => self.limit_storage(workspace, *max_bytes),
-            Asked::ReportStorage { workspace, bytes } => Ok(self.note_storage(workspace, *bytes)),
-            Asked::Track(batch) => Ok(context.pass_to_history(batch)),
-            Asked::ApplyMachinePool(settings) => self.apply_machine_pool(settings, context),
-            Asked::AddJoinToken { id, token } => self.add_join_token(*id, token),
-            Asked::RemoveJoinToken { id } => self.remove_join_token(id),
-            Asked::JoinMachine(joining) => self.join_machine(joining, context),
-            Asked::JoinController { token } => self.join_controller(token, context),
-            Asked::RevokeMachine { node } => self.revoke_machine(*node, context),
-            Asked::MachineStopped { node } => self.on_machine_stopped(*node, context),
-            Asked::Requested(request) => self.apply_client(&request.command, context),
-            Asked::ChangeUser(change) => self.change_user(change, context),
-            Asked::Act(act) => self.permit(act),
-            Asked::RenewAuthority(new) => self.renew_authority(new, context),
-            Asked::SetDrain(drain) => Ok(self.set_drain(*drain, context)),
-            Asked::TakeOver => Ok(self.take_over()),
-            Asked::EndAuthorityRenewal { id } => Ok(self.end_renewal(*id, context)),
+            Cmd::Rental(command) => self.apply_rental(command, context),
+            Cmd::Configure(command) => self.configure_and_note(command, context),
+            Cmd::Webhook(command) => Ok(self.apply_webhook(command)),
+            Cmd::ReportAccess(report) => Ok(self.note_access(report, context)),
+            Cmd::LimitStorage { workspace, max_bytes } => self.limit_storage(workspace, *max_bytes),
+            Cmd::ReportStorage { workspace, bytes } => Ok(self.note_storage(workspace, *bytes)),
+            Cmd::Track(batch) => Ok(context.pass_to_history(batch)),
+            Cmd::ApplyMachinePool(settings) => self.apply_machine_pool(settings, context),
+            Cmd::AddJoinToken { id, token } => self.add_join_token(*id, token),
+            Cmd::RemoveJoinToken { id } => self.remove_join_token(id),
+            Cmd::JoinMachine(joining) => self.join_machine(joining, context),
+            Cmd::JoinController { token } => self.join_controller(token, context),
+            Cmd::RevokeMachine { node } => self.revoke_machine(*node, context),
+            Cmd::MachineStopped { node } => self.on_machine_stopped(*node, context),
+            Cmd::Requested(request) => self.apply_client(&request.command, context),
+            Cmd::ChangeUser(change) => self.change_user(change, context),
+            Cmd::Act(act) => self.permit(act),
+            Cmd::RenewAuthority(new) => self.renew_authority(new, context),
+            Cmd::SetDrain(drain) => Ok(self.set_drain(*drain, context)),
+            Cmd::TakeOver => Ok(self.take_over()),
+            Cmd::EndAuthorityRenewal { id } => Ok(self.end_renewal(*id, context)),
         }
     }
 

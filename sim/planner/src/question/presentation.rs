@@ -46,8 +46,7 @@ impl Presentation<'_> {
             self.refine_choice(&mut simulations, &mut findings, &Sizing::of_nodes(&layout, &baseline))?;
         notes.append(&mut findings.notes);
         let effort = simulations.effort;
-        let targets = &findings.targets;
-        let pools = &baseline.pools;
+        let (targets, pools) = (&findings.targets, &baseline.pools);
         let few = effort.seeds_of_others;
         let best =
             self.build_choice(&mut simulations, findings.best.as_ref(), pools, targets, effort.seeds)?;

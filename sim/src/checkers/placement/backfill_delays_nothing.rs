@@ -19,19 +19,23 @@ pub(crate) struct BackfillDelaysNothing;
 type Start<'a> = (RunId, &'a Run, Place);
 
 /// The starts of one pool in a pass, divided at the first run that was blocked.
-struct Backfill<'a> {
+struct BackfillStarts<'a> {
     blocked: WaitingRun<'a>,
     ahead: &'a [Start<'a>],
     behind: &'a [Start<'a>],
 }
 
-impl<'a> Backfill<'a> {
+impl<'a> BackfillStarts<'a> {
     /// Finds the first start that passes a waiting run.
-    fn find(pool: &Pool, mut waiting: Vec<WaitingRun<'a>>, starts: &'a [Start<'a>]) -> Option<Backfill<'a>> {
+    fn find(
+        pool: &Pool,
+        mut waiting: Vec<WaitingRun<'a>>,
+        starts: &'a [Start<'a>],
+    ) -> Option<BackfillStarts<'a>> {
         for (position, (id, ..)) in starts.iter().enumerate() {
             if let Some(blocked) = find_first(pool, &waiting).filter(|first| first.id != *id) {
                 let (ahead, behind) = starts.split_at(position);
-                return Some(Backfill { blocked, ahead, behind });
+                return Some(BackfillStarts { blocked, ahead, behind });
             }
             let started = waiting.iter_mut().find(|waiting| waiting.id == *id)?;
             started.elements = started.elements.checked_sub(1)?;
@@ -81,7 +85,7 @@ fn find_delay(
     coverage: &mut Coverage,
 ) -> Option<String> {
     let pool = at.before.pool(id).filter(|pool| is_steady(at, id, pool))?;
-    let backfill = Backfill::find(pool, list_waiting(at.before, id, pool), starts)?;
+    let backfill = BackfillStarts::find(pool, list_waiting(at.before, id, pool), starts)?;
     // A run may refuse the nodes on which it has failed.
     if backfill.blocked.run.failed_on().is_some() {
         return None;

@@ -13,7 +13,7 @@ use tidegate_scheduler::time::Millis;
 
 /// What an attempt holds of its node, and until when.
 #[derive(Clone, Copy, Debug)]
-struct Allocation {
+struct TimedAllocation {
     resources: Resources,
     devices: Devices,
     until: Millis,
@@ -49,7 +49,7 @@ impl FreeResources {
 pub(super) struct NodeOverTime<'a> {
     size: Resources,
     domain: &'a str,
-    allocations: Vec<Allocation>,
+    allocations: Vec<TimedAllocation>,
 }
 
 impl NodeOverTime<'_> {
@@ -58,7 +58,8 @@ impl NodeOverTime<'_> {
         let Resources { vcpu, memory_mib, gpu_milli } = self.size;
         let gpus = vec![1000; gpu_milli as usize / 1000];
         let mut free = FreeResources { vcpu, memory_mib, gpus, is_empty: true };
-        for Allocation { resources, devices, .. } in self.allocations.iter().filter(|held| held.until > time)
+        for TimedAllocation { resources, devices, .. } in
+            self.allocations.iter().filter(|held| held.until > time)
         {
             free.is_empty = false;
             free.vcpu = free.vcpu.saturating_sub(resources.vcpu);
@@ -92,7 +93,7 @@ impl<'a> CapacityOverTime<'a> {
         silent: &BTreeSet<NodeId>,
         end: impl Fn(&Attempt) -> Millis,
     ) -> CapacityOverTime<'a> {
-        let allocate = |attempt: &Attempt| Allocation {
+        let allocate = |attempt: &Attempt| TimedAllocation {
             resources: attempt.resources,
             devices: attempt.devices,
             until: end(attempt),
@@ -117,7 +118,7 @@ impl<'a> CapacityOverTime<'a> {
     /// Adds an element that starts now.
     pub(super) fn add(&mut self, place: Place, need: &Need, until: Millis) {
         if let Some(node) = self.nodes.get_mut(&place.node) {
-            node.allocations.push(Allocation {
+            node.allocations.push(TimedAllocation {
                 resources: need.on(&node.size),
                 devices: place.devices,
                 until,

@@ -22,11 +22,11 @@ const SOON: (Millis, u32) = (Millis::seconds(15), 3);
 
 #[derive(Default)]
 pub(crate) struct FreedCapacityIsKept {
-    promises: BTreeMap<RunId, Promise>,
+    promises: BTreeMap<RunId, PreemptionPromise>,
 }
 
 /// What a preemption promised to a run.
-struct Promise {
+struct PreemptionPromise {
     entry: u64,
     pool: PoolId,
     demand: NaiveDemand,
@@ -38,13 +38,13 @@ struct Promise {
     fits_since: Option<(Millis, u32)>,
 }
 
-impl Promise {
-    fn new(at: &AppliedEntry<'_>, run: &Run) -> Promise {
+impl PreemptionPromise {
+    fn new(at: &AppliedEntry<'_>, run: &Run) -> PreemptionPromise {
         let demand = NaiveDemand::of(run);
         // A gang may also count on nodes where nothing had to stop.
         let ready = at.before.nodes().filter(|(_, node)| node.pool == run.pool && node.is_ready());
         let is_used = |id: &NodeId| demand.members > 1 && at.silent.is_none_or(|silent| !silent.contains(id));
-        Promise {
+        PreemptionPromise {
             entry: at.index,
             pool: run.pool,
             demand,
@@ -132,7 +132,7 @@ impl FreedCapacityIsKept {
                     let (Some(run), Some(victim)) = (at.before.run(by), at.before.attempt(fence)) else {
                         continue;
                     };
-                    let promise = self.promises.entry(by).or_insert_with(|| Promise::new(at, run));
+                    let promise = self.promises.entry(by).or_insert_with(|| PreemptionPromise::new(at, run));
                     promise.victims.insert(fence);
                     promise.nodes.insert(victim.node);
                 }

@@ -36,7 +36,7 @@ pub(crate) struct LatestStartsAreMet {
 /// The wait of the first run of a pool, during which nothing unforeseeable has happened.
 struct Wait {
     run: RunId,
-    began: State,
+    initial: State,
     has_unknown_ends: bool,
     /// The last time at which the run was seen to be blocked.
     blocked_at: Millis,
@@ -59,7 +59,7 @@ fn is_disturbed(at: &AppliedEntry<'_>, id: PoolId, pool: &Pool) -> bool {
 impl Wait {
     /// Compares the wait with what `run explain` would have said at its beginning.
     fn judge(&self, limits: &Limits, coverage: &mut Coverage) -> Option<String> {
-        let advice = explain(Fork::of_state(&self.began, limits.clone()), self.run);
+        let advice = explain(Fork::of_state(&self.initial, limits.clone()), self.run);
         let range = advice.range.as_ref()?;
         let mut latest = range.latest_ms?;
         if range.unknown.is_some() {
@@ -72,11 +72,11 @@ impl Wait {
             return None;
         }
         coverage.mark(Mark::LatestStartJudged);
-        let waited = self.blocked_at.since(self.began.now());
+        let waited = self.blocked_at.since(self.initial.now());
         (waited > Millis(latest).after(TOLERANCE)).then(|| {
             format!(
                 "after entry {}, {} was to start in {} at the latest, but it was still blocked after {waited}: {}",
-                self.began.applied(),
+                self.initial.applied(),
                 self.run,
                 Millis(latest),
                 advice.start().unwrap_or_default()
@@ -120,7 +120,7 @@ impl LatestStartsAreMet {
                     attempt.until == Millis::NEVER
                         && at.before.node(attempt.node).is_some_and(|node| node.pool == id)
                 });
-                Wait { run, began: at.before.fork(), has_unknown_ends, blocked_at }
+                Wait { run, initial: at.before.fork(), has_unknown_ends, blocked_at }
             });
             // The wait of an array ends with the start of one element, although the next one may be blocked.
             let starts = |what: &What| matches!(what, What::Started { slot, .. } if slot.run == run);
@@ -129,7 +129,7 @@ impl LatestStartsAreMet {
             }
         }
         for wait in
-            ended.into_values().filter(|wait| wait.blocked_at.since(wait.began.now()) >= SHORTEST_WAIT)
+            ended.into_values().filter(|wait| wait.blocked_at.since(wait.initial.now()) >= SHORTEST_WAIT)
         {
             if self.forecasts < MAX_FORECASTS {
                 self.forecasts += 1;

@@ -63,13 +63,14 @@ fn may_go(state: &State, pool: &Pool, waits: &Run, victim: Fence, now: Millis) -
     if has * own >= mine * weight { Ok(()) } else { Err("its team has no more than its share") }
 }
 
-/// Checks the victims of a preemption.
+/// Checks the victims of a preemption. `has_started` is true if other elements of the run start in the same entry.
 fn judge(
     state: &State,
     silent: &BTreeSet<NodeId>,
     now: Millis,
     id: RunId,
     victims: &[Fence],
+    has_started: bool,
 ) -> Result<(), String> {
     let waits = state.run(id).filter(|run| runs::startable(run) > 0).ok_or("it does not wait")?;
     let pool = state.pool(waits.pool).ok_or("its pool is gone")?;
@@ -103,7 +104,8 @@ fn judge(
         |(other, run): (RunId, &Run)| other != id && run.pool == waits.pool && runs::startable(run) > 0;
     let on: BTreeSet<NodeId> =
         victims.iter().filter_map(|victim| Some(state.attempt(*victim)?.node)).collect();
-    let elsewhere = pool.nodes <= pool.settings.max_instances
+    let elsewhere = !has_started
+        && pool.nodes <= pool.settings.max_instances
         && !state.quota().is_exceeded()
         && !state.runs().iter().any(others);
     let barred =
@@ -134,9 +136,13 @@ fn judge(
 impl Checker for PreemptionIsJustified {
     fn check_entry(&mut self, at: &AppliedEntry<'_>, _: &mut Coverage, problems: &mut Vec<String>) {
         let Some(silent) = at.silent else { return };
+        let has_started = |run: RunId| {
+            let is_start = |command: &Command| matches!(command, Command::Plan(PlanCommand::Start { slot, .. }) if slot.run == run);
+            at.commands.iter().any(is_start)
+        };
         for command in at.commands {
             if let Command::Plan(PlanCommand::Preempt { run, victims }) = command
-                && let Err(why) = judge(at.before, silent, at.after.now(), *run, victims)
+                && let Err(why) = judge(at.before, silent, at.after.now(), *run, victims, has_started(*run))
             {
                 problems.push(format!("S10 preemption: entry {}: for {run}: {why}", at.index));
             }
@@ -172,7 +178,7 @@ mod tests {
         apply(&mut state, vec![run("d", 90, 2)]);
         let fences: Vec<Fence> = state.attempts().map(|(fence, _)| fence).collect();
         let [low, small, high] = fences[..] else { panic!("{fences:?}") };
-        let judged = |victims: &[Fence]| judge(&state, &BTreeSet::new(), Millis(0), RunId(4), victims);
+        let judged = |victims: &[Fence]| judge(&state, &BTreeSet::new(), Millis(0), RunId(4), victims, false);
         assert_eq!(judged(&[low]), Ok(()));
         assert!(judged(&[high]).is_err_and(|why| why.contains("urgent")));
         assert!(judged(&[small]).is_err_and(|why| why.contains("does not fit")));

@@ -7,6 +7,7 @@ use tidegate_scheduler::State;
 use tidegate_scheduler::command::ClientCommand;
 use tidegate_scheduler::ids::{NodeId, PoolId, RunId};
 use tidegate_scheduler::job::{JobSettings, RunSetting};
+use tidegate_scheduler::policy::PoolOptions;
 use tidegate_scheduler::state::nodes::{Node, NodePhase};
 use tidegate_scheduler::state::runs::Run;
 
@@ -20,76 +21,78 @@ pub(super) fn judge(command: &ClientCommand, differs: &Difference, before: &Stat
 }
 
 fn judge_accepted(command: &ClientCommand, differs: &Difference, before: &State, after: &State) -> Judged {
+    use ClientCommand as Cmd;
     let of_run =
         |workspace, run, is_so: RunCheck<'_>| check_run_change(find(before, workspace, run), after, is_so);
     let (allowed, is_so) = match command {
-        ClientCommand::Hold { workspace, run, held } => {
+        Cmd::Hold { workspace, run, held } => {
             of_run(workspace, run, &|_, run| run.is_some_and(|run| run.elements.is_held() == *held))
         }
-        ClientCommand::SetRun { workspace, run, settings } => of_run(workspace, run, &|id, run| {
+        Cmd::SetRun { workspace, run, settings } => of_run(workspace, run, &|id, run| {
             run.is_some_and(|run| settings.iter().all(|setting| has(run, after.settings(id), setting)))
         }),
-        ClientCommand::DeleteRun { workspace, run } => of_run(workspace, run, &|_, run| run.is_none()),
-        ClientCommand::DrainNode { node, .. } | ClientCommand::DrainNodeWithin { node, .. } => {
+        Cmd::DeleteRun { workspace, run } => of_run(workspace, run, &|_, run| run.is_none()),
+        Cmd::DrainNode { node, .. } | Cmd::DrainNodeWithin { node, .. } => {
             check_node_drain(*node, true, after)
         }
-        ClientCommand::ResumeNode { node } => check_node_drain(*node, false, after),
-        ClientCommand::DrainPool { workspace, pool, .. } | ClientCommand::ResumePool { workspace, pool } => {
-            let drains = matches!(command, ClientCommand::DrainPool { .. });
+        Cmd::ResumeNode { node } => check_node_drain(*node, false, after),
+        Cmd::DrainPool { workspace, pool, .. } | Cmd::ResumePool { workspace, pool } => {
             let Some((id, _)) = find_pool(before, workspace, pool) else { return Ok(RequestEffect::Nothing) };
-            check_pool_drain(id, drains, after)
+            check_pool_drain(id, matches!(command, Cmd::DrainPool { .. }), after)
         }
-        ClientCommand::SetPoolOptions { workspace, pool, options } => {
-            let found = find_pool(after, workspace, pool);
-            (Difference::default(), found.is_some_and(|(id, _)| after.pool_options(id) == **options))
-        }
-        ClientCommand::SetSecret { workspace, name, value, .. } => {
+        Cmd::SetPoolOptions { workspace, pool, options } => check_options(workspace, pool, options, after),
+        Cmd::SetSecret { workspace, name, value, .. } => {
             check_stored_secret(workspace, name, value, before, after)
         }
-        ClientCommand::DeleteSecret { workspace, name } => deleted_secret(workspace, name, after),
-        ClientCommand::Asset(_)
-        | ClientCommand::Rental(_)
-        | ClientCommand::Configure(_)
-        | ClientCommand::Webhook(_)
-        | ClientCommand::ReportAccess(_)
-        | ClientCommand::LimitStorage { .. }
-        | ClientCommand::ReportStorage { .. }
-        | ClientCommand::Track(_)
-        | ClientCommand::Tree(_)
-        | ClientCommand::Lend(_)
-        | ClientCommand::AddEnvironment { .. }
-        | ClientCommand::DeleteEnvironment { .. } => check_asset_change(command, before, after),
-        ClientCommand::Submit(_)
-        | ClientCommand::Cancel(_)
-        | ClientCommand::Retry(_)
-        | ClientCommand::ApplyPool(_)
-        | ClientCommand::DeletePool { .. }
-        | ClientCommand::AddController { .. }
-        | ClientCommand::RemoveController { .. }
-        | ClientCommand::SetWorkspace { .. }
-        | ClientCommand::EvictNode { .. }
-        | ClientCommand::SetQuota { .. }
-        | ClientCommand::SubmitJob(_)
-        | ClientCommand::Keep { .. }
-        | ClientCommand::ApplyMachinePool(_)
-        | ClientCommand::AddJoinToken { .. }
-        | ClientCommand::RemoveJoinToken { .. }
-        | ClientCommand::JoinMachine(_)
-        | ClientCommand::JoinController { .. }
-        | ClientCommand::RevokeMachine { .. }
-        | ClientCommand::MachineStopped { .. }
-        | ClientCommand::Requested(_)
-        | ClientCommand::ChangeUser(_)
-        | ClientCommand::Act(_)
-        | ClientCommand::TakeOver
-        | ClientCommand::SetDrain(_)
-        | ClientCommand::SetPoolOrigin { .. }
-        | ClientCommand::SetStallRules { .. }
-        | ClientCommand::RenewAuthority(_)
-        | ClientCommand::EndAuthorityRenewal { .. } => return Err(judged_elsewhere(command)),
+        Cmd::DeleteSecret { workspace, name } => deleted_secret(workspace, name, after),
+        Cmd::Asset(_)
+        | Cmd::Rental(_)
+        | Cmd::Configure(_)
+        | Cmd::Webhook(_)
+        | Cmd::ReportAccess(_)
+        | Cmd::LimitStorage { .. }
+        | Cmd::ReportStorage { .. }
+        | Cmd::Track(_)
+        | Cmd::Tree(_)
+        | Cmd::Lend(_)
+        | Cmd::AddEnvironment { .. }
+        | Cmd::DeleteEnvironment { .. } => check_asset_change(command, before, after),
+        Cmd::Submit(_)
+        | Cmd::Cancel(_)
+        | Cmd::Retry(_)
+        | Cmd::ApplyPool(_)
+        | Cmd::DeletePool { .. }
+        | Cmd::AddController { .. }
+        | Cmd::RemoveController { .. }
+        | Cmd::SetWorkspace { .. }
+        | Cmd::EvictNode { .. }
+        | Cmd::SetQuota { .. }
+        | Cmd::SubmitJob(_)
+        | Cmd::Keep { .. }
+        | Cmd::ApplyMachinePool(_)
+        | Cmd::AddJoinToken { .. }
+        | Cmd::RemoveJoinToken { .. }
+        | Cmd::JoinMachine(_)
+        | Cmd::JoinController { .. }
+        | Cmd::RevokeMachine { .. }
+        | Cmd::MachineStopped { .. }
+        | Cmd::Requested(_)
+        | Cmd::ChangeUser(_)
+        | Cmd::Act(_)
+        | Cmd::TakeOver
+        | Cmd::SetDrain(_)
+        | Cmd::SetPoolOrigin { .. }
+        | Cmd::SetStallRules { .. }
+        | Cmd::RenewAuthority(_)
+        | Cmd::EndAuthorityRenewal { .. } => return Err(judged_elsewhere(command)),
     };
     differs.no_more_than(&allowed)?;
     is_so.then_some(RequestEffect::Set).ok_or_else(|| format!("the state is not as requested by {command:?}"))
+}
+
+fn check_options(workspace: &str, pool: &str, options: &PoolOptions, after: &State) -> (Difference, bool) {
+    let found = find_pool(after, workspace, pool);
+    (Difference::default(), found.is_some_and(|(id, _)| after.pool_options(id) == *options))
 }
 
 fn judged_elsewhere(command: &ClientCommand) -> String {

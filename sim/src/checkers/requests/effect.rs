@@ -23,75 +23,68 @@ use tidegate_scheduler::time::WallMicros;
 
 /// Returns the effect of a command, or an error if it is not exactly what was requested.
 pub(super) fn judge(command: &ClientCommand, before: &State, after: &State) -> Judged {
+    use ClientCommand as Cmd;
     let differs = Difference::between(before, after);
     match command {
-        ClientCommand::Submit(submit) => {
+        Cmd::Submit(submit) => {
             has_settings(check_submit(submit, &differs, before, after)?, &JobSettings::default(), after)
         }
-        ClientCommand::SubmitJob(job) => {
+        Cmd::SubmitJob(job) => {
             has_settings(check_submit(&job.submit, &differs, before, after)?, &job.settings, after)
         }
-        ClientCommand::Requested(request) => judge(&request.command, before, after),
-        ClientCommand::Cancel(which) => check_selected(which, &differs, before, after, &check_cancel),
-        ClientCommand::Retry(which) => check_selected(which, &differs, before, after, &check_requeue),
-        ClientCommand::ApplyPool(settings) => check_pool_apply(settings, &differs, before, after),
-        ClientCommand::DeletePool { workspace, pool, .. } => {
+        Cmd::Requested(request) => judge(&request.command, before, after),
+        Cmd::Cancel(which) => check_selected(which, &differs, before, after, &check_cancel),
+        Cmd::Retry(which) => check_selected(which, &differs, before, after, &check_requeue),
+        Cmd::ApplyPool(settings) => check_pool_apply(settings, &differs, before, after),
+        Cmd::DeletePool { workspace, pool, .. } => {
             check_pool_delete(workspace, pool, &differs, before, after)
         }
-        ClientCommand::AddController { voter, replaces } => {
+        Cmd::AddController { voter, replaces } => {
             check_add_controller(*voter, *replaces, &differs, before, after)
         }
-        ClientCommand::RemoveController { id } => check_remove_controller(*id, &differs, after),
-        ClientCommand::EvictNode { .. } => Ok(RequestEffect::Set),
-        ClientCommand::ApplyMachinePool(settings) => {
-            machines::check_pool_apply(settings, &differs, before, after)
-        }
-        ClientCommand::JoinMachine(joining) => machines::check_join(joining, &differs, before, after),
-        ClientCommand::AddJoinToken { .. } => {
-            differs.no_more_than(&Difference::default()).map(|()| RequestEffect::Set)
-        }
-        ClientCommand::SetQuota { key, allowance } => set_quota(key, *allowance, &differs, after),
-        ClientCommand::SetWorkspace { workspace, limits } => {
-            set_workspace(workspace, *limits, &differs, after)
-        }
-        ClientCommand::Keep { workspace, run, until } => {
-            check_keep(workspace, run, *until, &differs, before, after)
-        }
-        ClientCommand::Hold { .. }
-        | ClientCommand::SetRun { .. }
-        | ClientCommand::DeleteRun { .. }
-        | ClientCommand::DrainNode { .. }
-        | ClientCommand::DrainNodeWithin { .. }
-        | ClientCommand::ResumeNode { .. }
-        | ClientCommand::DrainPool { .. }
-        | ClientCommand::ResumePool { .. }
-        | ClientCommand::SetSecret { .. }
-        | ClientCommand::DeleteSecret { .. }
-        | ClientCommand::Asset(_)
-        | ClientCommand::Rental(_)
-        | ClientCommand::Configure(_)
-        | ClientCommand::Webhook(_)
-        | ClientCommand::ReportAccess(_)
-        | ClientCommand::LimitStorage { .. }
-        | ClientCommand::ReportStorage { .. }
-        | ClientCommand::Track(_)
-        | ClientCommand::Tree(_)
-        | ClientCommand::Lend(_)
-        | ClientCommand::AddEnvironment { .. }
-        | ClientCommand::DeleteEnvironment { .. }
-        | ClientCommand::RemoveJoinToken { .. }
-        | ClientCommand::JoinController { .. }
-        | ClientCommand::RevokeMachine { .. }
-        | ClientCommand::MachineStopped { .. }
-        | ClientCommand::ChangeUser(_)
-        | ClientCommand::Act(_)
-        | ClientCommand::TakeOver
-        | ClientCommand::SetDrain(_)
-        | ClientCommand::SetPoolOrigin { .. }
-        | ClientCommand::SetStallRules { .. }
-        | ClientCommand::SetPoolOptions { .. }
-        | ClientCommand::RenewAuthority(_)
-        | ClientCommand::EndAuthorityRenewal { .. } => control::judge(command, &differs, before, after),
+        Cmd::RemoveController { id } => check_remove_controller(*id, &differs, after),
+        Cmd::EvictNode { .. } => Ok(RequestEffect::Set),
+        Cmd::ApplyMachinePool(settings) => machines::check_pool_apply(settings, &differs, before, after),
+        Cmd::JoinMachine(joining) => machines::check_join(joining, &differs, before, after),
+        Cmd::AddJoinToken { .. } => differs.no_more_than(&Difference::default()).map(|()| RequestEffect::Set),
+        Cmd::SetQuota { key, allowance } => set_quota(key, *allowance, &differs, after),
+        Cmd::SetWorkspace { workspace, limits } => set_workspace(workspace, *limits, &differs, after),
+        Cmd::Keep { workspace, run, until } => check_keep(workspace, run, *until, &differs, before, after),
+        Cmd::Hold { .. }
+        | Cmd::SetRun { .. }
+        | Cmd::DeleteRun { .. }
+        | Cmd::DrainNode { .. }
+        | Cmd::DrainNodeWithin { .. }
+        | Cmd::ResumeNode { .. }
+        | Cmd::DrainPool { .. }
+        | Cmd::ResumePool { .. }
+        | Cmd::SetSecret { .. }
+        | Cmd::DeleteSecret { .. }
+        | Cmd::Asset(_)
+        | Cmd::Rental(_)
+        | Cmd::Configure(_)
+        | Cmd::Webhook(_)
+        | Cmd::ReportAccess(_)
+        | Cmd::LimitStorage { .. }
+        | Cmd::ReportStorage { .. }
+        | Cmd::Track(_)
+        | Cmd::Tree(_)
+        | Cmd::Lend(_)
+        | Cmd::AddEnvironment { .. }
+        | Cmd::DeleteEnvironment { .. }
+        | Cmd::RemoveJoinToken { .. }
+        | Cmd::JoinController { .. }
+        | Cmd::RevokeMachine { .. }
+        | Cmd::MachineStopped { .. }
+        | Cmd::ChangeUser(_)
+        | Cmd::Act(_)
+        | Cmd::TakeOver
+        | Cmd::SetDrain(_)
+        | Cmd::SetPoolOrigin { .. }
+        | Cmd::SetStallRules { .. }
+        | Cmd::SetPoolOptions { .. }
+        | Cmd::RenewAuthority(_)
+        | Cmd::EndAuthorityRenewal { .. } => control::judge(command, &differs, before, after),
     }
 }
 

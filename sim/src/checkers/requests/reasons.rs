@@ -17,75 +17,76 @@ use tidegate_scheduler::state::pools::Pool;
 use tidegate_scheduler::state::quota::Allowance;
 use tidegate_scheduler::state::runs::Run;
 
+/// Returns whether the state gives a reason to refuse the command.
+///
+/// A machine may lack its token. No machine leaves in a simulation, and there are no users and no renewals of the CA.
 pub(super) fn may_refuse(command: &ClientCommand, state: &State) -> bool {
+    use ClientCommand as Cmd;
     match command {
-        ClientCommand::Submit(submit) => may_refuse_run(submit, state),
-        ClientCommand::SubmitJob(job) => may_refuse_run(&job.submit, state),
-        ClientCommand::Cancel(which) => may_refuse_cancel(which, state),
-        ClientCommand::Retry(which) => may_refuse_retry(which, state),
-        ClientCommand::ApplyPool(settings) => may_refuse_pool(settings, state),
-        ClientCommand::DeletePool { workspace, pool, force } => {
+        Cmd::Submit(submit) => may_refuse_run(submit, state),
+        Cmd::SubmitJob(job) => may_refuse_run(&job.submit, state),
+        Cmd::Cancel(which) => may_refuse_cancel(which, state),
+        Cmd::Retry(which) => may_refuse_retry(which, state),
+        Cmd::ApplyPool(settings) => may_refuse_pool(settings, state),
+        Cmd::DeletePool { workspace, pool, force } => {
             may_refuse_pool_deletion(workspace, pool, *force, state)
         }
-        ClientCommand::AddController { replaces, .. } => replaces.is_some_and(|id| is_last_voter(id, state)),
-        ClientCommand::RemoveController { id } => is_last_voter(*id, state),
-        ClientCommand::EvictNode { node, .. } => state.node(*node).is_none_or(|node| !node.is_ready()),
-        ClientCommand::SetQuota { key, allowance } => is_odd(key, allowance.as_ref()),
-        ClientCommand::SetWorkspace { workspace, .. } => !is_name(workspace),
-        ClientCommand::Keep { workspace, run, .. } => find(state, workspace, run).is_none(),
-        ClientCommand::Hold { workspace, run, .. } => {
-            find(state, workspace, run).is_none_or(|(_, run)| run.ended.is_some())
+        Cmd::AddController { replaces, .. } => replaces.is_some_and(|id| is_last_voter(id, state)),
+        Cmd::RemoveController { id } => is_last_voter(*id, state),
+        Cmd::EvictNode { node, .. } => state.node(*node).is_none_or(|node| !node.is_ready()),
+        Cmd::SetQuota { key, allowance } => is_odd(key, allowance.as_ref()),
+        Cmd::SetWorkspace { workspace, .. } => !is_name(workspace),
+        Cmd::Keep { workspace, run, .. } => find(state, workspace, run).is_none(),
+        Cmd::Hold { workspace: of, run, .. } => {
+            find(state, of, run).is_none_or(|(_, run)| run.ended.is_some())
         }
-        ClientCommand::SetRun { workspace, run, settings } => {
+        Cmd::SetRun { workspace, run, settings } => {
             find(state, workspace, run).is_none_or(|(_, run)| may_refuse_change(run, settings))
         }
-        ClientCommand::DeleteRun { workspace, run } => {
+        Cmd::DeleteRun { workspace, run } => {
             find(state, workspace, run).is_none_or(|(id, run)| run.ended.is_none() || is_needed(id, state))
         }
-        ClientCommand::DrainNode { node, .. } | ClientCommand::DrainNodeWithin { node, .. } => {
-            !can_be_drained(*node, state)
-        }
-        ClientCommand::ResumeNode { node } => may_refuse_resume(*node, state),
-        ClientCommand::DrainPool { workspace, pool, .. }
-        | ClientCommand::ResumePool { workspace, pool }
-        | ClientCommand::SetPoolOptions { workspace, pool, .. } => {
+        Cmd::DrainNode { node, .. } | Cmd::DrainNodeWithin { node, .. } => !can_be_drained(*node, state),
+        Cmd::ResumeNode { node } => may_refuse_resume(*node, state),
+        Cmd::DrainPool { workspace, pool, .. }
+        | Cmd::ResumePool { workspace, pool }
+        | Cmd::SetPoolOptions { workspace, pool, .. } => {
             find_pool(state, workspace, pool).is_none_or(|(_, pool)| pool.deleting)
         }
-        ClientCommand::SetSecret { workspace, name, key, value } => {
+        Cmd::SetSecret { workspace, name, key, value } => {
             may_refuse_secret(workspace, name, key, value, state)
         }
-        ClientCommand::DeleteSecret { workspace, name } => state.secrets().get(workspace, name).is_none(),
-        ClientCommand::Asset(_)
-        | ClientCommand::Rental(_)
-        | ClientCommand::Configure(_)
-        | ClientCommand::Webhook(_)
-        | ClientCommand::ReportAccess(_)
-        | ClientCommand::LimitStorage { .. }
-        | ClientCommand::ReportStorage { .. }
-        | ClientCommand::Track(_)
-        | ClientCommand::Tree(_)
-        | ClientCommand::Lend(_)
-        | ClientCommand::AddEnvironment { .. }
-        | ClientCommand::DeleteEnvironment { .. } => {
+        Cmd::DeleteSecret { workspace, name } => state.secrets().get(workspace, name).is_none(),
+        Cmd::Asset(_)
+        | Cmd::Rental(_)
+        | Cmd::Configure(_)
+        | Cmd::Webhook(_)
+        | Cmd::ReportAccess(_)
+        | Cmd::LimitStorage { .. }
+        | Cmd::ReportStorage { .. }
+        | Cmd::Track(_)
+        | Cmd::Tree(_)
+        | Cmd::Lend(_)
+        | Cmd::AddEnvironment { .. }
+        | Cmd::DeleteEnvironment { .. } => {
             command.asset().is_some_and(|change| super::assets::may_refuse(&change, state))
         }
-        ClientCommand::Requested(request) => may_refuse(&request.command, state),
-        // A machine may lack its token. No machine leaves in a simulation, and there are no users and no renewals of the CA.
-        ClientCommand::ApplyMachinePool(_)
-        | ClientCommand::AddJoinToken { .. }
-        | ClientCommand::RemoveJoinToken { .. }
-        | ClientCommand::JoinMachine(_)
-        | ClientCommand::JoinController { .. }
-        | ClientCommand::RevokeMachine { .. }
-        | ClientCommand::MachineStopped { .. }
-        | ClientCommand::ChangeUser(_)
-        | ClientCommand::Act(_)
-        | ClientCommand::TakeOver
-        | ClientCommand::SetDrain(_)
-        | ClientCommand::SetPoolOrigin { .. }
-        | ClientCommand::SetStallRules { .. }
-        | ClientCommand::RenewAuthority(_)
-        | ClientCommand::EndAuthorityRenewal { .. } => true,
+        Cmd::Requested(request) => may_refuse(&request.command, state),
+        Cmd::ApplyMachinePool(_)
+        | Cmd::AddJoinToken { .. }
+        | Cmd::RemoveJoinToken { .. }
+        | Cmd::JoinMachine(_)
+        | Cmd::JoinController { .. }
+        | Cmd::RevokeMachine { .. }
+        | Cmd::MachineStopped { .. }
+        | Cmd::ChangeUser(_)
+        | Cmd::Act(_)
+        | Cmd::TakeOver
+        | Cmd::SetDrain(_)
+        | Cmd::SetPoolOrigin { .. }
+        | Cmd::SetStallRules { .. }
+        | Cmd::RenewAuthority(_)
+        | Cmd::EndAuthorityRenewal { .. } => true,
     }
 }
 

@@ -29,6 +29,7 @@ fn set<T: Ord>(known: &mut BTreeSet<T>, what: Option<T>, is_in: bool) {
 impl HoldsAreKept {
     /// Notes a request that was accepted.
     fn note(&mut self, command: &ClientCommand, at: &AppliedEntry<'_>) {
+        use ClientCommand as Cmd;
         let find_run = |workspace: &str, name: &str| {
             let found = |state: &State| state.find_run(workspace, name).map(|(run, _)| run);
             found(at.before).or_else(|| found(at.after))
@@ -38,64 +39,58 @@ impl HoldsAreKept {
             found(at.before).or_else(|| found(at.after))
         };
         match command {
-            ClientCommand::Hold { workspace, run, held } => {
-                set(&mut self.runs, find_run(workspace, run), *held);
-            }
-            ClientCommand::DrainNode { node, .. } | ClientCommand::DrainNodeWithin { node, .. } => {
+            Cmd::Hold { workspace, run, held } => set(&mut self.runs, find_run(workspace, run), *held),
+            Cmd::DrainNode { node, .. } | Cmd::DrainNodeWithin { node, .. } => {
                 set(&mut self.nodes, Some(*node), true)
             }
-            ClientCommand::ResumeNode { node } => set(&mut self.nodes, Some(*node), false),
-            ClientCommand::DrainPool { workspace, pool, .. } => {
-                set(&mut self.pools, find_pool(workspace, pool), true);
-            }
-            ClientCommand::ResumePool { workspace, pool } => {
-                set(&mut self.pools, find_pool(workspace, pool), false);
-            }
-            ClientCommand::Requested(request) => self.note(&request.command, at),
-            ClientCommand::Submit(_)
-            | ClientCommand::SubmitJob(_)
-            | ClientCommand::Cancel(_)
-            | ClientCommand::Retry(_)
-            | ClientCommand::ApplyPool(_)
-            | ClientCommand::DeletePool { .. }
-            | ClientCommand::AddController { .. }
-            | ClientCommand::RemoveController { .. }
-            | ClientCommand::SetWorkspace { .. }
-            | ClientCommand::EvictNode { .. }
-            | ClientCommand::SetQuota { .. }
-            | ClientCommand::Keep { .. }
-            | ClientCommand::SetRun { .. }
-            | ClientCommand::DeleteRun { .. }
-            | ClientCommand::SetSecret { .. }
-            | ClientCommand::DeleteSecret { .. }
-            | ClientCommand::Asset(_)
-            | ClientCommand::Rental(_)
-            | ClientCommand::Configure(_)
-            | ClientCommand::Webhook(_)
-            | ClientCommand::ReportAccess(_)
-            | ClientCommand::LimitStorage { .. }
-            | ClientCommand::ReportStorage { .. }
-            | ClientCommand::Track(_)
-            | ClientCommand::Tree(_)
-            | ClientCommand::Lend(_)
-            | ClientCommand::AddEnvironment { .. }
-            | ClientCommand::DeleteEnvironment { .. }
-            | ClientCommand::ApplyMachinePool(_)
-            | ClientCommand::AddJoinToken { .. }
-            | ClientCommand::RemoveJoinToken { .. }
-            | ClientCommand::JoinMachine(_)
-            | ClientCommand::JoinController { .. }
-            | ClientCommand::RevokeMachine { .. }
-            | ClientCommand::MachineStopped { .. }
-            | ClientCommand::ChangeUser(_)
-            | ClientCommand::Act(_)
-            | ClientCommand::TakeOver
-            | ClientCommand::SetDrain(_)
-            | ClientCommand::SetPoolOrigin { .. }
-            | ClientCommand::SetStallRules { .. }
-            | ClientCommand::SetPoolOptions { .. }
-            | ClientCommand::RenewAuthority(_)
-            | ClientCommand::EndAuthorityRenewal { .. } => {}
+            Cmd::ResumeNode { node } => set(&mut self.nodes, Some(*node), false),
+            Cmd::DrainPool { workspace, pool, .. } => set(&mut self.pools, find_pool(workspace, pool), true),
+            Cmd::ResumePool { workspace, pool } => set(&mut self.pools, find_pool(workspace, pool), false),
+            Cmd::Requested(request) => self.note(&request.command, at),
+            Cmd::Submit(_)
+            | Cmd::SubmitJob(_)
+            | Cmd::Cancel(_)
+            | Cmd::Retry(_)
+            | Cmd::ApplyPool(_)
+            | Cmd::DeletePool { .. }
+            | Cmd::AddController { .. }
+            | Cmd::RemoveController { .. }
+            | Cmd::SetWorkspace { .. }
+            | Cmd::EvictNode { .. }
+            | Cmd::SetQuota { .. }
+            | Cmd::Keep { .. }
+            | Cmd::SetRun { .. }
+            | Cmd::DeleteRun { .. }
+            | Cmd::SetSecret { .. }
+            | Cmd::DeleteSecret { .. }
+            | Cmd::Asset(_)
+            | Cmd::Rental(_)
+            | Cmd::Configure(_)
+            | Cmd::Webhook(_)
+            | Cmd::ReportAccess(_)
+            | Cmd::LimitStorage { .. }
+            | Cmd::ReportStorage { .. }
+            | Cmd::Track(_)
+            | Cmd::Tree(_)
+            | Cmd::Lend(_)
+            | Cmd::AddEnvironment { .. }
+            | Cmd::DeleteEnvironment { .. }
+            | Cmd::ApplyMachinePool(_)
+            | Cmd::AddJoinToken { .. }
+            | Cmd::RemoveJoinToken { .. }
+            | Cmd::JoinMachine(_)
+            | Cmd::JoinController { .. }
+            | Cmd::RevokeMachine { .. }
+            | Cmd::MachineStopped { .. }
+            | Cmd::ChangeUser(_)
+            | Cmd::Act(_)
+            | Cmd::TakeOver
+            | Cmd::SetDrain(_)
+            | Cmd::SetPoolOrigin { .. }
+            | Cmd::SetStallRules { .. }
+            | Cmd::SetPoolOptions { .. }
+            | Cmd::RenewAuthority(_)
+            | Cmd::EndAuthorityRenewal { .. } => {}
         }
     }
 }

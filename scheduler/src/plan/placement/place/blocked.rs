@@ -7,7 +7,7 @@ use crate::index::{PoolNodes, Rank};
 use crate::plan::pass::{Plan, ReservedNodes};
 use crate::plan::placement::gang;
 use crate::plan::placement::reservation::{ReservationRequest, StartSearch};
-use crate::plan::placement::timeline::PoolView;
+use crate::plan::placement::timeline::PoolInPass;
 use crate::plan::placement::unplaced::{BlockedGangs, EqualGangs, ScatteredGang};
 use crate::plan::scaling::node_count::elements_per_node;
 use crate::plan::stopping::preempt::Candidate;
@@ -100,7 +100,7 @@ impl<'q> PoolPlacement<'_, 'q> {
         } else {
             vec![growth]
         };
-        let view = PoolView { input: self.input, id: self.id, pool: self.pool, nodes: self.nodes };
+        let view = PoolInPass { input: self.input, id: self.id, pool: self.pool, nodes: self.nodes };
         let start = offers.into_iter().find_map(|growth| {
             let search =
                 StartSearch::new(&self.timeline, view, ReservationRequest { demand, without, growth });

@@ -5,7 +5,7 @@ use crate::command::PlanCommand;
 use crate::ids::Slot;
 use crate::plan::pass::{Plan, ReservedNodes};
 use crate::plan::placement::claims::{LiveClaim, list_claims};
-use crate::plan::placement::timeline::PoolView;
+use crate::plan::placement::timeline::PoolInPass;
 
 impl PoolPlacement<'_, '_> {
     /// Starts, reserves or releases each claim of the pool, and returns whether any run has started.
@@ -19,7 +19,7 @@ impl PoolPlacement<'_, '_> {
                 has_started |= self.start_claimant(claim, plan).is_some();
                 continue;
             }
-            let view = PoolView { input: self.input, id: self.id, pool: self.pool, nodes: self.nodes };
+            let view = PoolInPass { input: self.input, id: self.id, pool: self.pool, nodes: self.nodes };
             match is_usable.then(|| self.timeline.reserve_claim(view, claim)).flatten() {
                 Some(from) => {
                     let nodes: Vec<_> = claim.nodes.iter().map(|(node, _)| *node).collect();
