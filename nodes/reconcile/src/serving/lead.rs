@@ -24,7 +24,7 @@ use tidegate_scheduler::job::{Ending, NodeSpread};
 use tidegate_scheduler::serving::{DeploymentFacts, InstanceFacts, InstancePhase, RecentNeed};
 use tidegate_scheduler::time::Millis;
 use tidegate_scheduler::version::NODE_SPREAD;
-use tidegate_spec::{OnDisconnect, RunPurpose};
+use tidegate_spec::OnDisconnect;
 use tokio::time::Instant;
 
 /// How long a wake-up lasts. A request that waits for an instance repeats it every second.
@@ -240,8 +240,7 @@ async fn admit(
     }
     let mut job = version.pinned.job.clone();
     job.tidegate.on_disconnect = Some(OnDisconnect::Continue);
-    // The pinned job does not get the purpose, because a change of its digest would replace all instances.
-    job.set_purpose(RunPurpose::Endpoint);
+    // This tag also declares the purpose to agents. A property would change the digest that earlier releases stored.
     job.set_tag("tidegate.endpoint", &stored.endpoint.name);
     job.set_tag(tidegate_api::DEPLOYMENT_TAG, &stored.name);
     let mut request = CommandRequest::new(&stored.key.workspace, &name, job);

@@ -2,7 +2,9 @@
 
 use tidegate_spec::{CommandJob, RunPurpose, ServiceKind};
 
-/// How the command of a deployment's instance begins. Releases up to 0.3.0 declared no purpose for it.
+/// The tag with which the controller declares that a run is an instance of an endpoint.
+const ENDPOINT_TAG: &str = "tidegate.endpoint";
+/// How the command of a deployment's instance begins, for a job without that tag.
 const ENDPOINT: &str = "exec tidegate inside serve ";
 /// How the command of a worker of the Python client's executor begins. Clients up to 0.3.0 declare no purpose for it.
 const EXECUTOR: &str = "exec sh \"$AZURE_ML_INPUT_start\" serve ";
@@ -19,7 +21,7 @@ pub(crate) fn resolve_purpose(job: &CommandJob) -> RunPurpose {
 
 fn infer_purpose(job: &CommandJob) -> RunPurpose {
     let mut services = job.services.iter().flatten().filter_map(|(_, service)| service.kind);
-    if job.command.starts_with(ENDPOINT) {
+    if job.tags.contains_key(ENDPOINT_TAG) || job.command.starts_with(ENDPOINT) {
         RunPurpose::Endpoint
     } else if services.any(|kind| kind != ServiceKind::TensorBoard) || waits_for_people(&job.command) {
         RunPurpose::Interactive
@@ -74,6 +76,13 @@ mod tests {
         assert_eq!(resolve_purpose(&build_job("./serve", Some("endpoint"))), RunPurpose::Endpoint);
         assert_eq!(resolve_purpose(&build_job("./repl", Some("interactive"))), RunPurpose::Interactive);
         assert_eq!(resolve_purpose(&build_job("sleep 8h", Some("batch"))), RunPurpose::Batch);
+    }
+
+    #[test]
+    fn an_instance_is_recognised_by_the_tag_of_its_endpoint() {
+        let mut job = build_job("./serve", None);
+        job.set_tag(ENDPOINT_TAG, "shop");
+        assert_eq!(resolve_purpose(&job), RunPurpose::Endpoint);
     }
 
     #[test]
