@@ -135,7 +135,10 @@ fn draw_cluster(random: &mut Random, backfill: Backfill) -> Simulation<ExactDura
         let machine = JoiningMachine { token: id, name, key, capacity, labels: Labels::new() };
         simulation.ask(ClientCommand::JoinMachine(Box::new(machine))).expect("a machine");
     }
+    // A simulation boots only the nodes that it requests, and those that are already coming when it begins.
+    let mut simulation = Simulation::from(simulation.present().clone(), ExactDurations::default());
     simulation.advance_to(Millis::seconds(10));
+    assert!(simulation.state().nodes().all(|(_, node)| node.is_ready()));
     simulation
 }
 
