@@ -1,7 +1,9 @@
 //! Reservations on small random clusters of unequal machines that runs share, compared with an exhaustive search.
 
 use std::collections::{BTreeMap, BTreeSet};
-use tidegate_scheduler::command::{ClientCommand, PoolSettings, QueueOrder, Submit};
+use tidegate_scheduler::command::{
+    ClientCommand, Command, Entry, Observation, PoolSettings, QueueOrder, Submit,
+};
 use tidegate_scheduler::event::{Event, What};
 use tidegate_scheduler::forecast::{DurationModel, Fork, IndexedFork, Simulation};
 use tidegate_scheduler::ids::{ContentId, NodeId, RunId};
@@ -135,8 +137,13 @@ fn draw_cluster(random: &mut Random, backfill: Backfill) -> Simulation<ExactDura
         let machine = JoiningMachine { token: id, name, key, capacity, labels: Labels::new() };
         simulation.ask(ClientCommand::JoinMachine(Box::new(machine))).expect("a machine");
     }
-    // A simulation boots only the nodes that it requests, and those that are already coming when it begins.
-    let mut simulation = Simulation::from(simulation.present().clone(), ExactDurations::default());
+    // A simulation boots only the nodes that it requests, so the agents of the machines attach here.
+    let mut state = simulation.state().clone();
+    let attach = |(node, _)| Command::Observed(Observation::NodeReady { node, incarnation: 1 });
+    let entry = Entry { now: state.now(), wall: state.wall(), commands: state.nodes().map(attach).collect() };
+    state.apply(state.applied() + 1, &entry);
+    let present = IndexedFork::of(Fork::of_state(&state, limits()));
+    let mut simulation = Simulation::from(present, ExactDurations::default());
     simulation.advance_to(Millis::seconds(10));
     assert!(simulation.state().nodes().all(|(_, node)| node.is_ready()));
     simulation
