@@ -112,7 +112,8 @@ pub(crate) fn view(advice: &Advice, audience: &Audience<'_>) -> AdviceView {
     let reason = |blocked: &Blocker| Reason {
         text: audience.describe(blocked),
         hint: audience.adapt_hint(blocked).map(|hint| hint.text),
-        action: audience.adapt_hint(blocked).and_then(|hint| hint.action).map(|action| json!(action)),
+        // Programs of earlier releases get the action whatever their role, and the portal disables its button.
+        action: blocked.hint().and_then(|hint| hint.action).map(|action| json!(action)),
         details: json!(blocked),
     };
     let suggestion = |suggestion: &Suggestion| SuggestionView {
