@@ -51,7 +51,7 @@ def test_java_compiles_and_submits(generate, printed_by):
     # The generator's archive has all libraries of the client but this annotation, so the test needs no registry of Maven.
     write("Generated.java", "package javax.annotation; public @interface Generated { String value(); String comments(); }")
     sources = [*Path().glob("*.java"), *Path("java/src/main").rglob("*.java")]
-    libraries = f"classes:{CLIENTS['generator']()}"
+    libraries = f"classes:{CLIENTS['fetch_generator']()}"
     quickly = [f"-J{option}" for option in CLIENTS["SHORT_RUN"]]
     subprocess.check_call(["javac", *quickly, "-proc:none", "-cp", libraries, "-d", "classes", *sources])
     assert printed_by("java", "-cp", libraries, "Hello") == PRINTED["java"]

@@ -218,7 +218,7 @@ impl RunHistory {
         Ok(())
     }
 
-    /// The newest log entry that has an event in this history, or that was [marked](Self::mark); 0 if there is none.
+    /// The newest log entry that has an event in this history, or that was [marked](Self::mark_applied); 0 if there is none.
     pub fn applied_index(&self) -> u64 {
         self.writer().applied.index
     }

@@ -144,7 +144,7 @@ pub(super) fn attempt(row: &Row<'_>) -> rusqlite::Result<AttemptRow> {
     })
 }
 
-/// The columns that [`event`] reads.
+/// The columns that [`read_event`] reads.
 pub(super) const EVENT_COLUMNS: &str = "log_index, position, wall, what";
 
 /// Reads an event, with its number within its log entry.
