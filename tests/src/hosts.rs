@@ -5,7 +5,7 @@
 //! # fn example() -> anyhow::Result<()> {
 //! use tidegate_tests::hosts::TestMachines;
 //!
-//! let Some(machines) = TestMachines::installed("the_name_of_the_test", &["c1", "w1"])? else { return Ok(()) };
+//! let Some(machines) = TestMachines::start_installed("the_name_of_the_test", &["c1", "w1"])? else { return Ok(()) };
 //! let worker = machines.get("w1")?;
 //! worker.run("echo kept > /root/note")?;
 //! worker.lose_power()?;

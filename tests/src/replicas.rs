@@ -5,7 +5,7 @@
 //! # fn example() -> anyhow::Result<()> {
 //! use tidegate_tests::{Replicas, wait};
 //!
-//! let mut replicas = Replicas::found(3)?;
+//! let mut replicas = Replicas::create(3)?;
 //! replicas.start_all()?;
 //! let leader = replicas.leader()?;
 //! replicas.kill(leader.at)?;
