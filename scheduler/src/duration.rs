@@ -27,6 +27,19 @@ pub fn rounded_span(seconds: f64) -> String {
     }
 }
 
+/// Formats a duration without rounding it to one unit, as files and flags spell it: `1d12h`.
+pub(crate) fn format_exact(millis: u64) -> String {
+    let mut seconds = millis.div_ceil(1000);
+    let mut text = String::new();
+    for (name, unit) in [('d', DAY), ('h', HOUR), ('m', MINUTE), ('s', 1)] {
+        if seconds >= unit {
+            text += &format!("{}{name}", seconds / unit);
+            seconds %= unit;
+        }
+    }
+    if text.is_empty() { "0s".to_owned() } else { text }
+}
+
 /// Milliseconds in one unit, for a sentence: `3 minutes`.
 pub(crate) fn format_span(millis: u64) -> String {
     let seconds = millis / 1000;

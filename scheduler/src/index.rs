@@ -1,16 +1,20 @@
 //! The planner's index: derived from the state on every replica, from what `apply` touched.
 
 mod demands;
+mod lane;
+mod lane_order;
 mod needs;
 mod nodes;
 mod queue;
-mod team_order;
+mod shapes;
 
 pub(crate) use demands::{DemandBounds, DemandClass, Demands};
+pub use lane::Lane;
 pub(crate) use needs::NeedCounts;
 pub use nodes::PoolNodes;
 pub(crate) use nodes::{Nodes, TakenCapacity};
-pub use queue::{Queue, Rank, Ranked, ShapeQueue};
+pub use queue::Queue;
+pub use shapes::{Rank, Ranked, ShapeQueue};
 
 use crate::ids::{FNV_OFFSET, NodeId, PoolId, RunId, fnv1a};
 use crate::page_map::PageMap;
@@ -19,6 +23,7 @@ use crate::state::apply::IndexUpdate;
 use crate::state::pools::Pool;
 use crate::state::runs::Run;
 use crate::time::Millis;
+use lane::LaneKey;
 use std::collections::{BTreeMap, BTreeSet};
 
 /// The queued runs by pool and demand, and the nodes by pool and free capacity.
@@ -142,7 +147,7 @@ impl Index {
             return;
         };
         let queue = self.queues.entry(run.pool).or_default();
-        queue.set(id, run, order);
+        queue.set(LaneKey::of(state, id, run), id, run, order);
         if queue.is_empty() {
             self.queues.remove(&run.pool);
         }
@@ -152,15 +157,7 @@ impl Index {
     fn remove_from_queue(&mut self, id: RunId, from: PoolId, state: &State) {
         let order = state.pool(from).map(|pool| pool.settings.order);
         if let (Some(run), Some(order), Some(queue)) = (state.run(id), order, self.queues.get_mut(&from)) {
-            queue.remove(id, run, order);
-            // A move can give a run the team of its home or take it away, so the run may be queued under another team.
-            let demand = run.demand();
-            let is_other = |team: &&str| *team != run.team() && queue.shape(team, &demand).is_some();
-            for team in queue.teams().filter(is_other).map(Box::from).collect::<Vec<Box<str>>>() {
-                let mut before = run.clone();
-                before.terms.get_or_insert_default().team = Some(team);
-                queue.remove(id, &before, order);
-            }
+            queue.remove_moved(id, run, order);
             if queue.is_empty() {
                 self.queues.remove(&from);
             }

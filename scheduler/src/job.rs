@@ -85,9 +85,35 @@ pub struct JobSettings {
     /// GPU model of a VM size.
     #[serde(default)]
     pub matching_pools: Vec<PoolId>,
+    /// The [class](crate::policy::PoolOptions::classes) of the pool whose defaults, limits and quota apply to the run.
+    #[serde(default)]
+    pub class: Option<String>,
+    /// Whether the run is an interactive session, of which a quota may allow fewer than of other runs.
+    #[serde(default)]
+    pub is_session: bool,
+    /// What the job states itself, and so does not take from the defaults of its pool.
+    #[serde(default)]
+    pub stated: StatedSettings,
+}
+
+/// The settings that a job states, where [`Submit`] cannot tell them from its defaults.
+#[derive(Clone, Copy, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
+#[non_exhaustive]
+pub struct StatedSettings {
+    /// The time limit in the specification, which the core cannot read. 0 means that the run must have none.
+    pub time_limit: Option<Millis>,
+    /// Whether the job states its priority. Any priority other than 50 counts as stated.
+    pub priority: bool,
+    /// Whether the job states that it is preemptible.
+    pub preemptible: bool,
 }
 
 impl JobSettings {
+    /// Returns the time limit of the run's attempts, as far as the core knows it. 0 means that there is none.
+    pub fn find_time_limit(&self) -> Option<Millis> {
+        self.attempts.time_limit.or(self.stated.time_limit)
+    }
+
     /// Lets the queue group runs by the machines that they can use. It is 0 if any will do.
     pub(crate) fn requirement_hash(&self) -> u64 {
         let of_labels = requirement_hash(&self.require);

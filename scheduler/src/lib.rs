@@ -54,7 +54,7 @@
 //! | names | stability |
 //! |---|---|
 //! | [`Core`], [`Member`], [`Loaded`], [`Limits`], [`Input`], [`Effect`], [`Outcome`], [`Refusal`] | stable within a major version; minor versions may add variants to enums |
-//! | [`command`], [`job`], [`message`], [`event`], [`ids`], [`resources`], [`policy`], [`stall`], [`gpus`], [`allowance`], [`machine`], [`access`], [`asset`], [`authority`], [`time`] | inputs and outputs: the same |
+//! | [`command`], [`job`], [`message`], [`event`], [`ids`], [`resources`], [`policy`], [`stall`], [`gpus`], [`allowance`], [`run_quota`], [`run_rules`], [`machine`], [`access`], [`asset`], [`authority`], [`time`] | inputs and outputs: the same |
 //! | [`consensus::Restored`], [`consensus::Persist`], [`consensus::ConsensusError`] | data on disk: the same |
 //! | [`State`] and what its methods return, [`forecast::Fork`], [`forecast::explain`], [`forecast::dry_run`] | the same |
 //! | [`plan`], [`packing`], [`index`], [`demand`], [`duration`], [`record`], [`rental`], [`tree`], [`node_monitor`], [`leader_view`], [`version`], [`controllers`], [`page_map`], [`sorting`], [`mutants`], [`stored`], the rest of [`consensus`] and [`forecast`] | may change in any version |
@@ -75,7 +75,8 @@
 //! |---|---|---|
 //! | a job | [`job::JobSettings`] | [`command::ClientCommand::SubmitJob`] |
 //! | a pool | `policy::PoolOptions` | `ClientCommand::SetPoolOptions` |
-//! | quota, or anything else | a new type, added with the first such setting | a new command of its own |
+//! | quota on what runs hold | [`run_quota::RunQuotaChange`] | [`command::ClientCommand::SetRunQuota`] |
+//! | anything else | a new type, added with the first such setting | a new command of its own |
 //!
 //! ## Structs that you only read
 //!
@@ -119,6 +120,8 @@ pub mod record;
 pub mod refusal;
 pub mod rental;
 pub mod resources;
+pub mod run_quota;
+pub mod run_rules;
 pub mod serving;
 pub mod sorting;
 pub mod stall;

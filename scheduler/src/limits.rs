@@ -153,6 +153,12 @@ pub mod agreed {
     pub const VCPU: u64 = 1 << 40;
     /// The highest weight of a quota account.
     pub const WEIGHT: u32 = 1000;
+    /// The maximum number of scopes with a quota on what runs hold. Every start and end of an attempt visits all of them.
+    pub const QUOTA_SCOPES: u64 = 1000;
+    /// The maximum number of declared teams of a workspace.
+    pub const TEAMS: u64 = 1000;
+    /// The maximum number of classes of a pool.
+    pub const CLASSES: u64 = 64;
     /// The maximum number of nodes of a pool.
     pub const INSTANCES: u32 = 100_000;
     /// The first pause after a VM could not be created. It doubles with each further failure.

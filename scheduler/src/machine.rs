@@ -57,9 +57,14 @@ pub struct JoiningMachine {
 pub fn fulfils(labels: &Labels, required: &Labels) -> bool {
     required.iter().all(|(name, wanted)| match labels.get(name) {
         None => false,
-        Some(value) if name == GPU_LABEL => value.to_lowercase().contains(&wanted.to_lowercase()),
+        Some(value) if name == GPU_LABEL => matches_gpu_model(value, wanted),
         Some(value) => value == wanted,
     })
+}
+
+/// Returns whether the GPU model that a machine reports is the one that a job or a quota names.
+pub fn matches_gpu_model(reported: &str, wanted: &str) -> bool {
+    reported.to_lowercase().contains(&wanted.to_lowercase())
 }
 
 /// Hashes the required labels, so that the queue can group runs by them. Only an empty requirement hashes to 0.

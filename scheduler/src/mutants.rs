@@ -256,6 +256,24 @@ pub enum Mutant {
     ForgetClaim,
     /// A reservation begins only when a node is empty.
     ReserveEmptyNodes,
+    /// The planner starts runs beyond the quota on what runs hold, and `apply` does not check it.
+    IgnoreRunQuota,
+    /// The planner checks the quota on what runs hold, but `apply` does not check it again.
+    SkipRunQuotaCheck,
+    /// An attempt that has ended still counts against the quota on what runs hold.
+    KeepRunCharge,
+    /// The people of a team are served by the age of their runs, not by their shares.
+    IgnorePeople,
+    /// A team does not get its guarantee back from borrowers.
+    NeverReclaim,
+    /// Attempts within their team's guarantee are stopped for other teams.
+    PreemptOwners,
+    /// `preemptible: false` protects an attempt beyond its team's guarantee.
+    ProtectGuests,
+    /// Runs without GPUs take the CPUs and memory that a node's GPUs need.
+    StrandGpus,
+    /// Every user is exempt from the limits of pools.
+    SkipPoolLimits,
     /// A reservation bars all of its nodes, not only the resources that it needs.
     ReserveWholeNodes,
     /// A forecast expects attempts to end after half of their remaining time.
@@ -264,7 +282,7 @@ pub enum Mutant {
 
 impl Mutant {
     /// All mutants, in order of declaration.
-    pub const ALL: [Mutant; 128] = [
+    pub const ALL: [Mutant; 137] = [
         Mutant::DropFence,
         Mutant::AcknowledgeBeforeSync,
         Mutant::SkipRefund,
@@ -391,6 +409,15 @@ impl Mutant {
         Mutant::RetryAllTrials,
         Mutant::ForgetClaim,
         Mutant::ReserveEmptyNodes,
+        Mutant::IgnoreRunQuota,
+        Mutant::SkipRunQuotaCheck,
+        Mutant::KeepRunCharge,
+        Mutant::IgnorePeople,
+        Mutant::NeverReclaim,
+        Mutant::PreemptOwners,
+        Mutant::ProtectGuests,
+        Mutant::StrandGpus,
+        Mutant::SkipPoolLimits,
         Mutant::ReserveWholeNodes,
         Mutant::ForecastEarlyEnds,
     ];

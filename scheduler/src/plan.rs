@@ -29,12 +29,14 @@ pub(crate) use moves::run_moves::find_dedicated_pools;
 #[doc(hidden)]
 pub use pass::PlanInput as Situation;
 pub use pass::{DrainMode, Plan, PlanInput, REPLAN_INTERVAL, ReservedNodes};
+pub(crate) use placement::constraints::PoolConstraints;
 use placement::place::{PoolPlacement, QueuedPool};
 use placement::running_limit::RunningLimits;
 pub(crate) use placement::running_limit::find_reserved_gang;
 use placement::timeline::PoolInPass;
 use placement::unplaced::Unplaced;
-pub(crate) use queue::team_share::share_with;
+pub(crate) use queue::queue_walk::QueueWalk;
+pub(crate) use queue::shares::PoolShares;
 pub(crate) use scaling::node_count::{elements_on, elements_per_node};
 use scaling::pool_growth::{Growth, PoolsView};
 use scaling::scale::ScaledPool;
@@ -63,6 +65,7 @@ pub(crate) fn plan_ahead(
     let mut requests = Vec::new();
     let mut limits = RunningLimits::default();
     let mut growth = Growth::of(input);
+    let mut run_quota = input.state.copy_quota_for_plan(input.moment());
     quota::over_quota::shed(input, &mut plan);
     quota::over_quota::enforce_caps(input, index, &mut plan);
     quota::over_quota::shed_unpaid(input, index, &mut plan);
@@ -83,9 +86,11 @@ pub(crate) fn plan_ahead(
         if let Some(queue) = queues.get(id).filter(|_| !pool.deleting) {
             queue::band_promotion::promote(input, queue, &mut plan);
             let open = u32::try_from(growth.nodes(*id, pool)).unwrap_or(u32::MAX);
-            let queued = QueuedPool { id: *id, pool, queue, growth: open };
+            let constraints = PoolConstraints::find(input, *id, &run_quota);
+            let queued = QueuedPool { id: *id, pool, queue, growth: open, constraints };
             unplaced = PoolPlacement::new(input, queued, nodes, &mut taken, limit).place(&mut plan);
-            unplaced = unplaced.within(input.state, limit, !plan.unfinished.contains(id));
+            unplaced = unplaced.within(input, pool, limit, !plan.unfinished.contains(id));
+            unplaced.hand_over_quota(input, pool, &mut run_quota, &mut plan);
             let pools = PoolsView { queues, nodes };
             moves::fallback::fall_back(input, *id, pool, pools, &unplaced, &mut growth, &mut plan);
         }

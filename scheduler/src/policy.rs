@@ -1,8 +1,10 @@
 //! Scheduling settings of pools and runs, as clients set them.
 
 use crate::resources::{Tier, VmSize};
+use crate::run_rules::RunRules;
 use crate::time::Millis;
 use serde::{Deserialize, Serialize};
+use std::collections::BTreeMap;
 
 /// How a pool shares its nodes. By default short runs are backfilled, and no run is stopped for another.
 #[derive(Clone, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
@@ -25,6 +27,12 @@ pub struct PoolOptions {
     /// How long a run waits before it may move to one of the pool's [fallbacks](PoolPolicy::fallbacks).
     #[serde(default)]
     pub fallback_after: Millis,
+    /// The defaults and limits for runs. A change affects later submissions, and not the runs that are queued already.
+    #[serde(default)]
+    pub rules: RunRules,
+    /// Named sets of defaults and limits that a job can [choose](crate::job::JobSettings::class) instead.
+    #[serde(default)]
+    pub classes: BTreeMap<String, RunRules>,
 }
 
 impl PoolOptions {

@@ -151,6 +151,8 @@ pub enum Refusal {
     SignsInAtIssuer(String),
     #[error("in this workspace, user {user} works only for these teams: {own}{hint}", hint = self.ending())]
     OtherTeam { user: String, own: String },
+    #[error("user {user} is no member of team {team}, and may not submit for it{hint}", hint = self.ending())]
+    NotInTeam { user: String, team: String },
     #[error("the cluster would have no owner without {0}{hint}", hint = self.ending())]
     LastOwner(String),
     #[error("the cluster's authority is being renewed already{hint}", hint = self.ending())]

@@ -22,6 +22,7 @@ pub mod pools;
 pub mod quota;
 pub mod rentals;
 mod restore;
+pub mod run_quota;
 pub mod runs;
 pub mod scarce;
 pub mod secrets;
@@ -29,6 +30,7 @@ mod settings;
 pub mod snapshot;
 pub mod spans;
 mod stalls;
+pub mod teams;
 pub mod trees;
 pub mod typical;
 pub mod usage;
@@ -36,7 +38,7 @@ pub mod users;
 pub mod webhooks;
 pub mod workspaces;
 
-use crate::command::{ClusterDrain, Outcome};
+use crate::command::{ClusterDrain, Outcome, QueueOrder};
 use crate::controllers::{Controller, ControllerCard, DesiredRole};
 pub use crate::ids::DEFAULT_WORKSPACE;
 use crate::ids::{ControllerId, Fence, NodeId, PoolId, RequestKey, RunId, WorkspaceId};
@@ -129,6 +131,12 @@ pub struct State {
     pub(crate) guests: PageMap<RunId, guests::Guest>,
     #[serde(default)]
     pub(crate) claims: PageMap<RunId, claims::PreemptionClaim>,
+    #[serde(default)]
+    pub(crate) run_quota: run_quota::RunQuotas,
+    #[serde(default)]
+    pub(crate) teams: teams::DeclaredTeams,
+    #[serde(default)]
+    pub(crate) gpu_usage: usage::GpuUsageByMonth,
 }
 
 impl State {
@@ -267,6 +275,11 @@ impl State {
         let open = |pool: &Pool| pool.workspace == workspace && !pool.deleting && !pool.is_serverless();
         let named = self.find_pool(workspace, "default").filter(|(_, pool)| open(pool));
         named.or_else(|| self.pools.iter().find(|(_, pool)| open(pool)))
+    }
+
+    /// Returns the order of a pool that is created now without a stated one.
+    pub fn default_order(&self) -> QueueOrder {
+        if self.version >= version::SHARED_POOLS { QueueOrder::People } else { QueueOrder::Fair }
     }
 
     /// The pool that comes first in planning. It changes with time, so that no pool is always last.

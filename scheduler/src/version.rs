@@ -212,6 +212,9 @@ pub const HOME_POOLS: u32 = 5;
 /// From this version on, what a preemption frees is reserved for the run that it was freed for.
 pub const CLAIMS: u32 = 5;
 
+/// Adds quota on what runs hold, fair share between people, declared teams, and the defaults, limits and classes of pools.
+pub const SHARED_POOLS: u32 = 5;
+
 /// The highest version that this build supports. It supports all earlier ones, too.
 pub const NEWEST: u32 = 5;
 

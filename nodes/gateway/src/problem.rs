@@ -278,7 +278,7 @@ impl From<Refusal> for ApiError {
             TokenExists { .. } => (409, "token-exists", "The name of the token is taken"),
             UnknownToken { .. } => (404, "unknown-token", "There is no such token"),
             SignsInAtIssuer(_) => (409, "signs-in-at-issuer", "The issuer manages the user"),
-            OtherTeam { .. } => (403, "other-team", "The user is not in the team"),
+            OtherTeam { .. } | NotInTeam { .. } => (403, "other-team", "The user is not in the team"),
             TokenInUse => (409, "token-in-use", "The token is taken"),
             BadUnixUser(_) => (400, "bad-name", "The name is not usable"),
             NotTheOwner { what, .. } => (403, ownership_code(what), "It belongs to another user"),

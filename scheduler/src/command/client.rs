@@ -13,6 +13,7 @@ use crate::ids::{ContentId, ControllerId, NodeId, RunId};
 use crate::job::{Job, RunSetting, Submit};
 use crate::machine::{JoinToken, JoiningMachine};
 use crate::policy::PoolOptions;
+use crate::run_quota::{RunQuotaChange, TeamChange};
 use crate::stall::StallRules;
 use crate::time::{Millis, WallMicros};
 use serde::{Deserialize, Serialize};
@@ -235,6 +236,10 @@ pub enum ClientCommand {
         workspace: String,
         bytes: u64,
     },
+    /// Sets or removes a quota on what runs hold. Lowering one stops no run.
+    SetRunQuota(Box<RunQuotaChange>),
+    /// Declares, changes or deletes a team.
+    ChangeTeam(Box<TeamChange>),
 }
 
 /// A drain that is part of the state, unlike that of a server that is stopping.
@@ -295,6 +300,8 @@ impl ClientCommand {
             | ClientCommand::SetWorkspace { .. }
             | ClientCommand::EvictNode { .. }
             | ClientCommand::SetQuota { .. }
+            | ClientCommand::SetRunQuota(_)
+            | ClientCommand::ChangeTeam(_)
             | ClientCommand::Lend(_)
             | ClientCommand::Keep { .. }
             | ClientCommand::Hold { .. }

@@ -1,15 +1,48 @@
 //! Since which machine version all controllers can read a command.
 
-use super::ClientCommand;
+use super::{ClientCommand, PoolSettings, QueueOrder, RentalCommand, TreeCommand};
 use crate::access::{Act, UserChange};
-use crate::job::{JobSettings, RunSetting};
+use crate::job::{Job, JobSettings, RunSetting, StatedSettings};
 use crate::machine::Admits;
 use crate::version;
 
 impl ClientCommand {
     /// The first machine version in which all controllers can read this command.
     pub fn since(&self) -> u32 {
+        let has_new_order = self.find_pool_settings().is_some_and(|pool| pool.order == QueueOrder::People);
+        if has_new_order { version::SHARED_POOLS } else { self.find_version_of_variant() }
+    }
+
+    fn find_pool_settings(&self) -> Option<&PoolSettings> {
         match self {
+            ClientCommand::ApplyPool(settings) | ClientCommand::ApplyMachinePool(settings) => Some(settings),
+            ClientCommand::Rental(command) => match &**command {
+                RentalCommand::ApplyPool { settings, .. } => Some(settings),
+                _ => None,
+            },
+            _ => None,
+        }
+    }
+
+    /// Removes the settings of a job that matter only to quota and defaults of [`version::SHARED_POOLS`]. Before that
+    /// version there are none, so the job means the same without them.
+    pub(crate) fn drop_sharing_hints(&mut self) {
+        let job: &mut Job = match self {
+            ClientCommand::Requested(request) => return request.command.drop_sharing_hints(),
+            ClientCommand::SubmitJob(job) => job,
+            ClientCommand::Tree(command) => match &mut **command {
+                TreeCommand::Step { job, .. } => job,
+                _ => return,
+            },
+            _ => return,
+        };
+        job.settings.is_session = false;
+        job.settings.stated = StatedSettings::default();
+    }
+
+    fn find_version_of_variant(&self) -> u32 {
+        match self {
+            ClientCommand::SetRunQuota(_) | ClientCommand::ChangeTeam(_) => version::SHARED_POOLS,
             ClientCommand::Submit(_)
             | ClientCommand::Cancel(_)
             | ClientCommand::Retry(_)
@@ -76,7 +109,9 @@ impl ClientCommand {
 }
 
 fn job_since(settings: &JobSettings) -> u32 {
+    let has_hints = settings.is_session || settings.stated != StatedSettings::default();
     let features = [
+        (has_hints || settings.class.is_some(), version::SHARED_POOLS),
         (!settings.matching_pools.is_empty(), version::HOME_POOLS),
         (settings.stall_rules.is_some(), version::STALLS),
         (settings.spread.is_some(), version::NODE_SPREAD),

@@ -15,6 +15,8 @@ pub enum QueueOrder {
     Fair,
     /// By priority, then by submission, across all teams.
     Strict,
+    /// As `Fair`, but within a team the user with the lowest share comes first. One user's runs keep their order.
+    People,
 }
 
 /// Limits on the runs of a workspace. Absent limits do not apply.

@@ -20,7 +20,10 @@ impl Core {
     }
 
     /// Converts a client's command to a form that every controller can read, or refuses it.
-    pub(super) fn readable_by_all(&self, command: ClientCommand) -> Result<ClientCommand, Refusal> {
+    pub(super) fn readable_by_all(&self, mut command: ClientCommand) -> Result<ClientCommand, Refusal> {
+        if self.state.version() < version::SHARED_POOLS {
+            command.drop_sharing_hints();
+        }
         if self.state.version() >= command.since() || mutants::is(Mutant::LogTooEarly) {
             return Ok(command);
         }

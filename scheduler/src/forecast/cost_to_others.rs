@@ -74,7 +74,7 @@ fn first_waiting(present: &IndexedFork, id: RunId, changes: &[Change]) -> BTreeS
     });
     let pool = other.map_or(run.pool, |(pool, _)| pool);
     let Some(queue) = present.index.queue(pool) else { return BTreeSet::new() };
-    let heads = queue.orders().flat_map(|(_, order)| order.runs().take(COMPARED + 1));
+    let heads = queue.lanes().flat_map(|lane| lane.order().runs().take(COMPARED + 1));
     let mut ranks: Vec<Rank> = heads.map(|(rank, _)| rank).filter(|rank| rank.run() != id).collect();
     ranks.sort_unstable();
     ranks.iter().take(COMPARED).map(Rank::run).collect()

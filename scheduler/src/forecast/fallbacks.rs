@@ -44,6 +44,8 @@ pub(super) fn write_obstacle(
         MoveObstacle::Labels => {
             ", whose VMs were not known to have the GPU model or labels that it requires when it was submitted"
         }
+        MoveObstacle::Limits => ", whose limits for runs it exceeds",
+        MoveObstacle::Quota => ", where a quota would keep it from starting",
         MoveObstacle::Full => ", which has no free capacity for it and can get no node",
     };
     write!(f, "it cannot move to pool {}{why}", pools.join(" or "))

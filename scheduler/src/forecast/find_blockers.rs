@@ -9,7 +9,7 @@ use super::workspace_view::pool_name;
 use crate::command::{After, DependsOn, PoolSettings, QuotaKey};
 use crate::ids::{NodeId, PoolId, RunId};
 use crate::index::PoolNodes;
-use crate::plan::{DrainMode, behind_at, elements_per_node, find_dedicated_pools, share_with};
+use crate::plan::{DrainMode, PoolShares, behind_at, elements_per_node, find_dedicated_pools};
 use crate::policy::Topology;
 use crate::resources::{Need, Resources, Tier};
 use crate::state::State;
@@ -144,7 +144,7 @@ fn team_shares(present: &IndexedFork, run: &Run, pool: &Pool) -> Blocker {
     let teams: BTreeSet<&str> = queue.chain(pool.teams.keys().map(|team| &**team)).collect();
     let input = present.fork.plan_input();
     let share = |team: &str| {
-        let Ratio { over, under } = share_with(&input, pool, team, 0);
+        let Ratio { over, under } = PoolShares::new(&input, pool).find_team_share(team, 0);
         over / under.max(1)
     };
     let mut shares: Vec<(u128, &str)> = teams.into_iter().map(|team| (share(team), team)).collect();

@@ -107,7 +107,7 @@ impl IndexedFork {
             let order = self.state().pool(run.pool)?.settings.order;
             let queue = self.index.queue(run.pool)?;
             let (ahead, waiting) = queue.position(Rank::of(id, run, order));
-            Some(QueuePosition { ahead, waiting, by_share: false })
+            Some(QueuePosition { ahead, waiting, ..QueuePosition::default() })
         });
         found.unwrap_or_default()
     }

@@ -1,12 +1,8 @@
-//! The position of a run in the queue of its pool: teams take turns by their shares, as in the planner.
+//! The position of a run in the queue of its pool: teams and people take turns by their shares, as in the planner.
 
-use crate::command::QueueOrder;
 use crate::ids::RunId;
-use crate::index::{Index, Rank};
-use crate::plan::PlanInput;
-use crate::plan::share_with;
-use std::cmp::Reverse;
-use std::collections::BinaryHeap;
+use crate::index::{Index, Lane, Rank};
+use crate::plan::{PlanInput, QueueWalk};
 
 /// After this many starts the rest is counted by rank.
 const STARTS: u64 = 100_000;
@@ -20,6 +16,8 @@ pub(super) struct QueuePosition {
     pub(super) waiting: u64,
     /// A run of another team comes first only because its team has a lower share.
     pub(super) by_share: bool,
+    /// A run of a team mate comes first only because that person has a lower share.
+    pub(super) by_person: bool,
 }
 
 /// The position of a run; `None` if it is in no queue.
@@ -30,41 +28,43 @@ pub(super) fn position(input: &PlanInput<'_>, index: &Index, id: RunId) -> Optio
     let queue = index.queue(run.pool)?;
     let own = Rank::of(id, run, pool.settings.order);
     let (by_rank, waiting) = queue.position(own);
-    if pool.settings.order == QueueOrder::Strict || queue.teams().len() < 2 {
-        return Some(QueuePosition { ahead: by_rank, waiting, by_share: false });
-    }
-    // The next run of each team, with the starts that it has left.
-    let mut turns = BinaryHeap::new();
-    let mut later_runs = Vec::new();
-    for (at, (team, order)) in queue.orders().enumerate() {
-        let share = share_with(input, pool, team, 0);
-        // Runs of a lower band never come first.
-        let mut runs = order.runs().take_while(move |(rank, _)| rank.band() <= own.band());
-        turns.extend(runs.next().map(|(rank, starts)| Reverse((rank.band(), share, rank, starts, at))));
-        later_runs.push(runs);
-    }
-    let mut turns_taken = vec![0; later_runs.len()];
-    let mut position = QueuePosition { ahead: 0, waiting, by_share: false };
-    while let Some(Reverse((_, mut share, rank, starts, at))) =
-        turns.pop().filter(|_| position.ahead < STARTS)
-    {
+    // Each lane is a part, with the starts that its next run has left. Runs of a lower band never come first.
+    let lanes = queue.lanes().filter_map(|lane| {
+        let mut runs = lane.order().runs().take_while(move |(rank, _)| rank.band() <= own.band());
+        let (rank, starts) = runs.next()?;
+        Some((lane, rank, (starts, runs)))
+    });
+    let mut walk = QueueWalk::new(input, pool, lanes);
+    let mut position = QueuePosition { waiting, ..QueuePosition::default() };
+    while let Some((lane, rank, (starts, mut runs))) = walk.next().filter(|_| position.ahead < STARTS) {
         if rank == own {
             return Some(position);
         }
-        if turns.is_empty() {
-            // Only the run's own team is left, whose runs start by rank.
-            let (_, order) = queue.orders().nth(at)?;
-            position.ahead += order.starts_before(own) - turns_taken[at];
+        if walk.is_last_person() {
+            // Only the run's own person is left, whose runs start by rank.
+            let count_ahead = |(lane, rank, (starts, _)): (&Lane, Rank, (u64, _))| {
+                let before = |rank| lane.order().starts_before(rank);
+                if rank < own {
+                    before(own) - before(rank) - lane.order().starts_of(rank) + starts
+                } else {
+                    0
+                }
+            };
+            let rest = std::iter::from_fn(|| walk.next());
+            position.ahead +=
+                [(lane, rank, (starts, runs))].into_iter().chain(rest).map(count_ahead).sum::<u64>();
             return Some(position);
         }
-        turns_taken[at] += 1;
         position.ahead += 1;
-        position.by_share |= rank > own;
+        position.by_share |= rank > own && lane.team() != run.team();
+        position.by_person |= rank > own && lane.team() == run.team();
         let started = state.run(rank.run())?;
-        let millionths = started.need.on(pool.capacity()).dominant_part(pool.capacity());
-        share.over += u128::from(millionths) * u128::from(started.members()) * 1000;
-        let next = if starts > 1 { Some((rank, starts - 1)) } else { later_runs[at].next() };
-        turns.extend(next.map(|(rank, starts)| Reverse((rank.band(), share, rank, starts, at))));
+        walk.charge(
+            started.need.on(pool.capacity()).dominant_part(pool.capacity()) * u64::from(started.members()),
+        );
+        if let Some((rank, starts)) = if starts > 1 { Some((rank, starts - 1)) } else { runs.next() } {
+            walk.push(lane, rank, (starts, runs));
+        }
     }
     Some(QueuePosition { ahead: position.ahead.max(by_rank), ..position })
 }

@@ -7,7 +7,7 @@ use crate::policy::{Band, Topology};
 use crate::resources::{Need, Resources};
 use crate::time::Millis;
 
-/// One demand of a team, or several of one class.
+/// One demand of a lane, or several of one class.
 pub(crate) type Demands = KdBranch<DemandBounds>;
 
 /// The attributes of a demand that cannot be ordered by size. Each class has its own tree.

@@ -29,8 +29,11 @@ pub fn youngest_stuck(state: &State, waits: impl Iterator<Item = (Fence, RunId)>
             let Some(run) = state.run(*id).filter(|run| run.ended.is_none()) else { return true };
             let demand = (run.pool, run.need, run.members());
             let fits = || no_room(state, run.pool, run.need, run.members(), &kept).is_none();
+            let has_quota = || state.allows_start_after(*id, None, &|fence| !stuck.contains_key(&fence));
             run.elements.placed().any(|(_, fence)| !stuck.contains_key(&fence))
-                || (run.elements.counts().waiting > 0 && *has_capacity.entry(demand).or_insert_with(fits))
+                || (run.elements.counts().waiting > 0
+                    && *has_capacity.entry(demand).or_insert_with(fits)
+                    && has_quota())
         };
         let free = stuck.iter().filter(|(_, runs)| runs.iter().any(&mut can_end));
         let free: Vec<Fence> = free.map(|(fence, _)| *fence).collect();

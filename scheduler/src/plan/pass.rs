@@ -23,7 +23,7 @@ pub struct PlanInput<'a> {
 
 impl PlanInput<'_> {
     /// The moment for which quota is computed.
-    pub(super) fn moment(&self) -> Now {
+    pub(crate) fn moment(&self) -> Now {
         Now { time: self.now, wall: self.wall }
     }
 }

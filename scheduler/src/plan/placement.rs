@@ -1,6 +1,7 @@
 //! Places queued runs on ready nodes, and reserves capacity for those that must wait.
 
 pub(super) mod claims;
+pub(super) mod constraints;
 pub(super) mod excluded_nodes;
 pub(super) mod gang;
 pub(super) mod node_timeline;

@@ -2,4 +2,4 @@
 
 pub(super) mod band_promotion;
 pub(super) mod queue_walk;
-pub(super) mod team_share;
+pub(super) mod shares;

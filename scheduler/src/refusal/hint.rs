@@ -131,6 +131,9 @@ impl Refusal {
             Self::TokenExists { .. } => "choose another name, or revoke that token first",
             Self::SignsInAtIssuer(_) => "change the groups or `sign_in.roles`, or create a named token",
             Self::OtherTeam { .. } => "name one of them, and a pool that belongs to no other team",
+            Self::NotInTeam { .. } => {
+                "ask an operator to add you to the team, or name neither it nor its pool"
+            }
             Self::TokenInUse => "try again, and a new one is made",
             Self::AuthorityNotStored(_) => "try again in a few seconds",
             _ => return None,

@@ -1,6 +1,7 @@
 //! Applies log entries: checks every command against the current state, changes the state, and returns what must
 //! follow. A command that no longer fits is refused alone; the others of its entry stand.
 
+mod accounting;
 mod attempt_numbers;
 mod audit;
 mod authority;
@@ -12,6 +13,7 @@ mod dependencies;
 mod evictions;
 mod failing_nodes;
 mod gangs;
+mod job_defaults;
 mod loans;
 mod machine_health;
 mod machines;
@@ -141,6 +143,7 @@ impl State {
         self.keys.expire(self.now, entry.commands.iter().filter(keyed).count());
         let mut changes = Changes::default();
         for (position, command) in entry.commands.iter().enumerate() {
+            let touched_before = changes.touched.len();
             let mut context = ApplyContext { index, changes: &mut changes, wall: entry.wall, by: None };
             match command {
                 Command::Client { key, command } => {
@@ -155,6 +158,7 @@ impl State {
                 Command::Observed(observation) => self.apply_observed(observation, &mut context),
             }
             self.settle_dependents(&mut context);
+            self.count_queue_changes(&changes.touched[touched_before..]);
         }
         changes
     }

@@ -16,6 +16,8 @@ impl State {
         self.check_quota(&mut broken);
         self.check_workspaces(&mut broken);
         self.check_teams(&mut broken);
+        self.check_people(&mut broken);
+        self.check_run_quota(&mut broken);
         self.check_dependents(&mut broken);
         self.runs.check_prerequisites(&mut broken);
         self.check_trees(&mut broken);
@@ -158,6 +160,20 @@ impl State {
         parts.retain(|_, part| *part > 0);
         for (pool, team) in parts.keys() {
             broken.push(format!("{pool} counts nothing for team `{team}`"));
+        }
+    }
+
+    fn check_people(&self, broken: &mut Vec<String>) {
+        for (id, pool) in self.pools.iter() {
+            let people = pool.people.iter().flat_map(|(team, users)| {
+                users.iter().map(move |(user, history)| ((team.clone(), user.clone()), history.rate()))
+            });
+            let counted: BTreeMap<_, _> = people.filter(|(_, rate)| *rate > 0).collect();
+            let held = self.sum_personal_use(id);
+            if counted != held {
+                broken
+                    .push(format!("{id} counts {counted:?} for its people, but their attempts use {held:?}"));
+            }
         }
     }
 

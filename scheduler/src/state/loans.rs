@@ -67,7 +67,11 @@ impl State {
         // One borrower is enough for progress. Without a bound on more, a recursion would start all its calls at once.
         let may_run_more = self.workspace_of(child.workspace)?.room() > 0;
         let is_allowed = lent.is_none_or(|lent| may_run_more && lender.granted().fits(&lent.plus(&need)));
-        if !is_allowed || !unused.fits(&need) {
+        // The attempts that wait lend their quota along with their place.
+        let has_quota = || {
+            self.allows_start_after(offer.child, Some(lender.node), &|fence| offer.waiting.contains(&fence))
+        };
+        if !is_allowed || !unused.fits(&need) || !has_quota() {
             return None;
         }
         let devices = self.devices_for(offer, lender, &need)?;

@@ -1,6 +1,6 @@
 //! Pools: their settings, and what `apply` needs to check a plan.
 
-use crate::command::PoolSettings;
+use crate::command::{PoolSettings, QueueOrder};
 use crate::gpus::Gpus;
 use crate::ids::WorkspaceId;
 use crate::limits::agreed;
@@ -73,6 +73,10 @@ pub struct Pool {
     /// The rules for runs that have none of their own.
     #[serde(default)]
     pub stall_rules: StallRules,
+    /// Present and recent use by team and then by user, in millionths of a node. It is empty unless the order is
+    /// [`QueueOrder::People`].
+    #[serde(default)]
+    pub people: BTreeMap<Box<str>, BTreeMap<Box<str>, DecayingUse>>,
 }
 
 impl Pool {
@@ -97,6 +101,7 @@ impl Pool {
             sizes: None,
             origin: None,
             stall_rules: StallRules::default(),
+            people: BTreeMap::new(),
         }
     }
 
@@ -161,6 +166,40 @@ impl Pool {
             history.set_rate(now, history.rate().saturating_sub(part), 0);
         }
         self.teams.retain(|_, history| !history.is_forgotten(now));
+    }
+
+    /// Changes what a user holds for a team by `part`.
+    pub(super) fn change_personal_use(&mut self, team: &str, user: &str, part: i64, now: Millis) {
+        let change = |history: &mut DecayingUse| {
+            history.set_rate(now, history.rate().saturating_add_signed(part), part.max(0).unsigned_abs());
+        };
+        if let Some(history) = self.people.get_mut(team).and_then(|users| users.get_mut(user)) {
+            return change(history);
+        }
+        // Forgetting costs a look at everyone, so it happens only when the table grows.
+        self.forget_idle_people(now);
+        change(self.people.entry(team.into()).or_default().entry(user.into()).or_default());
+    }
+
+    /// Replaces what all people hold, by team and user. Their past use stays.
+    pub(super) fn set_personal_use(&mut self, held: BTreeMap<(Box<str>, Box<str>), u64>, now: Millis) {
+        if self.settings.order != QueueOrder::People {
+            return self.people.clear();
+        }
+        self.people
+            .values_mut()
+            .flat_map(BTreeMap::values_mut)
+            .for_each(|history| history.set_rate(now, 0, 0));
+        for ((team, user), part) in held {
+            self.people.entry(team).or_default().entry(user).or_default().set_rate(now, part, 0);
+        }
+    }
+
+    fn forget_idle_people(&mut self, now: Millis) {
+        self.people.retain(|_, users| {
+            users.retain(|_, history| !history.is_forgotten(now));
+            !users.is_empty()
+        });
     }
 
     /// Records that a VM could not be created. The pause grows with each failure.

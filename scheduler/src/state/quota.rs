@@ -11,6 +11,7 @@ mod tree;
 mod usage;
 
 pub use crate::allowance::{Allowance, Budget, Period};
+pub(super) use budget::BudgetUse;
 pub use budget::Now;
 pub use fair::{Claim, Level, Ratio, Standing};
 pub use history::{DecayingUse, ENTRY_PENALTY, HALF_LIFE};

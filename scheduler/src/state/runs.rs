@@ -139,8 +139,10 @@ impl Run {
     /// When the run rises to the next band if it still waits; `NEVER` in the highest band and in strict order.
     pub fn rises_at(&self, order: QueueOrder) -> Millis {
         match (order, self.band) {
-            (QueueOrder::Strict, _) | (QueueOrder::Fair, Band::High) => Millis::NEVER,
-            (QueueOrder::Fair, Band::Low | Band::Medium) => self.waits_since.after(promotion()),
+            (QueueOrder::Strict, _) | (_, Band::High) => Millis::NEVER,
+            (QueueOrder::Fair | QueueOrder::People, Band::Low | Band::Medium) => {
+                self.waits_since.after(promotion())
+            }
         }
     }
 

@@ -64,6 +64,47 @@ impl UsageByMonth {
     }
 }
 
+/// Where an attempt had its GPUs, as far as that tells their model.
+#[derive(Clone, Debug, PartialEq, Eq, PartialOrd, Ord, Serialize, Deserialize)]
+#[non_exhaustive]
+pub enum GpuSource {
+    /// A machine that reports this model.
+    Model(Box<str>),
+    /// A node of this size, whose model only the driver knows.
+    VmSize(Box<str>),
+}
+
+/// Thousandths of a GPU times milliseconds, by the dimensions of use and the source of the GPUs.
+pub type GpuUsage = BTreeMap<(UsageKey, GpuSource), u64>;
+
+/// The GPU use of attempts that ended from [`SHARED_POOLS`](crate::version::SHARED_POOLS) on.
+#[derive(Clone, Debug, Default, PartialEq, Serialize, Deserialize)]
+pub(crate) struct GpuUsageByMonth(Arc<GpuUsage>);
+
+impl GpuUsageByMonth {
+    pub(crate) fn is_empty(&self) -> bool {
+        self.0.is_empty()
+    }
+
+    pub(crate) fn rename_owner(&mut self, from: &str, to: &str) {
+        let keys: Vec<_> = self.0.keys().filter(|(key, _)| &*key.user == from).cloned().collect();
+        for key in keys {
+            let used = Arc::make_mut(&mut self.0).remove(&key).unwrap_or_default();
+            self.add(UsageKey { user: to.into(), ..key.0 }, key.1, used);
+        }
+    }
+
+    fn add(&mut self, key: UsageKey, source: GpuSource, used: u64) {
+        let all = Arc::make_mut(&mut self.0);
+        let oldest = WallMicros(key.month.0.saturating_sub(agreed::USAGE_KEPT.0 * 1000));
+        let sum = all.entry((key, source)).or_default();
+        *sum = sum.saturating_add(used);
+        while let Some(first) = all.first_entry().filter(|first| first.key().0.month < oldest) {
+            first.remove();
+        }
+    }
+}
+
 impl Used {
     fn add(&mut self, other: Used) {
         self.attempts = self.attempts.saturating_add(other.attempts);
@@ -92,9 +133,39 @@ impl State {
 
     /// Counts an attempt that ends now.
     pub(super) fn count_usage(&mut self, attempt: &Attempt) {
+        let source = self.find_gpu_source(attempt).filter(|_| self.version >= crate::version::SHARED_POOLS);
         for (key, used) in self.compute_usage(attempt) {
+            if let Some(source) = &source {
+                self.gpu_usage.add(key.clone(), source.clone(), used.gpu);
+            }
             self.usage.add(key, used);
         }
+    }
+
+    /// Breaks the GPU use of [`State::usage_at`] down by source. Attempts that ended under an earlier release are missing.
+    pub fn gpu_usage_at(&self, now: Now) -> GpuUsage {
+        let state = State { now: now.time.max(self.now), wall: now.wall.max(self.wall), ..self.fork() };
+        let mut all = self.gpu_usage.clone();
+        for (_, attempt) in state.attempts() {
+            let Some(source) = state.find_gpu_source(attempt) else { continue };
+            for (key, used) in state.compute_usage(attempt) {
+                all.add(key, source.clone(), used.gpu);
+            }
+        }
+        Arc::unwrap_or_clone(all.0)
+    }
+
+    /// Returns where an attempt has its GPUs, or `None` if it has none.
+    fn find_gpu_source(&self, attempt: &Attempt) -> Option<GpuSource> {
+        if attempt.resources.gpu_milli == 0 {
+            return None;
+        }
+        Some(match self.gpu_model(attempt.node) {
+            Some(model) => GpuSource::Model(model.into()),
+            None => GpuSource::VmSize(
+                self.pool(self.node(attempt.node)?.pool)?.settings.size.name.as_str().into(),
+            ),
+        })
     }
 
     /// What an attempt has used up to now, in each month that it ran in.

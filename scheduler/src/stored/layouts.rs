@@ -61,6 +61,9 @@ layout!(State always {
     pool_options if !pool_options.is_empty(),
     guests if !guests.is_empty(),
     claims if !claims.is_empty(),
+    run_quota if !run_quota.is_empty(),
+    teams if !teams.is_empty(),
+    gpu_usage if !gpu_usage.is_empty(),
 });
 
 layout!(Pool always {
@@ -71,6 +74,7 @@ layout!(Pool always {
     sizes if sizes.is_some(),
     origin if origin.is_some(),
     stall_rules if !stall_rules.is_empty(),
+    people if !people.is_empty(),
 });
 
 layout!(User always { token, roles, created, requests_per_second } then {
@@ -115,6 +119,9 @@ layout!(JobSettings always { owner, keep_until, require, survives_silence } then
     suitable_pools if !suitable_pools.is_empty(),
     stall_rules if stall_rules.is_some(),
     matching_pools if !matching_pools.is_empty(),
+    class if class.is_some(),
+    is_session if *is_session,
+    stated if *stated != Default::default(),
 });
 
 layout!(Assignment always {

@@ -150,7 +150,7 @@ impl<'a> NaivePass<'a> {
         let pool = state.pool(id).filter(|pool| !pool.deleting)?;
         let waiting = collect_waiting(state, id);
         let teams: BTreeSet<&str> = match pool.settings.order {
-            QueueOrder::Fair => waiting.iter().map(|entry| entry.run.team()).collect(),
+            QueueOrder::Fair | QueueOrder::People => waiting.iter().map(|entry| entry.run.team()).collect(),
             QueueOrder::Strict => BTreeSet::new(),
         };
         let shares = match teams.len() {

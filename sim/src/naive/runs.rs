@@ -106,7 +106,7 @@ pub(crate) fn queue_position(pool: &PoolSettings, id: RunId, run: &Run) -> (Reve
     let priority = i128::from(run.priority);
     match pool.order {
         // Six minutes of waiting are worth a point of priority.
-        QueueOrder::Fair => {
+        QueueOrder::Fair | QueueOrder::People => {
             (Reverse(run.band as u8), i128::from(run.queued.0) - priority * 6 * 60 * 1000, id)
         }
         QueueOrder::Strict => (Reverse(0), -priority, id),

@@ -6,6 +6,7 @@ use crate::ids::{Fence, NodeId, RunId};
 use crate::plan::admission::no_room;
 use crate::resources::Resources;
 use crate::state::State;
+use crate::state::runs::Attempt;
 use crate::time::Millis;
 use crate::version;
 use std::collections::{BTreeMap, BTreeSet};
@@ -41,6 +42,7 @@ pub fn deadlocked_children(state: &State, attempt: Fence, waiting: &BTreeSet<Fen
         state.run(child).is_some_and(|run| {
             run.startable() > 0
                 && no_room(state, run.pool, run.need, run.members(), &BTreeMap::new()).is_none()
+                && state.allows_start_after(child, None, &|_| true)
         })
     };
     let cannot_lend = |fence: &Fence| {
@@ -68,15 +70,21 @@ fn could_borrow(state: &State, lender: Fence, child: RunId, waiting: &BTreeSet<F
     let has_gpus = |node: NodeId| {
         Some(state.need_on(child, node)?.gpu_milli <= remaining_capacity(state, node, &keeps)?.gpu_milli)
     };
-    state.version() >= version::LOANS
-        && is_single
-        && state.attempt(lender).and_then(|lender| has_gpus(lender.node)) == Some(true)
+    let has_quota = |node: NodeId| {
+        let is_near = |fence| state.attempt(fence).is_some_and(|attempt| attempt.node == node);
+        state.allows_start_after(child, Some(node), &|fence| !waiting.contains(&fence) || is_near(fence))
+    };
+    let can_host = |lender: &Attempt| has_gpus(lender.node) == Some(true) && has_quota(lender.node);
+    state.version() >= version::LOANS && is_single && state.attempt(lender).is_some_and(can_host)
 }
 
 /// Whether the child can expect memory and GPUs that no waiting attempt holds.
 fn has_other_place(state: &State, child: RunId, waiting: &BTreeSet<Fence>) -> bool {
     let Some(run) = state.run(child) else { return false };
     if run.elements.counts().placed == 0 && state.now().since(run.waits_since) >= RELEASE_TIMEOUT {
+        return false;
+    }
+    if !state.allows_start_after(child, None, &|fence| !waiting.contains(&fence)) {
         return false;
     }
     let has_capacity = |node: NodeId| {

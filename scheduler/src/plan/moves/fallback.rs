@@ -42,11 +42,12 @@ pub(crate) fn fall_back(
         plan.waits = true;
         move_run(input, run, &find_dedicated_pools(input.state, pool), pools, growth, plan);
     }
-    if !unplaced.is_empty()
+    if (!unplaced.is_empty() || unplaced.has_limited)
         && !pool.settings.policy.fallbacks.is_empty()
         && !gets_nodes(id, pool, pools, growth)
     {
-        Mover::new(input, pools, growth, plan).move_queue(id, queue, unplaced);
+        plan.waits = true;
+        Mover::new(input, pools, growth, plan).move_queue(id, pool, queue);
     }
 }
 
@@ -116,13 +117,13 @@ impl<'a, 'g> Mover<'a, 'g> {
     }
 
     /// Skips every branch of the queue that is too young or too large, so that its length does not matter.
-    fn move_queue(&mut self, id: PoolId, queue: &Queue, unplaced: &Unplaced<'_>) {
+    fn move_queue(&mut self, id: PoolId, pool: &Pool, queue: &Queue) {
         let input = self.input;
         let fallbacks = self.routes.find_fallbacks(id).to_vec();
         let delay = fallback_delay(input.state, id);
-        let roots = queue.demands().map(|(team, root)| (team, root.bounds.first, root));
-        let mut walk = QueueWalk::of(roots, &unplaced.shares);
-        while let Some((team, first, demands)) = walk.next(&unplaced.shares).filter(|_| !self.is_spent()) {
+        let roots = queue.demands().map(|(lane, root)| (lane, root.bounds.first, root));
+        let mut walk = QueueWalk::new(input, pool, roots);
+        while let Some((lane, first, demands)) = walk.next().filter(|_| !self.is_spent()) {
             self.plan.steps += 1;
             let min = &demands.bounds.min;
             if !self.is_due(demands.bounds.queued.after(delay))
@@ -134,9 +135,9 @@ impl<'a, 'g> Mover<'a, 'g> {
             }
             if let Some(sides) = demands.sides() {
                 for side in sides {
-                    walk.push(side.bounds.first, side);
+                    walk.push(lane, side.bounds.first, side);
                 }
-            } else if let Some(shape) = queue.shape(team, min) {
+            } else if let Some(shape) = lane.shape(min) {
                 self.move_equal_runs(shape, fallbacks.len());
             }
         }
@@ -158,8 +159,11 @@ impl<'a, 'g> Mover<'a, 'g> {
             let to = self.find_due_pools(id, run);
             if move_run(self.input, id, &to, self.pools, self.growth, self.plan) {
                 self.moves_left -= 1;
-            } else if to.len() >= fallbacks && state.home_pool(id).is_none() {
-                // The runs behind it have the same demand, and no more candidates.
+            } else if to.len() >= fallbacks
+                && state.home_pool(id).is_none()
+                && to.iter().all(|(to, _)| state.meets_limits_of(id, *to))
+            {
+                // The runs behind it have the same demand and quota, and no more candidates.
                 return;
             }
         }

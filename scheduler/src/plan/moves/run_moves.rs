@@ -6,6 +6,7 @@ use crate::ids::{PoolId, RunId};
 use crate::limits::agreed;
 use crate::mutants::{self, Mutant};
 use crate::plan::pass::{Plan, PlanInput};
+use crate::plan::placement::constraints::PoolConstraints;
 use crate::plan::placement::probe::{can_start_in, may_start_in};
 use crate::plan::scaling::node_count::elements_per_node;
 use crate::plan::scaling::pool_growth::{Growth, PoolsView};
@@ -49,6 +50,10 @@ pub enum MoveObstacle {
     Labels,
     /// The pool has no free capacity for the run, and can get no node for it.
     Full,
+    /// The run exceeds a limit that the pool sets for runs, such as that on their time.
+    Limits,
+    /// A quota on what runs hold would keep the run from starting there.
+    Quota,
 }
 
 /// Moves a run to the first of these pools in which it can start, at once or on new nodes. Returns whether it has moved.
@@ -90,6 +95,10 @@ pub(super) fn find_obstacle(
         Some(MoveObstacle::TooSmall)
     } else if demand.require != 0 && !state.machines().has_pool(to) && !state.matches_vms(to, id) {
         Some(MoveObstacle::Labels)
+    } else if !state.meets_limits_of(id, to) {
+        Some(MoveObstacle::Limits)
+    } else if !has_quota_in(input, (&demand, id), to, growth) {
+        Some(MoveObstacle::Quota)
     } else {
         let can_start = has_spare_nodes(input, &demand, (to, pool), pools, growth)
             || (is_settled(input, id, run) && can_start_in(input, to, id, pools, &growth.moved));
@@ -107,8 +116,22 @@ pub(super) fn may_take(
 ) -> bool {
     input.state.may_choose_pool(to)
         && pool.can_hold(&min.need)
+        && has_quota_in(input, (min, first), to, growth)
         && (has_spare_nodes(input, min, (to, pool), pools, growth)
             || may_start_in(input, to, min, first, pools))
+}
+
+/// Returns whether quota would let a run start in a pool, even if all runs that this pass has moved there shared that quota.
+fn has_quota_in(
+    input: &PlanInput<'_>,
+    (demand, id): (&Demand, RunId),
+    to: PoolId,
+    growth: &Growth<'_>,
+) -> bool {
+    PoolConstraints::find(input, to, input.state.run_quota()).is_none_or(|constraints| {
+        let moved = growth.moved.iter().filter(|(_, pool)| *pool == to).count();
+        constraints.count_allowed(id, demand) > moved as u64
+    })
 }
 
 /// Whether a run has started since its last move, or has waited for [`SETTLE_TIME`].

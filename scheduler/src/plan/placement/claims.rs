@@ -37,7 +37,7 @@ pub(crate) fn list_claims(state: &State, pool: PoolId) -> Vec<LiveClaim<'_>> {
     let ranked = state.claims().filter(|(_, claim)| claim.pool == pool).filter_map(|(id, claim)| {
         let run = find_waiting_run(state, id, claim)?;
         Some((
-            (Reverse(rank(Stake::Waiting(run))), claim.since, id),
+            (Reverse(rank(Stake::Waiting(run), false)), claim.since, id),
             LiveClaim { id, run, nodes: &claim.nodes },
         ))
     });

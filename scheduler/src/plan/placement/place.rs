@@ -7,37 +7,35 @@ mod blocked;
 mod claimants;
 mod skipping;
 mod spreading;
+mod turns;
 
+use super::constraints::PoolConstraints;
 use super::excluded_nodes::find_excluded_nodes;
 use super::gang;
 use super::node_timeline::NodeAmount;
 use super::running_limit::RunningLimit;
 use super::timeline::{Openings, PoolInPass, PoolTimeline};
-use super::unplaced::{BlockedGangs, Unplaced};
+use super::unplaced::Unplaced;
 use crate::command::{Place, PlanCommand};
 use crate::demand::Demand;
 use crate::gpus::Devices;
 use crate::ids::{NodeId, PoolId, RunId, Slot};
-use crate::index::{Demands, Nodes, PoolNodes, Queue, Rank, Ranked, TakenCapacity};
+use crate::index::{Nodes, PoolNodes, Queue, TakenCapacity};
 use crate::mutants::{self, Mutant};
 use crate::plan::pass::{Plan, PlanInput};
-use crate::plan::queue::queue_walk::QueueWalk;
-use crate::plan::queue::team_share::TeamShares;
-use crate::policy::Backfill;
 use crate::resources::{Need, Resources};
-use crate::state::State;
-use crate::state::elements::Waiting;
 use crate::state::pools::Pool;
 use crate::time::Millis;
 use skipping::KnownFits;
 use spreading::SpreadChoice;
 use std::collections::{BTreeMap, BTreeSet};
+use turns::RunGroup;
 
 /// Places the runs of one pool during a pass. Its result borrows from the queue for `'q`.
 pub(crate) struct PoolPlacement<'a, 'q> {
-    input: &'a PlanInput<'a>,
+    input: &'q PlanInput<'q>,
     id: PoolId,
-    pool: &'a Pool,
+    pool: &'q Pool,
     queue: &'q Queue,
     nodes: &'a mut Nodes,
     taken: &'a mut Vec<TakenCapacity>,
@@ -51,35 +49,19 @@ pub(crate) struct PoolPlacement<'a, 'q> {
     known: KnownFits,
     /// How many runs of each spread group this pass has put on each node.
     spread: BTreeMap<(u64, NodeId), usize>,
+    /// Whether only runs within their team's guarantee are served at present.
+    is_owners_round: bool,
     unplaced: Unplaced<'q>,
 }
 
 /// A pool that has queued runs.
-pub(crate) struct QueuedPool<'a, 'q> {
+pub(crate) struct QueuedPool<'q> {
     pub(crate) id: PoolId,
-    pub(crate) pool: &'a Pool,
+    pub(crate) pool: &'q Pool,
     pub(crate) queue: &'q Queue,
     /// How many more nodes the pool could request now.
     pub(crate) growth: u32,
-}
-
-/// A part of the queue that waits for its turn.
-enum WaitingPart<'a, 'q> {
-    Demands(&'q Demands),
-    Group(Box<RunGroup<'a, 'q>>),
-}
-
-/// The waiting runs of one team with one demand, from the current run on.
-struct RunGroup<'a, 'q> {
-    team: &'q str,
-    demand: Demand,
-    /// How many runs wait in total.
-    count: u64,
-    runs: Ranked<'q>,
-    /// How many elements of the current run may still be placed.
-    remaining: u32,
-    /// The numbers of these elements; looked up only once one fits.
-    elements: Option<Waiting<'a>>,
+    pub(crate) constraints: Option<PoolConstraints<'q>>,
 }
 
 /// How many elements of a run were placed.
@@ -92,15 +74,15 @@ enum PlaceResult {
 
 impl<'a, 'q> PoolPlacement<'a, 'q> {
     pub(crate) fn new(
-        input: &'a PlanInput<'a>,
-        QueuedPool { id, pool, queue, growth }: QueuedPool<'a, 'q>,
+        input: &'q PlanInput<'q>,
+        QueuedPool { id, pool, queue, growth, constraints }: QueuedPool<'q>,
         nodes: &'a mut Nodes,
         taken: &'a mut Vec<TakenCapacity>,
         limit: &'a mut RunningLimit,
     ) -> PoolPlacement<'a, 'q> {
         let unplaced = Unplaced {
             queue: Some(queue),
-            shares: TeamShares::of(input, pool, queue),
+            constraints,
             singles: queue.singles().elements(),
             excluded: find_excluded_nodes(input, pool, nodes.pool(id)),
             ..Unplaced::default()
@@ -118,6 +100,7 @@ impl<'a, 'q> PoolPlacement<'a, 'q> {
             openings: BTreeMap::new(),
             known: KnownFits::default(),
             spread: BTreeMap::new(),
+            is_owners_round: false,
             unplaced,
         }
     }
@@ -162,115 +145,37 @@ impl<'a, 'q> PoolPlacement<'a, 'q> {
         if self.serve_claims(plan) {
             // The queue still lists the elements that have just started, so the rest is left to the next pass.
             plan.unfinished.insert(self.id);
-            return Unplaced::default();
+            return Unplaced { constraints: self.unplaced.constraints, ..Unplaced::default() };
         }
         self.walk_queue(plan);
         Unplaced { timeline: self.timeline, ..self.unplaced }
     }
 
-    fn walk_queue(&mut self, plan: &mut Plan) {
-        let roots =
-            self.queue.demands().map(|(team, root)| (team, root.bounds.first, WaitingPart::Demands(root)));
-        let mut walk = QueueWalk::of(roots, &self.unplaced.shares);
-        let budget = self.input.limits.placements_per_pass;
-        let is_spent = |plan: &Plan| plan.commands.len() >= budget;
-        while let Some((team, rank, part)) = walk.next(&self.unplaced.shares) {
-            if is_spent(plan) {
-                plan.unfinished.insert(self.id);
-                break;
-            }
-            if self.limit.all() == 0 {
-                break;
-            }
-            let group = match part {
-                WaitingPart::Demands(demands) => self.find_first_group(team, demands, &mut walk, plan),
-                WaitingPart::Group(group) => Some(group),
-            };
-            let Some(mut group) = group else { continue };
-            plan.steps += 1;
-            let limit = self.limit.of(self.input.state, rank.run());
-            if group.demand.members > limit {
-                // The workspace may not run it now, but may run a smaller or more urgent one. What is reserved for a
-                // gang also changes with other pools, so plan again before long.
-                plan.waits |= limit < self.limit.all();
-                continue;
-            }
-            // Without competing teams the order need not be checked after each element.
-            let max = if self.unplaced.shares.is_empty() { limit } else { 1 };
-            let result = self.place_elements(rank.run(), &mut group, max, plan);
-            let (PlaceResult::Placed(count) | PlaceResult::Blocked(count)) = result;
-            self.count_placed(rank, &mut group, count);
-            let blocked = matches!(result, PlaceResult::Blocked(_));
-            if blocked && !self.record_blocked(rank, &group, plan) {
-                if self.pool.settings.policy.backfill == Backfill::None {
-                    if group.demand.members > 1 {
-                        // Request no nodes for the runs behind the gang: they would stand idle.
-                        self.unplaced.singles = 0;
-                    }
-                    break;
-                }
-                continue;
-            }
-            // A run whose elements are all placed waits for nothing: it has no further turn, and no reservation.
-            let again = !blocked && group.demand.members == 1 && group.remaining > 0;
-            let next = if again { Some(rank) } else { group.next_run() };
-            if let Some(next) = next {
-                walk.push(next, WaitingPart::Group(group));
-            }
-        }
-        // The steps may have run out within the last run.
-        if is_spent(plan) && self.unplaced.singles > 0 {
-            plan.unfinished.insert(self.id);
-        }
+    fn constraints(&self) -> Option<&PoolConstraints<'q>> {
+        self.unplaced.constraints.as_ref()
     }
 
-    /// Descends to the demand of the first run, and leaves the other branches for their turns. `None` if it is skipped.
-    fn find_first_group(
-        &mut self,
-        team: &'q str,
-        mut demands: &'q Demands,
-        walk: &mut QueueWalk<'q, WaitingPart<'a, 'q>>,
-        plan: &mut Plan,
-    ) -> Option<Box<RunGroup<'a, 'q>>> {
-        loop {
-            plan.steps += 1;
-            if self.is_beyond_limit(&demands.bounds) {
-                plan.waits |= self.limit.unreserved() < self.limit.all();
-                return None;
-            }
-            if !self.may_matter(&demands.bounds, plan) {
-                if demands.bounds.min.members > 1 {
-                    self.unplaced.gangs.push((team, demands.bounds.first, BlockedGangs::Skipped(demands)));
-                }
-                return None;
-            }
-            let Some([first, later]) = demands.in_order() else { break };
-            walk.push(later.bounds.first, WaitingPart::Demands(later));
-            demands = first;
-        }
-        let demand = demands.bounds.min;
-        let shape = self.queue.shape(team, &demand)?;
-        let count = shape.waiting() / u64::from(demand.members);
-        let mut group =
-            Box::new(RunGroup { team, demand, count, runs: shape.runs(), remaining: 0, elements: None });
-        group.next_run().map(|_| group)
+    fn is_guaranteed(&self, run: RunId, demand: &Demand) -> bool {
+        self.constraints().is_some_and(|constraints| constraints.is_guaranteed(run, demand))
     }
 
-    /// Counts placed elements for the workspace, the team and the pool's size.
-    fn count_placed(&mut self, rank: Rank, group: &mut RunGroup<'a, 'q>, count: u32) {
-        let Demand { need, members, .. } = group.demand;
-        if count == 0 {
-            return;
-        }
-        self.limit.take(rank.run(), count);
-        group.count -= u64::from(count / members);
-        if members == 1 {
-            self.unplaced.placed.add(need, count.into());
-            self.unplaced.singles -= u64::from(count);
-        }
-        if !self.unplaced.shares.is_empty() {
-            let part = need.on(self.pool.capacity()).dominant_part(self.pool.capacity());
-            self.unplaced.shares.take(group.team, rank, part * u64::from(count));
+    /// Lists the nodes that a run must leave alone during the owners' round, because it would borrow there.
+    fn list_borrowed_nodes(&self, run: RunId, demand: &Demand) -> impl Iterator<Item = NodeId> {
+        let constraints = self.constraints().filter(|_| self.is_owners_round);
+        constraints.into_iter().flat_map(move |constraints| constraints.list_borrowed_nodes(run, demand))
+    }
+
+    /// Returns the nodes that the pool's constraints close to a run at present.
+    fn find_forbidden(&self, run: RunId, demand: &Demand) -> BTreeSet<NodeId> {
+        let forbidden = self.constraints().map(|constraints| constraints.find_forbidden(run, demand.need));
+        let mut forbidden = forbidden.unwrap_or_default();
+        forbidden.extend(self.list_borrowed_nodes(run, demand));
+        forbidden
+    }
+
+    fn charge(&mut self, run: RunId, need: Need, nodes: &[(NodeId, u32)]) {
+        if let Some(constraints) = &mut self.unplaced.constraints {
+            constraints.charge(run, need, nodes);
         }
     }
 
@@ -278,7 +183,7 @@ impl<'a, 'q> PoolPlacement<'a, 'q> {
     fn place_elements(
         &mut self,
         run: RunId,
-        group: &mut RunGroup<'a, 'q>,
+        group: &mut RunGroup<'q>,
         max: u32,
         plan: &mut Plan,
     ) -> PlaceResult {
@@ -292,7 +197,11 @@ impl<'a, 'q> PoolPlacement<'a, 'q> {
         let spread = self.input.state.settings(run).and_then(|settings| settings.spread);
         for placed in 0..max {
             let key = self.load_openings(run, &demand);
-            let barred = self.openings[&key].find_barred(&need);
+            let mut barred = self.openings[&key].find_barred(&need);
+            let mut forbidden = self.find_forbidden(run, &demand);
+            if !forbidden.is_empty() {
+                barred.to_mut().append(&mut forbidden);
+            }
             let avoided = self.find_avoided_nodes(run, &barred);
             let crowded = match spread.map(|spread| self.spread_choice(run, spread, &need, &barred)) {
                 Some(SpreadChoice::NewNode) => {
@@ -320,6 +229,7 @@ impl<'a, 'q> PoolPlacement<'a, 'q> {
             let Some(Place { node, devices }) = self.take_place(node, devices, &demand) else {
                 return PlaceResult::Blocked(placed);
             };
+            self.charge(run, need, &[(node, 1)]);
             if let Some(spread) = spread {
                 *self.spread.entry((spread.group, node)).or_default() += 1;
             }
@@ -401,34 +311,35 @@ impl<'a, 'q> PoolPlacement<'a, 'q> {
     fn place_gang(&mut self, run: RunId, demand: &Demand, plan: &mut Plan) -> Option<()> {
         let key = self.load_openings(run, demand);
         let nodes = self.nodes.pool(self.id)?;
-        let hosts = self.openings[&key].limit_hosts(&demand.need, nodes.hosts(&demand.need));
-        let choose = |hosts| gang::choose_among(self.input.state, nodes, demand, hosts);
+        let mut hosts = self.openings[&key].limit_hosts(&demand.need, nodes.hosts(&demand.need));
+        let forbidden = self.find_forbidden(run, demand);
+        hosts.retain(|(node, _)| !forbidden.contains(node));
+        let choose = |hosts| self.choose_hosts(run, demand, nodes, hosts);
         let elsewhere = self.find_avoided_nodes(run, &BTreeSet::new()).and_then(|avoided| {
             choose(hosts.iter().copied().filter(|(node, _)| !avoided.contains(node)).collect())
         });
         let chosen = elsewhere.or_else(|| choose(hosts))?;
+        let members = gang::count_members(&chosen);
         let places = self.take_places(chosen, demand)?;
+        self.charge(run, demand.need, &members);
         plan.commands.push(PlanCommand::StartGang { run, places });
         Some(())
     }
-}
 
-impl<'a> RunGroup<'a, '_> {
-    /// Moves on to the next run, and returns its rank.
-    fn next_run(&mut self) -> Option<Rank> {
-        let (rank, startable) = self.runs.next()?;
-        self.remaining = startable;
-        self.elements = None;
-        Some(rank)
-    }
-
-    /// The next element of the current run.
-    fn next_element(&mut self, state: &'a State, run: RunId, is_node_suspect: bool) -> Option<u32> {
-        self.remaining = self.remaining.checked_sub(1)?;
-        if self.elements.is_none() {
-            self.elements = Some(state.run(run)?.elements.waiting());
+    /// Chooses a node for each member of a gang. If the best choice breaks a constraint, chooses among fewer places.
+    fn choose_hosts(
+        &self,
+        run: RunId,
+        demand: &Demand,
+        nodes: &PoolNodes,
+        hosts: Vec<(NodeId, u32)>,
+    ) -> Option<Vec<NodeId>> {
+        let choose = |hosts| gang::choose_among(self.input.state, nodes, demand, hosts);
+        let Some(constraints) = self.constraints() else { return choose(hosts) };
+        let best = choose(hosts.clone())?;
+        if constraints.admits(run, demand.need, &gang::count_members(&best)) {
+            return Some(best);
         }
-        let waiting = self.elements.as_mut()?;
-        if is_node_suspect { waiting.next_for_suspect_node() } else { waiting.next() }
+        choose(constraints.trim_hosts(run, demand.need, hosts))
     }
 }

@@ -1,6 +1,7 @@
 //! Asks whether a waiting run would start at once in another pool, and places nothing.
 
 use super::claims::list_claims;
+use super::constraints::PoolConstraints;
 use super::excluded_nodes::find_excluded_nodes;
 use super::gang;
 use super::reservation::{ReservationRequest, StartSearch};
@@ -10,7 +11,6 @@ use crate::ids::{NodeId, PoolId, RunId};
 use crate::index::{PoolNodes, Queue};
 use crate::plan::pass::PlanInput;
 use crate::plan::queue::queue_walk::QueueWalk;
-use crate::plan::queue::team_share::TeamShares;
 use crate::plan::scaling::pool_growth::PoolsView;
 use crate::policy::{Backfill, Topology};
 use std::collections::BTreeSet;
@@ -64,7 +64,8 @@ fn fits_behind_queue(
     nodes.last_host(&demand.need, demand.members.into(), input.silent)?;
     let view = PoolInPass { input, id, pool, nodes: pools.nodes };
     let excluded = find_excluded_nodes(input, pool, Some(nodes));
-    let mut probe = Probe { view, nodes, excluded, timeline: PoolTimeline::default() };
+    let constraints = PoolConstraints::find(input, id, input.state.run_quota());
+    let mut probe = Probe { view, nodes, excluded, constraints, timeline: PoolTimeline::default() };
     if let Some(queue) = pools.queues.get(&id) {
         probe.reserve_for_queue(queue)?;
     }
@@ -76,17 +77,21 @@ struct Probe<'a> {
     view: PoolInPass<'a>,
     nodes: &'a PoolNodes,
     excluded: BTreeSet<NodeId>,
+    constraints: Option<PoolConstraints<'a>>,
     timeline: PoolTimeline,
 }
 
 impl Probe<'_> {
-    /// Returns the excluded nodes, and those that lack a label which the run requires.
+    /// Returns the excluded nodes, and those that lack a label which the run requires or that constraints close to it.
     fn find_unusable(&self, demand: &Demand, run: RunId) -> BTreeSet<NodeId> {
         let mut unusable = self.excluded.clone();
         if demand.require != 0 {
             let nodes = self.nodes.free().map(|(_, node)| node);
             unusable.extend(nodes.filter(|node| !self.view.input.state.fulfils(*node, run)));
         }
+        unusable.extend(
+            self.constraints.iter().flat_map(|constraints| constraints.find_forbidden(run, demand.need)),
+        );
         unusable
     }
 
@@ -104,19 +109,25 @@ impl Probe<'_> {
         for claim in list_claims(input.state, view.id) {
             self.timeline.reserve_claim(view, claim)?;
         }
-        let shares = TeamShares::of(input, pool, queue);
         let mut walk =
-            QueueWalk::of(queue.demands().map(|(team, root)| (team, root.bounds.first, root)), &shares);
+            QueueWalk::new(input, pool, queue.demands().map(|(lane, root)| (lane, root.bounds.first, root)));
         let mut tries = 0..MAX_DEMANDS;
-        while let Some((_, first, demands)) = walk.next(&shares) {
+        while let Some((lane, first, demands)) = walk.next() {
             let (run, demand) = (first.run(), &demands.bounds.min);
+            if self
+                .constraints
+                .as_ref()
+                .is_some_and(|constraints| constraints.count_allowed(run, demand) == 0)
+            {
+                continue;
+            }
             let fits = self.fits(&Demand { topology: Topology::Any, ..*demand }, run);
             if !fits && !self.timeline.takes_reservations(backfill) {
                 continue;
             }
             if let Some(sides) = demands.sides() {
                 for side in sides {
-                    walk.push(side.bounds.first, side);
+                    walk.push(lane, side.bounds.first, side);
                 }
                 continue;
             }

@@ -131,6 +131,7 @@ fn find_gang_to_reserve(
             if fits
                 && demands.is_item()
                 && let Some(run) = state.run(first.run()).filter(|run| run.gang_at() <= input.now)
+                && state.allows_start_after(first.run(), None, &|_| false)
             {
                 let gang =
                     WaitingGang { band: Reverse(run.band), queued, run: first.run(), members: min.members };

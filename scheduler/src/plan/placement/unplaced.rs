@@ -1,20 +1,25 @@
 //! What remains in a pool's queue after a pass. It refers to the queue and copies nothing, so that later stages read only
 //! as much as they need.
 
+use super::constraints::PoolConstraints;
 use super::running_limit::RunningLimit;
 use super::timeline::PoolTimeline;
 use crate::demand::Demand;
 use crate::ids::{NodeId, RunId};
-use crate::index::{Demands, NeedCounts, Queue, Rank};
+use crate::index::{Demands, Lane, NeedCounts, Queue, Rank};
 use crate::limits::agreed;
+use crate::plan::pass::{Plan, PlanInput};
 use crate::plan::queue::queue_walk::QueueWalk;
-use crate::plan::queue::team_share::TeamShares;
 use crate::plan::scaling::node_count::nodes_for_singles;
 use crate::plan::stopping::preempt::Candidates;
 use crate::resources::Need;
 use crate::state::State;
 use crate::state::pools::Pool;
-use std::collections::BTreeSet;
+use crate::state::run_quota::RunQuotas;
+use std::collections::{BTreeMap, BTreeSet};
+
+/// For how many demands one pass works out what quota would allow on new nodes. Later passes see the rest.
+const MAX_LIMITED_DEMANDS: usize = 4096;
 
 /// Gangs with the same need and the same number of members.
 #[derive(Clone, Copy)]
@@ -48,20 +53,27 @@ pub(crate) struct ScatteredGang {
 #[derive(Default)]
 pub(crate) struct Unplaced<'a> {
     pub(crate) queue: Option<&'a Queue>,
-    pub(crate) shares: TeamShares<'a>,
+    /// The pool's constraints after the starts of this pass, if it has any.
+    pub(crate) constraints: Option<PoolConstraints<'a>>,
     /// Elements that start one by one, and were placed.
-    pub(crate) placed: NeedCounts,
+    pub(super) placed: NeedCounts,
+    /// The same for a pool with constraints, by the first run of each demand of a lane.
+    pub(super) placed_by_demand: BTreeMap<RunId, u64>,
     /// How many unplaced elements outside gangs the pool may request nodes for.
     pub(crate) singles: u64,
     /// How many of these wait for a node each, to be apart from other runs of their group.
     pub(crate) apart: u64,
-    /// In the order of their first runs, each with its team and the rank of that run.
-    pub(crate) gangs: Vec<(&'a str, Rank, BlockedGangs<'a>)>,
+    /// In the order of their first runs, each with its lane and the rank of that run.
+    pub(crate) gangs: Vec<(&'a Lane, Rank, BlockedGangs<'a>)>,
     /// The first of these gangs that the workspace may run.
     pub(crate) first_gang: Option<RunId>,
     pub(crate) scattered: Option<ScatteredGang>,
     /// Whether any run was tried and did not fit.
     pub(crate) has_blocked: bool,
+    /// Whether quota has kept any run from being tried.
+    pub(crate) has_limited: bool,
+    /// How many of the timeline's reservations, from the first on, are for owners. In a pool with owners, all claims count.
+    pub(crate) reservations_of_owners: usize,
     /// The runs for which others may be stopped.
     pub(crate) candidates: Candidates,
     /// What the pass has started and reserved.
@@ -77,19 +89,32 @@ pub(crate) struct Unplaced<'a> {
 }
 
 impl<'a> Unplaced<'a> {
+    /// Counts placed elements that start one by one.
+    pub(super) fn count_placed(&mut self, lane: &Lane, demand: &Demand, count: u32) {
+        self.placed.add(demand.need, count.into());
+        self.singles -= u64::from(count);
+        if self.constraints.is_some()
+            && let Some((first, _)) = lane.shape(demand).and_then(|shape| shape.runs().next())
+        {
+            *self.placed_by_demand.entry(first.run()).or_default() += u64::from(count);
+        }
+    }
+
     /// Drops the elements that the workspace may not run, since they need no node. `saw_whole_queue` tells whether the pass has
     /// seen the whole queue.
     pub(crate) fn within(
         mut self,
-        state: &State,
+        input: &PlanInput<'_>,
+        pool: &Pool,
         limit: &RunningLimit,
         saw_whole_queue: bool,
     ) -> Unplaced<'a> {
+        let state = input.state;
         self.limit = *limit;
-        self.first_gang = if limit.unreserved() >= agreed::MEMBERS {
+        self.first_gang = if limit.unreserved() >= agreed::MEMBERS && self.constraints.is_none() {
             self.gangs.first().map(|(_, rank, _)| rank.run())
         } else {
-            self.walk_gangs(state).next(|_| true).map(|gangs| gangs.first)
+            self.walk_gangs(input, pool).next(|_| true).map(|gangs| gangs.first)
         };
         self.singles = match self.first_single {
             // None of them lacks a node: those that wait may not run.
@@ -97,6 +122,26 @@ impl<'a> Unplaced<'a> {
             _ => self.singles_within(state, limit),
         };
         self
+    }
+
+    /// Passes the charges of this pool's starts on to the pools that are planned later, and makes sure that runs which
+    /// wait for quota are planned again. An attempt that ends marks their pools by itself.
+    pub(crate) fn hand_over_quota(
+        &self,
+        input: &PlanInput<'_>,
+        pool: &Pool,
+        quota: &mut RunQuotas,
+        plan: &mut Plan,
+    ) {
+        let Some(constraints) = &self.constraints else { return };
+        quota.clone_from(&constraints.quota);
+        if self.has_limited {
+            // Claims and the capacity of other pools change without marking this one.
+            plan.waits = true;
+            if let Some(wait) = quota.find_next_period(&pool.settings, input.moment()) {
+                plan.look_again_at(input.now.after(wait));
+            }
+        }
     }
 
     fn singles_within(&self, state: &State, limit: &RunningLimit) -> u64 {
@@ -114,16 +159,55 @@ impl<'a> Unplaced<'a> {
         max: u64,
     ) -> u64 {
         let elements = self.singles_within(state, limit);
-        let packed = self
-            .queue
-            .map_or(0, |queue| nodes_for_singles(queue.singles(), &self.placed, elements, pool, max));
+        let packed = match self.count_singles_within_quota() {
+            Some(allowed) => nodes_for_singles(
+                &allowed,
+                &NeedCounts::default(),
+                elements.min(allowed.elements()),
+                pool,
+                max,
+            ),
+            None => self
+                .queue
+                .map_or(0, |queue| nodes_for_singles(queue.singles(), &self.placed, elements, pool, max)),
+        };
         packed.max(self.apart.min(elements).min(max))
     }
 
+    /// Counts the unplaced elements outside gangs that quota would allow to start on new nodes. Returns `None` if the pool
+    /// has no constraints.
+    fn count_singles_within_quota(&self) -> Option<NeedCounts> {
+        let (mut constraints, mut allowed) = (self.constraints.clone()?, NeedCounts::default());
+        let mut demands_left = MAX_LIMITED_DEMANDS;
+        self.queue?.search(|lane, demands| {
+            let (first, min) = (demands.bounds.first.run(), &demands.bounds.min);
+            let max =
+                if min.members == 1 && demands_left > 0 { constraints.count_allowed(first, min) } else { 0 };
+            if let Some(shape) = lane.shape(min).filter(|_| max > 0 && demands.is_item()) {
+                let count =
+                    max.min(shape.waiting() - self.placed_by_demand.get(&first).copied().unwrap_or(0));
+                constraints.charge_future(first, min, count);
+                allowed.add(min.need, count as i64);
+                demands_left -= 1;
+            }
+            max > 0
+        });
+        Some(allowed)
+    }
+
     /// Begins a walk over the gangs that the workspace may run.
-    pub(crate) fn walk_gangs<'b>(&'b self, state: &'b State) -> GangWalk<'b> {
-        let walk = QueueWalk::of(self.gangs.iter().copied(), &self.shares);
-        GangWalk { unplaced: self, state, walk, seen: BTreeSet::new(), steps: 0 }
+    pub(crate) fn walk_gangs<'b>(&'b self, input: &PlanInput<'b>, pool: &Pool) -> GangWalk<'b> {
+        let mut gangs = self.gangs.clone();
+        gangs.sort_unstable_by_key(|(lane, rank, _)| (lane.team(), lane.user(), *rank));
+        let walk = QueueWalk::new(input, pool, gangs.into_iter());
+        GangWalk {
+            limit: self.limit,
+            constraints: self.constraints.clone(),
+            state: input.state,
+            walk,
+            seen: BTreeSet::new(),
+            steps: 0,
+        }
     }
 
     /// Whether another node would help no run.
@@ -134,7 +218,9 @@ impl<'a> Unplaced<'a> {
 
 /// The gangs that lack nodes, in queue order; only the first ones of each need and number of members.
 pub(crate) struct GangWalk<'a> {
-    unplaced: &'a Unplaced<'a>,
+    limit: RunningLimit,
+    /// A copy that is charged with the gangs that the walk has returned.
+    constraints: Option<PoolConstraints<'a>>,
     state: &'a State,
     walk: QueueWalk<'a, BlockedGangs<'a>>,
     seen: BTreeSet<(Need, u32)>,
@@ -144,11 +230,11 @@ pub(crate) struct GangWalk<'a> {
 impl GangWalk<'_> {
     /// Returns the next group of equal gangs. If `matters` rejects a demand, all larger ones may be skipped too.
     pub(crate) fn next(&mut self, matters: impl Fn(&Demand) -> bool) -> Option<EqualGangs> {
-        let Unplaced { queue, shares, limit, .. } = self.unplaced;
+        let limit = self.limit;
         loop {
-            let (team, rank, gangs) = self.walk.next(shares)?;
+            let (lane, rank, gangs) = self.walk.next()?;
             self.steps += 1;
-            let gangs = match gangs {
+            let mut gangs = match gangs {
                 BlockedGangs::Tried(gangs) => gangs,
                 BlockedGangs::Skipped(demands) => {
                     let min @ Demand { need, members, .. } = demands.bounds.min;
@@ -157,17 +243,25 @@ impl GangWalk<'_> {
                     }
                     if let Some(sides) = demands.sides() {
                         for side in sides {
-                            self.walk.push(side.bounds.first, BlockedGangs::Skipped(side));
+                            self.walk.push(lane, side.bounds.first, BlockedGangs::Skipped(side));
                         }
                         continue;
                     }
-                    let count = (*queue)?.shape(team, &min)?.waiting() / u64::from(members);
+                    let count = lane.shape(&min)?.waiting() / u64::from(members);
                     EqualGangs { first: rank.run(), need, members, count }
                 }
             };
-            if gangs.members <= limit.of(self.state, gangs.first)
+            let demand = self.state.run(gangs.first)?.demand();
+            if let Some(constraints) = &self.constraints {
+                gangs.count = gangs.count.min(constraints.count_allowed(gangs.first, &demand));
+            }
+            if gangs.count > 0
+                && gangs.members <= limit.of(self.state, gangs.first)
                 && self.seen.insert((gangs.need, gangs.members))
             {
+                if let Some(constraints) = &mut self.constraints {
+                    constraints.charge_future(gangs.first, &demand, gangs.count);
+                }
                 return Some(gangs);
             }
         }

@@ -9,7 +9,7 @@ use crate::time::Millis;
 
 pub(crate) fn promote(input: &PlanInput<'_>, queue: &Queue, plan: &mut Plan) {
     let mut due = Vec::new();
-    let steps = queue.search(|team, demands| {
+    let steps = queue.search(|lane, demands| {
         if demands.bounds.rises_at > input.now {
             if demands.bounds.rises_at < Millis::NEVER {
                 plan.look_again_at(demands.bounds.rises_at);
@@ -17,7 +17,7 @@ pub(crate) fn promote(input: &PlanInput<'_>, queue: &Queue, plan: &mut Plan) {
             return false;
         }
         if demands.is_item()
-            && let Some(shape) = queue.shape(team, &demands.bounds.min)
+            && let Some(shape) = lane.shape(&demands.bounds.min)
         {
             for (run, at) in shape.promotions() {
                 if at <= input.now { due.push(run) } else { plan.look_again_at(at) }

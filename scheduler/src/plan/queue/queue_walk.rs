@@ -1,81 +1,205 @@
-//! Walks over parts of a queue in the order in which runs start: by band, then by the share of the team, then by rank.
+//! Walks over parts of a queue in the order in which runs start: by band, then by the share of the team, then by the share of
+//! the person, and then by rank. The pool's order decides which of the shares count.
 
-use super::team_share::TeamShares;
-use crate::index::Rank;
+use super::shares::PoolShares;
+use crate::command::QueueOrder;
+use crate::index::{Lane, Rank};
+use crate::mutants::{self, Mutant};
+use crate::plan::pass::PlanInput;
+use crate::state::pools::Pool;
 use crate::state::quota::Ratio;
 use crate::state::runs::Band;
 use std::cmp::{Ordering, Reverse};
-use std::collections::{BTreeMap, BinaryHeap};
+use std::collections::BinaryHeap;
 
-/// Sort key of a team's next run: its band, the share of the team, its rank in the queue.
-type RunSortKey = (Reverse<Band>, Ratio, Rank);
+/// The place of a team among teams, or of a person in a team: the band of its next run, its share, the rank of that run,
+/// and its index in the walk. The greatest is next.
+type Turn = Reverse<(Reverse<Band>, Ratio, Rank, usize)>;
 
-/// A part of the queue with the rank of its first run; the first is the greatest.
-struct QueuePart<T>(Rank, T);
+fn make_turn(rank: Rank, share: Ratio, index: usize) -> Turn {
+    Reverse((rank.band(), share, rank, index))
+}
 
-impl<T> Ord for QueuePart<T> {
-    fn cmp(&self, other: &QueuePart<T>) -> Ordering {
-        other.0.cmp(&self.0)
+/// A part of a lane with the rank of its first run. The first part is the greatest.
+struct QueuePart<'q, T>(&'q Lane, Rank, T);
+
+impl<T> Ord for QueuePart<'_, T> {
+    fn cmp(&self, other: &Self) -> Ordering {
+        other.1.cmp(&self.1)
     }
 }
 
-impl<T> PartialOrd for QueuePart<T> {
-    fn partial_cmp(&self, other: &QueuePart<T>) -> Option<Ordering> {
+impl<T> PartialOrd for QueuePart<'_, T> {
+    fn partial_cmp(&self, other: &Self) -> Option<Ordering> {
         Some(self.cmp(other))
     }
 }
 
-impl<T> PartialEq for QueuePart<T> {
-    fn eq(&self, other: &QueuePart<T>) -> bool {
-        self.0 == other.0
+impl<T> PartialEq for QueuePart<'_, T> {
+    fn eq(&self, other: &Self) -> bool {
+        self.1 == other.1
     }
 }
 
-impl<T> Eq for QueuePart<T> {}
+impl<T> Eq for QueuePart<'_, T> {}
 
-/// The parts that are still to come.
-pub(crate) struct QueueWalk<'a, T> {
-    teams: Vec<(&'a str, BinaryHeap<QueuePart<T>>)>,
-    order: BinaryHeap<Reverse<(RunSortKey, usize)>>,
-    /// The team of the last part. It is not in `order`, since its share and its next run may still change.
-    current: usize,
+/// The parts that have one share and so are taken by rank: those of one person, or of a whole team if people do not count.
+struct PersonTurns<'q, T> {
+    /// The first of the person's lanes, which names the team and the user.
+    lane: &'q Lane,
+    team: usize,
+    share: Ratio,
+    parts: BinaryHeap<QueuePart<'q, T>>,
 }
 
-impl<'a, T> QueueWalk<'a, T> {
-    /// A walk over parts, each with its team and the rank of its first run.
-    pub(crate) fn of(parts: impl Iterator<Item = (&'a str, Rank, T)>, shares: &TeamShares<'_>) -> Self {
-        let mut teams: BTreeMap<&str, BinaryHeap<QueuePart<T>>> = BTreeMap::new();
-        for (team, rank, part) in parts {
-            teams.entry(team).or_default().push(QueuePart(rank, part));
+struct TeamTurns {
+    share: Ratio,
+    people: BinaryHeap<Turn>,
+}
+
+/// The parts that are still to come.
+pub(crate) struct QueueWalk<'q, T> {
+    people: Vec<PersonTurns<'q, T>>,
+    teams: Vec<TeamTurns>,
+    order: BinaryHeap<Turn>,
+    /// The person of the last part. Neither the person nor the team has a turn yet, since their shares and their next run
+    /// may still change.
+    current: Option<usize>,
+    /// The parts that were put off, each with the index of its person.
+    deferred: Vec<(usize, QueuePart<'q, T>)>,
+}
+
+impl<'q, T> QueueWalk<'q, T> {
+    /// Begins a walk with the shares that the state has. The parts must be sorted by team and then by user, as the lanes
+    /// of a queue are.
+    pub(crate) fn new(
+        input: &PlanInput<'_>,
+        pool: &Pool,
+        parts: impl Iterator<Item = (&'q Lane, Rank, T)>,
+    ) -> Self {
+        let order = pool.settings.order;
+        let (mut people, mut teams) = (Vec::<PersonTurns<'q, T>>::new(), Vec::new());
+        for (lane, rank, part) in parts {
+            let previous = people.last().map(|person| person.lane);
+            let is_new_team =
+                previous.is_none_or(|last| order != QueueOrder::Strict && last.team() != lane.team());
+            let is_new_user =
+                previous.is_some_and(|last| order == QueueOrder::People && last.user() != lane.user());
+            if is_new_team {
+                teams.push(TeamTurns { share: Ratio::NOTHING, people: BinaryHeap::new() });
+            }
+            if is_new_team || is_new_user {
+                people.push(PersonTurns {
+                    lane,
+                    team: teams.len() - 1,
+                    share: Ratio::NOTHING,
+                    parts: BinaryHeap::new(),
+                });
+            }
+            if let Some(person) = people.last_mut() {
+                person.parts.push(QueuePart(lane, rank, part));
+            }
         }
-        let mut walk = QueueWalk { teams: teams.into_iter().collect(), order: BinaryHeap::new(), current: 0 };
-        for team in 1..walk.teams.len() {
-            walk.requeue(team, shares);
+        let mut walk =
+            QueueWalk { people, teams, order: BinaryHeap::new(), current: None, deferred: Vec::new() };
+        if walk.is_shared() {
+            walk.load_shares(&PoolShares::new(input, pool));
         }
+        walk.assign_turns();
         walk
     }
 
-    fn requeue(&mut self, at: usize, shares: &TeamShares<'_>) {
-        if let Some((team, parts)) = self.teams.get(at)
-            && let Some(QueuePart(rank, _)) = parts.peek()
-        {
-            self.order.push(Reverse(((rank.band(), shares.share_at(team, *rank), *rank), at)));
+    fn load_shares(&mut self, shares: &PoolShares<'_>) {
+        let has_rival_teams = self.teams.len() > 1 && !mutants::is(Mutant::IgnoreShares);
+        for people in self.people.chunk_by_mut(|one, other| one.team == other.team) {
+            if has_rival_teams {
+                self.teams[people[0].team].share = shares.find_team_share(people[0].lane.team(), 0);
+            }
+            if people.len() > 1 && !mutants::is(Mutant::IgnorePeople) {
+                for person in people {
+                    person.share = shares.find_personal_share(person.lane.team(), person.lane.user());
+                }
+            }
         }
     }
 
-    /// The next part, with its team and rank.
-    pub(crate) fn next(&mut self, shares: &TeamShares<'_>) -> Option<(&'a str, Rank, T)> {
-        if !self.order.is_empty() {
-            self.requeue(self.current, shares);
-            let Reverse((_, next_team)) = self.order.pop()?;
-            self.current = next_team;
+    fn assign_turns(&mut self) {
+        if self.is_shared() {
+            (0..self.people.len()).for_each(|person| self.requeue_person(person));
+            (0..self.teams.len()).for_each(|team| self.requeue_team(team));
         }
-        let (team, parts) = self.teams.get_mut(self.current)?;
-        parts.pop().map(|QueuePart(rank, part)| (*team, rank, part))
     }
 
-    /// Adds a part to the queue of the team that was served last.
-    pub(crate) fn push(&mut self, rank: Rank, part: T) {
-        self.teams[self.current].1.push(QueuePart(rank, part));
+    fn requeue_person(&mut self, index: usize) {
+        let PersonTurns { team, share, parts, .. } = &self.people[index];
+        if let Some(QueuePart(_, rank, _)) = parts.peek() {
+            self.teams[*team].people.push(make_turn(*rank, *share, index));
+        }
+    }
+
+    fn requeue_team(&mut self, index: usize) {
+        let TeamTurns { share, people } = &self.teams[index];
+        if let Some(Reverse((_, _, rank, _))) = people.peek() {
+            self.order.push(make_turn(*rank, *share, index));
+        }
+    }
+
+    /// Returns whether shares are compared, so that the order can change with each start.
+    pub(crate) fn is_shared(&self) -> bool {
+        self.people.len() > 1
+    }
+
+    /// Returns whether only parts of the person who was served last are left.
+    pub(crate) fn is_last_person(&self) -> bool {
+        self.order.is_empty()
+            && self.current.is_none_or(|person| self.teams[self.people[person].team].people.is_empty())
+    }
+
+    /// Returns the next part, with its lane and rank.
+    pub(crate) fn next(&mut self) -> Option<(&'q Lane, Rank, T)> {
+        let mut person = 0;
+        if self.is_shared() {
+            if let Some(last) = self.current.take() {
+                self.requeue_person(last);
+                self.requeue_team(self.people[last].team);
+            }
+            let Reverse((.., team)) = self.order.pop()?;
+            Reverse((.., person)) = self.teams[team].people.pop()?;
+        }
+        let QueuePart(lane, rank, part) = self.people.get_mut(person)?.parts.pop()?;
+        self.current = Some(person);
+        Some((lane, rank, part))
+    }
+
+    /// Adds a part of the lane that was served last.
+    pub(crate) fn push(&mut self, lane: &'q Lane, rank: Rank, part: T) {
+        if let Some(person) = self.current {
+            self.people[person].parts.push(QueuePart(lane, rank, part));
+        }
+    }
+
+    /// Adds millionths of a node to the shares of the person and the team that were served last.
+    pub(crate) fn charge(&mut self, part: u64) {
+        let Some(person) = self.current.map(|person| &mut self.people[person]) else { return };
+        if !mutants::is(Mutant::IgnorePeople) {
+            person.share.over += u128::from(part) * 1000;
+        }
+        if !mutants::is(Mutant::IgnoreShares) {
+            self.teams[person.team].share.over += u128::from(part) * 1000;
+        }
+    }
+
+    /// Puts off a part of the lane that was served last, until [`QueueWalk::resume_deferred`].
+    pub(crate) fn defer(&mut self, lane: &'q Lane, rank: Rank, part: T) {
+        self.deferred.extend(self.current.map(|person| (person, QueuePart(lane, rank, part))));
+    }
+
+    /// Continues a walk that has ended with the parts that were put off.
+    pub(crate) fn resume_deferred(&mut self) {
+        self.current = None;
+        for (person, part) in self.deferred.drain(..) {
+            self.people[person].parts.push(part);
+        }
+        self.assign_turns();
     }
 }

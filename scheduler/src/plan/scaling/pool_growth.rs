@@ -88,14 +88,14 @@ fn count_needed_nodes(input: &PlanInput<'_>, pool: &Pool, queue: &Queue, max: u6
     let running = limits.and_then(|limits| limits.max_running).unwrap_or(u32::MAX);
     let singles = queue.singles();
     let mut needed_nodes = nodes_for_singles(singles, &NeedCounts::default(), singles.elements(), pool, max);
-    queue.search(|team, demands| {
+    queue.search(|lane, demands| {
         let min @ Demand { need, members, .. } = demands.bounds.min;
         let each = u64::from(members.div_ceil(elements_per_node(pool.capacity(), &need)));
         let counts = (2..=running).contains(&members) && each <= max && needed_nodes < max;
         if counts
             && demands.is_item()
             && state.run(demands.bounds.first.run()).is_some_and(|run| run.gang_at() <= input.now)
-            && let Some(shape) = queue.shape(team, &min)
+            && let Some(shape) = lane.shape(&min)
         {
             needed_nodes = needed_nodes.saturating_add(each * (shape.waiting() / u64::from(members)));
         }

@@ -239,7 +239,7 @@ fn plan_gang_requests(
 ) -> Vec<u64> {
     let mut batches = Vec::new();
     let mut used: u64 = 0;
-    let mut gangs = unplaced.walk_gangs(input.state);
+    let mut gangs = unplaced.walk_gangs(input, pool);
     // Of the batches that exceed the present quota: their sum, and the smallest.
     let mut unmet = 0;
     let mut smallest = u64::MAX;

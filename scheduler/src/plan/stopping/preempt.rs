@@ -1,8 +1,9 @@
 //! Preemption: a waiting run gets the resources of less entitled runs if the pool can get no node for it. The run claims
 //! what they free, so that no other run takes it. A pool makes one decision at a time and then rests.
 
-use super::ranking::{Challenger, ClaimRank, Stake};
-use super::victim_search::VictimSearch;
+use super::ranking::{Challenger, ClaimRank};
+use super::tenure::Tenures;
+use super::victim_search::{VictimChoice, VictimSearch};
 use super::victims::{self, NODES_CONSIDERED};
 use crate::command::PlanCommand;
 use crate::ids::{NodeId, RunId};
@@ -40,7 +41,7 @@ pub(crate) struct Candidates(Vec<Candidate>);
 impl Candidates {
     /// Returns whether a run of this rank, which is behind all runs so far, would be among the candidates.
     pub(crate) fn accepts(&self, pool: &Pool, rank: ClaimRank) -> bool {
-        pool.settings.policy.preemption != Preemption::None
+        (rank.is_guaranteed || pool.settings.policy.preemption != Preemption::None)
             && self.0.get(RUNS_PER_PASS - 1).is_none_or(|last| last.rank < rank)
     }
 
@@ -80,30 +81,17 @@ pub(crate) fn preempt(
         return;
     }
     let started_on: BTreeSet<NodeId> = taken.iter().map(|taken| taken.id).collect();
-    for &Candidate { run: id, reservations_ahead, .. } in &unplaced.candidates.0 {
-        let is_moving = plan
-            .commands
-            .iter()
-            .any(|command| matches!(command, PlanCommand::Move { run, .. } if *run == id));
-        let Some(run) = state.run(id).filter(|_| !is_moving) else { continue };
-        let challenger = Challenger::new(view.input, view.pool, run);
-        let is_honoured = |(at, other): (usize, &Reservation)| {
-            at < reservations_ahead
-                && state.run(other.run).is_some_and(|other| !challenger.outranks(Stake::Waiting(other)))
+    let tenures = Tenures::new(state, view.pool);
+    for candidate in &unplaced.candidates.0 {
+        let id = candidate.run;
+        if plan.commands.iter().any(|command| matches!(command, PlanCommand::Move { run, .. } if *run == id))
+        {
+            continue;
+        }
+        let usable = nodes.free().map(|(_, node)| node).filter(|node| !started_on.contains(node));
+        let Some((choice, honoured)) = choose_victims(view, unplaced, &tenures, candidate, usable) else {
+            continue;
         };
-        let honoured: Vec<bool> = timeline.reservations().iter().enumerate().map(is_honoured).collect();
-        let search = VictimSearch {
-            view,
-            timeline,
-            challenger: &challenger,
-            demand: run.demand(),
-            honoured: &honoured,
-        };
-        let is_usable = |node: &NodeId| {
-            !unplaced.excluded.contains(node) && !started_on.contains(node) && state.fulfils(*node, id)
-        };
-        let usable = nodes.free().map(|(_, node)| node).filter(is_usable).take(NODES_CONSIDERED);
-        let Some(choice) = search.choose(usable) else { continue };
         let mut holds = choice.nodes.iter().flat_map(|(node, _)| timeline.holds(*node));
         let displaces_claim = holds
             .any(|hold| timeline.reservations()[hold.reservation].is_claim && !honoured[hold.reservation]);
@@ -120,4 +108,45 @@ pub(crate) fn preempt(
     if let Some(at) = victims::next_stoppable_at(state, view.pool, nodes, now) {
         plan.look_again_at(at);
     }
+}
+
+/// Chooses the victims of a candidate on some of these nodes. Also returns, for each reservation, whether it stays intact.
+fn choose_victims(
+    view: PoolInPass<'_>,
+    unplaced: &Unplaced<'_>,
+    tenures: &Tenures<'_>,
+    &Candidate { run: id, rank, reservations_ahead }: &Candidate,
+    nodes: impl Iterator<Item = NodeId>,
+) -> Option<(VictimChoice, Vec<bool>)> {
+    let (state, timeline, constraints) =
+        (view.input.state, &unplaced.timeline, unplaced.constraints.as_ref());
+    let run = state.run(id)?;
+    let (challenger, demand) = (Challenger::new(view.input, view.pool, id, run), run.demand());
+    let is_honoured = |(at, other): (usize, &Reservation)| {
+        let is_for_owner = at < unplaced.reservations_of_owners;
+        at < reservations_ahead && !challenger.may_displace(other.run, is_for_owner, rank.is_guaranteed)
+    };
+    let honoured: Vec<bool> = timeline.reservations().iter().enumerate().map(is_honoured).collect();
+    let is_owner_of = |node| {
+        rank.is_guaranteed && constraints.is_some_and(|pool| pool.is_guaranteed_on(id, &demand, Some(node)))
+    };
+    let search = VictimSearch {
+        view,
+        timeline,
+        challenger: &challenger,
+        tenures,
+        is_owner_of: &is_owner_of,
+        demand,
+        honoured: &honoured,
+    };
+    let forbidden =
+        constraints.map(|constraints| constraints.find_forbidden(id, run.need)).unwrap_or_default();
+    let is_usable = |node: &NodeId| {
+        !unplaced.excluded.contains(node) && !forbidden.contains(node) && state.fulfils(*node, id)
+    };
+    let choice = search.choose(nodes.filter(is_usable).take(NODES_CONSIDERED))?;
+    // Later starts of the same pass may have used up the quota that the run had in its turn.
+    constraints
+        .is_none_or(|constraints| constraints.admits(id, run.need, &choice.nodes))
+        .then_some((choice, honoured))
 }

@@ -2,10 +2,15 @@
 //!
 //! Every reason to take resources from a run belongs here. `docs/design/placement.md` gives the order.
 
+use super::tenure::Tenure;
+use super::victims::Protection;
+use crate::ids::RunId;
+use crate::limits::agreed;
 use crate::mutants::{self, Mutant};
 use crate::plan::pass::PlanInput;
-use crate::plan::queue::team_share;
+use crate::plan::queue::shares::PoolShares;
 use crate::policy::{Band, Preemption};
+use crate::state::State;
 use crate::state::pools::Pool;
 use crate::state::quota::Ratio;
 use crate::state::runs::{Attempt, Run};
@@ -15,64 +20,110 @@ use crate::state::runs::{Attempt, Run};
 pub(crate) enum Stake<'a> {
     /// The run waits for resources, with or without a reservation.
     Waiting(&'a Run),
-    /// The run has resources for this attempt.
-    Running(&'a Run, &'a Attempt),
+    /// The run has resources.
+    Running(&'a Run),
 }
 
 /// The strength of a claim on resources. The greater one wins.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord)]
-pub(crate) struct ClaimRank(Band);
+pub(crate) struct ClaimRank {
+    /// Whether the run waits for what its team owns.
+    pub(crate) is_guaranteed: bool,
+    band: Band,
+}
 
 impl ClaimRank {
     /// Returns the rank of the waiting runs whose priority lies in this band.
-    pub(crate) fn from_priority(band: Band) -> ClaimRank {
-        ClaimRank(band)
+    pub(crate) fn from_priority(band: Band, is_guaranteed: bool) -> ClaimRank {
+        ClaimRank { is_guaranteed: is_guaranteed && !mutants::is(Mutant::NeverReclaim), band }
     }
 }
 
-/// Ranks a claim.
+/// Ranks a claim. `is_guaranteed` depends on the node and on the team's other runs, so the caller supplies it.
 ///
 /// Waiting raises a run's band, and so its place in the queue, but gives it no right to stop others. Once the run has
 /// started, the raised band protects it. Otherwise it would be stopped and come first again, in a loop.
-pub(crate) fn rank(stake: Stake<'_>) -> ClaimRank {
-    match stake {
-        Stake::Waiting(run) if mutants::is(Mutant::PreemptByAge) => ClaimRank(run.band),
-        Stake::Waiting(run) => ClaimRank::from_priority(Band::of(run.priority)),
-        Stake::Running(run, _) => ClaimRank(run.band),
-    }
+pub(crate) fn rank(stake: Stake<'_>, is_guaranteed: bool) -> ClaimRank {
+    let band = match stake {
+        Stake::Waiting(run) if !mutants::is(Mutant::PreemptByAge) => Band::of(run.priority),
+        Stake::Waiting(run) | Stake::Running(run) => run.band,
+    };
+    ClaimRank::from_priority(band, is_guaranteed)
 }
 
 /// A waiting run that may take resources from others.
 pub(crate) struct Challenger<'a> {
-    input: &'a PlanInput<'a>,
+    state: &'a State,
     pool: &'a Pool,
-    rank: ClaimRank,
-    team: &'a str,
+    shares: PoolShares<'a>,
+    run: &'a Run,
+    /// The team whose quota the run uses.
+    pub(crate) charged_team: &'a str,
+    band: Band,
     /// The share that its team would have; `None` if shares do not count.
     share: Option<Ratio>,
 }
 
 impl<'a> Challenger<'a> {
-    pub(crate) fn new(input: &'a PlanInput<'a>, pool: &'a Pool, run: &'a Run) -> Challenger<'a> {
+    pub(crate) fn new(input: &'a PlanInput<'a>, pool: &'a Pool, id: RunId, run: &'a Run) -> Challenger<'a> {
+        let (state, shares) = (input.state, PoolShares::new(input, pool));
         let part = run.need.on(pool.capacity()).dominant_part(pool.capacity()) as i64;
         let share = (pool.settings.policy.preemption == Preemption::Shares)
-            .then(|| team_share::share_with(input, pool, run.team(), part));
-        Challenger { input, pool, rank: rank(Stake::Waiting(run)), team: run.team(), share }
+            .then(|| shares.find_team_share(run.team(), part));
+        let band = rank(Stake::Waiting(run), false).band;
+        Challenger { state, pool, shares, run, charged_team: state.charged_team(id), band, share }
     }
 
-    /// Returns whether the challenger may take what another run has or has reserved.
+    /// Returns whether the challenger may stop an attempt. `is_owner` tells whether it stays within its team's guarantee on
+    /// that attempt's node.
+    pub(crate) fn may_stop(
+        &self,
+        attempt: &Attempt,
+        tenure: Tenure<'_>,
+        protection: Protection,
+        is_owner: bool,
+    ) -> bool {
+        let is_of_other_team = || self.state.charged_team(attempt.slot.run) != self.charged_team;
+        let is_exposed = match tenure {
+            Tenure::Borrowed(debt) if protection == Protection::Requested && !debt.voids_protection() => {
+                false
+            }
+            Tenure::Borrowed(_) if is_owner && is_of_other_team() => return true,
+            Tenure::Borrowed(_) => attempt.tries.preempted < agreed::PREEMPTIONS,
+            Tenure::Guaranteed if is_of_other_team() => false,
+            Tenure::Guaranteed | Tenure::Unowned => protection == Protection::None,
+        };
+        is_exposed && self.wins_by_policy(attempt)
+    }
+
+    /// Returns whether the pool's `preemption` lets the challenger stop an attempt.
     ///
-    /// A higher rank always wins. At equal rank a reservation stays, and a running attempt stays unless its team would keep
-    /// at least the share that the challenger's team reaches.
-    pub(crate) fn outranks(&self, holder: Stake<'_>) -> bool {
-        match (holder, self.share) {
-            (Stake::Running(..), _) if mutants::is(Mutant::PreemptEquals) => true,
-            _ if rank(holder) != self.rank => rank(holder) < self.rank,
-            (Stake::Running(run, attempt), Some(own_share)) if run.team() != self.team => {
+    /// A higher band always wins. In the same band an attempt stays, unless its team would keep at least the share that the
+    /// challenger's team reaches.
+    fn wins_by_policy(&self, attempt: &Attempt) -> bool {
+        let preempts = self.pool.settings.policy.preemption != Preemption::None;
+        let Some(run) = self.state.run(attempt.slot.run).filter(|_| preempts) else { return false };
+        let band = rank(Stake::Running(run), false).band;
+        match self.share {
+            _ if mutants::is(Mutant::PreemptEquals) => true,
+            _ if band != self.band => band < self.band,
+            Some(own_share) if run.team() != self.run.team() => {
                 let part = attempt.resources.dominant_part(self.pool.capacity()) as i64;
-                team_share::share_with(self.input, self.pool, run.team(), -part) >= own_share
+                self.shares.find_team_share(run.team(), -part) >= own_share
             }
             _ => false,
+        }
+    }
+
+    /// Returns whether the challenger may take what is reserved for a run ahead of it. `is_owner` tells whether the
+    /// challenger is within its team's guarantee, and `is_for_owner` the same of that run.
+    pub(crate) fn may_displace(&self, other: RunId, is_for_owner: bool, is_owner: bool) -> bool {
+        let has_higher_band =
+            self.state.run(other).is_none_or(|run| rank(Stake::Waiting(run), false).band < self.band);
+        if is_for_owner {
+            has_higher_band && self.state.charged_team(other) == self.charged_team
+        } else {
+            has_higher_band || is_owner
         }
     }
 }

@@ -1,8 +1,9 @@
 //! Chooses the attempts to stop so that a waiting run fits: the least entitled ones, that lose the least work, and no
 //! more than it needs.
 
-use super::ranking::{Challenger, ClaimRank, Stake};
-use super::victims::{self, Victim};
+use super::ranking::{Challenger, ClaimRank};
+use super::tenure::Tenures;
+use super::victims::{self, Protection, Victim};
 use crate::demand::Demand;
 use crate::ids::{Fence, NodeId, RunId};
 use crate::mutants::{self, Mutant};
@@ -25,6 +26,9 @@ pub(crate) struct VictimSearch<'a> {
     pub(crate) view: PoolInPass<'a>,
     pub(crate) timeline: &'a PoolTimeline,
     pub(crate) challenger: &'a Challenger<'a>,
+    pub(crate) tenures: &'a Tenures<'a>,
+    /// Tells whether the run would stay within its team's guarantee on a node.
+    pub(crate) is_owner_of: &'a dyn Fn(NodeId) -> bool,
     pub(crate) demand: Demand,
     /// For each reservation of the timeline, whether the run must leave it intact.
     pub(crate) honoured: &'a [bool],
@@ -34,12 +38,12 @@ impl VictimSearch<'_> {
     /// Chooses victims on these nodes; `None` if the run does not fit even without all attempts that it outranks.
     pub(crate) fn choose(&self, nodes: impl Iterator<Item = NodeId>) -> Option<VictimChoice> {
         let members = self.demand.members;
-        let preempt_on = |node, members| self.choose_on_node(node, members);
-        let mut choices: Vec<NodePreemption> = nodes.filter_map(|node| preempt_on(node, members)).collect();
+        let mut choices: Vec<NodePreemption> =
+            nodes.filter_map(|node| self.choose_on_node(node, members, &[])).collect();
         choices.sort_unstable();
         let chosen = match self.demand.topology {
-            Topology::Required => choose_in_one_domain(self.view.input.state, choices, members, preempt_on),
-            Topology::Any | Topology::Preferred => choose_enough(choices, members, preempt_on),
+            Topology::Required => self.choose_in_one_domain(choices),
+            Topology::Any | Topology::Preferred => self.choose_enough(choices),
         }?;
         // Members of one gang on several nodes are separate victims, although all of them stop with the first.
         let victims: BTreeSet<Fence> =
@@ -49,17 +53,18 @@ impl VictimSearch<'_> {
         Some(VictimChoice { victims: victims.into_iter().collect(), nodes: nodes.into_iter().collect() })
     }
 
-    /// Chooses what must stop on a node so that as many members as possible, up to `max`, fit there.
-    fn choose_on_node(&self, id: NodeId, max: u32) -> Option<NodePreemption> {
-        let (state, now) = (self.view.input.state, self.view.input.now);
-        let mut victims = victims::stoppable(state, id, now)?;
+    /// Chooses what must stop on a node so that as many members as possible, up to `max`, fit there. `chosen` has the
+    /// victims on other nodes.
+    fn choose_on_node(&self, id: NodeId, max: u32, chosen: &[Fence]) -> Option<NodePreemption> {
+        let (state, now, is_owner) = (self.view.input.state, self.view.input.now, (self.is_owner_of)(id));
+        let mut victims = victims::list_victims(state, id, now)?;
         victims.retain(|victim| {
-            let attempt = state.attempt(victim.fence);
-            let stake =
-                attempt.and_then(|attempt| Some(Stake::Running(state.run(attempt.slot.run)?, attempt)));
-            stake.is_some_and(|stake| self.challenger.outranks(stake))
+            state.attempt(victim.fence).is_some_and(|attempt| {
+                self.challenger.may_stop(attempt, self.tenures.find(attempt), victim.protection, is_owner)
+            })
         });
-        let (victims, mut others) = group_by_gang(state, victims);
+        let (mut victims, mut others) = group_by_gang(state, victims);
+        self.tenures.limit_victims(&mut victims, chosen, self.challenger.charged_team, is_owner);
         let holds = self.timeline.holds(id).iter().filter(|hold| self.honoured[hold.reservation]);
         let holds: Vec<Hold> = holds.copied().collect();
         let count_fitting = |taken: &[Victim]| {
@@ -78,7 +83,7 @@ impl VictimSearch<'_> {
         let fits = |taken: &[Victim]| count_fitting(taken) >= members;
         let mut chosen =
             if mutants::is(Mutant::PreemptTooMany) { victims } else { victims::fewest(victims, fits)? };
-        let rank = chosen.iter().map(|victim| victim.rank).max();
+        let rank = chosen.iter().map(|victim| (victim.protection, victim.rank)).max();
         let lost = chosen.iter().map(|victim| victim.lost).sum::<u64>() / u64::from(members);
         let others: Vec<Victim> =
             chosen.iter().filter_map(|victim| others.remove(&victim.fence)).flatten().collect();
@@ -86,49 +91,46 @@ impl VictimSearch<'_> {
         chosen.sort_unstable();
         Some(NodePreemption { rank, lost, node: id, members, victims: chosen })
     }
-}
 
-/// Chooses the first nodes that together hold all members; `None` if all of them are too few.
-fn choose_enough(
-    choices: Vec<NodePreemption>,
-    members: u32,
-    preempt_on: impl Fn(NodeId, u32) -> Option<NodePreemption>,
-) -> Option<Vec<NodePreemption>> {
-    let mut unplaced = members;
-    let mut chosen = Vec::new();
-    for choice in choices {
-        // On the last node stop only what the remaining members need.
-        let choice = if choice.members > unplaced { preempt_on(choice.node, unplaced)? } else { choice };
-        unplaced -= choice.members;
-        chosen.push(choice);
-        if unplaced == 0 {
-            return Some(chosen);
+    /// Chooses the first nodes that together hold all members; `None` if all of them are too few.
+    fn choose_enough(&self, choices: Vec<NodePreemption>) -> Option<Vec<NodePreemption>> {
+        let mut unplaced = self.demand.members;
+        let (mut chosen, mut victims) = (Vec::new(), Vec::new());
+        for choice in choices {
+            // The last node needs to hold only the remaining members, and earlier victims count against what a team borrows.
+            let is_outdated = choice.members > unplaced || !victims.is_empty();
+            let choice =
+                if is_outdated { self.choose_on_node(choice.node, unplaced, &victims) } else { Some(choice) };
+            let Some(choice) = choice else { continue };
+            unplaced -= choice.members;
+            if self.tenures.has_owners() {
+                victims.extend(choice.victims.iter().map(|victim| victim.fence));
+            }
+            chosen.push(choice);
+            if unplaced == 0 {
+                return Some(chosen);
+            }
         }
+        None
     }
-    None
+
+    /// Chooses enough nodes in one domain: of several domains the one whose most expensive node costs least.
+    fn choose_in_one_domain(&self, choices: Vec<NodePreemption>) -> Option<Vec<NodePreemption>> {
+        let mut domains: BTreeMap<&str, Vec<NodePreemption>> = BTreeMap::new();
+        for choice in choices {
+            let domain = self.view.input.state.node(choice.node).map_or("", |node| &node.domain);
+            domains.entry(domain).or_default().push(choice);
+        }
+        let chosen = domains.into_values().filter_map(|choices| self.choose_enough(choices));
+        chosen.min_by(|one, other| one.last().cmp(&other.last()))
+    }
 }
 
-/// Chooses enough nodes in one domain: of several domains the one whose most expensive node costs least.
-fn choose_in_one_domain(
-    state: &State,
-    choices: Vec<NodePreemption>,
-    members: u32,
-    preempt_on: impl Fn(NodeId, u32) -> Option<NodePreemption>,
-) -> Option<Vec<NodePreemption>> {
-    let mut domains: BTreeMap<&str, Vec<NodePreemption>> = BTreeMap::new();
-    for choice in choices {
-        let domain = state.node(choice.node).map_or("", |node| &node.domain);
-        domains.entry(domain).or_default().push(choice);
-    }
-    let chosen = domains.into_values().filter_map(|choices| choose_enough(choices, members, &preempt_on));
-    chosen.min_by(|one, other| one.last().cmp(&other.last()))
-}
-
-/// What must stop on a node. The cheapest comes first: by rank, then by the work that is lost for each
+/// What must stop on a node. The cheapest comes first: by protection and rank, then by the work that is lost for each
 /// member that fits.
 #[derive(Debug, PartialEq, Eq, PartialOrd, Ord)]
 struct NodePreemption {
-    rank: Option<ClaimRank>,
+    rank: Option<(Protection, ClaimRank)>,
     lost: u64,
     node: NodeId,
     members: u32,

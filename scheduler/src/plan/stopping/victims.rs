@@ -8,16 +8,26 @@ use crate::mutants::{self, Mutant};
 use crate::resources::Resources;
 use crate::state::State;
 use crate::state::pools::Pool;
-use crate::state::runs::Run;
 use crate::time::Millis;
 use std::cmp::Reverse;
 
 /// How many nodes of a pool are considered.
 pub(crate) const NODES_CONSIDERED: usize = 4096;
 
-/// An attempt that may be stopped; the cheapest comes first.
+/// Why an attempt is spared, unless it borrows what another team owns.
+#[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord)]
+pub(crate) enum Protection {
+    None,
+    /// It has been preempted as often as any attempt should be.
+    Exhausted,
+    /// Its job says `preemptible: false`.
+    Requested,
+}
+
+/// An attempt that could be stopped; the cheapest comes first.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord)]
 pub(crate) struct Victim {
+    pub(crate) protection: Protection,
     pub(crate) rank: ClaimRank,
     /// vCPU times milliseconds since its last checkpoint. An attempt with a larger part of its node's GPUs or memory
     /// counts with that part of the vCPU.
@@ -27,8 +37,15 @@ pub(crate) struct Victim {
     pub(crate) fence: Fence,
 }
 
-/// The attempts on a node that may be stopped, the cheapest first.
+/// Lists the attempts on a node that have no protection, the cheapest first.
 pub(crate) fn stoppable(state: &State, node: NodeId, now: Millis) -> Option<Vec<Victim>> {
+    let mut victims = list_victims(state, node, now)?;
+    victims.retain(|victim| victim.protection == Protection::None);
+    Some(victims)
+}
+
+/// Lists the attempts on a node that have had their `min_run_time` and are not stopping, the cheapest first.
+pub(crate) fn list_victims(state: &State, node: NodeId, now: Millis) -> Option<Vec<Victim>> {
     let node = state.node(node)?;
     let pool = state.pool(node.pool)?;
     let mut victims: Vec<Victim> =
@@ -56,18 +73,29 @@ pub(crate) fn next_stoppable_at(
 
 fn victim(state: &State, pool: &Pool, fence: Fence, now: Millis) -> Option<Victim> {
     let attempt = state.attempt(fence).filter(|attempt| attempt.stopping.is_none())?;
-    let spared = |run: &Run| run.is_protected() && !mutants::is(Mutant::PreemptProtected);
-    let run = state.run(attempt.slot.run).filter(|run| !spared(run))?;
-    let young = now < attempt.placed.after(pool.settings.policy.min_run_time);
-    if young || attempt.tries.preempted >= agreed::PREEMPTIONS {
+    let run = state.run(attempt.slot.run)?;
+    if now < attempt.placed.after(pool.settings.policy.min_run_time) {
         return None;
     }
+    let protection = if run.is_protected() && !mutants::is(Mutant::PreemptProtected) {
+        Protection::Requested
+    } else if attempt.tries.preempted >= agreed::PREEMPTIONS {
+        Protection::Exhausted
+    } else {
+        Protection::None
+    };
     // If one member of a gang stops, all others lose their work too.
     let members = u64::from(run.members());
     let millionths = u128::from(attempt.resources.dominant_part(pool.capacity()));
     let vcpu = millionths * u128::from(pool.capacity().vcpu) * u128::from(members);
     let lost = u64::try_from(vcpu * u128::from(now.since(attempt.saved).0) / 1_000_000).unwrap_or(u64::MAX);
-    Some(Victim { rank: rank(Stake::Running(run, attempt)), lost, placed: Reverse(attempt.placed), fence })
+    Some(Victim {
+        protection,
+        rank: rank(Stake::Running(run), false),
+        lost,
+        placed: Reverse(attempt.placed),
+        fence,
+    })
 }
 
 /// The victims without which the run would not fit: takes the cheapest until it fits, then spares those that are not

@@ -11,6 +11,7 @@ use crate::ids::ContentId;
 use crate::job::RunSetting;
 use crate::machine::{Admits, JoinToken};
 use crate::refusal::Refusal;
+use crate::run_quota::TeamChange;
 use crate::version;
 use std::collections::BTreeSet;
 
@@ -93,6 +94,12 @@ impl State {
             ClientCommand::SetQuota { key, allowance } => plain
                 .within(key.workspace.as_deref())
                 .with(&or_none(allowance.as_ref().map(allowance_values))),
+            ClientCommand::SetRunQuota(change) => {
+                let values = change.allowance.as_ref().map(allowance_values);
+                plain.with(&or_none(values.map(|values| values.replace("vCPU-hours", "hours"))))
+            }
+            ClientCommand::ChangeTeam(change) if change.deletes => plain,
+            ClientCommand::ChangeTeam(change) => plain.with(&format_team_change(change)),
             ClientCommand::SetWorkspace { limits: RunLimits { max_running, max_open }, .. } => {
                 plain.with(&format!("max_running={}, max_open={}", or_none(*max_running), or_none(*max_open)))
             }
@@ -207,6 +214,10 @@ fn allowance_values(allowance: &Allowance) -> String {
     )
 }
 
+fn format_team_change(TeamChange { add, remove, is_closed, .. }: &TeamChange) -> String {
+    format!("add=[{}], remove=[{}], closed={}", add.join(" "), remove.join(" "), or_none(*is_closed))
+}
+
 fn format_setting(setting: &RunSetting) -> String {
     match setting {
         RunSetting::Priority(priority) => format!("priority={priority}"),
@@ -265,6 +276,12 @@ fn summary(command: &ClientCommand) -> Description {
         }
         ClientCommand::SetWorkspace { workspace, .. } => of("workspace.set", workspace, ""),
         ClientCommand::SetQuota { key, .. } => cluster("quota.set", key.to_string()),
+        ClientCommand::SetRunQuota(change) => {
+            cluster("quota.set", change.key.to_string()).within(change.key.scope.workspace.as_deref())
+        }
+        ClientCommand::ChangeTeam(change) => {
+            of(if change.deletes { "team.delete" } else { "team.set" }, &change.workspace, &change.team)
+        }
         ClientCommand::EvictNode { node, .. } => cluster("node.evict", node.to_string()),
         ClientCommand::DrainNode { node, .. } => cluster("node.drain", node.to_string()),
         ClientCommand::DrainNodeWithin { node, time, .. } => {

@@ -11,6 +11,7 @@ use crate::message::StopCause;
 use crate::mutants::{self, Mutant};
 use crate::refusal::{BrokenRule, Refusal};
 use crate::resources::VmSize;
+use crate::run_quota::{RunQuotaChange, RunQuotaKey};
 use crate::state::elements::{ElementState, Tries};
 use crate::state::names::check_name;
 use crate::state::pools::{self, Pool};
@@ -49,6 +50,8 @@ impl State {
             Cmd::SetWorkspace { workspace: of, limits } => self.set_workspace(of, *limits, context),
             Cmd::EvictNode { node, notice } => self.evict(*node, *notice, context),
             Cmd::SetQuota { key, allowance } => self.set_quota(key, *allowance, context),
+            Cmd::SetRunQuota(change) => self.set_run_quota(change, context),
+            Cmd::ChangeTeam(change) => self.change_team(change),
             Cmd::Keep { workspace, run, until } => self.keep(workspace, run, *until, context),
             Cmd::Hold { workspace, run, held } => self.hold(workspace, run, *held, context),
             Cmd::SetRun { workspace, run, settings } => self.set_run(workspace, run, settings, context),
@@ -185,7 +188,13 @@ impl State {
     ) -> CommandReply {
         quota::check(key, allowance.as_ref())?;
         let now = self.moment();
-        if allowance.is_some() || !mutants::is(Mutant::KeepLimit) {
+        if let Some(of_runs) =
+            RunQuotaKey::from_machines_key(key).filter(|_| self.version >= version::SHARED_POOLS)
+        {
+            self.set_run_quota(&RunQuotaChange::new(of_runs, allowance), context)?;
+            // Earlier versions stored this allowance among those of VMs, where it had no effect.
+            self.quota.set(key, None, now);
+        } else if allowance.is_some() || !mutants::is(Mutant::KeepLimit) {
             self.quota.set(key, allowance, now);
         }
         context.touch(IndexUpdate::Quota);
@@ -304,6 +313,17 @@ impl State {
         if run.ended.is_some() && self.trees.parent(id).is_none() {
             self.check_open_runs(run.workspace)?;
         }
+        if let Some(pool) =
+            self.pool(run.pool).filter(|_| !self.trees.parent(id).is_some_and(|up| self.has_steps(up)))
+        {
+            let counts = run.elements.counts();
+            let max = if element.is_some() || run.gang().is_some() { 1 } else { u32::MAX };
+            self.check_queued(
+                &name,
+                &self.find_subject(id, pool),
+                (counts.failed + counts.canceled).min(max),
+            )?;
+        }
         let run = self.runs.get_mut(id).ok_or_else(nothing)?;
         let was_over = run.ended.is_some();
         let is_gang = run.gang().is_some();
@@ -410,7 +430,11 @@ impl State {
             // The previous account has free quota again.
             context.touch(IndexUpdate::Quota);
         }
+        if before.team != after.team {
+            self.run_quota = self.recount_quota();
+        }
         if order != settings.order {
+            self.recount_personal_use(id);
             context.touch(IndexUpdate::Order(id));
         }
         Ok(id)

@@ -133,7 +133,8 @@ impl State {
         let may_go = |fence: &Fence| {
             let attempt = self.attempts.get(fence).filter(|attempt| attempt.stopping.is_none());
             let run = attempt.and_then(|attempt| self.runs.get(attempt.slot.run));
-            run.is_some_and(|run| !run.is_protected() && run.pool == pool)
+            let is_exposed = || attempt.is_some_and(|attempt| self.borrows_gpus(attempt));
+            run.is_some_and(|run| (!run.is_protected() || is_exposed()) && run.pool == pool)
         };
         if victims.is_empty() || !victims.iter().all(may_go) {
             return None;

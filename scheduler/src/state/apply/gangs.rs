@@ -33,6 +33,9 @@ impl State {
         if (exceeds_limit && !mutants::is(Mutant::CrowdWorkspace)) || !self.placements_fit(id, places) {
             return None;
         }
+        if !self.has_quota_for(id, places) {
+            return None;
+        }
         // A provider may have named the domain of a node since the plan.
         let domain = |place: &Place| self.nodes.get(&place.node).map(|node| &node.domain);
         if self.version >= version::GANG_DOMAINS

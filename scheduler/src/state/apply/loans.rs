@@ -50,8 +50,7 @@ impl State {
     fn take_free_capacity(&mut self, fence: Fence) -> Option<()> {
         let attempt = self.attempts.get_mut(&fence)?;
         let node = self.nodes.get_mut(&attempt.node)?;
-        let pool = self.pools.get_mut(&node.pool)?;
-        let team = self.runs.get(attempt.slot.run)?.team();
+        let before = attempt.clone();
         let borrowed = attempt.granted().minus(&attempt.resources)?;
         let mut taken = Resources {
             vcpu: borrowed.vcpu.min(node.free.vcpu),
@@ -72,10 +71,10 @@ impl State {
             }
         }
         node.free = node.free.minus(&taken)?;
-        let capacity = *pool.capacity();
-        pool.remove_team_use(team, attempt.resources.dominant_part(&capacity), self.now);
         attempt.resources = attempt.resources.plus(&taken);
-        pool.add_team_use(team, attempt.resources.dominant_part(&capacity), self.now);
+        let after = attempt.clone();
+        self.remove_use(&before);
+        self.add_use(&after);
         Some(())
     }
 }

@@ -195,6 +195,7 @@ impl State {
         let settings = PoolSettings {
             workspace: workspace.to_owned(),
             region: MACHINES_REGION.to_owned(),
+            order: self.default_order(),
             ..PoolSettings::new(name, size, 0)
         };
         pools::check(&settings)?;

@@ -264,6 +264,8 @@ impl State {
             self.pool_options.remove(&id);
             self.machines.remove_pool(id);
             self.rentals.pools.remove(&id);
+            // Guests from this pool are no longer charged to its team.
+            self.run_quota = self.recount_quota();
             context.touch(IndexUpdate::Pool(id));
             context.event(What::PoolDeleted { workspace: settings.workspace, pool: settings.name });
         }

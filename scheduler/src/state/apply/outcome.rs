@@ -240,7 +240,7 @@ impl State {
         Some(attempt)
     }
 
-    /// Removes an attempt from the use of its workspace and team.
+    /// Removes an attempt from the use of its workspace, team and owner, and wakes the pools that share a limit with it.
     fn uncount_attempt(&mut self, attempt: &Attempt, context: &mut ApplyContext<'_>) {
         let Some(run) = self.runs.get(attempt.slot.run) else { return };
         if let Some(workspace) = self.workspaces.get_mut(&run.workspace) {
@@ -249,13 +249,14 @@ impl State {
                 context.touch(IndexUpdate::Workspace(run.workspace));
             }
         }
-        let pool = self.nodes.get(&attempt.node).map(|node| node.pool);
-        if let Some(pool) = pool.and_then(|pool| self.pools.get_mut(&pool))
-            && !mutants::is(Mutant::KeepTeamUse)
-        {
-            let part = attempt.resources.dominant_part(pool.capacity());
-            pool.remove_team_use(run.team(), part, self.now);
+        if let Some(pool) = self.pools.get(&run.pool).map(|pool| &pool.settings) {
+            match self.run_quota.list_meters(pool).map(|meter| meter.scope().workspace.is_some()).min() {
+                Some(true) => context.touch(IndexUpdate::Workspace(run.workspace)),
+                Some(false) => context.touch(IndexUpdate::Quota),
+                None => {}
+            }
         }
+        self.remove_use(attempt);
     }
 
     /// Run times of completed attempts are estimates for later runs.

@@ -57,10 +57,23 @@ impl State {
         if run.startable() == 0 || self.workspaces.get(&run.workspace)?.room() == 0 {
             return None;
         }
+        if !self.has_quota_for(slot.run, &[place]) {
+            return None;
+        }
         self.capacity_after(slot.run, &place, None)?;
         let fence = self.place(slot, place, context)?;
         self.send_start(fence, context);
         Some(())
+    }
+
+    /// Returns whether the quota on what runs hold allows a start in these places.
+    pub(super) fn has_quota_for(&self, id: RunId, places: &[Place]) -> bool {
+        let skips_check = mutants::is(Mutant::SkipRunQuotaCheck) || mutants::is(Mutant::IgnoreRunQuota);
+        if self.run_quota.is_empty() || skips_check {
+            return true;
+        }
+        let nodes: Vec<(NodeId, u32)> = places.iter().map(|place| (place.node, 1)).collect();
+        self.list_obstacles_on(&self.run_quota, id, &nodes, self.moment()).is_empty()
     }
 
     /// The free capacity of a node after one more element of the run is placed on it; `None` if it does not fit. `before`
@@ -116,7 +129,6 @@ impl State {
         let run = self.runs.get(slot.run)?;
         let pool = run.pool;
         let until = self.now.after(run.expected_time());
-        let capacity = *self.pools.get(&pool)?.capacity();
         let fence = context.fence()?;
         debug_assert!(self.attempts.last().is_none_or(|(last, _)| last < fence), "fences must increase");
         debug_assert!(
@@ -129,7 +141,6 @@ impl State {
             // The workspace has reached its limit, so its waiting runs no longer need their reservations.
             context.touch(IndexUpdate::Workspace(run.workspace));
         }
-        self.pools.get_mut(&pool)?.add_team_use(run.team(), resources.dominant_part(&capacity), self.now);
         for key in self.settings.of(slot.run).into_iter().flat_map(|settings| &settings.locality) {
             self.locality.add(*key, place.node);
         }
@@ -155,6 +166,7 @@ impl State {
             stopping: None,
             loan: None,
         };
+        self.add_use(&attempt);
         self.attempts.insert(fence, attempt);
         self.redeem_claim(slot.run, node);
         if until != Millis::NEVER {

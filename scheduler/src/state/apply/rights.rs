@@ -49,7 +49,7 @@ impl State {
         if let ClientCommand::SetRun { workspace, settings, .. } = &request.command {
             for setting in settings {
                 if let RunSetting::Team(team) = setting {
-                    self.users.check_team(user, workspace, team.as_deref())?;
+                    self.check_team(user, workspace, team.as_deref())?;
                 }
             }
         }
@@ -224,6 +224,11 @@ impl State {
             | ClientCommand::SetPoolOptions { workspace, .. }
             | ClientCommand::DrainPool { workspace, .. }
             | ClientCommand::ResumePool { workspace, .. } => within(AccessRole::Operator, workspace),
+            ClientCommand::ChangeTeam(change) => within(AccessRole::Operator, &change.workspace),
+            // This quota only divides the pools of one workspace, which the workspace's operators manage anyway.
+            ClientCommand::SetRunQuota(change) if change.key.to_machines_key().is_none() => {
+                operator(change.key.scope.workspace.as_deref())
+            }
             ClientCommand::SetSecret { workspace, .. }
             | ClientCommand::DeleteSecret { workspace, .. }
             | ClientCommand::AddEnvironment { workspace, .. }
@@ -248,6 +253,7 @@ impl State {
             ClientCommand::SetWorkspace { .. }
             | ClientCommand::LimitStorage { .. }
             | ClientCommand::SetQuota { .. }
+            | ClientCommand::SetRunQuota(_)
             | ClientCommand::SetDrain(_)
             | ClientCommand::Act(Act::DrainCluster { .. }) => cluster(AccessRole::Operator),
             ClientCommand::AddController { .. }

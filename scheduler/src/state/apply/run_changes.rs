@@ -38,6 +38,9 @@ impl State {
         context: &mut ApplyContext<'_>,
     ) -> CommandReply {
         let id = self.resolve_run(workspace, name)?;
+        if let Some(user) = context.user().filter(|_| !self.pool_options.is_empty()) {
+            self.check_changed_limits(id, settings, user)?;
+        }
         // An ended run may get a longer time limit or another checkpoint, in preparation for a retry.
         let prepares_retry = settings
             .iter()

@@ -92,7 +92,11 @@ impl State {
     ) -> Result<Vec<PoolSettings>, Refusal> {
         let count = serverless.sizes.len() as u64;
         check_limit("the number of VM sizes to choose from", count, agreed::SIZES as u64)?;
-        let settings = |size: &VmSize| settings(&submit.workspace, serverless, size, is_rented);
+        let order = self.default_order();
+        let settings = |size: &VmSize| PoolSettings {
+            order,
+            ..settings(&submit.workspace, serverless, size, is_rented)
+        };
         let mut choices: Vec<PoolSettings> = serverless.sizes.iter().map(settings).collect();
         choices.retain(|choice| {
             let known = self.find_pool(workspace, &choice.name);
@@ -151,9 +155,12 @@ impl State {
         let provider = found.provider.clone();
         let serverless = Serverless { tier: found.tier, region, sizes: Vec::new(), provider };
         let policy = PoolPolicy { fallbacks: found.policy.fallbacks.clone(), ..PoolPolicy::default() };
+        // The default order depends on the machine version under which the pool was created.
+        let order = if found.order == QueueOrder::People { found.order } else { QueueOrder::Fair };
         *found
             == PoolSettings {
                 policy,
+                order,
                 ..settings(&found.workspace, &serverless, &found.size, self.rentals.pool(id).is_some())
             }
     }

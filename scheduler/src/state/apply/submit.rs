@@ -6,14 +6,14 @@ use super::{ApplyContext, IndexUpdate, State};
 use crate::command::{DependsOn, Outcome, Scheduling, Submit};
 use crate::event::What;
 use crate::ids::{PoolId, RunId, WorkspaceId};
-use crate::job::JobSettings;
+use crate::job::{Job, JobSettings, StatedSettings};
 use crate::limits::agreed;
 use crate::mutants::{self, Mutant};
 use crate::refusal::{BrokenRule, Refusal, check_limit};
 use crate::resources::Need;
 use crate::state::elements::Elements;
 use crate::state::names::check_name;
-
+use crate::state::pools::Pool;
 use crate::state::runs::{Band, Run, RunExtras};
 use std::borrow::Cow;
 
@@ -43,9 +43,9 @@ impl State {
             check_name("team", team)?;
             self.check_owners_team(settings, &submit.workspace, team)?;
         } else if let Some(owner) = &settings.owner
-            && let Some(team) = self.users.teams(owner, &submit.workspace).first()
+            && let Some(team) = self.list_teams_of(owner, &submit.workspace).first()
         {
-            submit.to_mut().scheduling.team = Some(team.clone());
+            submit.to_mut().scheduling.team = Some((*team).to_owned());
         }
         let submit = &*submit;
         if let Some(workspace) = self.workspace(&submit.workspace) {
@@ -104,20 +104,18 @@ impl State {
         if require != 0 && has_pool {
             self.check_pool_has_labels(workspace, submit, settings)?;
         }
-        let (pool_id, suitable_pools) = match (&submit.pool, &submit.scheduling.serverless) {
-            _ if !has_pool => (PoolId::NONE, Vec::new()),
-            (None, Some(serverless)) => self.ensure_serverless_pools(
-                workspace,
-                submit,
-                serverless,
-                &settings.other_accounts,
-                context,
-            )?,
-            _ => (self.find_permitted_pool(workspace, submit, settings)?, Vec::new()),
+        let (pool_id, suitable_pools) = if has_pool {
+            self.choose_pool(workspace, submit, settings, context)?
+        } else {
+            (PoolId::NONE, Vec::new())
         };
+        let ruled = self.admit_to_pool(pool_id, submit, settings, kind)?;
+        let (submit, settings) =
+            ruled.as_ref().map_or((submit, settings), |job| (&job.submit, &job.settings));
         let extras = build_extras(submit, after, require);
         let run = self.runs.add(new_run(submit, workspace, pool_id, extras, self.now, context));
-        self.settings.add(run, &with_pools(settings, suitable_pools));
+        let stated = self.keep_stated(pool_id, settings.stated);
+        self.settings.add(run, &select_stored(settings, suitable_pools, stated));
         if settings.tree.has_steps {
             self.trees.revisions.insert(run, self.applied);
         }
@@ -133,8 +131,53 @@ impl State {
         Ok(Outcome::Submitted { run, known: false })
     }
 
+    /// Returns the pool of a run, and the serverless pools to which it may move.
+    fn choose_pool(
+        &mut self,
+        workspace: WorkspaceId,
+        submit: &Submit,
+        settings: &JobSettings,
+        context: &mut ApplyContext<'_>,
+    ) -> Result<(PoolId, Vec<PoolId>), Refusal> {
+        match (&submit.pool, &submit.scheduling.serverless) {
+            (None, Some(_)) if settings.class.is_some() => {
+                let reason =
+                    "a class belongs to a pool; name that pool as `compute`, or remove `class`".to_owned();
+                Err(Refusal::BadRun { run: submit.name.clone(), reason })
+            }
+            (None, Some(serverless)) => {
+                self.ensure_serverless_pools(workspace, submit, serverless, &settings.other_accounts, context)
+            }
+            _ => Ok((self.find_permitted_pool(workspace, submit, settings)?, Vec::new())),
+        }
+    }
+
+    /// Checks a job against the limits of its pool, and returns it with the pool's defaults unless there are none.
+    fn admit_to_pool(
+        &self,
+        id: PoolId,
+        submit: &Submit,
+        settings: &JobSettings,
+        kind: SubmittedAs,
+    ) -> Result<Option<Job>, Refusal> {
+        settings.class.iter().try_for_each(|class| check_name("class", class))?;
+        if kind == SubmittedAs::Run {
+            self.check_queue_limit(id, submit, settings)?;
+        }
+        let Some(pool) =
+            self.pool(id).filter(|_| self.pool_options.contains(&id) || settings.class.is_some())
+        else {
+            return Ok(None);
+        };
+        let mut job = Job::new(submit.clone(), settings.clone());
+        self.apply_run_rules(id, &mut job.submit, &mut job.settings)?;
+        // The defaults for each GPU may have made the run larger.
+        self.check_fits(id, pool, &job.submit.need)?;
+        Ok(Some(job))
+    }
+
     fn check_owners_team(&self, settings: &JobSettings, workspace: &str, team: &str) -> Result<(), Refusal> {
-        settings.owner.as_ref().map_or(Ok(()), |owner| self.users.check_team(owner, workspace, Some(team)))
+        settings.owner.as_ref().map_or(Ok(()), |owner| self.check_team(owner, workspace, Some(team)))
     }
 
     /// A pool spends the quota of its team, so the members of other teams cannot use it.
@@ -201,7 +244,7 @@ impl State {
         }
     }
 
-    fn resolve_pool(&self, workspace: WorkspaceId, submit: &Submit) -> Result<PoolId, Refusal> {
+    pub(super) fn resolve_pool(&self, workspace: WorkspaceId, submit: &Submit) -> Result<PoolId, Refusal> {
         let (id, pool) = match &submit.pool {
             Some(name) => {
                 self.find_pool(workspace, name).ok_or_else(|| Refusal::UnknownPool(name.clone()))?
@@ -211,17 +254,22 @@ impl State {
         if pool.deleting {
             return Err(Refusal::PoolDeleting(pool.settings.name.clone()));
         }
-        if pool.can_hold(&submit.need) {
-            Ok(id)
+        self.check_fits(id, pool, &submit.need).map(|()| id)
+    }
+
+    /// Refuses a need that no empty node of a pool can hold.
+    fn check_fits(&self, id: PoolId, pool: &Pool, need: &Need) -> Result<(), Refusal> {
+        if pool.can_hold(need) {
+            Ok(())
         } else if pool.is_unequal() {
-            let need = submit.need.to_string();
+            let need = need.to_string();
             let largest = self.largest_machines(id);
             Err(Refusal::NoMachineFits { pool: pool.settings.name.clone(), need, largest })
         } else {
             Err(Refusal::NeverFits {
                 pool: pool.settings.name.clone(),
                 size: pool.settings.size.name.clone(),
-                need: submit.need.to_string(),
+                need: need.to_string(),
                 capacity: pool.capacity().to_string(),
             })
         }
@@ -229,11 +277,18 @@ impl State {
 }
 
 /// The settings that the state keeps: the pools that were chosen replace the sizes from which they were.
-fn with_pools(settings: &JobSettings, suitable_pools: Vec<PoolId>) -> Cow<'_, JobSettings> {
-    if settings.suitable_pools == suitable_pools && settings.other_accounts.is_empty() {
+fn select_stored(
+    settings: &JobSettings,
+    suitable_pools: Vec<PoolId>,
+    stated: StatedSettings,
+) -> Cow<'_, JobSettings> {
+    if settings.suitable_pools == suitable_pools
+        && settings.other_accounts.is_empty()
+        && settings.stated == stated
+    {
         return Cow::Borrowed(settings);
     }
-    Cow::Owned(JobSettings { other_accounts: Vec::new(), suitable_pools, ..settings.clone() })
+    Cow::Owned(JobSettings { other_accounts: Vec::new(), suitable_pools, stated, ..settings.clone() })
 }
 
 fn new_run(

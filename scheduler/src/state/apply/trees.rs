@@ -88,7 +88,7 @@ impl State {
         if let Some(team) = team.as_ref() {
             check_name("team", team)?;
             if team != above.team() {
-                self.users.check_team(self.owner(parent), &submit.workspace, Some(team))?;
+                self.check_team(self.owner(parent), &submit.workspace, Some(team))?;
             }
         }
         if team.is_none() && !above.team().is_empty() {
@@ -96,6 +96,9 @@ impl State {
         }
         settings.starts_held |= above.elements.is_held();
         let inherited = self.settings(parent);
+        if settings.class.is_none() {
+            settings.class = self.find_inherited_class(parent, &submit, settings.tree.has_steps);
+        }
         settings.owner = inherited.and_then(|settings| settings.owner.clone());
         settings.keep_until = settings.keep_until.max(inherited.and_then(|settings| settings.keep_until));
         let outcome = self.submit_to(above.workspace, &submit, &settings, kind, context)?;

@@ -63,6 +63,7 @@ impl State {
             }
         }
         let settings = pool.settings.clone();
+        self.recount_personal_use(id);
         self.record_pool(&settings, context);
     }
 

@@ -26,6 +26,9 @@ impl State {
         if loses_unix_user && self.version >= version::FORMER_UNIX_USERS {
             self.note_unmapped(name);
         }
+        if matches!(change, UserChange::Remove { .. }) {
+            self.remove_from_teams(name);
+        }
         let is_new = before.get(name).is_none() && self.users.get(name).is_some();
         if is_new && self.version >= version::OWNERS {
             self.rename_previous_owner(name, before.unix_user(name), context);
@@ -43,6 +46,9 @@ impl State {
     /// therefore be compared by name. Every table that stores an owner must be updated here.
     fn rename_previous_owner(&mut self, name: &str, unix_user: Option<&str>, context: &mut ApplyContext<'_>) {
         let previous = format!("{name}{REMOVED_USER_MARKER}{}", self.applied);
+        let mut owners = self.settings.iter().filter_map(|(_, settings)| settings.owner.as_deref());
+        let has_runs = owners.any(|owner| principal::user_of(owner) == name);
+        drop(owners);
         // A reader owns nothing.
         for ceiling in [AccessRole::Contributor, AccessRole::Operator, AccessRole::Owner] {
             let from = principal::restricted(name, ceiling);
@@ -53,6 +59,10 @@ impl State {
             context.event(What::OwnerRenamed { from, to });
         }
         self.usage.rename_owner(name, &previous);
+        self.gpu_usage.rename_owner(name, &previous);
+        if has_runs {
+            self.recount_accounts(context);
+        }
         self.rentals.ledger.rename_owner(name, &previous);
         self.users.rename_owner(name, &previous, unix_user);
         let with_runs: BTreeSet<&str> = self

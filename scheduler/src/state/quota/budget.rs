@@ -18,7 +18,7 @@ pub struct Now {
 
 /// Use of a budget in the current period.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
-pub(super) struct BudgetUse {
+pub(in crate::state) struct BudgetUse {
     /// vCPU times milliseconds since the period began, up to `until`.
     used: u64,
     until: Millis,
@@ -30,7 +30,7 @@ pub(super) struct BudgetUse {
 
 impl BudgetUse {
     /// vCPU times milliseconds in the current period, up to `now`.
-    pub(super) fn used(&self, budget: &Budget, now: Now) -> u64 {
+    pub(in crate::state) fn used(&self, budget: &Budget, now: Now) -> u64 {
         let since = now.time.since(self.until);
         // A wall clock that was set back does not begin a period again.
         if now.wall < self.period.1 {
@@ -43,12 +43,12 @@ impl BudgetUse {
     }
 
     /// Whether the budget is used up.
-    pub(super) fn is_used_up(&self, budget: &Budget, now: Now) -> bool {
+    pub(in crate::state) fn is_used_up(&self, budget: &Budget, now: Now) -> bool {
         self.used(budget, now) >= budget.vcpu_hours.saturating_mul(HOUR)
     }
 
     /// Sets how many vCPU are in use from now on.
-    pub(super) fn set_rate(&mut self, budget: &Budget, now: Now, rate: u64) {
+    pub(in crate::state) fn set_rate(&mut self, budget: &Budget, now: Now, rate: u64) {
         self.used = self.used(budget, now);
         self.until = self.until.max(now.time);
         self.rate = rate;

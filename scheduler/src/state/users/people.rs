@@ -1,4 +1,4 @@
-//! Signs people in, renews their sign-ins, and restricts them to their teams.
+//! Signs people in, and renews their sign-ins.
 
 use super::{Users, unknown};
 use crate::access::{
@@ -50,27 +50,10 @@ impl Users {
         name != SERVER_USER && self.get(name).is_none() && self.unix_user(name).is_none()
     }
 
-    /// The teams of a [`principal`] in a workspace. The first is the default.
+    /// The teams that a [`principal`] has from sign-in in a workspace. The first is the default.
     pub fn teams(&self, principal: &str, workspace: &str) -> &[String] {
         let person = self.account(principal).and_then(User::person);
         person.and_then(|person| person.teams.get(workspace)).map_or(&[], Vec::as_slice)
-    }
-
-    /// Refuses a member of teams who wants to work for another team, or for none. Operators work for any.
-    pub(crate) fn check_team(
-        &self,
-        principal: &str,
-        workspace: &str,
-        team: Option<&str>,
-    ) -> Result<(), Refusal> {
-        let own = self.teams(principal, workspace);
-        if own.is_empty()
-            || own.iter().any(|own| Some(own.as_str()) == team)
-            || self.role(principal, Some(workspace)) >= Some(AccessRole::Operator)
-        {
-            return Ok(());
-        }
-        Err(Refusal::OtherTeam { user: principal::user_of(principal).to_owned(), own: own.join(", ") })
     }
 
     /// Refuses the run of a person without a Unix user if other users have one. Agents are root in such a cluster, so the run

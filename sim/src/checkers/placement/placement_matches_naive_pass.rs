@@ -170,7 +170,7 @@ fn judge(
         match pool.settings.order {
             QueueOrder::Strict => coverage.mark(Mark::StrictOrder),
             QueueOrder::Fair if pass.is_shared() => coverage.mark(Mark::TeamsShared),
-            QueueOrder::Fair => {}
+            QueueOrder::Fair | QueueOrder::People => {}
         }
     }
     broken.extend(decided.into_keys().map(|id| format!("a run starts in {id}, which does not exist")));

@@ -81,6 +81,8 @@ fn judge_accepted(command: &ClientCommand, differs: &Difference, before: &State,
         | Cmd::Act(_)
         | Cmd::TakeOver
         | Cmd::SetDrain(_)
+        | Cmd::SetRunQuota(_)
+        | Cmd::ChangeTeam(_)
         | Cmd::SetPoolOrigin { .. }
         | Cmd::SetStallRules { .. }
         | Cmd::RenewAuthority(_)

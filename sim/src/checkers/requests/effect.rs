@@ -80,6 +80,8 @@ pub(super) fn judge(command: &ClientCommand, before: &State, after: &State) -> J
         | Cmd::Act(_)
         | Cmd::TakeOver
         | Cmd::SetDrain(_)
+        | Cmd::SetRunQuota(_)
+        | Cmd::ChangeTeam(_)
         | Cmd::SetPoolOrigin { .. }
         | Cmd::SetStallRules { .. }
         | Cmd::SetPoolOptions { .. }

@@ -83,6 +83,8 @@ pub(super) fn may_refuse(command: &ClientCommand, state: &State) -> bool {
         | Cmd::Act(_)
         | Cmd::TakeOver
         | Cmd::SetDrain(_)
+        | Cmd::SetRunQuota(_)
+        | Cmd::ChangeTeam(_)
         | Cmd::SetPoolOrigin { .. }
         | Cmd::SetStallRules { .. }
         | Cmd::RenewAuthority(_)

@@ -86,6 +86,8 @@ impl HoldsAreKept {
             | Cmd::Act(_)
             | Cmd::TakeOver
             | Cmd::SetDrain(_)
+            | Cmd::SetRunQuota(_)
+            | Cmd::ChangeTeam(_)
             | Cmd::SetPoolOrigin { .. }
             | Cmd::SetStallRules { .. }
             | Cmd::SetPoolOptions { .. }

@@ -19,11 +19,12 @@ use std::collections::BTreeSet;
 impl<'q> PoolPlacement<'_, 'q> {
     /// Records a run that does not fit, and reserves resources for it if the backfill policy allows. Returns whether the
     /// next run of its group is to be checked too.
-    pub(super) fn record_blocked(&mut self, rank: Rank, group: &RunGroup<'_, 'q>, plan: &mut Plan) -> bool {
+    pub(super) fn record_blocked(&mut self, rank: Rank, group: &RunGroup<'q>, plan: &mut Plan) -> bool {
         let (run, Demand { need, members, .. }) = (rank.run(), group.demand);
         self.unplaced.has_blocked = true;
         self.add_candidate(rank, group);
-        let without = self.without_labels(run, &group.demand);
+        let mut without = self.without_labels(run, &group.demand);
+        without.append(&mut self.find_forbidden(run, &group.demand));
         let is_scattered = self.is_scattered(&group.demand, &without);
         let nodes = self.nodes.pool(self.id);
         if is_scattered
@@ -41,7 +42,7 @@ impl<'q> PoolPlacement<'_, 'q> {
             self.unplaced.scattered.get_or_insert(ScatteredGang { run, members, shortfall });
         } else if members > 1 {
             let gangs = EqualGangs { first: run, need, members, count: group.count };
-            self.unplaced.gangs.push((group.team, rank, BlockedGangs::Tried(gangs)));
+            self.unplaced.gangs.push((group.lane, rank, BlockedGangs::Tried(gangs)));
         }
         if members == 1 {
             self.unplaced.first_single.get_or_insert(run);
@@ -60,13 +61,11 @@ impl<'q> PoolPlacement<'_, 'q> {
     }
 
     /// Makes the most entitled run of a blocked group a candidate for preemption. It may be behind promoted runs.
-    fn add_candidate(&mut self, first: Rank, group: &RunGroup<'_, 'q>) {
+    fn add_candidate(&mut self, first: Rank, group: &RunGroup<'q>) {
         let (state, policy) = (self.input.state, &self.pool.settings.policy);
-        let Some(shape) =
-            self.queue.shape(group.team, &group.demand).filter(|_| policy.preemption != Preemption::None)
-        else {
-            return;
-        };
+        let is_guaranteed = self.is_guaranteed(first.run(), &group.demand);
+        let may_preempt = is_guaranteed || policy.preemption != Preemption::None;
+        let Some(shape) = group.lane.shape(&group.demand).filter(|_| may_preempt) else { return };
         let has_no_claim = |run: &RunId| state.claim(*run).is_none();
         let found = match policy.backfill {
             Backfill::None => Some(first.run()).filter(has_no_claim),
@@ -75,7 +74,7 @@ impl<'q> PoolPlacement<'_, 'q> {
         let Some(run) = found else { return };
         if let Some(waiting) = state.run(run).filter(|_| group.demand.members <= self.limit.of(state, run)) {
             let (rank, reservations_ahead) =
-                (rank(Stake::Waiting(waiting)), self.timeline.reservations().len());
+                (rank(Stake::Waiting(waiting), is_guaranteed), self.timeline.reservations().len());
             self.unplaced.candidates.add(Candidate { run, rank, reservations_ahead });
         }
     }
@@ -104,7 +103,7 @@ impl<'q> PoolPlacement<'_, 'q> {
         let start = offers.into_iter().find_map(|growth| {
             let search =
                 StartSearch::new(&self.timeline, view, ReservationRequest { demand, without, growth });
-            search.find_start(reserve_at <= self.input.now)
+            search.find_start(self.is_overdue(reserve_at))
         });
         let Some(start) = start else {
             if reserve_at > self.input.now {
@@ -123,6 +122,12 @@ impl<'q> PoolPlacement<'_, 'q> {
         plan.kept.push(ReservedNodes { pool: self.id, run, from: start.at, nodes });
         // Conservative backfill goes on until a reservation fails.
         self.timeline.takes_reservations(self.pool.settings.policy.backfill)
+    }
+
+    /// Returns whether a run gets a reservation even if its start is unknown. An owner gets one at once, because borrowers
+    /// would otherwise keep taking what becomes free.
+    pub(super) fn is_overdue(&self, reserve_at: Millis) -> bool {
+        self.is_owners_round || reserve_at <= self.input.now
     }
 
     /// Whether the free capacity is enough for a gang, but not within one domain.

@@ -13,7 +13,11 @@ impl PoolPlacement<'_, '_> {
         let state = self.input.state;
         let mut has_started = false;
         for claim in list_claims(state, self.id) {
-            let is_usable = claim.has_usable_nodes(state, &self.unplaced.excluded);
+            let is_admitted = self.unplaced.constraints.as_mut().is_none_or(|constraints| {
+                constraints.refund_claim(claim.id, claim.run.need, claim.nodes);
+                constraints.admits(claim.id, claim.run.need, claim.nodes)
+            });
+            let is_usable = is_admitted && claim.has_usable_nodes(state, &self.unplaced.excluded);
             let may_start = claim.run.members() <= self.limit.of(state, claim.id);
             if is_usable && may_start && self.timeline.can_redeem(self.view(), claim) {
                 has_started |= self.start_claimant(claim, plan).is_some();
@@ -22,6 +26,7 @@ impl PoolPlacement<'_, '_> {
             let view = PoolInPass { input: self.input, id: self.id, pool: self.pool, nodes: self.nodes };
             match is_usable.then(|| self.timeline.reserve_claim(view, claim)).flatten() {
                 Some(from) => {
+                    self.charge(claim.id, claim.run.need, claim.nodes);
                     let nodes: Vec<_> = claim.nodes.iter().map(|(node, _)| *node).collect();
                     self.unplaced.kept.extend(&nodes);
                     plan.kept.push(ReservedNodes { pool: self.id, run: claim.id, from, nodes });
@@ -40,6 +45,7 @@ impl PoolPlacement<'_, '_> {
             claim.nodes.iter().flat_map(|(node, members)| std::iter::repeat_n(*node, *members as usize));
         let places = self.take_places(nodes.collect(), &demand)?;
         self.limit.take(run, demand.members);
+        self.charge(run, demand.need, claim.nodes);
         plan.commands.push(match places.as_slice() {
             [place] if demand.members == 1 => {
                 PlanCommand::Start { slot: Slot { run, element }, node: place.node, devices: place.devices }

@@ -57,7 +57,7 @@ impl PoolPlacement<'_, '_> {
     /// Whether the workspace may run none of these demands now.
     pub(super) fn is_beyond_limit(&self, demands: &DemandBounds) -> bool {
         // In fair order no run has a higher band than the first, and so none may use more of what is kept for a gang.
-        let is_like_first = demands.min.members == 1 && self.pool.settings.order == QueueOrder::Fair;
+        let is_like_first = demands.min.members == 1 && self.pool.settings.order != QueueOrder::Strict;
         let state = self.input.state;
         let limit = if is_like_first { self.limit.of(state, demands.first.run()) } else { self.limit.all() };
         demands.min.members > limit
@@ -67,8 +67,9 @@ impl PoolPlacement<'_, '_> {
     pub(super) fn may_matter(&mut self, demands: &DemandBounds, plan: &mut Plan) -> bool {
         let run = demands.first.run();
         let min = &demands.min;
+        let rank = ClaimRank::from_priority(demands.priority_band, self.is_owners_round);
         !self.unplaced.has_blocked
-            || self.unplaced.candidates.accepts(self.pool, ClaimRank::from_priority(demands.priority_band))
+            || self.unplaced.candidates.accepts(self.pool, rank)
             || (min.members == 1 && self.unplaced.first_single.is_none())
             || self.may_fit(run, min)
             || self.may_keep_nodes(run, min)
@@ -117,7 +118,7 @@ impl PoolPlacement<'_, '_> {
         }
         let demand = Demand { topology: Topology::Any, ..demands.min };
         let reserve_at = demands.queued.after(self.input.limits.patience);
-        let is_overdue = reserve_at <= self.input.now;
+        let is_overdue = self.is_overdue(reserve_at);
         let has_no_start = self.known.without_start.covers(&demand);
         if is_overdue || !has_no_start {
             let without = &self.without_labels(demands.first.run(), &demands.min);

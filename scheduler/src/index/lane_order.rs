@@ -1,16 +1,16 @@
-//! The waiting runs of a team by rank, whatever their demands. It tells a run's position in the queue.
+//! The waiting runs of a lane by rank, whatever their demands. It tells a run's position in the queue.
 
 use super::Rank;
 use crate::page_map::PageMap;
 
 /// Runs by rank, each with its number of starts: one for a gang, and otherwise one for each element that may start.
 #[derive(Clone, Debug, Default, PartialEq)]
-pub(crate) struct TeamOrder {
+pub(crate) struct LaneOrder {
     runs: PageMap<Rank, u32>,
     starts: u64,
 }
 
-impl TeamOrder {
+impl LaneOrder {
     /// Sets the starts of a run; a run without any is removed.
     pub(super) fn set(&mut self, rank: Rank, starts: u32) {
         let before = if starts > 0 { self.runs.insert(rank, starts) } else { self.runs.remove(&rank) };
@@ -25,6 +25,11 @@ impl TeamOrder {
     /// The starts of all runs.
     pub(crate) fn starts(&self) -> u64 {
         self.starts
+    }
+
+    /// Returns the starts of the run with this rank.
+    pub(crate) fn starts_of(&self, rank: Rank) -> u64 {
+        self.runs.get(&rank).map_or(0, |starts| u64::from(*starts))
     }
 
     /// The starts before a rank. It counts from both ends, because users mostly ask about the newest and the oldest runs.

@@ -1,0 +1,147 @@
+//! Lanes: the parts of a queue whose runs have the same fair share and the same quota, so that a pass can order or skip
+//! them together.
+
+use super::demands::{self, DemandBounds, DemandClass, Demands};
+use super::lane_order::LaneOrder;
+use super::shapes::{QueuedRun, Rank, ShapeQueue};
+use crate::access::{SERVER_USER, principal};
+use crate::demand::Demand;
+use crate::ids::{PoolId, RunId};
+use crate::packing::kd_tree::KdTree;
+use crate::page_map::PageMap;
+use crate::state::State;
+use crate::state::runs::Run;
+use std::collections::BTreeMap;
+
+/// What the runs of a lane have in common. Unless the pool [tells people apart](State::tells_people_apart), a team has
+/// one lane, and all other fields are empty.
+#[derive(Clone, Copy, Debug, Default, PartialEq, Eq, PartialOrd, Ord)]
+pub(super) struct LaneKey<'a> {
+    pub(super) team: &'a str,
+    user: &'a str,
+    class: &'a str,
+    is_session: bool,
+    /// The home of guests, which decides the team that they are charged to.
+    home: Option<PoolId>,
+}
+
+impl<'a> LaneKey<'a> {
+    pub(super) fn of(state: &'a State, id: RunId, run: &'a Run) -> LaneKey<'a> {
+        if !state.tells_people_apart(run.pool) {
+            return LaneKey { team: run.team(), ..LaneKey::default() };
+        }
+        let settings = state.settings(id);
+        LaneKey {
+            team: run.team(),
+            user: principal::user_of(
+                settings.and_then(|settings| settings.owner.as_deref()).unwrap_or(SERVER_USER),
+            ),
+            class: settings.and_then(|settings| settings.class.as_deref()).unwrap_or_default(),
+            is_session: settings.is_some_and(|settings| settings.is_session),
+            home: state.home_pool(id),
+        }
+    }
+}
+
+/// The waiting runs of one team, or of one kind of one user in a team.
+#[derive(Clone, Debug, Default, PartialEq)]
+pub struct Lane {
+    team: Box<str>,
+    user: Box<str>,
+    class: Box<str>,
+    is_session: bool,
+    home: Option<PoolId>,
+    shapes: PageMap<Demand, ShapeQueue>,
+    /// The same demands as in `shapes`, for searches.
+    trees: BTreeMap<DemandClass, KdTree<DemandBounds>>,
+    order: LaneOrder,
+}
+
+impl Lane {
+    pub(super) fn new(LaneKey { team, user, class, is_session, home }: LaneKey<'_>) -> Lane {
+        Lane {
+            team: team.into(),
+            user: user.into(),
+            class: class.into(),
+            is_session,
+            home,
+            ..Lane::default()
+        }
+    }
+
+    pub(super) fn key(&self) -> LaneKey<'_> {
+        LaneKey {
+            team: &self.team,
+            user: &self.user,
+            class: &self.class,
+            is_session: self.is_session,
+            home: self.home,
+        }
+    }
+
+    /// Returns the team of the lane's runs, which is empty if they name none.
+    pub fn team(&self) -> &str {
+        &self.team
+    }
+
+    /// Returns the owner of the lane's runs, which is empty if the pool does not tell people apart.
+    pub fn user(&self) -> &str {
+        &self.user
+    }
+
+    /// Lists the demands, each with its runs. There may be as many as there are runs.
+    pub fn shapes(&self) -> impl Iterator<Item = (&Demand, &ShapeQueue)> {
+        self.shapes.entries().map(|(demand, shape)| (demand, shape))
+    }
+
+    /// Returns the runs with this demand.
+    pub(crate) fn shape(&self, demand: &Demand) -> Option<&ShapeQueue> {
+        self.shapes.get(demand)
+    }
+
+    /// Lists all demands, in one branch for each class of demands.
+    pub(crate) fn roots(&self) -> impl Iterator<Item = &Demands> {
+        self.trees.values().filter_map(KdTree::root)
+    }
+
+    /// Returns all runs by rank.
+    pub(crate) fn order(&self) -> &LaneOrder {
+        &self.order
+    }
+
+    pub(super) fn is_empty(&self) -> bool {
+        self.shapes.is_empty()
+    }
+
+    /// Sets or removes one run, and returns by how much that changes the number of waiting elements and of runs.
+    pub(super) fn set(&mut self, demand: Demand, rank: Rank, run: QueuedRun) -> (i64, i64) {
+        if run.waiting > 0 && !self.shapes.contains(&demand) {
+            self.shapes.insert(demand, ShapeQueue::default());
+        }
+        let Some(shape) = self.shapes.get_mut(&demand) else { return (0, 0) };
+        let (had_waiting, had_runs, had_bounds) = (shape.waiting(), shape.len(), shape.bounds(demand));
+        shape.set(rank, run);
+        self.order.set(rank, if demand.members > 1 { run.waiting.min(1) } else { run.waiting });
+        let change = (shape.waiting() as i64 - had_waiting as i64, shape.len() as i64 - had_runs as i64);
+        let bounds = shape.bounds(demand);
+        if bounds != had_bounds {
+            self.set_bounds(&demand, bounds);
+        }
+        debug_assert!(!self.is_empty() || self.order.starts() == 0, "an empty lane has runs in its order");
+        change
+    }
+
+    /// Sets what the trees know of a demand; `None` removes it.
+    fn set_bounds(&mut self, demand: &Demand, bounds: Option<DemandBounds>) {
+        let class = DemandClass::of(demand);
+        let tree = self.trees.entry(class).or_default();
+        if let Some(bounds) = bounds {
+            return tree.insert(bounds);
+        }
+        tree.remove(&demands::key(demand));
+        if tree.root().is_none() {
+            self.trees.remove(&class);
+        }
+        self.shapes.remove(demand);
+    }
+}

@@ -1,0 +1,238 @@
+//! The rank of a waiting run, and the runs with one demand in the order of their ranks.
+
+use super::demands::DemandBounds;
+use crate::command::QueueOrder;
+use crate::demand::Demand;
+use crate::ids::RunId;
+use crate::page_map::{Key, PageMap};
+use crate::state::runs::{Band, Run};
+use crate::time::Millis;
+use std::cmp::{Ordering, Reverse};
+
+/// One point of priority counts as much as this much waiting time.
+const PRIORITY_POINT: Millis = Millis::seconds(360);
+
+/// The rank of a run among all runs of its team that wait for its pool: the smallest is first. It does not change with
+/// time, because all runs age alike.
+#[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord)]
+pub struct Rank {
+    band: Reverse<Band>,
+    key: i64,
+    run: RunId,
+    /// The band without promotions. It does not affect the order, since runs differ in `run`.
+    priority_band: Band,
+}
+
+impl Rank {
+    /// The rank of a run in a queue with this order.
+    pub fn of(id: RunId, run: &Run, order: QueueOrder) -> Rank {
+        let (priority, priority_band) = (i64::from(run.priority), Band::of(run.priority));
+        match order {
+            QueueOrder::Fair | QueueOrder::People => {
+                let queued = i64::try_from(run.queued.0).unwrap_or(i64::MAX / 2);
+                Rank {
+                    band: Reverse(run.band),
+                    key: queued - priority * PRIORITY_POINT.0 as i64,
+                    run: id,
+                    priority_band,
+                }
+            }
+            QueueOrder::Strict => Rank { band: Reverse(Band::High), key: -priority, run: id, priority_band },
+        }
+    }
+
+    /// The run that has this rank.
+    pub fn run(&self) -> RunId {
+        self.run
+    }
+
+    /// Returns the rank that the run had in another band.
+    pub(super) fn in_band(self, band: Band) -> Rank {
+        Rank { band: Reverse(band), ..self }
+    }
+
+    /// The band, which is compared before everything else.
+    pub(crate) fn band(&self) -> Reverse<Band> {
+        self.band
+    }
+}
+
+impl Key for Rank {}
+
+/// Orders ranks by the band of their priority first. That finds an urgent run behind any number of promoted ones.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+struct ByPriority(Rank);
+
+impl Ord for ByPriority {
+    fn cmp(&self, other: &ByPriority) -> Ordering {
+        self.0.priority_band.cmp(&other.0.priority_band).then_with(|| self.0.cmp(&other.0))
+    }
+}
+
+impl PartialOrd for ByPriority {
+    fn partial_cmp(&self, other: &ByPriority) -> Option<Ordering> {
+        Some(self.cmp(other))
+    }
+}
+
+impl Key for ByPriority {}
+
+impl Key for Demand {}
+
+/// What the queue knows of a run.
+#[derive(Clone, Copy, Debug, PartialEq)]
+pub(super) struct QueuedRun {
+    /// How many of its elements may start.
+    pub(super) waiting: u32,
+    pub(super) queued: Millis,
+    pub(super) rises_at: Millis,
+}
+
+impl QueuedRun {
+    /// Setting this removes a run.
+    pub(super) const GONE: QueuedRun =
+        QueuedRun { waiting: 0, queued: Millis::NEVER, rises_at: Millis::NEVER };
+}
+
+/// Runs by rank, each with the number of its elements that may start.
+#[derive(Clone, Debug)]
+pub struct Ranked<'a> {
+    shape: &'a ShapeQueue,
+    /// The run that was returned last.
+    previous: Option<Rank>,
+}
+
+impl Iterator for Ranked<'_> {
+    type Item = (Rank, u32);
+
+    fn next(&mut self) -> Option<(Rank, u32)> {
+        let (rank, run) = match &self.previous {
+            None => self.shape.first?,
+            Some(previous) => self.shape.find_next(*previous)?,
+        };
+        self.previous = Some(rank);
+        Some((rank, run.waiting))
+    }
+}
+
+/// The waiting runs with one demand.
+#[derive(Clone, Debug, Default, PartialEq)]
+pub struct ShapeQueue {
+    /// The first run is stored inline, since a pass usually reads no other, and many demands have only one run.
+    first: Option<(Rank, QueuedRun)>,
+    others: PageMap<ByPriority, QueuedRun>,
+    waiting: u64,
+    /// How many runs there are of each band.
+    bands: [u32; 3],
+    /// How many runs there are of each band, without promotions.
+    priority_bands: [u32; 3],
+}
+
+impl ShapeQueue {
+    /// The runs by rank, each with the number of its elements that may start.
+    pub fn runs(&self) -> Ranked<'_> {
+        Ranked { shape: self, previous: None }
+    }
+
+    /// Lists the bands that runs have by their priority, the highest first.
+    fn list_priority_bands(&self) -> impl Iterator<Item = Band> + '_ {
+        [Band::High, Band::Medium, Band::Low]
+            .into_iter()
+            .filter(|band| self.priority_bands[*band as usize] > 0)
+    }
+
+    /// Returns the first of `others` that comes after `rank` and whose priority lies in this band.
+    fn find_next_of(&self, priority_band: Band, rank: Rank) -> Option<(Rank, QueuedRun)> {
+        let (ByPriority(next), run) = self.others.after(&ByPriority(Rank { priority_band, ..rank }))?;
+        (next.priority_band == priority_band).then_some((*next, *run))
+    }
+
+    /// Returns the first of `others` that comes after `rank`.
+    fn find_next(&self, rank: Rank) -> Option<(Rank, QueuedRun)> {
+        self.list_priority_bands()
+            .filter_map(|band| self.find_next_of(band, rank))
+            .min_by_key(|(next, _)| *next)
+    }
+
+    /// Lists the run with this rank and those behind it: by the band of their priority, and then in queue order.
+    pub(crate) fn list_by_priority(&self, from: Rank) -> impl Iterator<Item = RunId> + '_ {
+        let ranks = self.list_priority_bands().flat_map(move |band| {
+            let next = move |rank: &Rank| self.find_next_of(band, *rank).map(|(next, _)| next);
+            std::iter::successors(if from.priority_band == band { Some(from) } else { next(&from) }, next)
+        });
+        ranks.map(|rank| rank.run)
+    }
+
+    /// The first run of each band that can rise, with the moment at which it does.
+    pub(crate) fn promotions(&self) -> impl Iterator<Item = (RunId, Millis)> + '_ {
+        let bands = [Band::Low, Band::Medium].into_iter().filter(|band| self.bands[*band as usize] > 0);
+        let heads = bands.filter_map(|band| {
+            self.first.filter(|(rank, _)| rank.band.0 == band).or_else(|| {
+                self.find_next(Rank {
+                    band: Reverse(band),
+                    key: i64::MIN,
+                    run: RunId(0),
+                    priority_band: band,
+                })
+            })
+        });
+        heads.map(|(rank, run)| (rank.run, run.rises_at))
+    }
+
+    /// Lists the ranks under which a run is queued. This reads all runs.
+    pub(super) fn find_ranks(&self, id: RunId) -> impl Iterator<Item = Rank> {
+        let others = self.others.iter().map(|(ByPriority(rank), _)| rank);
+        self.first.map(|(rank, _)| rank).into_iter().chain(others).filter(move |rank| rank.run == id)
+    }
+
+    /// How many elements may start.
+    pub fn waiting(&self) -> u64 {
+        self.waiting
+    }
+
+    pub(super) fn len(&self) -> u64 {
+        u64::from(self.first.is_some()) + self.others.len() as u64
+    }
+
+    pub(super) fn bounds(&self, demand: Demand) -> Option<DemandBounds> {
+        let (first, QueuedRun { queued, .. }) = self.first?;
+        let rises_at = self.promotions().map(|(_, at)| at).min().unwrap_or(Millis::NEVER);
+        let priority_band = self.list_priority_bands().next()?;
+        Some(DemandBounds { min: demand, first, queued, rises_at, priority_band })
+    }
+
+    fn remove(&mut self, rank: Rank) {
+        let removed = match self.first {
+            Some((first, run)) if first == rank => {
+                self.first = self.find_next(first);
+                if let Some((next, _)) = self.first {
+                    self.others.remove(&ByPriority(next));
+                }
+                Some(run)
+            }
+            _ => self.others.remove(&ByPriority(rank)),
+        };
+        if let Some(run) = removed {
+            self.bands[rank.band.0 as usize] -= 1;
+            self.priority_bands[rank.priority_band as usize] -= 1;
+            self.waiting -= u64::from(run.waiting);
+        }
+    }
+
+    pub(super) fn set(&mut self, rank: Rank, run: QueuedRun) {
+        let before = match &mut self.first {
+            _ if run.waiting == 0 => return self.remove(rank),
+            Some((first, known)) if *first == rank => Some(std::mem::replace(known, run)),
+            Some((first, _)) if *first < rank => self.others.insert(ByPriority(rank), run),
+            first => {
+                if let Some((displaced, known)) = first.replace((rank, run)) {
+                    self.others.insert(ByPriority(displaced), known);
+                }
+                None
+            }
+        };
+        self.bands[rank.band.0 as usize] += u32::from(before.is_none());
+        self.priority_bands[rank.priority_band as usize] += u32::from(before.is_none());
+        self.waiting = self.waiting + u64::from(run.waiting) - before.map_or(0, |run| u64::from(run.waiting));
+    }
+}

@@ -1,0 +1,247 @@
+//! What keeps runs of a pool from free capacity: the quota on what runs hold, and the CPUs and memory that GPUs need.
+//!
+//! A pass asks about a whole branch of a lane at once, by its first run and its least demand. All runs of a lane have the
+//! same accounts, and the answers only get stricter for larger demands and as the pass goes on.
+
+use crate::demand::Demand;
+use crate::ids::{NodeId, PoolId, RunId};
+use crate::mutants::{self, Mutant};
+use crate::plan::pass::PlanInput;
+use crate::resources::{Need, Resources};
+use crate::run_quota::QuotaUnit;
+use crate::run_rules::find_spare_capacity;
+use crate::state::pools::Pool;
+use crate::state::run_quota::{Holding, QuotaSubject, RunQuotas};
+use std::cell::OnceCell;
+use std::collections::{BTreeMap, BTreeSet};
+
+/// The constraints of one pool, as a pass has left them so far.
+#[derive(Clone)]
+pub(crate) struct PoolConstraints<'a> {
+    input: &'a PlanInput<'a>,
+    id: PoolId,
+    pool: &'a Pool,
+    /// The pass's copy of the ledger.
+    pub(crate) quota: RunQuotas,
+    /// Whether the pool's machines may differ in a GPU model that a quota names.
+    has_models: bool,
+    /// The ready nodes, grouped by size and GPU model. A run is charged the same on all nodes of a group.
+    kinds: OnceCell<Vec<Vec<NodeId>>>,
+    /// What runs without GPUs leave to each GPU, or `None` if they may take everything.
+    share_of_gpu: Option<Resources>,
+    /// What runs without GPUs may still take of each ready node that has GPUs.
+    spare: OnceCell<BTreeMap<NodeId, Resources>>,
+}
+
+impl<'a> PoolConstraints<'a> {
+    /// Returns the constraints of a pool, or `None` if it has none. `quota` is the ledger of the pass.
+    pub(crate) fn find(
+        input: &'a PlanInput<'a>,
+        id: PoolId,
+        quota: &RunQuotas,
+    ) -> Option<PoolConstraints<'a>> {
+        let (state, pool) = (input.state, input.state.pool(id)?);
+        let share_of_gpu =
+            state.find_run_rules(id, None).find_share_of_gpu().filter(|_| !mutants::is(Mutant::StrandGpus));
+        if share_of_gpu.is_none() && !quota.covers(&pool.settings) {
+            return None;
+        }
+        let mut units = quota.list_meters(&pool.settings).map(|meter| &meter.scope().unit);
+        let has_models =
+            state.machines().has_pool(id) && units.any(|unit| matches!(unit, QuotaUnit::GpusOfModel(_)));
+        let (kinds, spare) = (OnceCell::new(), OnceCell::new());
+        Some(PoolConstraints {
+            input,
+            id,
+            pool,
+            quota: quota.clone(),
+            has_models,
+            kinds,
+            share_of_gpu,
+            spare,
+        })
+    }
+
+    pub(crate) fn has_owners(&self) -> bool {
+        self.quota.has_owners(&self.pool.settings)
+    }
+
+    fn find_subject(&self, run: RunId) -> QuotaSubject<'a> {
+        self.input.state.find_subject(run, self.pool)
+    }
+
+    fn find_holding(&self, need: Need, members: u32, node: Option<NodeId>) -> Holding<'a> {
+        self.input.state.find_holding(self.pool, need, members, node)
+    }
+
+    /// Returns the groups of nodes on which a need is charged differently, or `None` if it is charged the same on all.
+    fn find_kinds(&self, need: Need) -> Option<&[Vec<NodeId>]> {
+        let group = || {
+            let state = self.input.state;
+            let mut kinds: BTreeMap<_, Vec<NodeId>> = BTreeMap::new();
+            for (id, node) in state.nodes().filter(|(_, node)| node.pool == self.id && node.is_ready()) {
+                kinds.entry((node.size, state.gpu_model(id))).or_default().push(id);
+            }
+            kinds.into_values().collect()
+        };
+        let varies = self.has_models || (need == Need::WholeNode && self.pool.is_unequal());
+        varies.then(|| self.kinds.get_or_init(group).as_slice())
+    }
+
+    /// Lists one node of each of these kinds on which a run may start as far as its labels are concerned.
+    fn list_examples(&self, run: RunId, kinds: &[Vec<NodeId>]) -> impl Iterator<Item = NodeId> {
+        kinds
+            .iter()
+            .filter_map(move |nodes| nodes.iter().copied().find(|node| self.input.state.fulfils(*node, run)))
+    }
+
+    /// Returns how many more runs with this demand quota allows, at most.
+    pub(crate) fn count_allowed(&self, run: RunId, demand: &Demand) -> u64 {
+        let (subject, now) = (self.find_subject(run), self.input.moment());
+        let anywhere =
+            self.quota.count_allowed(&subject, &[self.find_holding(demand.need, demand.members, None)], now);
+        let Some(kinds) = self.find_kinds(demand.need).filter(|_| anywhere > 0) else { return anywhere };
+        let count_members = |node| {
+            let member = Holding { running: 0, ..self.find_holding(demand.need, 1, Some(node)) };
+            self.quota.count_allowed(&subject, &[member], now)
+        };
+        let members = self.list_examples(run, kinds).map(count_members).reduce(u64::saturating_add);
+        members.map_or(anywhere, |members| anywhere.min(members / u64::from(demand.members)))
+    }
+
+    /// Returns whether a run with this demand stays within its team's guarantee on some node.
+    pub(crate) fn is_guaranteed(&self, run: RunId, demand: &Demand) -> bool {
+        match self.find_kinds(demand.need) {
+            Some(kinds) => {
+                self.list_examples(run, kinds).any(|node| self.is_guaranteed_on(run, demand, Some(node)))
+            }
+            None => self.is_guaranteed_on(run, demand, None),
+        }
+    }
+
+    /// Returns whether [`Self::is_guaranteed`] can hold for any demand of at least `min`.
+    pub(crate) fn may_be_guaranteed(&self, run: RunId, min: &Demand) -> bool {
+        // A run that holds nothing of a resource has no guarantee on it, but a slightly larger one may.
+        let need = match min.need {
+            Need::Part(part) => {
+                Need::Part(Resources { vcpu: part.vcpu.max(1), gpu_milli: part.gpu_milli.max(1), ..part })
+            }
+            Need::WholeNode => Need::WholeNode,
+        };
+        self.is_guaranteed(run, &Demand { need, ..*min })
+    }
+
+    pub(crate) fn is_guaranteed_on(&self, run: RunId, demand: &Demand, node: Option<NodeId>) -> bool {
+        let holding = self.find_holding(demand.need, demand.members, node);
+        self.quota.count_guaranteed(&self.find_subject(run), holding) > 0
+    }
+
+    /// Lists the nodes on which a run would borrow, if that depends on the node.
+    pub(crate) fn list_borrowed_nodes(&self, run: RunId, demand: &Demand) -> impl Iterator<Item = NodeId> {
+        let kinds = self.find_kinds(demand.need).into_iter().flatten();
+        kinds
+            .filter(move |nodes| !self.is_guaranteed_on(run, demand, nodes.first().copied()))
+            .flatten()
+            .copied()
+    }
+
+    /// Returns the nodes on which not even one element of a run may start, although it may on others.
+    pub(crate) fn find_forbidden(&self, run: RunId, need: Need) -> BTreeSet<NodeId> {
+        let is_exhausted = |nodes: &&Vec<NodeId>| {
+            let holding = self.find_holding(need, 1, nodes.first().copied());
+            self.quota.count_allowed(&self.find_subject(run), &[holding], self.input.moment()) == 0
+        };
+        let exhausted = self.find_kinds(need).into_iter().flatten().filter(is_exhausted).flatten();
+        let spare = self.find_spare(need).into_iter().flatten();
+        let needed_by_gpus = spare.filter(|(_, spare)| !spare.fits(&need.on(spare))).map(|(node, _)| node);
+        exhausted.chain(needed_by_gpus).copied().collect()
+    }
+
+    /// Returns whether a run may start the given number of elements on each of these nodes.
+    pub(crate) fn admits(&self, run: RunId, need: Need, nodes: &[(NodeId, u32)]) -> bool {
+        let holdings = self.input.state.list_holdings(self.pool, need, nodes);
+        nodes.iter().all(|(node, members)| self.count_spare_fits(*node, need) >= *members)
+            && self.quota.count_allowed(&self.find_subject(run), &holdings, self.input.moment()) > 0
+    }
+
+    /// Lowers the number of members on each host until a gang may take all that remain. Earlier hosts are served first.
+    pub(crate) fn trim_hosts(
+        &self,
+        run: RunId,
+        need: Need,
+        mut hosts: Vec<(NodeId, u32)>,
+    ) -> Vec<(NodeId, u32)> {
+        let (subject, now, mut quota) = (self.find_subject(run), self.input.moment(), self.quota.clone());
+        hosts.retain_mut(|(node, members)| {
+            *members = self.count_spare_fits(*node, need).min(*members);
+            if self.find_kinds(need).is_some() {
+                let member = Holding { running: 0, ..self.find_holding(need, 1, Some(*node)) };
+                let allowed = quota.count_allowed(&subject, &[member], now);
+                *members = u32::try_from(allowed).unwrap_or(u32::MAX).min(*members);
+                quota.charge(&subject, &[Holding { elements: (*members).into(), ..member }], now);
+            }
+            *members > 0
+        });
+        hosts
+    }
+
+    /// Counts a run that starts the given number of elements on each of these nodes, or has a claim on them.
+    pub(crate) fn charge(&mut self, run: RunId, need: Need, nodes: &[(NodeId, u32)]) {
+        let holdings = self.input.state.list_holdings(self.pool, need, nodes);
+        self.quota.charge(&self.find_subject(run), &holdings, self.input.moment());
+        if self.find_spare(need).is_some()
+            && let Some(spare) = self.spare.get_mut()
+        {
+            for (node, members) in nodes {
+                if let Some(left) = spare.get_mut(node) {
+                    *left = (0..*members).fold(*left, |left, _| subtract(left, &need.on(&left)));
+                }
+            }
+        }
+    }
+
+    /// Takes back the quota with which the pass's ledger has charged a claim in advance.
+    pub(crate) fn refund_claim(&mut self, run: RunId, need: Need, nodes: &[(NodeId, u32)]) {
+        let holdings = self.input.state.list_holdings(self.pool, need, nodes);
+        self.quota.refund(&self.find_subject(run), &holdings, self.input.moment());
+    }
+
+    /// Counts `count` runs with this demand that will start on nodes which do not exist yet.
+    pub(crate) fn charge_future(&mut self, run: RunId, demand: &Demand, count: u64) {
+        let each = self.find_holding(demand.need, demand.members, None);
+        let all = Holding { elements: each.elements * count, running: count, ..each };
+        self.quota.charge(&self.find_subject(run), &[all], self.input.moment());
+    }
+
+    /// Returns how many elements fit in what a node's GPUs leave.
+    fn count_spare_fits(&self, node: NodeId, need: Need) -> u32 {
+        let spare = self.find_spare(need).and_then(|spare| spare.get(&node));
+        spare.map_or(u32::MAX, |spare| u32::try_from(spare.times(&need.on(spare))).unwrap_or(u32::MAX))
+    }
+
+    /// Returns what the GPUs of each node leave to this need, or `None` if the need is not restricted to that.
+    pub(crate) fn find_spare(&self, need: Need) -> Option<&BTreeMap<NodeId, Resources>> {
+        let share =
+            self.share_of_gpu.filter(|_| matches!(need, Need::Part(Resources { gpu_milli: 0, .. })))?;
+        Some(self.spare.get_or_init(|| {
+            let state = self.input.state;
+            let nodes = state.nodes().filter(|(_, node)| node.pool == self.id && node.is_ready());
+            let with_gpus = nodes.filter(|(_, node)| node.capacity(self.pool).gpu_milli > 0);
+            let spare = with_gpus.map(|(id, node)| {
+                let held = state.attempts_on(id).filter(|(_, attempt)| attempt.granted().gpu_milli == 0);
+                let all = find_spare_capacity(node.capacity(self.pool), &share);
+                (id, held.fold(all, |left, (_, attempt)| subtract(left, &attempt.resources)))
+            });
+            spare.collect()
+        }))
+    }
+}
+
+/// Subtracts CPUs and memory down to zero. Runs that started before the rule was set may hold more than it leaves.
+fn subtract(from: Resources, part: &Resources) -> Resources {
+    Resources {
+        vcpu: from.vcpu.saturating_sub(part.vcpu),
+        memory_mib: from.memory_mib.saturating_sub(part.memory_mib),
+        gpu_milli: 0,
+    }
+}

@@ -1,0 +1,237 @@
+//! Walks the queue of a pool, and gives each group of equal runs its turn.
+//!
+//! If teams own a part of the pool, the walk has two rounds. The first serves only the runs that stay within their team's
+//! guarantee, and puts off all others. So an owner never waits behind a borrower, whatever their bands and shares are.
+
+use super::{PlaceResult, PoolPlacement};
+use crate::demand::Demand;
+use crate::ids::RunId;
+use crate::index::{Demands, Lane, Rank, Ranked};
+use crate::plan::pass::Plan;
+use crate::plan::placement::unplaced::BlockedGangs;
+use crate::plan::queue::queue_walk::QueueWalk;
+use crate::policy::Backfill;
+use crate::state::State;
+use crate::state::elements::Waiting;
+use std::ops::ControlFlow;
+
+/// A part of the queue that waits for its turn.
+enum WaitingPart<'q> {
+    Demands(&'q Demands),
+    Group(Box<RunGroup<'q>>),
+}
+
+type PlacementWalk<'q> = QueueWalk<'q, WaitingPart<'q>>;
+
+/// The waiting runs of one lane with one demand, from the current run on.
+pub(super) struct RunGroup<'q> {
+    pub(super) lane: &'q Lane,
+    pub(super) demand: Demand,
+    /// How many runs wait in total.
+    pub(super) count: u64,
+    runs: Ranked<'q>,
+    /// How many elements of the current run may still be placed.
+    pub(super) remaining: u32,
+    /// The numbers of these elements; looked up only once one fits.
+    elements: Option<Waiting<'q>>,
+}
+
+impl<'q> PoolPlacement<'_, 'q> {
+    pub(super) fn walk_queue(&mut self, plan: &mut Plan) {
+        let roots =
+            self.queue.demands().map(|(lane, root)| (lane, root.bounds.first, WaitingPart::Demands(root)));
+        let mut walk = QueueWalk::new(self.input, self.pool, roots);
+        self.is_owners_round = self.constraints().is_some_and(|constraints| constraints.has_owners());
+        let flow = self.walk_round(&mut walk, plan);
+        if std::mem::take(&mut self.is_owners_round) {
+            self.unplaced.reservations_of_owners = self.timeline.reservations().len();
+            if flow.is_continue() {
+                walk.resume_deferred();
+                // Nothing follows the second round, so it does not matter how it ends.
+                let _ = self.walk_round(&mut walk, plan);
+            }
+        }
+        // The steps may have run out within the last run.
+        if self.is_spent(plan) && self.unplaced.singles > 0 {
+            plan.unfinished.insert(self.id);
+        }
+    }
+
+    fn is_spent(&self, plan: &Plan) -> bool {
+        plan.commands.len() >= self.input.limits.placements_per_pass
+    }
+
+    /// Gives every part its turn. Breaks if no further run of the pool may start in this pass.
+    fn walk_round(&mut self, walk: &mut PlacementWalk<'q>, plan: &mut Plan) -> ControlFlow<()> {
+        while let Some((lane, rank, part)) = walk.next() {
+            if self.is_spent(plan) {
+                plan.unfinished.insert(self.id);
+                return ControlFlow::Break(());
+            }
+            if self.limit.all() == 0 {
+                return ControlFlow::Break(());
+            }
+            let group = match part {
+                WaitingPart::Demands(demands) => self.find_first_group(lane, demands, walk, plan),
+                WaitingPart::Group(group) => Some(group),
+            };
+            if let Some(group) = group {
+                self.take_turn(rank, group, walk, plan)?;
+            }
+        }
+        ControlFlow::Continue(())
+    }
+
+    /// Descends to the demand of the first run, and leaves the other branches for their turns. `None` if it is skipped.
+    fn find_first_group(
+        &mut self,
+        lane: &'q Lane,
+        mut demands: &'q Demands,
+        walk: &mut PlacementWalk<'q>,
+        plan: &mut Plan,
+    ) -> Option<Box<RunGroup<'q>>> {
+        loop {
+            plan.steps += 1;
+            let (first, min) = (demands.bounds.first, &demands.bounds.min);
+            if self.is_beyond_limit(&demands.bounds) {
+                plan.waits |= self.limit.unreserved() < self.limit.all();
+                return None;
+            }
+            if self.is_beyond_quota(first.run(), min) {
+                return None;
+            }
+            if self.is_owners_round
+                && self.constraints().is_some_and(|pool| !pool.may_be_guaranteed(first.run(), min))
+            {
+                walk.defer(lane, first, WaitingPart::Demands(demands));
+                return None;
+            }
+            if !self.may_matter(&demands.bounds, plan) {
+                if min.members > 1 {
+                    self.unplaced.gangs.push((lane, first, BlockedGangs::Skipped(demands)));
+                }
+                return None;
+            }
+            let Some([first, later]) = demands.in_order() else { break };
+            walk.push(lane, later.bounds.first, WaitingPart::Demands(later));
+            demands = first;
+        }
+        let demand = demands.bounds.min;
+        let shape = lane.shape(&demand)?;
+        let count = shape.waiting() / u64::from(demand.members);
+        let mut group =
+            Box::new(RunGroup { lane, demand, count, runs: shape.runs(), remaining: 0, elements: None });
+        group.next_run().map(|_| group)
+    }
+
+    /// Returns whether quota forbids all runs of a lane that demand at least `min`, and notes that for the later stages.
+    ///
+    /// Such runs get no reservation and hold up no other run, since free capacity would not help them.
+    fn is_beyond_quota(&mut self, run: RunId, min: &Demand) -> bool {
+        let is_beyond =
+            self.constraints().is_some_and(|constraints| constraints.count_allowed(run, min) == 0);
+        self.unplaced.has_limited |= is_beyond;
+        is_beyond
+    }
+
+    /// Tries to start the current run of a group, and puts the group back if it has more to start.
+    fn take_turn(
+        &mut self,
+        rank: Rank,
+        mut group: Box<RunGroup<'q>>,
+        walk: &mut PlacementWalk<'q>,
+        plan: &mut Plan,
+    ) -> ControlFlow<()> {
+        plan.steps += 1;
+        let (run, lane, demand) = (rank.run(), group.lane, group.demand);
+        let limit = self.limit.of(self.input.state, run);
+        if demand.members > limit {
+            // The workspace may not run it now, but may run a smaller or more urgent one. What is reserved for a
+            // gang also changes with other pools, so plan again before long.
+            plan.waits |= limit < self.limit.all();
+            return ControlFlow::Continue(());
+        }
+        if self.is_beyond_quota(run, &demand) {
+            return ControlFlow::Continue(());
+        }
+        if self.is_owners_round && !self.is_guaranteed(run, &demand) {
+            walk.defer(lane, rank, WaitingPart::Group(group));
+            return ControlFlow::Continue(());
+        }
+        // Without shares and quota, nothing needs to be checked again after each element.
+        let max = if walk.is_shared() || self.constraints().is_some() { 1 } else { limit };
+        let result = self.place_elements(run, &mut group, max, plan);
+        let (PlaceResult::Placed(count) | PlaceResult::Blocked(count)) = result;
+        self.count_placed(run, &mut group, count, walk);
+        let is_blocked = matches!(result, PlaceResult::Blocked(_));
+        if is_blocked && self.list_borrowed_nodes(run, &demand).next().is_some() {
+            // It may still borrow GPUs of another model, in its turn among the borrowers.
+            walk.defer(lane, rank, WaitingPart::Group(group));
+            return ControlFlow::Continue(());
+        }
+        if is_blocked && !self.record_blocked(rank, &group, plan) {
+            if self.pool.settings.policy.backfill != Backfill::None {
+                return ControlFlow::Continue(());
+            }
+            if demand.members > 1 {
+                // Request no nodes for the runs behind the gang: they would stand idle.
+                self.unplaced.singles = 0;
+            }
+            return ControlFlow::Break(());
+        }
+        // A run whose elements are all placed waits for nothing: it has no further turn, and no reservation.
+        let again = !is_blocked && demand.members == 1 && group.remaining > 0;
+        if let Some(next) = if again { Some(rank) } else { group.next_run() } {
+            walk.push(lane, next, WaitingPart::Group(group));
+        }
+        ControlFlow::Continue(())
+    }
+
+    /// Counts placed elements for the workspace, the shares and the pool's size.
+    fn count_placed(
+        &mut self,
+        run: RunId,
+        group: &mut RunGroup<'q>,
+        count: u32,
+        walk: &mut PlacementWalk<'q>,
+    ) {
+        let Demand { need, members, .. } = group.demand;
+        if count == 0 {
+            return;
+        }
+        self.limit.take(run, count);
+        group.count -= u64::from(count / members);
+        if members == 1 {
+            self.unplaced.count_placed(group.lane, &group.demand, count);
+        }
+        if walk.is_shared() {
+            let part = need.on(self.pool.capacity()).dominant_part(self.pool.capacity());
+            walk.charge(part * u64::from(count));
+        }
+    }
+}
+
+impl<'q> RunGroup<'q> {
+    /// Moves on to the next run, and returns its rank.
+    fn next_run(&mut self) -> Option<Rank> {
+        let (rank, startable) = self.runs.next()?;
+        self.remaining = startable;
+        self.elements = None;
+        Some(rank)
+    }
+
+    /// Takes the next element of the current run.
+    pub(super) fn next_element(
+        &mut self,
+        state: &'q State,
+        run: RunId,
+        is_node_suspect: bool,
+    ) -> Option<u32> {
+        self.remaining = self.remaining.checked_sub(1)?;
+        if self.elements.is_none() {
+            self.elements = Some(state.run(run)?.elements.waiting());
+        }
+        let waiting = self.elements.as_mut()?;
+        if is_node_suspect { waiting.next_for_suspect_node() } else { waiting.next() }
+    }
+}

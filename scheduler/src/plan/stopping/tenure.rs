@@ -1,0 +1,177 @@
+//! Tells the attempts that are within their team's guarantee from those that borrow, and bounds how many borrowers of one
+//! team a preemption may stop.
+
+use super::victims::Victim;
+use crate::ids::{Fence, RunId, Slot};
+use crate::mutants::{self, Mutant};
+use crate::run_quota::QuotaScope;
+use crate::state::State;
+use crate::state::pools::Pool;
+use crate::state::runs::{Attempt, Run};
+use std::cmp::Reverse;
+use std::collections::{BTreeMap, BTreeSet};
+
+/// The account of one team in one scope.
+type TeamAccount<'a> = (&'a QuotaScope, &'a str);
+
+/// On what basis an attempt holds its resources.
+#[derive(Clone, Copy)]
+pub(crate) enum Tenure<'a> {
+    /// No team owns the resource that the attempt holds on its node.
+    Unowned,
+    /// Its team holds no more than it owns, or the attempt is a protected one that the guarantee covers.
+    Guaranteed,
+    Borrowed(Debt<'a>),
+}
+
+/// What an attempt contributes to its team's borrowing.
+#[derive(Clone, Copy)]
+pub(crate) struct Debt<'a> {
+    account: TeamAccount<'a>,
+    /// What the team gives up if the attempt stops, together with the rest of its gang.
+    amount: u64,
+    /// What the team holds beyond its guarantee, without the attempts that are stopping already.
+    excess: u64,
+}
+
+impl Debt<'_> {
+    /// Returns whether `preemptible: false` has no effect on the attempt.
+    pub(crate) fn voids_protection(&self) -> bool {
+        self.account.0.unit.is_gpus() && !mutants::is(Mutant::ProtectGuests)
+    }
+}
+
+/// The tenure of all attempts at one moment.
+pub(crate) struct Tenures<'a> {
+    state: &'a State,
+    has_owners: bool,
+    /// What the attempts that are stopping still hold.
+    stopping: BTreeMap<TeamAccount<'a>, u64>,
+    /// The protected attempts that their team's guarantee covers, the oldest first, even if the team borrows beside them.
+    covered: BTreeSet<Slot>,
+}
+
+/// Returns the slot that stands for an attempt and, in a gang, for all that stop with it.
+fn find_unit(run: &Run, attempt: &Attempt) -> Slot {
+    if run.gang().is_some() { Slot { element: 0, ..attempt.slot } } else { attempt.slot }
+}
+
+impl<'a> Tenures<'a> {
+    /// Reads all attempts, unless no team owns anything in `pool`.
+    pub(crate) fn new(state: &'a State, pool: &Pool) -> Tenures<'a> {
+        let has_owners = state.run_quota().has_owners(&pool.settings);
+        let mut tenures = Tenures { state, has_owners, stopping: BTreeMap::new(), covered: BTreeSet::new() };
+        if !has_owners {
+            return tenures;
+        }
+        let attempts =
+            || state.attempts().filter_map(|(_, attempt)| Some((state.run(attempt.slot.run)?, attempt)));
+        let stopping = attempts().filter(|(_, attempt)| attempt.stopping.is_some());
+        let stopping: BTreeSet<Slot> = stopping.map(|(run, attempt)| find_unit(run, attempt)).collect();
+        let mut protected: BTreeMap<TeamAccount<'a>, u64> = BTreeMap::new();
+        for (run, attempt) in attempts() {
+            let unit = find_unit(run, attempt);
+            let is_stopping = stopping.contains(&unit);
+            let is_relevant = is_stopping || (run.is_protected() && unit == attempt.slot);
+            let Some((subject, holding)) = is_relevant.then(|| state.find_charge(attempt)).flatten() else {
+                continue;
+            };
+            if is_stopping {
+                for meter in state.run_quota().list_meters(subject.pool) {
+                    *tenures.stopping.entry((meter.scope(), subject.team)).or_default() +=
+                        meter.measure(&subject, &[holding]);
+                }
+            } else if let Some(meter) = state.run_quota().find_owning_meter(subject.pool, holding.model) {
+                let sum = protected.entry((meter.scope(), subject.team)).or_default();
+                let amount = meter.measure(&subject, &[holding]) * u64::from(run.members());
+                if *sum + amount <= meter.nominal(subject.team) {
+                    *sum += amount;
+                    tenures.covered.insert(unit);
+                }
+            }
+        }
+        tenures
+    }
+
+    pub(crate) fn has_owners(&self) -> bool {
+        self.has_owners
+    }
+
+    /// Returns the tenure of an attempt in the pool.
+    pub(crate) fn find(&self, attempt: &Attempt) -> Tenure<'a> {
+        let state = self.state;
+        let find = || {
+            let run = state.run(attempt.slot.run).filter(|_| self.has_owners)?;
+            let (subject, holding) = state.find_charge(attempt)?;
+            let meter = state.run_quota().find_owning_meter(subject.pool, holding.model)?;
+            let amount @ 1.. = meter.measure(&subject, &[holding]) * u64::from(run.members()) else {
+                return None;
+            };
+            let account = (meter.scope(), subject.team);
+            let nominal = if mutants::is(Mutant::PreemptOwners) { 0 } else { meter.nominal(subject.team) };
+            let leaving = self.stopping.get(&account).copied().unwrap_or(0);
+            let excess = meter.used_by_team(subject.team).saturating_sub(nominal + leaving);
+            let is_guaranteed = excess == 0 || self.covered.contains(&find_unit(run, attempt));
+            Some(if is_guaranteed {
+                Tenure::Guaranteed
+            } else {
+                Tenure::Borrowed(Debt { account, amount, excess })
+            })
+        };
+        find().unwrap_or(Tenure::Unowned)
+    }
+
+    /// Returns the debt of an attempt that borrows for another team than `team`, with its run if that is a gang.
+    fn find_debt(&self, fence: Fence, team: &str) -> Option<(Debt<'a>, Option<RunId>)> {
+        let attempt = self.state.attempt(fence)?;
+        let Tenure::Borrowed(debt) = self.find(attempt) else { return None };
+        let gang = self.state.run(attempt.slot.run)?.gang().map(|_| attempt.slot.run);
+        (debt.account.1 != team).then_some((debt, gang))
+    }
+
+    /// Keeps only so many of these victims, which are sorted by cost, that stopping all of them and those in `chosen`
+    /// takes from no other team more than it borrows.
+    ///
+    /// A run cannot be stopped in part. So an owner that reclaims may take one victim more, which leaves the other team below
+    /// its guarantee. Any other challenger may not, or that team would at once reclaim from the challenger.
+    pub(crate) fn limit_victims(
+        &self,
+        victims: &mut Vec<Victim>,
+        chosen: &[Fence],
+        team: &str,
+        is_owner: bool,
+    ) {
+        if !self.has_owners {
+            return;
+        }
+        let mut taken: BTreeMap<TeamAccount<'a>, u64> = BTreeMap::new();
+        let mut gangs = BTreeSet::new();
+        for (debt, gang) in chosen.iter().filter_map(|fence| self.find_debt(*fence, team)) {
+            if gang.is_none_or(|gang| gangs.insert(gang)) {
+                *taken.entry(debt.account).or_default() += debt.amount;
+            }
+        }
+        let find_new_debt = |victim: &Victim| {
+            let (debt, gang) = self.find_debt(victim.fence, team)?;
+            gang.is_none_or(|gang| !gangs.contains(&gang)).then_some(debt)
+        };
+        // Of each team, the largest victim is the one that may go beyond the excess, and the cheapest among equals.
+        let mut last: BTreeMap<TeamAccount<'a>, (Reverse<u64>, Victim)> = BTreeMap::new();
+        for (victim, debt) in
+            victims.iter().filter(|_| is_owner).filter_map(|victim| Some((victim, find_new_debt(victim)?)))
+        {
+            let entry = (Reverse(debt.amount), *victim);
+            last.entry(debt.account).and_modify(|known| *known = entry.min(*known)).or_insert(entry);
+        }
+        victims.retain(|victim| {
+            let Some(debt) = find_new_debt(victim) else { return true };
+            let sum = taken.entry(debt.account).or_default();
+            if last.get(&debt.account).is_some_and(|(_, last)| last == victim) {
+                return *sum < debt.excess;
+            }
+            let fits = *sum + debt.amount + u64::from(is_owner) <= debt.excess;
+            *sum += if fits { debt.amount } else { 0 };
+            fits
+        });
+    }
+}

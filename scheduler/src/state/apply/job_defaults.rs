@@ -1,0 +1,71 @@
+//! Gives a job the defaults of its pool or class, and checks it against their limits.
+
+use crate::job::{JobSettings, Submit};
+use crate::resources::Need;
+use crate::run_rules::{RunRules, RunValues};
+
+/// The priority of a job that states none.
+const DEFAULT_PRIORITY: u8 = 50;
+
+impl RunRules {
+    /// Fills in the settings that a job does not state, and checks the limits unless the job `is_exempt`.
+    ///
+    /// # Errors
+    /// The end of a sentence that begins with the pool's name, and describes the first limit that the job exceeds.
+    pub(super) fn apply(
+        &self,
+        submit: &mut Submit,
+        settings: &mut JobSettings,
+        is_exempt: bool,
+    ) -> Result<(), String> {
+        let limits = if is_exempt { RunValues::default() } else { self.limits };
+        // These limits would refuse every job that is silent on them, so they are also defaults.
+        let implied = RunValues {
+            time: limits.time,
+            priority: Some(DEFAULT_PRIORITY),
+            on_idle_gpus: limits.on_idle_gpus,
+            ..RunValues::default()
+        };
+        apply_defaults(self.defaults.or(implied.clamp_to(limits)), submit, settings);
+        let values = RunValues {
+            on_idle_gpus: settings.stall_rules.as_ref().and_then(|rules| rules.idle_gpus),
+            ..RunValues::of_run(
+                submit.need,
+                submit.priority,
+                submit.scheduling.protected,
+                settings.find_time_limit(),
+            )
+        };
+        limits.describe_violation(values).map_or(Ok(()), Err)
+    }
+}
+
+fn apply_defaults(defaults: RunValues, submit: &mut Submit, settings: &mut JobSettings) {
+    if let Some(time) = defaults.time.filter(|_| settings.find_time_limit().is_none()) {
+        settings.attempts.time_limit = Some(time);
+        // A deadline is checked against the job's own estimate, so only a job without one gets the limit as its estimate.
+        if submit.scheduling.deadline.is_none() {
+            submit.scheduling.expected_time.get_or_insert(time);
+        }
+    }
+    if submit.priority == DEFAULT_PRIORITY && !settings.stated.priority {
+        submit.priority = defaults.priority.unwrap_or(DEFAULT_PRIORITY);
+    }
+    if defaults.preemptible == Some(false) && !settings.stated.preemptible {
+        submit.scheduling.protected = true;
+    }
+    if let Need::Part(part) = &mut submit.need {
+        let for_gpus = |each: u64| each.saturating_mul(part.gpu_milli.into()).div_ceil(1000);
+        let vcpu = for_gpus(defaults.cpus_per_gpu.unwrap_or(0).into());
+        let memory_mib = for_gpus(defaults.memory_mib_per_gpu.unwrap_or(0));
+        if part.vcpu == 0 {
+            part.vcpu = u32::try_from(vcpu).unwrap_or(u32::MAX);
+        }
+        if part.memory_mib == 0 {
+            part.memory_mib = memory_mib;
+        }
+    }
+    if let Some(rule) = defaults.on_idle_gpus {
+        settings.stall_rules.get_or_insert_default().idle_gpus.get_or_insert(rule);
+    }
+}

@@ -1,0 +1,250 @@
+//! The ledger of [quota on what runs hold](crate::run_quota).
+//!
+//! There is one [`Meter`] for each scope in which an allowance is set, so a cluster without such quota counts nothing.
+//! `apply` charges the ledger as attempts start and end. The planner asks the same questions of a copy, and charges its own
+//! decisions to that copy.
+
+mod holdings;
+mod meter;
+
+pub(crate) use holdings::{Holding, QuotaSubject};
+pub(crate) use meter::Meter;
+
+use crate::allowance::{Allowance, Budget};
+use crate::command::{PoolSettings, QuotaKey};
+use crate::ids::{PoolId, RunId};
+use crate::mutants::{self, Mutant};
+use crate::page_map::PageMap;
+use crate::run_quota::{PoolSelector, QuotaHolder, QuotaScope, QuotaUnit, RunQuotaChange, RunQuotaKey};
+use crate::state::machines::MACHINES_REGION;
+use crate::state::quota::{Now, Spending};
+use crate::time::Millis;
+use serde::{Deserialize, Serialize};
+use std::sync::Arc;
+
+/// The ledger of all quota on what runs hold. A copy shares each meter until one side charges it.
+#[derive(Clone, Debug, Default, PartialEq, Serialize, Deserialize)]
+pub struct RunQuotas {
+    /// The meters, sorted by their scopes.
+    meters: Vec<Arc<Meter>>,
+    /// What each waiting run is charged to the meters of queued runs, so that exactly this can be refunded.
+    queued: PageMap<RunId, QueuedCharge>,
+}
+
+/// The waiting elements for which a run is charged, and the accounts that pay for them.
+#[derive(Clone, Debug, PartialEq, Serialize, Deserialize)]
+struct QueuedCharge {
+    pool: PoolId,
+    team: Box<str>,
+    count: u64,
+}
+
+/// An account of the ledger with its present use. Amounts of use are in [steps](QuotaUnit::scale) of the key's unit.
+#[derive(Clone, Debug, PartialEq, Eq)]
+#[non_exhaustive]
+pub struct RunQuotaAccount {
+    pub key: RunQuotaKey,
+    /// The allowance that is set for this key, if any.
+    pub allowance: Option<Allowance>,
+    /// The limit in force, which for a user may be that of [`QuotaHolder::EachUser`].
+    pub limit: Option<u64>,
+    pub used: u64,
+    /// The use of the budget in force, in steps times milliseconds.
+    pub spending: Option<Spending>,
+}
+
+/// An account that allows a run less than it needs. Amounts are in [steps](QuotaUnit::scale) of the key's unit.
+#[derive(Clone, Debug, PartialEq, Eq)]
+#[non_exhaustive]
+pub struct QuotaObstacle {
+    pub key: RunQuotaKey,
+    pub cause: QuotaCause,
+    pub used: u64,
+    pub needed: u64,
+}
+
+/// Why an account allows no more.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+#[non_exhaustive]
+pub enum QuotaCause {
+    /// The account may hold at most this amount.
+    Limit(u64),
+    /// The budget is used up until the next period begins.
+    Budget { budget: Budget, resets_in: Millis },
+    /// Other teams own this amount, and neither use nor lend it.
+    Kept(u64),
+}
+
+impl RunQuotas {
+    /// Returns whether no allowance is set.
+    pub fn is_empty(&self) -> bool {
+        self.meters.is_empty()
+    }
+
+    /// Returns the allowance that is set for a key.
+    pub fn allowance(&self, key: &RunQuotaKey) -> Option<Allowance> {
+        self.meters[self.locate(&key.scope).ok()?].allowance(&key.holder)
+    }
+
+    /// Lists every account that has an allowance or use, in the order of their keys.
+    pub fn list_accounts(&self, now: Now) -> Vec<RunQuotaAccount> {
+        self.meters.iter().flat_map(|meter| meter.list_accounts(now)).collect()
+    }
+
+    /// Returns whether any quota counts runs of this pool.
+    pub fn covers(&self, pool: &PoolSettings) -> bool {
+        self.list_meters(pool).next().is_some()
+    }
+
+    /// Returns whether any team has a guarantee in this pool.
+    pub fn has_owners(&self, pool: &PoolSettings) -> bool {
+        self.list_meters(pool).any(Meter::has_owners)
+    }
+
+    /// Lists the meters that count runs of this pool.
+    pub(crate) fn list_meters<'a>(&'a self, pool: &'a PoolSettings) -> impl Iterator<Item = &'a Meter> {
+        self.meters.iter().map(|meter| &**meter).filter(move |meter| meter.scope().covers(pool))
+    }
+
+    /// Returns the meter that decides who owns a node with this GPU model: the most specific one that has owners.
+    pub(crate) fn find_owning_meter<'a>(
+        &'a self,
+        pool: &'a PoolSettings,
+        model: Option<&str>,
+    ) -> Option<&'a Meter> {
+        let owning =
+            self.list_meters(pool).filter(|meter| meter.has_owners() && meter.counts_model(pool, model));
+        owning.max_by_key(|meter| meter.specificity())
+    }
+
+    /// Returns how often a subject could start all of `holdings` before a quota forbids it.
+    pub(crate) fn count_allowed(
+        &self,
+        subject: &QuotaSubject<'_>,
+        holdings: &[Holding<'_>],
+        now: Now,
+    ) -> u64 {
+        if mutants::is(Mutant::IgnoreRunQuota) {
+            return u64::MAX;
+        }
+        let mut count = u64::MAX;
+        for meter in &self.meters {
+            if let needed @ 1.. = meter.measure(subject, holdings) {
+                meter.visit_bounds(subject, now, &mut |bound| count = count.min(bound.available / needed));
+            }
+        }
+        count
+    }
+
+    /// Returns how often a subject could start `holding` within the guarantee of its team.
+    pub(crate) fn count_guaranteed(&self, subject: &QuotaSubject<'_>, holding: Holding<'_>) -> u64 {
+        let Some(meter) = self.find_owning_meter(subject.pool, holding.model) else { return 0 };
+        let unused = meter.nominal(subject.team).saturating_sub(meter.used_by_team(subject.team));
+        unused.checked_div(meter.measure(subject, &[holding])).unwrap_or(0)
+    }
+
+    /// Lists the accounts that forbid a subject to start `holdings`.
+    pub(crate) fn list_obstacles(
+        &self,
+        subject: &QuotaSubject<'_>,
+        holdings: &[Holding<'_>],
+        now: Now,
+    ) -> Vec<QuotaObstacle> {
+        let mut obstacles = Vec::new();
+        for meter in &self.meters {
+            let needed = meter.measure(subject, holdings);
+            meter.visit_bounds(subject, now, &mut |bound| {
+                if bound.available < needed {
+                    let key = RunQuotaKey { scope: meter.scope().clone(), holder: bound.level.name(subject) };
+                    obstacles.push(QuotaObstacle { key, cause: bound.cause, used: bound.used, needed });
+                }
+            });
+        }
+        obstacles
+    }
+
+    /// Returns the time until the first of the budgets in this pool begins a new period.
+    pub(crate) fn find_next_period(&self, pool: &PoolSettings, now: Now) -> Option<Millis> {
+        // Every period begins at midnight, so the next day is early enough for all of them.
+        self.list_meters(pool)
+            .any(Meter::has_budget)
+            .then(|| crate::allowance::Period::Day.remaining(now.wall))
+    }
+
+    /// Adds `holdings` to the use of a subject.
+    pub(crate) fn charge(&mut self, subject: &QuotaSubject<'_>, holdings: &[Holding<'_>], now: Now) {
+        self.count(subject, holdings, 1, now);
+    }
+
+    /// Removes `holdings` from the use of a subject.
+    pub(crate) fn refund(&mut self, subject: &QuotaSubject<'_>, holdings: &[Holding<'_>], now: Now) {
+        self.count(subject, holdings, -1, now);
+    }
+
+    fn count(&mut self, subject: &QuotaSubject<'_>, holdings: &[Holding<'_>], sign: i64, now: Now) {
+        for meter in &mut self.meters {
+            if let amount @ 1.. = meter.measure(subject, holdings) {
+                Arc::make_mut(meter).add(subject, sign * i64::try_from(amount).unwrap_or(i64::MAX), now);
+            }
+        }
+    }
+
+    /// Sets an allowance. The caller must count the use again, since a new meter starts empty.
+    pub(in crate::state) fn set(&mut self, change: &RunQuotaChange, now: Now) {
+        let at = self.locate(&change.key.scope).unwrap_or_else(|at| {
+            self.meters.insert(at, Arc::new(Meter::new(change.key.scope.clone())));
+            at
+        });
+        Arc::make_mut(&mut self.meters[at]).set(change, now);
+        self.meters.retain(|meter| meter.has_allowances());
+    }
+
+    pub(in crate::state) fn count_scopes(&self) -> usize {
+        self.meters.len()
+    }
+
+    fn locate(&self, scope: &QuotaScope) -> Result<usize, usize> {
+        self.meters.binary_search_by(|meter| meter.scope().cmp(scope))
+    }
+
+    fn counts_queued_runs(&self) -> bool {
+        self.meters.iter().any(|meter| meter.scope().unit == QuotaUnit::QueuedRuns)
+    }
+}
+
+impl QuotaScope {
+    /// Returns whether the scope includes runs of this pool.
+    pub fn covers(&self, pool: &PoolSettings) -> bool {
+        self.workspace.as_ref().is_none_or(|workspace| *workspace == pool.workspace)
+            && match &self.pools {
+                PoolSelector::All => true,
+                PoolSelector::Named(name) => name.eq_ignore_ascii_case(&pool.name),
+                PoolSelector::Machines { family, tier } => {
+                    pool.region == MACHINES_REGION
+                        && pool.tier == *tier
+                        && family.as_ref().is_none_or(|family| *family == pool.size.family)
+                }
+            }
+    }
+}
+
+impl RunQuotaKey {
+    /// Translates a key of VM quota that names the region of static pools. Their nodes always exist, so such a quota can
+    /// only count the vCPUs that runs hold. Returns `None` for any other region.
+    pub fn from_machines_key(key: &QuotaKey) -> Option<RunQuotaKey> {
+        let pools = PoolSelector::Machines { family: key.family.clone(), tier: key.tier };
+        let scope =
+            QuotaScope { workspace: key.workspace.clone(), pools, class: None, unit: QuotaUnit::Vcpus };
+        let holder = key.team.clone().map_or(QuotaHolder::Everyone, QuotaHolder::Team);
+        (key.region == MACHINES_REGION).then_some(RunQuotaKey { scope, holder })
+    }
+
+    /// Reverses [`RunQuotaKey::from_machines_key`].
+    pub fn to_machines_key(&self) -> Option<QuotaKey> {
+        let PoolSelector::Machines { family, tier } = self.scope.pools.clone() else { return None };
+        let team = if let QuotaHolder::Team(team) = &self.holder { Some(team.clone()) } else { None };
+        let workspace = self.scope.workspace.clone();
+        let key = QuotaKey { region: MACHINES_REGION.to_owned(), family, tier, workspace, team };
+        (RunQuotaKey::from_machines_key(&key).as_ref() == Some(self)).then_some(key)
+    }
+}

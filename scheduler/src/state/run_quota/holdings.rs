@@ -1,0 +1,274 @@
+//! Translates runs, attempts and claims into what the ledger counts, and keeps the ledger equal to the state.
+
+use super::{QueuedCharge, QuotaObstacle, RunQuotas};
+use crate::access::{SERVER_USER, principal};
+use crate::command::PoolSettings;
+use crate::ids::{Fence, NodeId, RunId};
+use crate::machine::GPU_LABEL;
+use crate::resources::{Need, Resources};
+use crate::state::State;
+use crate::state::pools::Pool;
+use crate::state::quota::Now;
+use crate::state::runs::{Attempt, Run};
+use std::sync::Arc;
+
+/// The attributes of a run that decide which accounts it is charged to.
+#[derive(Clone, Copy, Debug)]
+pub(crate) struct QuotaSubject<'a> {
+    pub(crate) pool: &'a PoolSettings,
+    /// The [charged team](State::charged_team), which is empty if there is none.
+    pub(crate) team: &'a str,
+    pub(crate) user: &'a str,
+    /// The class of the run, which is empty if it has none.
+    pub(crate) class: &'a str,
+    pub(crate) is_session: bool,
+}
+
+/// What a run holds, or would hold, on nodes of one kind.
+#[derive(Clone, Copy, Debug, Default)]
+pub(crate) struct Holding<'a> {
+    /// The resources of each element.
+    pub(crate) resources: Resources,
+    pub(crate) elements: u64,
+    /// The GPU model that the node's machine reports, or `None` if it is unknown.
+    pub(crate) model: Option<&'a str>,
+    /// How many running runs this counts as.
+    pub(crate) running: u64,
+    /// How many queued runs this counts as.
+    pub(crate) queued: u64,
+}
+
+impl State {
+    /// Returns the ledger of quota on what runs hold.
+    pub fn run_quota(&self) -> &RunQuotas {
+        &self.run_quota
+    }
+
+    /// Returns the GPU model that the machine of a node reports.
+    pub fn gpu_model(&self, node: NodeId) -> Option<&str> {
+        self.machines.node(node)?.labels.get(GPU_LABEL).map(String::as_str)
+    }
+
+    /// Returns the accounts that a run would be charged to in `pool`.
+    pub(crate) fn find_subject<'a>(&'a self, id: RunId, pool: &'a Pool) -> QuotaSubject<'a> {
+        let settings = self.settings(id);
+        QuotaSubject {
+            pool: &pool.settings,
+            team: self.charged_team(id),
+            user: principal::user_of(
+                settings.and_then(|settings| settings.owner.as_deref()).unwrap_or(SERVER_USER),
+            ),
+            class: settings.and_then(|settings| settings.class.as_deref()).unwrap_or_default(),
+            is_session: settings.is_some_and(|settings| settings.is_session),
+        }
+    }
+
+    /// Returns what one run holds that starts `members` elements on a node. Without a node, returns the least that it
+    /// holds on any node of the pool.
+    pub(crate) fn find_holding(
+        &self,
+        pool: &Pool,
+        need: Need,
+        members: u32,
+        node: Option<NodeId>,
+    ) -> Holding<'_> {
+        let size = match node.and_then(|node| self.node(node)) {
+            Some(node) => *node.capacity(pool),
+            None if pool.is_unequal() => Resources::default(),
+            None => *pool.capacity(),
+        };
+        let model = node.and_then(|node| self.gpu_model(node));
+        Holding { resources: need.on(&size), elements: members.into(), model, running: 1, queued: 0 }
+    }
+
+    /// Returns what one run holds that starts the given number of elements on each of these nodes.
+    pub(crate) fn list_holdings(&self, pool: &Pool, need: Need, nodes: &[(NodeId, u32)]) -> Vec<Holding<'_>> {
+        let find = |(at, &(node, members)): (usize, &(NodeId, u32))| Holding {
+            running: u64::from(at == 0),
+            ..self.find_holding(pool, need, members, Some(node))
+        };
+        nodes.iter().enumerate().map(find).collect()
+    }
+
+    /// Returns the accounts of an attempt and what it holds. Of a gang, only the first member counts as a run.
+    pub(crate) fn find_charge(&self, attempt: &Attempt) -> Option<(QuotaSubject<'_>, Holding<'_>)> {
+        let run = self.run(attempt.slot.run)?;
+        let holding = Holding {
+            resources: attempt.resources,
+            elements: 1,
+            model: self.gpu_model(attempt.node),
+            running: u64::from(attempt.slot.element == 0 || run.gang().is_none()),
+            queued: 0,
+        };
+        Some((self.find_subject(attempt.slot.run, self.pool(run.pool)?), holding))
+    }
+
+    /// Returns whether an attempt holds GPUs of a node that has owners, while its team holds more than it owns.
+    pub(crate) fn borrows_gpus(&self, attempt: &Attempt) -> bool {
+        self.find_charge(attempt).is_some_and(|(subject, holding)| {
+            self.run_quota.find_owning_meter(subject.pool, holding.model).is_some_and(|meter| {
+                meter.scope().unit.is_gpus()
+                    && meter.measure(&subject, &[holding]) > 0
+                    && meter.used_by_team(subject.team) > meter.nominal(subject.team)
+            })
+        })
+    }
+
+    /// Returns whether quota would allow a run to start on `node`, or anywhere, once the attempts that `ends` selects have
+    /// ended. Budgets count as they stand.
+    pub(crate) fn allows_start_after(
+        &self,
+        id: RunId,
+        node: Option<NodeId>,
+        ends: &dyn Fn(Fence) -> bool,
+    ) -> bool {
+        let found = self.run(id).and_then(|run| Some((run, self.pool(run.pool)?)));
+        let Some((run, pool)) = found.filter(|(_, pool)| self.run_quota.covers(&pool.settings)) else {
+            return true;
+        };
+        let (mut quota, now) = (self.run_quota.clone(), self.moment());
+        let ending = self.attempts().filter(|(fence, _)| ends(*fence));
+        for (subject, holding) in ending.filter_map(|(_, attempt)| self.find_charge(attempt)) {
+            quota.refund(&subject, &[holding], now);
+        }
+        let holding = self.find_holding(pool, run.need, run.members(), node);
+        quota.count_allowed(&self.find_subject(id, pool), &[holding], now) > 0
+    }
+
+    /// Lists the accounts of `quota` that forbid a run to start on these nodes. Without nodes, lists those that forbid it
+    /// everywhere in its pool.
+    pub(crate) fn list_obstacles_on(
+        &self,
+        quota: &RunQuotas,
+        id: RunId,
+        nodes: &[(NodeId, u32)],
+        now: Now,
+    ) -> Vec<QuotaObstacle> {
+        let Some((run, pool)) = self.run(id).and_then(|run| Some((run, self.pool(run.pool)?))) else {
+            return Vec::new();
+        };
+        let holdings = match nodes {
+            [] => vec![self.find_holding(pool, run.need, run.members(), None)],
+            nodes => self.list_holdings(pool, run.need, nodes),
+        };
+        quota.list_obstacles(&self.find_subject(id, pool), &holdings, now)
+    }
+
+    /// Returns the ledger as a planning pass begins with it.
+    ///
+    /// Claims are charged in advance. Otherwise other runs could take the quota that a claimant needs, and a team could
+    /// reclaim its guarantee several times over while its victims are still stopping.
+    pub(crate) fn copy_quota_for_plan(&self, now: Now) -> RunQuotas {
+        let mut quota = self.run_quota.clone();
+        if quota.is_empty() {
+            return quota;
+        }
+        for (id, claim) in self.claims() {
+            let run = self.run(id).filter(|run| run.pool == claim.pool && run.startable() > 0);
+            if let Some((run, pool)) = run.zip(self.pool(claim.pool)) {
+                quota.charge(
+                    &self.find_subject(id, pool),
+                    &self.list_holdings(pool, run.need, &claim.nodes),
+                    now,
+                );
+            }
+        }
+        for meter in quota.meters.iter_mut().filter(|meter| meter.may_withhold()) {
+            let measure = |pool: &Pool, nodes, node| {
+                let subject =
+                    QuotaSubject { pool: &pool.settings, team: "", user: "", class: "", is_session: false };
+                meter.measure(&subject, &[self.find_holding(pool, Need::WholeNode, nodes, node)])
+            };
+            let of_vms = self.pools().filter(|(id, _)| !self.machines.has_pool(*id));
+            let of_vms = of_vms.map(|(_, pool)| measure(pool, pool.settings.max_instances, None));
+            let machines = self.nodes().filter(|(_, node)| node.is_up() && self.machines.has_pool(node.pool));
+            let of_machines =
+                machines.filter_map(|(id, node)| Some(measure(self.pool(node.pool)?, 1, Some(id))));
+            let capacity = of_vms.chain(of_machines).sum();
+            Arc::make_mut(meter).set_capacity(capacity);
+        }
+        quota
+    }
+
+    /// Charges an attempt that starts, or refunds one that ends.
+    pub(in crate::state) fn count_quota_use(&mut self, attempt: &Attempt, sign: i64) {
+        let mut quota = std::mem::take(&mut self.run_quota);
+        if !quota.is_empty()
+            && let Some((subject, holding)) = self.find_charge(attempt)
+        {
+            quota.count(&subject, &[holding], sign, self.moment());
+        }
+        self.run_quota = quota;
+    }
+
+    /// Updates what these runs are charged for their waiting elements.
+    pub(in crate::state) fn count_queued_runs(&mut self, runs: &mut dyn Iterator<Item = RunId>) {
+        if !self.run_quota.counts_queued_runs() {
+            return;
+        }
+        let mut quota = std::mem::take(&mut self.run_quota);
+        runs.for_each(|id| self.update_queued_charge(&mut quota, id));
+        self.run_quota = quota;
+    }
+
+    fn update_queued_charge(&self, quota: &mut RunQuotas, id: RunId) {
+        let charge = self.run(id).filter(|run| run.has_pool()).map(|run| QueuedCharge {
+            pool: run.pool,
+            team: self.charged_team(id).into(),
+            count: count_queued(run),
+        });
+        let charge = charge.filter(|charge| charge.count > 0);
+        let before = match &charge {
+            Some(charge) => quota.queued.insert(id, charge.clone()),
+            None => quota.queued.remove(&id),
+        };
+        for (charge, sign) in [(before, -1), (charge, 1)] {
+            if let Some(QueuedCharge { pool, team, count }) = &charge
+                && let Some(pool) = self.pool(*pool)
+            {
+                let subject = QuotaSubject { team, ..self.find_subject(id, pool) };
+                quota.count(
+                    &subject,
+                    &[Holding { queued: *count, ..Holding::default() }],
+                    sign,
+                    self.moment(),
+                );
+            }
+        }
+    }
+
+    /// Returns the ledger with all use counted anew from the attempts and the waiting runs.
+    pub(in crate::state) fn recount_quota(&self) -> RunQuotas {
+        let (mut quota, now) =
+            (RunQuotas { meters: self.run_quota.meters.clone(), ..RunQuotas::default() }, self.moment());
+        if quota.is_empty() {
+            return quota;
+        }
+        quota.meters.iter_mut().for_each(|meter| Arc::make_mut(meter).clear_use(now));
+        for (subject, holding) in self.attempts().filter_map(|(_, attempt)| self.find_charge(attempt)) {
+            quota.charge(&subject, &[holding], now);
+        }
+        if quota.counts_queued_runs() {
+            let open = self.runs.iter().filter(|(_, run)| run.ended.is_none());
+            open.for_each(|(id, _)| self.update_queued_charge(&mut quota, id));
+        }
+        quota
+    }
+
+    pub(in crate::state) fn check_run_quota(&self, broken: &mut Vec<String>) {
+        let list_use = |quota: &RunQuotas| {
+            let accounts = quota.list_accounts(self.moment()).into_iter().filter(|account| account.used > 0);
+            accounts.map(|account| (account.key, account.used)).collect::<Vec<_>>()
+        };
+        let (counted, held) = (list_use(&self.run_quota), list_use(&self.recount_quota()));
+        if counted != held {
+            broken.push(format!("the quota of runs counts {counted:?}, but runs hold {held:?}"));
+        }
+    }
+}
+
+/// Returns how many queued runs a run counts as: one for each waiting element, but at most one for a gang.
+fn count_queued(run: &Run) -> u64 {
+    let waiting = u64::from(run.elements.counts().waiting);
+    if run.gang().is_some() { waiting.min(1) } else { waiting }
+}

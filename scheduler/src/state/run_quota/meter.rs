@@ -1,0 +1,332 @@
+//! The allowances and the use of one scope: for all its runs together, for each team and for each user.
+
+use super::{Holding, QuotaCause, QuotaSubject, RunQuotaAccount};
+use crate::allowance::{Allowance, Budget};
+use crate::command::PoolSettings;
+use crate::machine::matches_gpu_model;
+use crate::run_quota::{PoolSelector, QuotaHolder, QuotaScope, QuotaUnit, RunQuotaChange, RunQuotaKey};
+use crate::state::machines::MACHINES_REGION;
+use crate::state::quota::{BudgetUse, Now, Spending};
+use serde::{Deserialize, Serialize};
+use std::collections::{BTreeMap, BTreeSet};
+use std::sync::Arc;
+
+/// The accounts of one scope. Amounts of use are in [steps](QuotaUnit::scale) of its unit.
+#[derive(Clone, Debug, Default, PartialEq, Serialize, Deserialize)]
+pub(crate) struct Meter {
+    scope: QuotaScope,
+    /// The names of the VM sizes that have the scope's GPU model.
+    vm_sizes: BTreeSet<String>,
+    everyone: MeterAccount,
+    teams: BTreeMap<Arc<str>, MeterAccount>,
+    users: BTreeMap<Arc<str>, MeterAccount>,
+    each_user: Option<Allowance>,
+    /// Whether any team has a nominal amount.
+    has_owners: bool,
+    /// The most that the pools of the scope can hold. Only the planner's copy has it, and only if a team withholds a part.
+    #[serde(skip)]
+    capacity: Option<u64>,
+}
+
+#[derive(Clone, Copy, Debug, Default, PartialEq, Serialize, Deserialize)]
+struct MeterAccount {
+    allowance: Option<Allowance>,
+    used: u64,
+    spent: BudgetUse,
+}
+
+impl MeterAccount {
+    /// Returns the limit in whole units. `inherited` supplies what the account's own allowance does not set.
+    fn find_limit(&self, inherited: Option<&Allowance>) -> Option<u64> {
+        self.allowance.iter().chain(inherited).find_map(Allowance::most)
+    }
+
+    fn find_budget(&self, inherited: Option<&Allowance>) -> Option<Budget> {
+        self.allowance.iter().chain(inherited).find_map(|allowance| allowance.budget)
+    }
+
+    fn set_used(&mut self, used: u64, inherited: Option<&Allowance>, now: Now) {
+        self.used = used;
+        match self.find_budget(inherited) {
+            Some(budget) => self.spent.set_rate(&budget, now, used),
+            None => self.spent = BudgetUse::default(),
+        }
+    }
+}
+
+/// Which of a subject's three accounts is meant.
+#[derive(Clone, Copy)]
+pub(super) enum AccountLevel {
+    Everyone,
+    Team,
+    User,
+}
+
+impl AccountLevel {
+    pub(super) fn name(self, subject: &QuotaSubject<'_>) -> QuotaHolder {
+        match self {
+            AccountLevel::Everyone => QuotaHolder::Everyone,
+            AccountLevel::Team => QuotaHolder::Team(subject.team.to_owned()),
+            AccountLevel::User => QuotaHolder::User(subject.user.to_owned()),
+        }
+    }
+}
+
+/// One bound on what a subject may add to its use.
+pub(super) struct UseBound {
+    pub(super) level: AccountLevel,
+    pub(super) cause: QuotaCause,
+    pub(super) used: u64,
+    pub(super) available: u64,
+}
+
+impl Meter {
+    pub(super) fn new(scope: QuotaScope) -> Meter {
+        Meter { scope, ..Meter::default() }
+    }
+
+    pub(crate) fn scope(&self) -> &QuotaScope {
+        &self.scope
+    }
+
+    pub(crate) fn has_owners(&self) -> bool {
+        self.has_owners
+    }
+
+    /// Ranks meters that count the same node: one for a GPU model is the most specific, and then one for a single pool.
+    pub(crate) fn specificity(&self) -> (bool, bool, bool) {
+        let QuotaScope { unit, pools, .. } = &self.scope;
+        (matches!(unit, QuotaUnit::GpusOfModel(_)), unit.is_gpus(), *pools != PoolSelector::All)
+    }
+
+    /// Returns whether the meter counts a node of `pool` whose machine reports this GPU model.
+    pub(crate) fn counts_model(&self, pool: &PoolSettings, model: Option<&str>) -> bool {
+        let QuotaUnit::GpusOfModel(wanted) = &self.scope.unit else { return true };
+        if pool.region == MACHINES_REGION {
+            model.is_some_and(|model| matches_gpu_model(model, wanted))
+        } else {
+            self.vm_sizes.contains(&pool.size.name)
+        }
+    }
+
+    /// Returns how much of this meter a subject uses with `holdings`, which is 0 if the subject is outside its scope.
+    pub(crate) fn measure(&self, subject: &QuotaSubject<'_>, holdings: &[Holding<'_>]) -> u64 {
+        if !self.scope.covers(subject.pool)
+            || self.scope.class.as_ref().is_some_and(|class| class != subject.class)
+        {
+            return 0;
+        }
+        let measure = |holding: &Holding<'_>| match self.scope.unit {
+            QuotaUnit::GpusOfModel(_) if !self.counts_model(subject.pool, holding.model) => 0,
+            QuotaUnit::Gpus | QuotaUnit::GpusOfModel(_) => {
+                u64::from(holding.resources.gpu_milli) * holding.elements
+            }
+            QuotaUnit::Vcpus => u64::from(holding.resources.vcpu) * holding.elements,
+            QuotaUnit::RunningRuns => holding.running,
+            QuotaUnit::Sessions => holding.running * u64::from(subject.is_session),
+            QuotaUnit::QueuedRuns => holding.queued,
+        };
+        holdings.iter().map(measure).sum()
+    }
+
+    /// Returns the amount that is guaranteed to a team.
+    pub(crate) fn nominal(&self, team: &str) -> u64 {
+        let allowance = self.teams.get(team).and_then(|account| account.allowance);
+        allowance.map_or(0, |allowance| allowance.nominal * self.scope.unit.scale())
+    }
+
+    pub(crate) fn used_by_team(&self, team: &str) -> u64 {
+        self.teams.get(team).map_or(0, |account| account.used)
+    }
+
+    /// Returns the weight of a team, unless it has the default.
+    pub(crate) fn find_team_weight(&self, team: &str) -> Option<u32> {
+        Some(self.teams.get(team)?.allowance?.weight).filter(|weight| *weight != 1)
+    }
+
+    /// Returns the weight of a user, unless it has the default.
+    pub(crate) fn find_user_weight(&self, user: &str) -> Option<u32> {
+        Some(self.users.get(user)?.allowance?.weight).filter(|weight| *weight != 1)
+    }
+
+    /// Calls `visit` with each bound on what a subject may add.
+    pub(super) fn visit_bounds(&self, subject: &QuotaSubject<'_>, now: Now, visit: &mut dyn FnMut(UseBound)) {
+        let (scale, unused) = (self.scope.unit.scale(), MeterAccount::default());
+        let accounts = [
+            (AccountLevel::Everyone, &self.everyone, None),
+            (AccountLevel::Team, self.teams.get(subject.team).unwrap_or(&unused), None),
+            (AccountLevel::User, self.users.get(subject.user).unwrap_or(&unused), self.each_user.as_ref()),
+        ];
+        for (level, account, inherited) in accounts {
+            let used = account.used;
+            if let Some(limit) = account.find_limit(inherited).map(|limit| limit * scale) {
+                visit(UseBound {
+                    level,
+                    cause: QuotaCause::Limit(limit),
+                    used,
+                    available: limit.saturating_sub(used),
+                });
+            }
+            if let Some(budget) = account.find_budget(inherited)
+                && account.spent.is_used_up(&Budget { vcpu_hours: budget.vcpu_hours * scale, ..budget }, now)
+            {
+                let cause = QuotaCause::Budget { budget, resets_in: budget.period.remaining(now.wall) };
+                visit(UseBound { level, cause, used, available: 0 });
+            }
+        }
+        if let Some(bound) = self.find_lending_bound(subject.team) {
+            visit(bound);
+        }
+    }
+
+    /// Returns the bound that follows from what other teams own and do not lend.
+    ///
+    /// If a limit on all runs is below the capacity, no team lends. Stopping a borrower makes room on a node, so an owner
+    /// for which only that limit is in the way could not get its guarantee back.
+    fn find_lending_bound(&self, team: &str) -> Option<UseBound> {
+        let (capacity, scale) = (self.capacity?, self.scope.unit.scale());
+        let limit =
+            self.everyone.find_limit(None).map(|limit| limit * scale).filter(|limit| *limit < capacity);
+        let count_kept = |account: &MeterAccount| {
+            let Allowance { nominal, lending_limit, .. } = account.allowance?;
+            let lent = if limit.is_some() { 0 } else { lending_limit? };
+            Some((nominal.saturating_sub(lent) * scale).saturating_sub(account.used))
+        };
+        let others = self.teams.iter().filter(|(name, _)| &***name != team);
+        let kept @ 1.. = others.filter_map(|(_, account)| count_kept(account)).sum() else { return None };
+        let used = self.everyone.used;
+        let shared = limit.unwrap_or(capacity).saturating_sub(used + kept);
+        let own = self.nominal(team).saturating_sub(self.used_by_team(team));
+        Some(UseBound {
+            level: AccountLevel::Everyone,
+            cause: QuotaCause::Kept(kept),
+            used,
+            available: shared.max(own),
+        })
+    }
+
+    /// Returns whether a team may withhold a part of the capacity from others.
+    pub(super) fn may_withhold(&self) -> bool {
+        self.has_owners
+            && (self.everyone.find_limit(None).is_some()
+                || self.list_allowances().any(|allowance| allowance.lending_limit.is_some()))
+    }
+
+    pub(super) fn set_capacity(&mut self, capacity: u64) {
+        self.capacity = Some(capacity);
+    }
+
+    /// Changes the use of all three accounts of a subject.
+    pub(super) fn add(&mut self, subject: &QuotaSubject<'_>, amount: i64, now: Now) {
+        let add = |account: &mut MeterAccount, inherited: Option<&Allowance>| {
+            debug_assert!(account.used.checked_add_signed(amount).is_some(), "a refund exceeds the charge");
+            account.set_used(account.used.saturating_add_signed(amount), inherited, now);
+        };
+        add(&mut self.everyone, None);
+        update_account(&mut self.teams, subject.team, &mut |account| add(account, None));
+        update_account(&mut self.users, subject.user, &mut |account| add(account, self.each_user.as_ref()));
+    }
+
+    /// Sets the use of all accounts to zero. What they have spent of their budgets stays.
+    pub(super) fn clear_use(&mut self, now: Now) {
+        self.everyone.set_used(0, None, now);
+        for (accounts, inherited) in [(&mut self.teams, None), (&mut self.users, self.each_user.as_ref())] {
+            accounts.values_mut().for_each(|account| account.set_used(0, inherited, now));
+            accounts.retain(|_, account| *account != MeterAccount::default());
+        }
+    }
+
+    pub(super) fn set(&mut self, change: &RunQuotaChange, now: Now) {
+        // A budget with another period starts at zero, as that of VMs does.
+        let period = |budget: Option<Budget>| budget.map(|budget| budget.period);
+        let mut set = |account: &mut MeterAccount| {
+            let before = std::mem::replace(&mut account.allowance, change.allowance);
+            let [before, after] = [before, change.allowance].map(|allowance| period(allowance?.budget));
+            if before.is_some() && before != after {
+                account.spent = BudgetUse::default();
+            }
+        };
+        match &change.key.holder {
+            QuotaHolder::Everyone => set(&mut self.everyone),
+            QuotaHolder::Team(team) => update_account(&mut self.teams, team, &mut set),
+            QuotaHolder::User(user) => update_account(&mut self.users, user, &mut set),
+            QuotaHolder::EachUser => {
+                let before = std::mem::replace(&mut self.each_user, change.allowance);
+                let [before, after] = [before, change.allowance].map(|allowance| period(allowance?.budget));
+                let inheriting =
+                    self.users.values_mut().filter(|account| account.find_budget(None).is_none());
+                inheriting
+                    .filter(|_| before != after)
+                    .for_each(|account| account.spent = BudgetUse::default());
+            }
+        }
+        self.vm_sizes.extend(change.vm_sizes.iter().cloned());
+        self.has_owners = self.teams.keys().any(|team| self.nominal(team) > 0);
+        self.clear_use(now);
+    }
+
+    pub(super) fn allowance(&self, holder: &QuotaHolder) -> Option<Allowance> {
+        match holder {
+            QuotaHolder::Everyone => self.everyone.allowance,
+            QuotaHolder::Team(team) => self.teams.get(team.as_str())?.allowance,
+            QuotaHolder::User(user) => self.users.get(user.as_str())?.allowance,
+            QuotaHolder::EachUser => self.each_user,
+        }
+    }
+
+    fn list_allowances(&self) -> impl Iterator<Item = Allowance> {
+        let accounts = [&self.everyone].into_iter().chain(self.teams.values()).chain(self.users.values());
+        self.each_user.into_iter().chain(accounts.filter_map(|account| account.allowance))
+    }
+
+    pub(super) fn has_allowances(&self) -> bool {
+        self.list_allowances().next().is_some()
+    }
+
+    pub(super) fn has_budget(&self) -> bool {
+        self.list_allowances().any(|allowance| allowance.budget.is_some())
+    }
+
+    pub(super) fn list_accounts(&self, now: Now) -> Vec<RunQuotaAccount> {
+        let describe =
+            |holder: QuotaHolder, account: &MeterAccount, inherited: Option<&Allowance>| RunQuotaAccount {
+                key: RunQuotaKey { scope: self.scope.clone(), holder },
+                allowance: account.allowance,
+                limit: account.find_limit(inherited).map(|limit| limit * self.scope.unit.scale()),
+                used: account.used,
+                spending: account.find_budget(inherited).map(|budget| Spending {
+                    budget,
+                    used: account.spent.used(&budget, now),
+                    resets_in: budget.period.remaining(now.wall),
+                }),
+            };
+        let mut accounts = vec![describe(QuotaHolder::Everyone, &self.everyone, None)];
+        for (team, account) in &self.teams {
+            accounts.push(describe(QuotaHolder::Team(team.to_string()), account, None));
+        }
+        let template = MeterAccount { allowance: self.each_user, ..MeterAccount::default() };
+        accounts.push(describe(QuotaHolder::EachUser, &template, None));
+        for (user, account) in &self.users {
+            accounts.push(describe(QuotaHolder::User(user.to_string()), account, self.each_user.as_ref()));
+        }
+        accounts
+            .retain(|account| account.allowance.is_some() || account.used > 0 || account.spending.is_some());
+        accounts
+    }
+}
+
+/// Changes the account with this name. Accounts are created on demand, and dropped once they hold nothing.
+fn update_account(
+    accounts: &mut BTreeMap<Arc<str>, MeterAccount>,
+    name: &str,
+    change: &mut dyn FnMut(&mut MeterAccount),
+) {
+    let account = match accounts.get_mut(name) {
+        Some(account) => account,
+        None => accounts.entry(name.into()).or_default(),
+    };
+    change(account);
+    if *account == MeterAccount::default() {
+        accounts.remove(name);
+    }
+}

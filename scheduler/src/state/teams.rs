@@ -1,0 +1,99 @@
+//! Teams that an operator has declared, with their members. People who sign in get further teams from their groups.
+
+use super::State;
+use super::names::check_name;
+use crate::access::{AccessRole, SERVER_USER, principal};
+use crate::command::Outcome;
+use crate::limits::agreed;
+use crate::refusal::{Refusal, check_limit};
+use crate::run_quota::TeamChange;
+use serde::{Deserialize, Serialize};
+use std::collections::{BTreeMap, BTreeSet};
+use std::sync::Arc;
+
+/// A team that an operator has declared.
+#[derive(Clone, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
+#[non_exhaustive]
+pub struct DeclaredTeam {
+    pub members: BTreeSet<String>,
+    /// Whether only members and operators may submit runs for the team.
+    pub is_closed: bool,
+}
+
+/// The declared teams, by workspace and name. Forks share them, because they seldom change.
+pub(crate) type DeclaredTeams = Arc<BTreeMap<String, BTreeMap<String, DeclaredTeam>>>;
+
+impl State {
+    /// Lists the declared teams of a workspace, ordered by name.
+    pub fn list_teams(&self, workspace: &str) -> impl Iterator<Item = (&str, &DeclaredTeam)> {
+        self.teams.get(workspace).into_iter().flatten().map(|(name, team)| (name.as_str(), team))
+    }
+
+    /// Lists the teams of a [`principal`]: first those from sign-in, and then the declared ones. The first is the default.
+    pub fn list_teams_of(&self, principal: &str, workspace: &str) -> Vec<&str> {
+        let mut own: Vec<&str> = self.users.teams(principal, workspace).iter().map(String::as_str).collect();
+        for (name, team) in self.list_teams(workspace) {
+            if team.members.contains(principal::user_of(principal)) && !own.contains(&name) {
+                own.push(name);
+            }
+        }
+        own
+    }
+
+    /// Refuses a [`principal`] who may not submit runs for a team, or for none. Operators may work for any team.
+    ///
+    /// # Errors
+    /// The principal is a member of other teams only, or the team is closed.
+    pub fn check_team(&self, principal: &str, workspace: &str, team: Option<&str>) -> Result<(), Refusal> {
+        let (own, user) = (self.list_teams_of(principal, workspace), principal::user_of(principal));
+        if team.is_some_and(|team| own.contains(&team))
+            || self.users.role(principal, Some(workspace)) >= Some(AccessRole::Operator)
+        {
+            return Ok(());
+        }
+        if !own.is_empty() {
+            return Err(Refusal::OtherTeam { user: user.to_owned(), own: own.join(", ") });
+        }
+        let Some(name) = team else { return Ok(()) };
+        // A new team starts with no use, so inventing one would put a run ahead of the teams that an operator has set up.
+        let is_closed = match self.list_teams(workspace).find(|(known, _)| *known == name) {
+            Some((_, team)) => team.is_closed,
+            None => self.list_teams(workspace).any(|(_, team)| team.is_closed),
+        };
+        if is_closed {
+            Err(Refusal::NotInTeam { user: user.to_owned(), team: name.to_owned() })
+        } else {
+            Ok(())
+        }
+    }
+
+    pub(super) fn change_team(&mut self, change: &TeamChange) -> Result<Outcome, Refusal> {
+        let TeamChange { workspace, team: name, add, remove, is_closed, deletes } = change;
+        check_name("workspace", workspace)?;
+        check_name("team", name)?;
+        if let Some(unknown) = add.iter().find(|user| *user != SERVER_USER && self.users.get(user).is_none())
+        {
+            return Err(Refusal::UnknownUser(unknown.chars().take(300).collect()));
+        }
+        let others = self.list_teams(workspace).filter(|(known, _)| known != name).count();
+        check_limit("the number of teams", others as u64 + 1, agreed::TEAMS)?;
+        let teams = Arc::make_mut(&mut self.teams);
+        let of_workspace = teams.entry(workspace.clone()).or_default();
+        let team = of_workspace.entry(name.clone()).or_default();
+        team.members.extend(add.iter().cloned());
+        team.members.retain(|user| !remove.contains(user));
+        team.is_closed = is_closed.unwrap_or(team.is_closed);
+        if *deletes {
+            of_workspace.remove(name);
+            teams.retain(|_, of_workspace| !of_workspace.is_empty());
+        }
+        Ok(Outcome::Done)
+    }
+
+    /// Removes a deleted user from all teams, so that a later user of the same name inherits no membership.
+    pub(super) fn remove_from_teams(&mut self, user: &str) {
+        for team in Arc::make_mut(&mut self.teams).values_mut().flat_map(BTreeMap::values_mut) {
+            team.members.remove(user);
+        }
+    }
+}
