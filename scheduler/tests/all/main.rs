@@ -14,6 +14,7 @@ mod following;
 mod forecasts;
 mod full_disk;
 mod gangs;
+mod lab;
 mod long_queues;
 mod low_priority;
 mod lowered_quota;

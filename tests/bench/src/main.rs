@@ -62,6 +62,7 @@ const MEASUREMENTS: &[(&str, Measure)] = &[
     ("embedded", embedded::measure),
     ("placements_uniform", placements::uniform),
     ("placements_mixed", placements::measure_mixed),
+    ("placements_people", placements::measure_people),
     ("placements_blocked", placements::measure_blocked),
     ("placements_unlike", placements::unlike),
     ("behind_unlike", long_queue::measure),

@@ -51,12 +51,30 @@ pub(crate) fn unlike(report: &mut BenchReport) -> Result<()> {
     measure(report, "unlike", Shapes::Unlike)
 }
 
+/// Compares the mixed queue of 1,000 users in 50 teams with that of one user.
+pub(crate) fn measure_people(report: &mut BenchReport) -> Result<()> {
+    report.title("Placements of the scheduler core alone: 1,000 users in 50 teams, relative to one user");
+    for (nodes, queued) in [(1_000, 100_000), (10_000, 1_000_000)] {
+        let begin = |users| ChurnMeasurement::begin(nodes, queued, Shapes::Mixed, users);
+        let mut pair = [begin(1)?, begin(1_000)?];
+        for _ in 0..TURNS {
+            pair.iter_mut().for_each(ChurnMeasurement::turn);
+        }
+        let mut ratios: Vec<f64> =
+            pair[1].rates.iter().zip(&pair[0].rates).map(|(many, one)| many / one).collect();
+        let name = format!("placements_people_{nodes}_{queued}");
+        let ratio = BenchFigure::new(name.clone(), percentile(&mut ratios, 50), "x of one user");
+        report.add(&name, vec![ratio.target(FigureBound::AtLeast(2.0 / 3.0))], None)?;
+    }
+    Ok(())
+}
+
 fn measure(report: &mut BenchReport, name: &str, shapes: Shapes) -> Result<()> {
     report.title(&format!("Placements of the scheduler core alone, each with a completion: {name}"));
     for nodes in [1_000, 10_000] {
         let mut all = [1_000, 100_000, 1_000_000]
             .into_iter()
-            .map(|queued| ChurnMeasurement::begin(nodes, queued, shapes))
+            .map(|queued| ChurnMeasurement::begin(nodes, queued, shapes, 0))
             .collect::<Result<Vec<ChurnMeasurement>>>()?;
         for _ in 0..TURNS {
             all.iter_mut().for_each(ChurnMeasurement::turn);
@@ -102,8 +120,8 @@ fn build_figures(name: &str, mut measurement: ChurnMeasurement, largest: bool) -
 
 impl ChurnMeasurement {
     /// Creates a cluster, fills its nodes, queues more runs, and lets it churn for a while.
-    fn begin(nodes: u32, queued: u64, shapes: Shapes) -> Result<ChurnMeasurement> {
-        let mut cluster = ChurningCluster::new(nodes, shapes);
+    fn begin(nodes: u32, queued: u64, shapes: Shapes, users: u64) -> Result<ChurnMeasurement> {
+        let mut cluster = ChurningCluster::new(nodes, shapes, users);
         cluster.fill();
         let full = cluster.bytes()?;
         let more = cluster.queue(queued);

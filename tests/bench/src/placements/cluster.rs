@@ -6,17 +6,23 @@ use crate::allocator;
 use anyhow::Result;
 use std::collections::VecDeque;
 use std::time::{Duration, Instant};
-use tidegate_scheduler::command::ClientCommand;
+use tidegate_scheduler::command::{ClientCommand, PoolSettings, QueueOrder};
 use tidegate_scheduler::ids::{ClientToken, Fence, NodeId};
+use tidegate_scheduler::job::Job;
 use tidegate_scheduler::resources::Need;
 use tidegate_scheduler::time::Millis;
 use tidegate_scheduler::{Input, Loaded};
+
+/// How many users each team has.
+const TEAM_SIZE: u64 = 20;
 
 /// Drives a core and measures its placements.
 pub(super) struct ChurningCluster {
     single: SingleCore,
     nodes: u32,
     shapes: Shapes,
+    /// How many users submit the runs; 0 if the pool does not tell people apart.
+    users: u64,
     submitted: u64,
     /// Running attempts, the oldest first.
     running: VecDeque<(NodeId, Fence)>,
@@ -30,10 +36,12 @@ pub(super) struct ChurningCluster {
 }
 
 impl ChurningCluster {
-    /// Creates a cluster with `nodes` idle nodes.
-    pub(super) fn new(nodes: u32, shapes: Shapes) -> ChurningCluster {
+    /// Creates a cluster with `nodes` idle nodes. With any `users`, the pool is shared by team and then by person.
+    pub(super) fn new(nodes: u32, shapes: Shapes, users: u64) -> ChurningCluster {
+        let order = if users > 0 { QueueOrder::People } else { QueueOrder::Fair };
         ChurningCluster {
-            single: SingleCore::with(vec![pool("main", NODE, nodes)]),
+            single: SingleCore::with(vec![PoolSettings { order, ..pool("main", NODE, nodes) }]),
+            users,
             nodes,
             shapes,
             submitted: 0,
@@ -71,7 +79,15 @@ impl ChurningCluster {
         self.submitted += 1;
         let mut submit = run(self.submitted, need);
         submit.scheduling.expected_time = self.shapes.expected_time(self.submitted);
-        let command = ClientCommand::Submit(Box::new(submit));
+        let command = match self.submitted.checked_rem(self.users) {
+            None => ClientCommand::Submit(Box::new(submit)),
+            Some(user) => {
+                submit.scheduling.team = Some(format!("team-{}", user / TEAM_SIZE));
+                let mut job = Job::from(submit);
+                job.settings.owner = Some(format!("user-{user}"));
+                ClientCommand::SubmitJob(Box::new(job))
+            }
+        };
         self.single.step(Input::Client { token: ClientToken(self.submitted), key: None, command });
     }
 

@@ -1,0 +1,127 @@
+//! Teams that own GPUs, and guests that borrow them.
+
+use super::{
+    A100, RTX, build_array, build_gang, build_job, complete, count_running, create_lab, list_attempts,
+    set_preemption, set_quota, settle, submit,
+};
+use crate::manual_cluster::ManualCluster;
+use tidegate_scheduler::allowance::Allowance;
+use tidegate_scheduler::ids::NodeId;
+use tidegate_scheduler::job::Job;
+use tidegate_scheduler::policy::Preemption;
+use tidegate_scheduler::run_quota::{QuotaHolder, QuotaUnit};
+use tidegate_scheduler::time::Millis;
+
+fn guarantee(cluster: &mut ManualCluster, team: &str, nominal: u64) {
+    set_quota(
+        cluster,
+        QuotaUnit::Gpus,
+        QuotaHolder::Team(team.into()),
+        Allowance { nominal, ..Allowance::default() },
+    );
+}
+
+fn make_urgent_and_protected(mut job: Job) -> Job {
+    job.submit.priority = 100;
+    job.submit.scheduling.protected = true;
+    job
+}
+
+#[test]
+fn an_owner_gets_exactly_its_guarantee_back_from_any_guest() {
+    let mut cluster = create_lab(&[(8, A100)]);
+    guarantee(&mut cluster, "nlp", 3);
+    submit(&mut cluster, make_urgent_and_protected(build_array("guest", "ben", 20)));
+    assert_eq!(count_running(&cluster, "guest"), 8, "idle GPUs are lent");
+    submit(&mut cluster, build_array("owner", "ann@nlp", 20));
+    settle(&mut cluster);
+    assert_eq!((count_running(&cluster, "owner"), count_running(&cluster, "guest")), (3, 5));
+    assert_eq!(cluster.executions.len(), 11, "no attempt was stopped for nothing");
+}
+
+#[test]
+fn a_guarantee_is_reclaimed_once_while_its_victims_are_slow_to_stop() {
+    let mut cluster = create_lab(&[(8, A100)]);
+    guarantee(&mut cluster, "nlp", 2);
+    submit(&mut cluster, build_array("guest", "ben", 8));
+    (1..=3).for_each(|number| submit(&mut cluster, build_job(&format!("owner-{number}"), "ann@nlp", 2)));
+    cluster.advance(Millis::seconds(45));
+    assert_eq!(list_attempts(&cluster, true).len(), 2);
+}
+
+#[test]
+fn no_priority_stops_a_run_within_its_guarantee() {
+    let mut cluster = create_lab(&[(4, A100)]);
+    set_preemption(&mut cluster, Preemption::Bands);
+    guarantee(&mut cluster, "nlp", 3);
+    submit(&mut cluster, build_array("owner", "ann@nlp", 9));
+    submit(&mut cluster, make_urgent_and_protected(build_array("guest", "ben", 9)));
+    settle(&mut cluster);
+    assert_eq!((count_running(&cluster, "owner"), count_running(&cluster, "guest")), (3, 1));
+    complete(&mut cluster, "owner");
+    assert_eq!(count_running(&cluster, "owner"), 3, "the owner is ahead of a higher band");
+}
+
+#[test]
+fn a_protected_run_keeps_the_guarantee_while_its_team_borrows_beside_it() {
+    let mut cluster = create_lab(&[(4, A100), (4, A100)]);
+    guarantee(&mut cluster, "nlp", 4);
+    guarantee(&mut cluster, "vision", 4);
+    submit(&mut cluster, make_urgent_and_protected(build_job("first", "ann@nlp", 4)));
+    submit(&mut cluster, make_urgent_and_protected(build_job("second", "ann@nlp", 4)));
+    submit(&mut cluster, build_job("vision", "ben@vision", 4));
+    settle(&mut cluster);
+    assert_eq!(list_attempts(&cluster, false), ["first", "vision"]);
+    assert_eq!(cluster.executions.len(), 3);
+}
+
+#[test]
+fn a_gang_takes_from_a_team_no_more_than_it_borrows() {
+    let mut cluster = create_lab(&[(2, A100), (2, A100), (2, A100)]);
+    guarantee(&mut cluster, "nlp", 2);
+    guarantee(&mut cluster, "vision", 4);
+    submit(&mut cluster, build_job("guest", "cem", 2));
+    cluster.advance(Millis::seconds(60));
+    // These two would lose less work than the guest.
+    submit(&mut cluster, build_job("nlp-1", "ann@nlp", 2));
+    submit(&mut cluster, build_job("nlp-2", "ann@nlp", 2));
+    submit(&mut cluster, build_gang("gang", "ben@vision", 2, 2));
+    settle(&mut cluster);
+    let running = list_attempts(&cluster, false);
+    assert!(
+        running.len() == 3 && running[..2] == ["gang", "gang"] && running[2].starts_with("nlp"),
+        "{running:?}"
+    );
+}
+
+#[test]
+fn a_guarantee_of_a_model_is_reclaimed_on_that_model() {
+    let mut cluster = create_lab(&[(2, RTX), (2, A100)]);
+    let (unit, owner) = (QuotaUnit::GpusOfModel("A100".into()), QuotaHolder::Team("nlp".into()));
+    set_quota(&mut cluster, unit, owner, Allowance { nominal: 2, ..Allowance::default() });
+    submit(&mut cluster, build_array("guest", "ben", 9));
+    submit(&mut cluster, build_job("owner", "ann@nlp", 2));
+    settle(&mut cluster);
+    assert_eq!(cluster.attempt_of("owner").0, NodeId(2));
+}
+
+#[test]
+fn what_a_team_does_not_lend_stays_idle_for_it() {
+    let mut cluster = create_lab(&[(8, A100)]);
+    let allowance = Allowance { nominal: 4, lending_limit: Some(1), ..Allowance::default() };
+    set_quota(&mut cluster, QuotaUnit::Gpus, QuotaHolder::Team("nlp".into()), allowance);
+    submit(&mut cluster, build_array("guest", "ben", 9));
+    submit(&mut cluster, build_array("owner", "ann@nlp", 3));
+    assert_eq!((count_running(&cluster, "guest"), count_running(&cluster, "owner")), (5, 3));
+    assert_eq!(cluster.executions.len(), 8);
+}
+
+#[test]
+fn a_limit_on_all_runs_cannot_be_used_up_against_an_owner() {
+    let mut cluster = create_lab(&[(8, A100)]);
+    guarantee(&mut cluster, "nlp", 2);
+    set_quota(&mut cluster, QuotaUnit::Gpus, QuotaHolder::Everyone, Allowance::capped(6));
+    submit(&mut cluster, build_array("guest", "ben", 9));
+    submit(&mut cluster, build_array("owner", "ann@nlp", 9));
+    assert_eq!((count_running(&cluster, "guest"), count_running(&cluster, "owner")), (4, 2));
+}
