@@ -5,6 +5,7 @@ use crate::access::AccessRole;
 use crate::allowance::Allowance;
 use crate::ids::DEFAULT_WORKSPACE;
 use crate::resources::Tier;
+use crate::run_quota::{PoolSelector, QuotaHolder, QuotaUnit, RunQuotaKey};
 use serde::Serialize;
 use std::borrow::Cow;
 use std::fmt;
@@ -13,8 +14,16 @@ use std::fmt;
 pub const SUBMIT: &str = "tidegate submit FILE";
 
 /// Prefixes of the commands that act within one workspace.
-const SCOPED: [&str; 7] =
-    ["run ", "pool ", "secret ", "environment ", "submit ", "node list", "token create --for worker"];
+const SCOPED: [&str; 8] = [
+    "run ",
+    "pool ",
+    "secret ",
+    "environment ",
+    "submit ",
+    "share ",
+    "node list",
+    "token create --for worker",
+];
 
 /// Advice that accompanies a message. It is appended to the message after a semicolon.
 #[derive(Clone, Debug, PartialEq, Eq)]
@@ -116,6 +125,14 @@ pub enum UserAction {
     ChooseWorkspace {
         workspaces: Vec<String>,
     },
+    /// Sets an allowance of what runs hold.
+    #[non_exhaustive]
+    SetRunQuota {
+        key: Box<RunQuotaKey>,
+        allowance: Allowance,
+    },
+    /// Shows who holds how much of each pool.
+    ShowShares,
 }
 
 /// An allowance, with the fields of the key that it applies to.
@@ -199,6 +216,8 @@ impl fmt::Display for UserAction {
                 format!("workspace set {workspace} --max-running {max_running}")
             }
             Self::SetQuota(quota) => format_quota(quota),
+            Self::SetRunQuota { key, allowance } => format_run_quota(key, allowance),
+            Self::ShowShares => "share".to_owned(),
         };
         write!(f, "tidegate {text}")
     }
@@ -209,25 +228,49 @@ fn format_quota(NewQuota { region, family, tier, workspace, team, allowance }: &
         None => Allowance::limited(allowance.nominal),
         Some(_) => Allowance::capped(allowance.borrowing_limit.unwrap_or(0)),
     };
-    let amounts = if *allowance == plain {
-        format!(" {}", allowance.most().unwrap_or(0))
-    } else {
-        [
-            option("nominal", Some(allowance.nominal).filter(|own| *own > 0 || allowance.budget.is_none())),
-            option("borrowing-limit", allowance.borrowing_limit),
-            option("lending-limit", allowance.lending_limit),
-            option("weight", Some(allowance.weight).filter(|weight| *weight != 1)),
-            option(
-                "budget",
-                allowance.budget.map(|budget| format!("{}/{}", budget.vcpu_hours, budget.period)),
-            ),
-        ]
-        .concat()
-    };
+    let amounts = format_allowance(allowance, plain);
     let family = quoted(family.as_deref().unwrap_or("all"));
     let workspace = option("for-workspace", workspace.as_ref());
     let team = option("for-team", team.as_ref());
     format!("quota set {family}{amounts} --tier {tier} --region {region}{workspace}{team}")
+}
+
+fn format_run_quota(RunQuotaKey { scope, holder }: &RunQuotaKey, allowance: &Allowance) -> String {
+    let unit = match &scope.unit {
+        QuotaUnit::Gpus => "gpus",
+        QuotaUnit::GpusOfModel(model) => &format!("gpus:{model}"),
+        QuotaUnit::Vcpus => "vcpus",
+        QuotaUnit::RunningRuns => "runs",
+        QuotaUnit::QueuedRuns => "queued",
+        QuotaUnit::Sessions => "sessions",
+    };
+    let amounts = format_allowance(allowance, Allowance::capped(allowance.borrowing_limit.unwrap_or(0)));
+    let holder = match holder {
+        QuotaHolder::Everyone => String::new(),
+        QuotaHolder::Team(team) => option("for-team", Some(team)),
+        QuotaHolder::EachUser => " --for-each-user".to_owned(),
+        QuotaHolder::User(user) => option("for-user", Some(quoted(user))),
+    };
+    let pool = if let PoolSelector::Named(pool) = &scope.pools { Some(pool) } else { None };
+    let workspace = scope.workspace.as_ref().filter(|workspace| *workspace != DEFAULT_WORKSPACE);
+    let scope = [("pool", pool), ("class", scope.class.as_ref()), ("for-workspace", workspace)];
+    let scope = scope.map(|(name, value)| option(name, value)).concat();
+    format!("quota set {}{amounts}{holder}{scope}", quoted(unit))
+}
+
+/// Returns the arguments that set an allowance, which are only a number if it equals `plain`.
+fn format_allowance(allowance: &Allowance, plain: Allowance) -> String {
+    if *allowance == plain {
+        return format!(" {}", allowance.most().unwrap_or(0));
+    }
+    [
+        option("nominal", Some(allowance.nominal).filter(|own| *own > 0 || allowance.budget.is_none())),
+        option("borrowing-limit", allowance.borrowing_limit),
+        option("lending-limit", allowance.lending_limit),
+        option("weight", Some(allowance.weight).filter(|weight| *weight != 1)),
+        option("budget", allowance.budget.map(|budget| format!("{}/{}", budget.vcpu_hours, budget.period))),
+    ]
+    .concat()
 }
 
 fn option(name: &str, value: Option<impl fmt::Display>) -> String {

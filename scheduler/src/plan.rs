@@ -41,7 +41,10 @@ pub(crate) use scaling::node_count::{elements_on, elements_per_node};
 use scaling::pool_growth::{Growth, PoolsView};
 use scaling::scale::ScaledPool;
 use std::collections::BTreeSet;
+pub(crate) use stopping::ranking::Challenger;
 pub(crate) use stopping::stalls;
+pub(crate) use stopping::tenure::{Tenure, Tenures};
+pub(crate) use stopping::victims::{Protection, list_victims};
 
 /// Plans one pass over the pools in `dirty`, and leaves the index as it was.
 pub fn plan(input: &PlanInput<'_>, index: &mut Index, dirty: &BTreeSet<PoolId>) -> Plan {

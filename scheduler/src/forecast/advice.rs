@@ -5,9 +5,11 @@ use super::estimate::{Estimate, EstimateEffort};
 use super::find_blockers::reasons;
 use super::fork::{Fork, IndexedFork};
 use super::queue_position::QueuePosition;
+use super::quota_blockers::find_quota_blockers;
 use super::start_range::{StartRange, estimate_range};
 use super::suggest::{Suggestion, SuggestionSearch, wait};
 use crate::ids::RunId;
+use crate::state::runs::Run;
 use serde::{Deserialize, Serialize};
 
 /// What is known about a waiting run; empty for a run that does not wait.
@@ -68,8 +70,8 @@ pub(super) fn advise(mut present: IndexedFork, run: RunId, submitted: bool) -> A
     if let Some(median_ms) = estimate.p50_ms.filter(|_| !is_open) {
         // A change after which the run starts no sooner does not help.
         suggestions.retain(|suggestion| suggestion.starts_in_ms < median_ms);
-        let latest_ms =
-            range.as_ref().filter(|range| !range.depends_on.is_empty()).and_then(|range| range.latest_ms);
+        let is_bound = |range: &&StartRange| !range.depends_on.is_empty() || range.depends_on_grace;
+        let latest_ms = range.as_ref().filter(is_bound).and_then(|range| range.latest_ms);
         let to_wait = || wait(latest_ms.unwrap_or(median_ms), latest_ms.is_some());
         suggestions.extend((!suggestions.is_empty()).then(to_wait));
     }
@@ -81,7 +83,9 @@ fn waits(present: &IndexedFork, run: RunId) -> bool {
 }
 
 fn position(present: &IndexedFork, id: RunId) -> Option<Position> {
-    let run = present.state().run(id).filter(|run| run.startable() > 0)?;
+    // The planner skips a run that quota holds, so its place in the queue says nothing.
+    let is_in_line = |run: &&Run| run.startable() > 0 && !find_quota_blockers(present, id).holds_run;
+    let run = present.state().run(id).filter(is_in_line)?;
     let pool = present.state().pool(run.pool)?.settings.name.clone();
     let QueuePosition { ahead, waiting, .. } = present.position(id);
     Some(Position { pool, ahead, waiting })

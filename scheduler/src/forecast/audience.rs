@@ -31,7 +31,11 @@ impl Permission {
     /// Returns what the action of a hint needs, and what it achieves.
     fn for_action(action: &UserAction) -> (Permission, &'static str) {
         match action {
-            UserAction::List { .. } | UserAction::ShowStatus => (Permission::Read, "look it up"),
+            UserAction::List { .. } | UserAction::ShowStatus | UserAction::ShowShares => {
+                (Permission::Read, "look it up")
+            }
+            UserAction::SetRunQuota { .. } => (Permission::OperateWorkspace, "raise it"),
+            UserAction::SetQuota(_) => (Permission::OperateCluster, "raise it"),
             UserAction::ReleaseRun { .. } => (Permission::ChangeRun, "release it"),
             UserAction::ResumeNode { .. } | UserAction::ResumePool { .. } => {
                 (Permission::OperateWorkspace, "let runs start there again")

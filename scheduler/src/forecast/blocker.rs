@@ -1,7 +1,9 @@
 //! The reasons why a run waits, with their numbers.
 
+use crate::allowance::Allowance;
 use crate::command::After;
 use crate::plan::MoveObstacle;
+use crate::run_quota::{QuotaUnit, RunQuotaKey};
 use crate::state::rentals::SpendingKind;
 use serde::{Deserialize, Serialize};
 
@@ -14,6 +16,14 @@ fn one() -> u32 {
 pub struct TeamShare {
     /// Empty for runs without a team.
     pub team: String,
+    pub percent: u32,
+}
+
+/// The share of a person among those of a team who wait: present and recent use, divided by the person's weight.
+#[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
+#[non_exhaustive]
+pub struct PersonShare {
+    pub user: String,
     pub percent: u32,
 }
 
@@ -315,5 +325,87 @@ pub enum Blocker {
     /// Other runs are being stopped for the run, and what they free is kept for it.
     Preempting {
         runs: Vec<String>,
+    },
+    /// The run would exceed a limit on what runs hold. Amounts are in [steps](QuotaUnit::scale) of the key's unit.
+    #[non_exhaustive]
+    RunQuota {
+        key: Box<RunQuotaKey>,
+        /// Whether the key's user has the limit that is set for each user.
+        is_for_each_user: bool,
+        limit: u64,
+        used: u64,
+        /// If this exceeds `limit`, the end of other runs does not help.
+        needed: u64,
+        /// How many nodes are closed to the run, if the limit does not hold on all, as one on a GPU model.
+        nodes: Option<u64>,
+        /// The allowance with which the key would admit the run.
+        raised: Allowance,
+    },
+    /// A budget on what runs hold is used up. The fields are as for [`Blocker::RunQuota`].
+    #[non_exhaustive]
+    RunBudget {
+        key: Box<RunQuotaKey>,
+        is_for_each_user: bool,
+        /// The budget, in hours of the key's unit.
+        hours: u64,
+        period: String,
+        /// Milliseconds until the next period begins.
+        resets_in_ms: u64,
+        nodes: Option<u64>,
+        raised: Allowance,
+    },
+    /// Other teams own an amount that they neither use nor lend. The fields are as for [`Blocker::RunQuota`].
+    #[non_exhaustive]
+    QuotaWithheld {
+        unit: QuotaUnit,
+        teams: Vec<String>,
+        kept: u64,
+        needed: u64,
+        nodes: Option<u64>,
+    },
+    /// A later run of another person in the team comes first, because that person has a lower share.
+    #[non_exhaustive]
+    PersonalShare {
+        pool: String,
+        /// The name of the team, which is empty for runs without one.
+        team: String,
+        user: String,
+        /// The lowest shares, in ascending order, and that of `user`.
+        shares: Vec<PersonShare>,
+    },
+    /// The run would borrow, so it comes after this run, which is within the guarantee of `team`.
+    #[non_exhaustive]
+    OwnerFirst {
+        pool: String,
+        team: String,
+        run: String,
+    },
+    /// The run is within the guarantee of its team, and runs that borrow will be stopped for it.
+    #[non_exhaustive]
+    Reclaims {
+        pool: String,
+        team: String,
+        /// The teams that borrow. An empty name stands for runs without a team.
+        borrowers: Vec<String>,
+        /// Milliseconds until the first borrower has had its `min_run_time`.
+        left_ms: u64,
+    },
+    /// The run could preempt these runs and then start, but they have `preemptible: false`.
+    #[non_exhaustive]
+    Protected {
+        pool: String,
+        runs: Vec<String>,
+        /// How many further runs are not named.
+        others: u64,
+    },
+    /// The run has no GPU, and the free capacity that it needs is kept for the GPUs of these nodes.
+    #[non_exhaustive]
+    KeptForGpus {
+        pool: String,
+        need: String,
+        per_gpu: String,
+        nodes: u64,
+        /// The most that one of the nodes leaves to the run.
+        best_spare: String,
     },
 }

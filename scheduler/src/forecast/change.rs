@@ -127,9 +127,17 @@ impl Change {
                     run: found.name.to_string(),
                     element: None,
                 };
-                // Keep the run's optional settings, such as its required labels.
-                let again = match state.settings(run) {
-                    Some(settings) => ClientCommand::SubmitJob(Box::new(Job::new(submit, settings.clone()))),
+                // Keep the run's optional settings, such as its owner, its class and its required labels.
+                let mut settings = state.settings(run).cloned();
+                let pool = submit.pool.as_ref().and_then(|pool| state.find_pool(found.workspace, pool));
+                let class = settings.as_ref().and_then(|settings| settings.class.as_deref());
+                if pool.is_some_and(|(pool, _)| !state.find_run_rules(pool, class).is_empty()) {
+                    // The job may state these values, so no default may replace one that a limit would refuse.
+                    let stated = &mut settings.get_or_insert_default().stated;
+                    (stated.priority, stated.preemptible) = (true, true);
+                }
+                let again = match settings {
+                    Some(settings) => ClientCommand::SubmitJob(Box::new(Job::new(submit, settings))),
                     None => ClientCommand::Submit(Box::new(submit)),
                 };
                 vec![ClientCommand::Cancel(cancel), again]
@@ -266,7 +274,7 @@ pub fn quota_command(key: &QuotaKey, allowance: &Allowance) -> String {
     set_quota(key.clone(), *allowance).to_string()
 }
 
-fn set_quota(
+pub(super) fn set_quota(
     QuotaKey { region, family, tier, workspace, team }: QuotaKey,
     allowance: Allowance,
 ) -> UserAction {

@@ -41,7 +41,7 @@ pub trait DurationModel {
     /// How much longer this attempt runs, counted from `now`: the time in `state` stands still while nothing happens.
     fn ends_in(&mut self, state: &State, attempt: &Attempt, now: Millis) -> Option<Millis>;
 
-    /// How long this attempt takes to end after a request to stop, which comes now.
+    /// How long this attempt takes to end after a request to stop, which comes now or came before the simulation began.
     fn stops_in(&mut self, _state: &State, _attempt: &Attempt, _now: Millis) -> Millis {
         STOP_TIME
     }

@@ -4,16 +4,13 @@
 use super::duration_model::DurationModel;
 use super::expected_durations::{AllEnds, LikelyDurations};
 use super::fork::IndexedFork;
-use super::simulation::Simulation;
+use super::simulation::{HORIZON, Simulation};
 use crate::duration::format_span;
 use crate::event::{Event, What};
 use crate::ids::RunId;
 use crate::time::Millis;
 use serde::{Deserialize, Serialize};
 use std::fmt;
-
-/// How far the simulation looks ahead: every budget is renewed by then.
-const HORIZON: Millis = Millis::seconds(32 * 24 * 3600);
 
 /// Limits the work for an estimate: by steps and never by time, so that the same fork gives the same estimate.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
@@ -105,6 +102,7 @@ pub(super) fn estimate_with(
         }
         let is_enough = matches!(unsure, Some(UnknownStart::Far { .. })) && started.is_empty() && seed >= 2;
         durations.guessed_domain |= simulation.outside().guessed_domain;
+        durations.has_stopped |= simulation.outside().has_stopped;
         durations.unknown.extend(simulation.outside().unknown.first().copied());
         if !simulation.outside().is_random || is_enough {
             break;

@@ -1,7 +1,7 @@
 //! How long attempts and the boot of nodes take, as far as that is known.
 
 use super::boot_times::BootTimes;
-use super::duration_model::{DurationModel, RELEASE_TIME};
+use super::duration_model::{DurationModel, RELEASE_TIME, STOP_TIME};
 use super::fork::IndexedFork;
 use super::run_time_distribution::{RunTimeDistribution, UnknownDuration};
 use crate::ids::{NodeId, PoolId, RunId};
@@ -109,6 +109,10 @@ pub struct LikelyDurations {
     pub(super) unknown: Vec<(RunId, UnknownDuration)>,
     /// Whether the domain of a new node was guessed for a run that needs nodes of one domain.
     pub(super) guessed_domain: bool,
+    /// Whether an attempt that is asked to stop takes its whole grace period.
+    pub(super) uses_grace: bool,
+    /// Whether any attempt was asked to stop.
+    pub(super) has_stopped: bool,
 }
 
 impl LikelyDurations {
@@ -125,6 +129,8 @@ impl LikelyDurations {
             refused: 0,
             unknown: Vec::new(),
             guessed_domain: false,
+            uses_grace: false,
+            has_stopped: false,
         }
     }
 
@@ -229,6 +235,12 @@ impl DurationModel for LikelyDurations {
                 known.get(at).map(|domain| (*domain).to_owned()).or_else(own)
             }
         }
+    }
+
+    fn stops_in(&mut self, _: &State, attempt: &Attempt, now: Millis) -> Millis {
+        self.has_stopped = true;
+        // The request to stop has set the expected end to that of the grace period.
+        if self.uses_grace { attempt.until.since(now).max(STOP_TIME) } else { STOP_TIME }
     }
 
     fn gone_in(&self, _: NodeId) -> Millis {

@@ -3,6 +3,8 @@
 use super::blocker::{Blocker, TeamShare};
 use super::change::quota_command;
 use super::fork::IndexedFork;
+use super::quota_blockers::find_quota_blockers;
+use super::sharing_blockers::{find_gpu_reserve, find_order_blockers, find_preemption_blocker};
 use super::shortage::{ClosestNode, count_missing_machines};
 use super::wording::{amount, format_free};
 use super::workspace_view::pool_name;
@@ -41,6 +43,14 @@ pub fn reasons(present: &mut IndexedFork, run: RunId) -> Vec<Blocker> {
     let mut reasons = Vec::new();
     run_limits(&state, found, &mut reasons);
     let limited = !reasons.is_empty();
+    let misfit =
+        too_large(&state, run, found, pool).or_else(|| find_missing_labels(&state, run, found, pool));
+    let mut quota = find_quota_blockers(present, run);
+    if quota.holds_run {
+        // The planner skips such a run, so neither free capacity nor its place in the queue matters.
+        reasons.extend(quota.blockers.into_iter().chain(misfit));
+        return reasons;
+    }
     add_earlier_moves(&state, present.now(), found, pool, &mut reasons);
     if let Some(kept) = find_reserved_limit(present, run, found) {
         // No node is requested before the run may start.
@@ -56,42 +66,62 @@ pub fn reasons(present: &mut IndexedFork, run: RunId) -> Vec<Blocker> {
     if position.by_share {
         reasons.push(team_shares(present, found, pool));
     }
-    if let Some(missing) =
-        too_large(&state, run, found, pool).or_else(|| find_missing_labels(&state, run, found, pool))
-    {
-        reasons.push(missing);
+    reasons.extend(find_order_blockers(present, (run, found), pool, position));
+    let may_not_start = limited || found.pending > 0;
+    if let Some(misfit) = misfit {
+        reasons.push(misfit);
         reasons.extend(super::fallbacks::find_reasons(present, run));
         return reasons;
     }
-    let may_not_start = limited || found.pending > 0;
+    reasons.append(&mut quota.blockers);
+    add_capacity_reasons(present, &state, (run, found), pool, may_not_start, &mut reasons);
+    if !may_not_start {
+        reasons.extend(super::fallbacks::find_reasons(present, run));
+    }
+    reasons
+}
+
+/// Adds why the nodes of a pool cannot take a run now, why the pool gets no more, and what a preemption can do about it.
+fn add_capacity_reasons(
+    present: &mut IndexedFork,
+    state: &State,
+    (run, found): (RunId, &Run),
+    pool: &Pool,
+    may_not_start: bool,
+    reasons: &mut Vec<Blocker>,
+) {
+    let ahead = present.position(run).ahead;
     let mut of_nodes = Vec::new();
-    let shortfall = explain_missing_nodes(present, &state, run, found, pool, &mut of_nodes);
+    let shortfall = explain_missing_nodes(present, state, run, found, pool, &mut of_nodes);
+    of_nodes.extend(find_gpu_reserve(present, run, found, pool));
     let coming = present.index.pool_nodes(found.pool).map_or(0, |nodes| nodes.coming().len() as u64);
     // Limits on growth matter only if the run needs more nodes than are already booting for it.
     let mut of_growth = Vec::new();
     let needs_nodes = of_nodes.iter().any(is_node_shortage);
     if (ahead > 0 || coming < shortfall) && (needs_nodes || !may_not_start) {
-        add_growth_limits(&state, present.moment(), found.pool, pool, shortfall, &mut of_growth);
+        add_growth_limits(state, present.moment(), found.pool, pool, shortfall, &mut of_growth);
         delay_retries(&mut of_growth, found.gang_at().since(present.now()));
     } else if !may_not_start && state.rentals().pool(found.pool).is_some() {
         // The VM that is booting takes minutes, and will probably fail as the last one did.
         of_growth.extend(boot_failure_blocker(pool, present.now()));
     }
+    let is_full =
+        of_nodes.iter().any(|reason| matches!(reason, Blocker::Capacity { .. } | Blocker::Gang { .. }));
+    let would_preempt = is_full && !may_not_start && !of_growth.is_empty() && state.claim(run).is_none();
     // A run that may not start yet gets its nodes later, unless the pool cannot grow.
     if !may_not_start || !of_growth.is_empty() {
         // Machines that are only busy become free again, so they are not missing.
         of_growth.retain_mut(|reason| {
             let Blocker::Machines { lacks, .. } = reason else { return true };
-            *lacks = count_missing_machines(&state, run, found, pool);
+            *lacks = count_missing_machines(state, run, found, pool);
             *lacks > 0
         });
         reasons.append(&mut of_nodes);
         reasons.append(&mut of_growth);
     }
-    if !may_not_start {
-        reasons.extend(super::fallbacks::find_reasons(present, run));
+    if would_preempt {
+        reasons.extend(find_preemption_blocker(present, run, found, pool));
     }
-    reasons
 }
 
 /// Returns what keeps the run from being considered at all, which makes every other reason irrelevant.
@@ -472,7 +502,11 @@ pub(super) fn add_growth_limits(
 fn is_node_shortage(reason: &Blocker) -> bool {
     matches!(
         reason,
-        Blocker::Capacity { .. } | Blocker::Gang { .. } | Blocker::Domain { .. } | Blocker::Kept { .. }
+        Blocker::Capacity { .. }
+            | Blocker::Gang { .. }
+            | Blocker::Domain { .. }
+            | Blocker::Kept { .. }
+            | Blocker::KeptForGpus { .. }
     )
 }
 

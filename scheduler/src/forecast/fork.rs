@@ -6,7 +6,7 @@ use crate::command::{ClientCommand, Command, Entry, Outcome, PoolSettings};
 use crate::ids::{NodeId, PoolId, RunId};
 use crate::index::{Index, Rank};
 use crate::limits::Limits;
-use crate::plan::{self, DrainMode, Plan, PlanInput};
+use crate::plan::{self, DrainMode, Plan, PlanInput, PoolConstraints};
 use crate::refusal::Refusal;
 use crate::state::State;
 use crate::state::quota::Now;
@@ -120,6 +120,26 @@ impl IndexedFork {
     /// The cluster's time at this moment.
     pub fn now(&self) -> Millis {
         self.fork.now
+    }
+
+    /// Returns whether runs wait for a pool, and the quota of runs keeps every one of them from starting.
+    pub fn waits_only_for_quota(&self, pool: PoolId) -> bool {
+        let (state, input) = (self.state(), self.fork.plan_input());
+        let Some(queue) =
+            self.index.queue(pool).filter(|queue| queue.runs() > 0 && !state.run_quota().is_empty())
+        else {
+            return false;
+        };
+        let quota = state.copy_quota_for_plan(self.moment());
+        let Some(constraints) = PoolConstraints::find(&input, pool, &quota) else { return false };
+        let mut is_any_allowed = false;
+        queue.search(|_, demands| {
+            let (first, min) = (demands.bounds.first.run(), &demands.bounds.min);
+            let may_start = !is_any_allowed && constraints.count_allowed(first, min) > 0;
+            is_any_allowed |= may_start && demands.is_item();
+            may_start
+        });
+        !is_any_allowed
     }
 
     /// The moment for which quota is computed.

@@ -1,11 +1,12 @@
-//! The position of a run in the queue of its pool: teams and people take turns by their shares, as in the planner.
+//! The position of a run in the queue of its pool: owners go first, and teams and people take turns by their shares, as in
+//! the planner.
 
 use crate::ids::RunId;
 use crate::index::{Index, Lane, Rank};
-use crate::plan::{PlanInput, QueueWalk};
+use crate::plan::{PlanInput, PoolConstraints, QueueWalk};
 
-/// After this many starts the rest is counted by rank.
-const STARTS: u64 = 100_000;
+/// After this many steps the rest is counted by rank.
+const STEPS: u64 = 100_000;
 
 /// The position of a run in the queue of its pool.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
@@ -18,53 +19,82 @@ pub(super) struct QueuePosition {
     pub(super) by_share: bool,
     /// A run of a team mate comes first only because that person has a lower share.
     pub(super) by_person: bool,
+    /// If the run would borrow, the first run of another team that is within its guarantee.
+    pub(super) first_owner: Option<RunId>,
 }
 
 /// The position of a run; `None` if it is in no queue.
 pub(super) fn position(input: &PlanInput<'_>, index: &Index, id: RunId) -> Option<QueuePosition> {
     let state = input.state;
     let run = state.run(id).filter(|run| run.startable() > 0)?;
-    let pool = state.pool(run.pool)?;
-    let queue = index.queue(run.pool)?;
+    let (pool, queue) = (state.pool(run.pool)?, index.queue(run.pool)?);
     let own = Rank::of(id, run, pool.settings.order);
     let (by_rank, waiting) = queue.position(own);
-    // Each lane is a part, with the starts that its next run has left. Runs of a lower band never come first.
+    let limits = PoolConstraints::find(input, run.pool, &state.copy_quota_for_plan(input.moment()));
+    // This copy exists while owners are served, and is charged with their starts.
+    let mut owners =
+        PoolConstraints::find(input, run.pool, state.run_quota()).filter(PoolConstraints::has_owners);
+    let has_owners = owners.is_some();
+    // Each lane is a part, with the starts that its next run has left. Of a lower band, only owners can come first.
     let lanes = queue.lanes().filter_map(|lane| {
-        let mut runs = lane.order().runs().take_while(move |(rank, _)| rank.band() <= own.band());
+        let mut runs =
+            lane.order().runs().take_while(move |(rank, _)| has_owners || rank.band() <= own.band());
         let (rank, starts) = runs.next()?;
-        Some((lane, rank, (starts, runs)))
+        Some((lane, rank, (starts, Some(runs))))
     });
     let mut walk = QueueWalk::new(input, pool, lanes);
-    let mut position = QueuePosition { waiting, ..QueuePosition::default() };
-    while let Some((lane, rank, (starts, mut runs))) = walk.next().filter(|_| position.ahead < STARTS) {
-        if rank == own {
+    let (mut position, mut first_owner) = (QueuePosition { waiting, ..QueuePosition::default() }, None);
+    for _ in 0..STEPS {
+        let Some((lane, rank, (mut starts, runs))) = walk.next() else {
+            if owners.take().is_none() {
+                break;
+            }
+            position = QueuePosition { by_share: false, by_person: false, first_owner, ..position };
+            walk.resume_deferred();
+            continue;
+        };
+        let (next, found) = (rank.run(), state.run(rank.run())?);
+        let is_allowed = |limits: &PoolConstraints<'_>| {
+            rank == own || state.claim(next).is_some() || limits.count_allowed(next, &found.demand()) > 0
+        };
+        if !limits.as_ref().is_none_or(is_allowed) {
+            starts = 0;
+        } else if owners.as_ref().is_some_and(|owners| !owners.is_guaranteed(next, &found.demand())) {
+            walk.defer(lane, rank, (std::mem::take(&mut starts), None));
+        } else if rank == own {
             return Some(position);
-        }
-        if walk.is_last_person() {
+        } else if limits.is_none() && walk.is_last_person() {
             // Only the run's own person is left, whose runs start by rank.
-            let count_ahead = |(lane, rank, (starts, _)): (&Lane, Rank, (u64, _))| {
-                let before = |rank| lane.order().starts_before(rank);
-                if rank < own {
-                    before(own) - before(rank) - lane.order().starts_of(rank) + starts
-                } else {
-                    0
-                }
-            };
-            let rest = std::iter::from_fn(|| walk.next());
-            position.ahead +=
-                [(lane, rank, (starts, runs))].into_iter().chain(rest).map(count_ahead).sum::<u64>();
-            return Some(position);
+            let rest =
+                std::iter::from_fn(|| walk.next()).map(|(lane, rank, (starts, _))| (lane, rank, starts));
+            let ahead: u64 = rest.chain([(lane, rank, starts)]).map(|part| count_ahead(part, own)).sum();
+            return Some(QueuePosition { ahead: position.ahead + ahead, ..position });
+        } else {
+            starts -= 1;
+            position.ahead += 1;
+            position.by_share |= rank > own && lane.team() != run.team();
+            position.by_person |= rank > own && lane.team() == run.team();
+            let part = found.need.on(pool.capacity()).dominant_part(pool.capacity());
+            walk.charge(part * u64::from(found.members()));
+            if let Some(owners) = &mut owners {
+                owners.charge_future(next, &found.demand(), 1);
+                let is_of_other_team = state.charged_team(next) != state.charged_team(id);
+                first_owner = first_owner.or(is_of_other_team.then_some(next));
+            }
         }
-        position.ahead += 1;
-        position.by_share |= rank > own && lane.team() != run.team();
-        position.by_person |= rank > own && lane.team() == run.team();
-        let started = state.run(rank.run())?;
-        walk.charge(
-            started.need.on(pool.capacity()).dominant_part(pool.capacity()) * u64::from(started.members()),
-        );
-        if let Some((rank, starts)) = if starts > 1 { Some((rank, starts - 1)) } else { runs.next() } {
+        if starts > 0 {
             walk.push(lane, rank, (starts, runs));
+        } else if let Some(mut runs) = runs
+            && let Some((rank, starts)) = runs.next()
+        {
+            walk.push(lane, rank, (starts, Some(runs)));
         }
     }
     Some(QueuePosition { ahead: position.ahead.max(by_rank), ..position })
+}
+
+/// Counts the starts of a lane before the rank `own`, beginning with `starts` of the run with `rank`.
+fn count_ahead((lane, rank, starts): (&Lane, Rank, u64), own: Rank) -> u64 {
+    let before = |rank| lane.order().starts_before(rank);
+    if rank < own { before(own) - before(rank) - lane.order().starts_of(rank) + starts } else { 0 }
 }

@@ -1,7 +1,7 @@
 //! Simulates a cluster in virtual time: the planner decides, `apply` executes, and events outside the core follow
 //! after as long as a [`DurationModel`] says. There is no consensus and no message, and no fault but the loss of nodes.
 
-use super::duration_model::{DurationModel, NodeLoss, RELEASE_TIME, STOP_TIME};
+use super::duration_model::{DurationModel, NodeLoss, RELEASE_TIME};
 use super::fork::IndexedFork;
 use crate::command::{ClientCommand, Command, Entry, Observation, Outcome, PlanCommand};
 use crate::event::{Event, NodeChange, What};
@@ -21,6 +21,9 @@ const REFUSAL_TIME: Millis = Millis(100);
 
 /// A step gives up after this many consecutive passes without a decision.
 const MAX_IDLE_PASSES: usize = 1000;
+
+/// How far a forecast looks ahead. Every budget is renewed by then.
+pub(super) const HORIZON: Millis = Millis::seconds(32 * 24 * 3600);
 
 /// Events that come by themselves.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord)]
@@ -156,11 +159,16 @@ impl<O: DurationModel> Simulation<O> {
     }
 
     fn step_before(&mut self, end: Millis) -> Option<Vec<Event>> {
+        let horizon = self.now().after(HORIZON);
         for _ in 0..MAX_IDLE_PASSES {
             if let Some(events) = self.decide() {
                 return Some(events);
             }
             let next = self.upcoming.first().map(|(at, _)| *at);
+            if next.is_none() && self.now() > horizon {
+                // The planner wakes daily for a run that quota holds, but no new period has let it start.
+                return None;
+            }
             let next = [next, self.look_again].into_iter().flatten().min().filter(|next| *next < end)?;
             // Time must go on, whatever the planner asks for.
             self.present.fork.now = next.max(self.present.fork.now.after(Millis(1)));
@@ -348,7 +356,7 @@ impl<O: DurationModel> Simulation<O> {
         let Some(attempt) = state.attempt(fence) else { return };
         let now = self.present.fork.now;
         let rest = match attempt.stopping {
-            Some(_) => Some(STOP_TIME),
+            Some(_) => Some(self.outside.stops_in(state, attempt, now)),
             None => self.outside.ends_in(state, attempt, now),
         };
         self.upcoming.extend(rest.map(|rest| (now.after(rest), UpcomingEvent::Ended(fence))));

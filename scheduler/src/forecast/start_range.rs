@@ -34,6 +34,9 @@ pub struct StartRange {
     /// Whether the start depends on the domains in which the provider makes nodes.
     #[serde(default)]
     pub depends_on_domains: bool,
+    /// Whether `latest_ms` is notably later because runs that are stopped may use their whole grace period.
+    #[serde(default)]
+    pub depends_on_grace: bool,
 }
 
 impl StartRange {
@@ -46,7 +49,12 @@ impl StartRange {
     /// The estimate as a sentence, with what it depends on.
     pub(super) fn sentence(&self, estimate: &Estimate) -> String {
         let Some(unknown) = self.unknown else {
-            return if self.is_open() && self.depends_on_domains {
+            return if let Some(latest) = self.latest_ms.filter(|_| self.depends_on_grace) {
+                let latest = format_span(latest);
+                format!(
+                    "{estimate}, or in {latest} if the runs that are stopped use their whole grace period"
+                )
+            } else if self.is_open() && self.depends_on_domains {
                 format!("{estimate}: the provider decides whether its nodes are near each other")
             } else if estimate.futures > 1 && estimate.p90_ms.is_some() && !self.depends_on_domains {
                 // Durations were drawn from the pool's past, which may have had quite other runs.
@@ -109,17 +117,14 @@ pub(super) fn estimate_range(
     let is_unknown = !durations.unknown.is_empty() || durations.guessed_domain;
     let could_start = estimate.p50_ms.is_some()
         || matches!(estimate.unsure, Some(UnknownStart::Ends | UnknownStart::Far { .. }));
-    if is_unknown && could_start {
-        durations.unknown.clear();
-        let search = RangeSearch { present, run, effort, durations: &durations };
-        if let Some(range) = search.range() {
-            if range.is_open() {
-                estimate.p90_ms = None;
-            }
-            return (estimate, Some(range));
-        }
+    durations.unknown.clear();
+    let search = RangeSearch { present, run, effort, durations: &durations };
+    let range = if is_unknown && could_start { search.range() } else { None };
+    if range.as_ref().is_some_and(StartRange::is_open) {
+        estimate.p90_ms = None;
     }
-    (estimate, StartRange::from_estimate(&estimate))
+    let range = range.or_else(|| StartRange::from_estimate(&estimate));
+    (estimate, range.map(|range| search.allow_for_grace(range)))
 }
 
 /// Simulates futures that differ only in when runs of unknown duration end.
@@ -171,7 +176,23 @@ impl RangeSearch<'_> {
             depends_on: names.collect(),
             unknown: causes.first().map(|(_, why)| *why),
             depends_on_domains: self.durations.guessed_domain,
+            depends_on_grace: false,
         })
+    }
+
+    /// Raises the latest start by the time that stopped runs may take to end. Most of them end within a second.
+    fn allow_for_grace(&self, range: StartRange) -> StartRange {
+        let Some(latest) = range.latest_ms.filter(|_| self.durations.has_stopped) else { return range };
+        let unknown = if range.unknown.is_some() { UnknownEnds::Never } else { UnknownEnds::AsOthers };
+        let mut slow = self.durations.clone();
+        slow.uses_grace = true;
+        let late = RangeSearch { durations: &slow, ..*self }.follow(unknown, 1).start;
+        let delay = late.zip(self.follow(unknown, 1).start).map_or(0, |(late, early)| late.since(early).0);
+        StartRange {
+            latest_ms: Some(latest + delay),
+            depends_on_grace: delay > (latest / 8).max(2000),
+            ..range
+        }
     }
 
     /// Lists each other run once, beginning with those of the run's own pool.

@@ -303,10 +303,11 @@ impl<'a> SuggestionSearch<'a> {
         self.try_one(Change::Instead(Resubmission { need: Some(need), ..Resubmission::default() }))
     }
 
-    /// The next higher priority that lets the run start.
+    /// The next higher priority that lets the run start, within the limit of its pool.
     fn suggest_higher_priority(&mut self) -> Option<Suggestion> {
-        let higher =
-            [50, 75].into_iter().filter(|priority| Band::of(*priority) > Band::of(self.run.priority));
+        let max = self.present.state().find_max_priority(self.id).unwrap_or(u8::MAX);
+        let allowed = [50, 75].into_iter().map(|priority: u8| priority.min(max));
+        let higher = allowed.filter(|priority| Band::of(*priority) > Band::of(self.run.priority));
         let mut higher =
             higher.map(|priority| Resubmission { priority: Some(priority), ..Resubmission::default() });
         higher.find_map(|instead| self.try_one(Change::Instead(instead)))

@@ -1,6 +1,8 @@
 //! Writes the reasons why a run waits as sentences.
 
 use super::blocker::{Blocker, TeamShare};
+use super::quota_blockers::{build_raise_hint, write_quota_reason};
+use super::sharing_blockers::write_sharing_reason;
 use super::shortage::format_shortage;
 use super::workspace_view::{OTHER_POOL, OTHER_RUN};
 use crate::action::{Hint, UserAction};
@@ -117,6 +119,14 @@ impl Blocker {
             | Blocker::PoolDeleting { .. }
             | Blocker::PoolDrained { .. }
             | Blocker::Stopping => self.write_growth_reason(f),
+            Blocker::RunQuota { .. } | Blocker::RunBudget { .. } | Blocker::QuotaWithheld { .. } => {
+                write_quota_reason(f, self)
+            }
+            Blocker::PersonalShare { .. }
+            | Blocker::OwnerFirst { .. }
+            | Blocker::Reclaims { .. }
+            | Blocker::Protected { .. }
+            | Blocker::KeptForGpus { .. } => write_sharing_reason(f, self),
             Blocker::TooLarge { pool, need, largest } => {
                 write!(
                     f,
@@ -161,6 +171,13 @@ impl Blocker {
             Blocker::Labels { .. } => {
                 Hint::around("", UserAction::list("node"), " shows which labels there are")
             }
+            Blocker::RunQuota { key, raised, .. } | Blocker::RunBudget { key, raised, .. } => {
+                build_raise_hint(key, *raised)
+            }
+            Blocker::QuotaWithheld { .. } | Blocker::PersonalShare { .. } | Blocker::OwnerFirst { .. } => {
+                Hint::around("", UserAction::ShowShares, " shows who holds what")
+            }
+            Blocker::KeptForGpus { .. } => Hint::plain("a smaller run, or one with a GPU, may start sooner"),
             Blocker::Standby => Hint::around("", UserAction::TakeOver, " ends that"),
             Blocker::Stopping => {
                 Hint::around("unless it is being stopped, ", UserAction::ResumeCluster, " ends that")

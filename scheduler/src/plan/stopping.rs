@@ -4,6 +4,6 @@ pub(super) mod drain_deadlines;
 pub(super) mod preempt;
 pub(super) mod ranking;
 pub(crate) mod stalls;
-mod tenure;
+pub(super) mod tenure;
 mod victim_search;
 pub(super) mod victims;

@@ -171,7 +171,8 @@ impl Pool {
     /// Changes what a user holds for a team by `part`.
     pub(super) fn change_personal_use(&mut self, team: &str, user: &str, part: i64, now: Millis) {
         let change = |history: &mut DecayingUse| {
-            history.set_rate(now, history.rate().saturating_add_signed(part), part.max(0).unsigned_abs());
+            // A penalty for each start would give people with short runs less than their share.
+            history.set_rate(now, history.rate().saturating_add_signed(part), 0);
         };
         if let Some(history) = self.people.get_mut(team).and_then(|users| users.get_mut(user)) {
             return change(history);

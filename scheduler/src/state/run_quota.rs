@@ -163,6 +163,12 @@ impl RunQuotas {
         obstacles
     }
 
+    /// Names the teams that cause a [`QuotaCause::Kept`] for `team`.
+    pub(crate) fn list_withholding_teams(&self, scope: &QuotaScope, team: &str) -> Vec<String> {
+        let withheld = self.locate(scope).into_iter().flat_map(|at| self.meters[at].list_withheld(team));
+        withheld.map(|(team, _)| team.to_owned()).collect()
+    }
+
     /// Returns the time until the first of the budgets in this pool begins a new period.
     pub(crate) fn find_next_period(&self, pool: &PoolSettings, now: Now) -> Option<Millis> {
         // Every period begins at midnight, so the next day is early enough for all of them.

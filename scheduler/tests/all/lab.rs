@@ -1,5 +1,6 @@
 //! A lab that shares its own GPU servers between teams and people.
 
+mod explanations;
 mod guarantees;
 mod limits;
 mod pool_rules;

@@ -116,9 +116,11 @@ impl<'q, T> QueueWalk<'q, T> {
                 self.teams[people[0].team].share = shares.find_team_share(people[0].lane.team(), 0);
             }
             if people.len() > 1 && !mutants::is(Mutant::IgnorePeople) {
-                for person in people {
-                    person.share = shares.find_personal_share(person.lane.team(), person.lane.user());
-                }
+                let find_first =
+                    |person: &PersonTurns<'q, T>| Some((person.lane.user(), person.parts.peek()?.1.run()));
+                let waiting: Vec<_> = people.iter().filter_map(find_first).collect();
+                let found = shares.list_personal_shares(people[0].lane.team(), &waiting);
+                people.iter_mut().zip(found).for_each(|(person, share)| person.share = share);
             }
         }
     }

@@ -1,6 +1,7 @@
 //! Computes the share that each team and each person has of a pool. Whoever has the lowest share is next.
 
 use crate::command::QuotaKey;
+use crate::ids::RunId;
 use crate::plan::pass::PlanInput;
 use crate::state::pools::Pool;
 use crate::state::quota::{Account, DecayingUse, Ratio};
@@ -28,10 +29,29 @@ impl<'a> PoolShares<'a> {
         compute_share(self.pool.teams.get(team), more, self.find_team_weight(team), self.input.now)
     }
 
-    /// Returns the share of a user among the people of a team.
-    pub(crate) fn find_personal_share(&self, team: &str, user: &str) -> Ratio {
-        let history = self.pool.people.get(team).and_then(|users| users.get(user));
-        compute_share(history, 0, self.find_user_weight(user), self.input.now)
+    /// Returns the shares of the people of a team who wait. `people` has each one's name and first waiting run.
+    ///
+    /// Runs are indivisible, so present use alone would round each person's part of the pool the same way for ever.
+    /// Whoever has had more than the others is therefore charged most of their next run in advance, and so gets the odd
+    /// place only after the others have caught up. A whole run would also upset a pool that divides evenly.
+    pub(crate) fn list_personal_shares(&self, team: &str, people: &[(&str, RunId)]) -> Vec<Ratio> {
+        let (histories, capacity) = (self.pool.people.get(team), self.pool.capacity());
+        let find_use = |(user, _): &(&str, RunId)| {
+            let history = histories.and_then(|users| users.get(*user)).copied().unwrap_or_default();
+            let past = history.average_milli(self.input.now).into();
+            (history.rate(), Ratio { over: past, under: self.find_user_weight(user).into() })
+        };
+        let uses: Vec<(u64, Ratio)> = people.iter().map(find_use).collect();
+        let mean = Ratio {
+            over: uses.iter().map(|(_, past)| past.over).sum(),
+            under: uses.iter().map(|(_, past)| past.under).sum(),
+        };
+        let compute = |(&(present, past), (_, next)): (&(u64, Ratio), &(&str, RunId))| {
+            let next = (past > mean).then(|| self.input.state.run(*next)).flatten();
+            let advance = next.map_or(0, |run| run.need.on(capacity).dominant_part(capacity) * 7 / 8);
+            Ratio { over: u128::from(present + advance) * 1000 + past.over, ..past }
+        };
+        uses.iter().zip(people).map(compute).collect()
     }
 
     /// Returns the weight of a team, from the quota on what runs hold or else from that of the pool's VMs.

@@ -186,6 +186,14 @@ impl State {
         Ok(())
     }
 
+    /// Returns the highest priority that the owner of a run may give it, or `None` if there is no limit.
+    pub(crate) fn find_max_priority(&self, id: RunId) -> Option<u8> {
+        let run = self.run(id)?;
+        let class = self.settings(id).and_then(|settings| settings.class.as_deref());
+        let max = self.find_run_rules(run.pool, class).limits.priority;
+        max.filter(|_| !self.is_exempt(self.owner(id), self.workspace_name(run.workspace)))
+    }
+
     /// Returns whether a run may move to a pool as far as that pool's limits are concerned. Its home always takes it back.
     pub(crate) fn meets_limits_of(&self, id: RunId, to: PoolId) -> bool {
         let Some((run, pool)) = self.run(id).zip(self.pool(to)) else { return false };
@@ -201,10 +209,12 @@ impl State {
             && self.describe_stranding(to, pool, run.need).is_none()
     }
 
-    /// Returns the part of a job's stated settings that the state keeps. Only a move to another pool needs the time limit.
+    /// Returns the part of a job's stated settings that the state keeps. The time limit decides to which other pools a
+    /// run may move, and which of them `run explain` may suggest.
     pub(super) fn keep_stated(&self, pool: PoolId, stated: StatedSettings) -> StatedSettings {
         let may_move = self.pool(pool).is_some_and(|pool| !pool.settings.policy.fallbacks.is_empty());
-        StatedSettings { time_limit: stated.time_limit.filter(|_| may_move), ..StatedSettings::default() }
+        let time_limit = stated.time_limit.filter(|_| may_move || !self.pool_options.is_empty());
+        StatedSettings { time_limit, ..StatedSettings::default() }
     }
 }
 

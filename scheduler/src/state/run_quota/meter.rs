@@ -184,24 +184,33 @@ impl Meter {
     /// If a limit on all runs is below the capacity, no team lends. Stopping a borrower makes room on a node, so an owner
     /// for which only that limit is in the way could not get its guarantee back.
     fn find_lending_bound(&self, team: &str) -> Option<UseBound> {
-        let (capacity, scale) = (self.capacity?, self.scope.unit.scale());
-        let limit =
-            self.everyone.find_limit(None).map(|limit| limit * scale).filter(|limit| *limit < capacity);
-        let count_kept = |account: &MeterAccount| {
-            let Allowance { nominal, lending_limit, .. } = account.allowance?;
-            let lent = if limit.is_some() { 0 } else { lending_limit? };
-            Some((nominal.saturating_sub(lent) * scale).saturating_sub(account.used))
-        };
-        let others = self.teams.iter().filter(|(name, _)| &***name != team);
-        let kept @ 1.. = others.filter_map(|(_, account)| count_kept(account)).sum() else { return None };
+        let capacity = self.capacity?;
+        let kept @ 1.. = self.list_withheld(team).map(|(_, kept)| kept).sum() else { return None };
         let used = self.everyone.used;
-        let shared = limit.unwrap_or(capacity).saturating_sub(used + kept);
+        let shared = self.find_binding_limit().unwrap_or(capacity).saturating_sub(used + kept);
         let own = self.nominal(team).saturating_sub(self.used_by_team(team));
         Some(UseBound {
             level: AccountLevel::Everyone,
             cause: QuotaCause::Kept(kept),
             used,
             available: shared.max(own),
+        })
+    }
+
+    /// Returns the limit on all runs, if it is below the capacity.
+    fn find_binding_limit(&self) -> Option<u64> {
+        let limit = self.everyone.find_limit(None)? * self.scope.unit.scale();
+        (limit < self.capacity?).then_some(limit)
+    }
+
+    /// Lists the teams beside `team` that own an amount which they neither use nor lend, each with that amount.
+    pub(super) fn list_withheld<'a>(&'a self, team: &'a str) -> impl Iterator<Item = (&'a str, u64)> {
+        let (lends, scale) = (self.find_binding_limit().is_none(), self.scope.unit.scale());
+        self.teams.iter().filter(move |(name, _)| &***name != team).filter_map(move |(name, account)| {
+            let Allowance { nominal, lending_limit, .. } = account.allowance?;
+            let lent = if lends { lending_limit? } else { 0 };
+            let kept = (nominal.saturating_sub(lent) * scale).saturating_sub(account.used);
+            (kept > 0).then_some((&**name, kept))
         })
     }
 

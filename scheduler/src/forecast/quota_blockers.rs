@@ -1,0 +1,200 @@
+//! Finds and words the accounts of the [quota on what runs hold](crate::run_quota) that keep a run from starting.
+
+use super::blocker::Blocker;
+use super::change::set_quota;
+use super::fork::IndexedFork;
+use super::wording::count;
+use crate::action::{Hint, UserAction};
+use crate::allowance::{Allowance, Budget};
+use crate::duration::format_span;
+use crate::ids::{NodeId, RunId};
+use crate::plan::{PoolConstraints, elements_on};
+use crate::run_quota::{QuotaHolder, QuotaUnit, RunQuotaKey};
+use crate::state::State;
+use crate::state::pools::Pool;
+use crate::state::quota::Now;
+use crate::state::run_quota::{QuotaCause, QuotaObstacle, RunQuotas};
+use crate::state::runs::Run;
+use crate::time::Millis;
+use std::collections::BTreeMap;
+use std::fmt;
+
+const HOUR: u64 = 3_600_000;
+
+/// What quota means for one waiting run.
+#[derive(Default)]
+pub(super) struct QuotaFindings {
+    pub(super) blockers: Vec<Blocker>,
+    /// Whether the run may start on no node, so that free capacity would not help it.
+    pub(super) holds_run: bool,
+}
+
+/// Returns the ledger by which a pass would judge a run. The pass charges claims in advance, except to the claimant itself.
+pub(super) fn copy_ledger(present: &IndexedFork, id: RunId, run: &Run, pool: &Pool) -> RunQuotas {
+    let (state, now) = (present.state(), present.moment());
+    let mut quota = state.copy_quota_for_plan(now);
+    if let Some(claim) = state.claim(id).filter(|claim| claim.pool == run.pool && run.startable() > 0) {
+        quota.refund(&state.find_subject(id, pool), &state.list_holdings(pool, run.need, &claim.nodes), now);
+    }
+    quota
+}
+
+/// Lists the ready nodes that could hold an element of a run if they were empty.
+pub(super) fn list_suitable_nodes(state: &State, id: RunId, run: &Run, pool: &Pool) -> Vec<NodeId> {
+    let nodes = state.nodes().filter(|(node_id, node)| {
+        node.pool == run.pool
+            && node.is_ready()
+            && elements_on(node.capacity(pool), &run.need) > 0
+            && state.fulfils(*node_id, id)
+    });
+    nodes.map(|(id, _)| id).collect()
+}
+
+/// Finds the accounts that forbid a run to start, on all nodes of its pool or on some.
+pub(super) fn find_quota_blockers(present: &IndexedFork, id: RunId) -> QuotaFindings {
+    let (state, now) = (present.state(), present.moment());
+    let found = state.run(id).and_then(|run| Some((run, state.pool(run.pool)?)));
+    let Some((run, pool)) = found.filter(|(_, pool)| state.run_quota().covers(&pool.settings)) else {
+        return QuotaFindings::default();
+    };
+    let quota = copy_ledger(present, id, run, pool);
+    let describe = |obstacle, nodes| build_blocker(state, &quota, (id, run), obstacle, nodes, now);
+    let everywhere = state.list_obstacles_on(&quota, id, &[], now);
+    if !everywhere.is_empty() {
+        let blockers = everywhere.into_iter().map(|obstacle| describe(obstacle, None)).collect();
+        return QuotaFindings { blockers, holds_run: true };
+    }
+    // A run is charged the same on all nodes of one size and GPU model.
+    let mut kinds: BTreeMap<_, (NodeId, u64)> = BTreeMap::new();
+    for node in list_suitable_nodes(state, id, run, pool) {
+        let kind = (state.node(node).and_then(|node| node.size), state.gpu_model(node));
+        kinds.entry(kind).or_insert((node, 0)).1 += 1;
+    }
+    let find_obstacles = |node, members| state.list_obstacles_on(&quota, id, &[(node, members)], now);
+    // Each member of a gang may be allowed somewhere, although all of them together are not.
+    let input = present.fork.plan_input();
+    let holds_run = PoolConstraints::find(&input, run.pool, &quota)
+        .is_some_and(|constraints| constraints.count_allowed(id, &run.demand()) == 0)
+        || (!kinds.is_empty() && kinds.values().all(|(node, _)| !find_obstacles(*node, 1).is_empty()));
+    let mut obstacles: Vec<(QuotaObstacle, u64)> = Vec::new();
+    for &(node, nodes) in kinds.values() {
+        for obstacle in find_obstacles(node, run.members()) {
+            match obstacles.iter_mut().find(|(known, _)| *known == obstacle) {
+                Some((_, closed)) => *closed += nodes,
+                None => obstacles.push((obstacle, nodes)),
+            }
+        }
+    }
+    let all: u64 = kinds.values().map(|(_, nodes)| nodes).sum();
+    let holds_run = holds_run || obstacles.iter().any(|(_, nodes)| *nodes == all);
+    let blockers =
+        obstacles.into_iter().map(|(obstacle, nodes)| describe(obstacle, (nodes < all).then_some(nodes)));
+    QuotaFindings { blockers: blockers.collect(), holds_run }
+}
+
+fn build_blocker(
+    state: &State,
+    quota: &RunQuotas,
+    (id, run): (RunId, &Run),
+    QuotaObstacle { key, cause, used, needed }: QuotaObstacle,
+    nodes: Option<u64>,
+    now: Now,
+) -> Blocker {
+    let (current, scale) = (quota.allowance(&key).unwrap_or_default(), key.scope.unit.scale());
+    let is_user = matches!(key.holder, QuotaHolder::User(_));
+    match cause {
+        QuotaCause::Limit(limit) => {
+            let total = (used + needed).div_ceil(scale);
+            let raised = match key.scope.workspace {
+                Some(_) => {
+                    Allowance { borrowing_limit: Some(total.saturating_sub(current.nominal)), ..current }
+                }
+                None => Allowance { nominal: total, ..current },
+            };
+            let is_for_each_user = is_user && current.most().is_none();
+            Blocker::RunQuota { key: Box::new(key), is_for_each_user, limit, used, needed, nodes, raised }
+        }
+        QuotaCause::Budget { budget, resets_in } => {
+            let account = quota.list_accounts(now).into_iter().find(|account| account.key == key);
+            let spent = account.and_then(|account| account.spending).map_or(0, |spending| spending.used);
+            let time = if run.expected_time() == Millis::NEVER { HOUR } else { run.expected_time().0 };
+            let hours = spent.saturating_add(needed.saturating_mul(time)).div_ceil(HOUR * scale);
+            let raised = Budget { vcpu_hours: hours.max(budget.vcpu_hours + 1), ..budget };
+            Blocker::RunBudget {
+                key: Box::new(key),
+                is_for_each_user: is_user && current.budget.is_none(),
+                hours: budget.vcpu_hours,
+                period: budget.period.to_string(),
+                resets_in_ms: resets_in.0,
+                nodes,
+                raised: Allowance { budget: Some(raised), ..current },
+            }
+        }
+        QuotaCause::Kept(kept) => {
+            let teams = quota.list_withholding_teams(&key.scope, state.charged_team(id));
+            Blocker::QuotaWithheld { unit: key.scope.unit, teams, kept, needed, nodes }
+        }
+    }
+}
+
+/// Returns the hint that names the command which sets an allowance.
+pub(super) fn build_raise_hint(key: &RunQuotaKey, allowance: Allowance) -> Hint {
+    let action = match key.to_machines_key() {
+        Some(key) => set_quota(key, allowance),
+        None => UserAction::SetRunQuota { key: Box::new(key.clone()), allowance },
+    };
+    Hint::around("", action, " raises it")
+}
+
+/// Writes one of the blockers that [`find_quota_blockers`] returns.
+pub(super) fn write_quota_reason(f: &mut fmt::Formatter<'_>, blocker: &Blocker) -> fmt::Result {
+    let origin = |is_for_each_user: bool| if is_for_each_user { ", as for each user" } else { "" };
+    if let Blocker::RunQuota { nodes: Some(nodes), .. }
+    | Blocker::RunBudget { nodes: Some(nodes), .. }
+    | Blocker::QuotaWithheld { nodes: Some(nodes), .. } = blocker
+    {
+        write!(f, "quota keeps it off {} of its pool: ", count(*nodes, "node"))?;
+    }
+    match blocker {
+        Blocker::RunQuota { key, is_for_each_user, limit, used, needed, nodes, .. } => {
+            let is_too_large = needed > limit;
+            let [limit, used, needed] = [limit, used, needed].map(|steps| to_units(*steps, &key.scope.unit));
+            write!(f, "the limit on {key} is {limit}{}", origin(*is_for_each_user))?;
+            match (is_too_large, nodes) {
+                (true, None) => write!(f, ", and it needs {needed} by itself, so it can never start"),
+                (true, Some(_)) => write!(f, ", and it needs {needed} by itself"),
+                (false, _) => write!(f, ", with {used} in use, and it needs {needed} more"),
+            }
+        }
+        Blocker::RunBudget { key, is_for_each_user, hours, period, resets_in_ms, .. } => {
+            let unit = match key.scope.unit {
+                QuotaUnit::Gpus | QuotaUnit::GpusOfModel(_) => "GPU-hour",
+                QuotaUnit::Vcpus => "vCPU-hour",
+                QuotaUnit::RunningRuns | QuotaUnit::QueuedRuns | QuotaUnit::Sessions => "hour",
+            };
+            write!(
+                f,
+                "the budget for {key} is used up: {} a {period}{}; the next {period} begins in {}",
+                count(*hours, unit),
+                origin(*is_for_each_user),
+                format_span(*resets_in_ms)
+            )
+        }
+        Blocker::QuotaWithheld { unit, teams, kept, needed, .. } => {
+            let [kept, needed] = [kept, needed].map(|steps| to_units(*steps, unit));
+            let (noun, keep, lend) =
+                if teams.len() == 1 { ("team", "keeps", "lends") } else { ("teams", "keep", "lend") };
+            let teams = teams.join(", ");
+            write!(
+                f,
+                "{noun} {teams} {keep} {kept} of the {unit} idle and {lend} no more, which leaves less than the \
+                 {needed} that it needs"
+            )
+        }
+        _ => Ok(()),
+    }
+}
+
+fn to_units(steps: u64, unit: &QuotaUnit) -> f64 {
+    steps as f64 / unit.scale() as f64
+}

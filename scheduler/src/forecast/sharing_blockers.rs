@@ -1,0 +1,206 @@
+//! Finds and words the reasons that come from sharing a pool: the shares of people, owners and borrowers, protected runs,
+//! and the CPUs and memory that GPUs need.
+
+use super::blocker::{Blocker, PersonShare};
+use super::fork::IndexedFork;
+use super::queue_position::QueuePosition;
+use super::quota_blockers::{copy_ledger, list_suitable_nodes};
+use super::wording::{amount, count, format_free, list_runs};
+use crate::access::principal;
+use crate::duration::format_span;
+use crate::ids::{Fence, NodeId, RunId};
+use crate::index::{Queue, Rank};
+use crate::plan::{Challenger, PoolConstraints, PoolShares, Protection, Tenure, Tenures, list_victims};
+use crate::resources::{Need, Resources};
+use crate::sorting::CompactSort;
+use crate::state::State;
+use crate::state::pools::Pool;
+use crate::state::runs::{Attempt, Run};
+use std::collections::{BTreeMap, BTreeSet};
+use std::fmt;
+
+/// How many other people or runs a reason names.
+const NAMED: usize = 4;
+
+/// Returns the reasons beside the teams' shares for which later runs come before a run.
+pub(super) fn find_order_blockers(
+    present: &IndexedFork,
+    (id, run): (RunId, &Run),
+    pool: &Pool,
+    position: QueuePosition,
+) -> impl Iterator<Item = Blocker> + use<> {
+    let state = present.state();
+    let owner = position.first_owner.and_then(|first| {
+        let (run, team) = (state.run(first)?.name.to_string(), state.charged_team(first).to_owned());
+        Some(Blocker::OwnerFirst { pool: pool.settings.name.clone(), team, run })
+    });
+    owner.into_iter().chain(position.by_person.then(|| compare_people(present, id, run, pool)))
+}
+
+fn compare_people(present: &IndexedFork, id: RunId, run: &Run, pool: &Pool) -> Blocker {
+    let (team, own) = (run.team(), principal::user_of(present.state().owner(id)));
+    let mut first_runs: BTreeMap<&str, Rank> = BTreeMap::new();
+    let lanes = present.index.queue(run.pool).into_iter().flat_map(Queue::lanes);
+    for lane in lanes.filter(|lane| lane.team() == team) {
+        if let Some((rank, _)) = lane.order().runs().next() {
+            first_runs.entry(lane.user()).and_modify(|first| *first = rank.min(*first)).or_insert(rank);
+        }
+    }
+    let people: Vec<(&str, RunId)> = first_runs.iter().map(|(user, rank)| (*user, rank.run())).collect();
+    let input = present.fork.plan_input();
+    let shares = PoolShares::new(&input, pool).list_personal_shares(team, &people);
+    let mut shares: Vec<_> = shares.into_iter().zip(first_runs.keys()).collect();
+    shares.compact_sort_by_key(|(share, _)| *share);
+    let all = shares.iter().map(|(share, _)| share.over / share.under.max(1)).sum::<u128>().max(1);
+    let named = shares.into_iter().enumerate().filter(|(at, (_, user))| *at < NAMED || **user == own);
+    let shares = named.map(|(_, (share, user))| PersonShare {
+        user: (*user).to_owned(),
+        percent: ((share.over / share.under.max(1) * 100 + all / 2) / all) as u32,
+    });
+    let pool = pool.settings.name.clone();
+    Blocker::PersonalShare { pool, team: team.to_owned(), user: own.to_owned(), shares: shares.collect() }
+}
+
+/// Reports a run without GPUs that would fit, but for the CPUs and memory that the pool keeps for its GPUs.
+pub(super) fn find_gpu_reserve(present: &IndexedFork, id: RunId, run: &Run, pool: &Pool) -> Option<Blocker> {
+    let (state, input) = (present.state(), present.fork.plan_input());
+    let Need::Part(need) = run.need else { return None };
+    let share = state.find_run_rules(run.pool, None).find_share_of_gpu()?;
+    let constraints = PoolConstraints::find(&input, run.pool, state.run_quota())?;
+    let spare = constraints.find_spare(run.need)?;
+    let (mut allowed, mut restricted) = (0, Vec::new());
+    let hosts = present.index.pool_nodes(run.pool)?.hosts(&run.need);
+    for (node, fitting) in hosts.into_iter().filter(|(node, _)| state.fulfils(*node, id)) {
+        let left = spare.get(&node).filter(|left| left.times(&need) < fitting.into());
+        allowed += left.map_or(fitting.into(), |left| left.times(&need));
+        restricted.extend(left.copied());
+    }
+    let best = restricted.iter().max().filter(|_| allowed < run.members().into())?;
+    Some(Blocker::KeptForGpus {
+        pool: pool.settings.name.clone(),
+        need: amount(&need),
+        per_gpu: amount(&share),
+        nodes: restricted.len() as u64,
+        best_spare: format_free(best, &need),
+    })
+}
+
+/// For a run that does not fit in a pool that cannot grow, reports the borrowers that it will stop, or else the runs that
+/// it could stop if they were not protected.
+pub(super) fn find_preemption_blocker(
+    present: &IndexedFork,
+    id: RunId,
+    run: &Run,
+    pool: &Pool,
+) -> Option<Blocker> {
+    let (state, input, demand) = (present.state(), present.fork.plan_input(), run.demand());
+    let constraints = PoolConstraints::find(&input, run.pool, &copy_ledger(present, id, run, pool));
+    let forbidden = constraints.as_ref().map(|pool| pool.find_forbidden(id, run.need)).unwrap_or_default();
+    let mut nodes = list_suitable_nodes(state, id, run, pool);
+    nodes.retain(|node| !forbidden.contains(node) && !present.fork.silent.contains(node));
+    let (challenger, tenures) = (Challenger::new(&input, pool, id, run), Tenures::new(state, pool));
+    // An attempt within its `min_run_time` is only spared for a while, so it counts as a victim.
+    let min_run_time = pool.settings.policy.min_run_time;
+    let (mut exposed, mut protected, mut borrowers) = (BTreeSet::new(), BTreeSet::new(), Vec::new());
+    for &node in &nodes {
+        let is_owner =
+            constraints.as_ref().is_some_and(|pool| pool.is_guaranteed_on(id, &demand, Some(node)));
+        for victim in list_victims(state, node, present.now().after(min_run_time))? {
+            let attempt = state.attempt(victim.fence)?;
+            let tenure = tenures.find(attempt);
+            if challenger.may_stop(attempt, tenure, victim.protection, is_owner) {
+                exposed.insert(victim.fence);
+                let is_guest = state.charged_team(attempt.slot.run) != state.charged_team(id);
+                if is_owner && is_guest && matches!(tenure, Tenure::Borrowed(_)) {
+                    borrowers.push(attempt);
+                }
+            } else if victim.protection == Protection::Requested
+                && challenger.may_stop(attempt, tenure, Protection::None, is_owner)
+            {
+                protected.insert(victim.fence);
+            }
+        }
+    }
+    let fits = |is_gone: &dyn Fn(Fence) -> bool| {
+        let fitting = nodes.iter().map(|node| count_fitting(state, pool, *node, run.need, is_gone));
+        fitting.fold(0, u64::saturating_add) >= run.members().into()
+    };
+    let pool_name = pool.settings.name.clone();
+    if fits(&|fence| exposed.contains(&fence)) {
+        let left = borrowers.iter().map(|attempt| attempt.placed.after(min_run_time)).min()?;
+        let teams: BTreeSet<&str> =
+            borrowers.iter().map(|other| state.charged_team(other.slot.run)).collect();
+        return Some(Blocker::Reclaims {
+            pool: pool_name,
+            team: state.charged_team(id).to_owned(),
+            borrowers: teams.into_iter().map(str::to_owned).collect(),
+            left_ms: left.since(present.now()).0,
+        });
+    }
+    fits(&|fence| exposed.contains(&fence) || protected.contains(&fence)).then(|| {
+        let runs: BTreeSet<RunId> =
+            protected.iter().filter_map(|fence| Some(state.attempt(*fence)?.slot.run)).collect();
+        let names = runs.iter().take(NAMED).filter_map(|run| Some(state.run(*run)?.name.to_string()));
+        let others = runs.len().saturating_sub(NAMED) as u64;
+        Blocker::Protected { pool: pool_name, runs: names.collect(), others }
+    })
+}
+
+/// Counts the elements that fit on a node without the attempts that are stopping and those that `is_gone` selects.
+fn count_fitting(state: &State, pool: &Pool, id: NodeId, need: Need, is_gone: &dyn Fn(Fence) -> bool) -> u64 {
+    let Some(node) = state.node(id) else { return 0 };
+    let leaves = |(fence, attempt): &(Fence, &Attempt)| attempt.stopping.is_some() || is_gone(*fence);
+    let add = |free: Resources, (_, attempt): (Fence, &Attempt)| free.plus(&attempt.resources);
+    state.attempts_on(id).filter(leaves).fold(node.free, add).times(&need.on(node.capacity(pool)))
+}
+
+/// Writes one of the blockers that this module finds.
+pub(super) fn write_sharing_reason(f: &mut fmt::Formatter<'_>, blocker: &Blocker) -> fmt::Result {
+    match blocker {
+        Blocker::PersonalShare { pool, team, user, shares } => {
+            let format = |share: &PersonShare| format!("{} has {}%", share.user, share.percent);
+            let (own, others): (Vec<_>, Vec<_>) = shares.iter().partition(|share| share.user == *user);
+            let group = if team.is_empty() { String::new() } else { format!(" of team {team}") };
+            let others = others.into_iter().map(format).collect::<Vec<_>>().join(", ");
+            write!(
+                f,
+                "in pool {pool}, the person{group} with the lowest share of its use goes next: {others}"
+            )?;
+            own.into_iter().try_for_each(|own| write!(f, "; {}", format(own)))
+        }
+        Blocker::OwnerFirst { pool, team, run } => write!(
+            f,
+            "it would borrow in pool {pool}, so it comes after run {run}, which is within the guarantee of team {team}"
+        ),
+        Blocker::Reclaims { pool, team, borrowers, left_ms } => {
+            let name = |team: &String| {
+                if team.is_empty() { "runs without a team".to_owned() } else { format!("team {team}") }
+            };
+            let borrowers = borrowers.iter().map(name).collect::<Vec<_>>().join(" and ");
+            write!(
+                f,
+                "it is within the guarantee of team {team}, which takes back what pool {pool} has lent to {borrowers}"
+            )?;
+            match left_ms {
+                0 => Ok(()),
+                left => write!(f, ", in {} at the earliest (`min_run_time`)", format_span(*left)),
+            }
+        }
+        Blocker::Protected { runs, others, .. } => {
+            let (names, more) = (runs.iter().map(String::as_str).collect::<Vec<_>>(), *others);
+            let verb = if names.len() == 1 { "has" } else { "have" };
+            let runs = match more {
+                0 => list_runs(&names),
+                more => format!("runs {} and {}", names.join(", "), count(more, "other")),
+            };
+            write!(f, "it cannot preempt {runs}, which {verb} `preemptible: false`")
+        }
+        Blocker::KeptForGpus { pool, need, per_gpu, nodes, best_spare } => write!(
+            f,
+            "it needs {need} and no GPU, but pool {pool} keeps {per_gpu} for each GPU; on the {} with free capacity, \
+             that leaves it {best_spare} at most",
+            count(*nodes, "node")
+        ),
+        _ => Ok(()),
+    }
+}
