@@ -247,6 +247,7 @@ fn generator(drawn: &PlanGenerator) -> Generator {
         overestimate: drawn.overestimate,
         sizes: drawn.sizes.iter().map(size).collect(),
         teams: drawn.teams.iter().map(|(team, jobs)| (*jobs, Arc::from(&**team))).collect(),
+        users: Vec::new(),
     }
 }
 

@@ -3,6 +3,7 @@
 //! Times are in milliseconds. Money is in millionths of a dollar. Each field has a default unless it says otherwise.
 
 use serde::{Deserialize, Serialize};
+use tidegate_scheduler::command::QueueOrder;
 use tidegate_scheduler::state::pools::THIS_MACHINE;
 use tidegate_scheduler::time::Millis;
 
@@ -10,11 +11,13 @@ mod check;
 pub mod market;
 pub mod pool;
 pub mod quota;
+pub mod run_quota;
 
 pub use check::ScenarioError;
 pub use market::{Evictions, HazardPhase, Spread, StockOuts, TraceStep};
 pub use pool::{Commitment, CommitmentKind, PlannedPool, PricedSize};
 pub use quota::{PlannedQuota, TeamWeight};
+pub use run_quota::PlannedRunQuota;
 
 /// All assumptions of a simulation. [`Scenario::check`] refuses what is inconsistent or absurd.
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
@@ -29,6 +32,12 @@ pub struct Scenario {
     pub quotas: Vec<PlannedQuota>,
     /// The weights of teams; 1 for each team that is not listed.
     pub teams: Vec<TeamWeight>,
+    /// Limits, guarantees, budgets and weights on what jobs hold; none when absent.
+    #[serde(skip_serializing_if = "Vec::is_empty")]
+    pub run_quotas: Vec<PlannedRunQuota>,
+    /// The users who are exempt from the limits of pools; none when absent.
+    #[serde(skip_serializing_if = "Vec::is_empty")]
+    pub operators: Vec<String>,
     /// How jobs save their work; when absent, a job that is stopped begins anew.
     pub checkpoints: Option<Checkpoints>,
     /// Whether a job is stopped once the time is over that its user had requested; true when absent. If not, that time is
@@ -78,6 +87,8 @@ impl Default for Scenario {
             pools: Vec::new(),
             quotas: Vec::new(),
             teams: Vec::new(),
+            run_quotas: Vec::new(),
+            operators: Vec::new(),
             checkpoints: None,
             stops_at_requested: true,
             resolution: Millis(1),
@@ -130,6 +141,12 @@ impl Scenario {
     pub(super) fn find_pool(&self, name: &str) -> Option<usize> {
         let named = self.pools.iter().position(|pool| pool.name == name);
         named.or_else(|| self.pools.iter().position(|pool| name == THIS_MACHINE && pool.size == name))
+    }
+
+    /// Returns whether any rule depends on who submits a job.
+    pub fn has_rules_for_users(&self) -> bool {
+        !self.run_quotas.is_empty()
+            || self.pools.iter().any(|pool| pool.order == QueueOrder::People || pool.has_rules())
     }
 
     /// The size with this name.

@@ -69,6 +69,8 @@ pub struct WorkloadJob {
     pub team: Option<Arc<str>>,
     /// The pool, partition or queue that the user asked for.
     pub pool: Option<Arc<str>>,
+    /// The class of the pool, or Slurm's QOS, that the user asked for.
+    pub class: Option<Arc<str>>,
     /// From 0 to 100; more urgent jobs have more.
     pub priority: Option<u8>,
     /// How long the job waited when the trace was recorded.

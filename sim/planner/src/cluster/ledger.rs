@@ -35,6 +35,8 @@ pub(super) struct Ledger<'a> {
     pub(super) vms: Vms<'a>,
     pub(super) window: CostWindow,
     pub(super) jobs: Vec<SimulatedJob>,
+    /// How long each job works in all.
+    work: Vec<u64>,
     /// How much of each job is left to do.
     left: Vec<u64>,
     /// The job of each run, from the first run on.
@@ -101,6 +103,7 @@ impl<'a> Ledger<'a> {
             pool.gauge.window = window;
             pool.gauge.standing = pool.plan.min_nodes.max(pool.plan.policy.headroom);
         }
+        let work: Vec<u64> = workload.jobs.iter().map(|job| total_work(job, scenario).0).collect();
         Ledger {
             workload,
             scenario,
@@ -108,7 +111,8 @@ impl<'a> Ledger<'a> {
             vms,
             window,
             jobs: vec![SimulatedJob::default(); workload.jobs.len()],
-            left: workload.jobs.iter().map(|job| total_work(job, scenario).0).collect(),
+            left: work.clone(),
+            work,
             of_run: Vec::new(),
             open: BTreeMap::new(),
             held: 0,
@@ -129,7 +133,13 @@ impl<'a> Ledger<'a> {
         self.of_run.get(run.0.checked_sub(1)? as usize).copied()
     }
 
-    fn on_submitted(&mut self, job: u32, pool: usize, now: Millis) {
+    /// `expected` is the time that the job has requested, or else the time limit that its pool has given it.
+    fn on_submitted(&mut self, job: u32, pool: usize, expected: Option<Millis>, now: Millis) {
+        if let Some(limit) = expected.filter(|_| self.scenario.stops_at_requested) {
+            let work = &mut self.work[job as usize];
+            *work = limit.0.clamp(1, *work);
+            self.left[job as usize] = *work;
+        }
         self.of_run.push(job);
         self.jobs[job as usize].fate = Fate::Waiting;
         self.open
@@ -180,7 +190,7 @@ impl<'a> Ledger<'a> {
             started_at: now,
             work: AttemptWork::new(
                 left,
-                left == total_work(job, self.scenario).0,
+                left == self.work[number as usize],
                 self.scenario.checkpoints.as_ref(),
             ),
             vms: Vec::with_capacity(job.instances as usize),
@@ -240,6 +250,7 @@ impl<'a> Ledger<'a> {
         let time = TeamUse { work: kept, lost, checkpoints: attempt.held.saturating_sub(kept + lost) };
         self.vms.pools[pool].charge(self.teams.of_job(job), job, time);
         let simulated = &mut self.jobs[number as usize];
+        simulated.gpu_time += attempt.held * count_gpu_milli(job, &self.vms.pools[pool].size.capacity);
         simulated.lost = simulated.lost.after(Millis(progress.lost));
         if is_queued {
             simulated.stops += 1;
@@ -262,7 +273,7 @@ impl<'a> Ledger<'a> {
         simulated.outcome.ended = Some(micros(now));
         simulated.fate = match ending {
             Ending::Failed | Ending::Canceled => Fate::Failed,
-            Ending::Completed if total_work(job, self.scenario) < Millis(job.runs.0.div_ceil(1000)) => {
+            Ending::Completed if self.work[number as usize] < job.runs.0.div_ceil(1000) => {
                 Fate::StoppedAtLimit
             }
             Ending::Completed => Fate::Completed,
@@ -282,6 +293,8 @@ impl<'a> Ledger<'a> {
             let span = end.since(attempt.started_at);
             let running = span.0 * u64::from(attempt.open);
             self.held += running;
+            let gpus = count_gpu_milli(job, &self.vms.pools[open.pool].size.capacity);
+            self.jobs[*number as usize].gpu_time += (attempt.held + running) * gpus;
             // What a running job has done counts as work, since nothing has taken it away.
             let time = TeamUse { work: attempt.held + running, ..TeamUse::default() };
             self.vms.pools[open.pool].charge(self.teams.of_job(job), job, time);
@@ -299,6 +312,11 @@ pub(crate) fn total_work(job: &WorkloadJob, scenario: &Scenario) -> Millis {
 pub(crate) fn part_of_vm(job: &WorkloadJob, capacity: &Resources) -> u64 {
     let whole = if job.whole_node { capacity } else { &job.needs };
     (whole.dominant_part(capacity) / 1000).clamp(1, 1000)
+}
+
+/// Returns the thousandths of a GPU that each instance holds.
+fn count_gpu_milli(job: &WorkloadJob, capacity: &Resources) -> u64 {
+    if job.whole_node { capacity.gpu_milli.into() } else { job.needs.gpu_milli.into() }
 }
 
 pub(super) fn micros(at: Millis) -> Micros {
@@ -381,7 +399,7 @@ impl DurationModel for Ledger<'_> {
         match &event.what {
             What::Submitted { pool, submit, .. } => {
                 if let (Ok(job), Some(pool)) = (submit.name.parse(), pool_number(pool)) {
-                    self.on_submitted(job, pool, now);
+                    self.on_submitted(job, pool, submit.scheduling.expected_time, now);
                 }
             }
             What::Started { slot, node, .. } => self.on_started(*slot, *node, now),

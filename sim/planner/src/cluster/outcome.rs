@@ -49,6 +49,8 @@ pub struct SimulatedJob {
     pub pool: Option<u16>,
     /// Work of each instance that was done more than once.
     pub lost: Millis,
+    /// How long it held GPUs in all attempts, in milliseconds times thousandths of a GPU.
+    pub gpu_time: u64,
 }
 
 /// The state of a job at the end of a simulation.
@@ -57,7 +59,7 @@ pub enum Fate {
     /// It is submitted only after the end of the simulation.
     #[default]
     Later,
-    /// It can never start, so it was not submitted.
+    /// It can never start, or was rejected, so it was not queued.
     NeverFits(Misfit),
     Waiting,
     Running,
@@ -76,6 +78,17 @@ pub enum Misfit {
     BeyondQuota,
     /// The core refuses such a job, however large the cluster is.
     TooManyInstances,
+    BeyondPoolLimits,
+    BeyondRunQuota,
+    /// It came when a limit on queued runs was reached. This depends on the other jobs.
+    QueueFull,
+}
+
+impl Misfit {
+    /// Returns whether a limit that an operator has set keeps the job out, and not the size of the cluster.
+    pub fn is_rejection(self) -> bool {
+        matches!(self, Misfit::BeyondPoolLimits | Misfit::BeyondRunQuota | Misfit::QueueFull)
+    }
 }
 
 impl fmt::Display for Misfit {
@@ -86,6 +99,9 @@ impl fmt::Display for Misfit {
             Misfit::BeyondQuota => {
                 f.write_str("it needs more vCPU at once than the quota of its pool allows")
             }
+            Misfit::BeyondPoolLimits => f.write_str("it exceeds the `limits` of its pool or class"),
+            Misfit::BeyondRunQuota => f.write_str("it exceeds a limit of the quota of runs by itself"),
+            Misfit::QueueFull => f.write_str("the limit on queued runs was reached when it came"),
             Misfit::TooManyInstances => {
                 write!(f, "it has more than {} instances, the most that can start at once", agreed::MEMBERS)
             }

@@ -2,15 +2,17 @@
 
 use std::collections::BTreeSet;
 
+use tidegate_scheduler::access::{AccessRole, Roles, UserChange};
 use tidegate_scheduler::allowance::Allowance;
 use tidegate_scheduler::command::{
     ClientCommand, Command, Entry, Observation, PlanCommand, PoolSettings, QuotaKey,
 };
 use tidegate_scheduler::event::Event;
 use tidegate_scheduler::forecast::DurationModel;
-use tidegate_scheduler::ids::{NodeId, PoolId};
+use tidegate_scheduler::ids::{ContentId, NodeId, PoolId};
 use tidegate_scheduler::policy::PoolPolicy;
 use tidegate_scheduler::resources::VmSize;
+use tidegate_scheduler::run_quota::{QuotaHolder, RunQuotaChange, RunQuotaKey};
 use tidegate_scheduler::state::DEFAULT_WORKSPACE;
 use tidegate_scheduler::time::{Millis, WallMicros};
 use tidegate_scheduler::{Refusal, State};
@@ -18,21 +20,22 @@ use tidegate_scheduler::{Refusal, State};
 use super::ledger::{Ledger, pool_name};
 use super::teams::Teams;
 use crate::scenario::{PlannedPool, PricedSize, Scenario, ScenarioError};
+use crate::workload::Workload;
 
-/// The state at the beginning of a simulation.
-pub(super) fn set_up(
+/// Returns a cluster with the quotas, pools and operators of a scenario, but without VMs.
+pub(super) fn configure(
     scenario: &Scenario,
-    ledger: &mut Ledger<'_>,
+    teams: &Teams<'_>,
     wall: WallMicros,
 ) -> Result<State, ScenarioError> {
     let mut state = State::new();
-    for (field, key, allowance) in allowances(scenario, &ledger.teams) {
+    for (field, key, allowance) in allowances(scenario, teams) {
         execute(&mut state, wall, ClientCommand::SetQuota { key, allowance: Some(allowance) })
             .map_err(|refusal| ScenarioError { field, reason: refusal.to_string() })?;
     }
     for (number, plan) in scenario.pools.iter().enumerate() {
         let Some(size) = scenario.size(&plan.size) else { continue };
-        let settings = settings(scenario, number, plan, size, &ledger.teams);
+        let settings = settings(scenario, number, plan, size, teams);
         let options = (!plan.options.is_empty()).then(|| ClientCommand::SetPoolOptions {
             workspace: settings.workspace.clone(),
             pool: settings.name.clone(),
@@ -45,6 +48,78 @@ pub(super) fn set_up(
             })?;
         }
     }
+    set_run_quotas(&mut state, scenario, teams, wall)?;
+    let operators: BTreeSet<String> =
+        scenario.operators.iter().map(|user| teams.encode_user(Some(user))).collect();
+    for name in operators {
+        // No two users may have the same token.
+        let mut token = ContentId([0; 32]);
+        token.0[..name.len()].copy_from_slice(name.as_bytes());
+        let roles = Roles { cluster: Some(AccessRole::Operator), ..Roles::default() };
+        let add = UserChange::Add {
+            name,
+            token,
+            roles,
+            requests_per_second: None,
+            unix_user: None,
+            lifetime: None,
+        };
+        execute(&mut state, wall, ClientCommand::ChangeUser(add))
+            .map_err(|refusal| ScenarioError { field: "operators".into(), reason: refusal.to_string() })?;
+    }
+    Ok(state)
+}
+
+/// Refuses a quota of runs that a cluster would refuse.
+pub(crate) fn check_run_quotas(scenario: &Scenario) -> Result<(), ScenarioError> {
+    set_run_quotas(&mut State::new(), scenario, &Teams::of(&Workload::default(), scenario), WallMicros(0))
+}
+
+fn set_run_quotas(
+    state: &mut State,
+    scenario: &Scenario,
+    teams: &Teams<'_>,
+    wall: WallMicros,
+) -> Result<(), ScenarioError> {
+    for (at, quota) in scenario.run_quotas.iter().enumerate() {
+        let holder = match &quota.holder {
+            QuotaHolder::Team(team) => QuotaHolder::Team(Teams::code(teams.number(team))),
+            QuotaHolder::User(user) => QuotaHolder::User(teams.encode_user(Some(user))),
+            holder => holder.clone(),
+        };
+        let mut key = RunQuotaKey::new(DEFAULT_WORKSPACE, quota.unit.clone(), holder);
+        key.scope.class.clone_from(&quota.class);
+        if let Some(pool) = &quota.pool {
+            let Some(number) = scenario.find_counted_pool(pool) else { continue };
+            key = key.in_pool(pool_name(number));
+        }
+        let mut change = RunQuotaChange::new(key, Some(quota.allowance));
+        let sizes = scenario.sizes.iter().filter(|size| quota.names_model_of(size));
+        change.vm_sizes = sizes.map(|size| encode_size(scenario, size)).collect();
+        execute(state, wall, ClientCommand::SetRunQuota(Box::new(change))).map_err(|refusal| {
+            // The key has the core's names, which would mean nothing to the reader.
+            let reason =
+                if let Refusal::BadQuota { reason, .. } = refusal { reason } else { refusal.to_string() };
+            ScenarioError { field: format!("run_quotas[{at}]"), reason }
+        })?;
+    }
+    Ok(())
+}
+
+/// Returns the core's name of a size. One that a quota names gets a number, because the core allows fewer names there.
+fn encode_size(scenario: &Scenario, size: &PricedSize) -> String {
+    let is_named = scenario.run_quotas.iter().any(|quota| quota.names_model_of(size));
+    let number = scenario.sizes.iter().position(|known| is_named && known.name == size.name);
+    number.map_or_else(|| size.name.clone(), |number| format!("s{number}"))
+}
+
+/// The state at the beginning of a simulation.
+pub(super) fn set_up(
+    scenario: &Scenario,
+    ledger: &mut Ledger<'_>,
+    wall: WallMicros,
+) -> Result<State, ScenarioError> {
+    let mut state = configure(scenario, &ledger.teams, wall)?;
     let pools: Vec<(PoolId, u32)> =
         state.pools().map(|(id, pool)| (id, pool.settings.min_instances)).collect();
     for (pool, nodes) in pools {
@@ -80,7 +155,7 @@ fn settings(
     let renamed = |name: &String| scenario.pools.iter().position(|pool| pool.name == *name).map(pool_name);
     let fallbacks = plan.policy.fallbacks.iter().filter_map(renamed).collect();
     let size = VmSize {
-        name: size.name.clone(),
+        name: encode_size(scenario, size),
         family: size.family.clone(),
         capacity: size.capacity,
         hourly_price_micros: plan.hourly_price(size).unwrap_or(0),

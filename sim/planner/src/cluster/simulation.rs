@@ -4,8 +4,8 @@ use std::ops::ControlFlow;
 
 use thiserror::Error;
 use tidegate_scheduler::Limits;
-use tidegate_scheduler::command::ClientCommand;
 use tidegate_scheduler::forecast::{Fork, IndexedFork, Simulation};
+use tidegate_scheduler::run_quota::QuotaUnit;
 use tidegate_scheduler::time::Millis;
 use tidegate_sim_base::Micros;
 
@@ -13,13 +13,14 @@ use super::arrival_jitter::arrival_jitter;
 use super::binding::find_binding_limit;
 use super::identities::{self, BrokenIdentity, StateCounts};
 use super::ledger::{Ledger, micros};
-use super::outcome::{ClusterOutcome, Fate, SimulatedJob};
+use super::outcome::{ClusterOutcome, Fate, Misfit, SimulatedJob};
 use super::overtaking::blame_overtaking;
 use super::results;
 use super::set_up::set_up;
 use super::submission::PoolChoice;
 use super::teams::Teams;
 use super::vms::Vms;
+use super::waits::Limit;
 use crate::scenario::{Scenario, ScenarioError};
 use crate::workload::reading::MUCH_WORK;
 use crate::workload::{Workload, WorkloadJob};
@@ -159,31 +160,41 @@ impl<'a> ClusterSimulation<'a> {
             if next >= end {
                 return ControlFlow::Continue(());
             }
-            let requests = self.take_requests(next);
-            self.simulation.ask_at(next, requests);
+            self.submit_jobs(next);
             self.last_progress = next;
             self.count();
         }
     }
 
-    /// The submissions at this moment.
-    fn take_requests(&mut self, now: Millis) -> Vec<ClientCommand> {
-        let mut requests = Vec::new();
+    /// Submits the jobs that come at this moment.
+    fn submit_jobs(&mut self, now: Millis) {
+        let (mut numbers, mut requests) = (Vec::new(), Vec::new());
         while let Some((_, number)) = self.coming.pop_if(|(at, _)| *at == now) {
-            let ledger = self.simulation.outside_mut();
+            let ledger = self.simulation.outside();
             let job = &ledger.workload.jobs[number as usize];
             match self.choice.choose_pool(job) {
                 Ok(pool) => {
                     self.pools[number as usize] = Some(pool as u16);
+                    numbers.push(number);
                     requests.push(self.choice.submission(number, job, pool, &ledger.teams));
                 }
-                Err(misfit) => {
-                    ledger.jobs[number as usize].fate = Fate::NeverFits(misfit);
-                    self.misfits += 1;
-                }
+                Err(misfit) => self.leave_out(number, misfit),
             }
         }
-        requests
+        let replies = self.simulation.ask_at(now, requests);
+        // Only a limit on queued runs can refuse a job that its pool accepts. Any other refusal breaks an identity.
+        let quotas = &self.simulation.outside().scenario.run_quotas;
+        if quotas.iter().any(|quota| quota.unit == QuotaUnit::QueuedRuns) {
+            for (number, _) in numbers.into_iter().zip(replies).filter(|(_, reply)| reply.is_err()) {
+                self.leave_out(number, Misfit::QueueFull);
+            }
+        }
+    }
+
+    fn leave_out(&mut self, number: u32, misfit: Misfit) {
+        self.pools[number as usize] = None;
+        self.simulation.outside_mut().jobs[number as usize].fate = Fate::NeverFits(misfit);
+        self.misfits += 1;
     }
 
     /// Counts the time since the last step, and finds what jobs wait for from now on.
@@ -204,7 +215,10 @@ impl<'a> ClusterSimulation<'a> {
             }
             let state = self.simulation.state();
             let pool = state.pools().nth(number).filter(|_| gauge.jobs_waiting > 0);
-            let limit = pool.map(|(_, pool)| find_binding_limit(state, pool, gauge, now));
+            let limit = pool.map(|(id, pool)| {
+                let is_held = self.simulation.present().waits_only_for_quota(id);
+                if is_held { Limit::Quota } else { find_binding_limit(state, pool, gauge, now) }
+            });
             let gauge = &mut self.simulation.outside_mut().vms.pools[number].gauge;
             gauge.advance(now);
             gauge.limit = limit;

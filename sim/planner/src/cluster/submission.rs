@@ -1,17 +1,20 @@
 //! Chooses the pool of a job, and submits the job as its user did: the core learns nothing of its true run time.
 
+use tidegate_scheduler::State;
 use tidegate_scheduler::command::{ClientCommand, Scheduling, Submit};
 use tidegate_scheduler::ids::ContentId;
+use tidegate_scheduler::job::{Job, JobSettings};
 use tidegate_scheduler::limits::agreed;
 use tidegate_scheduler::policy::Gang;
 use tidegate_scheduler::resources::{Need, Resources};
-use tidegate_scheduler::time::Millis;
+use tidegate_scheduler::time::{Millis, WallMicros};
 
 use super::ledger::pool_name;
 use super::outcome::Misfit;
+use super::set_up::configure;
 use super::teams::Teams;
 use crate::scenario::{PlannedPool, PricedSize, Scenario};
-use crate::workload::WorkloadJob;
+use crate::workload::{Workload, WorkloadJob};
 
 /// The pools that jobs can go to, with what they can hold.
 #[derive(Debug)]
@@ -20,6 +23,9 @@ pub(super) struct PoolChoice<'a> {
     pools: Vec<PoolLimit<'a>>,
     /// How long a job may take to stop.
     grace: Millis,
+    has_rules_for_users: bool,
+    /// A cluster with the scenario's pools, which applies their defaults and limits. It is absent if there are none.
+    rules: Option<State>,
 }
 
 #[derive(Debug)]
@@ -38,8 +44,12 @@ impl<'a> PoolChoice<'a> {
             Some(PoolLimit { plan, capacity: size.capacity, within_quota })
         };
         let grace = scenario.checkpoints.as_ref().filter(|checkpoints| checkpoints.on_notice);
+        // A scenario that the core refuses is reported when its simulation is set up.
+        let create = || configure(scenario, &Teams::of(&Workload::default(), scenario), WallMicros(0)).ok();
         PoolChoice {
             scenario,
+            has_rules_for_users: scenario.has_rules_for_users(),
+            rules: scenario.pools.iter().any(PlannedPool::has_rules).then(create).flatten(),
             pools: scenario.pools.iter().filter_map(limit).collect(),
             grace: grace.map_or(Millis::seconds(1), |checkpoints| checkpoints.cost),
         }
@@ -52,12 +62,32 @@ impl<'a> PoolChoice<'a> {
         }
         let mut misfit = Misfit::TooLarge;
         for number in open_pools(self.scenario, job) {
-            match self.pools[number].holds(job) {
+            match self.check_pool(job, number) {
                 Ok(()) => return Ok(number),
                 Err(why) => misfit = misfit.max(why),
             }
         }
         Err(misfit)
+    }
+
+    /// Checks that a job could start in the pool with this number, if no other job were there.
+    fn check_pool(&self, job: &WorkloadJob, number: usize) -> Result<(), Misfit> {
+        let pool = &self.pools[number];
+        let mut needs = job.needs;
+        if let Some(state) = &self.rules
+            && let Some((id, _)) = state.pools().nth(number)
+        {
+            let is_operator = self.scenario.operators.iter().any(|user| job.user.as_deref() == Some(user));
+            let (mut submit, mut settings) =
+                (self.build_submit(0, job, number), build_settings(job, pool.plan));
+            // A job without an owner belongs to the server's own user, who is exempt as an operator is.
+            settings.owner = (!is_operator).then(|| "user".to_owned());
+            state.apply_run_rules(id, &mut submit, &mut settings).map_err(|_| Misfit::BeyondPoolLimits)?;
+            needs = submit.need.on(&job.needs);
+        }
+        pool.holds(job, &needs)?;
+        let each = if job.whole_node { &pool.capacity } else { &needs };
+        if self.scenario.exceeds_run_quota(job, number, each) { Err(Misfit::BeyondRunQuota) } else { Ok(()) }
     }
 
     pub(super) fn submission(
@@ -67,31 +97,54 @@ impl<'a> PoolChoice<'a> {
         pool: usize,
         teams: &Teams<'_>,
     ) -> ClientCommand {
+        let mut submit = self.build_submit(number, job, pool);
+        submit.scheduling.team = job.team.as_deref().map(|team| Teams::code(teams.number(team)));
+        if !self.has_rules_for_users {
+            return ClientCommand::Submit(Box::new(submit));
+        }
+        let mut settings = build_settings(job, self.pools[pool].plan);
+        settings.owner = Some(teams.encode_user(job.user.as_deref()));
+        ClientCommand::SubmitJob(Box::new(Job::new(submit, settings)))
+    }
+
+    fn build_submit(&self, number: u32, job: &WorkloadJob, pool: usize) -> Submit {
         let scheduling = Scheduling {
-            team: job.team.as_deref().map(|team| Teams::code(teams.number(team))),
             gang: (job.instances > 1).then(Gang::default),
-            expected_time: job.requested.map(|span| Millis(span.0.div_ceil(1000))),
+            expected_time: find_requested_time(job),
             ..Scheduling::default()
         };
         let need = if job.whole_node { Need::WholeNode } else { Need::Part(job.needs) };
-        ClientCommand::Submit(Box::new(Submit {
+        Submit {
             pool: Some(pool_name(pool)),
             count: job.instances.max(1),
             priority: job.priority.unwrap_or(50),
             scheduling,
             grace: self.grace,
             ..Submit::new(number.to_string(), need, ContentId([0; 32]))
-        }))
+        }
     }
 }
 
+fn find_requested_time(job: &WorkloadJob) -> Option<Millis> {
+    job.requested.map(|span| Millis(span.0.div_ceil(1000)))
+}
+
+/// Returns the settings from which a pool learns which of its defaults and limits apply to a job.
+fn build_settings(job: &WorkloadJob, pool: &PlannedPool) -> JobSettings {
+    let mut settings = JobSettings::default();
+    settings.class = pool.find_class(job).map(str::to_owned);
+    settings.stated.time_limit = find_requested_time(job);
+    settings.stated.priority = job.priority.is_some();
+    settings
+}
+
 impl PoolLimit<'_> {
-    /// Whether the pool can hold all instances of a job at once.
-    fn holds(&self, job: &WorkloadJob) -> Result<(), Misfit> {
-        if !self.capacity.fits(&job.needs) {
+    /// Whether the pool can hold all instances of a job at once, if each of them `needs` this.
+    fn holds(&self, job: &WorkloadJob, needs: &Resources) -> Result<(), Misfit> {
+        if !self.capacity.fits(needs) {
             return Err(Misfit::TooLarge);
         }
-        let each = if job.whole_node { 1 } else { self.capacity.times(&job.needs) };
+        let each = if job.whole_node { 1 } else { self.capacity.times(needs) };
         let vms = u64::from(job.instances).div_ceil(each);
         if vms > u64::from(self.plan.max_nodes) {
             Err(Misfit::TooManyAtOnce)
@@ -104,7 +157,7 @@ impl PoolLimit<'_> {
 }
 
 /// Why each of these jobs can never start, if it cannot.
-pub(crate) fn misfits(scenario: &Scenario, jobs: &[WorkloadJob]) -> Vec<Option<Misfit>> {
+pub fn misfits(scenario: &Scenario, jobs: &[WorkloadJob]) -> Vec<Option<Misfit>> {
     let choice = PoolChoice::of(scenario);
     jobs.iter().map(|job| choice.choose_pool(job).err()).collect()
 }

@@ -1,7 +1,9 @@
-//! The teams of a simulation by number. The core knows them by it, since it allows fewer names than traces have.
+//! The teams and users of a simulation by number. The core knows them by it, since it allows fewer names than traces have.
 
 use std::collections::BTreeMap;
 use std::sync::Arc;
+
+use tidegate_scheduler::run_quota::QuotaHolder;
 
 use crate::scenario::Scenario;
 use crate::workload::{Workload, WorkloadJob};
@@ -10,6 +12,8 @@ use crate::workload::{Workload, WorkloadJob};
 #[derive(Debug)]
 pub(super) struct Teams<'a> {
     numbers: BTreeMap<&'a str, usize>,
+    /// The users are numbered in the same way, if any rule depends on them.
+    users: BTreeMap<&'a str, usize>,
 }
 
 impl<'a> Teams<'a> {
@@ -19,10 +23,23 @@ impl<'a> Teams<'a> {
         let of_pools = scenario.pools.iter().filter_map(|pool| pool.team.as_deref());
         let of_quotas = scenario.quotas.iter().filter_map(|quota| quota.team.as_deref());
         let weighted = scenario.teams.iter().map(|team| &*team.team);
-        let all = of_jobs.chain(of_pools).chain(of_quotas).chain(weighted);
-        let mut numbers: BTreeMap<&str, usize> = all.map(|team| (team, 0)).collect();
-        numbers.values_mut().zip(1..).for_each(|(team, number)| *team = number);
-        Teams { numbers }
+        let mut teams: Vec<&str> = of_pools.chain(of_quotas).chain(weighted).collect();
+        let mut users: Vec<&str> = scenario.operators.iter().map(String::as_str).collect();
+        for quota in &scenario.run_quotas {
+            match &quota.holder {
+                QuotaHolder::Team(team) => teams.push(team),
+                QuotaHolder::User(user) => users.push(user),
+                _ => {}
+            }
+        }
+        let jobs = if scenario.has_rules_for_users() { &workload.jobs[..] } else { &[] };
+        let owners = jobs.iter().filter_map(|job| job.user.as_deref());
+        Teams { numbers: assign_numbers(of_jobs.chain(teams)), users: assign_numbers(owners.chain(users)) }
+    }
+
+    /// Returns what the core calls a user. All jobs without a user belong to one more.
+    pub(super) fn encode_user(&self, user: Option<&str>) -> String {
+        format!("u{:07}", user.and_then(|user| self.users.get(user)).unwrap_or(&0))
     }
 
     pub(super) fn count(&self) -> usize {
@@ -46,4 +63,10 @@ impl<'a> Teams<'a> {
     pub(super) fn code(number: usize) -> String {
         format!("t{number:07}")
     }
+}
+
+fn assign_numbers<'a>(names: impl Iterator<Item = &'a str>) -> BTreeMap<&'a str, usize> {
+    let mut numbers: BTreeMap<&str, usize> = names.map(|name| (name, 0)).collect();
+    numbers.values_mut().zip(1..).for_each(|(name, number)| *name = number);
+    numbers
 }

@@ -6,7 +6,7 @@ use tidegate_scheduler::time::Millis;
 /// What a job waits for.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord)]
 pub enum Limit {
-    /// The pool may have no more VMs within its quota.
+    /// The pool may have no more VMs within its quota, or the quota of runs holds all jobs that wait.
     Quota,
     /// The pool has as many VMs as it may, and they are in use.
     Capacity,

@@ -3,13 +3,15 @@
 use std::collections::BTreeMap;
 
 use serde::Serialize;
-use serde_json::{Value, json};
+use serde_json::{Map, Value, json};
 use tidegate_scheduler::allowance::Allowance;
 use tidegate_scheduler::command::{QueueOrder, QuotaKey};
 use tidegate_scheduler::forecast::{quota_command, quoted};
 use tidegate_scheduler::policy::PoolPolicy;
 use tidegate_scheduler::resources::Tier;
+use tidegate_scheduler::run_rules::{RunRules, RunValues};
 use tidegate_scheduler::sorting::CompactSort;
+use tidegate_scheduler::stall::{StallAction, StallRule};
 use tidegate_scheduler::state::DEFAULT_WORKSPACE;
 
 use super::sizing::vcpu;
@@ -73,7 +75,9 @@ impl ScenarioChange<'_> {
             (had != pool.max_nodes)
                 .then(|| format!("# machines of pool {name}: {} instead of {had}{join}", pool.max_nodes))
         });
-        quotas.chain(new).chain(changed).chain(machines).collect()
+        let run_quotas = (self.is_new && !self.after.run_quotas.is_empty())
+            .then(|| "# the scenario's `run_quotas` are set with `tidegate quota set`".to_owned());
+        quotas.chain(new).chain(changed).chain(machines).chain(run_quotas).collect()
     }
 
     /// A file for each quota and each pool that is new or has changed.
@@ -200,7 +204,10 @@ impl ScenarioChange<'_> {
         ];
         let own =
             own.into_iter().filter(|(_, is_set, _)| *is_set).map(|(key, _, value)| (key.to_owned(), value));
-        let own: serde_json::Map<String, Value> = own.collect();
+        let mut own: Map<String, Value> = own.chain(format_rules(&pool.options.rules)).collect();
+        for (name, rules) in &pool.options.classes {
+            own.entry("classes").or_insert(Value::Null)[name] = format_rules(rules).into();
+        }
         let mut content = json!({ "type": "amlcompute", "name": pool.name });
         if !pool.is_paid {
             content["size"] = json!(pool.size);
@@ -223,6 +230,31 @@ impl ScenarioChange<'_> {
         let like = like.find(|old| !self.is_new && old.is_paid == pool.is_paid).map(|old| old.name.clone());
         SuggestedFile { name: file_name(&format!("pool-{}", pool.name)), content, like }
     }
+}
+
+/// Returns the keys `defaults` and `limits` as a pool file has them, without empty ones.
+fn format_rules(rules: &RunRules) -> Map<String, Value> {
+    let format_stall = |rule: StallRule| {
+        let mut keys = json!({ "after": rule.after.0 / 1000, "action": rule.action });
+        if rule.action == StallAction::Restart {
+            keys["max_restarts"] = json!(rule.max_restarts);
+        }
+        keys
+    };
+    let format_values = |values: RunValues| -> Value {
+        let all = [
+            ("time", values.time.map(|time| json!(time.0.div_ceil(1000)))),
+            ("priority", values.priority.map(Value::from)),
+            ("preemptible", values.preemptible.map(Value::from)),
+            ("cpus_per_gpu", values.cpus_per_gpu.map(Value::from)),
+            ("memory_per_gpu", values.memory_mib_per_gpu.map(|mib| json!(format!("{mib}Mi")))),
+            ("on_idle_gpus", values.on_idle_gpus.map(format_stall)),
+        ];
+        all.into_iter().filter_map(|(key, value)| Some((key, value?))).collect()
+    };
+    let all = [("defaults", rules.defaults), ("limits", rules.limits)].into_iter();
+    let given = all.filter(|(_, values)| *values != RunValues::default());
+    given.map(|(key, values)| (key.to_owned(), format_values(values))).collect()
 }
 
 fn key(quota: &PlannedQuota) -> QuotaKey {

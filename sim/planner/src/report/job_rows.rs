@@ -58,6 +58,7 @@ pub fn write_job_rows(
 
 fn state_and_reason(job: &SimulatedJob) -> (&'static str, String) {
     let state = match job.fate {
+        Fate::NeverFits(misfit) if misfit.is_rejection() => return ("rejected", misfit.to_string()),
         Fate::NeverFits(misfit) => return ("can never start", misfit.to_string()),
         Fate::Later => return ("not submitted", "the simulation had ended".to_owned()),
         Fate::Waiting => "waiting",

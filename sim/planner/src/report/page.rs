@@ -15,7 +15,7 @@ mod costs;
 mod curve;
 mod verdicts;
 
-/// The page shows so many teams; JSON and CSV have all.
+/// The page shows so many teams or users; JSON and CSV have all.
 const MAX_TEAMS: usize = 20;
 
 const STYLE: &str = include_str!("page/style.css");
@@ -43,7 +43,8 @@ pub fn page(report: &PlanReport) -> String {
     page.push_str(&charts::waits_by_limit(report));
     page.push_str(&steps(report));
     page.push_str(&waits(report));
-    page.push_str(&teams(report));
+    page.push_str(&render_groups(report, "team", "Teams", "the cost"));
+    page.push_str(&render_groups(report, "user", "Users", "the GPU hours"));
     page.push_str(&caveats::assumptions(report));
     page + "</main></body></html>\n"
 }
@@ -196,16 +197,12 @@ fn waits(report: &PlanReport) -> String {
     )
 }
 
-/// How many jobs a team has; `None` for other groups.
-fn team_size(part: &super::GroupPart) -> Option<(f64, &Group)> {
-    let jobs = part.figures.get(&Figure::Jobs).map_or(0.0, |jobs| jobs.p50);
-    (part.kind == "team").then_some((jobs, &part.group))
-}
-
-/// The waits and costs of each team, under each plan.
-fn teams(report: &PlanReport) -> String {
+/// Renders the waits of each group of a kind under each plan. `more_figures` names what else the cells show.
+fn render_groups(report: &PlanReport, kind: &str, title: &str, more_figures: &str) -> String {
     let Some(first) = report.plans.first() else { return String::new() };
-    let mut teams: Vec<(f64, &Group)> = first.groups.iter().filter_map(team_size).collect();
+    let count_jobs = |part: &super::GroupPart| part.figures.get(&Figure::Jobs).map_or(0.0, |jobs| jobs.p50);
+    let of_kind = first.groups.iter().filter(|part| part.kind == kind);
+    let mut teams: Vec<(f64, &Group)> = of_kind.map(|part| (count_jobs(part), &part.group)).collect();
     // The largest first; teams of equal size by name.
     teams.compact_sort_by(|one, other| other.0.total_cmp(&one.0));
     let more = teams.len().saturating_sub(MAX_TEAMS);
@@ -214,7 +211,7 @@ fn teams(report: &PlanReport) -> String {
         return String::new();
     }
     let names = report.plans.iter().map(|plan| escape(&plan.title()));
-    let headings: Vec<String> = std::iter::once("team".to_owned()).chain(names).collect();
+    let headings: Vec<String> = std::iter::once(kind.to_owned()).chain(names).collect();
     let row = |(_, team): &(f64, &Group)| {
         let of_plan = |plan: &PlanPart| {
             let part = plan.groups.iter().find(|part| part.group == **team);
@@ -224,18 +221,19 @@ fn teams(report: &PlanReport) -> String {
             };
             let wait = text(Figure::WaitP90).unwrap_or_else(|| "-".to_owned());
             let cost = text(Figure::CostPerWeek).map(|cost| format!("<br><small>{cost} a week</small>"));
+            let hours = text(Figure::GpuHours).map(|hours| format!("<br><small>{hours} on GPUs</small>"));
             let stops =
                 part.and_then(|part| part.figures.get(&Figure::Stops)).filter(|stops| stops.p50 > 0.0);
             let stops = stops.map(|stops| format!("<br><small>{} stops</small>", number(stops.p50)));
-            wait + &cost.unwrap_or_default() + &stops.unwrap_or_default()
+            wait + &cost.unwrap_or_default() + &hours.unwrap_or_default() + &stops.unwrap_or_default()
         };
         let name = if team.name().is_empty() { "no team".to_owned() } else { escape(team.name()) };
         std::iter::once(name).chain(report.plans.iter().map(of_plan)).collect()
     };
     format!(
-        "<section><h2>Teams</h2>\n<p>The wait that nine of ten jobs did not exceed, and the cost.{}</p>\n{}</section>\n",
+        "<section><h2>{title}</h2>\n<p>The wait that nine of ten jobs did not exceed, and {more_figures}.{}</p>\n{}</section>\n",
         if more > 0 {
-            format!(" {more} smaller teams are only in the JSON and CSV reports.")
+            format!(" {more} smaller {kind}s are only in the JSON and CSV reports.")
         } else {
             String::new()
         },

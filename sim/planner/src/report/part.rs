@@ -116,10 +116,10 @@ pub struct PlanPart {
     pub begins: Option<WallMicros>,
 }
 
-/// Figures of all jobs, or of those of a pool or team.
+/// Figures of all jobs, or of those of a pool, team or user.
 #[derive(Clone, Debug, Serialize)]
 pub struct GroupPart {
-    /// `all`, `pool` or `team`.
+    /// `all`, `pool`, `team` or `user`.
     pub kind: &'static str,
     #[serde(skip_serializing_if = "String::is_empty")]
     pub name: String,

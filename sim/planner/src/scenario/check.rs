@@ -5,6 +5,7 @@ use std::collections::BTreeSet;
 use thiserror::Error;
 use tidegate_scheduler::gpus::Gpus;
 use tidegate_scheduler::limits::agreed;
+use tidegate_scheduler::run_quota::QuotaUnit;
 use tidegate_scheduler::time::Millis;
 
 use super::market::{Evictions, Spread};
@@ -89,6 +90,7 @@ impl Scenario {
             self.check_pool(&format!("pools[{at}]"), pool)?;
         }
         self.check_sharing()?;
+        self.check_run_quotas()?;
         if let Some(checkpoints) = &self.checkpoints {
             checkpoints.interval.map_or(Ok(()), |interval| mean("checkpoints.interval".into(), interval))?;
             time("checkpoints.cost".into(), checkpoints.cost)?;
@@ -130,6 +132,7 @@ impl Scenario {
         {
             return refuse(format!("{field}.policy.fallbacks"), format!("there is no pool {unknown}"));
         }
+        pool.options.check(&pool.name).or_else(|refusal| refuse(field, refusal.to_string()))?;
         check_spread(&format!("{field}.boot"), &pool.boot)?;
         for (name, span) in [("idle", pool.idle), ("release", pool.release), ("notice", pool.notice)] {
             time(format!("{field}.{name}"), span)?;
@@ -145,6 +148,24 @@ impl Scenario {
         }
         let mut evictions = pool.evictions.iter().enumerate();
         evictions.try_for_each(|(at, one)| check_evictions(&format!("{field}.evictions[{at}]"), one))
+    }
+
+    fn check_run_quotas(&self) -> Checked {
+        for (at, quota) in self.run_quotas.iter().enumerate() {
+            let mut earlier = self.run_quotas[..at].iter();
+            if earlier.any(|other| other.holder == quota.holder && other.has_scope_of(quota)) {
+                return refuse(
+                    format!("run_quotas[{at}]"),
+                    "the same runs have such a quota already; keep one",
+                );
+            }
+            if quota.unit == QuotaUnit::Sessions {
+                let reason =
+                    "a workload has no interactive sessions; give those jobs a class, and limit its `runs`";
+                return refuse(format!("run_quotas[{at}].unit"), reason);
+            }
+        }
+        crate::cluster::check_run_quotas(self)
     }
 
     fn check_sharing(&self) -> Checked {

@@ -80,7 +80,7 @@ pub struct PlannedPool {
     /// Backfill, preemption, headroom and fallback pools, as in production; EASY backfill alone when absent.
     #[serde(default)]
     pub policy: PoolPolicy,
-    /// The delay of its fallbacks, as in production; none when absent.
+    /// The delay of its fallbacks, and its defaults, limits and classes, as in production; none when absent.
     #[serde(default, skip_serializing_if = "PoolOptions::is_empty")]
     pub options: PoolOptions,
     /// The time from the request for a VM until jobs can start on it; one minute when absent.
@@ -174,6 +174,11 @@ impl PlannedPool {
             commitment: None,
             instead_of: None,
         }
+    }
+
+    /// Returns whether the pool has any default, limit or class.
+    pub fn has_rules(&self) -> bool {
+        !self.options.rules.is_empty() || !self.options.classes.is_empty()
     }
 
     /// What a VM of this pool costs an hour; `None` if that is unknown.

@@ -64,6 +64,10 @@ pub enum Figure {
     VcpuUse,
     /// The same for GPUs. Absent if the nodes have none.
     GpuUse,
+    /// The jobs that can never start because of a limit for runs. Absent if the scenario has no rules for users.
+    Rejected,
+    /// How long jobs held GPUs, also for work that was lost. Only a user has it, unless the scenario has rules for users.
+    GpuHours,
 }
 
 /// How a figure is written.
@@ -120,6 +124,7 @@ impl Figure {
             | Figure::Stops
             | Figure::StoppedAtLimit
             | Figure::Failed
+            | Figure::Rejected
             | Figure::MostVms
             | Figure::Evictions => Unit::Count,
             Figure::WaitP50
@@ -132,7 +137,7 @@ impl Figure {
             Figure::Use | Figure::VcpuUse | Figure::GpuUse | Figure::Overload | Figure::WorkThatNeverFits => {
                 Unit::Part
             }
-            Figure::VmHours => Unit::Hours,
+            Figure::VmHours | Figure::GpuHours => Unit::Hours,
             figure if Figure::WAITS_BY_LIMIT.contains(&figure) => Unit::Hours,
             figure if Figure::HOURS_BY_REASON.contains(&figure) => Unit::Hours,
             _ => Unit::Dollars,
@@ -180,6 +185,8 @@ impl Figure {
             Figure::Use => "use of the nodes",
             Figure::VcpuUse => "vCPU in use",
             Figure::GpuUse => "GPUs in use",
+            Figure::Rejected => "jobs that a limit rejects",
+            Figure::GpuHours => "GPU hours",
         }
     }
 }

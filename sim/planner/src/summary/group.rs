@@ -3,7 +3,7 @@
 use std::fmt;
 use std::sync::Arc;
 
-/// All jobs, or those of a pool or a team.
+/// All jobs, or those of a pool, a team or a user.
 #[derive(Clone, Debug, PartialEq, Eq, PartialOrd, Ord)]
 pub enum Group {
     All,
@@ -11,22 +11,24 @@ pub enum Group {
     Team(Arc<str>),
     /// Jobs that belong to no team, while others do.
     NoTeam,
+    User(Arc<str>),
 }
 
 impl Group {
-    /// `all`, `pool` or `team`.
+    /// `all`, `pool`, `team` or `user`.
     pub fn kind(&self) -> &'static str {
         match self {
             Group::All => "all",
             Group::Pool(_) => "pool",
             Group::Team(_) | Group::NoTeam => "team",
+            Group::User(_) => "user",
         }
     }
 
-    /// The name of the pool or team; empty if there is none.
+    /// The name of the pool, team or user; empty if there is none.
     pub fn name(&self) -> &str {
         match self {
-            Group::Pool(name) | Group::Team(name) => name,
+            Group::Pool(name) | Group::Team(name) | Group::User(name) => name,
             Group::All | Group::NoTeam => "",
         }
     }
@@ -39,6 +41,7 @@ impl fmt::Display for Group {
             Group::NoTeam => f.pad("no team"),
             Group::Pool(name) => f.pad(&format!("pool {name}")),
             Group::Team(name) => f.pad(&format!("team {name}")),
+            Group::User(name) => f.pad(&format!("user {name}")),
         }
     }
 }

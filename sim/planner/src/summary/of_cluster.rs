@@ -19,7 +19,7 @@ use tidegate_sim_base::Micros;
 const HOUR_MILLIS: f64 = 3_600_000.0;
 const DOLLAR_MICROS: f64 = 1e6;
 
-/// Figures of all jobs, and of each pool and team.
+/// Figures of all jobs, and of each pool, team and user.
 pub fn summarize_cluster(
     workload: &Workload,
     scenario: &Scenario,
@@ -35,7 +35,7 @@ pub fn summarize_cluster(
         let queued_in = || Some(Arc::clone(&names[usize::from(simulated.pool?)]));
         let pool = pools.find_for_job(job).or_else(queued_in).map(Group::Pool);
         let team = has_teams.then(|| job.team.clone().map_or(Group::NoTeam, Group::Team));
-        std::iter::once(Group::All).chain(pool).chain(team)
+        std::iter::once(Group::All).chain(pool).chain(team).chain(job.user.clone().map(Group::User))
     };
     for (job, simulated) in jobs().filter(|(job, _)| job.submitted >= span.warm_up) {
         groups(job, simulated).for_each(|group| sums.entry(group).or_default().add(simulated));
@@ -49,10 +49,16 @@ pub fn summarize_cluster(
         groups(job, simulated).map(move |group| (group, sample))
     });
     let waits = Figures::by_group(samples, span);
-    let mut all = SimulationFigures::new();
+    let (mut all, has_rules) = (SimulationFigures::new(), scenario.has_rules_for_users());
     for (group, sums) in sums {
         let figures = all.entry(group.clone()).or_default();
         sums.write(figures);
+        if has_rules {
+            figures.insert(Figure::Rejected, exactly(sums.rejected as f64));
+        }
+        if has_rules || matches!(group, Group::User(_)) {
+            figures.insert(Figure::GpuHours, exactly(sums.gpu_time as f64 / 1000.0 / HOUR_MILLIS));
+        }
         if let Some(waits) = waits.get(&group) {
             super::of_policy::write_waits(waits, figures);
         }
@@ -94,6 +100,8 @@ impl<'a> PoolsByName<'a> {
 #[derive(Default)]
 struct JobSums {
     never_fit: u64,
+    rejected: u64,
+    gpu_time: u128,
     stops: u64,
     stopped_at_limit: u64,
     failed: u64,
@@ -103,6 +111,8 @@ struct JobSums {
 impl JobSums {
     fn add(&mut self, job: &SimulatedJob) {
         self.never_fit += u64::from(matches!(job.fate, Fate::NeverFits(_)));
+        self.rejected += u64::from(matches!(job.fate, Fate::NeverFits(misfit) if misfit.is_rejection()));
+        self.gpu_time += u128::from(job.gpu_time);
         self.stopped_at_limit += u64::from(job.fate == Fate::StoppedAtLimit);
         self.failed += u64::from(job.fate == Fate::Failed);
         self.stops += u64::from(job.stops);

@@ -35,6 +35,16 @@ pub struct Generator {
     pub sizes: Vec<(u32, JobSize)>,
     /// The teams that submit, with how many jobs relative to the others. May be empty.
     pub teams: Vec<(u32, Arc<str>)>,
+    /// The users who submit, with how many jobs relative to the others. May be empty.
+    pub users: Vec<(u32, DrawnUser)>,
+}
+
+/// A user to whom jobs are assigned.
+#[derive(Clone, Debug, PartialEq, Eq)]
+pub struct DrawnUser {
+    pub name: Arc<str>,
+    /// The team of all the user's jobs. Without one, each job's team is drawn.
+    pub team: Option<Arc<str>>,
 }
 
 /// How long jobs run.
@@ -84,6 +94,7 @@ impl Generator {
         let mut runs = stream("run times");
         let mut sizes = stream("sizes");
         let mut teams = stream("teams");
+        let mut users = stream("users");
         let mut limits = stream("limits");
         let mut jobs = Vec::new();
         let mut now = 0;
@@ -92,6 +103,7 @@ impl Generator {
             let time = self.runs.draw(&mut runs);
             let Some(size) = pick(&self.sizes, &mut sizes) else { break };
             let team = pick(&self.teams, &mut teams);
+            let user = pick(&self.users, &mut users);
             // In hundredths.
             let factor = limits.scale(100..=u64::from(self.overestimate.max(1)) * 100);
             let requested = (self.overestimate > 0).then(|| Micros(time.saturating_mul(factor) / 100));
@@ -102,7 +114,8 @@ impl Generator {
                 needs: size.needs,
                 requested,
                 runs: Micros(time),
-                team: team.cloned(),
+                user: user.map(|user| Arc::clone(&user.name)),
+                team: user.and_then(|user| user.team.as_ref()).or(team).cloned(),
                 ..WorkloadJob::default()
             });
         }
@@ -209,6 +222,7 @@ mod tests {
             overestimate: 10,
             sizes: vec![(3, size(4)), (1, size(32)), (0, size(99))],
             teams: vec![(1, "vision".into()), (1, "speech".into())],
+            users: Vec::new(),
         }
     }
 

@@ -3,6 +3,7 @@
 mod behaviour;
 mod bills;
 mod determinism;
+mod people;
 mod verdicts;
 
 use std::ops::ControlFlow;

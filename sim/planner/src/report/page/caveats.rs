@@ -62,7 +62,15 @@ fn describe_unended(plan: &PlanPart) -> Vec<String> {
             number(running)
         ));
     }
-    let never = count(Figure::NeverFit);
+    let rejected = count(Figure::Rejected);
+    if rejected > 0.0 {
+        text.push(format!(
+            "<b>{name}</b>: limits for runs reject {} jobs. They are in no wait and no cost; <code>--report jobs.csv</code> \
+             names them.",
+            number(rejected)
+        ));
+    }
+    let never = count(Figure::NeverFit) - rejected;
     if never > 0.0 {
         text.push(format!(
             "<b>{name}</b>: {} jobs can never start, because they need more than their pool or its quota allows. \

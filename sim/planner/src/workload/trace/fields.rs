@@ -34,6 +34,7 @@ pub(crate) enum JobField {
     User,
     Team,
     Pool,
+    Class,
     /// Only rows that are a part of another job have it.
     Step,
     /// How many pods a Job of Kubernetes runs in all.
@@ -48,7 +49,7 @@ impl JobField {
     /// What `--columns` and the report call it.
     pub(crate) fn label(self) -> &'static str {
         const LABELS: &str = "id task name submit eligible start end duration time_limit state nodes processors cpus \
-                              gpus gpu_milli gpu_model memory vm_size user team pool step completions kind";
+                              gpus gpu_milli gpu_model memory vm_size user team pool class step completions kind";
         LABELS.split(' ').nth(self as usize).unwrap_or_default()
     }
 

@@ -129,6 +129,7 @@ impl HistoryJobs {
             user: self.drafts.name(record.user.as_deref().unwrap_or_default()),
             team: self.drafts.name(record.team.as_deref().unwrap_or_default()),
             pool: self.drafts.name(record.pool.as_deref().unwrap_or_default()),
+            class: self.drafts.name(record.class.as_deref().unwrap_or_default()),
             priority: record.priority,
             waited: started.map(|started| Micros(between(submitted, started))),
             ..WorkloadJob::default()

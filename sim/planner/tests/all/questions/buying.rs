@@ -218,6 +218,7 @@ fn an_answer_about_drawn_jobs_holds_for_other_draws() {
         overestimate: 1,
         sizes: vec![(1, JobSize { instances: 1, needs: needs(4, 0) })],
         teams: Vec::new(),
+        users: Vec::new(),
     };
     let jobs = Jobs { source: StudyWorkload::Drawn(Arc::new(generator)), load: 100 };
     let today = Scenario { seeds: Seeds { first: 1, count: 2 }, ..largest() };

@@ -27,6 +27,7 @@ pub(super) struct HistoryRecord {
     #[serde(alias = "vc")]
     pub(super) team: Option<String>,
     pub(super) pool: Option<String>,
+    pub(super) class: Option<String>,
     pub(super) priority: Option<u8>,
 }
 

@@ -53,10 +53,11 @@ impl JobReader<'_> {
         let limit = self.read_amount(Limit)?.map(|limit| micros(limit.value));
         draft.job.requested = limit.filter(|limit| limit.0 > 0);
         self.read_size(&mut draft)?;
-        let [id, task, name, user, team, pool] = [Id, Task, Name, User, Team, Pool].map(|field| {
-            self.mark_used(field, "");
-            self.row.text(field).to_owned()
-        });
+        let [id, task, name, user, team, pool, class] =
+            [Id, Task, Name, User, Team, Pool, Class].map(|field| {
+                self.mark_used(field, "");
+                self.row.text(field).to_owned()
+            });
         draft.job.name = match (id.as_str(), task.as_str()) {
             ("", _) if name.is_empty() => Arc::from(self.row.line.to_string()),
             ("", _) => Arc::from(name.as_str()),
@@ -66,8 +67,8 @@ impl JobReader<'_> {
         if !id.is_empty() {
             draft.identify([&id, &task, &name, &team]);
         }
-        [draft.job.user, draft.job.team, draft.job.pool] =
-            [user, team, pool].map(|name| self.drafts.name(&name));
+        [draft.job.user, draft.job.team, draft.job.pool, draft.job.class] =
+            [user, team, pool, class].map(|name| self.drafts.name(&name));
         draft.elements = self.row.elements.max(1);
         if draft.job.needs.gpu_milli > 0 {
             self.mark_used(GpuModel, "");
