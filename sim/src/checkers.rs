@@ -6,6 +6,7 @@ mod quota;
 pub(crate) mod replication;
 pub(crate) mod requests;
 mod runs;
+mod sharing;
 
 pub(crate) use replication::index_is_derived::compare as compare_index;
 
@@ -45,6 +46,13 @@ pub(crate) fn all() -> Vec<Box<dyn Checker>> {
         Box::new(placement::backfill_delays_nothing::BackfillDelaysNothing),
         Box::new(placement::harmless_runs_start::HarmlessRunsStart::default()),
         Box::new(placement::latest_starts_are_met::LatestStartsAreMet::default()),
+        Box::new(sharing::run_quota_is_counted::RunQuotaIsCounted::default()),
+        Box::new(sharing::run_quota_is_kept::RunQuotaIsKept),
+        Box::new(sharing::guarantees_hold::GuaranteesHold),
+        Box::new(sharing::owners_are_served::OwnersAreServed::default()),
+        Box::new(sharing::reclaims_do_not_cycle::ReclaimsDoNotCycle::default()),
+        Box::new(sharing::gpus_keep_their_cpus::GpusKeepTheirCpus),
+        Box::new(sharing::people_take_turns::PeopleTakeTurns),
         Box::new(placement::plan_is_repeatable::PlanIsRepeatable::default()),
         Box::new(placement::placement_matches_naive_pass::PlacementMatchesNaivePass),
         Box::new(quota::quota_is_kept::QuotaIsKept::default()),

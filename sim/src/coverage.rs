@@ -74,6 +74,16 @@ marks! {
     WorkspaceLimitReached = "a workspace ran as much as it may", true;
     TooManyRuns = "a workspace had as many runs as it may", true;
     TeamsShared = "several teams waited for one fair pool", true;
+    PeopleShared = "several people of a team waited for one pool", true;
+    TeamRefused = "a run was refused for its team", true;
+    RunQuotaReached = "a start reached a limit on what runs hold", true;
+    LendingLimitReached = "a start took the last of what other teams lend", true;
+    /// A budget is at least an hour of its unit, which few simulations spend.
+    RunBudgetUsedUp = "runs used up a budget", false;
+    GuestStopped = "a guest was stopped for an owner", true;
+    ProtectedGuestStopped = "a guest that was not preemptible was stopped", true;
+    OwnerWaitJudged = "the wait of an owner was checked", true;
+    StartedBesideGpus = "a run without GPUs started on what GPUs leave", true;
     StrictOrder = "something started in strict order", true;
     Backfilled = "something passed a run for which nodes are kept", true;
     OrderChanged = "a pool's order changed while runs waited", true;

@@ -2,10 +2,14 @@
 //! never use a function whose result they judge.
 
 pub(crate) mod capacity;
+pub(crate) mod constraints;
 pub(crate) mod demand;
 mod node;
 pub(crate) mod pass;
 pub(crate) mod quota;
 pub(crate) mod reservations;
+pub(crate) mod run_quota;
+pub(crate) mod run_rules;
 pub(crate) mod running;
 pub(crate) mod runs;
+pub(crate) mod shares;

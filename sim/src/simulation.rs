@@ -50,12 +50,12 @@ pub fn simulate(seed: u64, options: &SimulationOptions) -> SimulationResult {
 }
 
 #[cfg(feature = "mutants")]
-fn with_mutant<T>(options: &SimulationOptions, simulate: impl FnOnce() -> T) -> T {
+pub(crate) fn with_mutant<T>(options: &SimulationOptions, simulate: impl FnOnce() -> T) -> T {
     tidegate_scheduler::mutants::with(options.mutant, simulate)
 }
 
 #[cfg(not(feature = "mutants"))]
-fn with_mutant<T>(_: &SimulationOptions, simulate: impl FnOnce() -> T) -> T {
+pub(crate) fn with_mutant<T>(_: &SimulationOptions, simulate: impl FnOnce() -> T) -> T {
     simulate()
 }
 

@@ -13,4 +13,4 @@ pub(super) mod placement_matches_naive_pass;
 pub(super) mod plan_is_repeatable;
 pub(crate) mod possible_work;
 pub(super) mod preemption_is_justified;
-mod steady_pool;
+pub(super) mod steady_pool;

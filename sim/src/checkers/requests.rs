@@ -12,12 +12,14 @@ mod machines;
 mod reasons;
 mod requested;
 mod serverless;
+mod sharing;
 mod single;
 
 use crate::naive::runs::is_gang;
 use difference::RequestEffect;
 use lookup::{find_pool, selected_elements};
 use requested::RequestedState;
+use sharing::CompletedSubmission;
 use std::collections::{BTreeMap, BTreeSet};
 use tidegate_scheduler::command::{ClientCommand, Command, Entry, RunSelector};
 use tidegate_scheduler::event::Ending;
@@ -54,6 +56,9 @@ impl Requests {
         let mut broken = Vec::new();
         for (position, earlier, later) in single::each(index, entry, before) {
             if let Command::Client { key, command } = &entry.commands[position] {
+                let completed = CompletedSubmission::of(command, &earlier);
+                let wrong = completed.and_then(|job| job.find_wrong_acceptance(&earlier, &later));
+                problems.extend(wrong.map(|what| format!("pool limits hold: entry {index}: {what}")));
                 self.request(index, *key, command, &earlier, &later, &mut broken);
             }
         }
@@ -79,14 +84,17 @@ impl Requests {
             self.note(key, index, command, RequestEffect::Nothing);
             return;
         }
-        let effect = match effect::judge(command, before, after) {
+        let completed = CompletedSubmission::of(command, before);
+        let expected = completed.as_ref().map_or(command, |completed| &completed.command);
+        let has_objection = completed.as_ref().is_some_and(|completed| completed.objection.is_some());
+        let effect = match effect::judge(expected, before, after) {
             Ok(effect) => effect,
             Err(what) => return broken.push(format!("{what}; the request is {command:?}")),
         };
-        if effect == RequestEffect::Nothing && !reasons::may_refuse(command, before) {
+        if effect == RequestEffect::Nothing && !has_objection && !reasons::may_refuse(expected, before) {
             broken.push(format!("a request was refused without a reason: {command:?}"));
         }
-        self.note_effect(index, command, effect, before);
+        self.note_effect(index, expected, effect, before);
         self.note_canceled_dependents(before, after);
         self.note(key, index, command, effect);
     }
@@ -126,10 +134,12 @@ impl Requests {
 
     /// Notes what was asked for: it must hold from now on.
     fn note_effect(&mut self, index: u64, command: &ClientCommand, effect: RequestEffect, before: &State) {
+        if let (Some((key, allowance)), RequestEffect::Set) =
+            (sharing::find_run_allowance(command, before), effect)
+        {
+            return self.requested.record_run_allowance(index, key, allowance);
+        }
         match (command, effect) {
-            (ClientCommand::Submit(submit), RequestEffect::Made(run)) => {
-                self.requested.record_submit(index, run, submit, before)
-            }
             (ClientCommand::SubmitJob(job), RequestEffect::Made(run)) => {
                 self.requested.record_submit(index, run, &job.submit, before);
             }

@@ -2,13 +2,16 @@
 
 use super::LivenessDemand;
 use crate::naive::capacity::{count_fitting, hosted};
+use crate::naive::constraints::NaiveConstraints;
 use crate::naive::demand::NaiveDemand;
 use crate::naive::quota::NaiveQuota;
+use crate::naive::run_quota::NaiveRunQuota;
 use crate::naive::runs;
 use crate::world::SimulatedWorld;
 use tidegate_scheduler::State;
 use tidegate_scheduler::ids::RunId;
 use tidegate_scheduler::policy::{Backfill, Topology};
+use tidegate_scheduler::resources::Need;
 use tidegate_scheduler::state::pools::Pool;
 use tidegate_scheduler::state::runs::Run;
 use tidegate_sim_base::Micros;
@@ -20,8 +23,8 @@ fn open(state: &State) -> impl Iterator<Item = (RunId, &Run)> {
 }
 
 /// Why a run may wait for ever: no node is allowed for it, by the pool's maximum or by quota; or its
-/// workspace may run nothing; or it depends on a run that waits for ever.
-fn reason(state: &State, run: &Run) -> Option<String> {
+/// workspace may run nothing; or the quota of runs forbids it; or it depends on a run that waits for ever.
+fn reason<'a>(state: &'a State, quota: &NaiveRunQuota<'a>, id: RunId, run: &Run) -> Option<String> {
     if run.elements.placed().next().is_some() {
         return None;
     }
@@ -32,8 +35,14 @@ fn reason(state: &State, run: &Run) -> Option<String> {
         return Some("a client drained a node of its pool, which may have no other".into());
     }
     // The recursion ends: a run depends only on runs that were submitted before it.
-    let first = run.terms.iter().flat_map(|settings| &settings.after).filter_map(|(id, _)| state.run(*id));
-    let held = first.filter(|first| first.ended.is_none()).find_map(|first| reason(state, first));
+    let first = run
+        .terms
+        .iter()
+        .flat_map(|settings| &settings.after)
+        .filter_map(|(id, _)| Some((*id, state.run(*id)?)));
+    let held = first
+        .filter(|(_, first)| first.ended.is_none())
+        .find_map(|(id, first)| reason(state, quota, id, first));
     if let Some(held) = held.filter(|_| run.pending > 0) {
         return Some(format!("it depends on a run that waits: {held}"));
     }
@@ -43,7 +52,11 @@ fn reason(state: &State, run: &Run) -> Option<String> {
         return Some(format!("its workspace may not run {min} elements at once"));
     }
     let pool = state.pool(run.pool)?;
-    if let Some(why) = find_blocker(state, run, pool) {
+    let constraints = NaiveConstraints::new(state, run.pool, pool, quota);
+    if constraints.is_limited(id, &NaiveDemand::of(run)) {
+        return Some("the quota of runs forbids its start".into());
+    }
+    if let Some(why) = find_blocker(state, &constraints, (id, run), pool) {
         return Some(why);
     }
     if state.nodes().any(|(_, node)| node.pool == run.pool) {
@@ -57,30 +70,53 @@ fn reason(state: &State, run: &Run) -> Option<String> {
 }
 
 /// Why a gang may never get all its nodes; without backfill, that also blocks the runs behind it.
-fn find_blocker(state: &State, run: &Run, pool: &Pool) -> Option<String> {
-    let held =
-        |(_, other): &(RunId, &Run)| other.pool == run.pool && find_shortfall(state, other, pool).is_some();
+fn find_blocker(
+    state: &State,
+    constraints: &NaiveConstraints<'_>,
+    (id, run): (RunId, &Run),
+    pool: &Pool,
+) -> Option<String> {
+    let held = |other: &(RunId, &Run)| {
+        other.1.pool == run.pool && find_shortfall(state, constraints, *other, pool).is_some()
+    };
     let behind = pool.settings.policy.backfill == Backfill::None && open(state).any(|other| held(&other));
-    find_shortfall(state, run, pool)
+    find_shortfall(state, constraints, (id, run), pool)
         .or_else(|| behind.then(|| "without backfill, it waits behind a gang that lacks nodes".into()))
 }
 
 /// Why a gang may never get all its nodes, or a run a machine that is large enough.
-fn find_shortfall(state: &State, run: &Run, pool: &Pool) -> Option<String> {
+fn find_shortfall(
+    state: &State,
+    constraints: &NaiveConstraints<'_>,
+    (id, run): (RunId, &Run),
+    pool: &Pool,
+) -> Option<String> {
+    let demand = NaiveDemand::of(run);
     if state.machines().has_pool(run.pool) {
         let nodes = state.nodes().filter(|(_, node)| node.pool == run.pool);
-        let capacity: u32 = nodes.map(|(_, node)| count_fitting(node.capacity(pool), &run.need)).sum();
-        return (capacity < NaiveDemand::of(run).members)
-            .then(|| format!("its machines have room for {capacity}"));
+        let places = nodes.map(|(id, node)| (id, count_fitting(node.capacity(pool), &run.need))).collect();
+        let places = constraints.limit_to_spare(run.need, places);
+        let capacity: u64 = places.values().copied().map(u64::from).sum();
+        // For a gang of whole machines, the planner does not search all combinations that quota might allow.
+        let is_greedy =
+            demand.members > 1 && run.need == Need::WholeNode && constraints.depends_on_node(run.need);
+        return (capacity < demand.members.into()
+            || is_greedy
+            || !constraints.allows_enough(id, &demand, &places))
+        .then(|| format!("its machines have room for {capacity}, or quota allows too little of that"));
+    }
+    let each = hosted(pool.capacity(), &run.need).min(constraints.count_spare_fits(None, run.need));
+    if each == 0 {
+        return Some("it fits only on what GPUs need".into());
     }
     if !runs::is_gang(run) {
         return None;
     }
-    let nodes = run.elements.count().div_ceil(hosted(pool.capacity(), &run.need));
+    let nodes = run.elements.count().div_ceil(each);
     if nodes > pool.settings.max_instances {
         return Some(format!("its gang needs {nodes} nodes of at most {}", pool.settings.max_instances));
     }
-    if NaiveDemand::of(run).topology == Topology::Required {
+    if demand.topology == Topology::Required {
         return Some("only the provider decides whether its nodes share a domain".into());
     }
     let more = NaiveQuota::of(state, |_| true).available(&pool.settings) / i64::from(pool.capacity().vcpu);
@@ -97,7 +133,8 @@ impl LivenessDemand for RunsEnd {
         let mut left: Vec<_> = open(state).collect();
         // Runs with a reason to wait are excused, once idle nodes of other pools have had time to be released.
         if world.now().since(healed) > Micros::seconds(400) {
-            left.retain(|(_, run)| reason(state, run).is_none());
+            let quota = NaiveRunQuota::for_pass(state, state.moment());
+            left.retain(|(id, run)| reason(state, &quota, *id, run).is_none());
         }
         let (id, run) = left.first()?;
         let counts = run.elements.counts();

@@ -76,7 +76,7 @@ impl<'a> NaivePoolCapacity<'a> {
     }
 
     /// Returns how many elements fit on each node outside `barred`, whatever is reserved.
-    fn count_free(&self, need: &Need, barred: &BTreeSet<NodeId>) -> NodeCounts {
+    pub(crate) fn count_free(&self, need: &Need, barred: &BTreeSet<NodeId>) -> NodeCounts {
         let open = self.nodes.iter().filter(|(id, _)| !barred.contains(id));
         open.map(|(id, node)| (*id, node.free.count_fitting(need))).collect()
     }

@@ -1,62 +1,34 @@
 //! Which run of a pool starts next, and on which nodes: at each step by a walk over all waiting runs and all nodes.
 
 use super::capacity::{NaivePoolCapacity, NodeCounts, open};
+use super::constraints::NaiveConstraints;
 use super::demand::{NaiveDemand, PassContext};
 use super::reservations::NaiveReservations;
+use super::run_quota::{NaiveRunQuota, list_member_nodes};
 use super::running::NaiveRunningLimit;
 use super::runs;
+use super::shares::{NaiveLane, NaiveOrder};
+use std::borrow::Cow;
 use std::cmp::Reverse;
-use std::collections::{BTreeMap, BTreeSet};
+use std::collections::BTreeSet;
 use tidegate_scheduler::State;
-use tidegate_scheduler::command::{PoolSettings, QueueOrder, QuotaKey};
-use tidegate_scheduler::ids::{PoolId, RunId};
+use tidegate_scheduler::ids::{NodeId, PoolId, RunId};
 use tidegate_scheduler::policy::{Backfill, Band, Topology};
+use tidegate_scheduler::resources::Need;
 use tidegate_scheduler::state::elements::Waiting;
 use tidegate_scheduler::state::pools::Pool;
 use tidegate_scheduler::state::runs::Run;
 use tidegate_scheduler::time::Millis;
-
-/// What a team has of a pool, and its weight. A team without weight comes after all that have some.
-#[derive(Clone, Copy, Debug)]
-struct NaiveTeamShare {
-    has: u128,
-    weight: u128,
-}
-
-impl NaiveTeamShare {
-    fn is_less_than(self, other: NaiveTeamShare) -> bool {
-        match (self.has, other.has) {
-            (0, has) => has > 0,
-            (_, 0) => false,
-            _ if self.weight == 0 && other.weight == 0 => self.has < other.has,
-            _ if self.weight == 0 || other.weight == 0 => self.weight > 0,
-            _ => self.has * other.weight < other.has * self.weight,
-        }
-    }
-}
-
-fn share(state: &State, pool: &Pool, team: &str, now: Millis) -> NaiveTeamShare {
-    let of = &pool.settings;
-    let key = QuotaKey {
-        region: of.region.clone(),
-        family: Some(of.size.family.clone()),
-        tier: of.tier,
-        workspace: Some(of.workspace.clone()),
-        team: Some(team.to_owned()),
-    };
-    let history = pool.teams.get(team).copied().unwrap_or_default();
-    NaiveTeamShare {
-        has: u128::from(history.rate()) * 1000 + u128::from(history.average_milli(now)),
-        weight: state.quota().allowance(&key).map_or(1, |allowance| allowance.weight.into()),
-    }
-}
 
 /// A waiting run, and how many of its elements may still start in this pass.
 struct NaiveWaitingRun<'a> {
     id: RunId,
     run: &'a Run,
     demand: NaiveDemand,
+    lane: NaiveLane<'a>,
     left: u32,
+    /// Whether the run has had its turn among the owners.
+    is_deferred: bool,
     elements: Waiting<'a>,
 }
 
@@ -85,7 +57,12 @@ pub(crate) struct NaivePass<'a> {
     reserve_after: Millis,
     pub(crate) capacity: NaivePoolCapacity<'a>,
     waiting: Vec<NaiveWaitingRun<'a>>,
-    shares: BTreeMap<&'a str, NaiveTeamShare>,
+    pub(crate) order: NaiveOrder,
+    pub(crate) constraints: NaiveConstraints<'a>,
+    /// Whether only runs within their team's guarantee are served at present.
+    is_owners_round: bool,
+    /// The runs that have a reservation by their place in the queue.
+    reserved: BTreeSet<RunId>,
     reservations: NaiveReservations,
     /// The claims that are still to be served, the next one last.
     claims: Vec<RunId>,
@@ -97,14 +74,23 @@ pub(crate) struct NaivePass<'a> {
     running_limit: NaiveRunningLimit,
     /// The first run that did not fit.
     pub(crate) first: Option<(RunId, NaiveDemand)>,
+    pub(crate) is_first_an_owner: bool,
 }
 
 fn collect_waiting(state: &State, id: PoolId) -> Vec<NaiveWaitingRun<'_>> {
     let entry = |(id, run)| match runs::startable(run) {
         0 => None,
         left => {
-            let elements = run.elements.waiting();
-            Some(NaiveWaitingRun { id, run, demand: NaiveDemand::of(run), left, elements })
+            let (elements, lane) = (run.elements.waiting(), NaiveLane::of(state, id, run));
+            Some(NaiveWaitingRun {
+                id,
+                run,
+                demand: NaiveDemand::of(run),
+                lane,
+                left,
+                is_deferred: false,
+                elements,
+            })
         }
     };
     state.runs().iter().filter(|(_, run)| run.pool == id).filter_map(entry).collect()
@@ -114,30 +100,6 @@ fn next_element(waiting: &mut Waiting<'_>, is_suspect: bool) -> Option<u32> {
     if is_suspect { waiting.next_for_suspect_node() } else { waiting.next() }
 }
 
-/// Whether `one` starts before `other`: by band, then by the share of its team if several teams wait, then by
-/// its own position.
-fn goes_before(
-    pool: &PoolSettings,
-    shares: &BTreeMap<&str, NaiveTeamShare>,
-    one: &NaiveWaitingRun<'_>,
-    other: &NaiveWaitingRun<'_>,
-) -> bool {
-    let places =
-        (runs::queue_position(pool, one.id, one.run), runs::queue_position(pool, other.id, other.run));
-    if shares.len() > 1
-        && places.0.0 == places.1.0
-        && let (Some(own), Some(others)) = (shares.get(one.run.team()), shares.get(other.run.team()))
-    {
-        if own.is_less_than(*others) {
-            return true;
-        }
-        if others.is_less_than(*own) {
-            return false;
-        }
-    }
-    places.0 < places.1
-}
-
 impl<'a> NaivePass<'a> {
     /// A pass over a pool, unless it is being deleted. `running_limit` is what its workspace may run.
     pub(crate) fn of(
@@ -145,18 +107,14 @@ impl<'a> NaivePass<'a> {
         id: PoolId,
         context: &PassContext<'_>,
         running_limit: NaiveRunningLimit,
+        quota: &NaiveRunQuota<'a>,
     ) -> Option<NaivePass<'a>> {
         let PassContext { silent, now, reserve_after } = *context;
         let pool = state.pool(id).filter(|pool| !pool.deleting)?;
         let waiting = collect_waiting(state, id);
-        let teams: BTreeSet<&str> = match pool.settings.order {
-            QueueOrder::Fair | QueueOrder::People => waiting.iter().map(|entry| entry.run.team()).collect(),
-            QueueOrder::Strict => BTreeSet::new(),
-        };
-        let shares = match teams.len() {
-            0 | 1 => BTreeMap::new(),
-            _ => teams.into_iter().map(|team| (team, share(state, pool, team, now))).collect(),
-        };
+        let constraints = NaiveConstraints::new(state, id, pool, quota);
+        let runs: Vec<_> = waiting.iter().map(|entry| (entry.id, entry.run)).collect();
+        let order = NaiveOrder::new(state, &constraints.quota, pool, &runs, now);
         let claimed = waiting.iter().filter_map(|entry| {
             let claim = state.claim(entry.id).filter(|claim| claim.pool == id)?;
             Some((Band::of(entry.run.priority), Reverse((claim.since, entry.id))))
@@ -173,16 +131,29 @@ impl<'a> NaivePass<'a> {
             reserve_after,
             capacity: open(state, id, pool, silent),
             waiting,
-            shares,
+            order,
+            is_owners_round: constraints.has_owners(),
+            constraints,
+            reserved: BTreeSet::new(),
             reservations: NaiveReservations::default(),
             running_limit,
             first: None,
+            is_first_an_owner: false,
         })
     }
 
-    /// Whether several teams share the pool.
-    pub(crate) fn is_shared(&self) -> bool {
-        !self.shares.is_empty()
+    /// Returns whether the planner's decisions follow from the rules alone. If quota depends on the node, it chooses greedily
+    /// for a gang of whole machines, and may take no notice of a run that is too large for all ready nodes.
+    pub(crate) fn is_exact(&self) -> bool {
+        let mut demands = self.waiting.iter().map(|entry| entry.demand);
+        !demands.any(|NaiveDemand { need, members, .. }| {
+            let blocks_in_vain = || {
+                self.pool.settings.policy.backfill == Backfill::None
+                    && self.constraints.list_suitable(need).next().is_none()
+            };
+            self.constraints.depends_on_node(need)
+                && ((members > 1 && need == Need::WholeNode) || blocks_in_vain())
+        })
     }
 
     /// Whether nodes are reserved for a waiting run.
@@ -197,10 +168,6 @@ impl<'a> NaivePass<'a> {
         format!("backfill {backfill:?} at {now}: {reservations:?}; {first:?} does not fit; {capacity:?}")
     }
 
-    pub(crate) fn running_limit(&self) -> NaiveRunningLimit {
-        self.running_limit
-    }
-
     /// The next run that can start. Runs before it that do not fit are skipped.
     pub(crate) fn next(&mut self) -> Option<NextStart> {
         while let Some(run) = self.claims.pop() {
@@ -210,29 +177,65 @@ impl<'a> NaivePass<'a> {
             }
         }
         while self.running_limit.all > 0 && !self.has_redeemed {
-            let at = self.next_waiting()?;
-            let NaiveWaitingRun { id, demand, ref elements, .. } = self.waiting[at];
-            if demand.members > self.running_limit.for_run(id, self.waiting[at].run) {
-                self.skip_demand(at);
+            let Some(at) = self.next_waiting() else {
+                std::mem::take(&mut self.is_owners_round).then_some(())?;
                 continue;
-            }
-            let mut open = self.capacity.count_openings(&demand, self.now);
-            let mut is_suspect = false;
-            if let Some(failed_on) = self.waiting[at].run.failed_on() {
-                let mut elsewhere = open.clone();
-                elsewhere.retain(|node, _| !failed_on.contains(node));
-                if self.capacity.is_enough(&demand, &elsewhere) {
-                    open = elsewhere;
-                } else {
-                    is_suspect = demand.members == 1;
-                }
-            }
-            if self.capacity.is_enough(&demand, &open)
-                && let Some(element) = next_element(&mut elements.clone(), is_suspect)
+            };
+            let NaiveWaitingRun { id, run, demand, .. } = self.waiting[at];
+            if demand.members > self.running_limit.for_run(id, run)
+                || self.constraints.is_limited(id, &demand)
             {
-                return Some(NextStart { run: id, demand, element, open, is_claimed: false, is_suspect, at });
+                self.change_equal_runs(at, |entry| entry.left = 0);
+            } else if self.is_owners_round && !self.constraints.is_guaranteed(id, demand.need) {
+                self.change_equal_runs(at, |entry| entry.is_deferred = true);
+            } else if let Some(start) = self.try_start(at) {
+                return Some(start);
             }
-            self.skip_run(at);
+        }
+        None
+    }
+
+    /// Returns the start of a run if it fits, and otherwise treats it as blocked.
+    fn try_start(&mut self, at: usize) -> Option<NextStart> {
+        let NaiveWaitingRun { id, run, demand, ref elements, .. } = self.waiting[at];
+        let borrowed: Vec<NodeId> = if self.is_owners_round {
+            self.constraints.list_borrowed(id, demand.need).collect()
+        } else {
+            Vec::new()
+        };
+        let mut forbidden = self.constraints.find_forbidden(id, demand.need);
+        forbidden.extend(&borrowed);
+        let mut open =
+            self.constraints.limit_to_spare(demand.need, self.capacity.count_openings(&demand, self.now));
+        open.retain(|node, _| !forbidden.contains(node));
+        let is_enough = |open: &NodeCounts| {
+            self.capacity.is_enough(&demand, open) && self.constraints.allows_enough(id, &demand, open)
+        };
+        let mut is_suspect = false;
+        if let Some(failed_on) = run.failed_on() {
+            let mut elsewhere = open.clone();
+            elsewhere.retain(|node, _| !failed_on.contains(node));
+            if is_enough(&elsewhere) {
+                open = elsewhere;
+            } else {
+                is_suspect = demand.members == 1;
+            }
+        }
+        if is_enough(&open)
+            && let Some(element) = next_element(&mut elements.clone(), is_suspect)
+        {
+            return Some(NextStart { run: id, demand, element, open, is_claimed: false, is_suspect, at });
+        }
+        let tries_next = self.record_blocked(at, &forbidden);
+        if !borrowed.is_empty() {
+            // An owner may still borrow on other nodes, in its turn among the borrowers.
+            self.change_equal_runs(at, |entry| entry.is_deferred = true);
+        } else if self.pool.settings.policy.backfill == Backfill::None {
+            self.waiting.iter_mut().for_each(|entry| entry.left = 0);
+        } else if tries_next {
+            self.waiting[at].left = 0;
+        } else {
+            self.change_equal_runs(at, |entry| entry.left = 0);
         }
         None
     }
@@ -242,7 +245,11 @@ impl<'a> NaivePass<'a> {
         let claimed = &self.state.claim(id)?.nodes;
         let at = self.waiting.iter().position(|entry| entry.id == id)?;
         let NaiveWaitingRun { run, demand, ref elements, .. } = self.waiting[at];
-        if claimed.iter().any(|(node, _)| !self.capacity.nodes.contains_key(node)) {
+        let nodes = list_member_nodes(claimed);
+        self.constraints.quota.refund_claim(id);
+        if nodes.iter().any(|node| !self.capacity.nodes.contains_key(node))
+            || !self.constraints.admits(id, demand.need, &nodes)
+        {
             return None;
         }
         let open = self.capacity.count_openings(&demand, self.now);
@@ -261,75 +268,71 @@ impl<'a> NaivePass<'a> {
         }
         if self.reservations.add_claim(&mut self.capacity, &demand, claimed, self.now) {
             self.claimants.insert(id);
+            self.constraints.charge(id, demand.need, &nodes);
         }
         None
     }
 
     fn next_waiting(&self) -> Option<usize> {
-        let mut next: Option<(usize, &NaiveWaitingRun<'_>)> = None;
-        for (at, entry) in self.waiting.iter().enumerate().filter(|(_, entry)| entry.left > 0) {
-            if next.is_none_or(|(_, first)| goes_before(&self.pool.settings, &self.shares, entry, first)) {
-                next = Some((at, entry));
-            }
-        }
-        next.map(|(at, _)| at)
+        let has_turn =
+            |entry: &NaiveWaitingRun<'_>| entry.left > 0 && !(entry.is_deferred && self.is_owners_round);
+        self.order.find_next((0..self.waiting.len()).filter(|at| has_turn(&self.waiting[*at])))
     }
 
-    /// No run of the same team that asks for the same starts in this pass.
-    fn skip_demand(&mut self, at: usize) {
-        let team = self.waiting[at].run.team();
-        let demand = self.waiting[at].demand;
-        for entry in
-            self.waiting.iter_mut().filter(|entry| entry.demand == demand && entry.run.team() == team)
-        {
-            entry.left = 0;
-        }
+    /// Changes all runs of the same lane that ask for the same.
+    fn change_equal_runs(&mut self, at: usize, change: fn(&mut NaiveWaitingRun<'a>)) {
+        let NaiveWaitingRun { demand, lane, .. } = self.waiting[at];
+        self.waiting.iter_mut().filter(|entry| entry.demand == demand && entry.lane == lane).for_each(change);
     }
 
-    fn skip_run(&mut self, at: usize) {
-        let id = self.waiting[at].id;
-        let demand = self.waiting[at].demand;
-        let run = self.waiting[at].run;
+    /// Gives a run that does not fit a reservation if it may have one. Returns whether the next equal run is tried too.
+    fn record_blocked(&mut self, at: usize, forbidden: &BTreeSet<NodeId>) -> bool {
+        let NaiveWaitingRun { id, demand, left, .. } = self.waiting[at];
+        self.is_first_an_owner |= self.is_owners_round;
         self.first.get_or_insert((id, demand));
-        let backfill = self.pool.settings.policy.backfill;
-        let max = if backfill == Backfill::Conservative { 64 } else { 1 };
-        // There is enough free capacity, but in several domains: another node would not help.
-        let scattered = demand.topology == Topology::Required
-            && self.capacity.have(&NaiveDemand { topology: Topology::Any, ..demand }, &BTreeSet::new());
-        let is_served = self.claimants.contains(&id) && self.waiting[at].left == demand.members;
-        let reserved = !is_served
-            && self.reservations.count_queued() < max
-            && self.reserve(&demand, run.queued, scattered);
-        if backfill == Backfill::None {
-            self.waiting.iter_mut().for_each(|entry| entry.left = 0);
-        } else if is_served || (reserved && self.reservations.count_queued() < max) {
-            self.waiting[at].left = 0;
-        } else {
-            self.skip_demand(at);
+        if self.claimants.contains(&id) && left == demand.members {
+            return true;
         }
+        let max = if self.pool.settings.policy.backfill == Backfill::Conservative { 64 } else { 1 };
+        self.reservations.count_queued() < max
+            && !self.reserved.contains(&id)
+            && self.reserve(at, forbidden)
+            && self.reservations.count_queued() < max
     }
 
     /// Reserves the resources that the run can have first. Nodes that may still come count too, unless the existing ones
     /// suffice and are only scattered, or the provider failed lately and the existing ones will do.
-    fn reserve(&mut self, demand: &NaiveDemand, queued: Millis, scattered: bool) -> bool {
+    fn reserve(&mut self, at: usize, forbidden: &BTreeSet<NodeId>) -> bool {
+        let NaiveWaitingRun { id, run, demand, .. } = self.waiting[at];
+        let mut usable = Cow::Borrowed(&self.capacity);
+        if !forbidden.is_empty() {
+            usable.to_mut().nodes.retain(|node, _| !forbidden.contains(node));
+        }
+        // A gang that has room is blocked by its constraints alone, and a reservation would not help it.
+        if demand.members > 1 && usable.is_enough(&demand, &usable.count_openings(&demand, self.now)) {
+            return false;
+        }
+        // There is enough free capacity, but in several domains: another node would not help.
+        let scattered = demand.topology == Topology::Required
+            && usable.have(&NaiveDemand { topology: Topology::Any, ..demand }, &BTreeSet::new());
         let failed = self.pool.boot_failures > 0 || self.state.scarce().of(self.pool).is_some();
         let offers: &[bool] = match (scattered, failed) {
             (true, _) => &[false],
             (false, true) => &[false, true],
             (false, false) => &[true],
         };
-        let is_overdue = queued.after(self.reserve_after) <= self.now;
-        for more in offers {
+        let is_overdue = self.is_owners_round || run.queued.after(self.reserve_after) <= self.now;
+        let found = offers.iter().find_map(|more| {
             let new = if *more { self.future_nodes() } else { Vec::new() };
-            let first = self.reservations.find_earliest(&self.capacity, demand, &new, self.now);
-            if let Some(reservation) =
-                first.filter(|reservation| reservation.from < Millis::NEVER || is_overdue)
-            {
-                self.reservations.add(&mut self.capacity, demand, reservation, self.now);
-                return true;
-            }
-        }
-        false
+            let first = self.reservations.find_earliest(&usable, &demand, &new, self.now);
+            first.filter(|reservation| reservation.from < Millis::NEVER || is_overdue)
+        });
+        let Some(found) = found.filter(|found| self.constraints.admits(id, demand.need, &found.members))
+        else {
+            return false;
+        };
+        self.reservations.add(&mut self.capacity, &demand, found, self.now);
+        self.reserved.insert(id)
     }
 
     /// When nodes should be ready that are on their way, or that could be requested.
@@ -342,7 +345,7 @@ impl<'a> NaivePass<'a> {
     }
 
     /// The run starts on the nodes that were chosen for it.
-    pub(crate) fn start(&mut self, next_start: &NextStart) {
+    pub(crate) fn start(&mut self, next_start: &NextStart, nodes: &[NodeId]) {
         let entry = &mut self.waiting[next_start.at];
         for _ in 0..next_start.demand.members {
             next_element(&mut entry.elements, next_start.is_suspect);
@@ -351,8 +354,7 @@ impl<'a> NaivePass<'a> {
         self.running_limit.take(next_start.run, next_start.demand.members);
         let size = self.pool.capacity();
         let part = next_start.demand.need.on(size).dominant_part(size);
-        if let Some(share) = self.shares.get_mut(entry.run.team()) {
-            share.has += u128::from(part) * 1000 * u128::from(next_start.demand.members);
-        }
+        self.order.charge(next_start.at, u128::from(part) * u128::from(next_start.demand.members));
+        self.constraints.charge(next_start.run, next_start.demand.need, nodes);
     }
 }

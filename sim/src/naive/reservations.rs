@@ -15,7 +15,7 @@ pub(crate) struct NaiveReservation {
     pub(crate) from: Millis,
     to: Millis,
     /// The node of each member that gets an existing one.
-    members: Vec<NodeId>,
+    pub(crate) members: Vec<NodeId>,
     new_nodes: usize,
     is_claim: bool,
 }

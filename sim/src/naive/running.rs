@@ -2,7 +2,9 @@
 
 use super::capacity::open;
 use super::demand::{NaiveDemand, PassContext};
+use super::run_quota::NaiveRunQuota;
 use super::runs::{self, is_gang, startable};
+use super::shares::NaiveLane;
 use std::cmp::Reverse;
 use std::collections::BTreeSet;
 use tidegate_scheduler::State;
@@ -24,7 +26,11 @@ struct GangReservation {
 }
 
 impl NaiveRunningLimit {
-    pub(crate) fn of(state: &State, workspace: WorkspaceId, context: &PassContext<'_>) -> NaiveRunningLimit {
+    pub(crate) fn of<'a>(
+        state: &'a State,
+        workspace: WorkspaceId,
+        context: &PassContext<'_>,
+    ) -> NaiveRunningLimit {
         let all = runs::running_allowance(state, workspace);
         let max = state.workspace_of(workspace).and_then(|workspace| workspace.limits.max_running);
         let kept = max.and_then(|max| {
@@ -37,17 +43,19 @@ impl NaiveRunningLimit {
             let place = |(id, run): &(RunId, &Run)| {
                 state.pool(run.pool).map(|pool| runs::queue_position(&pool.settings, *id, run))
             };
-            let alike = |one: &Run, other: &Run| {
-                (one.pool, one.team(), NaiveDemand::of(one))
-                    == (other.pool, other.team(), NaiveDemand::of(other))
+            let describe = |(id, run): &(RunId, &'a Run)| {
+                (run.pool, NaiveLane::of(state, *id, run), NaiveDemand::of(run))
             };
-            let is_first = |gang: &&(RunId, &Run)| {
-                !gangs.iter().any(|other| alike(gang.1, other.1) && place(other) < place(gang))
+            let is_first = |gang: &&(RunId, &'a Run)| {
+                !gangs.iter().any(|other| describe(gang) == describe(other) && place(other) < place(gang))
             };
             let is_overdue =
                 |(_, run): &&(RunId, &Run)| run.queued.after(context.reserve_after) <= context.now;
-            let possible = |(_, run): &&(RunId, &Run)| {
-                run.gang_at() <= context.now && has_or_gets_nodes(state, run, context)
+            let possible = |(id, run): &&(RunId, &Run)| {
+                let is_allowed = |pool| !NaiveRunQuota::of(state, state.moment()).forbids(state, *id, pool);
+                run.gang_at() <= context.now
+                    && has_or_gets_nodes(state, run, context)
+                    && state.pool(run.pool).is_some_and(is_allowed)
             };
             let first = gangs.iter().filter(is_first).filter(is_overdue).filter(possible);
             first.min_by_key(|(id, run)| (Reverse(run.band as u8), run.queued, *id)).copied()

@@ -101,8 +101,11 @@ pub(crate) fn nodes_to_keep(state: &State, id: PoolId, pool: &Pool, starts_on: &
     settings.min_instances.max(headroom)
 }
 
-/// Sort key of a run among those of its team, or among all runs if the order is strict: the smallest starts first.
-pub(crate) fn queue_position(pool: &PoolSettings, id: RunId, run: &Run) -> (Reverse<u8>, i128, RunId) {
+/// The band of a run, the time for which it counts as queued, and its number.
+pub(crate) type QueuePosition = (Reverse<u8>, i128, RunId);
+
+/// Sort key of a run among those with the same shares, or among all runs if the order is strict: the smallest starts first.
+pub(crate) fn queue_position(pool: &PoolSettings, id: RunId, run: &Run) -> QueuePosition {
     let priority = i128::from(run.priority);
     match pool.order {
         // Six minutes of waiting are worth a point of priority.

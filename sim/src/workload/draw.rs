@@ -5,6 +5,7 @@ mod controls;
 mod fallbacks;
 mod lending;
 mod machines;
+mod people;
 pub(super) mod shared_nodes;
 pub(super) mod stalls;
 
@@ -35,8 +36,14 @@ pub fn plan(seed: u64, mix: &WorkloadMix, span: Micros) -> Vec<PlannedRequest> {
         draw.draw_action();
     }
     let mut planned = draw.planned;
+    planned.extend(people::draw_order_changes(seed, &planned));
     planned.extend(controls::draw(seed, mix, span, &draw.runs));
-    planned.extend(machines::draw(seed, mix, span));
+    // One lab is enough for a simulation, which gets slower with each machine and each waiting run.
+    planned.extend(if people::is_drawn(seed) {
+        people::draw(seed, mix, span)
+    } else {
+        machines::draw(seed, mix, span)
+    });
     planned.extend(lending::draw(seed, mix, span));
     planned.extend(stalls::draw(seed, mix, span));
     planned.extend(fallbacks::draw(seed, mix, span));

@@ -10,6 +10,7 @@ use std::collections::BTreeSet;
 use tidegate_scheduler::Input;
 use tidegate_scheduler::command::{ClientCommand, PoolSettings, QuotaKey, RunLimits};
 use tidegate_scheduler::consensus::Members;
+use tidegate_scheduler::run_quota::RunQuotaChange;
 use tidegate_sim_base::Micros;
 use tidegate_sim_base::Random;
 
@@ -100,8 +101,21 @@ impl SimulatedWorld {
         for key in keys {
             self.send_as_operator(ClientCommand::SetQuota { key, allowance: None });
         }
+        self.lift_run_quota();
         for workspace in workspaces {
             self.send_as_operator(ClientCommand::SetWorkspace { workspace, limits: RunLimits::default() });
+        }
+    }
+
+    /// Removes all quota on what runs hold.
+    fn lift_run_quota(&mut self) {
+        let state = self.reference.state();
+        let accounts = state.run_quota().list_accounts(state.moment());
+        for account in accounts.into_iter().filter(|account| account.allowance.is_some()) {
+            self.send_as_operator(ClientCommand::SetRunQuota(Box::new(RunQuotaChange::new(
+                account.key,
+                None,
+            ))));
         }
     }
 

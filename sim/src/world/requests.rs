@@ -295,6 +295,9 @@ impl SimulatedWorld {
             (_, Err(Refusal::NeverFits { .. } | Refusal::NoMachineFits { .. })) => {
                 self.coverage.mark(Mark::NeverFits)
             }
+            (_, Err(Refusal::NotInTeam { .. } | Refusal::OtherTeam { .. })) => {
+                self.coverage.mark(Mark::TeamRefused)
+            }
             (_, Ok(Outcome::Machine { nodes })) => self.start_machine(nodes),
             _ => {}
         }

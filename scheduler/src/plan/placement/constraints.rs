@@ -7,6 +7,7 @@ use crate::demand::Demand;
 use crate::ids::{NodeId, PoolId, RunId};
 use crate::mutants::{self, Mutant};
 use crate::plan::pass::PlanInput;
+use crate::plan::scaling::node_count::{count_fits_on, elements_on};
 use crate::resources::{Need, Resources};
 use crate::run_quota::QuotaUnit;
 use crate::run_rules::find_spare_capacity;
@@ -88,11 +89,17 @@ impl<'a> PoolConstraints<'a> {
         varies.then(|| self.kinds.get_or_init(group).as_slice())
     }
 
-    /// Lists one node of each of these kinds on which a run may start as far as its labels are concerned.
-    fn list_examples(&self, run: RunId, kinds: &[Vec<NodeId>]) -> impl Iterator<Item = NodeId> {
+    /// Returns whether a node is large enough for a run, and has the labels that it requires.
+    fn is_suitable(&self, node: NodeId, run: RunId, need: Need) -> bool {
+        let state = self.input.state;
+        count_fits_on(state, self.pool, Some(node), &need) > 0 && state.fulfils(node, run)
+    }
+
+    /// Lists one suitable node of each of these kinds.
+    fn list_examples(&self, run: RunId, need: Need, kinds: &[Vec<NodeId>]) -> impl Iterator<Item = NodeId> {
         kinds
             .iter()
-            .filter_map(move |nodes| nodes.iter().copied().find(|node| self.input.state.fulfils(*node, run)))
+            .filter_map(move |nodes| nodes.iter().copied().find(|node| self.is_suitable(*node, run, need)))
     }
 
     /// Returns how many more runs with this demand quota allows, at most.
@@ -105,16 +112,21 @@ impl<'a> PoolConstraints<'a> {
             let member = Holding { running: 0, ..self.find_holding(demand.need, 1, Some(node)) };
             self.quota.count_allowed(&subject, &[member], now)
         };
-        let members = self.list_examples(run, kinds).map(count_members).reduce(u64::saturating_add);
+        let members =
+            self.list_examples(run, demand.need, kinds).map(count_members).reduce(u64::saturating_add);
         members.map_or(anywhere, |members| anywhere.min(members / u64::from(demand.members)))
     }
 
     /// Returns whether a run with this demand stays within its team's guarantee on some node.
     pub(crate) fn is_guaranteed(&self, run: RunId, demand: &Demand) -> bool {
-        match self.find_kinds(demand.need) {
-            Some(kinds) => {
-                self.list_examples(run, kinds).any(|node| self.is_guaranteed_on(run, demand, Some(node)))
-            }
+        self.is_guaranteed_where_fitting(run, demand, demand.need)
+    }
+
+    fn is_guaranteed_where_fitting(&self, run: RunId, demand: &Demand, need: Need) -> bool {
+        match self.find_kinds(need) {
+            Some(kinds) => self
+                .list_examples(run, need, kinds)
+                .any(|node| self.is_guaranteed_on(run, demand, Some(node))),
             None => self.is_guaranteed_on(run, demand, None),
         }
     }
@@ -128,7 +140,7 @@ impl<'a> PoolConstraints<'a> {
             }
             Need::WholeNode => Need::WholeNode,
         };
-        self.is_guaranteed(run, &Demand { need, ..*min })
+        self.is_guaranteed_where_fitting(run, &Demand { need, ..*min }, min.need)
     }
 
     pub(crate) fn is_guaranteed_on(&self, run: RunId, demand: &Demand, node: Option<NodeId>) -> bool {
@@ -136,13 +148,14 @@ impl<'a> PoolConstraints<'a> {
         self.quota.count_guaranteed(&self.find_subject(run), holding) > 0
     }
 
-    /// Lists the nodes on which a run would borrow, if that depends on the node.
+    /// Lists the suitable nodes on which a run would borrow, if that depends on the node.
     pub(crate) fn list_borrowed_nodes(&self, run: RunId, demand: &Demand) -> impl Iterator<Item = NodeId> {
         let kinds = self.find_kinds(demand.need).into_iter().flatten();
         kinds
             .filter(move |nodes| !self.is_guaranteed_on(run, demand, nodes.first().copied()))
             .flatten()
             .copied()
+            .filter(move |node| self.is_suitable(*node, run, demand.need))
     }
 
     /// Returns the nodes on which not even one element of a run may start, although it may on others.
@@ -219,10 +232,21 @@ impl<'a> PoolConstraints<'a> {
         spare.map_or(u32::MAX, |spare| u32::try_from(spare.times(&need.on(spare))).unwrap_or(u32::MAX))
     }
 
+    /// Returns how many elements fit in what the GPUs of a new node leave.
+    pub(crate) fn count_spare_fits_on_new_node(&self, need: Need) -> u32 {
+        let spare =
+            self.find_share_of_gpu(need).map(|share| find_spare_capacity(self.pool.capacity(), &share));
+        spare.map_or(u32::MAX, |spare| elements_on(&spare, &need))
+    }
+
+    /// Returns what this need must leave to each GPU, or `None` if it may take everything.
+    fn find_share_of_gpu(&self, need: Need) -> Option<Resources> {
+        self.share_of_gpu.filter(|_| matches!(need, Need::Part(Resources { gpu_milli: 0, .. })))
+    }
+
     /// Returns what the GPUs of each node leave to this need, or `None` if the need is not restricted to that.
     pub(crate) fn find_spare(&self, need: Need) -> Option<&BTreeMap<NodeId, Resources>> {
-        let share =
-            self.share_of_gpu.filter(|_| matches!(need, Need::Part(Resources { gpu_milli: 0, .. })))?;
+        let share = self.find_share_of_gpu(need)?;
         Some(self.spare.get_or_init(|| {
             let state = self.input.state;
             let nodes = state.nodes().filter(|(_, node)| node.pool == self.id && node.is_ready());

@@ -183,7 +183,9 @@ impl<'a> Unplaced<'a> {
             let (first, min) = (demands.bounds.first.run(), &demands.bounds.min);
             let max =
                 if min.members == 1 && demands_left > 0 { constraints.count_allowed(first, min) } else { 0 };
-            if let Some(shape) = lane.shape(min).filter(|_| max > 0 && demands.is_item()) {
+            if let Some(shape) = lane.shape(min).filter(|_| max > 0 && demands.is_item())
+                && constraints.count_spare_fits_on_new_node(min.need) > 0
+            {
                 let count =
                     max.min(shape.waiting() - self.placed_by_demand.get(&first).copied().unwrap_or(0));
                 constraints.charge_future(first, min, count);

@@ -16,10 +16,6 @@ use std::collections::BinaryHeap;
 /// and its index in the walk. The greatest is next.
 type Turn = Reverse<(Reverse<Band>, Ratio, Rank, usize)>;
 
-fn make_turn(rank: Rank, share: Ratio, index: usize) -> Turn {
-    Reverse((rank.band(), share, rank, index))
-}
-
 /// A part of a lane with the rank of its first run. The first part is the greatest.
 struct QueuePart<'q, T>(&'q Lane, Rank, T);
 
@@ -54,6 +50,9 @@ struct PersonTurns<'q, T> {
 
 struct TeamTurns {
     share: Ratio,
+    /// For a team of several people, the rank of its first run when the walk was created. It decides between equal shares.
+    /// The rank of its next run would depend on which parts the caller skips, since its people do not go by rank.
+    first: Option<Rank>,
     people: BinaryHeap<Turn>,
 }
 
@@ -86,7 +85,7 @@ impl<'q, T> QueueWalk<'q, T> {
             let is_new_user =
                 previous.is_some_and(|last| order == QueueOrder::People && last.user() != lane.user());
             if is_new_team {
-                teams.push(TeamTurns { share: Ratio::NOTHING, people: BinaryHeap::new() });
+                teams.push(TeamTurns { share: Ratio::NOTHING, first: None, people: BinaryHeap::new() });
             }
             if is_new_team || is_new_user {
                 people.push(PersonTurns {
@@ -115,6 +114,10 @@ impl<'q, T> QueueWalk<'q, T> {
             if has_rival_teams {
                 self.teams[people[0].team].share = shares.find_team_share(people[0].lane.team(), 0);
             }
+            if people.len() > 1 {
+                self.teams[people[0].team].first =
+                    people.iter().filter_map(|person| Some(person.parts.peek()?.1)).min();
+            }
             if people.len() > 1 && !mutants::is(Mutant::IgnorePeople) {
                 let find_first =
                     |person: &PersonTurns<'q, T>| Some((person.lane.user(), person.parts.peek()?.1.run()));
@@ -135,14 +138,14 @@ impl<'q, T> QueueWalk<'q, T> {
     fn requeue_person(&mut self, index: usize) {
         let PersonTurns { team, share, parts, .. } = &self.people[index];
         if let Some(QueuePart(_, rank, _)) = parts.peek() {
-            self.teams[*team].people.push(make_turn(*rank, *share, index));
+            self.teams[*team].people.push(Reverse((rank.band(), *share, *rank, index)));
         }
     }
 
     fn requeue_team(&mut self, index: usize) {
-        let TeamTurns { share, people } = &self.teams[index];
-        if let Some(Reverse((_, _, rank, _))) = people.peek() {
-            self.order.push(make_turn(*rank, *share, index));
+        let TeamTurns { share, first, people } = &self.teams[index];
+        if let Some(Reverse((band, _, rank, _))) = people.peek() {
+            self.order.push(Reverse((*band, *share, first.unwrap_or(*rank), index)));
         }
     }
 

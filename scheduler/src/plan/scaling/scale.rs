@@ -255,11 +255,16 @@ fn plan_gang_requests(
         if !may_request(input, *first, plan) {
             continue;
         }
-        let hosts = nodes.map(|nodes| nodes.hosts(need)).unwrap_or_default();
+        let mut hosts = nodes.map(|nodes| nodes.hosts(need)).unwrap_or_default();
+        let mut each = elements_per_node(pool.capacity(), need);
+        if let Some(constraints) = &unplaced.constraints {
+            hosts = constraints.trim_hosts(*first, *need, hosts);
+            each = each.min(constraints.count_spare_fits_on_new_node(*need));
+        }
+        let each @ 1.. = u64::from(each) else { continue };
         let hosts = hosts.into_iter().filter(|(node, _)| !input.silent.contains(node));
         // Nodes that one gang will use are not counted for the next.
         let mut capacity = hosts.map(|(_, times)| u64::from(times)).sum::<u64>().saturating_sub(used);
-        let each = u64::from(elements_per_node(pool.capacity(), need));
         let members = u64::from(*members);
         for _ in 0..*count {
             let missing = members.saturating_sub(capacity).div_ceil(each);

@@ -46,11 +46,16 @@ impl Candidates {
     }
 
     pub(crate) fn add(&mut self, candidate: Candidate) {
-        if self.0.iter().any(|other| other.run == candidate.run) {
+        if self.0.iter().any(|other| other.run == candidate.run && other.rank == candidate.rank) {
             return;
         }
         self.0.insert(self.0.partition_point(|other| other.rank >= candidate.rank), candidate);
         self.0.truncate(RUNS_PER_PASS);
+    }
+
+    /// Removes a run that has found a place after all, as an owner can among the borrowers.
+    pub(crate) fn remove(&mut self, run: RunId) {
+        self.0.retain(|candidate| candidate.run != run);
     }
 }
 
@@ -124,25 +129,26 @@ fn choose_victims(
     let (challenger, demand) = (Challenger::new(view.input, view.pool, id, run), run.demand());
     let is_honoured = |(at, other): (usize, &Reservation)| {
         let is_for_owner = at < unplaced.reservations_of_owners;
-        at < reservations_ahead && !challenger.may_displace(other.run, is_for_owner, rank.is_guaranteed)
+        at < reservations_ahead && other.run != id && !challenger.may_displace(other.run, is_for_owner)
     };
     let honoured: Vec<bool> = timeline.reservations().iter().enumerate().map(is_honoured).collect();
-    let is_owner_of = |node| {
-        rank.is_guaranteed && constraints.is_some_and(|pool| pool.is_guaranteed_on(id, &demand, Some(node)))
-    };
+    let is_owned = |node| constraints.is_some_and(|pool| pool.is_guaranteed_on(id, &demand, Some(node)));
     let search = VictimSearch {
         view,
         timeline,
         challenger: &challenger,
         tenures,
-        is_owner_of: &is_owner_of,
+        is_owner: rank.is_guaranteed,
         demand,
         honoured: &honoured,
     };
     let forbidden =
         constraints.map(|constraints| constraints.find_forbidden(id, run.need)).unwrap_or_default();
     let is_usable = |node: &NodeId| {
-        !unplaced.excluded.contains(node) && !forbidden.contains(node) && state.fulfils(*node, id)
+        !unplaced.excluded.contains(node)
+            && !forbidden.contains(node)
+            && state.fulfils(*node, id)
+            && (!rank.is_guaranteed || is_owned(*node))
     };
     let choice = search.choose(nodes.filter(is_usable).take(NODES_CONSIDERED))?;
     // Later starts of the same pass may have used up the quota that the run had in its turn.

@@ -115,15 +115,11 @@ impl<'a> Challenger<'a> {
         }
     }
 
-    /// Returns whether the challenger may take what is reserved for a run ahead of it. `is_owner` tells whether the
-    /// challenger is within its team's guarantee, and `is_for_owner` the same of that run.
-    pub(crate) fn may_displace(&self, other: RunId, is_for_owner: bool, is_owner: bool) -> bool {
+    /// Returns whether the challenger may take what is reserved for a run ahead of it. `is_for_owner` tells whether that
+    /// run is within its team's guarantee.
+    pub(crate) fn may_displace(&self, other: RunId, is_for_owner: bool) -> bool {
         let has_higher_band =
             self.state.run(other).is_none_or(|run| rank(Stake::Waiting(run), false).band < self.band);
-        if is_for_owner {
-            has_higher_band && self.state.charged_team(other) == self.charged_team
-        } else {
-            has_higher_band || is_owner
-        }
+        has_higher_band && (!is_for_owner || self.state.charged_team(other) == self.charged_team)
     }
 }

@@ -47,8 +47,10 @@ pub(crate) struct Tenures<'a> {
     has_owners: bool,
     /// What the attempts that are stopping still hold.
     stopping: BTreeMap<TeamAccount<'a>, u64>,
+    /// What each gang and each protected attempt holds. The members of a gang may be on nodes of different sizes and models.
+    units: BTreeMap<(Slot, &'a QuotaScope), u64>,
     /// The protected attempts that their team's guarantee covers, the oldest first, even if the team borrows beside them.
-    covered: BTreeSet<Slot>,
+    covered: BTreeSet<(Slot, &'a QuotaScope)>,
 }
 
 /// Returns the slot that stands for an attempt and, in a gang, for all that stop with it.
@@ -60,7 +62,8 @@ impl<'a> Tenures<'a> {
     /// Reads all attempts, unless no team owns anything in `pool`.
     pub(crate) fn new(state: &'a State, pool: &Pool) -> Tenures<'a> {
         let has_owners = state.run_quota().has_owners(&pool.settings);
-        let mut tenures = Tenures { state, has_owners, stopping: BTreeMap::new(), covered: BTreeSet::new() };
+        let (stopping, units, covered) = Default::default();
+        let mut tenures = Tenures { state, has_owners, stopping, units, covered };
         if !has_owners {
             return tenures;
         }
@@ -68,26 +71,33 @@ impl<'a> Tenures<'a> {
             || state.attempts().filter_map(|(_, attempt)| Some((state.run(attempt.slot.run)?, attempt)));
         let stopping = attempts().filter(|(_, attempt)| attempt.stopping.is_some());
         let stopping: BTreeSet<Slot> = stopping.map(|(run, attempt)| find_unit(run, attempt)).collect();
-        let mut protected: BTreeMap<TeamAccount<'a>, u64> = BTreeMap::new();
+        let mut protected = Vec::new();
         for (run, attempt) in attempts() {
             let unit = find_unit(run, attempt);
             let is_stopping = stopping.contains(&unit);
-            let is_relevant = is_stopping || (run.is_protected() && unit == attempt.slot);
+            let is_relevant = is_stopping || run.is_protected() || run.gang().is_some();
             let Some((subject, holding)) = is_relevant.then(|| state.find_charge(attempt)).flatten() else {
                 continue;
             };
-            if is_stopping {
-                for meter in state.run_quota().list_meters(subject.pool) {
-                    *tenures.stopping.entry((meter.scope(), subject.team)).or_default() +=
-                        meter.measure(&subject, &[holding]);
-                }
-            } else if let Some(meter) = state.run_quota().find_owning_meter(subject.pool, holding.model) {
-                let sum = protected.entry((meter.scope(), subject.team)).or_default();
-                let amount = meter.measure(&subject, &[holding]) * u64::from(run.members());
-                if *sum + amount <= meter.nominal(subject.team) {
-                    *sum += amount;
-                    tenures.covered.insert(unit);
-                }
+            for meter in state.run_quota().list_meters(subject.pool) {
+                let sum = if is_stopping {
+                    tenures.stopping.entry((meter.scope(), subject.team)).or_default()
+                } else {
+                    tenures.units.entry((unit, meter.scope())).or_default()
+                };
+                *sum += meter.measure(&subject, &[holding]);
+            }
+            if run.is_protected() && !is_stopping {
+                let meter = state.run_quota().find_owning_meter(subject.pool, holding.model);
+                protected.extend(meter.map(|meter| (unit, meter, subject.team)));
+            }
+        }
+        let mut sums: BTreeMap<TeamAccount<'a>, u64> = BTreeMap::new();
+        for (unit, meter, team) in protected {
+            let (unit, sum) = ((unit, meter.scope()), sums.entry((meter.scope(), team)).or_default());
+            let amount = tenures.units.get(&unit).copied().unwrap_or(0);
+            if *sum + amount <= meter.nominal(team) && tenures.covered.insert(unit) {
+                *sum += amount;
             }
         }
         tenures
@@ -104,14 +114,14 @@ impl<'a> Tenures<'a> {
             let run = state.run(attempt.slot.run).filter(|_| self.has_owners)?;
             let (subject, holding) = state.find_charge(attempt)?;
             let meter = state.run_quota().find_owning_meter(subject.pool, holding.model)?;
-            let amount @ 1.. = meter.measure(&subject, &[holding]) * u64::from(run.members()) else {
-                return None;
-            };
+            let own @ 1.. = meter.measure(&subject, &[holding]) else { return None };
+            let unit = (find_unit(run, attempt), meter.scope());
+            let amount = self.units.get(&unit).copied().unwrap_or(own);
             let account = (meter.scope(), subject.team);
             let nominal = if mutants::is(Mutant::PreemptOwners) { 0 } else { meter.nominal(subject.team) };
             let leaving = self.stopping.get(&account).copied().unwrap_or(0);
             let excess = meter.used_by_team(subject.team).saturating_sub(nominal + leaving);
-            let is_guaranteed = excess == 0 || self.covered.contains(&find_unit(run, attempt));
+            let is_guaranteed = excess == 0 || self.covered.contains(&unit);
             Some(if is_guaranteed {
                 Tenure::Guaranteed
             } else {
@@ -132,14 +142,14 @@ impl<'a> Tenures<'a> {
     /// Keeps only so many of these victims, which are sorted by cost, that stopping all of them and those in `chosen`
     /// takes from no other team more than it borrows.
     ///
-    /// A run cannot be stopped in part. So an owner that reclaims may take one victim more, which leaves the other team below
+    /// A run cannot be stopped in part. So an owner that reclaims `may_overshoot` by one victim, which leaves the other team below
     /// its guarantee. Any other challenger may not, or that team would at once reclaim from the challenger.
     pub(crate) fn limit_victims(
         &self,
         victims: &mut Vec<Victim>,
         chosen: &[Fence],
         team: &str,
-        is_owner: bool,
+        may_overshoot: bool,
     ) {
         if !self.has_owners {
             return;
@@ -157,8 +167,10 @@ impl<'a> Tenures<'a> {
         };
         // Of each team, the largest victim is the one that may go beyond the excess, and the cheapest among equals.
         let mut last: BTreeMap<TeamAccount<'a>, (Reverse<u64>, Victim)> = BTreeMap::new();
-        for (victim, debt) in
-            victims.iter().filter(|_| is_owner).filter_map(|victim| Some((victim, find_new_debt(victim)?)))
+        for (victim, debt) in victims
+            .iter()
+            .filter(|_| may_overshoot)
+            .filter_map(|victim| Some((victim, find_new_debt(victim)?)))
         {
             let entry = (Reverse(debt.amount), *victim);
             last.entry(debt.account).and_modify(|known| *known = entry.min(*known)).or_insert(entry);
@@ -169,7 +181,7 @@ impl<'a> Tenures<'a> {
             if last.get(&debt.account).is_some_and(|(_, last)| last == victim) {
                 return *sum < debt.excess;
             }
-            let fits = *sum + debt.amount + u64::from(is_owner) <= debt.excess;
+            let fits = *sum + debt.amount + u64::from(may_overshoot) <= debt.excess;
             *sum += if fits { debt.amount } else { 0 };
             fits
         });

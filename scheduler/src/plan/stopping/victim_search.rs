@@ -27,8 +27,8 @@ pub(crate) struct VictimSearch<'a> {
     pub(crate) timeline: &'a PoolTimeline,
     pub(crate) challenger: &'a Challenger<'a>,
     pub(crate) tenures: &'a Tenures<'a>,
-    /// Tells whether the run would stay within its team's guarantee on a node.
-    pub(crate) is_owner_of: &'a dyn Fn(NodeId) -> bool,
+    /// Whether the run stays within its team's guarantee on the nodes that are searched.
+    pub(crate) is_owner: bool,
     pub(crate) demand: Demand,
     /// For each reservation of the timeline, whether the run must leave it intact.
     pub(crate) honoured: &'a [bool],
@@ -56,15 +56,14 @@ impl VictimSearch<'_> {
     /// Chooses what must stop on a node so that as many members as possible, up to `max`, fit there. `chosen` has the
     /// victims on other nodes.
     fn choose_on_node(&self, id: NodeId, max: u32, chosen: &[Fence]) -> Option<NodePreemption> {
-        let (state, now, is_owner) = (self.view.input.state, self.view.input.now, (self.is_owner_of)(id));
+        let (state, now, is_owner) = (self.view.input.state, self.view.input.now, self.is_owner);
         let mut victims = victims::list_victims(state, id, now)?;
         victims.retain(|victim| {
             state.attempt(victim.fence).is_some_and(|attempt| {
                 self.challenger.may_stop(attempt, self.tenures.find(attempt), victim.protection, is_owner)
             })
         });
-        let (mut victims, mut others) = group_by_gang(state, victims);
-        self.tenures.limit_victims(&mut victims, chosen, self.challenger.charged_team, is_owner);
+        let (victims, mut others) = group_by_gang(state, victims);
         let holds = self.timeline.holds(id).iter().filter(|hold| self.honoured[hold.reservation]);
         let holds: Vec<Hold> = holds.copied().collect();
         let count_fitting = |taken: &[Victim]| {
@@ -76,7 +75,14 @@ impl VictimSearch<'_> {
             let window = node.map(|node| node.find_window(&holds, now, now.after(self.demand.time)));
             window.map_or(0, |window| window.count_fitting(&self.demand.need))
         };
-        let members = count_fitting(&victims).min(max);
+        let limit = |mut victims: Vec<Victim>, may_overshoot| {
+            self.tenures.limit_victims(&mut victims, chosen, self.challenger.charged_team, may_overshoot);
+            (count_fitting(&victims).min(max), victims)
+        };
+        // An owner takes another team below its guarantee only if what that team borrows is not enough.
+        let beyond = is_owner.then(|| limit(victims.clone(), true));
+        let within = limit(victims, false);
+        let (members, victims) = beyond.filter(|(members, _)| *members > within.0).unwrap_or(within);
         if members == 0 {
             return None;
         }

@@ -90,14 +90,15 @@ impl State {
         nodes.iter().enumerate().map(find).collect()
     }
 
-    /// Returns the accounts of an attempt and what it holds. Of a gang, only the first member counts as a run.
+    /// Returns the accounts of an attempt and what it holds. Of a gang, only the first member on a node counts as a run.
     pub(crate) fn find_charge(&self, attempt: &Attempt) -> Option<(QuotaSubject<'_>, Holding<'_>)> {
         let run = self.run(attempt.slot.run)?;
+        let first = run.elements.placed().next().map(|(element, _)| element);
         let holding = Holding {
             resources: attempt.resources,
             elements: 1,
             model: self.gpu_model(attempt.node),
-            running: u64::from(attempt.slot.element == 0 || run.gang().is_none()),
+            running: u64::from(run.gang().is_none() || first == Some(attempt.slot.element)),
             queued: 0,
         };
         Some((self.find_subject(attempt.slot.run, self.pool(run.pool)?), holding))
@@ -180,7 +181,8 @@ impl State {
                 meter.measure(&subject, &[self.find_holding(pool, Need::WholeNode, nodes, node)])
             };
             let of_vms = self.pools().filter(|(id, _)| !self.machines.has_pool(*id));
-            let of_vms = of_vms.map(|(_, pool)| measure(pool, pool.settings.max_instances, None));
+            let of_vms =
+                of_vms.map(|(_, pool)| measure(pool, pool.settings.max_instances.max(pool.nodes), None));
             let machines = self.nodes().filter(|(_, node)| node.is_up() && self.machines.has_pool(node.pool));
             let of_machines =
                 machines.filter_map(|(id, node)| Some(measure(self.pool(node.pool)?, 1, Some(id))));
@@ -194,8 +196,12 @@ impl State {
     pub(in crate::state) fn count_quota_use(&mut self, attempt: &Attempt, sign: i64) {
         let mut quota = std::mem::take(&mut self.run_quota);
         if !quota.is_empty()
-            && let Some((subject, holding)) = self.find_charge(attempt)
+            && let Some((subject, mut holding)) = self.find_charge(attempt)
         {
+            // A gang counts as a run from the start of its first member to the end of its last, whichever that is.
+            let gang = self.run(attempt.slot.run).filter(|run| run.gang().is_some());
+            let mut members = gang.into_iter().flat_map(|run| run.elements.placed());
+            holding.running = u64::from(members.all(|(element, _)| element == attempt.slot.element));
             quota.count(&subject, &[holding], sign, self.moment());
         }
         self.run_quota = quota;

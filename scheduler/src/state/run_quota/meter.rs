@@ -159,7 +159,13 @@ impl Meter {
         ];
         for (level, account, inherited) in accounts {
             let used = account.used;
-            if let Some(limit) = account.find_limit(inherited).map(|limit| limit * scale) {
+            // The nodes themselves keep a limit on all runs that is no lower than their capacity. Counting it too would
+            // hide a waiting owner as soon as borrowers have filled the pool.
+            let can_bind = |limit: &u64| {
+                !matches!(level, AccountLevel::Everyone)
+                    || self.capacity.is_none_or(|capacity| *limit < capacity)
+            };
+            if let Some(limit) = account.find_limit(inherited).map(|limit| limit * scale).filter(can_bind) {
                 visit(UseBound {
                     level,
                     cause: QuotaCause::Limit(limit),
@@ -248,10 +254,11 @@ impl Meter {
     pub(super) fn set(&mut self, change: &RunQuotaChange, now: Now) {
         // A budget with another period starts at zero, as that of VMs does.
         let period = |budget: Option<Budget>| budget.map(|budget| budget.period);
+        let inherited = self.each_user.filter(|_| matches!(change.key.holder, QuotaHolder::User(_)));
         let mut set = |account: &mut MeterAccount| {
-            let before = std::mem::replace(&mut account.allowance, change.allowance);
-            let [before, after] = [before, change.allowance].map(|allowance| period(allowance?.budget));
-            if before.is_some() && before != after {
+            let before = period(account.find_budget(inherited.as_ref()));
+            account.allowance = change.allowance;
+            if before != period(account.find_budget(inherited.as_ref())) {
                 account.spent = BudgetUse::default();
             }
         };

@@ -27,13 +27,9 @@ struct BackfillStarts<'a> {
 
 impl<'a> BackfillStarts<'a> {
     /// Finds the first start that passes a waiting run.
-    fn find(
-        pool: &Pool,
-        mut waiting: Vec<WaitingRun<'a>>,
-        starts: &'a [Start<'a>],
-    ) -> Option<BackfillStarts<'a>> {
+    fn find(mut waiting: Vec<WaitingRun<'a>>, starts: &'a [Start<'a>]) -> Option<BackfillStarts<'a>> {
         for (position, (id, ..)) in starts.iter().enumerate() {
-            if let Some(blocked) = find_first(pool, &waiting).filter(|first| first.id != *id) {
+            if let Some(blocked) = find_first(&waiting).filter(|first| first.id != *id) {
                 let (ahead, behind) = starts.split_at(position);
                 return Some(BackfillStarts { blocked, ahead, behind });
             }
@@ -85,7 +81,7 @@ fn find_delay(
     coverage: &mut Coverage,
 ) -> Option<String> {
     let pool = at.before.pool(id).filter(|pool| is_steady(at, id, pool))?;
-    let backfill = BackfillStarts::find(pool, list_waiting(at.before, id, pool), starts)?;
+    let backfill = BackfillStarts::find(list_waiting(at.before, id, pool), starts)?;
     // A run may refuse the nodes on which it has failed.
     if backfill.blocked.run.failed_on().is_some() {
         return None;

@@ -5,7 +5,9 @@ use super::capacity_over_time::CapacityOverTime;
 use super::steady_pool::{has_surplus, is_budget_spent, is_near_running_limit};
 use crate::checkers::{AppliedEntry, Checker};
 use crate::coverage::{Coverage, Mark};
+use crate::naive::constraints::{NaiveConstraints, is_constrained};
 use crate::naive::demand::NaiveDemand;
+use crate::naive::run_quota::{NaiveRunQuota, list_member_nodes};
 use crate::naive::runs;
 use std::collections::{BTreeMap, BTreeSet};
 use tidegate_scheduler::State;
@@ -79,6 +81,21 @@ impl PreemptionPromise {
             || at.before.runs().iter().any(|(_, other)| outranks(other))
             || has_surplus(at.after, self.pool, pool)
             || is_near_running_limit(at, pool)
+            || [at.before, at.after].into_iter().any(|state| self.is_forbidden(at, state, id))
+    }
+
+    /// Returns whether quota, or what GPUs need, forbids the run to start on the nodes that it has claimed.
+    fn is_forbidden(&self, at: &AppliedEntry<'_>, state: &State, id: RunId) -> bool {
+        let claim = at.before.claim(id).or(at.after.claim(id)).filter(|_| is_constrained(state, self.pool));
+        claim.zip(state.pool(self.pool)).is_some_and(|(claim, pool)| {
+            let mut quota = NaiveRunQuota::for_pass(state, at.after.moment());
+            quota.refund_claim(id);
+            !NaiveConstraints::new(state, self.pool, pool, &quota).admits(
+                id,
+                self.demand.need,
+                &list_member_nodes(&claim.nodes),
+            )
+        })
     }
 
     /// Returns whether the run fits now, or once the attempts that are stopping have ended.

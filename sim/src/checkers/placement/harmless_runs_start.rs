@@ -52,7 +52,7 @@ fn list_harmless(
 ) -> Option<Vec<RunId>> {
     let now = at.after.now();
     let waiting = list_waiting(at.before, id, pool);
-    let first = NaiveDemand::of(find_first(pool, &waiting)?.run);
+    let first = NaiveDemand::of(find_first(&waiting)?.run);
     let capacity = CapacityOverTime::of(at.before, id, at.silent?);
     let from = capacity.find_earliest_start(&first, now).filter(|from| *from > now)?;
     let mut harmless = Vec::new();

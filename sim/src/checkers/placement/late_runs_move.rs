@@ -3,6 +3,7 @@
 
 use crate::checkers::{AppliedEntry, Checker};
 use crate::coverage::Coverage;
+use crate::naive::run_quota::NaiveRunQuota;
 use crate::naive::runs::{requestable_nodes, startable};
 use std::collections::BTreeMap;
 use tidegate_scheduler::State;
@@ -45,10 +46,17 @@ fn late(state: &State, now: Millis) -> BTreeMap<RunId, PoolId> {
         state.pool(run.pool).is_some_and(|pool| pool.settings.tier == Tier::LowPriority && !pool.deleting)
     };
     let late = state.runs().iter().filter(|(_, run)| is_late(run, now) && is_cheap(run));
-    let place = |run: &Run| {
-        state.pools().find(|(id, pool)| is_free_for(state, run, *id, pool, now)).map(|(id, _)| id)
+    let admits = |run: RunId, id: PoolId, pool: &Pool| {
+        state.pool_options(id).rules.is_empty()
+            && !NaiveRunQuota::of(state, state.moment()).forbids(state, run, pool)
     };
-    late.filter_map(|(id, run)| Some((id, place(run)?))).collect()
+    let place = |late: RunId, run: &Run| {
+        state
+            .pools()
+            .find(|(id, pool)| is_free_for(state, run, *id, pool, now) && admits(late, *id, pool))
+            .map(|(id, _)| id)
+    };
+    late.filter_map(|(id, run)| Some((id, place(id, run)?))).collect()
 }
 
 impl Checker for LateRunsMove {

@@ -99,7 +99,7 @@ fn find_blocked(at: &AppliedEntry<'_>, id: PoolId, pool: &Pool) -> Option<RunId>
     {
         return None;
     }
-    let first = find_first(pool, &list_waiting(state, id, pool))?;
+    let first = find_first(&list_waiting(state, id, pool))?;
     let may_move = first.run.is_timed() || first.run.is_tired();
     let now = at.after.now();
     let from =

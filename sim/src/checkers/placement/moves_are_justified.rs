@@ -4,6 +4,8 @@
 
 use crate::checkers::{AppliedEntry, Checker};
 use crate::coverage::Coverage;
+use crate::naive::run_quota::NaiveRunQuota;
+use crate::naive::run_rules::NaiveRules;
 use crate::naive::runs::{self, requestable_nodes};
 use std::collections::BTreeSet;
 use tidegate_scheduler::command::{Command, PlanCommand};
@@ -68,6 +70,14 @@ fn fits(state: &State, id: RunId, to: PoolId, silent: &BTreeSet<NodeId>, new_nod
     on_ready.fold(on_each_new.saturating_mul(new_nodes.into()), u64::saturating_add) >= members.into()
 }
 
+fn exceeds_limits(state: &State, id: RunId, run: &Run, pool: PoolId) -> bool {
+    state.settings(id).is_some_and(|settings| {
+        NaiveRules::of(state, pool, settings)
+            .find_excess(run.need, run.priority, run.is_protected(), settings)
+            .is_some()
+    })
+}
+
 /// What is wrong with a move that was planned on the state before the entry.
 fn find_fault(at: &AppliedEntry<'_>, id: RunId, to: PoolId) -> Option<&'static str> {
     let (before, now, silent) = (at.before, at.after.now(), at.silent?);
@@ -84,6 +94,10 @@ fn find_fault(at: &AppliedEntry<'_>, id: RunId, to: PoolId) -> Option<&'static s
         Some("that is no fallback whose delay has passed")
     } else if !fits(before, id, to, silent, new_nodes) {
         Some("it cannot start there")
+    } else if NaiveRunQuota::of(before, at.after.moment()).forbids(before, id, before.pool(to)?) {
+        Some("quota forbids it to start there")
+    } else if before.home_pool(id) != Some(to) && exceeds_limits(before, id, run, to) {
+        Some("it exceeds the limits of that pool")
     } else if before.version() >= version::HOME_POOLS
         && !has_requests
         && !keeps_team

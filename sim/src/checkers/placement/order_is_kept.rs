@@ -1,10 +1,12 @@
 //! Runs start in order: among runs of a team that ask a pool for the same, none starts before an earlier one
-//! that could still start. In a pool with strict order this holds for all runs, whatever their team.
+//! that could still start. In a pool with strict order this holds for all runs, whatever their team. With `order: people`
+//! or quota on what runs hold, it holds for the runs of one user and class.
 
 use crate::checkers::{AppliedEntry, Checker};
 use crate::coverage::Coverage;
 use crate::naive::demand::NaiveDemand;
 use crate::naive::runs;
+use crate::naive::shares::NaiveLane;
 use std::collections::BTreeMap;
 use tidegate_scheduler::command::QueueOrder;
 use tidegate_scheduler::event::What;
@@ -30,6 +32,7 @@ impl Checker for OrderIsKept {
             let Some(run) = at.before.run(*id) else { continue };
             let Some(pool) = at.before.pool(run.pool) else { continue };
             let of = &pool.settings;
+            let is_one_queue = of.order == QueueOrder::Strict && !at.before.run_quota().covers(of);
             let passed_over = at.before.runs().iter().find(|(other, entry)| {
                 let still = |all: u32| all > started.get(other).copied().unwrap_or_default();
                 // A run that moves to another pool in this entry is not overtaken.
@@ -37,7 +40,8 @@ impl Checker for OrderIsKept {
                     && !has_claim(*other)
                     && at.after.run(*other).is_some_and(|now| now.pool == run.pool)
                     && NaiveDemand::of(entry) == NaiveDemand::of(run)
-                    && (of.order == QueueOrder::Strict || entry.team() == run.team())
+                    && (is_one_queue
+                        || NaiveLane::of(at.before, *other, entry) == NaiveLane::of(at.before, *id, run))
                     && runs::queue_position(of, *other, entry) < runs::queue_position(of, *id, run)
                     && still(runs::startable(entry))
                     && at.after.run(*other).is_some_and(|now| runs::startable(now) > 0)

@@ -1,6 +1,7 @@
 //! S2, checked in a second way: the runs that start, and their nodes, are those that a plain walk over the
-//! previous state chooses. The order is by band, share of the team and waiting time, or by priority alone if
-//! the order is strict, within the limits of the workspace and without delaying a reservation. An element
+//! previous state chooses. The order is by band, shares of the team and the person, and waiting time, or by priority alone if
+//! the order is strict, within the limits of the workspace and the quota of runs, owners first,
+//! and without delaying a reservation. An element
 //! goes to the fullest node on which it fits, a run that needs a whole node to the one that became idle last,
 //! and a gang as near together as required. Any free GPU is accepted. Of unequal machines, a run without GPUs
 //! gets one with as few GPUs as possible, and the smallest if it needs a whole one.
@@ -9,11 +10,12 @@ use crate::checkers::{AppliedEntry, Checker};
 use crate::coverage::{Coverage, Mark};
 use crate::naive::demand::PassContext;
 use crate::naive::pass::{NaivePass, NextStart};
+use crate::naive::run_quota::{NaiveRunQuota, list_member_nodes};
 use crate::naive::running::NaiveRunningLimit;
 use std::collections::{BTreeMap, BTreeSet, VecDeque};
 use tidegate_scheduler::State;
 use tidegate_scheduler::command::{Command, Place, PlanCommand, QueueOrder};
-use tidegate_scheduler::ids::{PoolId, RunId, WorkspaceId};
+use tidegate_scheduler::ids::{NodeId, PoolId, RunId, WorkspaceId};
 use tidegate_scheduler::policy::Topology;
 use tidegate_scheduler::state::pools::Pool;
 use tidegate_scheduler::time::Millis;
@@ -113,7 +115,11 @@ fn follow(
             return (!may_stop)
                 .then(|| format!("{next_start:?} could start, and does not: {}", pass.describe()));
         };
-        if (run, element) != (next_start.run, next_start.element) || !fits(pass, &next_start, &places, now) {
+        let nodes: Vec<NodeId> = places.iter().map(|place| place.node).collect();
+        if (run, element) != (next_start.run, next_start.element)
+            || !pass.constraints.admits(run, next_start.demand.need, &nodes)
+            || !fits(pass, &next_start, &places, now)
+        {
             return Some(format!(
                 "element {element} of {run} starts on {places:?}; next should be {next_start:?}, with free capacity {:?}",
                 pass.capacity
@@ -122,7 +128,7 @@ fn follow(
         if pass.has_reservations() {
             coverage.mark(Mark::Backfilled);
         }
-        pass.start(&next_start);
+        pass.start(&next_start, &nodes);
     }
     let (run, element, places) = starts.pop_front()?;
     Some(format!(
@@ -131,9 +137,20 @@ fn follow(
     ))
 }
 
-fn judge(
+fn mark_order(pool: &Pool, pass: &NaivePass<'_>, coverage: &mut Coverage) {
+    let cases = [
+        (Mark::UnequalMachines, pool.sizes.as_ref().is_some_and(|sizes| sizes.len() > 1)),
+        (Mark::StrictOrder, pool.settings.order == QueueOrder::Strict),
+        (Mark::TeamsShared, pass.order.has_rival_teams()),
+        (Mark::PeopleShared, pass.order.has_rival_people()),
+    ];
+    cases.into_iter().filter(|(_, applies)| *applies).for_each(|(mark, _)| coverage.mark(mark));
+}
+
+fn judge<'a>(
     commands: &[Command],
-    state: &State,
+    state: &'a State,
+    find_quota: impl FnOnce() -> NaiveRunQuota<'a>,
     context: &PassContext<'_>,
     budget: usize,
     coverage: &mut Coverage,
@@ -141,7 +158,10 @@ fn judge(
     let now = context.now;
     let planned = commands.iter().filter(|command| matches!(command, Command::Plan(_))).count();
     let mut decided = collect_starts(commands, state);
-    let mut broken = Vec::new();
+    if decided.is_empty() {
+        return Vec::new();
+    }
+    let (mut quota, mut broken) = (find_quota(), Vec::new());
     let mut limits: BTreeMap<WorkspaceId, NaiveRunningLimit> = BTreeMap::new();
     // Each pass begins with another pool.
     let first = state.turn(now);
@@ -152,25 +172,30 @@ fn judge(
             .entry(pool.workspace)
             .or_insert_with(|| NaiveRunningLimit::of(state, pool.workspace, context));
         let starts = decided.remove(&id).unwrap_or_default();
-        let any = !starts.is_empty();
-        if !any {
-            // The planner may not have looked at this pool. That it does so soon is demanded by L3.
-            continue;
+        // Without starts, the planner may not have looked at this pool. That it does so soon is demanded by L3.
+        if !starts.is_empty() {
+            let wrong = match NaivePass::of(state, id, context, *limit, &quota) {
+                None => Some("a run starts, although the pool is being deleted".into()),
+                Some(pass) if !pass.is_exact() => None,
+                Some(mut pass) => {
+                    mark_order(pool, &pass, coverage);
+                    follow(&mut pass, starts.clone(), planned >= budget, now, coverage)
+                }
+            };
+            broken.extend(wrong.map(|what| format!("for {id}: {what}")));
         }
-        let Some(mut pass) = NaivePass::of(state, id, context, *limit) else {
-            broken.push(format!("a run starts in {id}, which is being deleted"));
-            continue;
-        };
-        let wrong = follow(&mut pass, starts, planned >= budget, now, coverage);
-        broken.extend(wrong.map(|what| format!("for {id}: {what}")));
-        *limit = pass.running_limit();
-        if pool.sizes.as_ref().is_some_and(|sizes| sizes.len() > 1) {
-            coverage.mark(Mark::UnequalMachines);
+        for (run, _, places) in starts {
+            let nodes: Vec<NodeId> = places.iter().map(|place| place.node).collect();
+            if state.claim(run).is_some_and(|claim| list_member_nodes(&claim.nodes) == nodes) {
+                quota.refund_claim(run);
+            }
+            quota.charge(state, run, &nodes);
+            limit.take(run, limit.all.min(nodes.len() as u32));
         }
-        match pool.settings.order {
-            QueueOrder::Strict => coverage.mark(Mark::StrictOrder),
-            QueueOrder::Fair if pass.is_shared() => coverage.mark(Mark::TeamsShared),
-            QueueOrder::Fair | QueueOrder::People => {}
+        for (run, _) in state.claims().filter(|(_, claim)| claim.pool == id) {
+            if commands.contains(&Command::Plan(PlanCommand::ReleaseClaim { run })) {
+                quota.refund_claim(run);
+            }
         }
     }
     broken.extend(decided.into_keys().map(|id| format!("a run starts in {id}, which does not exist")));
@@ -181,7 +206,9 @@ impl Checker for PlacementMatchesNaivePass {
     fn check_entry(&mut self, at: &AppliedEntry<'_>, coverage: &mut Coverage, problems: &mut Vec<String>) {
         let Some(silent) = at.silent else { return };
         let context = PassContext { silent, now: at.after.now(), reserve_after: at.limits.patience };
-        let broken = judge(at.commands, at.before, &context, at.limits.placements_per_pass, coverage);
+        let find_quota = || NaiveRunQuota::for_pass(at.before, at.after.moment());
+        let broken =
+            judge(at.commands, at.before, find_quota, &context, at.limits.placements_per_pass, coverage);
         problems.extend(broken.into_iter().map(|what| format!("S2 placement: entry {}: {what}", at.index)));
     }
 }
@@ -191,7 +218,7 @@ mod tests {
     use super::*;
     use crate::example::{add_node, apply, part, pool, request, submit};
     use tidegate_scheduler::command::{ClientCommand, RunLimits, Scheduling, Submit};
-    use tidegate_scheduler::ids::{NodeId, Slot};
+    use tidegate_scheduler::ids::Slot;
     use tidegate_scheduler::resources::Need;
 
     fn start(run: u64, element: u32, node: u64) -> Command {
@@ -219,7 +246,7 @@ mod tests {
         budget: usize,
     ) -> Vec<String> {
         let context = PassContext { silent, now: Millis(0), reserve_after: Millis::seconds(3600) };
-        judge(commands, state, &context, budget, &mut Coverage::default())
+        judge(commands, state, NaiveRunQuota::default, &context, budget, &mut Coverage::default())
     }
 
     fn with(need: Need, priorities: &[u8]) -> State {

@@ -2,6 +2,7 @@
 
 use crate::checkers::{AppliedEntry, Checker};
 use crate::coverage::Coverage;
+use crate::naive::run_quota::NaiveRunQuota;
 use std::collections::{BTreeMap, BTreeSet};
 use tidegate_scheduler::State;
 use tidegate_scheduler::command::{Command, PlanCommand};
@@ -43,6 +44,13 @@ fn find_pool(command: &PlanCommand, state: &State) -> Option<PoolId> {
         | PlanCommand::RaiseVersion { .. }
         | PlanCommand::StopStalled { .. } => None,
     }
+}
+
+/// Returns whether another pool draws on the same quota of runs. The leader may have left that pool for a later pass.
+fn shares_run_quota(state: &State, id: PoolId) -> bool {
+    let quota = NaiveRunQuota::of(state, state.moment());
+    let mut meters = state.pool(id).into_iter().flat_map(|pool| quota.list_meters(pool));
+    meters.any(|meter| state.pools().any(|(other, pool)| other != id && meter.covers(&pool.settings)))
 }
 
 /// When a decision must be made.
@@ -125,7 +133,7 @@ impl Checker for PlanIsRepeatable {
         let is_limited = at.before.workspaces().any(|workspace| workspace.limits.max_running.is_some());
         for (pool, is) in is {
             let naive = naive.remove(&pool).unwrap_or_default();
-            if is != naive && pool.is_some() && !is_limited {
+            if is != naive && pool.is_some_and(|pool| !shares_run_quota(at.before, pool)) && !is_limited {
                 problems.push(format!(
                     "S2 plan is repeatable: entry {}: the leader decided {is:?}, and a fresh planner decides {naive:?}",
                     at.index

@@ -2,9 +2,11 @@
 //! does so, and surplus nodes are released. Each pool is judged on its own, by a plain scan over its runs,
 //! nodes and limits. Only a reason that the scan itself finds excuses a pool that does nothing.
 
+use crate::naive::constraints::is_constrained;
 use crate::naive::demand::PassContext;
 use crate::naive::pass::NaivePass;
 use crate::naive::quota::{NaiveQuota, over_quota};
+use crate::naive::run_quota::NaiveRunQuota;
 use crate::naive::running::NaiveRunningLimit;
 use crate::naive::runs;
 use std::collections::{BTreeMap, BTreeSet};
@@ -14,6 +16,7 @@ use tidegate_scheduler::policy::Backfill;
 use tidegate_scheduler::resources::{Need, Resources};
 use tidegate_scheduler::state::nodes::{Node, NodePhase};
 use tidegate_scheduler::state::pools::Pool;
+use tidegate_scheduler::state::quota::Now;
 use tidegate_scheduler::state::runs::Run;
 use tidegate_scheduler::time::Millis;
 use tidegate_sim_base::Micros;
@@ -141,6 +144,13 @@ fn overflows(state: &State, id: PoolId, pool: &Pool, nodes: u64) -> Option<RunId
     None
 }
 
+/// Returns the first run that does not fit, if no node is coming and it could start on a new one. How many more runs their
+/// constraints would allow is not worked out.
+fn find_run_without_node(pass: &NaivePass<'_>, coming: u64) -> Option<RunId> {
+    let (run, demand) = pass.first.filter(|(_, demand)| demand.members == 1 && coming == 0)?;
+    (pass.constraints.count_spare_fits(None, demand.need) > 0).then_some(run)
+}
+
 /// The first run that does not fit, if it is a gang whose missing nodes could all be requested.
 fn completable_gang(
     state: &State,
@@ -152,9 +162,13 @@ fn completable_gang(
     // A gang that could not get all its nodes waits before it asks again.
     let (run, demand) = pass.first.filter(|(_, demand)| demand.members > 1)?;
     state.run(run).filter(|run| run.gang_at() <= now)?;
-    let there: u64 = pass.capacity.by_domain(&demand.need, &BTreeSet::new()).into_values().sum();
+    let places = pass
+        .constraints
+        .limit_to_spare(demand.need, pass.capacity.count_free(&demand.need, &BTreeSet::new()));
+    let there: u64 = places.into_values().map(u64::from).sum();
+    let each = pass.capacity.hosted(&demand.need).min(pass.constraints.count_spare_fits(None, demand.need));
     let missing =
-        u64::from(demand.members).saturating_sub(there).div_ceil(pass.capacity.hosted(&demand.need).into());
+        (each > 0).then(|| u64::from(demand.members).saturating_sub(there).div_ceil(each.into()))?;
     let more = missing.saturating_sub(coming);
     (more > 0 && more <= runs::requestable_nodes(state, id, now).into()).then_some(run)
 }
@@ -192,7 +206,11 @@ fn scan(state: &State, id: PoolId, pool: &Pool, context: &ScanContext<'_>) -> Op
         nodes(state, id).map(|(node, _)| node).filter(|node| (context.silent)(*node)).collect();
     let seen = PassContext { silent: &silent, now: context.now, reserve_after: context.timeout };
     let limit = NaiveRunningLimit::of(state, pool.workspace, &seen);
-    let mut pass = NaivePass::of(state, id, &seen, limit)?;
+    let has_constraints = is_constrained(state, id) && waiting(state, id).next().is_some();
+    let quota =
+        has_constraints.then(|| NaiveRunQuota::for_pass(state, Now { time: context.now, ..state.moment() }));
+    let mut pass =
+        NaivePass::of(state, id, &seen, limit, &quota.unwrap_or_default()).filter(NaivePass::is_exact)?;
     if let Some(next_start) = pass.next() {
         return Some(Admissible::Place(next_start.run));
     }
@@ -207,7 +225,12 @@ fn scan(state: &State, id: PoolId, pool: &Pool, context: &ScanContext<'_>) -> Op
     // Without backfill, runs behind a waiting gang have no use for nodes.
     let behind = pool.settings.policy.backfill == Backfill::None
         && pass.first.is_some_and(|(_, demand)| demand.members > 1);
-    let more = overflows(state, id, pool, coming)
+    let more = if has_constraints {
+        find_run_without_node(&pass, coming)
+    } else {
+        overflows(state, id, pool, coming)
+    };
+    let more = more
         .filter(|run| state.run(*run).is_some_and(|of| limit.for_run(*run, of) > 0) && !behind)
         .map(Admissible::Grow);
     more.or_else(|| completable_gang(state, id, &pass, coming, context.now).map(Admissible::Complete))

@@ -1,14 +1,18 @@
 //! S10: a run that is preempted is less entitled than the run that waits, has had its minimum run time, and
-//! is in the way: if it stayed, the waiting run would not fit.
+//! is in the way: if it stayed, the waiting run would not fit. What an owner may take from borrowers is judged in `sharing/`.
 
+use super::steady_pool::list_starts;
 use crate::checkers::{AppliedEntry, Checker};
 use crate::coverage::Coverage;
 use crate::naive::capacity::NaivePoolCapacity;
+use crate::naive::constraints::is_constrained;
 use crate::naive::demand::NaiveDemand;
+use crate::naive::run_quota::NaiveRunQuota;
 use crate::naive::runs;
+use crate::naive::shares::{NaiveShare, find_person};
 use std::collections::BTreeSet;
 use tidegate_scheduler::State;
-use tidegate_scheduler::command::{Command, PlanCommand, QuotaKey};
+use tidegate_scheduler::command::{Command, PlanCommand};
 use tidegate_scheduler::ids::{Fence, NodeId, RunId};
 use tidegate_scheduler::limits::agreed;
 use tidegate_scheduler::policy::{Band, Preemption};
@@ -18,34 +22,37 @@ use tidegate_scheduler::time::Millis;
 
 pub(crate) struct PreemptionIsJustified;
 
-/// What a team has of a pool, now and lately, with `more` millionths of a node added; and its weight.
-fn share(state: &State, pool: &Pool, team: &str, more: i128, now: Millis) -> (i128, i128) {
-    let of = &pool.settings;
-    let key = QuotaKey {
-        region: of.region.clone(),
-        family: Some(of.size.family.clone()),
-        tier: of.tier,
-        workspace: Some(of.workspace.clone()),
-        team: Some(team.to_owned()),
-    };
-    let weight = state.quota().allowance(&key).map_or(1, |allowance| i128::from(allowance.weight));
-    let history = pool.teams.get(team).copied().unwrap_or_default();
-    ((i128::from(history.rate()) + more) * 1000 + i128::from(history.average_milli(now)), weight)
-}
-
 /// Whether this attempt may be preempted for the waiting run.
-fn may_go(state: &State, pool: &Pool, waits: &Run, victim: Fence, now: Millis) -> Result<(), &'static str> {
+fn may_go(
+    state: &State,
+    quota: &NaiveRunQuota<'_>,
+    pool: &Pool,
+    (id, waits): (RunId, &Run),
+    victim: Fence,
+    now: Millis,
+) -> Result<(), &'static str> {
     let attempt = state.attempt(victim).ok_or("it is over")?;
     let run = state.run(attempt.slot.run).ok_or("it is over")?;
     let policy = &pool.settings.policy;
     if attempt.stopping.is_some() {
         return Err("it is stopping already");
     }
-    if run.terms.as_ref().is_some_and(|extras| extras.protected) {
+    let is_owned = quota.find_owning_of(state, victim).is_some();
+    if !is_owned && run.terms.as_ref().is_some_and(|extras| extras.protected) {
         return Err("it is protected");
     }
-    if now < attempt.placed.after(policy.min_run_time) || attempt.tries.preempted >= agreed::PREEMPTIONS {
+    if now < attempt.placed.after(policy.min_run_time) {
         return Err("it may not be preempted for now");
+    }
+    let is_of_other_team = state.charged_team(id) != state.charged_team(attempt.slot.run);
+    if is_owned && is_of_other_team && quota.is_guaranteed(state, id, Some(attempt.node)) {
+        return Ok(());
+    }
+    if policy.preemption == Preemption::None {
+        return Err("its pool does not allow preemption");
+    }
+    if attempt.tries.preempted >= agreed::PREEMPTIONS {
+        return Err("it was preempted too often");
     }
     // Waiting raises the band of a run, but gives it no right to preempt.
     let band = Band::of(waits.priority);
@@ -56,29 +63,27 @@ fn may_go(state: &State, pool: &Pool, waits: &Run, victim: Fence, now: Millis) -
         return Err("it is as urgent");
     }
     let size = pool.capacity();
-    let takes = i128::from(attempt.resources.dominant_part(size));
-    let needs = i128::from(waits.need.on(size).dominant_part(size));
-    let (has, weight) = share(state, pool, run.team(), -takes, now);
-    let (mine, own) = share(state, pool, waits.team(), needs, now);
-    if has * own >= mine * weight { Ok(()) } else { Err("its team has no more than its share") }
+    let [mut others, mut own] =
+        [run, waits].map(|run| NaiveShare::of_team(state, quota, pool, run.team(), now));
+    others.has = others.has.saturating_sub(u128::from(attempt.resources.dominant_part(size)) * 1000);
+    own.has += u128::from(waits.need.on(size).dominant_part(size)) * 1000;
+    if others.compare(own).is_ge() { Ok(()) } else { Err("its team has no more than its share") }
 }
 
-/// Checks the victims of a preemption. `has_started` is true if other elements of the run start in the same entry.
+/// Checks the victims of a preemption. `unusable` has the silent nodes, and those on which the same entry starts something:
+/// the room that `state` shows there is taken.
 fn judge(
     state: &State,
-    silent: &BTreeSet<NodeId>,
+    unusable: &BTreeSet<NodeId>,
     now: Millis,
     id: RunId,
     victims: &[Fence],
-    has_started: bool,
 ) -> Result<(), String> {
     let waits = state.run(id).filter(|run| runs::startable(run) > 0).ok_or("it does not wait")?;
     let pool = state.pool(waits.pool).ok_or("its pool is gone")?;
-    if pool.settings.policy.preemption == Preemption::None {
-        return Err("its pool does not allow preemption".into());
-    }
+    let quota = NaiveRunQuota::of(state, state.moment());
     for victim in victims {
-        may_go(state, pool, waits, *victim, now)
+        may_go(state, &quota, pool, (id, waits), *victim, now)
             .map_err(|why| format!("{victim} is preempted, but {why}"))?;
     }
     // If one member of a gang stops, all others stop too.
@@ -94,7 +99,7 @@ fn judge(
         state.attempts().filter(|(_, attempt)| attempt.stopping.is_some()).map(|(fence, _)| fence).collect();
     let fits = |mut gone: BTreeSet<Fence>, barred: &BTreeSet<NodeId>| {
         gone.extend(&ending);
-        NaivePoolCapacity::without(state, waits.pool, silent, &gone).have(&demand, barred)
+        NaivePoolCapacity::without(state, waits.pool, unusable, &gone).have(&demand, barred)
     };
     if !fits(victims.iter().flat_map(with_gang).collect(), &BTreeSet::new()) {
         return Err(format!("the run does not fit even without {victims:?}"));
@@ -104,7 +109,7 @@ fn judge(
         |(other, run): (RunId, &Run)| other != id && run.pool == waits.pool && runs::startable(run) > 0;
     let on: BTreeSet<NodeId> =
         victims.iter().filter_map(|victim| Some(state.attempt(*victim)?.node)).collect();
-    let elsewhere = !has_started
+    let elsewhere = !is_constrained(state, waits.pool)
         && pool.nodes <= pool.settings.max_instances
         && !state.quota().is_exceeded()
         && !state.runs().iter().any(others);
@@ -117,13 +122,20 @@ fn judge(
         !gone.contains(victim) && fits(gone, &barred)
     };
     // What is reserved for a run that is at least as urgent does not count as free.
+    let is_owner = |other| on.iter().any(|node| quota.is_guaranteed(state, other, Some(*node)));
+    // In a pool with owners, no claim can be taken over by another team.
+    let has_own_right = |other| {
+        is_owner(other) || (state.run_quota().has_owners(&pool.settings) && state.claim(other).is_some())
+    };
     let is_rival = |(other, run): (RunId, &Run)| {
-        others((other, run)) && Band::of(run.priority) >= Band::of(waits.priority)
+        others((other, run)) && (Band::of(run.priority) >= Band::of(waits.priority) || has_own_right(other))
     };
     let is_first = |(other, run): (RunId, &Run)| {
         let position = |id, run| runs::queue_position(&pool.settings, id, run);
         state.claim(other).is_some()
+            || is_owner(other)
             || run.team() != waits.team()
+            || find_person(state, pool, other, run) != find_person(state, pool, id, waits)
             || position(other, run) < position(id, waits)
     };
     let may_be_reserved = state.runs().iter().any(|other| is_rival(other) && is_first(other));
@@ -136,13 +148,11 @@ fn judge(
 impl Checker for PreemptionIsJustified {
     fn check_entry(&mut self, at: &AppliedEntry<'_>, _: &mut Coverage, problems: &mut Vec<String>) {
         let Some(silent) = at.silent else { return };
-        let has_started = |run: RunId| {
-            let is_start = |command: &Command| matches!(command, Command::Plan(PlanCommand::Start { slot, .. }) if slot.run == run);
-            at.commands.iter().any(is_start)
-        };
+        let find_unusable =
+            || list_starts(at).iter().map(|(_, place)| place.node).chain(silent.iter().copied()).collect();
         for command in at.commands {
             if let Command::Plan(PlanCommand::Preempt { run, victims }) = command
-                && let Err(why) = judge(at.before, silent, at.after.now(), *run, victims, has_started(*run))
+                && let Err(why) = judge(at.before, &find_unusable(), at.after.now(), *run, victims)
             {
                 problems.push(format!("S10 preemption: entry {}: for {run}: {why}", at.index));
             }
@@ -178,7 +188,7 @@ mod tests {
         apply(&mut state, vec![run("d", 90, 2)]);
         let fences: Vec<Fence> = state.attempts().map(|(fence, _)| fence).collect();
         let [low, small, high] = fences[..] else { panic!("{fences:?}") };
-        let judged = |victims: &[Fence]| judge(&state, &BTreeSet::new(), Millis(0), RunId(4), victims, false);
+        let judged = |victims: &[Fence]| judge(&state, &BTreeSet::new(), Millis(0), RunId(4), victims);
         assert_eq!(judged(&[low]), Ok(()));
         assert!(judged(&[high]).is_err_and(|why| why.contains("urgent")));
         assert!(judged(&[small]).is_err_and(|why| why.contains("does not fit")));

@@ -1,11 +1,13 @@
 //! Tells when the waiting runs of a pool depend only on the expected ends of its attempts, and which of them is first.
 
 use crate::checkers::AppliedEntry;
+use crate::naive::constraints::is_constrained;
 use crate::naive::demand::NaiveDemand;
 use crate::naive::quota::over_quota;
 use crate::naive::runs;
+use crate::naive::shares::find_person;
 use tidegate_scheduler::State;
-use tidegate_scheduler::command::{Command, Place, PlanCommand, QueueOrder};
+use tidegate_scheduler::command::{Command, Place, PlanCommand};
 use tidegate_scheduler::ids::{PoolId, RunId};
 use tidegate_scheduler::state::pools::Pool;
 use tidegate_scheduler::state::runs::Run;
@@ -16,24 +18,30 @@ pub(super) struct WaitingRun<'a> {
     pub(super) id: RunId,
     pub(super) run: &'a Run,
     pub(super) elements: u32,
+    /// The team and the user whose shares decide its turn.
+    person: (&'a str, &'a str),
 }
 
-/// Lists the runs of a pool that may start, in the order of the queue if teams are ignored.
+/// Lists the runs of a pool that may start, in the order of the queue if shares are ignored.
 pub(super) fn list_waiting<'a>(state: &'a State, id: PoolId, pool: &Pool) -> Vec<WaitingRun<'a>> {
     let of_pool = state.runs().iter().filter(|(_, run)| run.pool == id);
-    let all = of_pool.map(|(id, run)| WaitingRun { id, run, elements: runs::startable(run) });
+    let all = of_pool.map(|(id, run)| WaitingRun {
+        id,
+        run,
+        elements: runs::startable(run),
+        person: find_person(state, pool, id, run),
+    });
     let mut waiting: Vec<WaitingRun<'_>> = all.filter(|waiting| waiting.elements > 0).collect();
     waiting.sort_by_key(|waiting| runs::queue_position(&pool.settings, waiting.id, waiting.run));
     waiting
 }
 
-/// Finds the first run that has elements left. Returns `None` if the shares of teams decide which that is.
-pub(super) fn find_first<'a>(pool: &Pool, waiting: &[WaitingRun<'a>]) -> Option<WaitingRun<'a>> {
+/// Finds the first run that has elements left. Returns `None` if shares decide which that is.
+pub(super) fn find_first<'a>(waiting: &[WaitingRun<'a>]) -> Option<WaitingRun<'a>> {
     let mut left = waiting.iter().filter(|waiting| waiting.elements > 0);
     let first = *left.next()?;
-    let competes =
-        |other: &WaitingRun<'_>| other.run.band == first.run.band && other.run.team() != first.run.team();
-    (pool.settings.order == QueueOrder::Strict || !left.any(competes)).then_some(first)
+    let competes = |other: &WaitingRun<'_>| other.run.band == first.run.band && other.person != first.person;
+    (!left.any(competes)).then_some(first)
 }
 
 /// Lists the elements that the plan of an entry starts, in order.
@@ -54,13 +62,13 @@ pub(super) fn list_starts(at: &AppliedEntry<'_>) -> Vec<(RunId, Place)> {
 }
 
 /// Returns whether the pass of an entry may have stopped before it had looked at every run.
-pub(super) fn is_budget_spent(at: &AppliedEntry<'_>) -> bool {
+pub(crate) fn is_budget_spent(at: &AppliedEntry<'_>) -> bool {
     let planned = at.commands.iter().filter(|command| matches!(command, Command::Plan(_)));
     planned.count() >= at.limits.placements_per_pass
 }
 
 /// Returns whether the `max_running` of its workspace may keep a run of this pool waiting.
-pub(super) fn is_near_running_limit(at: &AppliedEntry<'_>, pool: &Pool) -> bool {
+pub(crate) fn is_near_running_limit(at: &AppliedEntry<'_>, pool: &Pool) -> bool {
     [at.before, at.after].into_iter().any(|state| {
         let allowance = runs::running_allowance(state, pool.workspace);
         if allowance == u32::MAX {
@@ -74,13 +82,13 @@ pub(super) fn is_near_running_limit(at: &AppliedEntry<'_>, pool: &Pool) -> bool 
 }
 
 /// Returns whether some nodes of the pool take no runs because of its maximum size or a quota.
-pub(super) fn has_surplus(state: &State, id: PoolId, pool: &Pool) -> bool {
+pub(crate) fn has_surplus(state: &State, id: PoolId, pool: &Pool) -> bool {
     let serving = state.nodes().filter(|(_, node)| node.pool == id && node.serves()).count();
     let is_of_pool = |node| state.node(node).is_some_and(|node| node.pool == id);
     serving > pool.settings.max_instances as usize || over_quota(state).into_iter().any(is_of_pool)
 }
 
-/// Returns whether, before this entry, a pool could get no further node, had no claim, was below all limits, and
+/// Returns whether, before this entry, a pool could get no further node, had no claim or constraint, was below all limits, and
 /// had no attempt that was late or stopping.
 pub(super) fn is_steady(at: &AppliedEntry<'_>, id: PoolId, pool: &Pool) -> bool {
     let state = at.before;
@@ -93,5 +101,6 @@ pub(super) fn is_steady(at: &AppliedEntry<'_>, id: PoolId, pool: &Pool) -> bool 
         && attempts.all(|attempt| attempt.stopping.is_none() && attempt.until > at.after.now())
         && !state.claims().any(|(_, claim)| claim.pool == id)
         && !has_surplus(state, id, pool)
+        && !is_constrained(state, id)
         && !is_near_running_limit(at, pool)
 }

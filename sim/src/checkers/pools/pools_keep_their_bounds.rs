@@ -3,8 +3,10 @@
 
 use crate::checkers::{AppliedEntry, Checker};
 use crate::coverage::{Coverage, Mark};
+use crate::naive::constraints::is_constrained;
 use crate::naive::demand::PassContext;
 use crate::naive::quota::over_quota;
+use crate::naive::run_quota::NaiveRunQuota;
 use crate::naive::running::NaiveRunningLimit;
 use crate::naive::runs;
 use std::collections::{BTreeMap, BTreeSet};
@@ -13,8 +15,9 @@ use tidegate_scheduler::command::{Command, PlanCommand, ReleaseReason};
 use tidegate_scheduler::ids::{NodeId, PoolId, RunId, WorkspaceId};
 use tidegate_scheduler::state::nodes::{Draining, Node, NodePhase};
 use tidegate_scheduler::state::pools::Pool;
+use tidegate_scheduler::state::quota::Now;
 use tidegate_scheduler::state::runs::Run;
-use tidegate_scheduler::time::Millis;
+use tidegate_scheduler::time::{Millis, WallMicros};
 
 pub(crate) struct PoolsKeepTheirBounds;
 
@@ -138,8 +141,15 @@ fn release(node: &Node, reason: ReleaseReason, at: &PoolAtRelease<'_>) -> Option
     }
 }
 
+/// Lists the runs of a pool that may start. Those that quota forbids need no nodes.
+fn list_waiting<'a>(state: &'a State, id: PoolId, pool: &Pool, now: Now) -> Vec<(RunId, &'a Run)> {
+    let quota = NaiveRunQuota::of(state, now);
+    let waiting = state.runs().iter().filter(|(_, run)| run.pool == id && runs::startable(run) > 0);
+    waiting.filter(|(run, _)| !quota.forbids(state, *run, pool)).collect()
+}
+
 /// Describes wrong decisions of a leader that was not told to drain the cluster.
-fn judge(commands: &[Command], state: &State, context: &PassContext<'_>) -> Vec<String> {
+fn judge(commands: &[Command], state: &State, context: &PassContext<'_>, wall: WallMicros) -> Vec<String> {
     let now = context.now;
     let mut broken = Vec::new();
     let decided = collect_decisions(commands, state);
@@ -153,8 +163,7 @@ fn judge(commands: &[Command], state: &State, context: &PassContext<'_>) -> Vec<
         let Some(pool) = state.pool(id) else { continue };
         let nodes: Vec<&Node> = state.nodes().map(|(_, node)| node).filter(|node| node.pool == id).collect();
         let serving = nodes.iter().filter(|node| serves(node)).count() as u32;
-        let relevant = state.runs().iter().filter(|(_, run)| run.pool == id && runs::startable(run) > 0);
-        let relevant: Vec<(RunId, &Run)> = relevant.collect();
+        let relevant = list_waiting(state, id, pool, Now { time: now, wall });
         // Runs beyond the workspace's limit need no nodes. Other pools of the workspace may have used the
         // limit before or after this one.
         let limit = NaiveRunningLimit::of(state, pool.workspace, context);
@@ -167,8 +176,8 @@ fn judge(commands: &[Command], state: &State, context: &PassContext<'_>) -> Vec<
         let left = waiting.saturating_sub(starts).min(limit.saturating_sub(starts));
         let all_taken = limit <= all_starts.get(&pool.workspace).copied().unwrap_or_default();
         let min = runs::nodes_to_keep(state, id, pool, &busy);
-        // A waiting gang may hold up other runs, and has no use for single nodes.
-        let holds = all_taken || !gangs.is_empty();
+        // A waiting gang may hold up other runs, and has no use for single nodes. Constraints may bar a run from any node.
+        let holds = all_taken || !gangs.is_empty() || is_constrained(state, id);
         let mut pool_state =
             PoolAtRelease { pool, serving, min_nodes: min, left: if holds { 0 } else { left }, now };
         for (node, reason) in releases {
@@ -203,7 +212,7 @@ impl Checker for PoolsKeepTheirBounds {
         let mut broken = Vec::new();
         if let Some(silent) = at.silent {
             let context = PassContext { silent, now: at.after.now(), reserve_after: at.limits.patience };
-            broken = judge(at.commands, at.before, &context);
+            broken = judge(at.commands, at.before, &context, at.after.wall());
         }
         // Whatever was decided, the result must be within bounds.
         for (id, pool) in at.after.pools() {
@@ -267,7 +276,7 @@ mod tests {
     fn is_right(state: &State, commands: &[Command], now: u64) -> bool {
         let context =
             PassContext { silent: &BTreeSet::new(), now: Millis(now), reserve_after: Millis::NEVER };
-        judge(commands, state, &context).is_empty()
+        judge(commands, state, &context, state.wall()).is_empty()
     }
 
     #[test]

@@ -10,6 +10,7 @@ use std::collections::{BTreeMap, BTreeSet};
 use tidegate_scheduler::State;
 use tidegate_scheduler::command::{ClientCommand, Command, QuotaKey};
 use tidegate_scheduler::ids::{NodeId, PoolId};
+use tidegate_scheduler::state::machines::MACHINES_REGION;
 use tidegate_scheduler::state::pools::Pool;
 use tidegate_scheduler::state::quota::{Account, Budget};
 use tidegate_scheduler::time::WallMicros;
@@ -101,7 +102,8 @@ fn check_grants(before: &State, after: &State, broken: &mut Vec<String>) {
         return;
     }
     let mut ledger = NaiveQuota::of(after, |id| !new.contains(&id));
-    for id in new {
+    // Machines join whatever an allowance of an earlier version says.
+    for id in new.into_iter().filter(|id| !after.is_own_machine(*id)) {
         let Some(pool) = after.node(id).and_then(|node| after.pool(node.pool)) else { continue };
         let available = ledger.available(&pool.settings);
         if available < i64::from(pool.settings.size.capacity.vcpu) {
@@ -115,7 +117,10 @@ fn check_grants(before: &State, after: &State, broken: &mut Vec<String>) {
     }
     let used_before = usage(before);
     for (key, used) in usage(after) {
-        let allowance = after.quota().allowance(&key).filter(|_| key.workspace.is_none());
+        let allowance = after
+            .quota()
+            .allowance(&key)
+            .filter(|_| key.workspace.is_none() && key.region != MACHINES_REGION);
         let more = used_before.get(&key).is_none_or(|was| *was < used);
         if let Some(max) =
             allowance.and_then(|allowance| Some(allowance.nominal + allowance.borrowing_limit?))

@@ -2,6 +2,7 @@
 //! plain walks over runs and nodes.
 
 use crate::naive::runs;
+use crate::naive::shares::NaiveLane;
 use std::collections::{BTreeMap, BTreeSet};
 use tidegate_scheduler::demand::Demand;
 use tidegate_scheduler::ids::{NodeId, PoolId, RunId};
@@ -35,8 +36,8 @@ pub(crate) fn compare(core: &Core, problems: &mut Vec<String>) {
 /// The contents of an index for one pool.
 #[derive(Debug, Default, PartialEq)]
 struct PoolIndexView {
-    /// Runs that may start, by team and demand, in their order and with the number of elements.
-    waiting: BTreeMap<(String, Demand), Vec<(RunId, u32)>>,
+    /// Runs that may start, by team, user and demand, in their order and with the number of elements.
+    waiting: BTreeMap<(String, String, Demand), Vec<(RunId, u32)>>,
     ready: BTreeSet<(Resources, NodeId)>,
     idle: BTreeSet<(Millis, NodeId)>,
     coming: BTreeSet<(Millis, NodeId)>,
@@ -46,9 +47,19 @@ struct PoolIndexView {
 
 fn by_index(index: &Index, pool: PoolId) -> PoolIndexView {
     let mut seen = PoolIndexView::default();
-    for (team, need, shape) in index.queue(pool).into_iter().flat_map(|queue| queue.shapes()) {
-        let runs = shape.runs().map(|(rank, waiting)| (rank.run(), waiting));
-        seen.waiting.insert((team.to_owned(), *need), runs.collect());
+    // One user can have several lanes.
+    let mut ranked: BTreeMap<_, Vec<_>> = BTreeMap::new();
+    for lane in index.queue(pool).into_iter().flat_map(|queue| queue.lanes()) {
+        for (demand, shape) in lane.shapes() {
+            ranked
+                .entry((lane.team().to_owned(), lane.user().to_owned(), *demand))
+                .or_default()
+                .extend(shape.runs());
+        }
+    }
+    for (key, mut runs) in ranked {
+        runs.sort_unstable();
+        seen.waiting.insert(key, runs.into_iter().map(|(rank, waiting)| (rank.run(), waiting)).collect());
     }
     if let Some(nodes) = index.pool_nodes(pool) {
         seen.ready = nodes.free().collect();
@@ -69,8 +80,11 @@ fn by_walk(state: &State, pool: PoolId) -> PoolIndexView {
     for (id, run) in runs {
         let startable = runs::startable(run);
         if startable > 0 {
-            let team = run.terms.as_ref().and_then(|extras| extras.team.as_deref()).unwrap_or_default();
-            seen.waiting.entry((team.to_owned(), run.demand())).or_default().push((id, startable));
+            let NaiveLane { team, user, .. } = NaiveLane::of(state, id, run);
+            seen.waiting
+                .entry((team.to_owned(), user.to_owned(), run.demand()))
+                .or_default()
+                .push((id, startable));
         }
     }
     for (id, node) in state.nodes().filter(|(_, node)| node.pool == pool) {

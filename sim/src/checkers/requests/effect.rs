@@ -3,7 +3,7 @@
 
 use super::difference::{Difference, Judged, RequestEffect};
 use super::lookup::{find, find_pool, prerequisites, selected_elements};
-use super::{cascade, control, machines, reasons, serverless};
+use super::{cascade, control, machines, reasons, serverless, sharing};
 use crate::naive;
 use crate::naive::runs::is_gang;
 use std::collections::BTreeSet;
@@ -47,6 +47,12 @@ pub(super) fn judge(command: &ClientCommand, before: &State, after: &State) -> J
         Cmd::ApplyMachinePool(settings) => machines::check_pool_apply(settings, &differs, before, after),
         Cmd::JoinMachine(joining) => machines::check_join(joining, &differs, before, after),
         Cmd::AddJoinToken { .. } => differs.no_more_than(&Difference::default()).map(|()| RequestEffect::Set),
+        Cmd::ChangeUser(_) | Cmd::SetRunQuota(_) | Cmd::ChangeTeam(_) => {
+            sharing::judge(command, &differs, before, after)
+        }
+        Cmd::SetQuota { .. } if sharing::find_run_allowance(command, before).is_some() => {
+            sharing::judge(command, &differs, before, after)
+        }
         Cmd::SetQuota { key, allowance } => set_quota(key, *allowance, &differs, after),
         Cmd::SetWorkspace { workspace, limits } => set_workspace(workspace, *limits, &differs, after),
         Cmd::Keep { workspace, run, until } => check_keep(workspace, run, *until, &differs, before, after),
@@ -76,12 +82,9 @@ pub(super) fn judge(command: &ClientCommand, before: &State, after: &State) -> J
         | Cmd::JoinController { .. }
         | Cmd::RevokeMachine { .. }
         | Cmd::MachineStopped { .. }
-        | Cmd::ChangeUser(_)
         | Cmd::Act(_)
         | Cmd::TakeOver
         | Cmd::SetDrain(_)
-        | Cmd::SetRunQuota(_)
-        | Cmd::ChangeTeam(_)
         | Cmd::SetPoolOrigin { .. }
         | Cmd::SetStallRules { .. }
         | Cmd::SetPoolOptions { .. }

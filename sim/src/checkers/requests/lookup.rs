@@ -1,5 +1,6 @@
 //! Finding runs, pools and elements that a request names, by plain walks over the state.
 
+use super::serverless::is_for_runs;
 use crate::naive::runs::is_gang;
 use std::collections::BTreeSet;
 use tidegate_scheduler::State;
@@ -20,6 +21,18 @@ pub(super) fn find_pool<'a>(state: &'a State, workspace: &str, name: &str) -> Op
     let means =
         |pool: &Pool| pool.settings.workspace == workspace && pool.settings.name.eq_ignore_ascii_case(name);
     state.pools().find(|(_, pool)| means(pool))
+}
+
+/// Finds the pool that a run names. One that names none goes to the pool `default`, or else to the first one.
+pub(super) fn find_submitted_pool<'a>(submit: &Submit, state: &'a State) -> Option<(PoolId, &'a Pool)> {
+    if let Some(name) = &submit.pool {
+        return find_pool(state, &submit.workspace, name);
+    }
+    let is_open = |pool: &Pool| {
+        pool.settings.workspace == submit.workspace && !pool.deleting && !is_for_runs(&pool.settings.name)
+    };
+    let open = state.pools().filter(|(_, pool)| is_open(pool));
+    open.min_by_key(|(_, pool)| !pool.settings.name.eq_ignore_ascii_case("default"))
 }
 
 /// The elements that a selector means; for a gang, always all.

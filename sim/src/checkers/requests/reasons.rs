@@ -1,7 +1,7 @@
 //! Whether a request may be refused: looks for a valid reason by plain walks over the state.
 
-use super::lookup::{find, find_pool, fits, prerequisites, selected_elements};
-use super::{cascade, serverless};
+use super::lookup::{find, find_pool, find_submitted_pool, fits, prerequisites, selected_elements};
+use super::{cascade, serverless, sharing};
 use crate::naive::runs::is_gang;
 use tidegate_scheduler::State;
 use tidegate_scheduler::command::{ClientCommand, PoolSettings, QuotaKey, RunSelector, Submit};
@@ -19,14 +19,14 @@ use tidegate_scheduler::state::runs::Run;
 
 /// Returns whether the state gives a reason to refuse the command.
 ///
-/// A machine may lack its token. No machine leaves in a simulation, and there are no users and no renewals of the CA.
+/// A machine may lack its token. No machine leaves in a simulation, and there are no renewals of the CA.
 pub(super) fn may_refuse(command: &ClientCommand, state: &State) -> bool {
     use ClientCommand as Cmd;
     match command {
         Cmd::Submit(submit) => may_refuse_run(submit, state),
         Cmd::SubmitJob(job) => may_refuse_run(&job.submit, state),
         Cmd::Cancel(which) => may_refuse_cancel(which, state),
-        Cmd::Retry(which) => may_refuse_retry(which, state),
+        Cmd::Retry(which) => may_refuse_retry(which, state) || sharing::may_overfill_queue(which, state),
         Cmd::ApplyPool(settings) => may_refuse_pool(settings, state),
         Cmd::DeletePool { workspace, pool, force } => {
             may_refuse_pool_deletion(workspace, pool, *force, state)
@@ -71,6 +71,7 @@ pub(super) fn may_refuse(command: &ClientCommand, state: &State) -> bool {
         | Cmd::DeleteEnvironment { .. } => {
             command.asset().is_some_and(|change| super::assets::may_refuse(&change, state))
         }
+        Cmd::ChangeUser(_) | Cmd::SetRunQuota(_) | Cmd::ChangeTeam(_) => sharing::must_refuse(command, state),
         Cmd::Requested(request) => may_refuse(&request.command, state),
         Cmd::ApplyMachinePool(_)
         | Cmd::AddJoinToken { .. }
@@ -79,12 +80,9 @@ pub(super) fn may_refuse(command: &ClientCommand, state: &State) -> bool {
         | Cmd::JoinController { .. }
         | Cmd::RevokeMachine { .. }
         | Cmd::MachineStopped { .. }
-        | Cmd::ChangeUser(_)
         | Cmd::Act(_)
         | Cmd::TakeOver
         | Cmd::SetDrain(_)
-        | Cmd::SetRunQuota(_)
-        | Cmd::ChangeTeam(_)
         | Cmd::SetPoolOrigin { .. }
         | Cmd::SetStallRules { .. }
         | Cmd::RenewAuthority(_)
@@ -209,18 +207,7 @@ fn may_refuse_run(submit: &Submit, state: &State) -> bool {
         return true;
     }
     let large = submit.body.len() > agreed::BODY_BYTES || submit.count > agreed::ELEMENTS;
-    let relevant =
-        state.pools().map(|(_, pool)| pool).filter(|pool| pool.settings.workspace == submit.workspace);
-    let mut pools = relevant.filter(|pool| match &submit.pool {
-        Some(name) => pool.settings.name.eq_ignore_ascii_case(name),
-        None => !pool.deleting && !serverless::is_for_runs(&pool.settings.name),
-    });
-    // A run that names no pool goes to the pool `default`, or else to the first one.
-    let first = pools.next();
-    let pool = match &submit.pool {
-        Some(_) => first,
-        None => pools.find(|pool| pool.settings.name.eq_ignore_ascii_case("default")).or(first),
-    };
+    let pool = find_submitted_pool(submit, state).map(|(_, pool)| pool);
     let after = prerequisites(submit, state);
     let unmet = after.is_none_or(|after| cascade::is_unmet(state, after.into_iter()));
     large

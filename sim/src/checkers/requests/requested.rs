@@ -11,6 +11,7 @@ use tidegate_scheduler::command::{
 };
 use tidegate_scheduler::ids::RunId;
 use tidegate_scheduler::job::RunSetting;
+use tidegate_scheduler::run_quota::RunQuotaKey;
 use tidegate_scheduler::state::quota::Allowance;
 use tidegate_scheduler::state::runs::Run;
 
@@ -53,6 +54,7 @@ struct RequestedRun {
 pub(super) struct RequestedState {
     runs: BTreeMap<RunId, RequestedRun>,
     allowances: BTreeMap<QuotaKey, Register<Allowance>>,
+    run_allowances: BTreeMap<RunQuotaKey, Register<Allowance>>,
     workspaces: BTreeMap<String, Register<RunLimits>>,
     pools: BTreeMap<PoolName, Register<PoolSettings>>,
     /// Pools that are being deleted.
@@ -101,6 +103,19 @@ impl RequestedState {
 
     pub(super) fn allowance(&mut self, index: u64, key: &QuotaKey, allowance: Option<Allowance>) {
         self.allowances.entry(key.clone()).or_default().set(index, allowance);
+    }
+
+    /// Records an allowance of what runs hold. It replaces one that an earlier version stored among those of VMs.
+    pub(super) fn record_run_allowance(
+        &mut self,
+        index: u64,
+        key: RunQuotaKey,
+        allowance: Option<Allowance>,
+    ) {
+        if let Some(of_vms) = key.to_machines_key() {
+            self.allowance(index, &of_vms, None);
+        }
+        self.run_allowances.entry(key).or_default().set(index, allowance);
     }
 
     pub(super) fn workspace(&mut self, index: u64, name: &str, limits: RunLimits) {
@@ -224,6 +239,12 @@ impl RequestedState {
             let requested = register.at(index).copied();
             if is != requested {
                 broken.push(format!("{key} has the allowance {is:?}, and {requested:?} was requested"));
+            }
+        }
+        for (key, register) in &self.run_allowances {
+            let (is, requested) = (state.run_quota().allowance(key), register.at(index).copied());
+            if is != requested {
+                broken.push(format!("{key} have the allowance {is:?}, and {requested:?} was requested"));
             }
         }
         for key in state.quota().keys().filter(|key| state.quota().allowance(key).is_some()) {

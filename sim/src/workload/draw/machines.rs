@@ -1,4 +1,4 @@
-//! Draws a pool of unequal machines for every fourth simulation, with runs for it and drains with a deadline. They have
+//! Draws a pool of unequal machines for every sixth simulation, with runs for it and drains with a deadline. They have
 //! a generator of their own, so they shift no other draw.
 
 use super::Draw;

@@ -16,7 +16,7 @@ use tidegate_sim_base::{Micros, Random};
 const POOL: &str = "servers";
 const TOKEN: ContentId = ContentId([10; 32]);
 /// The name of a run is this prefix, its duration in seconds, a hyphen and its number.
-const PREFIX: &str = "shared-";
+pub(super) const PREFIX: &str = "shared-";
 const WAVES: u64 = 4;
 const RUNS_PER_WAVE: u64 = 9;
 

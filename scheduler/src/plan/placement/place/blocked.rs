@@ -48,23 +48,23 @@ impl<'q> PoolPlacement<'_, 'q> {
             self.unplaced.first_single.get_or_insert(run);
         }
         let backfill = self.pool.settings.policy.backfill;
-        if self.has_claim(run) && (members > 1 || group.remaining == 1) {
+        if self.has_reservation(run, true) && (members > 1 || group.remaining == 1) {
             // The claim is all that the run needs, so the next run gets the reservation.
             return backfill != Backfill::None;
         }
         self.timeline.takes_reservations(backfill)
+            && !self.has_reservation(run, false)
             && self.reserve(run, &group.demand, is_scattered, &without, plan)
     }
 
-    fn has_claim(&self, run: RunId) -> bool {
-        self.timeline.reservations().iter().any(|reservation| reservation.is_claim && reservation.run == run)
+    fn has_reservation(&self, run: RunId, is_claim: bool) -> bool {
+        self.timeline.reservations().iter().any(|other| other.is_claim == is_claim && other.run == run)
     }
 
     /// Makes the most entitled run of a blocked group a candidate for preemption. It may be behind promoted runs.
     fn add_candidate(&mut self, first: Rank, group: &RunGroup<'q>) {
         let (state, policy) = (self.input.state, &self.pool.settings.policy);
-        let is_guaranteed = self.is_guaranteed(first.run(), &group.demand);
-        let may_preempt = is_guaranteed || policy.preemption != Preemption::None;
+        let may_preempt = self.is_owners_round || policy.preemption != Preemption::None;
         let Some(shape) = group.lane.shape(&group.demand).filter(|_| may_preempt) else { return };
         let has_no_claim = |run: &RunId| state.claim(*run).is_none();
         let found = match policy.backfill {
@@ -74,7 +74,7 @@ impl<'q> PoolPlacement<'_, 'q> {
         let Some(run) = found else { return };
         if let Some(waiting) = state.run(run).filter(|_| group.demand.members <= self.limit.of(state, run)) {
             let (rank, reservations_ahead) =
-                (rank(Stake::Waiting(waiting), is_guaranteed), self.timeline.reservations().len());
+                (rank(Stake::Waiting(waiting), self.is_owners_round), self.timeline.reservations().len());
             self.unplaced.candidates.add(Candidate { run, rank, reservations_ahead });
         }
     }
@@ -111,6 +111,14 @@ impl<'q> PoolPlacement<'_, 'q> {
             }
             return false;
         };
+        if self.constraints().is_some_and(|constraints| !constraints.admits(run, demand.need, &start.nodes)) {
+            // The gang may not have all these places together, so holding them would only keep other runs out. It does
+            // need the places that it may have, while further nodes boot.
+            let nodes = self.nodes.pool(self.id).filter(|nodes| nodes.is_changing());
+            let hosts = nodes.into_iter().flat_map(|nodes| gang::hosts(nodes, &demand.need, without));
+            self.unplaced.kept.extend(hosts.map(|(node, _)| node));
+            return false;
+        }
         self.timeline.reserve(view, run, demand, &start);
         self.openings.clear();
         let nodes: Vec<NodeId> = start.nodes.iter().map(|(node, _)| *node).collect();

@@ -12,7 +12,7 @@ use crate::index::{DemandBounds, DemandClass};
 use crate::plan::pass::Plan;
 use crate::plan::placement::reservation::{ReservationRequest, StartSearch};
 use crate::plan::stopping::ranking::ClaimRank;
-use crate::policy::Topology;
+use crate::policy::{Backfill, Topology};
 use crate::resources::Resources;
 use crate::time::Millis;
 
@@ -69,6 +69,7 @@ impl PoolPlacement<'_, '_> {
         let min = &demands.min;
         let rank = ClaimRank::from_priority(demands.priority_band, self.is_owners_round);
         !self.unplaced.has_blocked
+            || self.pool.settings.policy.backfill == Backfill::None
             || self.unplaced.candidates.accepts(self.pool, rank)
             || (min.members == 1 && self.unplaced.first_single.is_none())
             || self.may_fit(run, min)

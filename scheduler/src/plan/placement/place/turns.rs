@@ -165,7 +165,8 @@ impl<'q> PoolPlacement<'_, 'q> {
         self.count_placed(run, &mut group, count, walk);
         let is_blocked = matches!(result, PlaceResult::Blocked(_));
         if is_blocked && self.list_borrowed_nodes(run, &demand).next().is_some() {
-            // It may still borrow GPUs of another model, in its turn among the borrowers.
+            // It keeps the rights of an owner, and may still borrow elsewhere in its turn among the borrowers.
+            self.record_blocked(rank, &group, plan);
             walk.defer(lane, rank, WaitingPart::Group(group));
             return ControlFlow::Continue(());
         }
@@ -200,6 +201,7 @@ impl<'q> PoolPlacement<'_, 'q> {
             return;
         }
         self.limit.take(run, count);
+        self.unplaced.candidates.remove(run);
         group.count -= u64::from(count / members);
         if members == 1 {
             self.unplaced.count_placed(group.lane, &group.demand, count);

@@ -1,0 +1,83 @@
+//! No start exceeds a limit, a budget, or what other teams lend. The use is counted from the attempts of the committed state,
+//! so the check holds whichever leader planned them.
+//!
+//! A limit may also be lowered between a plan and its entry. That is rare, so plans are applied once more after such a change.
+
+use super::list_planned_starts;
+use crate::checkers::{AppliedEntry, Checker};
+use crate::coverage::{Coverage, Mark};
+use crate::naive::run_quota::{NaiveRunQuota, find_part, group_attempts};
+use tidegate_scheduler::State;
+use tidegate_scheduler::command::{ClientCommand, Command, Entry};
+use tidegate_scheduler::ids::{NodeId, RunId};
+use tidegate_scheduler::run_quota::{QuotaHolder, QuotaUnit, RunQuotaChange, RunQuotaKey};
+use tidegate_scheduler::state::quota::Allowance;
+
+pub(crate) struct RunQuotaIsKept;
+
+/// Describes the first of these starts that quota forbids.
+fn find_excess(
+    at: &AppliedEntry<'_>,
+    starts: &[(RunId, Vec<NodeId>)],
+    coverage: &mut Coverage,
+) -> Option<String> {
+    let state = at.before;
+    let mut quota = NaiveRunQuota::of(state, at.after.moment()).with_lending();
+    for (id, nodes) in starts {
+        let run = state.run(*id)?;
+        let pool = state.pool(run.pool)?;
+        let parts: Vec<_> = nodes.iter().map(|node| find_part(state, pool, run.need, Some(*node))).collect();
+        if let Some(meter) = quota.find_obstacle(*id, pool, &parts) {
+            let (needed, room) = (meter.measure(*id, pool, &parts), meter.count_room_for(*id));
+            return Some(format!(
+                "{id} takes {needed} on {nodes:?}, but {room} are left by {:?}",
+                meter.accounts
+            ));
+        }
+        quota.charge(state, *id, nodes);
+        for meter in quota.meters.iter().filter(|meter| meter.measure(*id, pool, &parts) > 0) {
+            let room = meter.count_room_for(*id);
+            if room == 0 {
+                let is_kept = meter.count_room_beside_owners(state.charged_team(*id)) == Some(0);
+                coverage.mark(if is_kept { Mark::LendingLimitReached } else { Mark::RunQuotaReached });
+            }
+        }
+    }
+    None
+}
+
+/// Applies the plan on a fork in which the owner of a run may start nothing more, and describes any start of that user.
+fn find_unchecked_start(at: &AppliedEntry<'_>, run: RunId) -> Option<String> {
+    let (state, owner) = (at.before, at.before.owner(run));
+    let count = |state: &State| {
+        group_attempts(state).iter().filter(|group| state.owner(group.run) == owner).count() as u64
+    };
+    let workspace = state.workspace_name(state.run(run)?.workspace);
+    let key = RunQuotaKey::new(workspace, QuotaUnit::RunningRuns, QuotaHolder::User(owner.into()));
+    let change = Box::new(RunQuotaChange::new(key.clone(), Some(Allowance::capped(count(state)))));
+    let lowered = Command::Client { key: None, command: ClientCommand::SetRunQuota(change) };
+    let plan = at.commands.iter().filter(|command| matches!(command, Command::Plan(_))).cloned();
+    let mut fork = state.fork();
+    let commands = [lowered].into_iter().chain(plan).collect();
+    fork.apply(at.index, &Entry { now: at.after.now(), wall: at.after.wall(), commands });
+    // No limit can be set for a removed user.
+    (fork.run_quota().allowance(&key).is_some() && count(&fork) > count(state)).then(|| {
+        format!("{owner} would have {} running runs under a limit of {}", count(&fork), count(state))
+    })
+}
+
+impl Checker for RunQuotaIsKept {
+    fn check_entry(&mut self, at: &AppliedEntry<'_>, coverage: &mut Coverage, problems: &mut Vec<String>) {
+        let starts = if at.before.run_quota().is_empty() { Vec::new() } else { list_planned_starts(at) };
+        let Some((first, _)) = starts.first() else { return };
+        if let Some(excess) = find_excess(at, &starts, coverage) {
+            problems.push(format!("run quota is kept: entry {}: {excess}", at.index));
+        }
+        // A sample is enough, since the check in `apply` does not depend on the entry.
+        if at.index.is_multiple_of(8)
+            && let Some(start) = find_unchecked_start(at, *first)
+        {
+            problems.push(format!("run quota is rechecked: entry {}: {start}", at.index));
+        }
+    }
+}

@@ -1,0 +1,165 @@
+//! What keeps the runs of one pool from free capacity: quota on what runs hold, and the CPUs and memory that GPUs need.
+
+use super::capacity::{NodeCounts, count_fitting};
+use super::demand::NaiveDemand;
+use super::run_quota::{NaiveRunQuota, find_part};
+use super::run_rules::{find_share_of_gpu, find_spare, is_without_gpus};
+use std::collections::{BTreeMap, BTreeSet};
+use tidegate_scheduler::State;
+use tidegate_scheduler::ids::{NodeId, PoolId, RunId};
+use tidegate_scheduler::resources::{Need, Resources};
+use tidegate_scheduler::run_quota::QuotaUnit;
+use tidegate_scheduler::state::pools::Pool;
+
+/// Returns whether quota or the needs of GPUs may keep a run of this pool from free capacity.
+pub(crate) fn is_constrained(state: &State, id: PoolId) -> bool {
+    state.pool(id).is_some_and(|pool| state.run_quota().covers(&pool.settings))
+        || find_share_of_gpu(state, id).is_some()
+}
+
+pub(crate) struct NaiveConstraints<'a> {
+    state: &'a State,
+    pool: &'a Pool,
+    pub(crate) quota: NaiveRunQuota<'a>,
+    share_of_gpu: Option<(u32, u64)>,
+    /// Whether quota tells the pool's machines apart by their GPU model.
+    has_models: bool,
+    /// The ready nodes, or none if the pool is not constrained.
+    nodes: Vec<NodeId>,
+    /// What runs without GPUs have been given in this pass.
+    started: Vec<(NodeId, Resources)>,
+}
+
+impl<'a> NaiveConstraints<'a> {
+    pub(crate) fn new(
+        state: &'a State,
+        id: PoolId,
+        pool: &'a Pool,
+        all: &NaiveRunQuota<'a>,
+    ) -> NaiveConstraints<'a> {
+        let quota = NaiveRunQuota { meters: all.list_meters(pool).cloned().collect() };
+        let names_model =
+            quota.meters.iter().any(|meter| matches!(meter.scope.unit, QuotaUnit::GpusOfModel(_)));
+        let share_of_gpu = find_share_of_gpu(state, id);
+        let mut nodes = Vec::new();
+        if share_of_gpu.is_some() || !quota.meters.is_empty() {
+            nodes.extend(
+                state.nodes().filter(|(_, node)| node.pool == id && node.is_ready()).map(|(node, _)| node),
+            );
+        }
+        let has_models = names_model && state.machines().has_pool(id);
+        NaiveConstraints { state, pool, quota, share_of_gpu, has_models, nodes, started: Vec::new() }
+    }
+
+    pub(crate) fn has_owners(&self) -> bool {
+        self.quota.meters.iter().any(|meter| meter.has_owners())
+    }
+
+    /// Returns whether the quota that a need takes depends on the node.
+    pub(crate) fn depends_on_node(&self, need: Need) -> bool {
+        !self.quota.meters.is_empty()
+            && (self.has_models || (need == Need::WholeNode && self.pool.is_unequal()))
+    }
+
+    /// Lists the ready nodes that are large enough for a need.
+    pub(crate) fn list_suitable(&self, need: Need) -> impl Iterator<Item = NodeId> {
+        let fits = move |node: &NodeId| {
+            self.state.node(*node).is_some_and(|node| count_fitting(node.capacity(self.pool), &need) > 0)
+        };
+        self.nodes.iter().copied().filter(fits)
+    }
+
+    /// Returns whether quota forbids a run on all nodes, so that the planner takes no notice of it.
+    pub(crate) fn is_limited(&self, run: RunId, demand: &NaiveDemand) -> bool {
+        if self.quota.forbids(self.state, run, self.pool) {
+            return true;
+        }
+        let mut kinds = BTreeMap::new();
+        for node in self.list_suitable(demand.need).filter(|_| self.depends_on_node(demand.need)) {
+            let part = find_part(self.state, self.pool, demand.need, Some(node));
+            let kind = (self.state.node(node).map(|node| node.size), self.state.gpu_model(node));
+            kinds.insert(kind, self.quota.count_members_allowed(run, self.pool, part));
+        }
+        kinds.into_values().reduce(u64::saturating_add).is_some_and(|allowed| allowed < demand.members.into())
+    }
+
+    /// Returns whether a run stays within its team's guarantee on some node.
+    pub(crate) fn is_guaranteed(&self, run: RunId, need: Need) -> bool {
+        if !self.depends_on_node(need) {
+            return self.quota.is_guaranteed(self.state, run, None);
+        }
+        self.list_suitable(need).any(|node| self.quota.is_guaranteed(self.state, run, Some(node)))
+    }
+
+    /// Lists the suitable nodes on which a run would borrow.
+    pub(crate) fn list_borrowed(&self, run: RunId, need: Need) -> impl Iterator<Item = NodeId> {
+        self.list_suitable(need).filter(move |node| !self.quota.is_guaranteed(self.state, run, Some(*node)))
+    }
+
+    /// Returns the nodes on which not even one element of a run may start.
+    pub(crate) fn find_forbidden(&self, run: RunId, need: Need) -> BTreeSet<NodeId> {
+        self.nodes.iter().copied().filter(|node| !self.admits(run, need, &[*node])).collect()
+    }
+
+    /// Returns whether a run may start one element on each of these nodes, which may repeat.
+    pub(crate) fn admits(&self, run: RunId, need: Need, nodes: &[NodeId]) -> bool {
+        let count = |node: &NodeId| nodes.iter().filter(|other| *other == node).count() as u32;
+        let parts: Vec<_> =
+            nodes.iter().map(|node| find_part(self.state, self.pool, need, Some(*node))).collect();
+        nodes.iter().all(|node| count(node) <= self.count_spare_fits(Some(*node), need))
+            && (nodes.is_empty() || self.quota.find_obstacle(run, self.pool, &parts).is_none())
+    }
+
+    /// Returns how many elements fit in what the GPUs of a node leave. `None` stands for a new node.
+    pub(crate) fn count_spare_fits(&self, id: Option<NodeId>, need: Need) -> u32 {
+        let size = id
+            .and_then(|id| self.state.node(id))
+            .map_or(self.pool.capacity(), |node| node.capacity(self.pool));
+        let Some(share) = self.share_of_gpu.filter(|_| is_without_gpus(&need) && size.gpu_milli > 0) else {
+            return u32::MAX;
+        };
+        let running = self.state.attempts().map(|(_, attempt)| (attempt.node, attempt.resources));
+        let mut spare = find_spare(size, share);
+        for (node, held) in running.chain(self.started.iter().copied()) {
+            if Some(node) == id && held.gpu_milli == 0 {
+                spare.vcpu = spare.vcpu.saturating_sub(held.vcpu);
+                spare.memory_mib = spare.memory_mib.saturating_sub(held.memory_mib);
+            }
+        }
+        count_fitting(&spare, &need)
+    }
+
+    /// Lowers the number of places on each node to what its GPUs leave.
+    pub(crate) fn limit_to_spare(&self, need: Need, mut places: NodeCounts) -> NodeCounts {
+        places.retain(|node, count| {
+            *count = self.count_spare_fits(Some(*node), need).min(*count);
+            *count > 0
+        });
+        places
+    }
+
+    /// Returns whether the quota of GPU models lets a gang take enough of these places.
+    pub(crate) fn allows_enough(&self, run: RunId, demand: &NaiveDemand, places: &NodeCounts) -> bool {
+        if !self.depends_on_node(demand.need) {
+            return true;
+        }
+        let mut taken = Vec::new();
+        for (node, count) in places {
+            for _ in 0..demand.members.min(*count) {
+                taken.push(*node);
+                if !self.admits(run, demand.need, &taken) {
+                    taken.pop();
+                }
+            }
+        }
+        taken.len() >= demand.members as usize
+    }
+
+    /// Counts one element of a run, or one gang, that starts on these nodes.
+    pub(crate) fn charge(&mut self, run: RunId, need: Need, nodes: &[NodeId]) {
+        self.quota.charge(self.state, run, nodes);
+        if let Need::Part(part) = need {
+            self.started.extend(nodes.iter().map(|node| (*node, part)));
+        }
+    }
+}

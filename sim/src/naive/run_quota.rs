@@ -1,0 +1,413 @@
+//! Quota on what runs hold, recalculated from all attempts. Only the allowances, and what was spent of budgets, come from the
+//! state's ledger; checkers of their own judge those.
+
+use super::demand::NaiveDemand;
+use super::runs::{count_elements, is_gang, startable};
+use std::collections::BTreeMap;
+use tidegate_scheduler::State;
+use tidegate_scheduler::command::PoolSettings;
+use tidegate_scheduler::ids::{Fence, NodeId, RunId};
+use tidegate_scheduler::machine::GPU_LABEL;
+use tidegate_scheduler::resources::{Need, Resources};
+use tidegate_scheduler::run_quota::{PoolSelector, QuotaHolder, QuotaScope, QuotaUnit};
+use tidegate_scheduler::state::machines::MACHINES_REGION;
+use tidegate_scheduler::state::pools::Pool;
+use tidegate_scheduler::state::quota::{Allowance, Now};
+use tidegate_scheduler::state::run_quota::RunQuotaAccount;
+
+const HOUR: u64 = 3_600_000;
+
+/// What one element holds, and on which node if that is known.
+pub(crate) type HeldPart = (Resources, Option<NodeId>);
+
+/// Returns what an element holds on a node. Without a node, returns the least that it holds in the pool.
+pub(crate) fn find_part(state: &State, pool: &Pool, need: Need, node: Option<NodeId>) -> HeldPart {
+    let anywhere = if pool.is_unequal() { Resources::default() } else { *pool.capacity() };
+    (need.on(node.and_then(|node| state.node(node)).map_or(&anywhere, |node| node.capacity(pool))), node)
+}
+
+/// Repeats each node as often as it gets members.
+pub(crate) fn list_member_nodes(counts: &[(NodeId, u32)]) -> Vec<NodeId> {
+    counts.iter().flat_map(|(node, members)| std::iter::repeat_n(*node, *members as usize)).collect()
+}
+
+/// Attempts that start and stop together: a single one, or the members of a gang.
+pub(crate) struct AttemptGroup<'a> {
+    pub(crate) run: RunId,
+    pub(crate) pool: &'a Pool,
+    pub(crate) fences: Vec<Fence>,
+    pub(crate) parts: Vec<HeldPart>,
+    pub(crate) is_protected: bool,
+    pub(crate) is_stopping: bool,
+}
+
+pub(crate) fn group_attempts(state: &State) -> Vec<AttemptGroup<'_>> {
+    let mut groups = BTreeMap::new();
+    for (fence, attempt) in state.attempts() {
+        let id = attempt.slot.run;
+        let Some((run, pool)) = state.run(id).and_then(|run| Some((run, state.pool(run.pool)?))) else {
+            continue;
+        };
+        let group = groups.entry((id, (!is_gang(run)).then_some(fence))).or_insert_with(|| AttemptGroup {
+            run: id,
+            pool,
+            fences: Vec::new(),
+            parts: Vec::new(),
+            is_protected: run.terms.as_ref().is_some_and(|terms| terms.protected),
+            is_stopping: false,
+        });
+        group.fences.push(fence);
+        group.parts.push((attempt.resources, Some(attempt.node)));
+        group.is_stopping |= attempt.stopping.is_some();
+    }
+    groups.into_values().collect()
+}
+
+#[derive(Clone, Copy)]
+struct NaiveCharge<'a> {
+    team: &'a str,
+    user: &'a str,
+    amount: u64,
+    /// The run, if the charge is for its claim.
+    claimant: Option<RunId>,
+}
+
+/// The accounts of one scope. GPUs are counted in thousandths.
+#[derive(Clone)]
+pub(crate) struct NaiveMeter<'a> {
+    state: &'a State,
+    pub(crate) scope: QuotaScope,
+    /// The accounts as the state lists them.
+    pub(crate) accounts: Vec<RunQuotaAccount>,
+    charges: Vec<NaiveCharge<'a>>,
+    /// What all nodes in the scope can hold. It is absent where lending is not enforced.
+    capacity: Option<u64>,
+}
+
+impl<'a> NaiveMeter<'a> {
+    pub(crate) fn covers(&self, pool: &PoolSettings) -> bool {
+        let is_selected = match &self.scope.pools {
+            PoolSelector::Named(name) => *name == pool.name.to_lowercase(),
+            PoolSelector::Machines { family, tier } => {
+                (pool.region.as_str(), pool.tier) == (MACHINES_REGION, *tier)
+                    && family.iter().all(|family| *family == pool.size.family)
+            }
+            _ => true,
+        };
+        is_selected && self.scope.workspace.iter().all(|workspace| *workspace == pool.workspace)
+    }
+
+    /// Returns whether a node has the scope's GPU model, if it names one. A simulated VM size is named after its model.
+    fn has_model(&self, pool: &Pool, node: Option<NodeId>) -> bool {
+        let QuotaUnit::GpusOfModel(model) = &self.scope.unit else { return true };
+        let label = node.and_then(|node| self.state.machines().node(node)?.labels.get(GPU_LABEL));
+        let name =
+            if pool.settings.region == MACHINES_REGION { label } else { Some(&pool.settings.size.name) };
+        name.is_some_and(|name| name.to_uppercase().contains(model))
+    }
+
+    /// Returns how much of the scope's resource these parts hold, which is 0 if the scope counts runs.
+    fn measure_resource(&self, pool: &Pool, parts: &[HeldPart]) -> u64 {
+        let measure = |(resources, node): &HeldPart| match self.scope.unit {
+            QuotaUnit::Gpus | QuotaUnit::GpusOfModel(_) if self.has_model(pool, *node) => resources.gpu_milli,
+            QuotaUnit::Vcpus => resources.vcpu,
+            _ => 0,
+        };
+        parts.iter().map(measure).map(u64::from).sum()
+    }
+
+    pub(crate) fn applies_to(&self, pool: &Pool, class: Option<&String>) -> bool {
+        self.covers(&pool.settings) && (self.scope.class.is_none() || self.scope.class.as_ref() == class)
+    }
+
+    fn counts_run(&self, run: RunId, pool: &Pool) -> bool {
+        self.applies_to(pool, self.state.settings(run).and_then(|settings| settings.class.as_ref()))
+    }
+
+    /// Returns what a run counts as when one element of it, or one gang, holds these parts.
+    pub(crate) fn measure(&self, run: RunId, pool: &Pool, parts: &[HeldPart]) -> u64 {
+        match self.scope.unit {
+            _ if !self.counts_run(run, pool) => 0,
+            QuotaUnit::RunningRuns => 1,
+            QuotaUnit::Sessions => {
+                self.state.settings(run).is_some_and(|settings| settings.is_session).into()
+            }
+            _ => self.measure_resource(pool, parts),
+        }
+    }
+
+    pub(crate) fn measure_group(&self, group: &AttemptGroup<'_>) -> u64 {
+        self.measure(group.run, group.pool, &group.parts)
+    }
+
+    fn add(&mut self, run: RunId, amount: u64, claimant: Option<RunId>) {
+        if amount > 0 {
+            let (team, user) = (self.state.charged_team(run), self.state.owner(run));
+            self.charges.push(NaiveCharge { team, user, amount, claimant });
+        }
+    }
+
+    fn add_queued_runs(&mut self) {
+        let state = self.state;
+        for (id, run) in state.runs().iter().filter(|(_, run)| run.ended.is_none()) {
+            if state.pool(run.pool).is_some_and(|pool| self.counts_run(id, pool)) {
+                let (waiting, _) = count_elements(run);
+                self.add(id, if is_gang(run) { waiting.min(1) } else { waiting }.into(), None);
+            }
+        }
+    }
+
+    pub(crate) fn count_held(&self, holder: &QuotaHolder) -> u64 {
+        let is_charged = |charge: &&NaiveCharge<'_>| match holder {
+            QuotaHolder::Everyone => true,
+            QuotaHolder::Team(team) => charge.team == team,
+            QuotaHolder::User(user) => charge.user == user,
+            _ => false,
+        };
+        self.charges.iter().filter(is_charged).map(|charge| charge.amount).sum()
+    }
+
+    pub(crate) fn find_account(&self, holder: &QuotaHolder) -> Option<&RunQuotaAccount> {
+        self.accounts.iter().find(|account| account.key.holder == *holder)
+    }
+
+    fn find_allowance(&self, holder: &QuotaHolder) -> Option<Allowance> {
+        self.find_account(holder)?.allowance
+    }
+
+    /// Lists the allowances that hold for an account, its own first.
+    fn list_allowances(&self, holder: &QuotaHolder) -> impl Iterator<Item = Allowance> {
+        let is_user = matches!(holder, QuotaHolder::User(_));
+        let inherited = self.find_allowance(&QuotaHolder::EachUser).filter(|_| is_user);
+        self.find_allowance(holder).into_iter().chain(inherited)
+    }
+
+    fn find_limit(&self, holder: &QuotaHolder) -> Option<u64> {
+        let limit = self.list_allowances(holder).find_map(|own| Some(own.nominal + own.borrowing_limit?))?;
+        // A limit on all runs that the nodes cannot exceed keeps no run waiting.
+        let is_void = |limit: &u64| {
+            *holder == QuotaHolder::Everyone && self.capacity.is_some_and(|capacity| capacity <= *limit)
+        };
+        Some(limit * self.scope.unit.scale()).filter(|limit| !is_void(limit))
+    }
+
+    pub(crate) fn is_budget_used_up(&self, holder: &QuotaHolder) -> bool {
+        let spent =
+            self.find_account(holder).and_then(|account| account.spending).map_or(0, |spent| spent.used);
+        let budget = self.list_allowances(holder).find_map(|allowance| allowance.budget);
+        budget.is_some_and(|budget| spent >= budget.vcpu_hours * self.scope.unit.scale() * HOUR)
+    }
+
+    pub(crate) fn find_nominal(&self, team: &str) -> u64 {
+        let allowance = self.find_allowance(&QuotaHolder::Team(team.into()));
+        allowance.map_or(0, |allowance| allowance.nominal * self.scope.unit.scale())
+    }
+
+    /// Returns what a team owns and does not hold.
+    fn count_unused(&self, team: &str) -> u64 {
+        self.find_nominal(team).saturating_sub(self.count_held(&QuotaHolder::Team(team.into())))
+    }
+
+    fn list_owners(&self) -> impl Iterator<Item = (&str, Allowance)> {
+        self.accounts.iter().filter_map(|account| match (&account.key.holder, account.allowance?) {
+            (QuotaHolder::Team(team), allowance) if allowance.nominal > 0 => Some((team.as_str(), allowance)),
+            _ => None,
+        })
+    }
+
+    pub(crate) fn has_owners(&self) -> bool {
+        self.list_owners().next().is_some()
+    }
+
+    /// Returns how much more a team may hold beside what other teams keep for themselves, if they keep anything.
+    pub(crate) fn count_room_beside_owners(&self, team: &str) -> Option<u64> {
+        let (capacity, limit) = (self.capacity?, self.find_limit(&QuotaHolder::Everyone));
+        let count_kept = |(owner, allowance): (&str, Allowance)| {
+            let lent = if limit.is_some() { 0 } else { allowance.lending_limit.unwrap_or(allowance.nominal) };
+            self.count_unused(owner).saturating_sub(lent * self.scope.unit.scale())
+        };
+        let kept: u64 = self.list_owners().filter(|(owner, _)| *owner != team).map(count_kept).sum();
+        let shared = limit.unwrap_or(capacity).saturating_sub(self.count_held(&QuotaHolder::Everyone) + kept);
+        (kept > 0).then(|| shared.max(self.count_unused(team)))
+    }
+
+    /// Returns how much more a user may hold for a team.
+    pub(crate) fn count_room(&self, team: &str, user: &str) -> u64 {
+        let holders = [QuotaHolder::Everyone, QuotaHolder::Team(team.into()), QuotaHolder::User(user.into())];
+        let count = |holder: &QuotaHolder| {
+            let limit = if self.is_budget_used_up(holder) { 0 } else { self.find_limit(holder)? };
+            Some(limit.saturating_sub(self.count_held(holder)))
+        };
+        holders.iter().filter_map(count).chain(self.count_room_beside_owners(team)).min().unwrap_or(u64::MAX)
+    }
+
+    pub(crate) fn count_room_for(&self, run: RunId) -> u64 {
+        self.count_room(self.state.charged_team(run), self.state.owner(run))
+    }
+
+    /// Returns what a team holds beyond its guarantee once its stopping attempts have ended.
+    pub(crate) fn count_borrowed(&self, groups: &[AttemptGroup<'_>], team: &str) -> u64 {
+        let own =
+            groups.iter().filter(|group| !group.is_stopping && self.state.charged_team(group.run) == team);
+        own.map(|group| self.measure_group(group)).sum::<u64>().saturating_sub(self.find_nominal(team))
+    }
+
+    /// Ranks the scopes that count the same node. The greatest decides.
+    fn rank(&self) -> (bool, bool, bool, &QuotaScope) {
+        let QuotaScope { unit, pools, .. } = &self.scope;
+        (matches!(unit, QuotaUnit::GpusOfModel(_)), unit.is_gpus(), *pools != PoolSelector::All, &self.scope)
+    }
+
+    fn sum_capacity(&self) -> u64 {
+        let state = self.state;
+        let sum = |(id, pool): (_, &Pool)| {
+            let up = state.nodes().filter(|(_, node)| node.pool == id && node.is_up());
+            let nodes: Vec<Option<NodeId>> = if state.machines().has_pool(id) {
+                up.map(|(node, _)| Some(node)).collect()
+            } else {
+                vec![None; pool.settings.max_instances.max(pool.nodes) as usize]
+            };
+            let parts: Vec<_> =
+                nodes.into_iter().map(|node| find_part(state, pool, Need::WholeNode, node)).collect();
+            self.measure_resource(pool, &parts)
+        };
+        state.pools().filter(|(_, pool)| self.covers(&pool.settings)).map(sum).sum()
+    }
+}
+
+#[derive(Clone, Default)]
+pub(crate) struct NaiveRunQuota<'a> {
+    pub(crate) meters: Vec<NaiveMeter<'a>>,
+}
+
+impl<'a> NaiveRunQuota<'a> {
+    /// Counts the attempts and the waiting runs of a state, with the budgets as they stand at `now`.
+    pub(crate) fn of(state: &'a State, now: Now) -> NaiveRunQuota<'a> {
+        if state.run_quota().is_empty() {
+            return NaiveRunQuota::default();
+        }
+        let (accounts, groups) = (state.run_quota().list_accounts(now), group_attempts(state));
+        let count = |accounts: &[RunQuotaAccount]| {
+            let (scope, accounts) = (accounts[0].key.scope.clone(), accounts.to_vec());
+            let mut meter = NaiveMeter { state, scope, accounts, charges: Vec::new(), capacity: None };
+            groups.iter().for_each(|group| meter.add(group.run, meter.measure_group(group), None));
+            if meter.scope.unit == QuotaUnit::QueuedRuns {
+                meter.add_queued_runs();
+            }
+            meter
+        };
+        NaiveRunQuota {
+            meters: accounts.chunk_by(|one, other| one.key.scope == other.key.scope).map(count).collect(),
+        }
+    }
+
+    /// Also enforces what owners do not lend.
+    pub(crate) fn with_lending(mut self) -> NaiveRunQuota<'a> {
+        for meter in self.meters.iter_mut().filter(|meter| meter.has_owners()) {
+            meter.capacity = Some(meter.sum_capacity());
+        }
+        self
+    }
+
+    /// Returns the quota with which a pass begins: lending is enforced, and claims count as if their runs had started.
+    pub(crate) fn for_pass(state: &'a State, now: Now) -> NaiveRunQuota<'a> {
+        let mut quota = NaiveRunQuota::of(state, now).with_lending();
+        state.claims().for_each(|(run, _)| quota.charge_claim(state, run));
+        quota
+    }
+
+    pub(crate) fn list_meters(&self, pool: &Pool) -> impl Iterator<Item = &NaiveMeter<'a>> {
+        self.meters.iter().filter(|meter| meter.covers(&pool.settings))
+    }
+
+    /// Returns the meter whose owners own a node.
+    pub(crate) fn find_owning(&self, pool: &Pool, node: Option<NodeId>) -> Option<&NaiveMeter<'a>> {
+        let owning = self.list_meters(pool).filter(|meter| meter.has_owners() && meter.has_model(pool, node));
+        owning.max_by_key(|meter| meter.rank())
+    }
+
+    /// Returns the meter whose owners own what an attempt holds.
+    pub(crate) fn find_owning_of(&self, state: &State, fence: Fence) -> Option<&NaiveMeter<'a>> {
+        let attempt = state.attempt(fence)?;
+        let (pool, node) = (state.pool(state.node(attempt.node)?.pool)?, Some(attempt.node));
+        self.find_owning(pool, node)
+            .filter(|meter| meter.measure_resource(pool, &[(attempt.resources, node)]) > 0)
+    }
+
+    /// Returns the weight that the most specific scope gives a team or a user.
+    pub(crate) fn find_weight(&self, pool: &Pool, holder: &QuotaHolder) -> Option<u32> {
+        let weights = self
+            .list_meters(pool)
+            .filter_map(|meter| Some((meter.rank(), meter.find_allowance(holder)?.weight)));
+        weights.filter(|(_, weight)| *weight != 1).max().map(|(_, weight)| weight)
+    }
+
+    /// Returns a meter that forbids one element of a run, or one gang, to take these parts.
+    pub(crate) fn find_obstacle(
+        &self,
+        run: RunId,
+        pool: &Pool,
+        parts: &[HeldPart],
+    ) -> Option<&NaiveMeter<'a>> {
+        self.meters.iter().find(|meter| {
+            let needed = meter.measure(run, pool, parts);
+            needed > 0 && needed > meter.count_room_for(run)
+        })
+    }
+
+    /// Returns whether quota forbids a run to start in a pool, whatever nodes it gets.
+    pub(crate) fn forbids(&self, state: &State, run: RunId, pool: &Pool) -> bool {
+        state.run(run).filter(|_| !self.meters.is_empty()).map(NaiveDemand::of).is_some_and(|demand| {
+            let parts = vec![find_part(state, pool, demand.need, None); demand.members as usize];
+            self.find_obstacle(run, pool, &parts).is_some()
+        })
+    }
+
+    /// Returns how many members of a run the quota of resources allows, if each holds this part.
+    pub(crate) fn count_members_allowed(&self, run: RunId, pool: &Pool, part: HeldPart) -> u64 {
+        let meters = self.meters.iter().filter(|meter| meter.counts_run(run, pool));
+        let counts = meters
+            .filter_map(|meter| meter.count_room_for(run).checked_div(meter.measure_resource(pool, &[part])));
+        counts.min().unwrap_or(u64::MAX)
+    }
+
+    /// Returns whether a run stays within its team's guarantee if all its members are charged as on this node.
+    pub(crate) fn is_guaranteed(&self, state: &State, id: RunId, node: Option<NodeId>) -> bool {
+        let Some((run, pool)) = state.run(id).and_then(|run| Some((run, state.pool(run.pool)?))) else {
+            return false;
+        };
+        self.find_owning(pool, node).is_some_and(|meter| {
+            let each = meter.measure_resource(pool, &[find_part(state, pool, run.need, node)]);
+            let needed = each * u64::from(NaiveDemand::of(run).members);
+            (1..=meter.count_unused(state.charged_team(id))).contains(&needed)
+        })
+    }
+
+    /// Counts one element of a run, or one gang, that starts on these nodes.
+    pub(crate) fn charge(&mut self, state: &State, run: RunId, nodes: &[NodeId]) {
+        self.add(state, run, nodes, None);
+    }
+
+    /// Counts the claim of a run, if it has one for which it still waits.
+    pub(crate) fn charge_claim(&mut self, state: &State, id: RunId) {
+        let claim = state
+            .claim(id)
+            .zip(state.run(id))
+            .filter(|(claim, run)| claim.pool == run.pool && startable(run) > 0);
+        if let Some((claim, _)) = claim {
+            self.add(state, id, &list_member_nodes(&claim.nodes), Some(id));
+        }
+    }
+
+    pub(crate) fn refund_claim(&mut self, run: RunId) {
+        self.meters.iter_mut().for_each(|meter| meter.charges.retain(|charge| charge.claimant != Some(run)));
+    }
+
+    fn add(&mut self, state: &State, id: RunId, nodes: &[NodeId], claimant: Option<RunId>) {
+        let Some((run, pool)) = state.run(id).and_then(|run| Some((run, state.pool(run.pool)?))) else {
+            return;
+        };
+        let parts: Vec<_> = nodes.iter().map(|node| find_part(state, pool, run.need, Some(*node))).collect();
+        self.meters.iter_mut().for_each(|meter| meter.add(id, meter.measure(id, pool, &parts), claimant));
+    }
+}
