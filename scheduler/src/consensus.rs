@@ -9,6 +9,7 @@ mod pending_writes;
 mod raft_entries;
 mod raft_node;
 mod ready;
+mod slow_disk;
 
 pub use durable::{EntryKind, HardState, LogEntry, Members, Persist, SnapshotPoint};
 pub use membership::{MembershipChange, Role};

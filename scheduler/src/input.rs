@@ -125,6 +125,8 @@ pub enum Input {
     Surveyed {
         survey: Box<FileSurvey>,
     },
+    /// The disk seems to hang. An idle leader then proposes an empty entry, and steps down if only others can write it.
+    ProbeDisk,
 }
 
 /// What a provider reports about a node.
@@ -156,4 +158,6 @@ pub enum ProviderEvent {
         /// For how long it has been billed; [`Millis::NEVER`] if since the node was requested.
         ago: Millis,
     },
+    /// The provider has ended the VM because its runs exceeded a limit. They would do the same elsewhere, so they fail.
+    Overused { reason: String },
 }

@@ -168,7 +168,7 @@ pub enum FromWorker {
         /// When this was sent, on the agent's clock. The answer repeats it.
         sent: Millis,
     },
-    /// The health checks of a machine that joined. Sent before each `Attach`, and after each check.
+    /// The health checks of the node. Sent before each `Attach`, and after each check.
     Health {
         /// Why no run can start there; absent if all checks pass.
         problem: Option<String>,

@@ -278,11 +278,23 @@ pub enum Mutant {
     ReserveWholeNodes,
     /// A forecast expects attempts to end after half of their remaining time.
     ForecastEarlyEnds,
+    /// A leader whose disk hangs goes on leading.
+    LeadWithHungDisk,
+    /// A follower responds to heartbeats only after its writes.
+    HoldHeartbeats,
+    /// An election starts again while its votes are being written.
+    HurryElections,
+    /// A leader with a slow disk steps down as early as it did the last time.
+    StepDownInALoop,
+    /// A run that a node has rejected uses up one of its tries.
+    ChargeRejection,
+    /// A node that has rejected a run gets the next one.
+    UseRejectingNode,
 }
 
 impl Mutant {
     /// All mutants, in order of declaration.
-    pub const ALL: [Mutant; 137] = [
+    pub const ALL: [Mutant; 143] = [
         Mutant::DropFence,
         Mutant::AcknowledgeBeforeSync,
         Mutant::SkipRefund,
@@ -420,6 +432,12 @@ impl Mutant {
         Mutant::SkipPoolLimits,
         Mutant::ReserveWholeNodes,
         Mutant::ForecastEarlyEnds,
+        Mutant::LeadWithHungDisk,
+        Mutant::HoldHeartbeats,
+        Mutant::HurryElections,
+        Mutant::StepDownInALoop,
+        Mutant::ChargeRejection,
+        Mutant::UseRejectingNode,
     ];
 }
 

@@ -26,6 +26,8 @@ pub struct NodeMonitor {
     stalls_known: BTreeSet<NodeId>,
     /// Nodes whose latest report to this leader names a stall.
     with_stalls: BTreeSet<NodeId>,
+    /// The failing health checks in the latest reports to this leader.
+    problems: BTreeMap<NodeId, String>,
 }
 
 /// Nodes that reached a timeout.
@@ -92,6 +94,15 @@ impl NodeMonitor {
         self.stalls_known.contains(&node) && !self.silent.contains(&node)
     }
 
+    /// Records a node's report of its health. Returns whether it differs from the previous one.
+    pub(crate) fn record_health(&mut self, node: NodeId, problem: Option<&str>) -> bool {
+        let previous = match problem {
+            Some(problem) => self.problems.insert(node, problem.to_owned()),
+            None => self.problems.remove(&node),
+        };
+        previous.as_deref() != problem
+    }
+
     /// Records the phase of an attempt.
     pub fn set_phase(&mut self, fence: Fence, seen: ObservedPhase) {
         self.attempts.change(fence, |attempt| attempt.phase = Some(seen));
@@ -131,6 +142,7 @@ impl NodeMonitor {
         self.attached.retain(|node| state.node(*node).is_some());
         self.stalls_known.retain(|node| self.last_seen.contains_key(node));
         self.with_stalls.retain(|node| self.last_seen.contains_key(node));
+        self.problems.retain(|node, _| state.node(*node).is_some());
     }
 
     /// Drops the observations of one attempt.

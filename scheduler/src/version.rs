@@ -212,6 +212,27 @@ pub const HOME_POOLS: u32 = 5;
 /// From this version on, what a preemption frees is reserved for the run that it was freed for.
 pub const CLAIMS: u32 = 5;
 
+/// From this version on an attempt also lends its place to the runs below its children, such as the steps of a pipeline.
+pub const LOANS_TO_DESCENDANTS: u32 = 5;
+
+/// From this version on the pages of run history have checksums, and every controller keeps the list of acknowledged losses.
+pub const DAMAGE_REPAIR: u32 = 5;
+
+/// From this version on every controller can read a pool that asks for the fast network of its VMs.
+pub const FAST_NETWORKS: u32 = 5;
+
+/// From this version on the runs of a node fail if its provider has ended it for what they used.
+pub const OVERUSED_NODES: u32 = 5;
+
+/// From this version on every controller can read a datastore that names a KMS key.
+pub const KMS_KEYS: u32 = 5;
+
+/// From this version on every controller can finish a sign-in whose device code is bound by PKCE.
+pub const DEVICE_PKCE: u32 = 5;
+
+/// From this version on the health checks of every node count, also of one that is no machine that joined.
+pub const NODE_HEALTH: u32 = 5;
+
 /// Adds quota on what runs hold, fair share between people, declared teams, and the defaults, limits and classes of pools.
 pub const SHARED_POOLS: u32 = 5;
 

@@ -6,6 +6,7 @@ mod stalls;
 
 pub use stalls::ScriptedStall;
 
+use crate::vm::is_rejection;
 use lease::MachineLease;
 use std::collections::BTreeMap;
 use tidegate_scheduler::command::OnDisconnect;
@@ -146,6 +147,14 @@ impl SimulatedAgent {
             .values()
             .filter(|one| one.phase == Phase::Running && one.frozen.is_none())
             .map(|one| &one.assignment)
+    }
+
+    /// Whether it has rejected an attempt, and no controller has acknowledged that yet.
+    pub(crate) fn has_rejection(&self) -> bool {
+        self.attempts
+            .values()
+            .filter_map(|attempt| attempt.report.as_ref())
+            .any(|report| is_rejection(&report.end))
     }
 
     /// Number of attempts that were started.
@@ -301,7 +310,7 @@ impl SimulatedAgent {
             return Vec::new();
         };
         let next = match (attempt.phase, attempt.stopped) {
-            (Phase::Preparing, false) => {
+            (Phase::Preparing, false) if !is_rejection(&attempt.script.end) => {
                 attempt.started = now;
                 Some((Phase::Running, attempt.script.run))
             }
@@ -327,7 +336,8 @@ impl SimulatedAgent {
         let link = self.current;
         let Some(attempt) = self.attempts.get_mut(&fence) else { return Vec::new() };
         let end = if attempt.stopped { End::Stopped } else { attempt.script.end.clone() };
-        let report = report(fence, end, attempt.started, now);
+        let started = if is_rejection(&end) { Micros(0) } else { attempt.started };
+        let report = report(fence, end, started, now);
         attempt.report = Some(report.clone());
         let send = link.map(|link| AgentAction::Send { link, message: FromWorker::Ended(Box::new(report)) });
         send.into_iter().collect()

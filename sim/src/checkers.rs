@@ -59,6 +59,7 @@ pub(crate) fn all() -> Vec<Box<dyn Checker>> {
         Box::new(runs::no_run_is_lost::NoRunIsLost::default()),
         Box::new(runs::states_follow_the_graph::StatesFollowTheGraph::default()),
         Box::new(runs::one_attempt_is_accepted::OneAttemptIsAccepted::default()),
+        Box::new(pools::rejections_are_free::RejectionsAreFree::default()),
         Box::new(runs::tries_are_counted::TriesAreCounted::default()),
         Box::new(quota::use_is_counted::UseIsCounted),
         Box::new(runs::cancels_are_final::CancelsAreFinal),

@@ -261,6 +261,7 @@ impl Cloud {
     fn describe(&self, now: Micros, id: u64, state: VmState) -> ListedVm {
         let Vm { node, has_joined, .. } = self.vms[&id];
         ListedVm {
+            overuse: None,
             id: id.to_string(),
             node,
             state,

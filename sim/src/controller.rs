@@ -4,6 +4,7 @@ use crate::clock::HostClock;
 use crate::disk::{Disk, DiskDamage};
 use crate::events::ToController;
 use crate::provider::ProviderLoop;
+use crate::world::hung_disks::DiskMotion;
 use std::collections::{BTreeMap, VecDeque};
 use tidegate_scheduler::consensus::{Members, SnapshotPoint};
 use tidegate_scheduler::ids::NodeId;
@@ -51,6 +52,7 @@ pub(crate) struct SimulatedController {
     /// Number of effects until the controller crashes.
     pub(crate) countdown: Option<u32>,
     pub(crate) disk_full: bool,
+    pub(crate) motion: DiskMotion,
     /// The highest machine version that the release supports.
     pub(crate) release: u32,
     /// The core knows that its controller was removed; the driver is about to stop.
@@ -84,6 +86,7 @@ impl SimulatedController {
             saving: VecDeque::new(),
             countdown: None,
             disk_full: false,
+            motion: DiskMotion::Working,
             release: version::NEWEST,
             removed: false,
             replacing: false,
@@ -94,6 +97,10 @@ impl SimulatedController {
 
     pub(crate) fn is_up(&self) -> bool {
         self.status == Status::Up
+    }
+
+    pub(crate) fn can_write(&self) -> bool {
+        self.motion == DiskMotion::Working
     }
 
     /// Whether the process exists, running or paused.

@@ -64,6 +64,7 @@ impl ProviderLoop {
         let pool = |number: u32| RentingPool {
             zones: ZONES.map(str::to_owned).into(),
             boot_timeout: Millis(core.limits().boot_timeout.0 - 5_000 * u64::from(number % 2)),
+            is_one_zone: false,
         };
         let pools: BTreeMap<_, _> = core
             .state()

@@ -1,5 +1,9 @@
 //! A running VM, and the links of its agent to controllers.
 
+mod health;
+
+pub(crate) use health::{VmHealth, is_rejection, make_rejection};
+
 use crate::agent::SimulatedAgent;
 use crate::events::ToVm;
 use std::collections::{BTreeMap, VecDeque};
@@ -16,6 +20,7 @@ pub(crate) struct RunningVm {
     pub(crate) inbox: Vec<ToVm>,
     /// The provider will report the VM as failed right after its next report of an ended attempt.
     pub(crate) condemned: bool,
+    pub(crate) health: VmHealth,
     pub(crate) links: BTreeMap<u64, SimulatedLink>,
 }
 

@@ -6,6 +6,7 @@ mod effects;
 mod fault_effects;
 mod fault_injection;
 mod healing;
+pub(crate) mod hung_disks;
 mod invalid_input;
 mod links;
 mod membership;
@@ -199,6 +200,7 @@ impl SimulatedWorld {
         if (now.0 / 1_000_000).is_multiple_of(3) {
             self.check_possible_work(leader);
         }
+        self.probe_hung_disks();
         self.maintain_membership();
         self.upgrade_now_and_then();
         self.engine.after(Micros::seconds(1), ClusterEvent::Second);
@@ -207,7 +209,9 @@ impl SimulatedWorld {
     /// Under a leader that has led for a while, nothing may be forgotten, whatever fails.
     fn check_possible_work(&mut self, leader: Option<(u64, u32)>) {
         let now = self.now();
-        self.steady = leader.map(|(id, life)| match self.steady {
+        // A leader stays for a while although the disks of its majority hang.
+        let can_write = self.healed || self.controllers.values().all(SimulatedController::can_write);
+        self.steady = leader.filter(|_| can_write).map(|(id, life)| match self.steady {
             Some((known, lived, since)) if (known, lived) == (id, life) => (id, life, since),
             _ => (id, life, now),
         });
@@ -238,6 +242,7 @@ impl SimulatedWorld {
     pub(crate) fn leader(&self) -> Option<u64> {
         let leading =
             self.controllers.iter().filter(|(_, controller)| controller.is_up() && controller.leads());
+        let leading = leading.filter(|(_, controller)| controller.can_write());
         let term = |controller: &SimulatedController| controller.core.as_ref().map_or(0, |core| core.term());
         leading.max_by_key(|(_, controller)| term(controller)).map(|(id, _)| *id)
     }

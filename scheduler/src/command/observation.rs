@@ -111,4 +111,9 @@ pub enum Observation {
         node: NodeId,
         stalls: Vec<StallReport>,
     },
+    /// The provider has ended the VM because its runs exceeded a limit.
+    NodeOverused {
+        node: NodeId,
+        reason: String,
+    },
 }

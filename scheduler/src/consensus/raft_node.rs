@@ -1,4 +1,4 @@
-//! This controller's Raft node. Only this file and `ready.rs` use the library's `RawNode`.
+//! This controller's Raft node. Only this file, `ready.rs` and `slow_disk.rs` use the library's `RawNode`.
 //!
 //! Nothing else touches the node between `ready()` and `advance_append_async()`. Entries go to the log in memory at
 //! once, and the driver writes them to disk. Messages that promise durability leave only after the driver has
@@ -10,6 +10,7 @@ use super::membership::MembershipChange;
 use super::memory_log::MemoryLog;
 use super::peer_message::{self, FIRST_GROUP, PeerMessage, PeerMessageKind};
 use super::pending_writes::PendingBatch;
+use super::slow_disk::WriteTimer;
 use crate::limits::Limits;
 use crate::stored::Unreadable;
 use crate::time::Millis;
@@ -50,7 +51,7 @@ pub enum ConsensusError {
 pub struct Progress {
     /// The last entry that the follower is known to have.
     pub matched: u64,
-    /// Whether the follower was heard lately.
+    /// Whether the follower was heard lately, and is not waiting for its disk.
     pub active: bool,
 }
 
@@ -59,6 +60,7 @@ pub struct Consensus {
     pub(super) node: RawNode<MemoryLog>,
     id: u64,
     pub(super) pending: VecDeque<PendingBatch>,
+    pub(super) timer: WriteTimer,
     ticked: u64,
 }
 
@@ -88,11 +90,12 @@ impl Consensus {
             max_inflight_msgs: 256,
             ..Config::default()
         };
+        let timer = WriteTimer::new(restored.hard_state.term);
         let log = MemoryLog::new(restored.hard_state, point, restored.entries);
         let logger = slog::Logger::root(slog::Discard, slog::o!());
         let node = RawNode::new(&config, log, &logger).map_err(ConsensusError::Start)?;
         let ticked = now.0 / election_timeouts::TICK_MS;
-        let mut member = Consensus { node, id, pending: VecDeque::new(), ticked };
+        let mut member = Consensus { node, id, pending: VecDeque::new(), timer, ticked };
         member.pin_timeout();
         Ok(member)
     }
@@ -113,16 +116,17 @@ impl Consensus {
     /// Advances the Raft library's clock. After a long pause of the process only part of the time counts.
     pub fn tick(&mut self, now: Millis) {
         let due = now.0 / election_timeouts::TICK_MS;
-        let missed = due.saturating_sub(self.ticked);
+        let missed = due.saturating_sub(self.ticked).min(2 * election_timeouts::max_ticks() as u64);
         self.ticked = due.max(self.ticked);
+        self.time_writes(missed);
         if !self.has_peers()
             || self.is_installing()
             || (self.is_sole_voter() && !self.leads() && self.is_writing())
         {
             return;
         }
-        for _ in 0..missed.min(2 * election_timeouts::max_ticks() as u64) {
-            if self.node.tick() {
+        for _ in 0..missed {
+            if !self.delay_election() && self.node.tick() {
                 self.pin_timeout();
             }
         }
@@ -152,7 +156,7 @@ impl Consensus {
 
     /// Whether a write is in progress. A sole voter must not elect itself meanwhile: the Raft library does
     /// not expect that.
-    fn is_writing(&self) -> bool {
+    pub(super) fn is_writing(&self) -> bool {
         self.pending.iter().any(|batch| batch.waits_for_disk)
     }
 
@@ -177,6 +181,7 @@ impl Consensus {
         if foreign || too_soon || message.to != self.id {
             return;
         }
+        self.note_slow_peer(&message);
         // The library refuses responses from removed controllers. They need no answer.
         let _stale = self.node.step(peer_message::to_raft(message));
         self.pin_timeout();
@@ -256,7 +261,8 @@ impl Consensus {
     /// A follower's replication progress; `None` unless this controller leads.
     pub fn progress(&self, id: u64) -> Option<Progress> {
         let progress = self.node.raft.prs().get(id).filter(|_| self.leads())?;
-        Some(Progress { matched: progress.matched, active: progress.recent_active })
+        let active = progress.recent_active && !self.timer.slow_peers.contains(&id);
+        Some(Progress { matched: progress.matched, active })
     }
 
     /// Proposes an entry and returns its index.

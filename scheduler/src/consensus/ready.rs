@@ -49,6 +49,7 @@ impl Consensus {
     /// Records that the write `number` and all before it are durable. Returns what waited for them.
     pub fn persisted(&mut self, number: u64) -> ConsensusOutput {
         let mut output = ConsensusOutput::default();
+        self.note_confirmed_write();
         self.release(number, &mut output);
         output
     }
@@ -74,6 +75,7 @@ impl Consensus {
         if mutants::is(Mutant::MuteFollower) {
             held.clear();
         }
+        output.messages.extend(self.take_heartbeat_responses(ready.number(), &mut held));
         held.extend(self.send_or_hold(prompt, &committed, output));
         self.update_log(&entries, hard_state, snapshot.as_ref(), changes_members);
         let hard_state = hard_state.or_else(|| changes_members.then(|| self.node.store().hard_state()));

@@ -8,4 +8,6 @@ use std::collections::BTreeSet;
 pub(super) struct DiskSpaceReports {
     pub(super) with_space: BTreeSet<u64>,
     pub(super) next_transfer: Millis,
+    /// An entry is due even without a command, to find out whether this disk can write.
+    pub(super) needs_probe: bool,
 }

@@ -51,6 +51,7 @@ impl Core {
                 }
             }
             Input::Surveyed { survey: scan } => self.file_scan = *scan,
+            Input::ProbeDisk => self.disk_space.needs_probe = self.in_flight.is_empty(),
         }
     }
 
@@ -63,7 +64,12 @@ impl Core {
             ProviderEvent::Placed { domain } => Observation::NodePlaced { node, domain },
             ProviderEvent::Refused { scarce, reason } => Observation::NodeRefused { node, scarce, reason },
             ProviderEvent::Evicted { notice } => Observation::NodeEvicted { node, notice },
-            ProviderEvent::Failed { reason } => Observation::NodeFailed { node, reason },
+            ProviderEvent::Overused { reason } if self.state.version() >= version::OVERUSED_NODES => {
+                Observation::NodeOverused { node, reason }
+            }
+            ProviderEvent::Failed { reason } | ProviderEvent::Overused { reason } => {
+                Observation::NodeFailed { node, reason }
+            }
             ProviderEvent::Gone => Observation::NodeGone { node },
         });
     }

@@ -1,20 +1,27 @@
-//! Decides from the reports of a machine that joined whether runs may start there.
+//! Decides from the health reports of a node whether runs may start there.
 
 use super::Core;
 use crate::command::Observation;
 use crate::ids::NodeId;
 use crate::limits::agreed;
 use crate::time::WallMicros;
+use crate::version;
 
 /// How much the clock of a machine may differ from the leader's. Beyond that, builds and comparisons of log times go wrong.
 const CLOCK_MICROS: u64 = 10_000_000;
 
 impl Core {
-    /// `problem` is what the machine has found by itself.
+    /// `problem` is what the node has found by itself.
     pub(crate) fn on_health(&mut self, node: NodeId, problem: Option<String>, clock: WallMicros) {
+        let is_machine = self.state.machines().node(node).is_some();
+        if !is_machine && (self.state.version() < version::NODE_HEALTH || self.state.node(node).is_none()) {
+            return;
+        }
         let problem = problem.map(|problem| problem.chars().take(agreed::REASON).collect());
-        let problem = problem.or_else(|| self.wrong_clock(clock));
-        if self.state.machines().node(node).is_some_and(|machine| machine.problem != problem) {
+        let problem = problem.or_else(|| self.wrong_clock(clock).filter(|_| is_machine));
+        // The previous report may not be applied yet, so agreeing with the state is not enough.
+        let has_changed = self.watch.record_health(node, problem.as_deref());
+        if has_changed || self.state.health_problem(node) != problem.as_deref() {
             self.observe(Observation::MachineChecked { node, problem });
         }
     }

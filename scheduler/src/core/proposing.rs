@@ -83,7 +83,8 @@ impl Core {
         } else {
             commands.extend(self.plan());
         }
-        if commands.is_empty() && !is_clock_step && !self.must_store_time() {
+        let is_probe = std::mem::take(&mut self.disk_space.needs_probe);
+        if commands.is_empty() && !is_clock_step && !is_probe && !self.must_store_time() {
             return false;
         }
         let entry = Entry { now: self.cluster_now(), wall: self.moment.wall, commands };

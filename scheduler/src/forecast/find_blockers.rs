@@ -329,7 +329,9 @@ fn provider_problem(state: &State, id: PoolId, pool: &Pool) -> Option<Blocker> {
 fn unfit_machines<'a>(state: &'a State, nodes: &PoolNodes) -> Vec<(NodeId, &'a str, &'a str)> {
     let all = nodes.unusable().chain(nodes.cordoned().map(|(_, id)| id));
     let unfit = all.filter_map(|id| {
-        let machine = state.machines().node(id)?;
+        let Some(machine) = state.machines().node(id) else {
+            return Some((id, "localhost", state.cordoning_problem(id)?));
+        };
         let why = match &state.node(id)?.phase {
             NodePhase::Unusable { reason } => reason,
             _ => machine.problem.as_ref().filter(|_| machine.drained.is_none())?,

@@ -3,13 +3,12 @@
 //! A server queues a run that exceeds a limit, since an operator may raise it. These functions are for drivers that refuse
 //! such a run instead.
 
-use crate::command::Submit;
+use crate::command::{QuotaKey, Submit};
 use crate::ids::{NodeId, PoolId};
 use crate::refusal::Refusal;
 use crate::resources::{Need, Resources};
 use crate::state::State;
 use crate::state::pools::Pool;
-use crate::state::quota::Account;
 use std::collections::{BTreeMap, BTreeSet};
 use thiserror::Error;
 
@@ -70,16 +69,10 @@ pub fn no_room(
     let need = need.on(size);
     let mut missing = u64::from(members);
     let mut nodes = 0;
-    let mut kept_vcpu = 0;
+    let mut kept_vcpu: BTreeMap<PoolId, u64> = BTreeMap::new();
     for (node, used) in kept {
         let of = state.node(*node)?.pool;
-        let holder = state.pool(of)?;
-        let shares_quota = holder.settings.region == pool.settings.region
-            && holder.settings.tier == pool.settings.tier
-            && holder.settings.size.family == pool.settings.size.family;
-        if shares_quota {
-            kept_vcpu += u64::from(holder.capacity().vcpu);
-        }
+        *kept_vcpu.entry(of).or_default() += u64::from(state.pool(of)?.capacity().vcpu);
         if of == id {
             nodes += 1;
             missing = missing.saturating_sub(size.minus(used)?.times(&need));
@@ -98,8 +91,15 @@ pub fn no_room(
     let account = pool.account();
     let vcpu = nodes * u64::from(size.vcpu);
     let more_vcpu = more * u64::from(size.vcpu);
-    let is_allowed = quota.could_ever(&account, vcpu)
-        && quota.could_ever(&Account { team: None, ..account.clone() }, kept_vcpu + more_vcpu);
+    let kept_in = |key: &QuotaKey| -> u64 {
+        let is_charged =
+            |of: PoolId| state.pool(of).is_some_and(|holder| holder.account().keys().contains(key));
+        kept_vcpu.iter().filter(|(of, _)| is_charged(**of)).map(|(_, vcpu)| *vcpu).sum()
+    };
+    let is_allowed = account.keys().iter().all(|key| {
+        let max = quota.allowance(key).and_then(|allowance| allowance.most());
+        max.is_none_or(|max| max >= kept_in(key) + more_vcpu)
+    });
     // A parent's quota is at least the sum of its teams' quotas, so more may be available than its allowance says.
     let is_short = !is_allowed && quota.available(&account, state.moment()) < more_vcpu as i64;
     is_short.then(|| LackOfRoom::Quota { pool: name.clone(), vcpu })

@@ -2,11 +2,42 @@
 
 pub mod loans;
 
-use crate::ids::{Fence, NodeId, RunId};
+use crate::ids::{Fence, NodeId, RunId, WorkspaceId};
 use crate::plan::admission::no_room;
 use crate::resources::Resources;
 use crate::state::State;
+use crate::state::runs::Run;
 use std::collections::BTreeMap;
+
+/// What some attempts hold for good, while all others are assumed to end.
+#[derive(Default)]
+struct HeldCapacity {
+    nodes: BTreeMap<NodeId, Resources>,
+    running: BTreeMap<WorkspaceId, u32>,
+}
+
+impl HeldCapacity {
+    fn of(state: &State, attempts: impl Iterator<Item = Fence>) -> HeldCapacity {
+        let mut held = HeldCapacity::default();
+        for attempt in attempts.filter_map(|fence| state.attempt(fence)) {
+            let used = held.nodes.entry(attempt.node).or_default();
+            *used = used.plus(&attempt.resources);
+            if let Some(run) = state.run(attempt.slot.run) {
+                *held.running.entry(run.workspace).or_default() += 1;
+            }
+        }
+        held
+    }
+
+    /// Whether the run could start beside it. A limit that is missing here lets waiting attempts hang instead of fail.
+    fn admits(&self, state: &State, run: &Run) -> bool {
+        let running = self.running.get(&run.workspace).copied().unwrap_or(0);
+        let max_running =
+            state.workspace_of(run.workspace).and_then(|workspace| workspace.limits.max_running);
+        max_running.is_none_or(|max| running.saturating_add(run.members()) <= max)
+            && no_room(state, run.pool, run.need, run.members(), &self.nodes).is_none()
+    }
+}
 
 /// The newest deadlocked attempt, which has the least work to lose. An attempt can continue once any run that it waits for
 /// has ended.
@@ -19,21 +50,20 @@ pub fn youngest_stuck(state: &State, waits: impl Iterator<Item = (Fence, RunId)>
     }
     // Each attempt that is not stuck will free its place, which may help further ones.
     loop {
-        let mut kept: BTreeMap<NodeId, Resources> = BTreeMap::new();
-        for attempt in stuck.keys().filter_map(|fence| state.attempt(*fence)) {
-            let used = kept.entry(attempt.node).or_default();
-            *used = used.plus(&attempt.resources);
-        }
+        let held = HeldCapacity::of(state, stuck.keys().copied());
         let mut has_capacity = BTreeMap::new();
         let mut can_end = |id: &RunId| {
             let Some(run) = state.run(*id).filter(|run| run.ended.is_none()) else { return true };
+            let counts = run.elements.counts();
+            // A pipeline between two steps, or a parent whose last child has just ended, goes on by itself.
+            if !run.has_pool() || (counts.waiting == 0 && counts.placed == 0) {
+                return true;
+            }
             let demand = (run.pool, run.need, run.members());
-            let fits = || no_room(state, run.pool, run.need, run.members(), &kept).is_none();
+            let fits = || held.admits(state, run);
             let has_quota = || state.allows_start_after(*id, None, &|fence| !stuck.contains_key(&fence));
             run.elements.placed().any(|(_, fence)| !stuck.contains_key(&fence))
-                || (run.elements.counts().waiting > 0
-                    && *has_capacity.entry(demand).or_insert_with(fits)
-                    && has_quota())
+                || (counts.waiting > 0 && *has_capacity.entry(demand).or_insert_with(fits) && has_quota())
         };
         let free = stuck.iter().filter(|(_, runs)| runs.iter().any(&mut can_end));
         let free: Vec<Fence> = free.map(|(fence, _)| *fence).collect();

@@ -60,6 +60,8 @@ pub struct ListedVm {
     pub address: String,
     /// The time until its eviction, if the listing announces one.
     pub notice: Option<Millis>,
+    /// The cloud's message, if it has ended the VM for exceeding one of its own limits.
+    pub overuse: Option<String>,
 }
 
 /// The state of a VM in its cloud.

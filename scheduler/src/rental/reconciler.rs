@@ -6,6 +6,7 @@ use super::zones::{Market, ZoneHistory, market};
 use crate::command::PoolSettings;
 use crate::ids::{NodeId, PoolId};
 use crate::input::ProviderEvent;
+use crate::limits::agreed;
 use crate::mutants::{self, Mutant};
 use crate::policy::Scarcity;
 use crate::resources::Tier;
@@ -24,6 +25,8 @@ pub struct RentingPool {
     pub zones: Vec<String>,
     /// Time from the request for a node until it must be ready.
     pub boot_timeout: Millis,
+    /// Whether all its VMs must be in one zone, because the network between them does not cross zones.
+    pub is_one_zone: bool,
 }
 
 /// What follows from a step.
@@ -43,6 +46,8 @@ pub struct Reconciler {
     pub(super) nodes: BTreeMap<NodeId, NodeRental>,
     /// By the cloud's id. A VM leaves this table only after the cloud has said that it is gone.
     pub(super) vms: BTreeMap<String, KnownVm>,
+    /// The zone of each pool that must stay in one, while it has VMs or requests. Each step derives it again.
+    home_zones: BTreeMap<PoolId, String>,
     pub(super) listing: Listing,
     pub(super) delete_failure: Option<(String, String)>,
     pub(super) next: Reconciled,
@@ -106,6 +111,7 @@ impl Reconciler {
             zones: ZoneHistory::default(),
             nodes: BTreeMap::new(),
             vms: BTreeMap::new(),
+            home_zones: BTreeMap::new(),
             listing: Listing::default(),
             delete_failure: None,
             next: Reconciled::default(),
@@ -155,6 +161,7 @@ impl Reconciler {
                 by_node.entry(vm.node).or_default().push(vm);
             }
         }
+        self.home_zones = self.find_home_zones(state, pools, &by_node);
         // Nodes are in the order of their requests, so old ones are deleted before new ones use up the calls.
         for (id, node) in nodes() {
             let (Some(settings), Some(pool)) = (state.pool(node.pool), pools.get(&node.pool)) else {
@@ -165,6 +172,36 @@ impl Reconciler {
             self.step_node(now, &NodeVms { id, node, settings: &settings.settings, pool, evicted, vms });
         }
         std::mem::take(&mut self.next)
+    }
+
+    /// Returns the zone of each pool that must stay in one. A node that has joined decides, or else the oldest.
+    fn find_home_zones(
+        &self,
+        state: &State,
+        pools: &BTreeMap<PoolId, RentingPool>,
+        vms: &BTreeMap<NodeId, Vec<ListedVm>>,
+    ) -> BTreeMap<PoolId, String> {
+        let mut homes = BTreeMap::new();
+        for has_joined in [true, false] {
+            for (id, node) in state.nodes() {
+                let stays = if has_joined { node.is_up() && node.phase != EVICTED } else { node.is_coming() };
+                if !stays || !pools.get(&node.pool).is_some_and(|pool| pool.is_one_zone) {
+                    continue;
+                }
+                let rental = self.nodes.get(&id);
+                if rental.is_some_and(|rental| rental.failure.is_some()) {
+                    continue;
+                }
+                let live = vms.get(&id).into_iter().flatten().find(|vm| vm.state == VmState::Live);
+                let pending = rental.filter(|rental| rental.is_in_flight || rental.failing_since.is_some());
+                let requested = pending.and_then(|rental| rental.request.as_ref());
+                let zone = live.map(|vm| &vm.zone).or(requested.map(|((_, _, zone), _)| zone));
+                if let Some(zone) = zone.filter(|zone| !zone.is_empty()) {
+                    homes.entry(node.pool).or_insert_with(|| zone.clone());
+                }
+            }
+        }
+        homes
     }
 
     /// Adopts a node from the previous leader, which may have requested a VM for it without recording that.
@@ -181,6 +218,7 @@ impl Reconciler {
                 zone,
                 address,
                 notice: None,
+                overuse: None,
             };
             let settles = node.requested.after(self.pacing.settle);
             self.vms.insert(vm.id.clone(), KnownVm::new(vm, settles));
@@ -281,17 +319,27 @@ impl Reconciler {
         // Only the same request is safe to repeat.
         let same =
             rental.request.as_ref().filter(|_| rental.failing_since.is_some()).map(|((_, _, zone), _)| zone);
-        let Some(zone) =
-            same.or(self.zones.choose(rented.settings, &rented.pool.zones, rented.evicted, now)).cloned()
-        else {
-            return self.fail(
-                rented.id,
-                self.zones.reason(rented.settings, &rented.pool.zones),
-                Some(Scarcity::Stock),
-            );
+        let home = self.home_zones.get(&rented.node.pool);
+        let zones = home.map_or(&rented.pool.zones[..], std::slice::from_ref);
+        let chosen = if rented.pool.is_one_zone {
+            self.zones.choose_for_whole_pool(rented.settings, zones, rented.evicted, now)
+        } else {
+            self.zones.choose(rented.settings, zones, rented.evicted, now)
+        };
+        let Some(zone) = same.or(chosen).cloned() else {
+            let why = if home.is_some() {
+                "the pool's fast network needs all its VMs in one zone, and "
+            } else {
+                ""
+            };
+            let reason = format!("{why}{}", self.zones.reason(rented.settings, zones));
+            return self.fail(rented.id, reason, Some(Scarcity::Stock));
         };
         let request = Some((market(rented.settings, &zone), now));
-        if self.call(now, CloudCall::Create { node: rented.id, zone }) {
+        if self.call(now, CloudCall::Create { node: rented.id, zone: zone.clone() }) {
+            if rented.pool.is_one_zone {
+                self.home_zones.entry(rented.node.pool).or_insert(zone);
+            }
             let rental = self.rental(rented.id);
             rental.request = request;
             rental.is_in_flight = true;
@@ -318,6 +366,15 @@ impl Reconciler {
             return;
         };
         self.pass_on_notice(rented, vm);
+        // A request of the previous leader may take effect after this one has chosen another zone.
+        if let Some(home) = self.home_zones.get(&rented.node.pool)
+            && !vm.zone.is_empty()
+            && vm.zone != *home
+        {
+            let reason =
+                format!("VM {} is in zone {}, but the pool's fast network is in {home}", vm.id, vm.zone);
+            return self.fail(rented.id, reason, None);
+        }
         let reason = if vm.state != VmState::Live {
             format!("VM {} stopped before it joined", vm.id)
         } else if now.since(rented.node.requested) >= rented.pool.boot_timeout {
@@ -360,7 +417,12 @@ impl Reconciler {
         }
         // A duplicate that has ended may be listed before the VM that joined.
         let ended = joined.filter(|vm| vm.state != VmState::Live && rented.live().all(is_duplicate));
-        if let Some(vm) = ended {
+        if let Some((vm, message)) = ended.and_then(|vm| Some((vm, vm.overuse.as_ref()?))) {
+            let message: String = message.chars().filter(|c| !c.is_control()).take(agreed::REASON).collect();
+            let reason = format!("VM {} was ended for what its runs used: {message}", vm.id);
+            self.rental(rented.id).failure = Some(reason.clone());
+            self.notify(rented.id, ProviderEvent::Overused { reason });
+        } else if let Some(vm) = ended {
             let reason = format!("VM {} was stopped or deleted in its cloud", vm.id);
             match rented.settings.tier {
                 Tier::Dedicated => self.fail(rented.id, reason, None),

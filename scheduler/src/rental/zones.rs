@@ -5,14 +5,18 @@ use crate::resources::Tier;
 use crate::time::Millis;
 use std::collections::BTreeMap;
 
-/// How long a zone stays a pool's last choice after it has evicted a VM.
-const AFTER_EVICTION: Millis = Millis::seconds(3600);
+/// How long a zone stays a pool's last choice after it has evicted a VM, or has had too few.
+const AVOIDED_FOR: Millis = Millis::seconds(3600);
 
 /// A VM size, its tier and a zone. A cloud has stock of each separately.
 pub(super) type Market = (String, Tier, String);
 
 pub(super) fn market(pool: &PoolSettings, zone: &str) -> Market {
     (pool.size.name.clone(), pool.tier, zone.to_owned())
+}
+
+fn find_recent(setback: Option<&Millis>, now: Millis) -> Option<Millis> {
+    setback.copied().filter(|at| now.since(*at) < AVOIDED_FOR)
 }
 
 /// The zones that are out of stock.
@@ -36,10 +40,27 @@ impl ZoneHistory {
         evicted: Option<&BTreeMap<String, Millis>>,
         now: Millis,
     ) -> Option<&'a String> {
-        let is_open =
-            |zone: &&String| self.closed.get(&market(pool, zone)).is_none_or(|(until, _)| *until <= now);
-        let evicted = |zone: &&String| evicted?.get(*zone).filter(|at| now.since(**at) < AFTER_EVICTION);
-        zones.iter().filter(is_open).min_by_key(evicted)
+        let open = zones.iter().filter(|zone| self.is_open(pool, zone, now));
+        open.min_by_key(|zone| find_recent(evicted.and_then(|all| all.get(*zone)), now))
+    }
+
+    /// Like [`ZoneHistory::choose`], for a pool that cannot spill into the next zone. A zone that ran out lately comes last,
+    /// or the pool would return to one that has only part of a gang.
+    pub(super) fn choose_for_whole_pool<'a>(
+        &self,
+        pool: &PoolSettings,
+        zones: &'a [String],
+        evicted: Option<&BTreeMap<String, Millis>>,
+        now: Millis,
+    ) -> Option<&'a String> {
+        zones.iter().filter(|zone| self.is_open(pool, zone, now)).min_by_key(|zone| {
+            let reopened = self.closed.get(&market(pool, zone)).map(|(until, _)| until);
+            (find_recent(reopened, now), find_recent(evicted.and_then(|all| all.get(*zone)), now))
+        })
+    }
+
+    fn is_open(&self, pool: &PoolSettings, zone: &str, now: Millis) -> bool {
+        self.closed.get(&market(pool, zone)).is_none_or(|(until, _)| *until <= now)
     }
 
     /// Why no zone is open.

@@ -9,13 +9,14 @@ use crate::gpus::{Devices, Gpus};
 use crate::ids::{Fence, NodeId, RunId};
 use crate::resources::Resources;
 use crate::sorting::CompactSort;
+use crate::version;
 use serde::{Deserialize, Serialize};
 use std::cmp::Reverse;
 
 /// The terms on which an attempt has started in the place of others.
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
 pub struct Loan {
-    /// The attempt of its parent.
+    /// The attempt of the run above it that waits.
     pub lender: Fence,
     /// The attempts that waited on the node. If one of them ends first, the borrower keeps what it needs of its place.
     pub waiting: Vec<Fence>,
@@ -38,6 +39,12 @@ impl State {
         Some(run.need.on(capacity)).filter(|need| has_labels && capacity.fits(need))
     }
 
+    /// Whether `run` is near enough below `lender` to start in its place.
+    pub(crate) fn may_borrow_from(&self, run: RunId, lender: RunId) -> bool {
+        let levels = if self.version() >= version::LOANS_TO_DESCENDANTS { usize::MAX } else { 1 };
+        self.trees.ancestors(run).take(levels).any(|above| above == lender)
+    }
+
     /// The loan with which one more element of the child can start now.
     pub(crate) fn loan_for(&self, offer: &LoanOffer) -> Option<Loan> {
         let lender = self.attempt(offer.lender).filter(|lender| lender.stopping.is_none())?;
@@ -45,7 +52,9 @@ impl State {
         let node = self.node(lender.node)?;
         // A drain that waits for the lender would never end without its children.
         let is_open = node.is_ready() || (offer.is_last_resort && (node.gives_way() || node.is_cordoned()));
-        if !is_open || self.trees.parent(offer.child) != Some(lender.slot.run) {
+        // An unhealthy node would reject the child again and again.
+        let rejects = self.version() >= version::NODE_HEALTH && self.health_problem(lender.node).is_some();
+        if !is_open || rejects || !self.may_borrow_from(offer.child, lender.slot.run) {
             return None;
         }
         let need = self.need_on(offer.child, lender.node)?;

@@ -38,6 +38,9 @@ pub struct Node {
     /// behind when the leader changes.
     #[serde(default)]
     pub drain_deadline: Option<WallMicros>,
+    /// Why a health check of a local node fails. That of a machine is kept with the machine.
+    #[serde(default)]
+    pub problem: Option<Box<str>>,
 }
 
 /// The phase of a node.
@@ -93,6 +96,7 @@ impl Node {
             incarnation: 0,
             size: None,
             drain_deadline: None,
+            problem: None,
         }
     }
 

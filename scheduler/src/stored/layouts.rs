@@ -88,6 +88,7 @@ layout!(User always { token, roles, created, requests_per_second } then {
 layout!(Node always { pool, phase, since, requested, free, gpus, clears, domain, address, attempts, incarnation } then {
     size if size.is_some(),
     drain_deadline if drain_deadline.is_some(),
+    problem if problem.is_some(),
 });
 
 layout!(RunExtras always {

@@ -2,6 +2,8 @@
 
 mod clocks;
 mod deletions;
+mod one_zone;
+mod overuse;
 
 use crate::manual_cluster::{ManualCluster, pool, run, vcpu};
 use tidegate_scheduler::allowance::Allowance;
@@ -282,6 +284,7 @@ fn the_vm_of_a_previous_node_is_deleted_and_that_of_a_later_leader_is_not() {
         zone: String::new(),
         address: String::new(),
         notice: None,
+        overuse: None,
     };
     reconciler.answer(Millis(0), CloudAnswer::Listed(Ok(vec![vm(1), vm(2)])));
     assert_eq!(step(&mut reconciler), [CloudCall::Delete { vm: "i-1".into() }]);
@@ -292,7 +295,11 @@ fn a_listing_from_before_a_stock_out_does_not_keep_the_node_from_the_next_zone()
     let mut cluster = with_account(SpendingLimits::default());
     apply(&mut cluster, "spot", PRICE, RentalTerms::default()).unwrap();
     submit(&mut cluster, "train", 1, Need::WholeNode);
-    let renting = RentingPool { zones: vec!["a".into(), "b".into()], boot_timeout: Millis::seconds(600) };
+    let renting = RentingPool {
+        zones: vec!["a".into(), "b".into()],
+        boot_timeout: Millis::seconds(600),
+        is_one_zone: false,
+    };
     let pools = [(PoolId(1), renting)].into();
     let node = NodeId(1);
     let later = Millis::seconds(5);
@@ -313,6 +320,7 @@ fn a_listing_from_before_a_stock_out_does_not_keep_the_node_from_the_next_zone()
         zone: "a".into(),
         address: String::new(),
         notice: None,
+        overuse: None,
     };
     reconciler.answer(later, CloudAnswer::Listed(Ok(vec![failed])));
     let next = step(&mut reconciler, later);
@@ -324,7 +332,8 @@ fn a_denial_of_a_new_vm_counts_for_nothing_even_if_it_arrives_after_a_listing() 
     let mut cluster = with_account(SpendingLimits::default());
     apply(&mut cluster, "spot", PRICE, RentalTerms::default()).unwrap();
     submit(&mut cluster, "train", 1, Need::WholeNode);
-    let renting = RentingPool { zones: vec!["a".into()], boot_timeout: Millis::seconds(600) };
+    let renting =
+        RentingPool { zones: vec!["a".into()], boot_timeout: Millis::seconds(600), is_one_zone: false };
     let pools = [(PoolId(1), renting)].into();
     let node = NodeId(1);
     let poll = Millis::seconds(5);
@@ -339,6 +348,7 @@ fn a_denial_of_a_new_vm_counts_for_nothing_even_if_it_arrives_after_a_listing() 
         zone: "a".into(),
         address: String::new(),
         notice: None,
+        overuse: None,
     };
     reconciler.answer(Millis(0), CloudAnswer::Created { node, result: Ok(vm.clone()) });
     let delete = ClientCommand::DeletePool { workspace: "default".into(), pool: "spot".into(), force: true };

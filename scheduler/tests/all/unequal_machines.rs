@@ -1,5 +1,6 @@
 //! Pools in which each machine is one node with what it has; drains with a deadline; starts that a machine refuses.
 
+mod rejections;
 mod shortages;
 
 use crate::manual_cluster::{ManualCluster, run};

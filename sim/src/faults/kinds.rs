@@ -157,6 +157,8 @@ kinds! {
     /// An agent or a provider sends impossible messages: about nodes and attempts that never existed, about
     /// attempts of another node, or with numbers at the limits of their range.
     Poison = "worker.poison", AtMoments, 1;
+    /// A node rejects every run, as with a full disk.
+    Rejects = "worker.rejects", AtMoments, 120;
     /// An agent repeats its reports.
     Repeat = "worker.repeat", AtMoments, 1;
     /// All VMs of a rack disappear, and no new ones start there for a while.
@@ -165,6 +167,8 @@ kinds! {
     ZoneOut = "cloud.zone-out", AtMoments, 120;
     /// A listing of VMs fails, or is empty.
     ListFails = "cloud.list-fails", Always, 0;
+    /// The syncs of a disk do not return.
+    HungDisk = "disk.hangs", AtMoments, 60;
 }
 
 impl std::fmt::Display for FaultKind {

@@ -161,6 +161,7 @@ impl SimulatedWorld {
         let alive = controller.life;
         match what {
             ToController::Wake { life } if life == alive => self.wake(to),
+            ToController::Synced { life } if life == alive && !controller.can_write() => self.hold_sync(to),
             ToController::Synced { life } if life == alive && controller.disk.sync_fails() => {
                 // The writes under way may be whole, torn or lost: a repeated sync would tell nothing.
                 let more = Micros(controller.random.exponential(5_000_000));
@@ -192,7 +193,10 @@ impl SimulatedWorld {
             ToController::SnapshotStream { stream } => self.on_snapshot_received(*stream),
             ToController::LinkUp { node, vm, link } => self.link_up(to, node, vm, link),
             ToController::LinkDown { node, vm, link } => self.link_down(to, node, vm, link),
-            ToController::Worker { node, vm, link, message } => {
+            ToController::Worker { node, vm, link, mut message } => {
+                if let FromWorker::Health { clock, .. } = &mut *message {
+                    *clock = controller.clock.moment(self.engine.now()).wall;
+                }
                 if controller.links.get(&node) == Some(&(vm, link)) {
                     if controller.leads() {
                         self.silence.record_seen(to, node, self.engine.now());

@@ -26,10 +26,10 @@ fn takes_effect_at_once(kind: FaultKind) -> bool {
         Loss | Duplicate | Reorder | SmallQueues | Clog | SwizzleClog | SlowLink => false,
         Partition | OneWay | Isolate | IsolateLeader | HalfOpenClient | Zombie | LoseLeaderLink => false,
         SlowDisk | FullDisk | BitRot | MisdirectedWrite | SyncFails | DiskLost => false,
-        SnapshotTruncated | SnapshotFlipped | SnapshotMissing => false,
+        SnapshotTruncated | SnapshotFlipped | SnapshotMissing | HungDisk => false,
         CrashInside | MixedVersions | Drift | Transfer | Replace => false,
         Evict | EvictPool | FalseNotice | RackOut => true,
-        QuotaError | Throttled | Partial => false,
+        QuotaError | Throttled | Partial | Rejects => false,
         StockOut | ZoneOut | ListFails | Condemned | CreateTimesOut | CreatesTwice | NeverBoots
         | DeleteIgnored | StaleList => false,
     }
@@ -186,6 +186,11 @@ impl SimulatedWorld {
             FaultKind::FullDisk => {
                 self.controllers.get_mut(&id)?.disk_full = true;
                 self.step(id, Input::Storage { pressure: Some("the disk is full".into()) });
+                return Some(format!("controller {id}"));
+            }
+            FaultKind::HungDisk => {
+                let id = self.leader().filter(|_| random.flip()).unwrap_or(id);
+                self.hang_disk(id);
                 return Some(format!("controller {id}"));
             }
             FaultKind::SyncFails => {
@@ -350,6 +355,7 @@ impl SimulatedWorld {
                 self.vms.get_mut(&id)?.paused = true;
                 self.engine.after(fault.span, ClusterEvent::Vm { vm: id, what: ToVm::Resume });
             }
+            FaultKind::Rejects => self.vms.get_mut(&id)?.health.reject_until(now.after(fault.span)),
             FaultKind::Repeat => {
                 let actions = self.vms.get(&id)?.agent.repeat();
                 if actions.is_empty() {
@@ -414,6 +420,7 @@ impl SimulatedWorld {
                 self.controllers.values_mut().for_each(|controller| controller.disk.slow(1))
             }
             FaultKind::FullDisk => self.free_disks(),
+            FaultKind::HungDisk => self.resume_disks(),
             FaultKind::Speed => {
                 let all: Vec<u64> = self.controllers.keys().copied().collect();
                 all.into_iter().for_each(|id| self.set_clock(id, TRUE_RATE));

@@ -57,6 +57,7 @@ impl SimulatedWorld {
         self.healed = true;
         let quorum = self.healed_quorum.clone();
         self.log_line(|| format!("the faults of controllers {quorum:?} end; the others stay as they are"));
+        self.resume_disks();
         self.freeze_others();
         self.heal_network();
         self.cloud.end_faults();
@@ -144,7 +145,7 @@ impl SimulatedWorld {
         self.reference.check_at_rest(&mut self.problems);
     }
 
-    /// Every controller outside of the quorum fails for ever: dead, paused, deaf, mute or cut off. If only
+    /// Every controller outside of the quorum fails for ever: dead, paused, deaf, mute, cut off or without a disk. If only
     /// its links to agents failed, it could lead for ever, which no consensus prevents.
     fn freeze_others(&mut self) {
         let mut random = Random::stream(self.swarm.seed, "others");
@@ -153,11 +154,18 @@ impl SimulatedWorld {
         for id in others {
             let alone = HostSet::from([SimulatedHost::Controller(id)]);
             let all = self.all_hosts();
-            match random.below(5) {
+            match random.below(6) {
                 0 => self.crash(id, "for ever", None),
                 1 => self.pause(id, Micros::seconds(1)),
                 2 => self.network.block(FOR_EVER, Block { from: alone, to: all }),
                 3 => self.network.block(FOR_EVER, Block { from: all, to: alone }),
+                4 => {
+                    // It steps down by its own clock.
+                    let now = self.now();
+                    self.controllers.entry(id).and_modify(|hung| hung.clock.set_rate(now, TRUE_RATE));
+                    self.hang_disk(id);
+                    self.schedule_wakeup(id);
+                }
                 _ => {
                     self.network.block(FOR_EVER, Block { from: alone.clone(), to: all.clone() });
                     self.network.block(FOR_EVER, Block { from: all, to: alone });
@@ -183,6 +191,7 @@ impl SimulatedWorld {
         for id in all {
             let Some(vm) = self.vms.get_mut(&id) else { continue };
             vm.on = true;
+            vm.health.repair();
             let paused = vm.paused;
             let actions: Vec<AgentAction> = vm.agent.shorten(soon);
             if paused {

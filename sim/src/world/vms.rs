@@ -6,10 +6,11 @@ use crate::cloud::CloudEvent;
 use crate::coverage::Mark;
 use crate::events::{ClusterEvent, ToVm};
 use crate::faults::FaultKind;
-use crate::vm::RunningVm;
+use crate::vm::{RunningVm, VmHealth, is_rejection, make_rejection};
 use std::collections::BTreeMap;
 use tidegate_scheduler::ids::NodeId;
-use tidegate_scheduler::message::End;
+use tidegate_scheduler::message::{End, FromWorker};
+use tidegate_scheduler::version::NODE_HEALTH;
 use tidegate_scheduler::{Input, ProviderEvent};
 use tidegate_sim_base::{Micros, Random};
 
@@ -59,6 +60,7 @@ impl SimulatedWorld {
             paused: false,
             inbox: Vec::new(),
             condemned: false,
+            health: VmHealth::default(),
             links: BTreeMap::new(),
         };
         self.vms.insert(id, vm);
@@ -134,6 +136,8 @@ impl SimulatedWorld {
         let seed = self.swarm.seed;
         let mix = &self.swarm.mix;
         let healed = self.healed;
+        // Earlier versions charge the rejections of a local node to its runs.
+        let rejects = vm.health.rejects(now) && self.reference.state().version() >= NODE_HEALTH;
         let mut script = |assignment: &tidegate_scheduler::message::Assignment| {
             let mut script = mix.script(seed, assignment);
             if healed {
@@ -141,6 +145,8 @@ impl SimulatedWorld {
                 script.prepare = script.prepare.min(Micros::millis(10));
                 script.run = script.run.min(Micros::millis(100));
                 script.finalize = script.finalize.min(Micros::millis(10));
+            } else if rejects {
+                script.end = make_rejection();
             } else if Random::stream(seed ^ id.rotate_left(32), "bad VM").chance(BAD_VMS) {
                 script.run = script.run.min(Micros::millis(10));
                 script.end = End::Exited { code: 1 };
@@ -162,11 +168,24 @@ impl SimulatedWorld {
         }
     }
 
+    fn report_health_before(&mut self, id: u64, link: u64, message: &FromWorker) {
+        let now = self.now();
+        let Some(vm) = self.vms.get_mut(&id) else { return };
+        let Some(health) = vm.health.report_before(message, now, vm.agent.has_rejection()) else { return };
+        if matches!(message, FromWorker::Ended(report) if is_rejection(&report.end)) {
+            self.note_fault(FaultKind::Rejects);
+        }
+        self.send_controller(id, link, health);
+    }
+
     /// Carries out the actions of an agent.
     pub(crate) fn act(&mut self, id: u64, actions: Vec<AgentAction>) {
         for action in actions {
             match action {
-                AgentAction::Send { link, message } => self.send_controller(id, link, message),
+                AgentAction::Send { link, message } => {
+                    self.report_health_before(id, link, &message);
+                    self.send_controller(id, link, message);
+                }
                 AgentAction::Wake { at, fence } => {
                     self.engine.at(at, ClusterEvent::Vm { vm: id, what: ToVm::Attempt { fence } });
                 }

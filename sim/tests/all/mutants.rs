@@ -62,3 +62,22 @@ fn the_bugs_of_trees_and_sweeps_are_found() {
 fn the_bugs_of_the_ledger_are_found() {
     assert_found(Mutant::TrustConfirmation, 8, tidegate_sim::simulate_ledger);
 }
+
+#[test]
+fn the_bugs_of_slow_disks_are_found() {
+    assert_found(Mutant::LeadWithHungDisk, 4, tidegate_sim::simulate_slow_disks);
+}
+
+#[test]
+fn the_bugs_of_rejections_are_found() {
+    let has_fault = |seed: &u64| {
+        tidegate_sim::swarm::Swarm::draw(*seed, &Default::default())
+            .kinds
+            .contains(&tidegate_sim::FaultKind::Rejects)
+    };
+    for mutant in [Mutant::ChargeRejection, Mutant::UseRejectingNode] {
+        let mut verdicts = (1..100).filter(has_fault).map(|seed| simulate(seed, &with(mutant)).verdict);
+        let verdict = verdicts.find(|verdict| !verdict.is_kept()).expect("a seed that finds the bug");
+        assert!(verdict.to_string().contains("rejections are free"), "{mutant}: {verdict}");
+    }
+}

@@ -74,3 +74,11 @@ fn the_ledger_and_the_limits_in_money_keep_their_promises() {
     let failed: Vec<_> = verdicts.filter(|(_, verdict)| !verdict.is_kept()).collect();
     assert!(failed.is_empty(), "{failed:?}");
 }
+
+#[test]
+fn slow_disks_keep_their_leader_and_a_hung_one_is_left() {
+    for seed in 0..40 {
+        let verdict = tidegate_sim::simulate_slow_disks(seed);
+        assert!(verdict.is_kept(), "seed {seed}: {verdict}");
+    }
+}

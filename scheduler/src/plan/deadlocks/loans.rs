@@ -1,15 +1,14 @@
 //! Decides what an attempt that waits for its children lends them, and finds the deadlocks that no loan can end.
 
-use super::youngest_stuck;
+use super::{HeldCapacity, youngest_stuck};
 use crate::command::LoanOffer;
 use crate::ids::{Fence, NodeId, RunId};
-use crate::plan::admission::no_room;
 use crate::resources::Resources;
 use crate::state::State;
 use crate::state::runs::Attempt;
 use crate::time::Millis;
 use crate::version;
-use std::collections::{BTreeMap, BTreeSet};
+use std::collections::BTreeSet;
 
 /// A place that has not become free in this time may be held for good, by an endpoint or by a reservation that waits for the
 /// lender.
@@ -21,10 +20,10 @@ pub fn offer(state: &State, lender: Fence, waiting: &BTreeSet<Fence>) -> Option<
         return None;
     }
     let neighbours = state.attempts_on(state.attempt(lender)?.node).map(|(fence, _)| fence);
-    let waits = |fence: &Fence| waiting.contains(fence) && open_children(state, *fence).next().is_some();
+    let waits = |fence: &Fence| waiting.contains(fence) && !find_awaited(state, *fence).is_empty();
     let on_node: Vec<Fence> = neighbours.filter(waits).collect();
     let mut tried = BTreeSet::new();
-    open_children(state, lender).find_map(|child| {
+    find_awaited(state, lender).into_iter().find_map(|child| {
         state.run(child).filter(|run| run.startable() > 0 && tried.insert((run.pool, run.demand())))?;
         let mut offer = LoanOffer { lender, child, waiting: on_node.clone(), is_last_resort: false };
         if state.loan_for(&offer).is_some() {
@@ -35,32 +34,57 @@ pub fn offer(state: &State, lender: Fence, waiting: &BTreeSet<Fence>) -> Option<
     })
 }
 
-/// The children that this attempt must give up, because they need nodes or quota that waiting attempts hold and cannot lend.
+/// The children that this attempt must give up, because they, or the runs below them, need what waiting attempts hold and
+/// cannot lend: nodes, quota, or a share of a limit on running elements.
 pub fn deadlocked_children(state: &State, attempt: Fence, waiting: &BTreeSet<Fence>) -> Vec<RunId> {
     // A run that is held, or exceeds a limit by itself, waits for a person and not for its parent.
-    let could_start = |child: RunId| {
-        state.run(child).is_some_and(|run| {
-            run.startable() > 0
-                && no_room(state, run.pool, run.need, run.members(), &BTreeMap::new()).is_none()
-                && state.allows_start_after(child, None, &|_| true)
-        })
+    let could_start = |id: &RunId| {
+        state.run(*id).is_some_and(|run| run.startable() > 0 && HeldCapacity::default().admits(state, run))
+            && state.allows_start_after(*id, None, &|_| true)
     };
     let cannot_lend = |fence: &Fence| {
-        !open_children(state, *fence).any(|child| could_borrow(state, *fence, child, waiting))
+        !find_awaited(state, *fence).into_iter().any(|child| could_borrow(state, *fence, child, waiting))
     };
-    let children: Vec<RunId> = open_children(state, attempt).filter(|child| could_start(*child)).collect();
-    if children.is_empty() || !cannot_lend(&attempt) {
+    let blocked: Vec<RunId> = find_awaited(state, attempt).into_iter().filter(could_start).collect();
+    if blocked.is_empty() || !cannot_lend(&attempt) {
         return Vec::new();
     }
     let suspects = waiting.iter().copied().filter(cannot_lend);
-    let waits = suspects.flat_map(|fence| open_children(state, fence).map(move |child| (fence, child)));
-    if youngest_stuck(state, waits) == Some(attempt) { children } else { Vec::new() }
+    let waits =
+        suspects.flat_map(|fence| find_awaited(state, fence).into_iter().map(move |child| (fence, child)));
+    if youngest_stuck(state, waits) != Some(attempt) {
+        return Vec::new();
+    }
+    // A sweep would only replace a cancelled trial, so the whole child is given up.
+    let own = state.attempt(attempt).map(|attempt| attempt.slot.run);
+    let child_above = |run: RunId| {
+        std::iter::once(run).chain(state.trees().ancestors(run)).find(|run| state.trees().parent(*run) == own)
+    };
+    let children: BTreeSet<RunId> = blocked.into_iter().filter_map(child_above).collect();
+    children.into_iter().collect()
 }
 
-fn open_children(state: &State, attempt: Fence) -> impl Iterator<Item = RunId> + '_ {
-    let children =
-        state.attempt(attempt).into_iter().flat_map(|attempt| state.trees().children(attempt.slot.run));
-    children.filter(|child| state.run(*child).is_some_and(|run| run.ended.is_none()))
+/// The open runs for which an attempt waits. A child that only waits for its own children without being on a node, such as a
+/// pipeline, cannot lend to them, so they stand in its place.
+fn find_awaited(state: &State, attempt: Fence) -> Vec<RunId> {
+    fn collect(state: &State, parent: RunId, found: &mut Vec<RunId>) {
+        for id in state.trees().children(parent) {
+            let Some(run) = state.run(id).filter(|run| run.ended.is_none()) else { continue };
+            let counts = run.elements.counts();
+            let before = found.len();
+            if !run.has_pool() || (counts.waiting == 0 && counts.placed == 0) {
+                collect(state, id, found);
+            }
+            if found.len() == before {
+                found.push(id);
+            }
+        }
+    }
+    let mut found = Vec::new();
+    if let Some(attempt) = state.attempt(attempt) {
+        collect(state, attempt.slot.run, &mut found);
+    }
+    found
 }
 
 /// Whether a loan could start the child once all attempts on the lender's node wait or have ended.
@@ -74,7 +98,11 @@ fn could_borrow(state: &State, lender: Fence, child: RunId, waiting: &BTreeSet<F
         let is_near = |fence| state.attempt(fence).is_some_and(|attempt| attempt.node == node);
         state.allows_start_after(child, Some(node), &|fence| !waiting.contains(&fence) || is_near(fence))
     };
-    let can_host = |lender: &Attempt| has_gpus(lender.node) == Some(true) && has_quota(lender.node);
+    let can_host = |lender: &Attempt| {
+        state.may_borrow_from(child, lender.slot.run)
+            && has_gpus(lender.node) == Some(true)
+            && has_quota(lender.node)
+    };
     state.version() >= version::LOANS && is_single && state.attempt(lender).is_some_and(can_host)
 }
 

@@ -119,6 +119,9 @@ impl State {
         self.record_node(id, NodeChange::Stays, context);
         self.set_phase(id, NodePhase::Ready, context);
         self.cordon_with_pool(id, context);
+        if self.version >= version::NODE_HEALTH {
+            self.cordon_unhealthy(id, context);
+        }
         Some(())
     }
 

@@ -1,21 +1,37 @@
-//! Applies the health checks of machines that joined. While a check fails, no run starts on the machine's nodes, and runs
-//! that are there go on.
+//! Applies the health checks of nodes. While a check fails, no run starts on the node, and runs that are there go on.
 
 use super::{ApplyContext, State};
 use crate::ids::NodeId;
 use crate::message::Report;
+use crate::mutants::{self, Mutant};
 use crate::state::nodes::{Node, NodePhase};
 use crate::version;
 
 impl State {
-    /// A machine reports whether its health checks pass.
+    /// Why a health check of a node fails.
+    pub fn health_problem(&self, id: NodeId) -> Option<&str> {
+        match self.machines.node(id) {
+            Some(machine) => machine.problem.as_deref(),
+            None => self.node(id)?.problem.as_deref(),
+        }
+    }
+
+    /// The failing health check of a node that is cordoned for it, and not by a client or a quarantine.
+    pub fn cordoning_problem(&self, id: NodeId) -> Option<&str> {
+        let NodePhase::Cordoned { with_pool: false, reason } = &self.node(id)?.phase else { return None };
+        self.health_problem(id).filter(|problem| *problem == reason.as_str())
+    }
+
+    /// A node reports whether its health checks pass.
     pub(super) fn on_machine_checked(
         &mut self,
         id: NodeId,
         problem: Option<&str>,
         context: &mut ApplyContext<'_>,
     ) {
-        let Some(machine) = self.machines.node_mut(id) else { return };
+        let Some(machine) = self.machines.node_mut(id) else {
+            return self.on_local_node_checked(id, problem, context);
+        };
         // A report that was in flight during the revocation must not lift the cordon.
         if machine.is_revoked && self.version >= version::FINAL_REVOCATIONS {
             return;
@@ -42,19 +58,35 @@ impl State {
         }
     }
 
-    /// Whether an attempt has not started because a health check of its machine fails. The agent reports the check first.
+    fn on_local_node_checked(&mut self, id: NodeId, problem: Option<&str>, context: &mut ApplyContext<'_>) {
+        if self.version < version::NODE_HEALTH || self.health_problem(id) == problem {
+            return;
+        }
+        let was_cordoned = self.cordoning_problem(id).is_some();
+        let Some(node) = self.nodes.get_mut(&id) else { return };
+        node.problem = problem.map(Into::into);
+        if was_cordoned {
+            self.end_cordon(id, context);
+            self.cordon_with_pool(id, context);
+        } else {
+            self.cordon_unhealthy(id, context);
+        }
+    }
+
+    /// Whether an attempt has not started because a health check of its node fails. The agent reports the check first.
     pub(super) fn is_refused_start(&self, node: NodeId, report: &Report) -> bool {
         self.version >= version::REFUSED_STARTS
             && report.end.is_system()
             && report.started.0 == 0
-            && self.machines.node(node).is_some_and(|machine| machine.problem.is_some())
+            && self.health_problem(node).is_some()
+            && !mutants::is(Mutant::ChargeRejection)
     }
 
-    /// Lets no run start on a ready node if a health check of its machine fails.
+    /// Lets no run start on a ready node if one of its health checks fails.
     pub(super) fn cordon_unhealthy(&mut self, id: NodeId, context: &mut ApplyContext<'_>) {
-        let is_ready = self.nodes.get(&id).is_some_and(Node::is_ready);
-        let problem = self.machines.node(id).and_then(|machine| machine.problem.clone());
-        if let Some(problem) = problem.filter(|_| is_ready) {
+        let is_ready =
+            self.nodes.get(&id).is_some_and(Node::is_ready) && !mutants::is(Mutant::UseRejectingNode);
+        if let Some(problem) = self.health_problem(id).filter(|_| is_ready).map(str::to_owned) {
             self.cordon(id, false, &problem, context);
         }
     }

@@ -41,6 +41,7 @@ impl State {
             }
             Observation::Checkpointed { fence, content } => self.store_checkpoint(*fence, *content, context),
             Observation::NodeFailed { node, reason } => self.on_node_failed(*node, reason, context),
+            Observation::NodeOverused { node, reason } => self.on_node_overused(*node, reason, context),
             Observation::Outage { span } => self.book_outage(*span),
             Observation::Stalls { node, stalls } => self.on_stalls_reported(*node, stalls, context),
             Observation::NodeLost { node } => self.on_node_lost(*node, context),
@@ -80,6 +81,9 @@ impl State {
                 context.touch(IndexUpdate::Pool(pool));
                 self.record_node(id, NodeChange::Ready, context);
                 self.cordon_with_pool(id, context);
+                if self.version >= version::NODE_HEALTH {
+                    self.cordon_unhealthy(id, context);
+                }
             }
             NodePhase::Ready | NodePhase::Draining { .. } | NodePhase::Cordoned { .. }
                 if node.incarnation != incarnation =>
@@ -134,6 +138,13 @@ impl State {
         self.lose_attempts(id, &format!("its node failed: {reason}"), context);
         self.set_phase(id, NodePhase::Unusable { reason: reason.to_owned() }, context);
         self.record_node(id, NodeChange::Failed { reason: reason.to_owned() }, context);
+    }
+
+    fn on_node_overused(&mut self, id: NodeId, reason: &str, context: &mut ApplyContext<'_>) {
+        for fence in self.fences_on(id) {
+            self.fail_killed_attempt(fence, reason, context);
+        }
+        self.on_node_failed(id, reason, context);
     }
 
     fn on_node_lost(&mut self, id: NodeId, context: &mut ApplyContext<'_>) {

@@ -1,8 +1,9 @@
 //! A parent that waits lends its place to its children.
 
-use crate::manual_cluster::{ManualCluster, limit, pool, run, vcpu};
+use crate::manual_cluster::{ManualCluster, limit, pool, quota, run, vcpu};
 use std::collections::BTreeSet;
-use tidegate_scheduler::command::{ClientCommand, RunLimits, Submit};
+use tidegate_scheduler::allowance::Allowance;
+use tidegate_scheduler::command::{ClientCommand, QuotaKey, RunLimits, Submit};
 use tidegate_scheduler::ids::Fence;
 use tidegate_scheduler::job::Job;
 use tidegate_scheduler::message::End;
@@ -127,4 +128,56 @@ fn a_child_in_another_pool_is_deadlocked_if_its_parent_holds_the_quota() {
     assert_eq!((lend(&mut cluster, &["driver"]), deadlocked(&cluster)), (0, 1));
     cluster.execute(limit(Some(4))).unwrap();
     assert_eq!(deadlocked(&cluster), 0);
+}
+
+/// Whether the child `call` of `driver` is reported as deadlocked while only `driver` waits.
+fn is_call_deadlocked(cluster: &ManualCluster) -> bool {
+    let state = cluster.core.state();
+    let (_, driver) = cluster.attempt_of("driver");
+    let children = loans::deadlocked_children(state, driver, &BTreeSet::from([driver]));
+    children.into_iter().map(|child| state.run(child).unwrap().name.to_string()).eq(["call"])
+}
+
+#[test]
+fn a_child_in_another_pool_is_deadlocked_if_only_waiting_runs_fill_the_limit_of_the_workspace() {
+    let mut cluster = one_node(2, 0);
+    let set_limit = |cluster: &mut ManualCluster, max: u32| {
+        let limits = RunLimits { max_running: Some(max), ..RunLimits::default() };
+        cluster.execute(ClientCommand::SetWorkspace { workspace: "default".into(), limits }).unwrap();
+    };
+    set_limit(&mut cluster, 2);
+    cluster.submit(run("driver", 1, vcpu(1)));
+    cluster.submit(run("busy", 1, vcpu(1)));
+    cluster.apply_pool(pool("other", 2, 0, 1));
+    submit_below(&mut cluster, "driver", Submit { pool: Some("other".into()), ..run("call", 1, vcpu(1)) });
+    assert!(!is_call_deadlocked(&cluster), "the run that does not wait will end");
+    set_limit(&mut cluster, 1);
+    assert!(is_call_deadlocked(&cluster));
+    set_limit(&mut cluster, 0);
+    assert!(!is_call_deadlocked(&cluster), "it waits for an operator, and not for its parent");
+}
+
+#[test]
+fn a_child_of_another_family_is_deadlocked_if_its_parent_holds_the_quota_of_all_families() {
+    let mut cluster = one_node(2, 0);
+    let key = QuotaKey { family: None, ..quota(None) };
+    cluster.execute(ClientCommand::SetQuota { key, allowance: Some(Allowance::limited(2)) }).unwrap();
+    cluster.submit(run("driver", 1, vcpu(1)));
+    let mut other = pool("other", 2, 0, 1);
+    other.size.family = "testF".into();
+    cluster.apply_pool(other);
+    submit_below(&mut cluster, "driver", Submit { pool: Some("other".into()), ..run("call", 1, vcpu(1)) });
+    assert!(is_call_deadlocked(&cluster));
+}
+
+#[test]
+fn runs_below_a_child_that_has_left_its_node_borrow_from_the_run_above() {
+    let mut cluster = one_node(1, 0);
+    cluster.submit(run("driver", 1, vcpu(1)));
+    submit_below(&mut cluster, "driver", run("call", 1, vcpu(1)));
+    assert_eq!(lend(&mut cluster, &["driver"]), 1);
+    submit_below(&mut cluster, "call", run("low", 1, vcpu(1)));
+    complete(&mut cluster, "call");
+    assert!(!is_call_deadlocked(&cluster));
+    assert_eq!(lend(&mut cluster, &["driver"]), 1);
 }

@@ -25,7 +25,9 @@ impl ReleasedVm {
 
     /// Plays a cloud that lists the VM in this state, and answers deletions with `reports_gone`. Returns their number.
     fn play(&mut self, seconds: u64, listed: Option<VmState>, reports_gone: bool) -> usize {
-        let pools = [(PoolId(1), RentingPool { zones: Vec::new(), boot_timeout: Millis::NEVER })].into();
+        let pools =
+            [(PoolId(1), RentingPool { zones: Vec::new(), boot_timeout: Millis::NEVER, is_one_zone: false })]
+                .into();
         let vm = |state| ListedVm {
             id: "i-1".into(),
             node: NodeId(1),
@@ -33,6 +35,7 @@ impl ReleasedVm {
             zone: String::new(),
             address: String::new(),
             notice: None,
+            overuse: None,
         };
         let mut deletions = 0;
         for _ in 0..seconds {

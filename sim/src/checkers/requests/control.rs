@@ -108,7 +108,10 @@ fn deleted_secret(workspace: &str, name: &str, after: &State) -> (Difference, bo
 /// What a drain of a node or its end may change, and whether the node follows it. A machine that is away has only a mark.
 fn check_node_drain(node: NodeId, drains: bool, after: &State) -> (Difference, bool) {
     let is_marked = after.machines().node(node).is_some_and(|machine| machine.drained.is_some());
-    let is_drained = is_marked || after.node(node).is_some_and(Node::is_cordoned);
+    // A node that fails a health check stays cordoned when it is resumed.
+    let is_cordoned =
+        after.node(node).is_some_and(Node::is_cordoned) && after.cordoning_problem(node).is_none();
+    let is_drained = is_marked || is_cordoned;
     (Difference { nodes: [node].into(), ..Difference::default() }, is_drained == drains)
 }
 

@@ -1,9 +1,11 @@
 //! Failures of the program use up the run's retries, and failures of the system the agreed number of tries.
-//! Evictions, preemptions and attempts that are given back use up neither. An element fails exactly when its tries are used up.
+//! Evictions, preemptions, rejections and attempts that are given back use up neither. An element fails exactly when its tries
+//! are used up.
 //! The members of a gang share one count: the first failure counts, and the others restart because of it.
 
 use crate::checkers::{AppliedEntry, Checker};
 use crate::coverage::Coverage;
+use crate::vm::is_rejection;
 use std::collections::{BTreeMap, BTreeSet};
 use tidegate_scheduler::event::{Ending, NodeChange, What};
 use tidegate_scheduler::ids::{Fence, NodeId, RunId, Slot};
@@ -80,8 +82,9 @@ impl TriesAreCounted {
         let run = self.runs.get_mut(&slot.run)?;
         let RunTries { retries, is_gang, restarts, .. } = *run;
         run.restarts = is_gang && others;
-        if for_others || restarts || report.is_some_and(|report| matches!(report.end, End::GivenBack { .. }))
-        {
+        let is_free =
+            |report: &Report| matches!(report.end, End::GivenBack { .. }) || is_rejection(&report.end);
+        if for_others || restarts || report.is_some_and(is_free) {
             return None;
         }
         let counted = self.counted_slot(slot);

@@ -1,0 +1,99 @@
+//! Lists how a pool is divided between teams and people, by the measure that orders its queue.
+
+use super::fork::Fork;
+use crate::command::QueueOrder;
+use crate::ids::PoolId;
+use crate::index::Queue;
+use crate::plan::PoolShares;
+use crate::state::quota::DecayingUse;
+use crate::time::Millis;
+use std::collections::BTreeMap;
+
+/// The part of a pool that a team or a person is entitled to and uses. Each fraction is of the whole pool, from 0 to 1, and
+/// use is measured by the dominant resource.
+#[derive(Clone, Copy, Debug, Default, PartialEq)]
+#[non_exhaustive]
+pub struct ShareFractions {
+    pub weight: u32,
+    /// What the weight gives among those who run or wait now. For an idle one, it is what a first run would give.
+    pub entitled: f64,
+    /// The fraction of what all runs hold now.
+    pub present: f64,
+    /// The fraction of all past use, in which that of a week ago counts half.
+    pub recent: f64,
+}
+
+/// The share of one team in a pool.
+#[derive(Clone, Debug, PartialEq)]
+#[non_exhaustive]
+pub struct TeamFractions {
+    /// The name, which is empty for runs without a team.
+    pub team: String,
+    pub share: ShareFractions,
+    /// The shares of its users, by name. Only a pool with [`QueueOrder::People`] has any.
+    pub people: BTreeMap<String, ShareFractions>,
+}
+
+/// A team or a person that competes with its siblings.
+#[derive(Clone, Copy, Default)]
+struct Contender {
+    history: DecayingUse,
+    is_waiting: bool,
+}
+
+/// Lists the teams that run, wait or have lately run in a pool, ordered by name. The list is empty for an unknown pool.
+pub fn list_shares(fork: &Fork, id: PoolId) -> Vec<TeamFractions> {
+    let Some(pool) = fork.state.pool(id) else { return Vec::new() };
+    let input = fork.plan_input();
+    let shares = PoolShares::new(&input, pool);
+    let mut teams = list_contenders(&pool.teams);
+    let mut people: BTreeMap<&str, _> =
+        pool.people.iter().map(|(team, users)| (&**team, list_contenders(users))).collect();
+    for lane in fork.queues.queue(id).into_iter().flat_map(Queue::lanes) {
+        teams.entry(lane.team()).or_default().is_waiting = true;
+        if pool.settings.order == QueueOrder::People {
+            people.entry(lane.team()).or_default().entry(lane.user()).or_default().is_waiting = true;
+        }
+    }
+    let whole = ShareFractions { weight: 1, entitled: 1.0, present: 1.0, recent: 1.0 };
+    let teams = divide(whole, &teams, &|team| shares.find_team_weight(team), fork.now);
+    let describe = |(team, share): (String, ShareFractions)| {
+        let users = people.remove(team.as_str()).unwrap_or_default();
+        let people = divide(share, &users, &|user| shares.find_user_weight(user), fork.now);
+        TeamFractions { team, share, people }
+    };
+    teams.into_iter().map(describe).collect()
+}
+
+fn list_contenders(histories: &BTreeMap<Box<str>, DecayingUse>) -> BTreeMap<&str, Contender> {
+    histories.iter().map(|(name, &history)| (&**name, Contender { history, is_waiting: false })).collect()
+}
+
+/// Divides the share of a parent between its children.
+fn divide(
+    parent: ShareFractions,
+    children: &BTreeMap<&str, Contender>,
+    find_weight: &dyn Fn(&str) -> u32,
+    now: Millis,
+) -> BTreeMap<String, ShareFractions> {
+    let is_active = |child: &Contender| child.is_waiting || child.history.rate() > 0;
+    let (mut weights, mut present, mut recent) = (0.0, 0.0, 0.0);
+    for (name, child) in children {
+        weights += if is_active(child) { f64::from(find_weight(name)) } else { 0.0 };
+        present += child.history.rate() as f64;
+        recent += child.history.value(now) as f64;
+    }
+    let fraction = |part: f64, whole: f64| if whole > 0.0 { part / whole } else { 0.0 };
+    let describe = |(name, child): (&&str, &Contender)| {
+        let weight = find_weight(name);
+        let weights = weights + if is_active(child) { 0.0 } else { f64::from(weight) };
+        let share = ShareFractions {
+            weight,
+            entitled: parent.entitled * fraction(weight.into(), weights),
+            present: parent.present * fraction(child.history.rate() as f64, present),
+            recent: parent.recent * fraction(child.history.value(now) as f64, recent),
+        };
+        ((*name).to_owned(), share)
+    };
+    children.iter().map(describe).collect()
+}

@@ -1,0 +1,44 @@
+//! VMs that their cloud ends because of what their runs use.
+
+use super::*;
+use tidegate_scheduler::event::What;
+
+/// Ends the VM of a running run, and returns why the run was given up, if it was.
+fn end_vm(overuse: Option<&str>) -> Option<String> {
+    let mut cluster = with_account(SpendingLimits::default());
+    apply(&mut cluster, "spot", PRICE, RentalTerms::default()).unwrap();
+    submit(&mut cluster, "train", 1, Need::WholeNode);
+    report_created(&mut cluster, 1);
+    cluster.boot(NodeId(1));
+    cluster.sync_all();
+    assert_eq!(cluster.running().len(), 1);
+    let pool = RentingPool { zones: Vec::new(), boot_timeout: Millis::NEVER, is_one_zone: false };
+    let pools = [(PoolId(1), pool)].into();
+    let mut reconciler = Reconciler::new(Pacing::every(Millis::seconds(5)));
+    reconciler.step(Millis(0), cluster.core.state(), &pools);
+    let vm = ListedVm {
+        id: "i-1".into(),
+        node: NodeId(1),
+        state: VmState::Stopped,
+        zone: String::new(),
+        address: String::new(),
+        notice: None,
+        overuse: overuse.map(str::to_owned),
+    };
+    reconciler.answer(Millis(0), CloudAnswer::Listed(Ok(vec![vm])));
+    for (node, event) in reconciler.step(Millis(0), cluster.core.state(), &pools).events {
+        provider_reports(&mut cluster, node.0, event);
+    }
+    cluster.check();
+    cluster.events.drain(..).find_map(|event| match event.what {
+        What::Abandoned { reason, .. } => Some(reason),
+        _ => None,
+    })
+}
+
+#[test]
+fn a_run_that_overfills_its_vm_fails_with_the_clouds_message() {
+    assert_eq!(end_vm(None), None);
+    let reason = end_vm(Some("the volume exceeds 1Gi")).unwrap();
+    assert_eq!(reason, "VM i-1 was ended for what its runs used: the volume exceeds 1Gi");
+}
