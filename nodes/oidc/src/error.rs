@@ -22,6 +22,11 @@ pub enum OidcError {
         "the issuer refuses Tidegate's request ({0}); compare `[sign_in]` with the application's registration at the issuer"
     )]
     BadClient(String),
+    /// The issuer objects to a parameter, and not to the client.
+    #[error(
+        "the issuer refuses Tidegate's request ({0}); compare `[sign_in]` with the application's registration at the issuer"
+    )]
+    BadParameter(String),
     #[error(
         "the issuer offers no sign-in with a code; use `tidegate login --with browser`, or a named token"
     )]

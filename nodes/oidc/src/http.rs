@@ -47,6 +47,16 @@ impl IssuerHttp {
         parse(url, &read_body(url, request.call())?)
     }
 
+    /// Requests a page as a browser would. Returns its status, and where it redirects.
+    pub(crate) fn visit(&self, url: &str) -> Result<(u16, Option<String>), OidcError> {
+        let response = self.0.get(url).header("accept", "text/html").call().map_err(|cause| {
+            let page = url.split('?').next().unwrap_or(url);
+            OidcError::Unreachable { url: page.to_owned(), cause: Box::new(cause) }
+        })?;
+        let location = response.headers().get("location").and_then(|value| value.to_str().ok());
+        Ok((response.status().as_u16(), location.map(str::to_owned)))
+    }
+
     pub(crate) fn post<T: DeserializeOwned>(
         &self,
         url: &str,
@@ -93,7 +103,11 @@ impl OauthRefusal {
             | "access_denied"
             | "expired_token"
             | "authorization_declined"
-            | "interaction_required" => OidcError::Denied(reason),
+            | "interaction_required"
+            | "login_required"
+            | "consent_required"
+            | "mfa_required" => OidcError::Denied(reason),
+            "invalid_request" | "invalid_scope" => OidcError::BadParameter(reason),
             _ => OidcError::BadClient(reason),
         }
     }

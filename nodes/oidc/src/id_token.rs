@@ -49,7 +49,7 @@ impl IssuerKeys {
         Err(fault)
     }
 
-    fn signing_keys(&self) -> impl Iterator<Item = Jwk> {
+    pub(crate) fn signing_keys(&self) -> impl Iterator<Item = Jwk> {
         let known = self.keys.iter().filter_map(|key| Jwk::deserialize(key).ok());
         known.filter(|jwk| matches!(jwk.common.public_key_use, None | Some(PublicKeyUse::Signature)))
     }

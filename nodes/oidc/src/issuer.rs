@@ -3,8 +3,9 @@
 use crate::error::{IdTokenFault, OidcError};
 use crate::http::{IssuerHttp, form, is_loopback, is_protected};
 use crate::id_token::IssuerKeys;
-use crate::identity::PersonClaims;
-use crate::settings::SignInSettings;
+use crate::identity::{PersonClaims, choose_name, is_usable_name};
+use crate::renewal;
+use crate::settings::{ClientAuthentication, SignInSettings};
 use data_encoding::{BASE64, BASE64URL_NOPAD, HEXLOWER};
 use ring::digest::{SHA256, digest};
 use serde::de::DeserializeOwned;
@@ -19,7 +20,7 @@ const CACHE_TIME: Duration = Duration::from_mins(5);
 /// A client of the issuer in the controller's configuration.
 pub struct OidcIssuer {
     pub settings: SignInSettings,
-    http: IssuerHttp,
+    pub(crate) http: IssuerHttp,
     cache: Mutex<Option<Arc<IssuerDiscovery>>>,
 }
 
@@ -65,12 +66,20 @@ pub struct DeviceFlow {
 pub struct IssuedTokens {
     access_token: String,
     id_token: Option<String>,
+    /// What [`OidcIssuer::refresh`] takes: the issuer's refresh token, together with the client that it belongs to.
     pub refresh_token: Option<String>,
+    /// The public client that has received them. `None` for the application itself.
+    #[serde(skip)]
+    public_client: Option<String>,
 }
 
 /// 256 random bits, as hexadecimal digits.
 pub fn random_secret() -> String {
     HEXLOWER.encode(&rand::random::<[u8; 32]>())
+}
+
+fn compute_challenge(verifier: &str) -> String {
+    BASE64URL_NOPAD.encode(digest(&SHA256, verifier.as_bytes()).as_ref())
 }
 
 impl OidcIssuer {
@@ -86,7 +95,7 @@ impl OidcIssuer {
             verifier: random_secret(),
             redirect_uri,
         };
-        let challenge = BASE64URL_NOPAD.encode(digest(&SHA256, flow.verifier.as_bytes()).as_ref());
+        let challenge = compute_challenge(&flow.verifier);
         let scope = self.settings.scope();
         let mut query: Vec<(&str, &str)> = vec![
             ("response_type", "code"),
@@ -110,32 +119,60 @@ impl OidcIssuer {
         flow: &CodeFlow,
         code: &str,
     ) -> Result<(PersonClaims, IssuedTokens), OidcError> {
-        let tokens = self.grant(&[
-            ("grant_type", "authorization_code"),
-            ("code", code),
-            ("redirect_uri", &flow.redirect_uri),
-            ("code_verifier", &flow.verifier),
-        ])?;
+        let tokens = self.grant(
+            None,
+            &[
+                ("grant_type", "authorization_code"),
+                ("code", code),
+                ("redirect_uri", &flow.redirect_uri),
+                ("code_verifier", &flow.verifier),
+            ],
+        )?;
         Ok((self.identify(&tokens, Some(&flow.nonce))?, tokens))
     }
 
-    pub fn begin_on_device(&self) -> Result<DeviceFlow, OidcError> {
+    /// Starts a device flow. With a `verifier`, PKCE binds its code to that secret.
+    pub fn begin_on_device(&self, verifier: Option<&str>) -> Result<DeviceFlow, OidcError> {
         let discovery = self.load_discovery()?;
         let url = discovery.metadata.device_authorization_endpoint.as_ref().ok_or(OidcError::NoDeviceFlow)?;
-        self.post(&discovery.metadata, url, &[("scope", &self.settings.scope())])
+        let scope = self.settings.scope();
+        let challenge = verifier.map(compute_challenge);
+        let mut fields = vec![("scope", scope.as_str())];
+        if let Some(challenge) = &challenge {
+            fields.extend([("code_challenge", challenge.as_str()), ("code_challenge_method", "S256")]);
+        }
+        self.post(&discovery.metadata, url, self.settings.device_client_id.as_deref(), &fields)
     }
 
     /// Fails with [`OidcError::Pending`] until the person has confirmed the code.
-    pub fn finish_on_device(&self, device_code: &str) -> Result<(PersonClaims, IssuedTokens), OidcError> {
+    pub fn finish_on_device(
+        &self,
+        device_code: &str,
+        verifier: Option<&str>,
+    ) -> Result<(PersonClaims, IssuedTokens), OidcError> {
         let kind = "urn:ietf:params:oauth:grant-type:device_code";
-        let tokens = self.grant(&[("grant_type", kind), ("device_code", device_code)])?;
+        let mut fields = vec![("grant_type", kind), ("device_code", device_code)];
+        fields.extend(verifier.map(|verifier| ("code_verifier", verifier)));
+        let tokens = self.grant(self.settings.device_client_id.as_deref(), &fields)?;
         Ok((self.identify(&tokens, None)?, tokens))
     }
 
     /// If the answer has a new refresh token, the old one may no longer work. Store the new one even if
     /// [`OidcIssuer::fetch_current_groups`] fails.
     pub fn refresh(&self, refresh_token: &str) -> Result<IssuedTokens, OidcError> {
-        self.grant(&[("grant_type", "refresh_token"), ("refresh_token", refresh_token)])
+        let (public_client, token) = renewal::split(refresh_token);
+        let scope = self.settings.scope();
+        let fields = [("grant_type", "refresh_token"), ("refresh_token", token), ("scope", &scope)];
+        // Entra ID returns an ID token only for the scope `openid`. Others refuse scopes that they did not grant at the sign-in.
+        let refreshed = match self.grant(public_client, &fields) {
+            Err(OidcError::BadParameter(_)) => self.grant(public_client, &fields[..2]),
+            refreshed => refreshed,
+        };
+        match refreshed {
+            // Only the token is left to object to. This is how Dex reports one that is revoked or has expired.
+            Err(OidcError::BadParameter(reason)) => Err(OidcError::Denied(reason)),
+            refreshed => refreshed,
+        }
     }
 
     /// A person's groups according to refreshed tokens, which need not include an ID token.
@@ -156,25 +193,27 @@ impl OidcIssuer {
 
     /// Validates the ID token, and asks the UserInfo endpoint for the claims that it lacks.
     fn identify(&self, tokens: &IssuedTokens, nonce: Option<&str>) -> Result<PersonClaims, OidcError> {
-        let claims = self.validate(tokens.id_token.as_deref().ok_or(OidcError::NoIdToken)?)?;
+        let claims = self.validate(tokens)?;
         if nonce.is_some_and(|nonce| claims["nonce"] != nonce) {
             return Err(IdTokenFault::Nonce.into());
         }
         let mut person = PersonClaims::read(&claims, &self.settings)?;
-        if (person.name.is_none() || person.groups.is_none())
+        if (!person.name.as_deref().is_some_and(is_usable_name) || person.groups.is_none())
             && let Some(more) = self.fetch_user_info(tokens)?
         {
             if more.subject != person.subject {
                 return Err(IdTokenFault::Subject.into());
             }
-            person.name = person.name.or(more.name);
+            person.name = choose_name(person.name, more.name);
             person.groups = person.groups.or(more.groups);
         }
         Ok(person)
     }
 
-    fn validate(&self, id_token: &str) -> Result<Value, OidcError> {
-        let SignInSettings { issuer, client_id, .. } = &self.settings;
+    fn validate(&self, tokens: &IssuedTokens) -> Result<Value, OidcError> {
+        let id_token = tokens.id_token.as_deref().ok_or(OidcError::NoIdToken)?;
+        let issuer = &self.settings.issuer;
+        let client_id = tokens.public_client.as_ref().unwrap_or(&self.settings.client_id);
         match self.load_discovery()?.keys.validate(id_token, issuer, client_id) {
             // The keys may have changed. Tokens come only from the issuer itself, so a forged token cannot trigger this request.
             Err(IdTokenFault::Signature | IdTokenFault::Algorithm) => {
@@ -191,23 +230,34 @@ impl OidcIssuer {
         PersonClaims::read(&claims, &self.settings).map(Some)
     }
 
-    fn grant(&self, fields: &[(&str, &str)]) -> Result<IssuedTokens, OidcError> {
+    fn grant(&self, public_client: Option<&str>, fields: &[(&str, &str)]) -> Result<IssuedTokens, OidcError> {
         let discovery = self.load_discovery()?;
-        self.post(&discovery.metadata, &discovery.metadata.token_endpoint, fields)
+        let metadata = &discovery.metadata;
+        let tokens: IssuedTokens = self.post(metadata, &metadata.token_endpoint, public_client, fields)?;
+        Ok(IssuedTokens {
+            refresh_token: tokens.refresh_token.as_deref().map(|token| renewal::join(public_client, token)),
+            public_client: public_client.map(str::to_owned),
+            ..tokens
+        })
     }
 
-    /// Sends a form with the application's credentials.
+    /// Sends a form with the application's credentials, or as a public client.
     fn post<T: DeserializeOwned>(
         &self,
         metadata: &IssuerMetadata,
         url: &str,
+        public_client: Option<&str>,
         fields: &[(&str, &str)],
     ) -> Result<T, OidcError> {
-        let client_id = self.settings.client_id.as_str();
-        let secret = self.settings.read_client_secret()?;
+        let client_id = public_client.unwrap_or(&self.settings.client_id);
+        let secret = if public_client.is_some() { None } else { self.settings.read_client_secret()? };
         let methods = metadata.token_endpoint_auth_methods_supported.as_ref();
-        let takes_basic =
-            methods.is_none_or(|methods| methods.iter().any(|method| method == "client_secret_basic"));
+        let takes_basic = match self.settings.client_auth {
+            Some(method) => method == ClientAuthentication::Basic,
+            None => {
+                methods.is_none_or(|methods| methods.iter().any(|method| method == "client_secret_basic"))
+            }
+        };
         let mut fields = fields.to_vec();
         let basic = secret.as_deref().filter(|_| takes_basic).map(|secret| {
             // OAuth encodes both parts as in a form, so the only `=` is the one between them.
@@ -221,14 +271,22 @@ impl OidcIssuer {
         self.http.post(url, basic, &fields)
     }
 
+    /// Checks the issuer's metadata, and returns how many keys for signatures it publishes.
+    pub(crate) fn count_signing_keys(&self) -> Result<usize, OidcError> {
+        Ok(self.load_discovery()?.keys.signing_keys().count())
+    }
+
+    pub(crate) fn discovery_url(&self) -> String {
+        format!("{}/.well-known/openid-configuration", self.settings.issuer.trim_end_matches('/'))
+    }
+
     fn load_discovery(&self) -> Result<Arc<IssuerDiscovery>, OidcError> {
         let cached = self.cache.lock().unwrap_or_else(PoisonError::into_inner).clone();
         cached.filter(|cached| cached.fetched.elapsed() < CACHE_TIME).map_or_else(|| self.discover(), Ok)
     }
 
     fn discover(&self) -> Result<Arc<IssuerDiscovery>, OidcError> {
-        let url = format!("{}/.well-known/openid-configuration", self.settings.issuer.trim_end_matches('/'));
-        let metadata: IssuerMetadata = self.http.get(&url, None)?;
+        let metadata: IssuerMetadata = self.http.get(&self.discovery_url(), None)?;
         metadata.check(&self.settings.issuer)?;
         let keys = self.http.get(&metadata.jwks_uri, None)?;
         let discovery = Arc::new(IssuerDiscovery { metadata, keys, fetched: Instant::now() });

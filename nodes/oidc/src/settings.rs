@@ -32,6 +32,13 @@ pub struct SignInSettings {
     pub client_id: String,
     /// A file with the application's secret. Default: none, for a public client.
     pub client_secret_file: Option<PathBuf>,
+    /// How the secret is sent: `basic`, or `post` for the form. Default: `basic`, unless the issuer doesn't list it.
+    #[serde(skip_serializing_if = "Option::is_none")]
+    pub client_auth: Option<ClientAuthentication>,
+    /// A public client for device codes, which gets no secret. It may equal `client_id`. Default: the application itself,
+    /// with its secret.
+    #[serde(skip_serializing_if = "Option::is_none")]
+    pub device_client_id: Option<String>,
     /// What follows "Sign in with" on the portal's button. Default: `your company's account`.
     pub label: Option<String>,
     /// The URLs at which people open the portal. The issuer may redirect only to these, and to loopback.
@@ -55,6 +62,14 @@ pub struct SignInSettings {
     /// The roles that groups give.
     #[serde(default)]
     pub roles: Vec<GroupRole>,
+}
+
+/// How the application's secret is sent to the issuer.
+#[derive(Debug, Clone, Copy, PartialEq, Eq, Serialize, Deserialize)]
+#[serde(rename_all = "snake_case")]
+pub enum ClientAuthentication {
+    Basic,
+    Post,
 }
 
 /// A role that the members of a group have.
@@ -124,6 +139,12 @@ impl SignInSettings {
         let is_bare = origin.split_once("://").is_some_and(|(_, authority)| authority.chars().all(is_plain));
         (is_bare && is_protected(origin) && is_loopback(origin))
             || self.portal_urls.iter().any(|url| parse_origin(url).eq_ignore_ascii_case(origin))
+    }
+
+    /// The origins to which the issuer redirects: those of the portal, and that of `tidegate login` if its port is fixed.
+    pub(crate) fn list_origins(&self) -> Vec<String> {
+        let login = (self.login_port() != 0).then(|| format!("http://localhost:{}", self.login_port()));
+        self.portal_urls.iter().map(|url| parse_origin(url).to_owned()).chain(login).collect()
     }
 
     pub fn label(&self) -> &str {

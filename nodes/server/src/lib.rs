@@ -34,4 +34,6 @@ pub use config_split::WebhookSettings;
 pub use running::{CLUSTER, MemberOptions, RunningServer, StandaloneOptions};
 pub use server::Server;
 pub use signals::{Signals, StopSignal};
-pub use tidegate_oidc::{GroupRole, SignInSettings};
+pub use tidegate_oidc::{
+    ClientAuthentication, GroupRole, IssuerFinding, IssuerVerdict, SignInSettings, check_issuer,
+};

@@ -5,6 +5,8 @@ pub(crate) mod azureml;
 pub(crate) mod context;
 pub(crate) mod login;
 pub(crate) mod secret;
+pub(crate) mod sign_in;
+pub(crate) mod team;
 pub(crate) mod token;
 pub(crate) mod ui;
 pub(crate) mod usage;

@@ -1,6 +1,8 @@
 //! What a sign-in refuses, and what becomes of one while the issuer misbehaves.
 
+mod dialects;
 mod issuer;
+mod providers;
 
 use crate::cluster::wait_for;
 use crate::harness::{HttpReply, TestGateway};

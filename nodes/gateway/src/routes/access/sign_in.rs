@@ -30,6 +30,7 @@ use tidegate_scheduler::access::{AFTER_SIGN_IN, NewSignIn, PersonId, Requester, 
 use tidegate_scheduler::command::ClientCommand;
 use tidegate_scheduler::ids::ContentId;
 use tidegate_scheduler::time::{Millis, WallMicros};
+use tidegate_scheduler::version;
 use tidegate_store::Digest;
 
 /// Limits the calls to the issuer that unauthenticated clients cause. A flooded issuer might throttle renewals too.
@@ -62,7 +63,6 @@ pub(crate) async fn begin(
     wanted: JsonBody<SignInBegin>,
 ) -> ApiResult {
     check_rate(&request)?;
-    let seal = |grant| PendingSignIn::new(grant, wanted.session).seal(&app);
     let started = match &wanted.origin {
         Some(origin) if !require_issuer(&app)?.settings.may_redirect_to(origin) => {
             return Err(refused(format!(
@@ -75,7 +75,7 @@ pub(crate) async fn begin(
                 call_issuer(&app, move |issuer| issuer.begin_in_browser(redirect_uri)).await??;
             let state = Some(flow.state.clone());
             SignInFlow {
-                flow: seal(FlowGrant::Browser(flow))?,
+                flow: PendingSignIn::new(FlowGrant::Browser(flow), wanted.session).seal(&app)?,
                 url,
                 state,
                 user_code: None,
@@ -83,9 +83,16 @@ pub(crate) async fn begin(
             }
         }
         None => {
-            let device = call_issuer(&app, OidcIssuer::begin_on_device).await??;
+            // A leader of an earlier release would finish the sign-in without the verifier.
+            let has_pkce = app.read(|core| core.state().version() >= version::DEVICE_PKCE).await?;
+            let verifier = has_pkce.then(random_secret);
+            let sent = verifier.clone();
+            let device = call_issuer(&app, move |issuer| issuer.begin_on_device(sent.as_deref())).await?;
+            let device = device.map_err(suggest_browser)?;
+            let mut pending = PendingSignIn::new(FlowGrant::Device(device.device_code), wanted.session);
+            pending.device_verifier = verifier;
             SignInFlow {
-                flow: seal(FlowGrant::Device(device.device_code))?,
+                flow: pending.seal(&app)?,
                 url: device.verification_uri,
                 state: None,
                 user_code: Some(device.user_code),
@@ -108,13 +115,17 @@ pub(crate) async fn finish(
 ) -> ApiResult {
     let from = check_rate(&request)?;
     let settings = &require_issuer(&app)?.settings;
-    let PendingSignIn { grant, token_name, .. } = PendingSignIn::open(&app, &given.flow)?;
+    let PendingSignIn { grant, token_name, device_verifier, .. } = PendingSignIn::open(&app, &given.flow)?;
+    let is_device = matches!(grant, FlowGrant::Device(_));
     let response = match grant {
         FlowGrant::Browser(flow) => {
             let code = flow::extract_code(&given.query, &flow, &settings.issuer)?;
             call_issuer(&app, move |issuer| issuer.finish_in_browser(&flow, &code)).await?
         }
-        FlowGrant::Device(code) => call_issuer(&app, move |issuer| issuer.finish_on_device(&code)).await?,
+        FlowGrant::Device(code) => {
+            call_issuer(&app, move |issuer| issuer.finish_on_device(&code, device_verifier.as_deref()))
+                .await?
+        }
     };
     let progress = match response {
         Ok((claims, tokens)) => {
@@ -122,6 +133,7 @@ pub(crate) async fn finish(
             SignInProgress { signed_in: Some(signed_in), slow_down: false }
         }
         Err(OidcError::Pending { slow_down }) => SignInProgress { signed_in: None, slow_down },
+        Err(error) if is_device => return Err(suggest_browser(error)),
         Err(error) => return Err(error.into()),
     };
     Ok(HttpResponse::Ok().insert_header((header::CACHE_CONTROL, "no-store")).json(progress))
@@ -238,6 +250,22 @@ async fn call_issuer<T: Send + 'static>(
 ) -> ApiResult<T> {
     let issuer = require_issuer(app)?.clone();
     Ok(on_thread(&budgets::SIGN_INS, erase(move || call(&issuer))).await?.restore::<T>())
+}
+
+/// Adds the way out to the refusal of a device code, which many issuers forbid.
+fn suggest_browser(error: OidcError) -> ApiError {
+    let is_refusal = matches!(
+        error,
+        OidcError::BadClient(_)
+            | OidcError::BadParameter(_)
+            | OidcError::Denied(_)
+            | OidcError::Status { .. }
+    );
+    let mut problem = ApiError::from(error);
+    if is_refusal {
+        problem.0.detail += "; `tidegate login --with browser` needs no device code";
+    }
+    problem
 }
 
 fn refused(detail: impl Into<String>) -> ApiError {

@@ -21,7 +21,13 @@ struct IssuerScript {
     responses: BTreeMap<&'static str, (u16, Value)>,
     /// The paths and bodies of all requests.
     received: String,
+    /// Answers the paths that have no fixed response.
+    handler: Option<IssuerHandler>,
 }
+
+/// Gets the path with its query, the `Authorization` header and the body. Returns the status and the body, which is the
+/// location of a redirect.
+type IssuerHandler = Box<dyn FnMut(&str, Option<&str>, &str) -> (u16, Value) + Send>;
 
 pub(super) fn new_key() -> EcdsaKeyPair {
     let random = SystemRandom::new();
@@ -49,20 +55,26 @@ impl MockIssuer {
             "jwks_uri": format!("{url}/keys"), "userinfo_endpoint": format!("{url}/me"),
         });
         issuer.set_response("/.well-known/openid-configuration", 200, metadata);
-        let (x, y) = issuer.key.public_key().as_ref()[1..].split_at(32);
-        let [x, y] = [x, y].map(|coordinate| BASE64URL_NOPAD.encode(coordinate));
-        issuer.set_response(
-            "/keys",
-            200,
-            json!({"keys": [{"kty": "new"}, {"kty": "EC", "crv": "P-256", "kid": "k", "x": x, "y": y}]}),
-        );
+        issuer.publish_key(&issuer.key);
         let script = issuer.script.clone();
         std::thread::spawn(move || listener.incoming().for_each(|stream| serve(stream.unwrap(), &script)));
         issuer
     }
 
+    pub(super) fn publish_key(&self, key: &EcdsaKeyPair) {
+        let (x, y) = key.public_key().as_ref()[1..].split_at(32);
+        let [x, y] = [x, y].map(|coordinate| BASE64URL_NOPAD.encode(coordinate));
+        let keys =
+            json!({"keys": [{"kty": "new"}, {"kty": "EC", "crv": "P-256", "kid": "k", "x": x, "y": y}]});
+        self.set_response("/keys", 200, keys);
+    }
+
     pub(super) fn set_response(&self, path: &'static str, status: u16, body: Value) {
         self.script.lock().unwrap().responses.insert(path, (status, body));
+    }
+
+    pub(super) fn set_handler(&self, handler: IssuerHandler) {
+        self.script.lock().unwrap().handler = Some(handler);
     }
 
     pub(super) fn has_received(&self, text: &str) -> bool {
@@ -79,11 +91,16 @@ fn serve(mut stream: TcpStream, script: &Mutex<IssuerScript>) {
     let path = head[0].split(' ').nth(1).unwrap();
     let mut script = script.lock().unwrap();
     script.received += path;
-    reader.take(length.unwrap_or(0)).read_to_string(&mut script.received).unwrap();
-    let (status, body) = script.responses.get(path).cloned().unwrap_or((404, Value::Null));
+    let form = std::io::read_to_string(reader.take(length.unwrap_or(0))).unwrap();
+    script.received += &form;
+    let authorization = head.iter().find_map(|line| line.strip_prefix("authorization: "));
+    let fixed = script.responses.get(path).cloned();
+    let handled = || Some(script.handler.as_mut()?(path, authorization, &form));
+    let (status, body) = fixed.or_else(handled).unwrap_or((404, Value::Null));
+    let location = body.as_str().unwrap_or("/elsewhere").to_owned();
     let body = body.to_string();
     let response = format!(
-        "HTTP/1.1 {status} X\r\nLocation: /elsewhere\r\nContent-Length: {}\r\n\r\n{body}",
+        "HTTP/1.1 {status} X\r\nLocation: {location}\r\nContent-Length: {}\r\n\r\n{body}",
         body.len()
     );
     stream.write_all(response.as_bytes()).unwrap();

@@ -21,6 +21,9 @@ pub(super) struct PendingSignIn {
     /// The name of the token that the finished sign-in creates.
     pub(super) token_name: String,
     expires: WallMicros,
+    /// The PKCE secret of a device code.
+    #[serde(default)]
+    pub(super) device_verifier: Option<String>,
 }
 
 #[derive(Serialize, Deserialize)]
@@ -43,7 +46,12 @@ impl PendingSignIn {
     pub(super) fn new(grant: FlowGrant, is_session: bool) -> PendingSignIn {
         let prefix = if is_session { SESSION_PREFIX } else { TOKEN_PREFIX };
         let token_name = format!("{prefix}{:012x}", rand::random::<u64>() >> 16);
-        PendingSignIn { grant, token_name, expires: WallMicros(wall().0 + LIFETIME_MICROS) }
+        PendingSignIn {
+            grant,
+            token_name,
+            expires: WallMicros(wall().0 + LIFETIME_MICROS),
+            device_verifier: None,
+        }
     }
 
     pub(super) fn seal(&self, app: &App) -> ApiResult<String> {

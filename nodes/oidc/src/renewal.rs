@@ -1,0 +1,18 @@
+//! The text that is stored for renewing a sign-in.
+
+/// Separates a public client's ID from its refresh token. RFC 6749 allows this character in neither.
+const SEPARATOR: char = '\n';
+
+/// A refresh token works only for the client that received it, so a public one is stored with it. The application's own token
+/// is stored alone, as earlier releases do.
+pub(crate) fn join(public_client: Option<&str>, refresh_token: &str) -> String {
+    match public_client {
+        Some(client) => format!("{client}{SEPARATOR}{refresh_token}"),
+        None => refresh_token.to_owned(),
+    }
+}
+
+/// Returns the public client, if any, and the refresh token.
+pub(crate) fn split(stored: &str) -> (Option<&str>, &str) {
+    stored.split_once(SEPARATOR).map_or((None, stored), |(client, token)| (Some(client), token))
+}
