@@ -48,7 +48,7 @@ fn discard(printed: &mut dyn Read) -> Result<(), RemoteFault> {
 
 impl Rclone {
     fn lsjson(&self, how: &[&str], path: &str) -> Result<Command, RemoteFault> {
-        self.build_command(&[&["lsjson", "--no-mimetype", "--hash"], how, &["--", path]].concat(), None)
+        self.build_command(&[&["lsjson", "--no-mimetype"], how, &["--", path]].concat(), None)
     }
 
     /// The file at the path itself, if there is one. A key for one prefix may not be allowed to ask that about a folder.
@@ -56,8 +56,12 @@ impl Rclone {
         let read = |printed: &mut dyn Read| {
             Ok(serde_json::from_reader::<_, RcloneEntry>(printed.take(1 << 20)).ok())
         };
-        match self.run(self.lsjson(&["--stat"], &self.target)?, &mut RcloneReport::default(), on_moved, read)
-        {
+        match self.run(
+            self.lsjson(&["--stat", "--hash"], &self.target)?,
+            &mut RcloneReport::default(),
+            on_moved,
+            read,
+        ) {
             Ok(found) => Ok(found.filter(|found| !found.is_dir)),
             Err(RemoteFault::Denied { .. }) => Ok(None),
             Err(fault) => Err(fault),
@@ -78,7 +82,11 @@ impl Rclone {
             }
             Ok(listing)
         };
-        let how: &[&str] = if depth == ListDepth::One { &[] } else { &["--recursive", "--fast-list"] };
+        let how: &[&str] = match depth {
+            ListDepth::One => &[],
+            ListDepth::OneWithHashes => &["--hash"],
+            ListDepth::All | ListDepth::AllUpTo(_) => &["--hash", "--recursive", "--fast-list"],
+        };
         let listing = self.run(self.lsjson(how, &self.folder)?, &mut report, on_moved, read)?;
         // rclone skips what it cannot name, and succeeds.
         report.first_error.map_or_else(|| listing.validate(), |line| Err(self.fault(&line)))
@@ -118,8 +126,7 @@ impl Rclone {
         let from = from.to_string_lossy();
         let args = [&["copyto", "--no-check-dest"], &COPY[..], &["--", &from, &self.target]].concat();
         self.with_retries(on_moved, |on_moved| {
-            let command = self.build_command(&args, self.access.user.clone())?;
-            self.run(command, &mut RcloneReport::default(), on_moved, discard)
+            self.run_upload(&args, self.access.user.clone(), "", &mut RcloneReport::default(), on_moved)
         })
     }
 
@@ -135,10 +142,9 @@ impl Rclone {
         let args = ["copy", "-v", "--no-check-dest", "--files-from-raw=-"];
         let args = [&args[..], &COPY[..], &["--", &from, &self.folder]].concat();
         let sent = self.with_retries(on_moved, |on_moved| {
-            let mut command = self.build_command(&args, self.access.user.clone().filter(|_| as_user))?;
-            command.stdin(in_memory(&files.join("\n"))?);
+            let user = self.access.user.clone().filter(|_| as_user);
             let mut report = RcloneReport::default();
-            let ended = self.run(command, &mut report, on_moved, discard);
+            let ended = self.run_upload(&args, user, &files.join("\n"), &mut report, on_moved);
             files.retain(|file| !report.copied.contains(file));
             files.first().map_or(Ok(()), |file| ended.and(Err(RemoteFault::Name(file.clone()))))
         });
@@ -161,9 +167,8 @@ impl Rclone {
         let name = format!(".tidegate-check-{:016x}", rand::random::<u64>());
         let probe = format!("{}{name}", if is_file { &self.target } else { &self.folder });
         let run = |verb: &str| {
-            let mut command = self.build_command(&[verb, "--", &probe], None)?;
-            command.stdin(in_memory("Tidegate checks that it may write here.\n")?);
-            self.run(command, &mut RcloneReport::default(), &mut |_| (), discard)
+            let content = "Tidegate checks that it may write here.\n";
+            self.run_upload(&[verb, "--", &probe], None, content, &mut RcloneReport::default(), &mut |_| ())
         };
         run("rcat")?;
         Ok(run("deletefile").is_err().then_some(name))

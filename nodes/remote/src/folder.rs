@@ -241,7 +241,7 @@ pub(crate) fn scan(
                 on_special(path)?;
                 continue;
             }
-            if found.is_dir() && depth != ListDepth::One {
+            if found.is_dir() && matches!(depth, ListDepth::All | ListDepth::AllUpTo(_)) {
                 folders.push(format!("{path}/"));
             }
             let link = found.is_symlink().then(|| fs::read_link(entry.path())).transpose().map_err(&at)?;

@@ -13,8 +13,10 @@ const ENTRIES_MAX: usize = 10_000_000;
 
 #[derive(Debug, Clone, Copy, PartialEq, Eq, Serialize, Deserialize)]
 pub enum ListDepth {
-    /// The entries of the folder itself.
+    /// The entries of the folder itself, which may lack their checksums.
     One,
+    /// The same with checksums. On S3 they cost a request for each object that was uploaded in parts.
+    OneWithHashes,
     All,
     /// All entries, but the listing fails if there are more than so many.
     AllUpTo(usize),

@@ -14,7 +14,8 @@ use crate::access::OnMoved;
 use crate::error::RemoteFault;
 use crate::folder::scan;
 use crate::listing::ListDepth;
-use crate::rclone::{OwnedChild, Rclone, RcloneLine};
+use crate::process::OwnedChild;
+use crate::rclone::{Rclone, RcloneLine};
 use crate::settings::REMOTE;
 
 /// rclone lists a download for some seconds after its reader has paused.
@@ -32,7 +33,7 @@ pub struct MountPlaces {
     pub keep_free_bytes: u64,
 }
 
-/// Dropping it ends rclone, and leaves a dead mount that the caller detaches.
+/// Dropping it ends rclone, and may leave a dead mount that the caller detaches.
 pub struct RcloneMount {
     child: OwnedChild,
     rclone: Rclone,
@@ -66,6 +67,7 @@ impl RcloneMount {
         ]);
         args.extend(["--vfs-write-back=1s", "--transfers=8", "--rc", "--rc-no-auth"]);
         args.extend((!is_writable).then_some("--read-only"));
+        args.extend(rclone.write_flags.iter().filter(|_| is_writable).map(String::as_str));
         let mut command = rclone.build_command(&args, None)?;
         command.arg(format!("--timeout={}s", rclone.access.timeout.as_secs()));
         command.arg(format!("--vfs-cache-min-free-space={}B", places.keep_free_bytes));
@@ -77,7 +79,8 @@ impl RcloneMount {
             command.args(["--allow-other", "--default-permissions"]);
             command.args([format!("--uid={}", user.user), format!("--gid={}", user.group)]);
         }
-        let (child, log) = rclone.spawn(command.args(["--", &rclone.folder]).arg(&places.point))?;
+        let (child, log) =
+            rclone.spawn(command.args(["--", &rclone.folder]).arg(&places.point), is_writable)?;
         Ok(Self {
             child,
             rclone,

@@ -19,6 +19,7 @@ use tidegate_spec::{RemotePath, RemoteStore};
 
 use crate::access::{Moved, OnMoved, RemoteAccess};
 use crate::error::RemoteFault;
+use crate::process::OwnedChild;
 use crate::proxy::CheckingProxy;
 use crate::settings::{self, REMOTE};
 
@@ -67,6 +68,9 @@ pub fn find_rclone(program: Option<PathBuf>) -> Result<PathBuf, RemoteFault> {
 pub(crate) struct Rclone {
     program: PathBuf,
     pub(crate) options: Vec<(&'static str, String)>,
+    /// The flags of every command, and those that only a command that writes gets.
+    flags: &'static [&'static str],
+    pub(crate) write_flags: Vec<String>,
     /// The path in rclone's words.
     pub(crate) target: String,
     /// The same as a folder. Without a slash rclone asks whether it is a file, which a key for this prefix alone may not ask.
@@ -101,15 +105,6 @@ struct RcloneStats {
 pub(crate) struct RcloneReport {
     pub(crate) copied: BTreeSet<String>,
     pub(crate) first_error: Option<RcloneLine>,
-}
-
-/// Ends a process that is no longer wanted.
-pub(crate) struct OwnedChild(pub(crate) Child);
-
-impl Drop for OwnedChild {
-    fn drop(&mut self) {
-        let _has_ended = self.0.kill().and_then(|()| self.0.wait());
-    }
 }
 
 impl RcloneLine {
@@ -151,8 +146,18 @@ impl Rclone {
             Some((name.clone(), access.secrets.get(&name)?.trim().trim_start_matches('?').to_owned()))
         };
         let secrets = path.store.secrets().into_iter().filter_map(value).collect();
-        let mut rclone =
-            Self { program, options, target, folder, known_host, secrets, proxy, access: access.clone() };
+        let mut rclone = Self {
+            program,
+            options,
+            flags: settings::list_flags(&path.store),
+            write_flags: settings::list_write_flags(&path.store),
+            target,
+            folder,
+            known_host,
+            secrets,
+            proxy,
+            access: access.clone(),
+        };
         if let Some(at) = rclone.options.iter().position(|(key, _)| *key == "pass") {
             rclone.options[at].1 = rclone.obscure(&rclone.options[at].1).map_err(RemoteFault::failed)?;
         }
@@ -182,7 +187,7 @@ impl Rclone {
             "--low-level-retries=4",
         ]);
         // A checksum before the upload would read each file twice.
-        command.args(["--s3-disable-checksum", "--azureblob-disable-checksum"]);
+        command.args(["--s3-disable-checksum", "--azureblob-disable-checksum"]).args(self.flags);
         command.arg(format!("--http-proxy=socks5://{}", self.proxy.address)).args(args);
         command.current_dir("/").stdin(Stdio::null()).stdout(Stdio::null()).stderr(Stdio::piped());
         let known = self.known_host.as_deref().map(in_memory).transpose()?;
@@ -205,8 +210,9 @@ impl Rclone {
     pub(crate) fn spawn(
         &self,
         command: &mut Command,
+        may_upload: bool,
     ) -> Result<(OwnedChild, Receiver<RcloneLine>), RemoteFault> {
-        let mut child = OwnedChild(command.spawn().map_err(RemoteFault::at(&self.program))?);
+        let mut child = OwnedChild::spawn(command, may_upload).map_err(RemoteFault::at(&self.program))?;
         // The options and rclone's own log can contain secrets, so they are not traced.
         tracing::debug!(pid = child.0.id(), path = %self.target, "started rclone");
         let (sender, lines) = mpsc::channel();
@@ -229,7 +235,7 @@ impl Rclone {
         on_moved: OnMoved<'_>,
         output: impl FnOnce(&mut dyn Read) -> Result<T, RemoteFault> + Send,
     ) -> Result<T, RemoteFault> {
-        let (mut child, log) = self.spawn(command.stdout(Stdio::piped()))?;
+        let (mut child, log) = self.spawn(command.stdout(Stdio::piped()), false)?;
         let mut printed = child.0.stdout.take().ok_or_else(|| RemoteFault::failed("rclone has no output"))?;
         thread::scope(|scope| {
             let reader = scope.spawn(move || output(&mut printed));
@@ -240,6 +246,21 @@ impl Rclone {
                 (ended, read) => ended.and(read),
             }
         })
+    }
+
+    /// Runs a command that writes to the store, with `input` as its standard input.
+    pub(crate) fn run_upload(
+        &self,
+        args: &[&str],
+        user: Option<RunUser>,
+        input: &str,
+        report: &mut RcloneReport,
+        on_moved: OnMoved<'_>,
+    ) -> Result<(), RemoteFault> {
+        let args: Vec<&str> =
+            self.write_flags.iter().map(String::as_str).chain(args.iter().copied()).collect();
+        let (child, log) = self.spawn(self.build_command(&args, user)?.stdin(in_memory(input)?), true)?;
+        self.follow(child, &log, report, on_moved)
     }
 
     fn follow(

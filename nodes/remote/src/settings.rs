@@ -23,6 +23,7 @@ pub(crate) fn of(store: &RemoteStore, access: &RemoteAccess) -> Result<(Options,
             access_key_id_secret,
             secret_access_key_secret,
             session_token_secret,
+            ..
         } => {
             let options = vec![
                 ("type", some("s3")),
@@ -33,7 +34,7 @@ pub(crate) fn of(store: &RemoteStore, access: &RemoteAccess) -> Result<(Options,
                 ("secret_access_key", secret(secret_access_key_secret)?),
                 ("session_token", secret(session_token_secret)?),
                 ("no_check_bucket", some("true")),
-                // Else a listing asks once more for each object that was uploaded in parts.
+                // The ETag of an encrypted object does not follow from the checksums of its parts.
                 ("use_multipart_etag", some("false")),
             ];
             (options, bucket)
@@ -66,6 +67,28 @@ pub(crate) fn of(store: &RemoteStore, access: &RemoteAccess) -> Result<(Options,
     };
     options.push(("env_auth", some("false")));
     Ok((options, root.clone()))
+}
+
+/// Returns the flags of every command for a store.
+pub(crate) fn list_flags(store: &RemoteStore) -> &'static [&'static str] {
+    // With KMS, an ETag looks like an MD5 and is none. The store still verifies each upload by its `Content-MD5`.
+    if matches!(store, RemoteStore::S3 { .. }) { &["--ignore-checksum"] } else { &[] }
+}
+
+/// Returns the flags of a command that writes to a store.
+pub(crate) fn list_write_flags(store: &RemoteStore) -> Vec<String> {
+    let RemoteStore::S3 { kms_key_id, .. } = store else { return Vec::new() };
+    // Files are split from 200 MiB on. Only a multi-threaded copy reads the parts from disk, instead of keeping them in memory.
+    let parts = ["--s3-chunk-size=32Mi", "--s3-upload-concurrency=16", "--multi-thread-cutoff=200Mi"];
+    let mut flags: Vec<String> = parts.map(str::to_owned).into();
+    // Each connection takes several descriptors in the proxy.
+    flags.push("--max-connections=64".to_owned());
+    // A listing must not get these: rclone would then ignore ETags, and ask for each object.
+    if let Some(key) = kms_key_id {
+        flags
+            .extend(["--s3-server-side-encryption=aws:kms".to_owned(), format!("--s3-sse-kms-key-id={key}")]);
+    }
+    flags
 }
 
 fn lookup_secret(name: &Option<String>, access: &RemoteAccess) -> Result<Option<String>, RemoteFault> {

@@ -38,7 +38,7 @@ macro_rules! credentials {
 const TYPES: [(&str, (&MapSchema, ReadStore)); 8] = [
     ("folder", (keys!["path"], |fields| Ok(RemoteStore::Folder { root: read_absolute_path(fields)? }))),
     ("nfs", (keys!["server", "port", "path"], nfs)),
-    ("s3", (keys!["bucket", "prefix", "endpoint", "region", "credentials"], s3)),
+    ("s3", (keys!["bucket", "prefix", "endpoint", "region", "kms_key_id", "credentials"], s3)),
     ("gcs", (keys!["bucket", "prefix", "endpoint", "credentials"], read_gcs)),
     ("sftp", (keys!["host", "port", "user", "host_key", "path", "credentials"], read_sftp)),
     (
@@ -184,7 +184,17 @@ fn s3(fields: &Fields<'_>) -> Result<RemoteStore, SpecError> {
         access_key_id_secret: keys.read_secret("access_key_id")?,
         secret_access_key_secret: keys.read_secret("secret_access_key")?,
         session_token_secret: keys.read_secret("session_token")?,
+        kms_key_id: fields.read("kms_key_id", parse_kms_key)?,
     })
+}
+
+fn parse_kms_key(field: &Field<'_>) -> Result<String, SpecError> {
+    const MAX_BYTES: usize = 2048;
+    let is_valid = |text: &String| {
+        (1..=MAX_BYTES).contains(&text.len())
+            && text.chars().all(|c| c.is_ascii_alphanumeric() || "-_:/.".contains(c))
+    };
+    Some(field.text()?).filter(is_valid).ok_or_else(|| field.invalid("the ARN, ID or alias of a KMS key"))
 }
 
 fn read_gcs(fields: &Fields<'_>) -> Result<RemoteStore, SpecError> {

@@ -10,7 +10,7 @@ use std::{
 
 use actix::{Actor, Addr};
 use tidegate_os::{env_vars, program, unix_user::Accounts};
-use tidegate_scheduler::{ids::NodeId, time::Millis};
+use tidegate_scheduler::time::Millis;
 use tidegate_store::FolderLock;
 use tidegate_transport::{
     config::Config,
@@ -35,7 +35,6 @@ use crate::{
     environments::NodeEnvironments,
     folder::WorkerFolder,
     gpus::{GpuLimits, NodeGpus},
-    health::{HealthChecks, OperatorCheck},
     host,
     job::{JobCache, NodeVariables},
     keeper_client::KeeperLaunch,
@@ -102,6 +101,7 @@ pub fn run_joined(
     let ended = system.block_on(run_agent(config, node, renew, vm));
     // The next agent takes over transfers and file work that are not done yet.
     drop(system);
+    tidegate_remote::abort_uploads();
     ended
 }
 
@@ -129,6 +129,7 @@ async fn run_agent(
         all,
         node: node.clone(),
         reachable: config.address.clone(),
+        has_joined: config.joined,
     };
     let clock = AgentClock;
     let settings = Settings {
@@ -145,15 +146,14 @@ async fn run_agent(
     let program = find_own_program(&config)?;
     node.install_program(&program).map_err(WorkerError::doing("offer its own program to commands"))?;
     let keeper = keeper_location(&config, &program, &node);
-    let is_machine = config.joined || config.health_check.is_some();
     let remote = LeaderClient::new(link, &config);
     let preparer = Arc::new(preparer(config, node, remote, api));
-    let checks = is_machine.then(|| health_checks(&preparer));
+    let is_vm = vm.is_some();
     let (exit, exited) = oneshot::channel();
     let agent = AgentActor::create(|ctx| {
         use actix::AsyncContext;
         let link = ControllerLinksActor::new(dialing, ctx.address()).start();
-        AgentActor::new(AgentParts { attempts, clock, preparer, threads, keeper, link, checks, renew, exit })
+        AgentActor::new(AgentParts { attempts, clock, preparer, threads, keeper, link, is_vm, renew, exit })
     });
     if let Some(vm) = vm {
         actix::spawn(pass_on_eviction(vm, agent.clone()));
@@ -215,27 +215,13 @@ fn preparer(config: WorkerConfig, node: WorkerFolder, remote: LeaderClient, api:
         checkpoints: crate::checkpoint::NodeCheckpoints::default(),
         bodies: Mutex::new(JobCache::default()),
         cache: Cache::new(cache, leaves, config.store_limit_mib << 20),
+        shortages: crate::prepare::DiskShortages::default(),
         remote,
         api,
         is_root: rustix::process::geteuid().is_root(),
         config,
         node,
     }
-}
-
-fn health_checks(preparer: &Preparer) -> HealthChecks {
-    let config = &preparer.config;
-    let offered = config.capacity.gpu_milli.div_ceil(1000) as usize;
-    // A machine can be several nodes, which share its GPUs.
-    let all = config.machine_gpus.as_ref().map_or(offered, |gpus| gpus.count.max(offered));
-    let gpus = if offered > 0 { all } else { 0 };
-    let limits = GpuLimits::from_config(config);
-    let folder = preparer.node.root().to_owned();
-    let operator = config
-        .health_check
-        .clone()
-        .map(|check| OperatorCheck::new(check, NodeId(config.node), folder.clone()));
-    HealthChecks::new(folder, config.keep_free_mib << 20, gpus, limits, preparer.cache.clone(), operator)
 }
 
 fn find_own_program(config: &WorkerConfig) -> Result<PathBuf, WorkerError> {

@@ -68,6 +68,7 @@ impl DataAddress {
                 access_key_id_secret: None,
                 secret_access_key_secret: None,
                 session_token_secret: None,
+                kms_key_id: None,
             },
             "gs" => RemoteStore::Gcs { bucket, endpoint: None, service_account_secret: None },
             "https" if rest.contains(['?', '%']) => return None,

@@ -83,6 +83,9 @@ pub enum RemoteStore {
         access_key_id_secret: Option<String>,
         secret_access_key_secret: Option<String>,
         session_token_secret: Option<String>,
+        /// The KMS key that each upload names. Without it, the bucket's default encryption applies.
+        #[serde(default, skip_serializing_if = "Option::is_none")]
+        kms_key_id: Option<String>,
     },
     AzureBlob(AzureStorage),
     AzureFiles(AzureStorage),

@@ -119,6 +119,7 @@ fn supervise(activity: &TransferActivity) -> io::Result<Infallible> {
 /// Executes the clean-up in place of this process. That ends all threads, even one that hangs, and their child processes.
 fn release(folder: &TransferFolder) -> io::Error {
     let _is_gone = fs::File::create(folder.released());
+    tidegate_remote::abort_uploads();
     Command::new("/proc/self/exe").arg0("tidegate").args(["transfer", "--released"]).arg(&folder.0).exec()
 }
 

@@ -48,12 +48,12 @@ impl DataStaging<'_> {
         let depth = if is_top_enough { QUICK_LISTING } else { ListDepth::All };
         let (listing, depth) = match list(depth) {
             Err(error) if is_top_enough && error.is_lasting() => {
-                let top = list(ListDepth::One)?;
+                let top = list(ListDepth::OneWithHashes)?;
                 self.activity.log(&format!(
                     "{title}: changes in its subdirectories will go unnoticed: {}",
                     error.fault
                 ));
-                (top, ListDepth::One)
+                (top, ListDepth::OneWithHashes)
             }
             listed => (listed?, depth),
         };
