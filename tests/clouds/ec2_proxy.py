@@ -137,6 +137,10 @@ class Ec2(Cloud):
             return error(503, "RequestLimitExceeded")
         if action == "RunInstances" and self.is_denied(parse_tags(parameters), "InstanceMarketOptions.MarketType" in parameters):
             return error(403, "UnauthorizedOperation", "You are not authorized, with an explicit deny in a service control policy")
+        if action == "RunInstances" and (problem := self.check_interfaces(parameters)):
+            return error(400, "InvalidParameterCombination", problem)
+        if action == "DescribeSecurityGroups" and self.take("efa_rules"):
+            self.add_efa_rules()
         if action == "RunInstances" and "DryRun" not in parameters:
             response = self.run(parameters)
             self.hold("create")
@@ -148,6 +152,34 @@ class Ec2(Cloud):
             output = base64.b64encode(self.vms[parameters["InstanceId"]].console())
             return 200, {}, b"<GetConsoleOutputResponse><output>%s</output></GetConsoleOutputResponse>" % output
         return self.describe(action, parameters)
+
+    def check_interfaces(self, parameters: dict[str, str]) -> str | None:
+        """Returns why EC2 refuses the network interfaces of a request. moto accepts any."""
+        interfaces: dict[str, dict[str, str]] = {}
+        for name, value in parameters.items():
+            if found := re.fullmatch(r"NetworkInterface\.(\d+)\.(.+)", name):
+                interfaces.setdefault(found[1], {})[found[2]] = value
+        given = list(interfaces.values())
+        places = {(each.get("NetworkCardIndex", "0"), each["DeviceIndex"]): each for each in given}
+        if len(places) < len(given) or places.get(("0", "0"), {}).get("InterfaceType") == "efa-only":
+            return "Each interface needs a place of its own, and the primary one cannot be EFA-only."
+        if len(given) > 1 and any("AssociatePublicIpAddress" in each for each in given):
+            return "The associatePublicIPAddress parameter cannot be specified when launching with multiple network interfaces."
+        if len(given) > 1 and not all("SubnetId" in each for each in given):
+            return "Each network interface requires either a subnet or a network interface ID."
+        if efa := [each for each in given if each.get("InterfaceType", "").startswith("efa")]:
+            with self.lock:
+                size = self.client.describe_instance_types(InstanceTypes=[parameters["InstanceType"]])["InstanceTypes"][0]
+            if len(efa) > size["NetworkInfo"].get("EfaInfo", {}).get("MaximumEfaInterfaces", 0):
+                return "The instance type does not support so many EFA interfaces."
+        return None
+
+    def add_efa_rules(self) -> None:
+        with self.lock:
+            for group in [group["GroupId"] for group in self.client.describe_security_groups()["SecurityGroups"]]:
+                rules = [{"IpProtocol": "-1", "UserIdGroupPairs": [{"GroupId": group}]}]
+                self.client.authorize_security_group_ingress(GroupId=group, IpPermissions=rules)
+                self.client.authorize_security_group_egress(GroupId=group, IpPermissions=rules)
 
     def describe(self, action: str, parameters: dict[str, str]) -> Response:
         if parameters.get("Owner.1") == "amazon":
@@ -185,7 +217,9 @@ class Ec2(Cloud):
                 return error(400, "VcpuLimitExceeded", "You have requested more vCPU capacity than your current vCPU limit")
             # moto needs a subnet where EC2 takes the default one.
             subnets = self.client.describe_subnets(Filters=[{"Name": "availability-zone", "Values": [zone]}])["Subnets"]
-            response = self.forward({"NetworkInterface.1.SubnetId": subnets[0]["SubnetId"]} | parameters)
+            # moto knows no network cards, and would attach all further interfaces at one place.
+            primary = {name: value for name, value in parameters.items() if not re.match(r"NetworkInterface\.(?!1\.)", name)}
+            response = self.forward({"NetworkInterface.1.SubnetId": subnets[0]["SubnetId"]} | primary)
             if made := re.search(r"<instanceId>([^<]+)", response[2].decode()):
                 self.tokens[parameters["ClientToken"]] = parameters, response
                 spot = "InstanceMarketOptions.MarketType" in parameters

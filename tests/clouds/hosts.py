@@ -95,6 +95,8 @@ class Cloud:
     leave_disk: a disk of a deleted VM is left behind.
     needs_tag: a policy refuses VMs without this tag.
     no_spot: a policy refuses spot VMs.
+    no_sets: Azure's role has no rights for availability sets.
+    efa_rules: EC2's security groups allow all traffic from and to themselves.
     ends_at_once: EC2 terminates new VMs before they boot, with this reason.
     """
 

@@ -1,7 +1,8 @@
 """A stand-in for the kubelet of one machine. It executes the first container of each Pod, with its user, variables and volumes.
 
 Every image is this machine's /usr and /etc. One with `tidegate` in its name has the program too, and one with `missing` cannot be
-pulled. A Pod has the address of its own Service, if there is one. There are no limits, no DNS, no `exec` and no `port-forward`.
+pulled. A Pod has the address of its own Service, if there is one. NVIDIA's driver is mounted as on GKE. Only the size of a volume is
+limited. There is no DNS, no `exec` and no `port-forward`.
 """
 
 import base64
@@ -23,9 +24,12 @@ from http.server import BaseHTTPRequestHandler, ThreadingHTTPServer
 from pathlib import Path
 from typing import Any
 
+from hosts import NVIDIA_SMI
+
 HOST = "10.96.0.1"
 FPGA = "example.com/fpga"
-CAPACITY = {"cpu": "16", "memory": "64Gi", "pods": "110", "nvidia.com/gpu": "2", "amd.com/gpu": "2", FPGA: "2"}
+CAPACITY = {"cpu": "16", "memory": "64Gi", "ephemeral-storage": "1Ti", "pods": "110"}
+CAPACITY |= {"nvidia.com/gpu": "2", "amd.com/gpu": "2", FPGA: "2"}
 NETWORK = """ip netns add $0; ip link add $0 type veth peer name eth0 address $2 netns $0; ip link set $0 master pods up
 ip -n $0 address add $1/16 dev eth0; ip -n $0 link set eth0 up; ip -n $0 link set lo up"""
 ROOT = """hostname $HOSTNAME; mount -t tmpfs -o mode=755 root root; cd root; mkdir proc dev var; mkdir -m 1777 tmp var/tmp dev/shm
@@ -52,6 +56,18 @@ class Sandbox:
     def send(self, number: int) -> None:
         if self.process and self.is_running():
             subprocess.run(["pkill", f"-{number}", "--parent", str(self.process.pid)], check=False)
+
+
+def find_overfilled_volume(pod: Any, sandbox: Sandbox) -> str | None:
+    """Returns the kubelet's message if a volume exceeds its limit. A sparse file counts in full, so tests need little space."""
+    for volume in pod["spec"].get("volumes", []):
+        limit = volume.get("emptyDir", {}).get("sizeLimit", "")
+        command = ["du", "-sb", sandbox.folder / "volumes" / volume["name"]]
+        if limit.endswith("Gi"):
+            used = subprocess.run(command, capture_output=True, check=False).stdout.split()[0]
+            if int(used) > int(limit.removesuffix("Gi")) << 30:
+                return f'Usage of EmptyDir volume "{volume["name"]}" exceeds the limit "{limit}". '
+    return None
 
 
 class Kubelet:
@@ -124,6 +140,11 @@ class Kubelet:
             if not sandbox.is_running() or time.time() > datetime.fromisoformat(meta["deletionTimestamp"]).timestamp():
                 self.call("DELETE", path, {"gracePeriodSeconds": 0, "preconditions": {"uid": meta["uid"]}})
             return
+        if pod["status"].get("reason") == "Evicted":
+            return
+        if sandbox.is_running() and (message := find_overfilled_volume(pod, sandbox)):
+            self.evict(path, sandbox, message)
+            return
         is_ready = False
         state: dict[str, Any] = {}
         if "missing" in container["image"]:
@@ -148,6 +169,16 @@ class Kubelet:
         if status != sandbox.status:
             self.call("PATCH", f"{path}/status", {"status": status})
             sandbox.status = status
+
+    def evict(self, path: str, sandbox: Sandbox, message: str) -> None:
+        """Ends a Pod as the eviction manager does: with the shortest grace period, and without deleting it."""
+        assert sandbox.process
+        sandbox.send(signal.SIGTERM)
+        with contextlib.suppress(subprocess.TimeoutExpired):
+            sandbox.process.wait(2)
+        sandbox.send(signal.SIGKILL)
+        sandbox.process.wait()
+        self.call("PATCH", f"{path}/status", {"status": {"phase": "Failed", "reason": "Evicted", "message": message}})
 
     def admit(self, pod: Any, namespace: str) -> Sandbox:
         meta = pod["metadata"]
@@ -207,6 +238,9 @@ class Kubelet:
             lines.append(shlex.join(["bind", str(volumes[mount["name"]]), mount["mountPath"], mode]))
         # Create the device files, as a device plugin would.
         lines += [f"cp -a /dev/zero dev/fpga{n}" for n in range(int(container["resources"].get("limits", {}).get(FPGA, 0)))]
+        if "nvidia.com/gpu" in container["resources"].get("limits", {}):
+            lines.append("mount -t tmpfs -o mode=755 local usr/local; mkdir -p usr/local/nvidia/bin usr/local/nvidia/lib64")
+            lines.append(f"echo {shlex.quote(NVIDIA_SMI)} | install /dev/stdin usr/local/nvidia/bin/nvidia-smi")
         if security.get("readOnlyRootFilesystem"):
             lines.append("mount -o remount,bind,ro .")
         lines.append(f'exec chroot --userspec={security.get("runAsUser", 0)}:{security.get("runAsGroup", 0)} . "$@"')

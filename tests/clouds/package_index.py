@@ -15,11 +15,11 @@ torch.cuda.is_available = lambda: bool(os.environ.get("CUDA_VISIBLE_DEVICES"))
 torch.save = lambda _, path: pathlib.Path(path).write_text("weights")
 """,
 }
-INSTALLED = ["packaging", "pip", "uv"]
+INSTALLED = ["packaging", "pip", "uv", "py-spy"]
 
 
 def release(name: str) -> str:
-    return f"{name}-{'1.0' if name in MOCKS else metadata.version(name)}"
+    return f"{name.replace('-', '_')}-{'1.0' if name in MOCKS else metadata.version(name)}"
 
 
 @functools.cache
@@ -32,7 +32,7 @@ def wheel(name: str) -> bytes:
         for file in [] if name in MOCKS else metadata.files(name) or []:
             if file.parts[0] == name and file.suffix != ".pyc":
                 archive.writestr(str(file), file.read_binary())
-            elif name == "uv" and file.parent.name == "bin":
+            elif name in ("uv", "py-spy") and file.parent.name == "bin":
                 archive.writestr(f"{release(name)}.data/scripts/{file.name}", file.read_binary())
         archive.writestr(f"{info}/METADATA", f"Metadata-Version: 2.1\nName: {name}\nVersion: {release(name).split('-')[1]}\n")
         archive.writestr(f"{info}/WHEEL", "Wheel-Version: 1.0\nRoot-Is-Purelib: true\nTag: py3-none-any\n")

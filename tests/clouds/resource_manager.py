@@ -17,6 +17,7 @@ SUBSCRIPTION = "00000000-0000-0000-0000-000000000000"
 GROUP = "tidegate"
 SECRET = "made-up-secret"
 VMS = f"/subscriptions/{SUBSCRIPTION}/resourceGroups/{GROUP}/providers/Microsoft.Compute/virtualMachines"
+SETS = VMS.replace("virtualMachines", "availabilitySets")
 PRICES = {"Standard_D2s_v5": 0.096, "Standard_D4s_v5": 0.192, "Standard_F2s_v2": 0.085, "Standard_NC4as_T4_v3": 0.526}
 # The family, vCPUs, GiB and GPUs of the region's sizes. The built-in catalogue lacks the last one.
 SIZES = {
@@ -28,14 +29,17 @@ SIZES = {
     "Standard_ND40rs_v2": ("standardNDSv2Family", 40, 672, 8),
     "Standard_ND96asr_v4": ("Standard NDASv4_A100 Family", 96, 900, 8),
     "Standard_ND96isr_H100_v5": ("standardNDSH100v5Family", 96, 1900, 8),
+    "Standard_HC44-16rs": ("standardHCSFamily", 16, 352, 0),
     "Standard_D2s_v9": ("StandardDsv9Family", 2, 8, 0),
 }
+INFINIBAND = ["Standard_ND40rs_v2", "Standard_ND96asr_v4", "Standard_ND96isr_H100_v5", "Standard_HC44-16rs"]
 
 
 def skus() -> list[Any]:
     def sku(name: str, family: str, *amounts: int) -> dict[str, Any]:
         named = zip(["vCPUs", "MemoryGB", "GPUs"], amounts, strict=True)
         capabilities = [{"name": key, "value": str(amount)} for key, amount in named if amount]
+        capabilities.append({"name": "RdmaEnabled", "value": str(name in INFINIBAND)})
         return {"resourceType": "virtualMachines", "name": name, "family": family, "capabilities": capabilities}
 
     barred = {"restrictions": [{"type": "Location", "values": ["eastus"], "reasonCode": "NotAvailableForSubscription"}]}
@@ -70,11 +74,28 @@ def violations(model: Any, given: Any, path: str) -> list[str]:
     return found
 
 
+def check_membership(vm: dict[str, Any], sets: dict[str, dict[str, Any]]) -> Response | None:
+    """Returns the error with which Azure refuses a VM for its availability set."""
+    wanted = vm["properties"].get("availabilitySet")
+    if not wanted:
+        return None
+    if wanted["id"] not in sets:
+        return error(404, "NotFound", "The availability set was not found.")
+    if vm.get("zones"):
+        return error(400, "InvalidParameter", "A VM cannot have both an availability zone and an availability set.")
+    if vm["properties"].get("priority") == "Spot":
+        return error(409, "OperationNotAllowed", "Azure Spot Virtual Machine is not supported in Availability Set.")
+    if sets[wanted["id"]].get("sku") != {"name": "Aligned"}:
+        return error(409, "OperationNotAllowed", "A VM with managed disks needs an availability set with the SKU Aligned.")
+    return None
+
+
 class Azure(Cloud):
     def start(self) -> None:
         self.bodies: dict[str, dict[str, Any]] = {}
         self.failed: set[str] = set()
         self.disks: dict[str, dict[str, str]] = {}
+        self.sets: dict[str, dict[str, Any]] = {}
         signed = HeadersPolicy({"Authorization": "Bearer token"})
         client = ComputeManagementClient(object(), SUBSCRIPTION, self.url, authentication_policy=signed, polling_interval=0)
         vms = client.virtual_machines
@@ -86,6 +107,9 @@ class Azure(Cloud):
         vms.begin_delete(GROUP, "second").result()
         assert [vm.name for vm in vms.list(GROUP)] == ["stranger"]
         del self.vms["second"]
+        client.availability_sets.create_or_update(GROUP, "set", {"location": "eastus"})
+        assert [found.virtual_machines for found in client.availability_sets.list(GROUP)] == [[]]
+        client.availability_sets.delete(GROUP, "set")
         assert next(iter(client.resource_skus.list(filter="location eq 'eastus'"))).capabilities[0].value == "2"
         assert not any(violations(models.ResourceSku(sku), sku, "") for sku in skus())
         assert violations(models.VirtualMachine({}), {"zone": 1}, "") == [".zone"]
@@ -99,7 +123,7 @@ class Azure(Cloud):
     def leftovers(self) -> list[str]:
         if self.take("leave_disk"):
             self.disks["left"] = next(vm.tags for vm in list(self.vms.values()) if vm.tags and vm.ended)
-        return [*self.disks, *(self.failed & self.bodies.keys())]
+        return [*self.disks, *self.sets, *(self.failed & self.bodies.keys())]
 
     def respond(self, method: str, path: str, headers: dict[str, str], body: bytes) -> Response | None:
         query = dict(parse_qsl(urlsplit(path).query))
@@ -129,7 +153,9 @@ class Azure(Cloud):
         if self.take("throttle"):
             return error(429, "TooManyRequests", "Too many requests.", Retry_After="1")
         if path.endswith("/validate"):
-            return self.validate(json.loads(body)["properties"]["template"]["resources"][0])
+            return self.validate(json.loads(body)["properties"]["template"]["resources"])
+        if path.startswith(SETS):
+            return self.serve_sets(method, path, body)
         if path.startswith(VMS + "/"):
             return self.one_vm(method, *path.removeprefix(VMS + "/").split("/"), body=body)
         if path.endswith("/virtualMachines"):
@@ -140,8 +166,38 @@ class Azure(Cloud):
             return reply({"value": [self.describe(name, path != VMS) for name in names[at : at + 2]], "nextLink": more})
         return self.other_resource(method, path)
 
-    def validate(self, resource: dict[str, Any]) -> Response:
-        del resource["apiVersion"]
+    def serve_sets(self, method: str, path: str, body: bytes) -> Response:
+        def describe(set_id: str) -> dict[str, Any]:
+            members = [name for name, vm in self.bodies.items() if vm["properties"].get("availabilitySet") == {"id": set_id}]
+            properties = {"virtualMachines": [{"id": f"{VMS}/{name}".upper()} for name in members]}
+            return self.sets[set_id] | {"id": set_id, "name": set_id.split("/")[-1], "properties": properties}
+
+        if self.faults.get("no_sets"):
+            return error(403, "AuthorizationFailed", "The client does not have authorization to perform this action.")
+        with self.lock:
+            if path == SETS:
+                return reply({"value": [describe(set_id) for set_id in self.sets]})
+            if method == "PUT":
+                self.sets[path] = json.loads(body)
+                self.violations += violations(models.AvailabilitySet(self.sets[path]), self.sets[path], "set")
+            if path not in self.sets:
+                return (204, {}, b"") if method == "DELETE" else error(404, "ResourceNotFound", path)
+            if method != "DELETE":
+                return reply(describe(path))
+            if describe(path)["properties"]["virtualMachines"]:
+                return error(409, "OperationNotAllowed", "The availability set cannot be deleted while it contains a VM.")
+            del self.sets[path]
+            return 200, {}, b""
+
+    def validate(self, resources: list[dict[str, Any]]) -> Response:
+        resource, *sets = resources
+        for each in resources:
+            del each["apiVersion"]
+        if resource.pop("dependsOn", []) != [each["name"] for each in sets]:
+            return error(400, "InvalidTemplate", "The dependencies of the VM are not defined in the template.")
+        if refusal := check_membership(resource, {f"{SETS}/{each['name']}": each for each in sets}):
+            return refusal
+        self.violations += [found for each in sets for found in violations(models.AvailabilitySet(each), each, "template")]
         if self.is_denied(resource["tags"], resource["properties"].get("priority") == "Spot"):
             cause = {"code": "RequestDisallowedByPolicy", "message": f"Resource '{resource['name']}' was disallowed by policy."}
             return reply({"error": {"code": "InvalidTemplateDeployment", "message": "See the details.", "details": [cause]}}, 400)
@@ -167,7 +223,10 @@ class Azure(Cloud):
         if method == "PUT":
             if self.faults.get("over_quota"):
                 return error(409, "OperationNotAllowed", "Operation results in exceeding approved Cores quota.")
-            self.create(name, json.loads(body))
+            with self.lock:
+                if refusal := check_membership(json.loads(body), self.sets):
+                    return refusal
+                self.create(name, json.loads(body))
             self.hold("create")
             response = reply(self.describe(name, False) | {"properties": {}}, 201, Azure_AsyncOperation=operation)
             return None if self.take("lose_answers") else response
@@ -209,13 +268,14 @@ class Azure(Cloud):
             return (202, {}, b"") if self.disks.pop(name, None) else (204, {}, b"")
         limits = {"cores": 100, "lowPriorityCores": self.faults["quota"], "standardDSv5Family": self.faults["quota"]}
         limits["standardDSv9Family"] = 10
+        denied = ["Microsoft.Compute/availabilitySets/*"] if self.faults.get("no_sets") else []
         lists: dict[str, list[object]] = {
             "disks": [{"name": name, "tags": tags} for name, tags in self.disks.items()],
             "skus": skus(),
             "networkInterfaces": [],
             "publicIPAddresses": [],
             "usages": [{"name": {"value": name}, "limit": limit} for name, limit in (limits | {"availabilitySets": 9}).items()],
-            "permissions": [{"actions": ["Microsoft.Compute/*", "Microsoft.Network/*"], "notActions": []}],
+            "permissions": [{"actions": ["Microsoft.Compute/*", "Microsoft.Network/*"], "notActions": denied}],
         }
         if name == "versions":
             return reply([{"name": "24.04.202609090"}, {"name": "24.04.202611120"}])

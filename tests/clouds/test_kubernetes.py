@@ -19,6 +19,7 @@ NODES = "kubectl -n tidegate-nodes"
 SETTINGS = """poll = 0.25
 schedule_timeout = 5
 sizes.huge = {cpus = 64, memory = "1Gi"}
+sizes.disk = {cpus = 4, memory = "1Gi", ephemeral_storage = "2Gi"}
 sizes.fpga = {cpus = 1, memory = "1Gi", gpus = 2, gpu_resource = "example.com/fpga"}
 """
 
@@ -132,6 +133,20 @@ def test_an_eviction_is_a_notice(cluster: Cluster) -> None:
     eviction = json.dumps({"apiVersion": "policy/v1", "kind": "Eviction", "metadata": {"name": name}})
     cluster.sh(f"echo '{eviction}' | kubectl create --raw /api/v1/namespaces/tidegate-nodes/pods/{name}/eviction -f -")
     assert len(cluster.finish("train")["attempts"]) == 2
+
+
+def test_a_run_that_overfills_its_volume_fails_with_the_message_of_the_kubelet(cluster: Cluster) -> None:
+    cluster.pool("full", "disk", image="tidegate", disk_gb=8)
+    cluster.submit("full", "hold; truncate -s 9G large; sleep 600")
+    assert cluster.running("full", 1)[0]["spec"]["containers"][0]["resources"]["requests"]["ephemeral-storage"] == "2Gi"
+    run = cluster.finish("full", "Failed")
+    assert len(run["attempts"]) == 1 and "Usage of EmptyDir volume" in run["result"]
+
+
+def test_a_run_finds_the_driver_where_gke_mounts_it(cluster: Cluster) -> None:
+    cluster.pool("driver", "gpu", image="tidegate")
+    cluster.submit("driver", 'nvidia-smi -L && [ "$LD_LIBRARY_PATH" = /usr/local/nvidia/lib64 ]')
+    cluster.finish("driver")
 
 
 def test_an_unschedulable_pod_is_a_stock_out_for_the_next_leader_too(cluster: Cluster) -> None:

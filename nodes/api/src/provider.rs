@@ -65,6 +65,9 @@ pub struct RentalView {
     /// The tags that the pool gives its VMs, beside those of the account.
     #[serde(default, skip_serializing_if = "BTreeMap::is_empty")]
     pub tags: BTreeMap<String, String>,
+    /// What the pool's settings may not intend. Only the response to a `PUT` has this.
+    #[serde(default, skip_serializing_if = "Vec::is_empty")]
+    pub warnings: Vec<String>,
 }
 
 /// The console of a VM that did not join.

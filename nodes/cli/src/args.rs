@@ -9,8 +9,10 @@ pub(crate) use other_tools::run_states;
 pub(crate) use reading::expand_args;
 pub(crate) use reading::{TypedLine, command_position, program, read, short_forms};
 
-use crate::commands::access::{audit, azureml, context, login, secret, token, ui, usage, user, workspace};
-use crate::commands::capacity::{cost, node, pool, provider, quota, size};
+use crate::commands::access::{
+    audit, azureml, context, login, secret, sign_in, team, token, ui, usage, user, workspace,
+};
+use crate::commands::capacity::{cost, node, pool, provider, quota, share, size};
 use crate::commands::cluster::backup::BackupCommand;
 use crate::commands::cluster::{config, controller, doctor, down, drill, server_drain, status, up, worker};
 use crate::commands::internal::{contained, find_credentials, inside, keeper, ranks, transfer};
@@ -18,7 +20,8 @@ use crate::commands::metric::MetricArgs;
 use crate::commands::tensorboard::TensorBoardArgs;
 use crate::commands::top::TopArgs;
 use crate::commands::{
-    apply, assets, completions, convert, man, plan, progress, run, sim, slurm_tools, spec, ssh, submit,
+    apply, assets, checkpoint, completions, convert, man, plan, progress, run, sim, slurm_tools, spec, ssh,
+    submit,
 };
 use crate::error::CliError;
 use crate::global_options::GlobalOptions;
@@ -76,9 +79,11 @@ pub(crate) enum CliCommand {
     /// List the available VM sizes
     #[command(subcommand)]
     Size(size::SizeCommand),
-    /// List and set vCPU quota
+    /// List and set quotas on GPUs, runs and VMs
     #[command(subcommand)]
     Quota(quota::QuotaCommand),
+    /// Show who holds how many GPUs, and what is free
+    Share(share::ShareArgs),
     /// List and check cloud accounts
     #[command(subcommand)]
     Provider(provider::ProviderCommand),
@@ -95,6 +100,12 @@ pub(crate) enum CliCommand {
     /// Manage users and their roles
     #[command(subcommand)]
     User(user::UserCommand),
+    /// Manage teams and their members
+    #[command(subcommand)]
+    Team(team::TeamCommand),
+    /// Check the configuration of single sign-on
+    #[command(subcommand)]
+    SignIn(sign_in::SignInCommand),
     /// Show monthly resource usage by user and team
     Usage(usage::UsageArgs),
     /// List changes, sign-ins and refused requests
@@ -142,6 +153,8 @@ pub(crate) enum CliCommand {
     Sim(sim::SimCommand),
     /// Report progress from inside a run
     Progress(progress::ProgressArgs),
+    /// Declare a checkpoint complete from inside a run
+    Checkpoint,
     /// Log metrics, parameters and tags from inside a run
     Metric(MetricArgs),
     /// Show runs in TensorBoard
@@ -204,12 +217,15 @@ impl Cli {
             CliCommand::Top(top) => top.run(format, &client()?),
             CliCommand::Size(size) => size.run(format, &client()?),
             CliCommand::Quota(quota) => quota.run(format, &client()?),
+            CliCommand::Share(share) => share.run(format, &client()?),
             CliCommand::Provider(provider) => provider.run(format, &client()?),
             CliCommand::Cost(cost) => cost.run(format, &client()?),
             CliCommand::Workspace(workspace) => workspace.run(format, &client()?),
             CliCommand::Asset(asset) => asset.run(format, &global),
             CliCommand::Secret(secret) => secret.run(format, &client()?),
             CliCommand::User(user) => user.run(format, &client()?),
+            CliCommand::Team(team) => team.run(format, &client()?),
+            CliCommand::SignIn(sign_in) => sign_in.run(format),
             CliCommand::Usage(usage) => usage.run(format, &client()?),
             CliCommand::Audit(audit) => audit.run(format, &client()?),
             CliCommand::Token(token) => token.run(format, &client()?),
@@ -230,6 +246,7 @@ impl Cli {
             CliCommand::PlanForServer => plan::for_server::run(),
             CliCommand::Sim(sim) => sim.run(format),
             CliCommand::Progress(progress) => progress.run(format),
+            CliCommand::Checkpoint => checkpoint::run(format),
             CliCommand::Metric(metric) => return metric.run(format),
             CliCommand::Tensorboard(board) => board.run(format, &global),
             CliCommand::Completions(completions) => completions.run(format, &mut help::build_documented()),

@@ -19,11 +19,14 @@ const ASSETS: &str = "Assets";
 const GROUPS: [(&str, &str); 8] = [
     ("Start", "up down status ui login logout whoami context"),
     ("Submit", "submit sbatch sweep automl schedule apply convert"),
-    ("Runs", "run list show logs download cancel explain top tensorboard ssh-config metric progress"),
+    (
+        "Runs",
+        "run list show logs download cancel explain top tensorboard ssh-config metric progress checkpoint",
+    ),
     (ASSETS, "environment data datastore component model secret"),
     ("Serving", "deploy endpoint deployment batch-endpoint batch-deployment"),
-    ("Capacity", "pool node size quota provider cost usage plan"),
-    ("Access", "user workspace audit"),
+    ("Capacity", "pool node size quota share provider cost usage plan"),
+    ("Access", "user team workspace audit sign-in"),
     ("Cluster", "controller worker token config doctor webhook backup drain resume drill"),
 ];
 const BRIEF_EXAMPLES: usize = 4;

@@ -84,6 +84,7 @@ impl CloudAccount {
             image: String::new(),
             disk_gb: boot.pool.disk_gb,
             public_ip: boot.pool.public_ip,
+            fast_network: boot.pool.has_fast_network(),
             user_data: self.user_data(boot),
             tags: self.settings.tags_with(&boot.pool.tags),
         }
@@ -91,6 +92,10 @@ impl CloudAccount {
 
     /// The zones of a pool, in order of preference. One empty name if the cloud chooses.
     pub fn zones(&self, pool: &RentedSettings) -> Vec<String> {
+        // An availability set cannot be placed in a zone.
+        if self.settings.kind == CloudKind::Azure && pool.has_fast_network() {
+            return vec![String::new()];
+        }
         let named = [pool.zones.clone(), self.settings.zones()].into_iter().find(|zones| !zones.is_empty());
         named.unwrap_or_else(|| vec![String::new()])
     }

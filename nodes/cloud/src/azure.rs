@@ -1,6 +1,7 @@
 //! VMs on Azure. Operations and fields have the names of the models of `azure-mgmt-compute`.
 
 mod api;
+mod availability_sets;
 mod catalogue;
 mod sizes;
 
@@ -11,6 +12,7 @@ use crate::images::{CloudImage, ImageDriver};
 use crate::offers::SizeOffer;
 use crate::settings::AccountSettings;
 use api::{ArmApi, COMPUTE, DISKS, NETWORK};
+use availability_sets::{AvailabilitySets, SETS};
 use data_encoding::BASE64;
 use serde_json::{Value, json};
 use std::collections::BTreeMap;
@@ -41,6 +43,7 @@ const ACTIONS: [&str; 8] = [
 
 pub(crate) struct Azure {
     api: ArmApi,
+    sets: AvailabilitySets,
 }
 
 /// The state of a `VirtualMachine`, by its `instanceView.statuses`. These come from a later call, so a VM may lack them.
@@ -86,7 +89,7 @@ fn allows(pattern: &str, action: &str) -> bool {
 
 impl Azure {
     pub(crate) fn new(settings: AccountSettings) -> Azure {
-        Azure { api: ArmApi::new(settings) }
+        Azure { api: ArmApi::new(settings), sets: AvailabilitySets::default() }
     }
 
     fn subnet(&self) -> String {
@@ -140,6 +143,10 @@ impl Azure {
         if !order.zone.is_empty() {
             vm["zones"] = json!([order.zone]);
         }
+        if order.fast_network {
+            vm["properties"]["availabilitySet"] =
+                json!({"id": availability_sets::build_id(&self.api, order)});
+        }
         if let Some(identity) = &settings.vm_identity {
             vm["identity"] = json!({"type": "UserAssigned", "userAssignedIdentities": {identity: {}}});
         }
@@ -174,7 +181,7 @@ impl Azure {
         ))
     }
 
-    fn probe_permissions(&self) -> CloudResult<String> {
+    fn require_actions(&self, actions: &[&str]) -> CloudResult<()> {
         let roles = self.api.all(&self.api.in_group("Microsoft.Authorization/permissions"), "2022-04-01")?;
         let any = |patterns: &Value, action: &str| {
             items(patterns)
@@ -184,8 +191,8 @@ impl Azure {
         let is_missing = |action: &&str| {
             !roles.iter().any(|role| any(&role["actions"], action) && !any(&role["notActions"], action))
         };
-        match ACTIONS.into_iter().filter(is_missing).collect::<Vec<_>>().join(", ") {
-            missing if missing.is_empty() => Ok("they may create and delete VMs".into()),
+        match actions.iter().copied().filter(is_missing).collect::<Vec<_>>().join(", ") {
+            missing if missing.is_empty() => Ok(()),
             missing => Err(refused(format!("the role in the resource group lacks {missing}"))),
         }
     }
@@ -215,6 +222,7 @@ impl RentingCloud for Azure {
                 found.push(tagged);
             }
         }
+        found.extend(self.sets.list_empty(&self.api, with_leftovers)?);
         if !with_leftovers {
             return Ok(found);
         }
@@ -230,12 +238,9 @@ impl RentingCloud for Azure {
 
     fn create(&self, order: &VmOrder) -> CloudResult<ListedVm> {
         let name = order.name();
-        let accepted = self.api.call(
-            "PUT",
-            &self.api.in_group(&format!("{VMS}/{name}")),
-            COMPUTE,
-            &self.build_body(order)?.to_string(),
-        )?;
+        let body = self.build_body(order)?.to_string();
+        let put = || self.api.call("PUT", &self.api.in_group(&format!("{VMS}/{name}")), COMPUTE, &body);
+        let accepted = if order.fast_network { self.sets.add_member(&self.api, order, put)? } else { put()? };
         match self.api.await_operation(&accepted) {
             Ok(()) => Ok(ListedVm { zone: order.zone.clone(), ..listed(&name, order.node, VmState::Live) }),
             // The VM is still being made.
@@ -253,6 +258,9 @@ impl RentingCloud for Azure {
     }
 
     fn delete(&self, id: &str) -> CloudResult<bool> {
+        if id.starts_with(SETS) {
+            return self.sets.delete_if_empty(&self.api, id);
+        }
         let leftover = LEFTOVERS.iter().find(|(kind, ..)| id.starts_with(kind));
         let (path, version) =
             leftover.map_or((format!("{VMS}/{id}"), COMPUTE), |(_, version, _)| (id.to_owned(), version));
@@ -296,7 +304,12 @@ impl RentingCloud for Azure {
         vm["type"] = VMS.into();
         vm["apiVersion"] = COMPUTE.into();
         vm["name"] = order.name().into();
-        self.api.validate(&vm)
+        if !order.fast_network {
+            return self.api.validate(&order.name(), &[vm]);
+        }
+        let set = availability_sets::build_template_resource(&self.api, order);
+        vm["dependsOn"] = json!([set["name"]]);
+        self.api.validate(&order.name(), &[vm, set])
     }
 
     fn limits(&self) -> CloudResult<Vec<CloudLimit>> {
@@ -306,9 +319,15 @@ impl RentingCloud for Azure {
     fn probe(&self, _: &VmOrder) -> Vec<CheckFinding> {
         let subnet = self.subnet();
         let network = self.api.call("GET", &subnet, NETWORK, "").map(|_| format!("{subnet} exists"));
-        let found =
-            [CheckFinding::of("network", network), CheckFinding::of("permissions", self.probe_permissions())];
+        let permissions =
+            self.require_actions(&ACTIONS).map(|()| "they may create and delete VMs".to_owned());
+        let found = [CheckFinding::of("network", network), CheckFinding::of("permissions", permissions)];
         found.into_iter().chain(self.probe_sizes()).collect()
+    }
+
+    fn probe_fast_network(&self, _: &VmOrder) -> CloudResult<String> {
+        self.require_actions(&availability_sets::ACTIONS)?;
+        Ok("its VMs share an availability set, which the role may create and delete".into())
     }
 }
 

@@ -209,6 +209,14 @@ impl CloudAccount {
         };
         let order = &VmOrder { image: image.id, ..self.trial_order(owner, pool, &own) };
         let mut found = vec![CheckFinding::of("image", Ok(text))];
+        if order.fast_network {
+            // The zones of an account may be in different networks.
+            let probe = |zone| self.cloud.probe_fast_network(&VmOrder { zone, ..order.clone() });
+            found.extend(
+                self.zones(&own).into_iter().map(|zone| CheckFinding::of("fast network", probe(zone))),
+            );
+            found.dedup();
+        }
         // Azure takes seconds for each.
         std::thread::scope(|scope| {
             let start = |zone| scope.spawn(move || self.check_request(&VmOrder { zone, ..order.clone() }));

@@ -47,6 +47,9 @@ pub struct VmOrder {
     pub image: String,
     pub disk_gb: u32,
     pub public_ip: bool,
+    /// Whether the VM joins the InfiniBand or EFA network of its pool. Custom providers have none.
+    #[serde(skip)]
+    pub fast_network: bool,
     /// A shell script, which holds the VM's join token.
     pub user_data: String,
     /// Those of the account and the pool.
@@ -99,7 +102,8 @@ impl TaggedVm {
 }
 
 pub(crate) fn listed(id: &str, node: NodeId, state: VmState) -> ListedVm {
-    ListedVm { id: id.to_owned(), node, state, zone: String::new(), address: String::new(), notice: None }
+    let id = id.to_owned();
+    ListedVm { id, node, state, zone: String::new(), address: String::new(), notice: None, overuse: None }
 }
 
 /// What became of a dry run that the cloud has not refused.
@@ -142,4 +146,8 @@ pub(crate) trait RentingCloud: Send + Sync {
     fn limits(&self) -> CloudResult<Vec<CloudLimit>>;
     /// Tries what all pools need, such as the network, and creates nothing.
     fn probe(&self, order: &VmOrder) -> Vec<CheckFinding>;
+    /// Checks what the fast network of a pool needs and a dry run does not show.
+    fn probe_fast_network(&self, _: &VmOrder) -> CloudResult<String> {
+        Err(refused("only EC2 and Azure have one; remove `fast_network`"))
+    }
 }

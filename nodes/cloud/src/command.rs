@@ -121,7 +121,7 @@ impl RentingCloud for CommandCloud {
                 NodeId(number.ok_or_else(|| {
                     uncertain(format!("`node` of VM {id} is {node}, not what `create` got"))
                 })?);
-            Ok(TaggedVm { owner, vm: ListedVm { id, node, state, zone, address, notice } })
+            Ok(TaggedVm { owner, vm: ListedVm { id, node, state, zone, address, notice, overuse: None } })
         };
         let all: Vec<Value> = self.require("list", &json!({}), "vms")?;
         // A VM without an owner is a stranger's.

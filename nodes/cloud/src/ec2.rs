@@ -2,6 +2,7 @@
 
 mod api;
 mod catalogue;
+mod network;
 
 use crate::boot_log::PREFIX;
 use crate::check::CheckFinding;
@@ -110,14 +111,10 @@ impl Ec2 {
             ("BlockDeviceMapping.1.Ebs.VolumeType", "gp3"),
             ("BlockDeviceMapping.1.Ebs.Encrypted", "true"),
             ("BlockDeviceMapping.1.Ebs.DeleteOnTermination", "true"),
-            ("NetworkInterface.1.DeviceIndex", "0"),
-            ("NetworkInterface.1.AssociatePublicIpAddress", &order.public_ip.to_string()),
-            ("NetworkInterface.1.DeleteOnTermination", "true"),
         ]);
         let spot = |value| (order.tier == Tier::LowPriority).then_some(value);
         let optional = [
             ("Placement.AvailabilityZone", Some(order.zone.as_str()).filter(|zone| !zone.is_empty())),
-            ("NetworkInterface.1.SubnetId", settings.subnets.get(&order.zone).map(String::as_str)),
             ("KeyName", settings.ssh_key.as_deref()),
             ("IamInstanceProfile.Name", settings.vm_identity.as_deref()),
             ("InstanceMarketOptions.MarketType", spot("spot")),
@@ -127,11 +124,7 @@ impl Ec2 {
         all.extend(
             optional.into_iter().filter_map(|(name, value)| Some((name.to_owned(), value?.to_owned()))),
         );
-        all.extend(
-            (1..)
-                .zip(&settings.security_groups)
-                .map(|(n, group)| (format!("NetworkInterface.1.SecurityGroupId.{n}"), group.clone())),
-        );
+        all.extend(network::build_interfaces(&self.api, order)?);
         let mut tags = order.all_tags();
         tags.entry("Name".to_owned()).or_insert_with(|| order.name());
         for (kind, resource) in (1..).zip(["instance", "volume", "network-interface"]) {
@@ -295,5 +288,9 @@ impl RentingCloud for Ec2 {
     fn probe(&self, _: &VmOrder) -> Vec<CheckFinding> {
         let subnets = self.api.settings.subnets.iter();
         subnets.map(|(zone, id)| CheckFinding::of("network", self.probe_subnet(zone, id))).collect()
+    }
+
+    fn probe_fast_network(&self, order: &VmOrder) -> CloudResult<String> {
+        network::probe_security_groups(&self.api, &order.zone)
     }
 }

@@ -12,6 +12,7 @@ mod command;
 mod credentials;
 mod custom_request;
 mod ec2;
+mod fast_network;
 mod glibc;
 mod http;
 mod images;

@@ -25,6 +25,8 @@ pub struct SizeOffer {
     pub has_default_image: bool,
     /// The family whose quota low-priority VMs use, if it is another one.
     pub low_priority_family: Option<String>,
+    /// How many network interfaces a VM has when it uses its fast network; 0 if the size has none.
+    pub fast_interfaces: usize,
 }
 
 impl SizeOffer {
@@ -37,6 +39,7 @@ impl SizeOffer {
             gpu_model: None,
             has_default_image: true,
             low_priority_family: None,
+            fast_interfaces: 0,
         }
     }
 

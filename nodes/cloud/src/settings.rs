@@ -84,6 +84,10 @@ pub struct AccountSettings {
     pub(crate) sizes: BTreeMap<String, PodSize>,
     /// Kubernetes: seconds for which a Pod may wait for a machine. With a cluster autoscaler give it 600. Default: 30.
     pub(crate) schedule_timeout: Option<u64>,
+    /// Kubernetes: the most seconds that a Pod has after SIGTERM, such as 15 on GKE's spot machines. Default: the template's
+    /// grace period.
+    #[serde(skip_serializing_if = "Option::is_none")]
+    pub(crate) eviction_notice: Option<u64>,
     /// Kubernetes: the `PriorityClass` for `tier: low_priority`. Default: as in the template.
     pub(crate) low_priority_class: Option<String>,
 
@@ -311,6 +315,7 @@ impl AccountSettings {
             ("sizes", !self.sizes.is_empty(), &[Kubernetes], &[Kubernetes]),
             ("context", self.context.is_some(), &[Kubernetes], &[]),
             ("schedule_timeout", self.schedule_timeout.is_some(), &[Kubernetes], &[]),
+            ("eviction_notice", self.eviction_notice.is_some(), &[Kubernetes], &[]),
             ("low_priority_class", self.low_priority_class.is_some(), &[Kubernetes], &[]),
             ("power_off", self.power_off.is_some(), &[Ec2, Azure, Command], &[]),
             ("request", !self.request.is_empty(), &[Ec2, Azure, Command], &[]),

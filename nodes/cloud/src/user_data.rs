@@ -6,13 +6,14 @@ use crate::kubernetes::ROOT;
 use crate::notices::NoticeSource;
 use crate::settings::CloudKind;
 use serde::{Deserialize, Serialize};
-use tidegate_os::search_path::UV_INSTALLER;
+use tidegate_os::search_path::TOOL_INSTALLER;
 use tidegate_provider::RentedSettings;
 use tidegate_scheduler::ids::NodeId;
 use tidegate_spec::shell::quoted;
 
 const SCRIPT: &str = include_str!("user_data.sh");
-const INSTALL_UV: &str = include_str!("install_uv.sh");
+const INSTALL_TOOL: &str = include_str!("install_tool.sh");
+const GKE_DRIVER: &str = "/usr/local/nvidia";
 
 /// What a rented VM does that a machine does not. Only user data writes it, as `vm.json` in the machine's folder.
 #[derive(Clone, Debug, PartialEq, Serialize, Deserialize)]
@@ -70,8 +71,9 @@ impl CloudAccount {
             ("digest", order.program),
             ("token", order.token),
             ("vm", &serde_json::json!(vm).to_string()),
-            ("uv_installer", UV_INSTALLER),
-            ("install_uv", INSTALL_UV),
+            ("driver", GKE_DRIVER),
+            ("installer", TOOL_INSTALLER),
+            ("install_tool", INSTALL_TOOL),
             ("setup", order.pool.setup.as_deref().unwrap_or_default()),
         ];
         let values: String =
@@ -93,20 +95,34 @@ mod tests {
         assert!(account.user_data(&order).len() <= 16 << 10);
     }
 
-    #[test]
-    fn a_refused_join_is_reported_with_its_own_exit_code() {
+    /// Executes the boot script after `prelude`, which writes the mock program `tidegate`. Returns the console.
+    fn boot(prelude: &str) -> String {
         const MOCKS: &str = r#"
-printf '#!/bin/sh\n[ "$1" = --version ] || exit 3\n' >tidegate
 chmod +x tidegate
 digest=$(sha256sum tidegate | cut -d' ' -f1)
-PATH=$PWD:$PATH root=. pod_end= servers= token= vm= setup= install_uv= uv_installer=install-uv
+PATH=$PWD:$PATH root=. servers= token= vm= setup= install_tool= installer=install-tool
 power_off() { :; }
 sleep() { :; }
 "#;
         let root = tempfile::tempdir().unwrap();
         let mut shell = std::process::Command::new("sh");
-        let ended = shell.arg("-c").arg([MOCKS, SCRIPT].concat()).current_dir(root.path()).output().unwrap();
-        let console = String::from_utf8_lossy(&ended.stdout);
-        assert!(console.contains("joining failed with exit code 3"), "{ended:?}");
+        shell.arg("-c").arg([prelude, MOCKS, SCRIPT].concat()).args(["boot", "60"]);
+        let ended = shell.env_remove("LD_LIBRARY_PATH").current_dir(root.path()).output().unwrap();
+        String::from_utf8_lossy(&[ended.stdout, ended.stderr].concat()).into_owned()
+    }
+
+    #[test]
+    fn a_refused_join_is_reported_with_its_own_exit_code() {
+        let console = boot(r#"pod_end=; printf '#!/bin/sh\n[ "$1" = --version ] || exit 3\n' >tidegate"#);
+        assert!(console.contains("joining failed with exit code 3"), "{console}");
+    }
+
+    #[test]
+    fn the_agent_of_a_pod_finds_a_mounted_driver() {
+        let console = boot(
+            r#"pod_end=end driver=nvidia; mkdir -p nvidia/bin nvidia/lib64
+printf '#!/bin/sh\n[ "$2" != run ] || echo "agent ${PATH##*:} $LD_LIBRARY_PATH."\n' >tidegate"#,
+        );
+        assert!(console.contains("agent nvidia/bin nvidia/lib64."), "{console}");
     }
 }

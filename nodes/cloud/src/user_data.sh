@@ -21,7 +21,11 @@ if [ "$pod_end" ]; then
   # The kubelet's SIGTERM is the notice of an eviction. The argument is the Pod's grace period.
   grace=$1
   : >"$pod_end"
-  trap '[ -s "$pod_end" ] || echo $(($(date +%s) + grace)) >"$pod_end"' TERM
+  # A Pod that has overfilled its volume is killed within two seconds. Its runs must fail, so they get no notice.
+  trap '[ -s "$pod_end" ] || { end=$(($(date +%s) + grace)); sleep 3; echo $end >"$pod_end"; }' TERM
+  # GKE mounts the GPU driver here, and leaves the search paths to the image.
+  [ ! -d "$driver/bin" ] || PATH=$PATH:$driver/bin
+  [ ! -d "$driver/lib64" ] || export LD_LIBRARY_PATH="${LD_LIBRARY_PATH:+$LD_LIBRARY_PATH:}$driver/lib64"
 fi
 
 # Tries for ten minutes: the network may not be up, or the controllers are electing a leader.
@@ -73,11 +77,13 @@ begin 'the setup script of the pool'
 shell=$(command -v bash || command -v sh)
 SHELL=$shell LANG=${LANG:-C.UTF-8} DEBIAN_FRONTEND=noninteractive "$shell" -ec "$setup" </dev/null
 # Only now, since the setup script may install its own.
-if ! command -v uv >/dev/null && command -v python3 >/dev/null; then
-  printf '%s' "$install_uv" >"${program%/*}/$uv_installer"
-  chmod 755 "${program%/*}/$uv_installer"
-  ln -sf "$uv_installer" "${program%/*}/uv"
-fi
+for tool in uv py-spy; do
+  if ! command -v $tool >/dev/null && command -v python3 >/dev/null; then
+    printf '%s' "$install_tool" >"${program%/*}/$installer"
+    chmod 755 "${program%/*}/$installer"
+    ln -sf "$installer" "${program%/*}/$tool"
+  fi
+done
 begin 'joining'
 again join || exit $joined
 [ $joined = 0 ] || exit $joined

@@ -175,7 +175,10 @@ fn pools(state: &State, name: &str, account: &CloudAccount) -> BTreeMap<PoolId, 
         let boot_timeout = state.rentals().pool(id)?.terms.boot_timeout;
         // Settings that cannot be read fail each request, with that reason.
         let own = RentedSettings::parse(&pool.settings.provider).unwrap_or_default();
-        Some((id, RentingPool { zones: account.zones(&own), boot_timeout }))
+        Some((
+            id,
+            RentingPool { zones: account.zones(&own), boot_timeout, is_one_zone: own.has_fast_network() },
+        ))
     });
     renting.collect()
 }

@@ -17,6 +17,7 @@ mod inside;
 mod launcher;
 mod layers;
 mod loader_cache;
+mod nccl;
 mod own_program;
 mod plan;
 mod swapped_ids;

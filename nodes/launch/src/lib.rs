@@ -4,5 +4,6 @@
 
 pub mod container;
 pub mod enter;
+mod nccl_settings;
 pub mod ranks;
 pub mod serve;

@@ -62,6 +62,10 @@ names! {
     TIDEGATE_NOTICE_FILE;
     /// Set for a run: a file that appears when the command should save a checkpoint, and go on.
     TIDEGATE_CHECKPOINT_REQUEST;
+    /// Set for a run: a file that the command creates to declare its checkpoint complete, as `tidegate checkpoint` does.
+    TIDEGATE_CHECKPOINT_MARKER;
+    /// Read from a job: a number of threads, which the other numeric libraries then get too.
+    OMP_NUM_THREADS;
     /// Set for a run: a file for its progress, which `tidegate progress` writes.
     TIDEGATE_PROGRESS_FILE;
     /// Set for a run: the URL at which its agent passes requests on to the API, and the attempt's token for it.
@@ -151,6 +155,8 @@ names! {
     PET_LOCAL_ADDR, PET_RDZV_CONF;
     /// Set for a rank: the network interface by which it reaches the others.
     GLOO_SOCKET_IFNAME, NCCL_SOCKET_IFNAME, TP_SOCKET_IFNAME;
+    /// Read: the file of NCCL's settings, in place of `~/.nccl.conf`.
+    NCCL_CONF_FILE;
     /// Set for a rank: the cluster of TensorFlow or Ray.
     TF_CONFIG, RAY_ADDRESS, RAY_AUTH_TOKEN;
     /// Read: the numbers that `mpirun` gives a rank.

@@ -34,8 +34,13 @@ pub const CONDA_PROGRAMS: [&str; 3] = ["micromamba", "mamba", "conda"];
 /// Programs that fetch and build images.
 pub const CONTAINER_PROGRAMS: [&str; 2] = ["podman", "docker"];
 
-/// On a rented VM whose image lacks `uv`, that is a link to this script until its first use.
-pub const UV_INSTALLER: &str = "tidegate-install-uv";
+/// On a rented VM whose image lacks `uv` or `py-spy`, that is a link to this script until its first use.
+pub const TOOL_INSTALLER: &str = "tidegate-install-tool";
+
+/// Whether a program is only a link to the [`TOOL_INSTALLER`] so far.
+pub fn is_installer(program: &Path) -> bool {
+    program.read_link().is_ok_and(|target| target.ends_with(TOOL_INSTALLER))
+}
 
 /// The program that a configuration names, if it exists. If none is named, the first of the `defaults` ones in `PATH`.
 pub fn find_tool(named: Option<&Path>, defaults: &[&str]) -> Option<PathBuf> {

@@ -37,6 +37,9 @@ pub struct RentedSettings {
     /// The tags of its VMs, beside those of the account.
     #[serde(default, skip_serializing_if = "BTreeMap::is_empty")]
     pub tags: BTreeMap<String, String>,
+    /// Whether its VMs are connected by InfiniBand or EFA. If absent they are not, and `pool apply` says if they could be.
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    pub fast_network: Option<bool>,
 }
 
 impl Default for RentedSettings {
@@ -54,6 +57,7 @@ impl Default for RentedSettings {
             checkpoint_store: None,
             shared_directories: Vec::new(),
             tags: BTreeMap::new(),
+            fast_network: None,
         }
     }
 }
@@ -66,6 +70,11 @@ impl RentedSettings {
     /// Invalid JSON, an unknown key or a wrong type.
     pub fn parse(json: &[u8]) -> Result<RentedSettings, InvalidSettings> {
         Ok(if json.is_empty() { RentedSettings::default() } else { serde_json::from_slice(json)? })
+    }
+
+    /// Whether the pool asks for the fast network.
+    pub fn has_fast_network(&self) -> bool {
+        self.fast_network == Some(true)
     }
 
     /// The settings as JSON, as a pool stores them.

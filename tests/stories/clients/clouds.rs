@@ -1,6 +1,7 @@
 //! Rented VMs on stand-ins for EC2 and Azure. Each VM executes its real user data, and joins.
 
 mod accounts;
+mod fast_networks;
 mod requests;
 mod soak;
 

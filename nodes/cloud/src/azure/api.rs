@@ -198,15 +198,14 @@ impl ArmApi {
         Err(uncertain(format!("{path} has more than {MAX_PAGES} pages")))
     }
 
-    /// Azure has no dry run of a request. It does validate a template with the same resource, against its policies too.
-    pub(super) fn validate(&self, resource: &Value) -> CloudResult<CloudDryRun> {
+    /// Azure has no dry run of a request. It does validate a template with the same resources, against its policies too.
+    pub(super) fn validate(&self, name: &str, resources: &[Value]) -> CloudResult<CloudDryRun> {
         let template = json!({
             "$schema": "https://schema.management.azure.com/schemas/2019-04-01/deploymentTemplate.json#",
-            "contentVersion": "1.0.0.0", "resources": [resource],
+            "contentVersion": "1.0.0.0", "resources": resources,
         });
         let body = json!({"properties": {"mode": "Incremental", "template": template}});
-        let path =
-            self.in_group(&format!("Microsoft.Resources/deployments/{}/validate", text(&resource["name"])));
+        let path = self.in_group(&format!("Microsoft.Resources/deployments/{name}/validate"));
         let mut response = self.send("POST", &self.url(&path, DEPLOYMENTS), &body.to_string())?;
         let result = response.header("Location").unwrap_or_default().to_owned();
         for _ in 0..VALIDATION_POLLS {

@@ -1,7 +1,7 @@
 //! The prices, images and quotas of Azure.
 
 use super::api::{ArmApi, COMPUTE};
-use super::sizes::family;
+use super::sizes::{IS_ARM, family};
 use crate::cloud::{CloudResult, refused, uncertain};
 use crate::glibc;
 use crate::http::{MAX_PAGES, form, items, text};
@@ -12,8 +12,11 @@ use tidegate_scheduler::command::CloudLimit;
 use tidegate_scheduler::resources::Tier;
 
 /// Canonical's Ubuntu, or for GPUs Microsoft's.
-fn default_image(driver: ImageDriver) -> CloudResult<&'static str> {
+pub(super) fn default_image(driver: ImageDriver, is_arm: bool) -> CloudResult<&'static str> {
     match driver {
+        ImageDriver::NoGpu if is_arm => Ok("Canonical:ubuntu-24_04-lts:server-arm64:latest"),
+        // The images with drivers below are all for x64.
+        _ if is_arm => no_default(),
         ImageDriver::NoGpu => Ok("Canonical:ubuntu-24_04-lts:server:latest"),
         ImageDriver::Nvidia => Ok("microsoft-dsvm:ubuntu-hpc:2404:latest"),
         ImageDriver::Volta => Ok("microsoft-dsvm:ubuntu-hpc:2404-v100:latest"),
@@ -93,7 +96,7 @@ fn is_image_id(id: &str) -> bool {
 }
 
 pub(super) fn resolve_image(api: &ArmApi, named: &str, driver: ImageDriver) -> CloudResult<CloudImage> {
-    let named = if named.is_empty() { default_image(driver)? } else { named };
+    let named = if named.is_empty() { default_image(driver, IS_ARM)? } else { named };
     if named.starts_with("/subscriptions/") {
         if !is_image_id(named) {
             return Err(refused(format!(

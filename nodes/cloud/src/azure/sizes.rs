@@ -1,6 +1,7 @@
 //! The VM sizes that a subscription can rent in its region, and the drivers that their GPUs need.
 
 use super::api::ArmApi;
+use super::catalogue::default_image;
 use crate::cloud::CloudResult;
 use crate::http::{form, items, text};
 use crate::images::ImageDriver;
@@ -12,7 +13,8 @@ use tidegate_scheduler::resources::{Resources, VmSize};
 
 const SKUS: &str = "2021-07-01";
 /// VMs execute the controller's own program, so they have its kind of processor.
-const ARCHITECTURE: &str = if cfg!(target_arch = "aarch64") { "Arm64" } else { "x64" };
+pub(super) const IS_ARM: bool = cfg!(target_arch = "aarch64");
+const ARCHITECTURE: &str = if IS_ARM { "Arm64" } else { "x64" };
 
 /// The sizes that the subscription lists, or those of the built-in catalogue if it lists none.
 pub(super) fn all(api: &ArmApi) -> CloudResult<Vec<SizeOffer>> {
@@ -60,6 +62,9 @@ fn parse_offer(sku: &Value) -> Option<SizeOffer> {
         offer(VmSize { name, family: text(&sku["family"]).to_owned(), capacity, hourly_price_micros: 0 });
     // The default images boot only on VMs of generation 2.
     offer.has_default_image &= capability("HyperVGenerations").is_none_or(|all| all.contains("V2"));
+    if let Some(has_rdma) = capability("RdmaEnabled") {
+        offer.fast_interfaces = has_rdma.eq_ignore_ascii_case("true").into();
+    }
     Some(offer)
 }
 
@@ -71,10 +76,17 @@ pub(super) fn offer(size: VmSize) -> SizeOffer {
         // A run that names no model expects a GPU on which the usual builds of PyTorch work.
         is_general: is_general_purpose(&size.name)
             && matches!(driver, ImageDriver::NoGpu | ImageDriver::Nvidia),
-        has_default_image: driver != ImageDriver::Special,
+        has_default_image: default_image(driver, IS_ARM).is_ok(),
+        fast_interfaces: has_infiniband(&size.name).into(),
         gpu_model: gpu_model(&size.name).filter(|_| has_gpus).map(str::to_owned),
         ..SizeOffer::of(VmSize { family: family(&size.family), ..size })
     }
+}
+
+/// Azure marks such a size with an `r` after the number of its vCPUs, as in `Standard_ND96isr_H100_v5`.
+fn has_infiniband(size: &str) -> bool {
+    let series = size.split('_').nth(1).unwrap_or_default();
+    series.starts_with(['H', 'N']) && series.contains('r')
 }
 
 /// The one spelling of a family. Azure's lists of sizes and of quotas differ in case.
@@ -115,5 +127,14 @@ mod tests {
         let a100 = find("NC24ads_A100_v4");
         assert!(a100.is_general && a100.has_gpu_model("a100") && !a100.has_gpu_model("A10"));
         assert_eq!(gpu_model("Standard_NC128ds_xl_RTXPRO6000BSE_v6"), Some("RTXPRO6000BSE"));
+    }
+
+    #[test]
+    fn the_default_image_fits_the_architecture() {
+        assert_eq!(
+            default_image(ImageDriver::NoGpu, true),
+            Ok("Canonical:ubuntu-24_04-lts:server-arm64:latest")
+        );
+        assert!(default_image(ImageDriver::Nvidia, true).is_err());
     }
 }

@@ -1,7 +1,7 @@
 //! The sizes, prices and quotas of EC2. Fields are those of botocore's models `ec2`, `pricing` and `service-quotas`.
 
 use super::api::{AwsApi, AwsService, XmlNode};
-use super::{ARCHITECTURE, parameters};
+use super::{ARCHITECTURE, network, parameters};
 use crate::cloud::CloudResult;
 use crate::http::text;
 use crate::images::ImageDriver;
@@ -83,6 +83,7 @@ fn parse_offer(item: &XmlNode) -> Option<SizeOffer> {
     let mut offer = offer(VmSize { name, family: String::new(), capacity, hourly_price_micros: 0 });
     offer.is_general &= item.text("currentGeneration") == "true" && !is_special;
     offer.gpu_model = nvidia().find_map(gpu_model).filter(|_| gpus > 0);
+    offer.fast_interfaces = network::plan_efa_interfaces(item).len();
     Some(offer)
 }
 

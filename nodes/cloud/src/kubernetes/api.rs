@@ -10,6 +10,19 @@ use std::sync::Arc;
 use tidegate_scheduler::rental::{CallFailure, FailureKind};
 use tidegate_scheduler::time::Millis;
 
+/// Returns the kubelet's message if it has evicted a Pod for exceeding a storage limit of its own. Only the text tells that
+/// from a machine whose disk others have filled.
+pub(super) fn find_storage_overuse(status: &Value) -> Option<&str> {
+    const PHRASES: [&str; 3] = [
+        "Usage of EmptyDir volume",
+        "ephemeral local storage usage exceeds",
+        "exceeded its local ephemeral storage limit",
+    ];
+    let message = text(&status["message"]).trim();
+    (status["reason"] == "Evicted" && PHRASES.iter().any(|phrase| message.contains(phrase)))
+        .then_some(message)
+}
+
 pub(super) struct KubernetesApi {
     settings: AccountSettings,
     login: Expiring<Arc<ClusterLogin>>,

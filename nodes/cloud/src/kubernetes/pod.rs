@@ -1,6 +1,7 @@
 //! Makes a node's Pod from the operator's template, and reads a Pod as a VM.
 
 use super::UNSCHEDULED;
+use super::api::find_storage_overuse;
 use crate::boot_log::PREFIX;
 use crate::cloud::{CloudResult, OWNER_TAG, TaggedVm, VmOrder, refused};
 use crate::http::{items, text};
@@ -39,6 +40,9 @@ pub(crate) struct PodSize {
     cpus: u32,
     /// An amount with its unit.
     memory: String,
+    /// The local storage that a Pod requests and may use, such as `100Gi`. Default: none is requested.
+    #[serde(skip_serializing_if = "Option::is_none")]
+    ephemeral_storage: Option<String>,
     /// The number of devices. Default: 0.
     #[serde(default)]
     gpus: u16,
@@ -61,6 +65,16 @@ impl PodSize {
         self.gpu_resource.as_deref().unwrap_or(NVIDIA_GPU)
     }
 
+    fn parse_storage_mib(&self, name: &str) -> CloudResult<Option<u64>> {
+        let parse = |text: &String| {
+            let mib = text.parse::<MemorySize>().ok().map(|size| size.mib()).filter(|mib| *mib >= 1024);
+            mib.ok_or_else(|| {
+                refused(format!("sizes.{name}: `ephemeral_storage` is an amount from 1Gi, such as \"100Gi\""))
+            })
+        };
+        self.ephemeral_storage.as_ref().map(parse).transpose()
+    }
+
     pub(crate) fn offer(&self, name: &str) -> CloudResult<SizeOffer> {
         let wrong = |what: &str| refused(format!("sizes.{name}: {what}"));
         let memory = self.memory.parse::<MemorySize>().ok().filter(|memory| memory.mib() >= 64);
@@ -75,6 +89,7 @@ impl PodSize {
         if self.gpus == 0 && self.gpu_resource.is_some() {
             return Err(wrong("`gpu_resource` needs `gpus`, which says how many"));
         }
+        self.parse_storage_mib(name)?;
         let capacity = Resources { vcpu: self.cpus, memory_mib, gpu_milli: 1000 * u32::from(self.gpus) };
         let price = micros(self.price);
         let size =
@@ -126,6 +141,7 @@ fn fill(mut pod: Value, settings: &AccountSettings, order: &VmOrder) -> CloudRes
     let size =
         size.ok_or_else(|| refused(format!("the provider's `sizes` no longer have {}", order.size)))?;
     let grace = pod["spec"]["terminationGracePeriodSeconds"].as_u64().unwrap_or(30);
+    let grace = settings.eviction_notice.map_or(grace, |notice| notice.min(grace));
     if !pod["spec"]["containers"][0].is_object() {
         return Err(refused("it has no `spec.containers`; write the manifest of a Pod"));
     }
@@ -177,6 +193,9 @@ fn fill(mut pod: Value, settings: &AccountSettings, order: &VmOrder) -> CloudRes
 fn build_container(size: &PodSize, order: &VmOrder, grace: u64) -> CloudResult<Value> {
     let memory = format!("{}Mi", size.offer(&order.size)?.size.capacity.memory_mib);
     let mut amounts = json!({"cpu": size.cpus, "memory": memory});
+    if let Some(mib) = size.parse_storage_mib(&order.size)? {
+        amounts["ephemeral-storage"] = format!("{mib}Mi").into();
+    }
     let mut env = Vec::new();
     match size.gpus {
         // CUDA's images ask NVIDIA's runtime for all GPUs of the machine.
@@ -259,8 +278,64 @@ pub(super) fn as_vm(pod: &Value) -> Option<TaggedVm> {
     let mut tagged = TaggedVm::of(&id, state, |label| metadata["labels"][label].as_str())?;
     tagged.vm.zone = text(&pod["spec"]["nodeSelector"][ZONE_LABEL]).to_owned();
     tagged.vm.address = text(&status["podIP"]).to_owned();
+    tagged.vm.overuse = find_storage_overuse(status).map(|report| {
+        format!("{report} Write less, or raise `disk_gb` of the pool and `ephemeral_storage` of its size")
+    });
     let end = OffsetDateTime::parse(text(&metadata["deletionTimestamp"]), &Rfc3339).ok();
     tagged.vm.notice =
         end.map(|end| Millis((end - OffsetDateTime::now_utc()).whole_milliseconds().max(0) as u64));
     Some(tagged)
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+    use crate::{BootOrder, CloudAccount};
+    use tidegate_provider::RentedSettings;
+    use tidegate_scheduler::command::PoolSettings;
+    use tidegate_scheduler::ids::NodeId;
+
+    fn fill_container(keys: &str) -> Value {
+        let settings: AccountSettings = toml::from_str(&format!("kind = 'kubernetes'\n{keys}")).unwrap();
+        let pool = PoolSettings::new("p", settings.sizes["s"].offer("s").unwrap().size, 1);
+        let own = RentedSettings::default();
+        let boot = BootOrder { node: NodeId(1), token: "", servers: &[], program: "", pool: &own };
+        let order = CloudAccount::new(settings.clone(), "tidegate".into()).order("c-k", &pool, &boot);
+        let template =
+            json!({"spec": {"terminationGracePeriodSeconds": 60, "containers": [{"name": "node"}]}});
+        fill(template, &settings, &order).unwrap()["spec"]["containers"][0].take()
+    }
+
+    #[test]
+    fn storage_and_a_shorter_notice_are_set_only_on_request() {
+        let plain = fill_container("sizes.s = {cpus = 1, memory = '1Gi'}");
+        assert_eq!(plain["resources"]["requests"], json!({"cpu": 1, "memory": "1024Mi"}));
+        assert_eq!(plain["command"][2], "60");
+        let full = fill_container(
+            "eviction_notice = 15\nsizes.s = {cpus = 1, memory = '1Gi', ephemeral_storage = '2Gi'}",
+        );
+        assert_eq!(full["resources"]["requests"]["ephemeral-storage"], "2048Mi");
+        assert_eq!(full["command"][2], "15");
+    }
+
+    #[test]
+    fn only_an_eviction_for_the_pods_own_limit_is_an_overuse() {
+        for (message, is_own) in [
+            (r#"Usage of EmptyDir volume "tidegate" exceeds the limit "1Gi". "#, true),
+            ("Pod ephemeral local storage usage exceeds the total limit of containers 1Gi. ", true),
+            (r#"Container node exceeded its local ephemeral storage limit "1Gi". "#, true),
+            (
+                "The node was low on resource: ephemeral-storage. Container node was using 9Gi, request is 0. ",
+                false,
+            ),
+        ] {
+            let pod = json!({
+                "metadata": {"name": "p", "labels": {"tidegate-owner": "c-k", "tidegate-node": "1"}},
+                "spec": {"nodeName": "machine"},
+                "status": {"phase": "Failed", "reason": "Evicted", "message": message},
+            });
+            let overuse = as_vm(&pod).unwrap().vm.overuse;
+            assert_eq!(overuse.is_some_and(|text| text.starts_with(message)), is_own, "{message}");
+        }
+    }
 }

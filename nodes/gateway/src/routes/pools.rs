@@ -4,6 +4,7 @@ pub(crate) mod accelerators;
 mod agent_rights;
 pub(crate) mod costs;
 pub(crate) mod default_sizes;
+pub(crate) mod gpu_models;
 pub(crate) mod machine_pools;
 pub(crate) mod nodes;
 mod options;
@@ -11,6 +12,8 @@ pub(crate) mod overview;
 pub(crate) mod providers;
 pub(crate) mod quotas;
 mod rented_pools;
+pub(crate) mod run_quotas;
+pub(crate) mod shares;
 pub(crate) mod sizes;
 mod stall_rules;
 
@@ -68,8 +71,9 @@ pub(crate) async fn show(
 /// Creates a pool, or changes an existing one. Its VM size, tier and location cannot be changed.
 ///
 /// The body has the keys of Azure ML's `amlcompute` files. The key `tidegate` can contain: the `team` whose quota the
-/// nodes use; the `order` in which runs start (`fair` or `strict`); how runs share the nodes (`backfill`, `preemption`,
+/// nodes use; the `order` in which runs start (`people`, `fair` or `strict`); how runs share the nodes (`backfill`, `preemption`,
 /// `min_run_time`, `headroom`, `fallbacks`, `fallback_after`); the rules `on_stall` and `on_idle_gpus`;
+/// the `defaults`, `limits` and `classes` for runs;
 /// and settings for the provider, such as `boot_delay_s` for the local one.
 /// With `provider: static` the nodes are machines that join: `cpus`, `memory` and `gpus` say what each offers;
 /// without them each machine is one node with what it has.
@@ -91,14 +95,20 @@ pub(crate) async fn put(
     app.admission.check_pool_mounts(&scope.name(), &spec).await?;
     let rules = stall_rules::change(&app, scope.name(), &spec).await?;
     let options = options::change(&app, scope.name(), &spec).await?;
-    app.execute(&caller, key, build_command(&app, &caller, scope.name(), &spec).await?).await?;
+    let command = build_command(&app, &caller, scope.name(), &spec).await?;
+    let warnings = rented_pools::list_warnings(&app, &spec).await?;
+    app.execute(&caller, key, command).await?;
     if let Some(rules) = rules {
         app.execute(&caller, key.part(1), rules).await?;
     }
     if let Some(options) = options {
         app.execute(&caller, key.part(2), options).await?;
     }
-    respond_with_pool(&app, scope.name(), spec.name).await
+    let mut applied = read_view(&app, scope.name(), spec.name).await?;
+    if let Some(rental) = &mut applied.rental {
+        rental.warnings = warnings;
+    }
+    Ok(HttpResponse::Ok().json(applied))
 }
 
 /// Tells whether the same body in a `PUT` would create the pool, change it or leave it as it is, and changes nothing.
@@ -143,6 +153,7 @@ async fn build_command(
     workspace: String,
     spec: &PoolSpec,
 ) -> ApiResult<ClientCommand> {
+    let spec = &with_order(app, &workspace, spec).await?;
     // The core refuses other users, with an answer that tells nothing about the pool.
     if app.require(caller, AccessRole::Operator, &workspace).is_ok() {
         accelerators::refuse_change(app, workspace.clone(), spec).await?;
@@ -180,6 +191,15 @@ async fn build_command(
         agent_rights::check(app, caller, settings).await?;
     }
     Ok(command)
+}
+
+/// Returns the file with the order that the pool gets.
+async fn with_order(app: &App, workspace: &str, spec: &PoolSpec) -> ApiResult<PoolSpec> {
+    let state = app.read(|core| core.state().fork()).await?;
+    let known = state.workspace(workspace).and_then(|workspace| state.find_pool(workspace, &spec.name));
+    let mut spec = spec.clone();
+    spec.fill_order(known.map(|(_, pool)| pool.settings.order), state.default_order());
+    Ok(spec)
 }
 
 /// Deletes a pool when its nodes are released. Refused while the pool has runs, unless `force` is set.
@@ -257,13 +277,17 @@ pub(crate) async fn resolve_pool_name(app: &App, pool: Option<String>) -> ApiRes
 }
 
 async fn respond_with_pool(app: &App, workspace: String, name: String) -> ApiResult {
+    Ok(HttpResponse::Ok().json(read_view(app, workspace, name).await?))
+}
+
+async fn read_view(app: &App, workspace: String, name: String) -> ApiResult<PoolView> {
     let view = app
         .read(move |core| {
             let found = core.state().workspace(&workspace).and_then(|id| core.state().find_pool(id, &name));
             found.map(|(id, pool)| view(core, id, pool)).ok_or(Refusal::UnknownPool(name))
         })
         .await?;
-    Ok(HttpResponse::Ok().json(view?))
+    Ok(view?)
 }
 
 fn read_spec(name: String, mut body: Value) -> Result<PoolSpec, ApiError> {

@@ -3,14 +3,13 @@
 
 use std::{
     fs, io,
-    os::unix::fs::chown,
+    os::unix::fs::{chown, symlink},
     path::{Path, PathBuf},
 };
 
 use rustix::{
-    mount::{MountFlags, MountPropagationFlags, OpenTreeFlags, mount, mount_change},
+    mount::{MountFlags, MountPropagationFlags, OpenTreeFlags, mount},
     process::{geteuid, parent_process_death_signal, set_parent_process_death_signal},
-    thread::{UnshareFlags, unshare_unsafe},
 };
 
 use super::{
@@ -39,10 +38,9 @@ pub fn can_overlay(scratch: &Path) -> bool {
 /// Moves this process onto the mounts of a run without an image.
 pub(super) fn enter_on_host(plan: &ContainerPlan) -> Result<(), RefusedStep> {
     let death = parent_process_death_signal().map_err(step_context("read its own settings"))?;
-    let unshared = if geteuid().is_root() { unshare_mounts() } else { layers::make_namespaces() };
-    unshared.map_err(step_context("make a file system for the run alone"))?;
+    unshare_mounts().map_err(step_context("make a file system for the run alone"))?;
     if let Some(checkpoint) = &plan.checkpoint {
-        mount_checkpoint(checkpoint).map_err(step_context("mount the checkpoint directory"))?;
+        link_checkpoint(checkpoint).map_err(step_context("link to the checkpoint directory"))?;
     }
     if let Some(environment) = &plan.environment {
         let attach = |both: PathBuf| attach_mount(&open_mount(&both, OpenTreeFlags::empty())?, environment);
@@ -58,12 +56,11 @@ pub(super) fn enter_on_host(plan: &ContainerPlan) -> Result<(), RefusedStep> {
     std::env::set_current_dir(&plan.work).map_err(step_context("enter the working directory"))
 }
 
-/// Mounts the checkpoint directory on a tmpfs that covers the path's parent. Another attempt may own the path on the host,
-/// and a mount on it would move when that directory is renamed.
-fn mount_checkpoint(CheckpointMount { directory, path }: &CheckpointMount) -> io::Result<()> {
-    let part = HostPart::open(directory, path)?;
+/// Links to the checkpoint directory from a tmpfs that covers the path's parent, since another attempt may own the path on the
+/// host. A mount of the directory itself would keep the command from renaming files into it.
+fn link_checkpoint(CheckpointMount { directory, path }: &CheckpointMount) -> io::Result<()> {
     mount("tmpfs", path.parent().unwrap_or(path), "tmpfs", MountFlags::empty(), Some(c"mode=755,size=1m"))?;
-    part.attach()
+    symlink(directory, path)
 }
 
 /// The environment with its layer, for a container.
@@ -76,9 +73,7 @@ pub(super) fn open_host_part(plan: &ContainerPlan) -> io::Result<Option<HostPart
 
 /// Enters a mount namespace that still receives the host's later mounts, such as automounted home folders.
 fn unshare_mounts() -> io::Result<()> {
-    // SAFETY: the descriptors stay shared.
-    unsafe { unshare_unsafe(UnshareFlags::NEWNS) }?;
-    Ok(mount_change("/", MountPropagationFlags::REC | MountPropagationFlags::DOWNSTREAM)?)
+    layers::make_namespaces(MountPropagationFlags::DOWNSTREAM)
 }
 
 /// Returns the folder with the environment and its layer. The run's user owns the environment, so no ids are swapped.

@@ -2,6 +2,7 @@
 
 use std::{fs::File, io, os::unix::process::CommandExt, path::Path, process::Command};
 
+use rustix::mount::MountPropagationFlags;
 use rustix::process::{parent_process_death_signal, set_parent_process_death_signal};
 
 use super::{
@@ -10,7 +11,9 @@ use super::{
     gpu_driver::GpuDriver,
     held_variables,
     host_part::HostPart,
-    layers, own_program,
+    layers,
+    nccl::HostNccl,
+    own_program,
     plan::{ContainerPlan, write_failure},
 };
 
@@ -69,7 +72,8 @@ fn execute(args: &[String]) -> RefusedStep {
 fn enter(plan: &ContainerPlan) -> Result<(), RefusedStep> {
     let death = parent_process_death_signal().map_err(step_context("read its own settings"))?;
     let identity = EtcFiles::of(plan.user.as_ref()).map_err(step_context("find out the run's user"))?;
-    layers::make_namespaces().map_err(step_context("make a file system for the run alone"))?;
+    layers::make_namespaces(MountPropagationFlags::PRIVATE)
+        .map_err(step_context("make a file system for the run alone"))?;
     let parts = open_host_parts(plan).map_err(step_context("open a directory of the host"))?;
     let processes = Path::new("/proc");
     let processes =
@@ -77,12 +81,14 @@ fn enter(plan: &ContainerPlan) -> Result<(), RefusedStep> {
     let driver = plan.driver.clone().map_or_else(|| GpuDriver::find(&plan.root), Ok);
     let driver =
         driver.and_then(GpuDriver::open).map_err(step_context("open the files of the GPU driver"))?;
+    let nccl = HostNccl::open().map_err(step_context("read the machine's settings for NCCL"))?;
     let root = layers::make_root(plan).map_err(step_context("make a writable layer on the image"))?;
     let environment = environment_overlay::open_host_part(plan)
         .map_err(step_context("make a writable layer on the environment"))?;
     layers::change_root(&root).map_err(step_context("enter the image"))?;
     make_temporary_folders().map_err(step_context("make directories for temporary files"))?;
     driver.install().map_err(step_context("put the GPU driver into the image"))?;
+    nccl.install().map_err(step_context("put the machine's settings for NCCL into the image"))?;
     for part in parts.into_iter().chain(environment) {
         part.attach().map_err(step_context("attach a directory of the host"))?;
     }

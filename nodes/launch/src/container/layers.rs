@@ -53,7 +53,7 @@ pub(super) fn advice(error: &io::Error) -> Option<String> {
 ///
 /// An ordinary user needs a user namespace for that, and stays the same user in it. As root there, `tar` and `cp -a` would try to
 /// give files to other users, and fail. `pip install` works either way, since the image's files belong to the user.
-pub(super) fn make_namespaces() -> io::Result<()> {
+pub(super) fn make_namespaces(propagation: MountPropagationFlags) -> io::Result<()> {
     let user = geteuid();
     let group = getegid();
     let flags = if is_root() { UnshareFlags::NEWNS } else { UnshareFlags::NEWNS | UnshareFlags::NEWUSER };
@@ -64,7 +64,7 @@ pub(super) fn make_namespaces() -> io::Result<()> {
         fs::write("/proc/self/uid_map", format!("{user} {user} 1"))?;
         fs::write("/proc/self/gid_map", format!("{group} {group} 1"))?;
     }
-    Ok(mount_change("/", MountPropagationFlags::REC | MountPropagationFlags::PRIVATE)?)
+    Ok(mount_change("/", MountPropagationFlags::REC | propagation)?)
 }
 
 /// Lays a writable layer on the image, and returns the folder with both.

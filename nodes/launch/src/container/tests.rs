@@ -10,6 +10,8 @@ use std::{
     process::Command,
 };
 
+use rustix::mount::{MountFlags, MountPropagationFlags, UnmountFlags, mount, mount_change, unmount};
+use rustix::thread::{UnshareFlags, unshare_unsafe};
 use tidegate_os::unix_user::{FileUser, RunUser};
 
 use super::{ContainerFiles, ContainerPlan, run_contained};
@@ -166,6 +168,55 @@ fn root_runs_a_command_of_another_user_who_owns_the_image_there() {
     let place = TestImage::make();
     place.give_to(&user, &place.work);
     place.check(&place.plan(Some(rights)), None, user.user, "nobody");
+}
+
+/// Gives the calling thread mounts of its own, so that the machine sees none of those that a test makes.
+fn isolate_mounts() {
+    // SAFETY: the descriptors stay shared.
+    unsafe { unshare_unsafe(UnshareFlags::NEWNS) }.unwrap();
+    mount_change("/", MountPropagationFlags::REC | MountPropagationFlags::PRIVATE).unwrap();
+}
+
+#[test]
+fn a_container_has_the_machines_nccl_settings_before_its_own() {
+    if !tidegate_skip::is_root("a_container_has_the_machines_nccl_settings_before_its_own") {
+        return;
+    }
+    let place = TestImage::make();
+    let topology = place.temp.path().join("topo.xml");
+    fs::write(place.temp.path().join("ndv5-topo.xml"), "<system/>\n").unwrap();
+    std::os::unix::fs::symlink("ndv5-topo.xml", &topology).unwrap();
+    fs::create_dir(place.image.join("etc")).unwrap();
+    fs::write(place.image.join("etc/nccl.conf"), "NCCL_DEBUG=INFO\n").unwrap();
+    isolate_mounts();
+    mount("tmpfs", "/etc", "tmpfs", MountFlags::empty(), None).unwrap();
+    fs::write("/etc/passwd", "root:x:0:0::/root:/bin/sh\n").unwrap();
+    let setting = format!("NCCL_TOPO_FILE={}", topology.display());
+    fs::write("/etc/nccl.conf", &setting).unwrap();
+    assert!(crate::nccl_settings::is_set_in_file("NCCL_TOPO_FILE"));
+    let command = vec!["/bin/cat".into(), "/etc/nccl.conf".into(), topology.display().to_string()];
+    let ended = place.run(&ContainerPlan { command, ..place.plan(None) }, None);
+    assert_eq!(ended, (0, format!("{setting}\nNCCL_DEBUG=INFO\n<system/>\n")));
+}
+
+#[test]
+fn an_ordinary_users_run_without_an_image_receives_later_mounts() {
+    let test = "an_ordinary_users_run_without_an_image_receives_later_mounts";
+    let Some((user, rights)) = nobody(test) else { return };
+    let place = TestImage::make();
+    place.give_to(&user, &place.temp.path().join("run"));
+    let homes = place.temp.path().join("homes");
+    fs::create_dir(&homes).unwrap();
+    isolate_mounts();
+    mount("tmpfs", &homes, "tmpfs", MountFlags::empty(), None).unwrap();
+    mount_change(&homes, MountPropagationFlags::SHARED).unwrap();
+    // The kernel names a master for exactly those mounts that receive what is mounted below their original.
+    let script = format!("grep ' {} ' /proc/self/mountinfo | grep -c master:", homes.display());
+    let command = vec!["/bin/sh".into(), "-c".into(), script];
+    let ended =
+        place.run(&ContainerPlan { image: String::new(), command, ..place.plan(None) }, Some(&rights));
+    unmount(&homes, UnmountFlags::DETACH).unwrap();
+    assert_eq!(ended, (0, "1\n".to_owned()));
 }
 
 #[test]

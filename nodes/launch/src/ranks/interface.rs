@@ -11,15 +11,33 @@ use std::{
 use nix::{ifaddrs::getifaddrs, sys::socket::SockaddrStorage};
 use tidegate_os::env_vars;
 
+use crate::nccl_settings::is_set_in_file;
+
 /// Read by gloo, by NCCL and by PyTorch's remote calls.
 const VARIABLES: [&str; 3] =
     [env_vars::GLOO_SOCKET_IFNAME, env_vars::NCCL_SOCKET_IFNAME, env_vars::TP_SOCKET_IFNAME];
 
-/// Variables that name the interface with this address, unless the job sets them. None if a router has the address.
+/// Variables that name the interface with this address, unless the job or a file of NCCL sets them. None if a router
+/// has the address.
 pub(super) fn variables(address: &str) -> Vec<(&'static str, String)> {
     let Some(name) = name(address) else { return Vec::new() };
     let unset = VARIABLES.into_iter().filter(|variable| env::var_os(variable).is_none());
-    unset.map(|variable| (variable, name.clone())).collect()
+    let choose = |variable| match variable {
+        // A variable would take precedence over the file.
+        env_vars::NCCL_SOCKET_IFNAME if is_set_in_file(variable) => None,
+        env_vars::NCCL_SOCKET_IFNAME => {
+            let all = getifaddrs().into_iter().flatten().map(|interface| interface.interface_name);
+            Some((variable, select_for_nccl(&name, all)))
+        }
+        _ => Some((variable, name.clone())),
+    };
+    unset.filter_map(choose).collect()
+}
+
+/// NCCL reads a name as a prefix unless it follows `=`. Scripts use the value as a name, so it stays one where it can.
+fn select_for_nccl(name: &str, mut all: impl Iterator<Item = String>) -> String {
+    let is_ambiguous = all.any(|other| other != name && other.starts_with(name));
+    if is_ambiguous { format!("={name}") } else { name.to_owned() }
 }
 
 /// The name of the interface that has this address.
@@ -53,5 +71,11 @@ mod tests {
         assert_eq!(variables("127.0.0.1"), VARIABLES.map(|variable| (variable, "lo".to_owned())));
         assert_eq!(variables("192.0.2.250"), []);
         assert_eq!(variables("gpu1.example"), []);
+    }
+
+    #[test]
+    fn nccl_gets_no_name_that_also_selects_another_interface() {
+        let all = || ["eth1", "eth10"].into_iter().map(str::to_owned);
+        assert_eq!([select_for_nccl("eth1", all()), select_for_nccl("eth10", all())], ["=eth1", "eth10"]);
     }
 }

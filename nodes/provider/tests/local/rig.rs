@@ -167,7 +167,7 @@ impl Rig {
 
     pub(crate) fn failure(&self, node: u64) -> Option<&str> {
         match self.last(node)? {
-            ProviderEvent::Failed { reason } => Some(reason),
+            ProviderEvent::Failed { reason } | ProviderEvent::Overused { reason } => Some(reason),
             ProviderEvent::Refused { reason, .. } => Some(reason),
             ProviderEvent::Booting
             | ProviderEvent::Created { .. }

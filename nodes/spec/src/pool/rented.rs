@@ -7,12 +7,13 @@ use crate::reader::fields::Field;
 use super::{Accelerator, POOL_SETTINGS};
 
 /// Keys of `tidegate` that a pool of rented VMs has.
-const RENTED_SETTINGS: [&str; 13] = [
+const RENTED_SETTINGS: [&str; 14] = [
     "accelerator",
     "image",
     "disk_gb",
     "zones",
     "public_ip",
+    "fast_network",
     "setup",
     "boot_timeout",
     "power_off_after",
@@ -35,6 +36,7 @@ pub struct RentedPoolSpec {
     pub disk_gb: Option<u32>,
     pub zones: Vec<String>,
     pub public_ip: Option<bool>,
+    pub fast_network: Option<bool>,
     pub setup: Option<String>,
     /// In seconds, as is `power_off_after`.
     pub boot_timeout: Option<u64>,
@@ -60,6 +62,7 @@ impl RentedPoolSpec {
                 "disk_gb" => pool.disk_gb = Some(value.integer(1, 16_000)? as u32),
                 "zones" => pool.zones = value.list()?.iter().map(Field::text).collect::<Result<_, _>>()?,
                 "public_ip" => pool.public_ip = Some(value.boolean()?),
+                "fast_network" => pool.fast_network = Some(value.boolean()?),
                 "setup" if value.text()?.len() > SETUP_BYTES => {
                     return Err(value.contradiction(format!(
                         "it has more than {SETUP_BYTES} bytes; let it fetch a longer script"

@@ -7,7 +7,7 @@ use std::{
     path::{Path, PathBuf},
 };
 
-use tidegate_os::{env_vars, search_path::UV_INSTALLER};
+use tidegate_os::{env_vars, search_path::is_installer};
 
 use super::{
     BuildError, EnvironmentUser, NodeEnvironments,
@@ -66,7 +66,6 @@ impl NodeEnvironments {
     pub(super) async fn install_uv(&self, maker: &mut EnvironmentBuilder<'_>) -> Result<(), BuildError> {
         let needs_conda =
             matches!(&maker.recipe.content, Described::Conda(content) if content.without_conda().is_none());
-        let is_installer = |uv: &PathBuf| uv.read_link().is_ok_and(|target| target.ends_with(UV_INSTALLER));
         let Some(uv) = maker.uv.clone().filter(|uv| !needs_conda && is_installer(uv)) else { return Ok(()) };
         let mut variables = variables::filter_machine_variables(agent_variables());
         variables.extend(self.passed.iter().cloned());

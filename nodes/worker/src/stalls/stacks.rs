@@ -6,6 +6,7 @@ use std::{
     io::{self, Read},
     path::{Path, PathBuf},
     process::Command,
+    sync::Mutex,
     time::Duration,
 };
 
@@ -17,8 +18,8 @@ use tidegate_keeper::{
 use tidegate_os::{
     atomic_file::{self, Durability, PRIVATE},
     command::exchange,
-    env_vars,
-    search_path::find_py_spy,
+    env_vars, locked,
+    search_path::{find_py_spy, is_installer},
 };
 use tidegate_scheduler::stored;
 use tidegate_transport::{bulk::BulkStream, error::BulkError};
@@ -42,6 +43,7 @@ static CALLS: Semaphore = Semaphore::const_new(AT_ONCE);
 const CALL_LIMIT: Duration = Duration::from_secs(8);
 /// A controller waits for 30 seconds, so it still gets the stacks that were read within this time.
 const DUMP_LIMIT: Duration = Duration::from_secs(25);
+const DOWNLOAD_LIMIT: Duration = Duration::from_secs(300);
 /// The process is not paused, so a stack can change while it is read.
 const TRIES: usize = 4;
 const MAX_PROCESSES: usize = 128;
@@ -62,9 +64,16 @@ enum DumpError {
         "the agent may not read it; run the agent as root, or set the sysctl `kernel.yama.ptrace_scope` to 0"
     )]
     Forbidden,
+    #[error(
+        "the agent may not read it; in the Pod template, run the container as root with the capability SYS_PTRACE, which \
+         needs the Pod security level `privileged`"
+    )]
+    ForbiddenInPod,
+    #[error("py-spy cannot be downloaded from the node's Python index: {0}")]
+    NotDownloaded(String),
     #[error("py-spy failed: {0}")]
     Failed(String),
-    #[error("py-spy's answer cannot be read; it must be release 0.4 or later")]
+    #[error("py-spy's answer cannot be read; it must be release 0.4.2 or later")]
     Unreadable(#[from] serde_json::Error),
     #[error(transparent)]
     NotRunning(#[from] EnterRefusal),
@@ -128,6 +137,10 @@ async fn fill(dump: &mut StackDump, command: Result<RunningCommand, EnterRefusal
         return Err(DumpError::NoPython);
     }
     let program = &find_py_spy().ok_or(DumpError::NotInstalled)?;
+    if is_installer(program) {
+        let installer = program.clone();
+        run_detached(move || download_py_spy(&installer)).await??;
+    }
     let calls = processes.iter().copied().take(MAX_PROCESSES).map(|process| async move {
         // The semaphore is never closed.
         let permit = CALLS.acquire().await;
@@ -160,6 +173,18 @@ async fn fill(dump: &mut StackDump, command: Result<RunningCommand, EnterRefusal
         ));
     }
     Ok(())
+}
+
+/// Has a rented VM download py-spy. This goes on if the dump times out, so that the next one finds the program.
+fn download_py_spy(installer: &Path) -> Result<(), DumpError> {
+    static DOWNLOADING: Mutex<()> = Mutex::new(());
+    let _downloading = locked(&DOWNLOADING);
+    let output = exchange(Command::new(installer).arg("--version"), Vec::new(), DOWNLOAD_LIMIT)?;
+    if output.status.success() {
+        return Ok(());
+    }
+    let log = String::from_utf8_lossy(&output.stderr);
+    Err(DumpError::NotDownloaded(shortened(log.trim().lines().last().unwrap_or("it gave no reason"))))
 }
 
 /// The oldest come first, so ranks come before their data loaders.
@@ -213,7 +238,10 @@ fn run_py_spy(program: &Path, pid: i32) -> Result<Vec<DumpedThread>, DumpError> 
     }
     // Opening this file takes the same right as py-spy needs.
     match std::fs::File::open(format!("/proc/{pid}/mem")) {
-        Err(error) if error.kind() == io::ErrorKind::PermissionDenied => Err(DumpError::Forbidden),
+        Err(error) if error.kind() == io::ErrorKind::PermissionDenied => {
+            let is_pod = std::env::var_os(env_vars::KUBERNETES_SERVICE_HOST).is_some();
+            Err(if is_pod { DumpError::ForbiddenInPod } else { DumpError::Forbidden })
+        }
         _ => Err(DumpError::Failed(complaint)),
     }
 }

@@ -7,7 +7,7 @@ use tidegate_tests::{StandInCloud, TestCluster, TestHome};
 use super::accounts::up;
 
 /// Applies a pool of the account `sky`, and returns it.
-fn pool(cluster: &TestCluster, name: &str, mut file: Value) -> Result<Value> {
+pub(super) fn pool(cluster: &TestCluster, name: &str, mut file: Value) -> Result<Value> {
     file["name"] = name.into();
     file["type"] = "amlcompute".into();
     file["tidegate"]["provider"] = "sky".into();
@@ -15,7 +15,7 @@ fn pool(cluster: &TestCluster, name: &str, mut file: Value) -> Result<Value> {
     cluster.json(["pool", "show", name])
 }
 
-fn refuses(cluster: &TestCluster, file: Value, wanted: &str) -> Result<()> {
+pub(super) fn refuses(cluster: &TestCluster, file: Value, wanted: &str) -> Result<()> {
     let output = format!("{:#}", pool(cluster, "refused", file).err().context("the pool was accepted")?);
     ensure!(output.contains(wanted), "{output}");
     Ok(())

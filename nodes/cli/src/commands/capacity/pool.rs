@@ -119,8 +119,16 @@ impl PoolApplyArgs {
         format.print(&view, pool_table)?;
         let sets_maximum = self.set.iter().any(|change| change.starts_with("max_instances="));
         warn_about_machine(&body, &view, sets_maximum);
+        print_warnings(&view);
         ClusterNames::warn(client, |names| names.about_pool(&view));
         Ok(())
+    }
+}
+
+/// Prints what the server has noticed about a pool that was just applied.
+pub(crate) fn print_warnings(pool: &PoolView) {
+    for warning in pool.rental.iter().flat_map(|rental| &rental.warnings) {
+        note(format_args!("warning: pool {}: {warning}", pool.name));
     }
 }
 
@@ -346,11 +354,15 @@ fn pool_table(pool: &PoolView) -> String {
         ("order", Some(pool.order.clone())),
         ("backfill", Some(pool.backfill.clone())),
         ("preemption", Some(preemption(pool))),
+        ("defaults", format_run_values(&pool.tidegate["defaults"])),
+        ("limits", format_run_values(&pool.tidegate["limits"])),
+        ("classes", format_classes(&pool.tidegate["classes"])),
         ("headroom", (pool.headroom > 0).then(|| format!("{} more than in use", pool.headroom))),
         ("fallbacks", Some(pool.fallbacks.join(", "))),
         ("fall back after", pool.tidegate["fallback_after"].as_f64().map(span)),
         ("on stall", stall_rule(&pool.tidegate["on_stall"])),
         ("idle GPUs", stall_rule(&pool.tidegate["on_idle_gpus"])),
+        ("fast network", pool.tidegate["fast_network"].as_bool().map(on_or_off)),
         ("conda", pool.tidegate["conda"].as_bool().map(on_or_off)),
         ("containers", pool.tidegate["containers"].as_bool().map(on_or_off)),
         ("location", of_vms(pool.location.clone()).filter(|_| rental.is_none())),
@@ -371,6 +383,29 @@ fn describe_drain(pool: &PoolView, why: &str) -> String {
     let why = if why.is_empty() { "yes" } else { why };
     let resume = format!("`tidegate pool resume {}`", pool.name);
     format!("{why}; {} lets runs start there again", in_workspace(&resume, &pool.workspace))
+}
+
+/// Formats the defaults or the limits of a pool or a class, if there are any.
+fn format_run_values(values: &Value) -> Option<String> {
+    let format_value = |(key, value): (&String, &Value)| {
+        let text = match key.as_str() {
+            "time" => value.as_f64().map(span),
+            "on_idle_gpus" => stall_rule(value),
+            _ => value.as_str().map(str::to_owned),
+        };
+        format!("{key} {}", text.unwrap_or_else(|| value.to_string()))
+    };
+    Some(values.as_object()?.iter().map(format_value).collect::<Vec<_>>().join(", "))
+}
+
+/// Formats the classes of a pool, one on each line.
+fn format_classes(classes: &Value) -> Option<String> {
+    let format_class = |(name, rules): (&String, &Value)| {
+        let parts = ["defaults", "limits"].into_iter();
+        let parts = parts.filter_map(|key| Some(format!("; {key}: {}", format_run_values(&rules[key])?)));
+        format!("{name}{}", parts.collect::<String>())
+    };
+    Some(classes.as_object()?.iter().map(format_class).collect::<Vec<_>>().join("\n"))
 }
 
 /// A rule for stalls or idle GPUs, if the pool has it.

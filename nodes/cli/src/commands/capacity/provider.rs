@@ -1,5 +1,6 @@
 //! `tidegate provider` lists and checks the cloud accounts of the controller's file.
 
+mod all_reduce;
 mod trial_vm;
 
 use super::cost::{describe_spent_budget, format_spending};
@@ -7,7 +8,7 @@ use crate::error::CliError;
 use crate::output::{OutputFormat, note};
 use crate::table::{between, table};
 use clap::{Args, Subcommand};
-use tidegate_api::{ForeignVms, ProviderFinding, ProviderView};
+use tidegate_api::{ForeignVms, Page, ProviderFinding, ProviderView};
 use tidegate_client::Client;
 
 #[derive(Debug, Subcommand)]
@@ -29,6 +30,9 @@ pub(crate) struct ProviderCheckArgs {
     /// Also rent one VM like those of this pool, or of this size, test it with a run, and delete it
     #[arg(long, value_name = "POOL|SIZE")]
     vm: Option<String>,
+    /// Rent two VMs of that pool, and measure the bandwidth of an all-reduce between them
+    #[arg(long, requires = "vm")]
+    all_reduce: bool,
 }
 
 #[derive(Debug, Args)]
@@ -107,16 +111,24 @@ impl ProviderCheckArgs {
     fn run(self, format: OutputFormat, client: &Client) -> Result<(), CliError> {
         note(format_args!("asking the cloud of provider {}", self.name));
         let mut page = client.check_provider(&self.name)?;
-        let has_failed = |all: &[ProviderFinding]| all.iter().any(|finding| finding.result == "failed");
         match &self.vm {
             Some(_) if has_failed(&page.items) => note("no VM is rented until the other checks pass"),
-            Some(wanted) => page.items.extend(trial_vm::check(client, &self.name, wanted)?),
+            Some(wanted) => page.items.extend(trial_vm::check(client, &self.name, wanted, self.all_reduce)?),
             None => {}
         }
-        let line = |ProviderFinding { subject, result, text }: &ProviderFinding| {
-            format!("{result:<8} {subject:<12} {text}\n")
-        };
-        format.print(&page, |page| page.items.iter().map(line).collect())?;
-        if has_failed(&page.items) { Err(CliError::Command(1)) } else { Ok(()) }
+        print_findings(format, &page)
     }
+}
+
+fn has_failed(findings: &[ProviderFinding]) -> bool {
+    findings.iter().any(|finding| finding.result == "failed")
+}
+
+/// Prints the results of a check, and fails with exit code 1 if one of them has failed.
+pub(crate) fn print_findings(format: OutputFormat, page: &Page<ProviderFinding>) -> Result<(), CliError> {
+    let line = |ProviderFinding { subject, result, text }: &ProviderFinding| {
+        format!("{result:<8} {subject:<12} {text}\n")
+    };
+    format.print(page, |page| page.items.iter().map(line).collect())?;
+    if has_failed(&page.items) { Err(CliError::Command(1)) } else { Ok(()) }
 }

@@ -37,10 +37,16 @@ pub(super) async fn build_command(
             format!("workspace {workspace} is not in the `workspaces` of [providers.{name}]"),
         ));
     }
-    let own = build_provider_settings(&account, spec, rented)?;
+    let mut own = build_provider_settings(&account, spec, rented)?;
     let offers = providers::fetch_offers(app, name).await?;
     check_tags(app, &account, &own).await?;
     let offer = find_size(&offers, spec, name)?;
+    // EC2 gives such a VM no public address. The response says so, and a pool that insists on one is refused.
+    own.public_ip &= !(own.has_fast_network() && offer.fast_interfaces > 1 && rented.public_ip.is_none());
+    account
+        .check_fast_network(offer, spec.tier().into(), spec.max_instances(), &own)
+        .map_err(|failure| bad("tidegate.fast_network", failure.message))?;
+    check_network_change(app, workspace.clone(), spec.name.clone(), &own).await?;
     let size = offer.to_priced_size(spec.tier().into(), account.extras(&own));
     check_pod_devices(&account, rented, &size)?;
     let of = workspace.clone();
@@ -85,6 +91,48 @@ pub(super) async fn build_command(
         image,
     };
     Ok(ClientCommand::Rental(Box::new(RentalCommand::ApplyPool { settings, terms: rental })))
+}
+
+/// Refuses a change that would leave the VMs of a pool in different networks, or that an earlier release could not read.
+async fn check_network_change(
+    app: &App,
+    workspace: String,
+    name: String,
+    own: &RentedSettings,
+) -> ApiResult<()> {
+    let read = move |core: &Core| {
+        let state = core.state();
+        let pool = state.workspace(&workspace).and_then(|workspace| state.find_pool(workspace, &name));
+        let in_use = pool.filter(|(_, pool)| pool.nodes > 0).map(|(_, pool)| &pool.settings.provider);
+        (state.version(), in_use.and_then(|stored| RentedSettings::parse(stored).ok()))
+    };
+    let (machine_version, in_use) = app.read(read).await?;
+    let detail = if own.fast_network.is_some() && machine_version < version::FAST_NETWORKS {
+        "it can be set only once all controllers are upgraded"
+    } else if in_use.is_some_and(|stored| stored.has_fast_network() != own.has_fast_network()) {
+        "it cannot change while the pool has VMs, which keep their network; let them leave first, or make another pool"
+    } else {
+        return Ok(());
+    };
+    Err(bad("tidegate.fast_network", detail.to_owned()))
+}
+
+/// Returns what the file of a pool may not intend.
+pub(super) async fn list_warnings(app: &App, spec: &PoolSpec) -> ApiResult<Vec<String>> {
+    let Some(rented) = spec.rented() else { return Ok(Vec::new()) };
+    let account = providers::find_account(app, &rented.provider)?;
+    let own = build_provider_settings(&account, spec, rented)?;
+    let offers = providers::fetch_offers(app, &rented.provider).await?;
+    let offer = find_size(&offers, spec, &rented.provider)?;
+    let unused = account.describe_unused_network(offer, spec.tier().into(), spec.max_instances(), &own);
+    let private = (own.has_fast_network() && offer.fast_interfaces > 1 && own.public_ip).then(|| {
+        format!(
+            "with its {} network interfaces, a {} gets no public address, so it needs a NAT gateway to download packages; \
+             `tidegate.public_ip: false` hides this warning",
+            offer.fast_interfaces, offer.size.name
+        )
+    });
+    Ok(unused.into_iter().chain(private).collect())
 }
 
 async fn check_tags(app: &App, account: &CloudAccount, own: &RentedSettings) -> ApiResult<()> {
@@ -146,6 +194,7 @@ fn build_provider_settings(
     Ok(RentedSettings {
         disk_gb: rented.disk_gb.unwrap_or(defaults.disk_gb),
         public_ip: spec.enable_node_public_ip && rented.public_ip.unwrap_or(defaults.public_ip),
+        fast_network: rented.fast_network,
         zones: rented.zones.clone(),
         setup: rented.setup.clone(),
         power_off_after_s: rented.power_off_after.unwrap_or(defaults.power_off_after_s),
@@ -186,7 +235,7 @@ pub(super) fn file_settings(provider: &str, own: &RentedSettings, rental: &Renta
         "accelerator": own.accelerator, "checkpoint_store": own.checkpoint_store,
         "mounts": Some(&own.mounts).filter(|mounts| !mounts.is_empty()),
         "max_hourly_cost": rental.limits.hourly.map(dollars), "max_monthly_cost": rental.limits.monthly.map(dollars),
-        "stop_at_limit": rental.limits.is_cap.then_some(true),
+        "stop_at_limit": rental.limits.is_cap.then_some(true), "fast_network": own.fast_network,
     });
     if let Some(keys) = all.as_object_mut() {
         keys.retain(|_, value| !value.is_null());
@@ -203,6 +252,7 @@ pub(super) fn view(
         hourly_price: Some(settings.size.hourly_price_micros).filter(|price| *price > 0).map(dollars),
         image: pool.image().to_owned(),
         tags: RentedSettings::parse(&settings.provider).unwrap_or_default().tags,
+        warnings: Vec::new(),
         image_failure: pool.image_failure.clone(),
         spending: spending_view(state, &pool.meter, pool.terms.limits),
     }

@@ -1,5 +1,6 @@
-//! `provider check --vm` rents one VM, and tests it with a run.
+//! `provider check --vm` rents one VM, or two for an all-reduce, and tests them with a run.
 
+use super::all_reduce;
 use crate::commands::capacity::cost::{describe_spent_budget, dollars};
 use crate::error::CliError;
 use crate::output::note;
@@ -21,18 +22,28 @@ const PACKAGE: &str = "packaging";
 const IMPORT: &str = r#"python -c 'import os, packaging
 assert packaging.__file__.startswith(os.environ.get("VIRTUAL_ENV") or os.environ["CONDA_PREFIX"])'"#;
 
-fn finding(subject: &str, result: &str, text: String) -> ProviderFinding {
+pub(super) fn finding(subject: &str, result: &str, text: String) -> ProviderFinding {
     ProviderFinding { subject: subject.to_owned(), result: result.to_owned(), text }
 }
 
 /// Tries a VM of the pool or the size with this name. The VM is in a pool of its own, so that it is new and no other run takes
 /// it. That pool has no minimum: if this command is ended, the VM still goes when the run has ended.
-pub(super) fn check(client: &Client, provider: &str, wanted: &str) -> Result<Vec<ProviderFinding>, CliError> {
+pub(super) fn check(
+    client: &Client,
+    provider: &str,
+    wanted: &str,
+    with_all_reduce: bool,
+) -> Result<Vec<ProviderFinding>, CliError> {
     let workspace = client.workspace().unwrap_or_else(|| DEFAULT_WORKSPACE.to_owned());
     let is_wanted = |pool: &PoolView| {
         pool.workspace == workspace && pool.provider == provider && pool.name.eq_ignore_ascii_case(wanted)
     };
     let original = client.pools()?.items.into_iter().find(is_wanted);
+    if with_all_reduce && original.is_none() {
+        return Err(CliError::Usage(format!(
+            "`--all-reduce` tests the network of a pool, and provider {provider} has no pool {wanted} in this workspace"
+        )));
+    }
     // The copy of the pool would begin its month anew.
     if let Some(spent) =
         original.as_ref().and_then(|pool| describe_spent_budget(&pool.rental.as_ref()?.spending))
@@ -52,8 +63,10 @@ pub(super) fn check(client: &Client, provider: &str, wanted: &str) -> Result<Vec
             json!({"type": "amlcompute", "size": wanted, "tidegate": {"provider": provider}})
         }
     };
-    file["max_instances"] = 1.into();
-    file["idle_time_before_scale_down"] = 0.into();
+    let (count, vms) = if with_all_reduce { (2, "two") } else { (1, "one") };
+    file["max_instances"] = count.into();
+    // The first of two VMs must wait for the second.
+    file["idle_time_before_scale_down"] = if with_all_reduce { RUN_SECONDS } else { 0 }.into();
     let by_default =
         client.status()?.preparation.and_then(|made| made.local).is_some_and(|local| local.packages);
     let with_package =
@@ -61,12 +74,17 @@ pub(super) fn check(client: &Client, provider: &str, wanted: &str) -> Result<Vec
 
     let pool = client.apply_pool(&name, &file)?;
     let price = pool.rental.as_ref().and_then(|rental| rental.hourly_price);
-    let price = price.map(|price| format!(" for {} an hour", dollars(price))).unwrap_or_default();
-    note(format_args!("renting one {}{price}; `tidegate pool delete {name} --force` ends that", pool.size));
-    let found = try_pool(client, &pool, with_package);
+    let price =
+        price.map(|price| format!(" for {} an hour", dollars(price * f64::from(count)))).unwrap_or_default();
+    note(format_args!("renting {vms} {}{price}; `tidegate pool delete {name} --force` ends that", pool.size));
+    let found = if with_all_reduce {
+        all_reduce::measure(client, &pool, with_package)
+    } else {
+        try_pool(client, &pool, with_package)
+    };
     client.delete_pool(&name, true)?;
     let mut found = found?;
-    if original.is_some() && !with_package {
+    if original.is_some() && !with_package && !with_all_reduce {
         found.push(finding("packages", "warning", "none was tried, because `conda` is turned off".into()));
     }
     note("waiting until the cloud has deleted the VM");
@@ -92,7 +110,7 @@ fn try_pool(client: &Client, pool: &PoolView, with_package: bool) -> Result<Vec<
     }
     job["command"] = script.join("\n").into();
     let started = Instant::now();
-    if let Some(failure) = run_on(client, &pool.name, job)? {
+    if let (_, Some(failure)) = run_on(client, &pool.name, job)? {
         return Ok(vec![finding("VM", "failed", failure)]);
     }
     let took = span(started.elapsed().as_secs_f64());
@@ -111,20 +129,25 @@ fn count_devices(pool: &PoolView) -> &'static str {
     }
 }
 
-/// Returns why the job did not complete.
-fn run_on(client: &Client, pool: &str, job: Value) -> Result<Option<String>, CliError> {
+/// Submits a job. Returns the name of its run, and why that did not complete.
+pub(super) fn run_on(client: &Client, pool: &str, job: Value) -> Result<(String, Option<String>), CliError> {
     let run = client
         .submit(&SubmitRequest { name: None, job, count: None, experiment: None, workspace: None })?
         .name;
+    let failure = await_run(client, pool, &run)?;
+    Ok((run, failure))
+}
+
+fn await_run(client: &Client, pool: &str, run: &str) -> Result<Option<String>, CliError> {
     loop {
         thread::sleep(POLL);
         let view = client.pool(pool)?;
-        let state = client.run_status(&run)?.state;
+        let state = client.run_status(run)?.state;
         if state == RunState::Completed {
             return Ok(None);
         }
         if state.is_over() {
-            let result = client.run(&run, None)?.summary.result.unwrap_or_else(|| state.to_string());
+            let result = client.run(run, None)?.summary.result.unwrap_or_else(|| state.to_string());
             return Ok(Some(format!(
                 "it joined, but its run did not complete: {result}; see `tidegate run logs {run}`"
             )));
@@ -135,7 +158,7 @@ fn run_on(client: &Client, pool: &str, job: Value) -> Result<Option<String>, Cli
         }
         // Without a node on its way the run would wait for ever.
         if state == RunState::Queued && view.nodes.coming + view.nodes.idle + view.nodes.running == 0 {
-            let reasons = client.wait_reasons(&run)?.advice.reasons;
+            let reasons = client.wait_reasons(run)?.advice.reasons;
             let reasons: Vec<String> = reasons.into_iter().map(|reason| reason.text).collect();
             return Ok(Some(reasons.join("; ")));
         }

@@ -1,9 +1,11 @@
 #!/bin/sh
-# Stands in for uv until its first use. Then it replaces itself with the uv of the machine's Python index.
+# Stands in for uv or py-spy until its first use. Then it replaces the link with the tool from the machine's Python index.
 set -eu
+tool=uv wanted='uv>=0.8'
+[ "${0##*/}" != py-spy ] || tool=py-spy wanted='py-spy>=0.4.2'
 bin=$(cd "$(dirname "$0")" && pwd)
 (
-  work=$(mktemp -d "$bin/.uv-XXXXXX")
+  work=$(mktemp -d "$bin/.tool-XXXXXX")
   trap 'rm -rf "$work"' EXIT
   cd "$work"
   unset PYTHONPATH
@@ -20,9 +22,9 @@ bin=$(cd "$(dirname "$0")" && pwd)
     dpkg-deb --extract ./*.deb .
     pip="python3 $(echo usr/share/python-wheels/pip-*.whl)/pip"
   fi
-  $pip download --quiet --disable-pip-version-check --only-binary :all: 'uv>=0.8'
-  python3 -m zipfile --extract uv-*.whl .
-  chmod 755 uv-*.data/scripts/uv*
-  mv -f uv-*.data/scripts/uv* "$bin"
+  $pip download --quiet --disable-pip-version-check --only-binary :all: "$wanted"
+  python3 -m zipfile --extract ./*.whl .
+  chmod 755 ./*.data/scripts/*
+  mv -f ./*.data/scripts/* "$bin"
 ) >&2 </dev/null
-exec "$bin/uv" "$@"
+exec "$bin/$tool" "$@"

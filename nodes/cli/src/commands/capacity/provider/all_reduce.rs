@@ -1,0 +1,98 @@
+//! `provider check --all-reduce` measures the network between two VMs with PyTorch.
+
+use super::trial_vm::{finding, run_on};
+use crate::error::CliError;
+use serde::Deserialize;
+use serde_json::json;
+use tidegate_api::{PoolView, ProviderFinding};
+use tidegate_client::{Client, LogAttempts, RunLogReader, RunOutputStream};
+use tidegate_spec::shell::quoted;
+
+const PROGRAM: &str = include_str!("all_reduce.py");
+/// Precedes the program's result in its output.
+const RESULT_PREFIX: &str = "all-reduce: ";
+const RUN_SECONDS: u32 = 1800;
+const LOG_LINES: usize = 200;
+
+#[derive(Deserialize)]
+struct AllReduceResult {
+    ranks: u32,
+    bytes: u64,
+    seconds: f64,
+    /// What NCCL calls the network that it has chosen, such as `IB` or `Socket`. Empty if it has not said.
+    network: String,
+}
+
+/// Runs an all-reduce over all GPUs of two VMs. Without `installs_torch`, the image must have PyTorch.
+pub(super) fn measure(
+    client: &Client,
+    pool: &PoolView,
+    installs_torch: bool,
+) -> Result<Vec<ProviderFinding>, CliError> {
+    let has_gpus = pool.gpus >= 1.0;
+    let mut job = json!({
+        "command": format!("python3 -c {} {}", quoted(PROGRAM), if has_gpus { "nccl" } else { "gloo" }),
+        "compute": pool.name,
+        "limits": {"timeout": RUN_SECONDS},
+        "resources": {"instance_count": 2},
+        "distribution": {"type": "pytorch", "process_count_per_instance": (pool.gpus as u32).max(1)},
+    });
+    if has_gpus {
+        job["resources"]["gpus"] = pool.gpus.into();
+    }
+    if installs_torch {
+        job["environment"] =
+            json!({"conda_file": {"dependencies": ["python", "pip", {"pip": ["torch", "numpy"]}]}});
+    }
+    let (run, failure) = run_on(client, &pool.name, job)?;
+    if let Some(failure) = failure {
+        return Ok(vec![finding("VMs", "failed", failure)]);
+    }
+    let mut log = Vec::new();
+    let mut reader = RunLogReader::new(client, (&run, None), LogAttempts::Latest, RunOutputStream::Stdout);
+    reader.read_present(Some(LOG_LINES), |_, chunk| {
+        log.extend(chunk);
+        Ok::<_, CliError>(())
+    })?;
+    let log = String::from_utf8_lossy(&log);
+    let result = log.lines().find_map(|line| serde_json::from_str(line.split_once(RESULT_PREFIX)?.1).ok());
+    let measured = match result {
+        Some(result) => judge(&result, has_gpus && pool.tidegate["fast_network"] == true, &run),
+        None => {
+            finding("all-reduce", "failed", format!("it printed no result; see `tidegate run logs {run}`"))
+        }
+    };
+    Ok(vec![finding("VMs", "ok", "both joined and ran a distributed run".into()), measured])
+}
+
+fn judge(result: &AllReduceResult, expects_fast_network: bool, run: &str) -> ProviderFinding {
+    let AllReduceResult { ranks, bytes, seconds, network } = result;
+    // This is the bus bandwidth of nccl-tests, which can be compared with the speed of the links.
+    let share = 2.0 * (f64::from(*ranks) - 1.0) / f64::from(*ranks);
+    let bandwidth = *bytes as f64 / seconds * share / 1e9;
+    let over = if network.is_empty() { String::new() } else { format!(" over {network}") };
+    let text =
+        format!("{bandwidth:.2} GB/s of bus bandwidth{over}, with {ranks} ranks and {} MiB", bytes >> 20);
+    let (verdict, advice) = match network.as_str() {
+        "Socket" if expects_fast_network => (
+            "failed",
+            "; NCCL has fallen back to TCP, so give the pool an image with the network's driver and NCCL plugin",
+        ),
+        "" if expects_fast_network => ("warning", "; NCCL did not say which network it used"),
+        _ => return finding("all-reduce", "ok", text),
+    };
+    finding("all-reduce", verdict, format!("{text}{advice}; see `tidegate run logs {run}`"))
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn tcp_fails_only_a_pool_that_asks_for_the_fast_network() {
+        let result = AllReduceResult { ranks: 16, bytes: 1 << 30, seconds: 0.5, network: "Socket".into() };
+        let plain = judge(&result, false, "r");
+        assert_eq!(plain.text, "4.03 GB/s of bus bandwidth over Socket, with 16 ranks and 1024 MiB");
+        assert_eq!([plain.result, judge(&result, true, "r").result], ["ok", "failed"]);
+    }
+}
