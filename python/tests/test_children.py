@@ -87,3 +87,16 @@ def test_a_list_of_packages_travels_with_the_modules(folder, monkeypatch, name):
     tidegate.function(abs, environment=name)
     assert modules.is_environment_path(name)
     assert folder / name in modules._collect_sources().values()
+
+
+def test_a_client_that_waits_for_a_child_lends_its_place_whichever_login_it_has(client, bare_python):
+    script = """
+import os, tidegate
+job = {"command": "true", "parent_job_name": os.environ["TIDEGATE_RUN"]}
+child = tidegate.Client(os.environ["TIDEGATE_RUN_API"], token=os.environ["TIDEGATE_RUN_TOKEN"]).submit(job, pool="functions")
+print(tidegate.Client().run(child.name).wait()["state"])
+"""
+    variables = {"PYTHONPATH": Path(tidegate.__file__).parents[1], **client.variables()}
+    run = client.submit([sys.executable, "-c", script], pool="functions", env=variables)
+    run.wait()
+    assert run.logs("stdout") == "Completed\n"

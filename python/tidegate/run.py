@@ -14,6 +14,7 @@ from typing import Any, Literal, NoReturn
 from typing_extensions import Unpack
 
 from ._display import ProgressBar, Table
+from ._lending import Wait, lender
 from ._link import Link, segment
 from ._modes import Awaiting, HasCalls, Mode, call, stream
 from ._program import log
@@ -79,7 +80,7 @@ class Run(HasCalls[Mode]):
     async def _wait(self, timeout: float | None, check: bool, progress: bool | None) -> RunStatus:
         deadline = time.monotonic() + (float("inf") if timeout is None else timeout)
         reported: set[str] = set()
-        with self._going_on(), ProgressBar(progress) as bar:
+        with self._going_on(is_endless=timeout is None), ProgressBar(progress) as bar:
             while True:
                 left = max(deadline - time.monotonic(), 0)
                 held = int(min(left, 1 if bar.is_shown else LONG_POLL))
@@ -123,6 +124,8 @@ class Run(HasCalls[Mode]):
     async def _describe_failure(self, status: RunStatus) -> str:
         text = f"run {self.name}: {status['state']}"
         element = None
+        if status["state"] == "Canceled" and self.name in lender.deadlocks:
+            return f"{text}: {lender.deadlocks[self.name]}"
         if status.get("result"):
             text += f" ({status['result']})"
         try:
@@ -147,10 +150,14 @@ class Run(HasCalls[Mode]):
     def _advice(self) -> str:
         return f"it goes on: `client.run({self.name!r}).wait()` waits again, and `.cancel()` stops it"
 
+    def _describe_wait(self, is_endless: bool) -> Wait:
+        return Wait(self.name, is_endless)
+
     @contextmanager
-    def _going_on(self) -> Iterator[None]:
+    def _going_on(self, is_endless: bool = True) -> Iterator[None]:
         try:
-            yield
+            with lender.waiting(self._describe_wait(is_endless)):
+                yield
         except KeyboardInterrupt:
             raise KeyboardInterrupt(f"the wait for run {self.name} has ended; {self._advice()}") from None
         except asyncio.CancelledError as error:

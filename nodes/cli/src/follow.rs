@@ -28,7 +28,7 @@ pub(crate) fn wait(client: &Client, name: &str) -> Result<RunStatus, CliError> {
 
 /// Reports in the background why the results of a run are not stored yet, while its log is printed.
 pub(crate) fn report_pending_results(client: &Client, name: &str) {
-    let client = client.clone().without_retries().notifying(drop);
+    let client = client.clone().without_retries().without_lending().notifying(drop);
     let name = name.to_owned();
     std::thread::spawn(move || {
         std::thread::sleep(QUIET_PERIOD);

@@ -3,7 +3,7 @@
 use crate::error::CliError;
 use crate::failures::{part_name, processes_per_instance};
 use crate::output;
-use tidegate_client::{Client, LogAttempts, RunOutputStream};
+use tidegate_client::{Client, LendingGuard, LogAttempts, RunOutputStream};
 use tidegate_spec::ArrayIndices;
 
 pub(crate) mod failure;
@@ -60,7 +60,13 @@ pub(crate) fn print_log(
     stream: RunOutputStream,
     follow: bool,
 ) -> Result<(), CliError> {
+    let _lending = lend_while_following(client, target, follow);
     LogPrinter::new(client, target, stream).print(follow)
+}
+
+/// Following a log is a wait for its run. A step has a label, and the wait for its pipeline lends for it.
+fn lend_while_following(client: &Client, target: LogTarget<'_>, follow: bool) -> Option<LendingGuard> {
+    if follow && target.label.is_none() { client.lend_while_waiting(target.name) } else { None }
 }
 
 /// Prints both streams. At a terminal, what is there already comes in the order of printing.
@@ -69,6 +75,7 @@ pub(crate) fn print_both(client: &Client, target: LogTarget<'_>, follow: bool) -
     if target.label.is_some_and(|step| step.rsplit('-').next() == Some("shards")) {
         note_other_logs(client, target)?;
     }
+    let _lending = lend_while_following(client, target, follow);
     let [mut stdout, mut stderr] = [RunOutputStream::Stdout, RunOutputStream::Stderr]
         .map(|stream| LogPrinter::new(client, target, stream));
     printer::print_in_order([&mut stdout, &mut stderr], follow)?;

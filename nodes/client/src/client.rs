@@ -25,6 +25,7 @@ pub struct Client {
     pub(crate) sender: RequestSender,
     workspace: Option<String>,
     escape: Option<fn(&mut Value)>,
+    pub(crate) lends: bool,
 }
 
 impl Client {
@@ -40,7 +41,7 @@ impl Client {
             retry_timeout: RETRY_TIMEOUT,
             notify: Arc::new(drop),
         };
-        Client { sender, workspace: None, escape: None }
+        Client { sender, workspace: None, escape: None, lends: true }
     }
 
     /// The same client, which passes notices for people to `notify`, such as that a request is being retried.

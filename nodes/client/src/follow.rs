@@ -20,6 +20,7 @@ impl Client {
     /// Waits until a run has ended, also if the server is restarted meanwhile. `on_note` gets each note that the run has
     /// before its end, once.
     pub fn wait(&self, name: &str, mut on_note: impl FnMut(String)) -> Result<RunStatus, ClientError> {
+        let _lending = self.lend_while_waiting(name);
         let mut unreachable_since: Option<Instant> = None;
         let mut reported = Vec::new();
         // The client reports its own retries. After the first failure this loop retries instead.

@@ -1,0 +1,113 @@
+//! Lends the place of the run in which this process executes, while the process waits for a run below it.
+
+use crate::client::Client;
+use crate::error::ClientError;
+use crate::request::segment;
+use crate::servers::Servers;
+use serde_json::json;
+use std::env;
+use std::sync::Arc;
+use std::sync::mpsc::{self, Receiver, RecvTimeoutError, Sender};
+use std::time::Duration;
+use tidegate_api::LoanAnswer;
+use tidegate_os::env_vars::{TIDEGATE_RUN, TIDEGATE_RUN_API, TIDEGATE_RUN_TOKEN};
+
+/// The pause between two offers grows from the first to the second. The server forgets a wait after three seconds.
+const MIN_PAUSE: Duration = Duration::from_millis(200);
+const MAX_PAUSE: Duration = Duration::from_secs(1);
+
+/// Lends until it is dropped.
+#[must_use]
+pub struct LendingGuard {
+    _stop: Sender<()>,
+}
+
+impl Client {
+    /// The same client, whose waits do not count as those of the run in which this process executes.
+    pub fn without_lending(mut self) -> Client {
+        self.lends = false;
+        self
+    }
+
+    /// Lets the run `awaited` start in the place of the run in which this process executes, if it is below that run. If it
+    /// could never start, it is cancelled with a notice, so that the wait ends. [`Client::wait`] calls this by itself.
+    pub fn lend_while_waiting(&self, awaited: &str) -> Option<LendingGuard> {
+        let [run, url, token] =
+            [TIDEGATE_RUN, TIDEGATE_RUN_API, TIDEGATE_RUN_TOKEN].map(|name| env::var(name).ok());
+        let run = run.filter(|_| self.lends)?;
+        // Only the token of the run can lend, whichever login waits.
+        let client = Client::of(Servers::parse(&url?).ok()?, Some(token?)).without_retries();
+        let lender =
+            PlaceLender { client, run, awaited: awaited.to_owned(), notify: self.sender.notify.clone() };
+        let (stop, stopped) = mpsc::channel();
+        std::thread::spawn(move || lender.lend_until(&stopped));
+        Some(LendingGuard { _stop: stop })
+    }
+}
+
+struct PlaceLender {
+    client: Client,
+    /// The run in which this process executes.
+    run: String,
+    awaited: String,
+    notify: Arc<dyn Fn(String) + Send + Sync>,
+}
+
+impl PlaceLender {
+    fn lend_until(&self, stopped: &Receiver<()>) {
+        let mut pause = MIN_PAUSE;
+        let mut child: Option<String> = None;
+        while stopped.recv_timeout(pause) == Err(RecvTimeoutError::Timeout) {
+            pause = (pause + pause / 5).min(MAX_PAUSE);
+            if child.is_none() {
+                match self.find_child() {
+                    Ok(Some(found)) => child = Some(found),
+                    Err(failure) if failure.is_transient() => {}
+                    // The awaited run is not below this one, or is in another workspace or cluster.
+                    Ok(None) | Err(_) => return,
+                }
+            }
+            match child.as_deref().map(|child| self.offer(child)) {
+                Some(Ok(true)) => pause = MIN_PAUSE,
+                Some(Err(failure)) if !failure.is_transient() => {
+                    return (self.notify)(format!(
+                        "warning: this run cannot lend its place to {}, so the pool needs room for both: {failure}",
+                        self.awaited
+                    ));
+                }
+                // The wait itself reports a cluster that does not answer.
+                _ => {}
+            }
+        }
+    }
+
+    /// The child of this run that is the awaited run, or is above it.
+    fn find_child(&self) -> Result<Option<String>, ClientError> {
+        let mut name = self.awaited.clone();
+        loop {
+            match self.client.run(&name, None)?.summary.parent {
+                Some(parent) if parent == self.run => return Ok(Some(name)),
+                Some(parent) => name = parent,
+                None => return Ok(None),
+            }
+        }
+    }
+
+    /// Returns whether something has started.
+    fn offer(&self, child: &str) -> Result<bool, ClientError> {
+        let path = format!("/runs/{}/lend", segment(&self.run));
+        let response: LoanAnswer = self.client.post(&path, &[], &json!({}))?;
+        if response.deadlocked.iter().any(|name| name == child) {
+            let reasons = self.client.wait_reasons(child)?.advice.reasons;
+            let reasons: Vec<String> = reasons.iter().map(|reason| format!("\n  {}", reason.text)).collect();
+            // The notice comes first, because the cancellation ends the wait, and perhaps the process.
+            (self.notify)(format!(
+                "error: run {child} could never start, so it is cancelled: what it needs is held by runs that wait for their \
+                 children; give it the pool of its parent, raise the limit, or do not wait for it{}",
+                reasons.concat()
+            ));
+            self.client.cancel_run(child, None)?;
+        }
+        Ok(response.started > 0)
+    }
+}
