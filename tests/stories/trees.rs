@@ -108,7 +108,7 @@ fn a_retry_goes_on_from_the_failed_step_and_the_pipeline_gets_its_outputs_and_mo
 }
 
 #[test]
-fn the_model_of_a_pipeline_waits_for_its_last_step_and_a_reused_one_adds_no_version() -> Result<()> {
+fn the_model_of_a_pipeline_waits_for_its_last_step_and_becomes_the_latest_also_when_reused() -> Result<()> {
     let cluster = server()?;
     let run = |name: &str, train: &str, gate: &str| {
         let mut train = step(train, &[]);
@@ -126,8 +126,12 @@ fn the_model_of_a_pipeline_waits_for_its_last_step_and_a_reused_one_adds_no_vers
     assert_eq!(run("bad", "true", "false")?, "\"step gate failed; registered as model tried:1\"");
     assert!(run("good", "true", "true")?.contains("registered as model m:1"));
     assert!(run("other", "echo", "true")?.contains("registered as model m:2"));
-    assert!(run("again", "true", "true")?.contains("model m:1 has these files, so no version was added"));
-    assert_eq!(cluster.json(["model", "show", "m"])?["version"], "2");
+    assert!(run("again", "true", "true")?.contains("registered as model m:3"));
+    assert!(run("same", "true", "true")?.contains("model m:3 has these files, so no version was added"));
+    let files = |model: &str| {
+        Ok::<_, anyhow::Error>(cluster.json(["model", "show", model])?["definition"]["path"].take())
+    };
+    assert_eq!(files("m")?, files("m:1")?);
     Ok(())
 }
 
@@ -196,5 +200,25 @@ fn a_cancel_reaches_the_child_that_the_command_of_a_step_has_submitted() -> Resu
         ["Canceled"; 3]
     );
     assert!(!exists(&cluster, "p-next")?);
+    Ok(())
+}
+
+#[test]
+fn a_command_that_waits_for_its_child_lends_its_place_or_fails_with_the_reason() -> Result<()> {
+    let cluster = server()?;
+    cluster.apply("{name: other, type: amlcompute, size: Standard_D2s_v3, max_instances: 1}")?;
+    run_stdout(&cluster, "workspace set default --max-running 1")?;
+    let pipeline = cluster.job(&json!({"type": "pipeline", "jobs": {"a": step("true", &[])}}).to_string())?;
+    let submit = format!("{} submit --set parent_job_name=$TIDEGATE_RUN", tidegate_binary()?.display());
+    let command = format!(
+        "{submit} --stream --pool four -- echo streamed && {submit} --wait {pipeline} && echo waited && \
+         ! {submit} --wait --pool other --name elsewhere -- true"
+    );
+    let driver = cluster.job(&json!({"command": command, "compute": "four"}).to_string())?;
+    let output = cluster.tidegate(["submit", &driver, "--stream"])?.succeeded()?;
+    assert!(output.stdout.contains("streamed\n") && output.stdout.contains("waited\n"), "{output}");
+    for part in ["run elsewhere could never start", "1 may run at once"] {
+        assert!(output.stderr.contains(part), "{output}");
+    }
     Ok(())
 }

@@ -131,6 +131,18 @@ fn links_into_inputs_are_stored_as_files_and_the_pipeline_names_the_others() -> 
 }
 
 #[test]
+fn links_to_other_files_of_the_run_are_stored_as_files() -> Result<()> {
+    let cluster = TestCluster::up()?;
+    let write = json!({
+        "command": "mkdir saved; echo 1 > saved/a; echo 2 > $TMPDIR/b; echo 3 > $TIDEGATE_CHECKPOINT_DIR/c; \
+                    ln -s $PWD/saved $TMPDIR/b $TIDEGATE_CHECKPOINT_DIR/c ${{outputs.o}}",
+        "outputs": {"o": {"type": "uri_folder"}},
+    });
+    assert_eq!(run_handoff(&cluster, "p", &write)?, "b:2 c:3 saved/a:1\n");
+    Ok(())
+}
+
+#[test]
 fn a_pipeline_fails_if_a_file_that_is_its_output_was_not_written() -> Result<()> {
     let cluster = TestCluster::up()?;
     let mut last = json!({"command": "true", "outputs": {"o": {"type": "uri_file", "path": "${{parent.outputs.report}}"}}});

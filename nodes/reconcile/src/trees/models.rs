@@ -25,11 +25,9 @@ pub(super) async fn register(
     let step = step.ok_or_else(|| internal("the step is gone"))?;
     // The lineage needs the run that has made the files.
     let step = find_best_trial(app, step).await?.map_or(step, |(trial, _)| trial);
-    let look = move |core: &Core| {
-        let is_reused = core.state().trees().step(step)?.reused_from.is_some();
-        Some((core.state().run(step)?.name.to_string(), is_reused, core.state().assets().clone()))
-    };
-    let (run, is_reused, assets) = app.read(look).await?.ok_or_else(|| internal("the step is gone"))?;
+    let look =
+        move |core: &Core| Some((core.state().run(step)?.name.to_string(), core.state().assets().clone()));
+    let (run, assets) = app.read(look).await?.ok_or_else(|| internal("the step is gone"))?;
     let key = AssetKey::new(&pipeline.submit.workspace, wanted.asset_kind(), &wanted.name);
     let caller = Requester { user: pipeline.owner.clone(), from: format!("run {run}") };
     let path = format!("azureml://jobs/{run}/outputs/{}", wanted.output.as_deref().unwrap_or("artifacts"));
@@ -42,15 +40,15 @@ pub(super) async fn register(
     let mut definition = models::complete_output(app, &caller, &key, put).await?;
     definition.is_file = wanted.is_file;
 
-    // An earlier leader may have registered it, and a reused step brings no new files.
+    // An earlier leader may have registered it. An older version with the same files does not stand for it, even if the step
+    // was reused, because `NAME@latest` must end up as after a rerun.
     let known = assets.find(&key);
     let meant = known.and_then(|known| known.version(wanted.version.as_deref().unwrap_or(LATEST)));
     let stands_for_it = |version: &AssetVersion| {
         let stored = model::parse_definition(version).ok()?;
         let is_meant = meant.is_some_and(|meant| meant.version == version.version);
         let is_own = stored.lineage.is_some_and(|lineage| lineage.run.as_ref() == Some(&run));
-        let stands =
-            stored.path == definition.path && (is_meant || (is_own || is_reused) && wanted.version.is_none());
+        let stands = stored.path == definition.path && (is_meant || (is_own && wanted.version.is_none()));
         let model = format!("model {}:{}", wanted.name, version.version);
         stands.then(|| {
             if is_own {

@@ -335,17 +335,49 @@ impl<'a> OpenPipeline<'a> {
         }
         why.extend(super::item_counts::of(self).await?);
         why.extend(self.find_changed_input().await?);
-        why.extend(failed_below.map(|run| format!("run {run} below a step failed")));
+        why.extend(failed_below.iter().take(NAMED_STEPS).filter_map(|failed| failed.describe(&self.plan)));
         why.extend(self.registered.values().cloned());
         Ok(RunResult { artifacts, ..RunResult::new(ending, why.join("; ")) })
     }
 }
 
-/// Whether all steps were reused, and the first run below a step that has failed, such as a trial.
-fn below(state: &State, pipeline: RunId) -> (bool, Option<String>) {
+/// The runs below one step, of which some have failed.
+struct FailedBelow {
+    position: usize,
+    first: String,
+    failed: usize,
+    all: usize,
+}
+
+impl FailedBelow {
+    fn of(state: &State, step: RunId) -> Option<FailedBelow> {
+        let runs = state.descendants(step);
+        let failed = || {
+            runs.iter().filter_map(|run| state.run(*run)).filter(|run| run.ending() == Some(Ending::Failed))
+        };
+        Some(FailedBelow {
+            position: state.trees().step(step)?.position as usize,
+            first: failed().next()?.name.to_string(),
+            failed: failed().count(),
+            all: runs.len(),
+        })
+    }
+
+    fn describe(&self, plan: &PipelinePlan) -> Option<String> {
+        let FailedBelow { position, first, failed, all } = self;
+        if *failed == 1 {
+            return Some(format!("run {first} below a step failed"));
+        }
+        let step = plan.steps.get(*position)?;
+        let runs = if step.sweep.is_some() { "trials of" } else { "runs below" };
+        Some(format!("{failed} of {all} {runs} step {} failed, such as run {first}", step.name))
+    }
+}
+
+/// Whether all steps were reused, and the steps below which runs have failed, such as trials.
+fn below(state: &State, pipeline: RunId) -> (bool, Vec<FailedBelow>) {
     let steps = || state.trees().children(pipeline);
     let is_reused =
         steps().all(|step| state.trees().step(step).is_some_and(|step| step.reused_from.is_some()));
-    let mut runs = steps().flat_map(|step| state.descendants(step)).filter_map(|run| state.run(run));
-    (is_reused, runs.find(|run| run.ending() == Some(Ending::Failed)).map(|run| run.name.to_string()))
+    (is_reused, steps().filter_map(|step| FailedBelow::of(state, step)).collect())
 }

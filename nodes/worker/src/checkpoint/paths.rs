@@ -1,12 +1,12 @@
 //! Gives the checkpoint directory the same path in all attempts of a run, since libraries write that path into their checkpoints.
 //!
-//! While the command runs, the directory is moved to that path. This needs no privilege, costs next to nothing, and lets programs
-//! rename files into it. If another attempt on the machine has the path, or the path is on another file system, the command gets a
-//! private mount there. An ordinary user needs a user namespace for that, in which `sudo` and `ssh` fail; so on another file system
-//! they get a link.
+//! While the command runs, the directory is moved to that path. This needs no privilege, and lets programs rename files into it.
+//! If the path is on another file system, it is a link. If another attempt on the machine has it, the command gets a link in a
+//! mount namespace of its own; an ordinary user needs a user namespace for that, in which `sudo` and `ssh` fail. Only a container
+//! gets a mount.
 //!
 //! `NAME.holder` beside a moved directory is a hard link to its attempt's record. It excludes other attempts, and is the only
-//! link left once the attempt's node is gone.
+//! link left once the attempt's node is gone. A directory that is [lent](super::idle_directories) has none at first.
 
 use std::{
     fs::{self, File, Permissions},
@@ -15,15 +15,21 @@ use std::{
     path::{Path, PathBuf},
     process::Command,
     sync::OnceLock,
+    thread,
+    time::{Duration, Instant},
 };
 
 use rustix::process::geteuid;
+use tidegate_keeper::procfs;
 use tidegate_launch::container::{CheckpointMount, ContainerFiles, ContainerPlan};
-use tidegate_os::{closed_folders::remove_folder, search_path::shell_program, unix_user::UnixAccount};
-use tidegate_scheduler::message::Assignment;
+use tidegate_os::{
+    closed_folders::remove_folder, env_vars, search_path::shell_program, unix_user::UnixAccount,
+};
+use tidegate_scheduler::message::{Assignment, End};
 
-use super::{rank, stable_name};
+use super::{idle_directories::IdleDirectories, rank, stable_name};
 use crate::{
+    attempts::Finish,
     folder::{AttemptFolder, WorkerFolder, give, ignore_absent, make, make_traversable},
     link::open_log,
 };
@@ -31,6 +37,10 @@ use crate::{
 /// Every user can make this directory, and it is on a disk.
 const SHARED: &str = "/var/tmp/tidegate-checkpoints";
 const HOLDER: &str = ".holder";
+/// How long an attempt waits for the path while the node of its predecessor is being removed.
+const WAIT_FOR_PATH: Duration = Duration::from_secs(3);
+/// A directory without a holder is left over from an agent that was killed, once it is this old.
+const MAX_UNHELD_AGE: Duration = Duration::from_secs(86_400);
 const CONSEQUENCE: &str =
     "so a library that compares paths, such as Lightning, may forget its best checkpoint";
 
@@ -41,6 +51,19 @@ pub(crate) struct CheckpointPlace {
     pub(crate) mount: Option<CheckpointMount>,
     /// A warning for the user if the path is only a link, or may differ in the next attempt.
     pub(crate) caveat: Option<String>,
+    /// The directory at the path is not the one in the attempt's folder, and has no holder yet.
+    pub(crate) is_lent: bool,
+}
+
+impl CheckpointPlace {
+    pub(super) fn at(path: PathBuf) -> Self {
+        Self { path, mount: None, caveat: None, is_lent: false }
+    }
+
+    /// The launcher shows `directory` at `path`.
+    pub(super) fn by_launcher(directory: PathBuf, path: PathBuf) -> Self {
+        Self { mount: Some(CheckpointMount { directory, path: path.clone() }), ..Self::at(path) }
+    }
 }
 
 #[derive(Debug)]
@@ -54,6 +77,7 @@ pub(crate) struct CheckpointPaths {
     /// A lock on `shown`, which keeps systemd-tmpfiles from deleting old files below it.
     _lock: Option<File>,
     can_mount: OnceLock<bool>,
+    pub(super) idle: IdleDirectories,
 }
 
 impl CheckpointPaths {
@@ -67,7 +91,7 @@ impl CheckpointPaths {
         let shown = shown.unwrap_or_else(|| home.clone());
         let swept = home.clone();
         let links = shown.clone();
-        if let Err(error) = std::thread::Builder::new().spawn(move || sweep(&swept, &links)) {
+        if let Err(error) = thread::Builder::new().spawn(move || sweep(&swept, &links)) {
             tracing::warn!(%error, "cannot delete the checkpoint directories of lost nodes");
         }
         Self {
@@ -77,6 +101,7 @@ impl CheckpointPaths {
             home,
             _lock: lock,
             can_mount: OnceLock::new(),
+            idle: IdleDirectories::default(),
         }
     }
 
@@ -87,47 +112,56 @@ impl CheckpointPaths {
         [&self.shown, &self.home].into_iter().chain(&real).map(|above| above.join(&name)).collect()
     }
 
-    /// Makes an attempt's restored checkpoint directory appear at the run's stable path, by a move, a mount or a link.
-    /// Blocks.
-    pub(crate) fn claim(
+    /// Makes an attempt's checkpoint directory appear at the run's stable path. Blocks.
+    pub(super) fn claim(
         &self,
         assignment: &Assignment,
         folder: &AttemptFolder,
         has_image: bool,
+        is_empty: bool,
         account: Option<&UnixAccount>,
     ) -> CheckpointPlace {
         let name = stable_name(&self.cluster, assignment);
         let path = self.shown.join(&name);
-        let mounted = || CheckpointPlace {
-            path: path.clone(),
-            mount: Some(CheckpointMount { directory: folder.checkpoint(), path: path.clone() }),
-            caveat: None,
-        };
-        let is_linked = self.home != self.shown;
-        if has_image || is_linked && geteuid().is_root() && self.can_mount() {
-            return mounted();
+        if has_image {
+            return CheckpointPlace::by_launcher(folder.checkpoint(), path);
         }
-        let moved = if shares_machine_with_lower_rank(assignment) {
-            Err(io::ErrorKind::AlreadyExists.into())
-        } else {
-            self.move_out(&name, folder, account)
-        };
-        match moved {
-            Ok(()) => CheckpointPlace { caveat: self.caveat(), path, mount: None },
-            Err(_) if self.can_mount() => mounted(),
-            Err(error) => {
-                let why = match error.kind() {
-                    io::ErrorKind::AlreadyExists => {
-                        "another attempt or instance on this machine has it".to_owned()
-                    }
-                    _ => error.to_string(),
-                };
-                let caveat = format!(
-                    "the checkpoint directory is not at its usual path ({why}, and the node cannot mount), {CONSEQUENCE}"
-                );
-                CheckpointPlace { path: folder.checkpoint(), mount: None, caveat: Some(caveat) }
+        let may_borrow =
+            is_empty && assignment.attempt == 1 && assignment.gang.is_none() && account.is_none();
+        if may_borrow && self.home == self.shown && self.idle.lend(&path).is_ok() {
+            return CheckpointPlace { caveat: self.caveat(), is_lent: true, ..CheckpointPlace::at(path) };
+        }
+        let is_guest = shares_machine_with_lower_rank(assignment);
+        let started = Instant::now();
+        let error = loop {
+            let moved = if is_guest {
+                Err(io::ErrorKind::AlreadyExists.into())
+            } else {
+                self.move_out(&name, folder, account)
+            };
+            let may_wait = !is_guest && assignment.attempt > 1 && started.elapsed() < WAIT_FOR_PATH;
+            match moved {
+                Ok(()) => return CheckpointPlace { caveat: self.caveat(), ..CheckpointPlace::at(path) },
+                Err(error) if may_wait && error.kind() == io::ErrorKind::AlreadyExists => {
+                    thread::sleep(WAIT_FOR_PATH / 30)
+                }
+                Err(error) => break error,
             }
+        };
+        let why = match error.kind() {
+            io::ErrorKind::AlreadyExists => "another attempt or instance on this machine has it".to_owned(),
+            _ => error.to_string(),
+        };
+        if self.can_mount() {
+            let caveat =
+                format!("the usual path of the checkpoint directory is only a link ({why}), {CONSEQUENCE}");
+            let caveat = (!is_guest).then_some(caveat);
+            return CheckpointPlace { caveat, ..CheckpointPlace::by_launcher(folder.checkpoint(), path) };
         }
+        let caveat = format!(
+            "the checkpoint directory is not at its usual path ({why}, and the node cannot mount), {CONSEQUENCE}"
+        );
+        CheckpointPlace { caveat: Some(caveat), ..CheckpointPlace::at(folder.checkpoint()) }
     }
 
     fn caveat(&self) -> Option<String> {
@@ -147,6 +181,12 @@ impl CheckpointPaths {
         ))
     }
 
+    /// The paths by which the command of an attempt may have named its directory.
+    pub(crate) fn list_paths(&self, assignment: &Assignment) -> [PathBuf; 2] {
+        let name = stable_name(&self.cluster, assignment);
+        [self.shown.join(&name), self.home.join(name)]
+    }
+
     fn holder(&self, name: &str) -> PathBuf {
         self.home.join(format!("{name}{HOLDER}"))
     }
@@ -155,6 +195,9 @@ impl CheckpointPaths {
         let holder = self.holder(name);
         let moved = self.home.join(name);
         let shown = self.shown.join(name);
+        if moved.exists() && !holder.exists() && is_in_use(&shown) {
+            return Err(io::ErrorKind::AlreadyExists.into());
+        }
         self.hold(name, folder)?;
         let move_there = || {
             if let Some(account) = account {
@@ -180,25 +223,49 @@ impl CheckpointPaths {
         (inode(self.holder(&name))? == inode(folder.assignment())?).then_some(name)
     }
 
-    /// Lets the agent find a moved directory at its former place. Short runs end before they need this.
+    /// Lets the agent find a moved or lent directory in the attempt's folder. Short runs end before they need this.
     pub(crate) fn link_back(&self, assignment: &Assignment, folder: &AttemptFolder) {
-        if let Some(name) = self.find_held_name(assignment, folder)
-            && let Err(error) = symlink(self.home.join(name), folder.checkpoint())
-            && error.kind() != io::ErrorKind::AlreadyExists
-        {
+        let link = || {
+            if self.find_held_name(assignment, folder).is_none() && folder.read_record()?.has_lent_directory {
+                self.hold(&stable_name(&self.cluster, assignment), folder)?;
+            }
+            let Some(name) = self.find_held_name(assignment, folder) else { return Ok(()) };
+            if folder.checkpoint().is_symlink() {
+                return Ok(());
+            }
+            ignore_absent(fs::remove_dir(folder.checkpoint()))?;
+            symlink(self.home.join(name), folder.checkpoint())
+        };
+        if let Err(error) = link() {
             tracing::warn!(%error, "cannot link to the checkpoint directory of an attempt");
         }
     }
 
     /// Moves the directory of a command that has ended back into the attempt's folder, and leaves the path to the next attempt.
-    pub(super) fn release(&self, assignment: &Assignment, folder: &AttemptFolder) -> io::Result<()> {
-        let Some(name) = self.find_held_name(assignment, folder) else { return Ok(()) };
-        if self.shown != self.home {
-            remove_any(&self.shown.join(&name))?;
+    /// Returns true if the command has succeeded without touching a lent directory.
+    pub(super) fn release(&self, finish: &Finish, folder: &AttemptFolder) -> io::Result<bool> {
+        let name = stable_name(&self.cluster, &finish.assignment);
+        let directory = self.home.join(&name);
+        let move_back = || {
+            let rename = || ignore_absent(fs::rename(&directory, folder.checkpoint()));
+            rename().or_else(|_| remove_any(&folder.checkpoint()).and_then(|()| rename()))
+        };
+        if finish.record.as_ref().is_some_and(|record| record.has_lent_directory)
+            && !self.holder(&name).exists()
+        {
+            // After any other end, the next attempt needs the path.
+            if finish.ending.end == End::Succeeded && self.idle.keep_if_untouched(directory.clone()) {
+                return Ok(true);
+            }
+            move_back()?;
+        } else if self.find_held_name(&finish.assignment, folder).is_some() {
+            if self.shown != self.home {
+                remove_any(&self.shown.join(&name))?;
+            }
+            move_back()?;
+            fs::remove_file(self.holder(&name))?;
         }
-        let rename = || ignore_absent(fs::rename(self.home.join(&name), folder.checkpoint()));
-        rename().or_else(|_| remove_any(&folder.checkpoint()).and_then(|()| rename()))?;
-        fs::remove_file(self.holder(&name))
+        Ok(false)
     }
 
     /// Takes a name for an attempt, unless another one has it.
@@ -278,8 +345,33 @@ fn sweep(home: &Path, shown: &Path) {
         {
             tracing::debug!(%error, name, "a checkpoint directory stays");
         }
+        if let Err(error) = remove_if_unheld(&entry.path()) {
+            tracing::debug!(%error, directory = %entry.path().display(), "a checkpoint directory stays");
+        }
     }
     fs::read_dir(shown).into_iter().flatten().flatten().for_each(|entry| remove_if_dangling(&entry.path()));
+}
+
+fn remove_if_unheld(directory: &Path) -> io::Result<()> {
+    let found = fs::symlink_metadata(directory)?;
+    let is_old = found.modified()?.elapsed().is_ok_and(|age| age > MAX_UNHELD_AGE);
+    let mut holder = directory.as_os_str().to_owned();
+    holder.push(HOLDER);
+    let is_ours = found.is_dir() && found.uid() == geteuid().as_raw();
+    if is_ours && is_old && !Path::new(&holder).exists() && !is_in_use(directory) {
+        remove_any(directory)
+    } else {
+        Ok(())
+    }
+}
+
+/// Whether a live process was given this path as its checkpoint directory. If the processes cannot be listed, one may have been.
+fn is_in_use(path: &Path) -> bool {
+    let uses_path = |process: &procfs::ProcfsProcess| {
+        procfs::environment_variable(process.pid, env_vars::TIDEGATE_CHECKPOINT_DIR)
+            .is_some_and(|given| Path::new(&given) == path)
+    };
+    procfs::list_processes().ok().is_none_or(|all| all.iter().any(uses_path))
 }
 
 fn remove_if_abandoned(home: &Path, shown: &Path, name: &str) -> io::Result<()> {

@@ -4,14 +4,18 @@ use std::{io, path::PathBuf, sync::Arc};
 
 use tidegate_scheduler::message::{Assignment, End, Report};
 use tidegate_store::CodeFiles;
-use tidegate_wire::note::Note;
-use tidegate_wire::{artifacts::Artifacts, node::INLINE_BYTES};
+use tidegate_wire::note::{Note, NoteKind};
+use tidegate_wire::{
+    artifacts::{Artifacts, InputCheck, ObservedInput},
+    node::INLINE_BYTES,
+};
 
 use super::{logs, outputs, stray_files};
 use crate::{
-    attempts::{Finish, Parcel},
+    attempts::{Finish, Parcel, SpaceAtEnd},
+    contract::{Notice, NoticeReason},
     data::UNSENT,
-    folder::{AttemptFolder, DiskSpace, InputLinks, StoredReport, WorkerFolder},
+    folder::{AttemptFolder, DiskSpace, InputLinks, SharedInputs, StoredReport, WorkerFolder},
     link::{EarlySender, UploadContents},
     prepare::Preparer,
 };
@@ -23,7 +27,7 @@ const LIGHT_BYTES: u64 = 64 << 10;
 /// A run that wrote less than this was not affected by a full disk.
 const AFFECTED_BYTES: u64 = 64 << 10;
 /// A run that wrote less than this did not fill the disk: others did.
-const FILLED_BYTES: u64 = 32 << 20;
+pub(super) const FILLED_BYTES: u64 = 32 << 20;
 /// A shorter command cannot have stalled, so it is spared the search for its stacks.
 const WATCHED_MICROS: u64 = 1_000_000;
 
@@ -108,15 +112,14 @@ pub(crate) fn collect(
     let has_failed = matches!(found.finish.ending.end, End::Exited { .. } | End::Signaled { .. });
     let disk_space =
         if effort == Effort::Full || has_failed { DiskSpace::of(folder.root()).ok() } else { None };
+    let is_short_of_space = found.finish.space != SpaceAtEnd::Enough;
+    if is_short_of_space {
+        found.send_early(preparer, &folder);
+    }
     found.collect_logs(&folder, log_limit_bytes, effort);
+    found.check_shared_inputs(&folder);
     let has_beside = record.knows_code_files && found.finish.ending.has_started() && !folder.has_only_kept();
-    let code = if effort == Effort::Full { folder.read_code_files() } else { Ok(CodeFiles::default()) };
-    let code = code.unwrap_or_else(|error| {
-        found.notes.push(Note::incomplete(format!(
-            "files of the code may be kept as results, because their list cannot be read: {error}"
-        )));
-        CodeFiles::default()
-    });
+    let code = if effort == Effort::Full { found.read_code_files(&folder) } else { CodeFiles::default() };
     // Read the caches of mounts as the agent, which owns them. The run cannot have put links there.
     found.collect_unsent(|output| output.cached.is_some());
     let _acting = match folder.act_as_owner() {
@@ -129,9 +132,10 @@ pub(crate) fn collect(
         return Err(found.finish);
     }
     if much {
-        found.replace_input_links(&folder);
-        let known = preparer.checkpoints.final_digests(found.finish.assignment.fence);
-        found.contents.send_early(EarlySender::new(&preparer.remote, Some(folder.files().to_owned()), known));
+        found.replace_input_links(&folder, &preparer.checkpoint_paths().list_paths(&found.finish.assignment));
+        if !is_short_of_space {
+            found.send_early(preparer, &folder);
+        }
     }
     let limit = found.finish.assignment.settings.keep_bytes;
     let mut left_out = Vec::new();
@@ -154,12 +158,48 @@ pub(crate) fn collect(
 }
 
 impl CollectedResults {
+    fn send_early(&mut self, preparer: &Preparer, folder: &AttemptFolder) {
+        let known = preparer.checkpoints.final_digests(self.finish.assignment.fence);
+        let mut sender = EarlySender::new(&preparer.remote, Some(folder.root().to_owned()), known);
+        if self.finish.space != SpaceAtEnd::Enough {
+            sender.include_medium_files();
+        }
+        self.contents.send_early(sender);
+    }
+
+    fn read_code_files(&mut self, folder: &AttemptFolder) -> CodeFiles {
+        folder.read_code_files().unwrap_or_else(|error| {
+            self.notes.push(Note::incomplete(format!(
+                "files of the code may be kept as results, because their list cannot be read: {error}"
+            )));
+            CodeFiles::default()
+        })
+    }
+
+    /// Marks the inputs whose shared files were written to, which keeps the result from being reused.
+    fn check_shared_inputs(&mut self, folder: &AttemptFolder) {
+        let changed = SharedInputs::find_changed(folder).unwrap_or_else(|error| {
+            self.notes.push(Note::detail(format!("its inputs could not be checked for changes: {error}")));
+            Default::default()
+        });
+        for (name, paths) in changed {
+            let text = format!(
+                "input `{name}` was changed by a run on this node while the command ran, so the result may be wrong and is not \
+                 reused: {}. A job that edits its input needs `mode: download`",
+                tidegate_remote::some_names(&paths)
+            );
+            self.notes.push(Note::new(NoteKind::ChangedInput, text));
+            self.artifacts.inputs.push(ObservedInput { name, fingerprint: None, check: InputCheck::Changed });
+        }
+    }
+
     /// The transfer process has dealt with inputs from datastores, while they were mounted.
-    fn replace_input_links(&mut self, folder: &AttemptFolder) {
+    fn replace_input_links(&mut self, folder: &AttemptFolder, checkpoint_paths: &[PathBuf]) {
         let links = InputLinks {
             files: folder.files(),
             other_inputs: &[],
             other_outputs: &[],
+            checkpoint_paths,
             keep_free_bytes: 0,
             progress: &|| (),
         };
@@ -214,7 +254,8 @@ impl CollectedResults {
         let noted = self.finish.disk_was_full;
         let is_full = disk_space.as_ref().is_some_and(DiskSpace::is_exhausted);
         self.artifacts.disk_was_full = is_full || noted;
-        self.has_filled_disk = is_full && self.contents.bytes() >= FILLED_BYTES;
+        self.has_filled_disk =
+            self.finish.space == SpaceAtEnd::Exhausted || is_full && self.contents.bytes() >= FILLED_BYTES;
         if let Some(disk_space) = disk_space.filter(|disk_space| disk_space.is_exhausted() && !noted)
             && self.contents.bytes() >= AFFECTED_BYTES
         {
@@ -226,8 +267,8 @@ impl CollectedResults {
 
     /// Turns the end into a failure of the system, because the results cannot be stored.
     pub(super) fn fail(&mut self, reason: String) {
-        let Artifacts { environment, confinement, .. } = std::mem::take(&mut self.artifacts);
-        self.artifacts = Artifacts { environment, confinement, ..Artifacts::default() };
+        let Artifacts { environment, confinement, inputs, .. } = std::mem::take(&mut self.artifacts);
+        self.artifacts = Artifacts { environment, confinement, inputs, ..Artifacts::default() };
         self.contents = UploadContents::default();
         self.notes.push(Note::detail(format!("the run itself ended with: {}", self.finish.ending.end)));
         self.finish.ending.end = End::System { reason };
@@ -254,7 +295,14 @@ pub(crate) fn make_report(node: &WorkerFolder, mut found: CollectedResults) -> F
     let bytes = blobs.iter().fold(0, |sum, blob| sum + blob.len() as u64);
     let CollectedResults { finish, mut artifacts, notes, .. } = found;
     let notes = notes.into_iter().map(|note| artifacts.note_kinds.record(note)).collect();
-    let Finish { assignment, ending, .. } = *finish;
+    let Finish { assignment, mut ending, was_shut_down, .. } = *finish;
+    // An earlier agent may have stopped it for another reason, of which only the notice file tells.
+    if was_shut_down
+        && ending.end == End::Stopped
+        && !Notice::has_other_reason(&node.attempt(assignment.fence).notice(), NoticeReason::Evicted)
+    {
+        ending.end = End::GivenBack { reason: "its machine was shut down".to_owned() };
+    }
     let report = Report {
         fence: assignment.fence,
         end: ending.end,

@@ -1,4 +1,4 @@
-//! Replaces the links from an attempt's outputs into its inputs by their files, since the inputs go away with the attempt.
+//! Replaces the links from an attempt's outputs to its inputs and its other files by those files, since they go away with it.
 //!
 //! No other link is followed: the command may have run in a container that cannot see the files of the node.
 
@@ -23,9 +23,13 @@ const MAX_DEPTH: usize = 256;
 const CHUNK_BYTES: u64 = 4 << 20;
 /// A link stays until its copy is complete.
 const PARTIAL: &str = ".tidegate-linked";
+/// The directories of an attempt in which its command writes.
+const WRITTEN: [&str; 4] = ["wd", "tmp", "checkpoint", "named"];
+/// So many links in a row are followed through the path that the checkpoint directory had.
+const MAX_HOPS: usize = 8;
 
 #[derive(Debug, thiserror::Error)]
-#[error("the outputs are incomplete: the input that `{}` links to cannot be copied: {error}", link.display())]
+#[error("the outputs are incomplete: what `{}` links to cannot be copied: {error}", link.display())]
 pub(crate) struct LinkNotCopied {
     link: PathBuf,
     error: io::Error,
@@ -39,6 +43,8 @@ pub(crate) struct InputLinks<'a> {
     /// change any.
     pub(crate) other_inputs: &'a [PathBuf],
     pub(crate) other_outputs: &'a [PathBuf],
+    /// The paths at which the command has seen its checkpoint directory, which is back in `files` by now.
+    pub(crate) checkpoint_paths: &'a [PathBuf],
     pub(crate) keep_free_bytes: u64,
     /// Called whenever the work has advanced.
     pub(crate) progress: &'a dyn Fn(),
@@ -47,24 +53,25 @@ pub(crate) struct InputLinks<'a> {
 impl InputLinks<'_> {
     /// Blocks. It passes over directories that cannot be read, since storing the outputs reports those.
     pub(crate) fn replace(&self) -> Result<(), LinkNotCopied> {
-        if self.other_inputs.is_empty() && !self.files.join("inputs").exists() {
-            return Ok(());
-        }
         let Ok(files) = self.files.canonicalize() else { return Ok(()) };
+        let kept = KEPT_FOLDERS.map(|kept| files.join("wd").join(kept));
         let mut outputs = vec![files.join("named")];
-        outputs.extend(KEPT_FOLDERS.iter().map(|kept| files.join("wd").join(kept)));
+        outputs.extend_from_slice(&kept);
         outputs.extend_from_slice(self.other_outputs);
         for output in outputs.iter().filter(|output| output.canonicalize().is_ok_and(|real| real == **output))
         {
             for link in self.links_below(output) {
-                let mut copy = InputCopy {
-                    links: self,
-                    own_inputs: files.join("inputs"),
-                    entries: 0,
-                    above: Vec::new(),
+                let named = link.ancestors().find(|above| above.parent() == Some(&files.join("named")));
+                let same_output = match named {
+                    Some(named) => vec![named.to_owned()],
+                    None if kept.contains(output) => kept.to_vec(),
+                    None => vec![output.clone()],
                 };
+                let mut copy =
+                    InputCopy { links: self, files: &files, link: &link, entries: 0, above: Vec::new() };
                 let shown = link.strip_prefix(output.parent().unwrap_or(output)).unwrap_or(&link);
-                copy.replace(&link).map_err(|error| LinkNotCopied { link: shown.to_owned(), error })?;
+                copy.replace(&same_output)
+                    .map_err(|error| LinkNotCopied { link: shown.to_owned(), error })?;
             }
         }
         Ok(())
@@ -89,7 +96,7 @@ impl InputLinks<'_> {
     }
 }
 
-/// A file or directory of an input. It is checked after it was opened, since others may change a shared directory meanwhile.
+/// A file or directory of the run. It is checked after it was opened, since others may change a shared directory meanwhile.
 struct LinkedInput {
     opened: File,
     real: PathBuf,
@@ -102,15 +109,22 @@ fn path_of(opened: &File) -> PathBuf {
 /// The work for one link.
 struct InputCopy<'a> {
     links: &'a InputLinks<'a>,
-    own_inputs: PathBuf,
+    /// The attempt's directory, without links.
+    files: &'a Path,
+    link: &'a Path,
     entries: usize,
     /// The directories that are being copied. A link to one of them is a cycle.
     above: Vec<PathBuf>,
 }
 
 impl InputCopy<'_> {
-    fn replace(&mut self, link: &Path) -> io::Result<()> {
-        let (Some(input), Some(directory)) = (self.open(link)?, link.parent()) else { return Ok(()) };
+    /// A link that leads into `same_output` is stored as a link, so it stays.
+    fn replace(&mut self, same_output: &[PathBuf]) -> io::Result<()> {
+        let link = self.link;
+        let leaves = |input: &LinkedInput| !same_output.iter().any(|output| input.real.starts_with(output));
+        let (Some(input), Some(directory)) = (self.open(link)?.filter(leaves), link.parent()) else {
+            return Ok(());
+        };
         // `cp -rs` copies the mode of a read-only directory.
         fs::set_permissions(directory, fs::Permissions::from_mode(directory.metadata()?.mode() | 0o700))?;
         let partial = directory.join(PARTIAL);
@@ -125,9 +139,35 @@ impl InputCopy<'_> {
         fs::rename(partial, link)
     }
 
-    /// `None` if the path leads to no file or directory of an input.
+    /// Follows the links that name the checkpoint directory by a path which it no longer has.
+    fn follow_checkpoint_links(&self, path: &Path) -> PathBuf {
+        let mut path = path.to_owned();
+        for _ in 0..MAX_HOPS {
+            let Ok(target) = fs::read_link(&path) else { break };
+            let mut inside =
+                self.links.checkpoint_paths.iter().filter_map(|seen| target.strip_prefix(seen).ok());
+            path = match inside.next() {
+                Some(rest) => self.files.join("checkpoint").join(rest),
+                None => path.parent().unwrap_or(&path).join(&target),
+            };
+        }
+        path
+    }
+
+    /// Whether the path, which has no links, is part of an input or of what the command has written.
+    fn is_of_run(&self, real: &Path) -> bool {
+        let is_written = WRITTEN
+            .iter()
+            .any(|name| real.parent().is_some_and(|above| above.starts_with(self.files.join(name))));
+        is_written
+            || real.starts_with(self.files.join("inputs"))
+            || self.links.other_inputs.iter().any(|input| real.starts_with(input))
+    }
+
+    /// `None` if the path leads to no file or directory of the run, or to one whose copy would contain itself.
     fn open(&self, path: &Path) -> io::Result<Option<LinkedInput>> {
         (self.links.progress)();
+        let path = self.follow_checkpoint_links(path);
         let opened = match File::options().read(true).custom_flags(libc::O_PATH).open(path) {
             Ok(opened) => opened,
             // A mount has failed, so the file may well exist.
@@ -135,8 +175,7 @@ impl InputCopy<'_> {
             Err(_) => return Ok(None),
         };
         let real = fs::read_link(path_of(&opened))?;
-        let mut inputs = self.links.other_inputs.iter().chain([&self.own_inputs]);
-        if !inputs.any(|input| real.starts_with(input)) || self.above.contains(&real) {
+        if !self.is_of_run(&real) || self.above.contains(&real) || self.link.starts_with(&real) {
             return Ok(None);
         }
         let found = opened.metadata()?;
@@ -169,7 +208,7 @@ impl InputCopy<'_> {
     }
 
     fn copy_file(&self, input: &LinkedInput, to: &Path) -> io::Result<()> {
-        if input.real.starts_with(&self.own_inputs) && fs::hard_link(&input.real, to).is_ok() {
+        if input.real.starts_with(self.files) && fs::hard_link(&input.real, to).is_ok() {
             return Ok(());
         }
         let from = File::open(path_of(&input.opened))?;
@@ -220,6 +259,7 @@ mod tests {
             files: temp.path(),
             other_inputs,
             other_outputs: &[],
+            checkpoint_paths: &[PathBuf::from("/gone/checkpoint")],
             keep_free_bytes,
             progress: &|| (),
         }
@@ -237,6 +277,30 @@ mod tests {
         assert_eq!(fs::read_to_string(output.join("d/a")).unwrap(), "rows\n");
         for link in ["b", "d/cycle", "d/out"] {
             assert!(output.join(link).is_symlink(), "{link}");
+        }
+    }
+
+    #[test]
+    fn files_of_the_run_are_copied_and_links_within_the_output_stay() {
+        let script = "mkdir -p wd/saved wd/outputs wd/logs tmp checkpoint named/other
+            for file in wd/saved/a tmp/b checkpoint/c named/other/d named/o/own wd/logs/e; do echo $file > $file; done
+            ln -s /gone/checkpoint/c checkpoint/last; ln -s ../logs/e ../saved wd/outputs
+            ln -s $PWD/wd/saved ../../tmp/b /gone/checkpoint/last ../other/d $PWD/wd $PWD/named named/o; ln -s own named/o/alias";
+        let (temp, done) = replace_after_script(script, 0);
+        done.unwrap();
+        for (path, source) in [
+            ("named/o/saved/a", "wd/saved/a"),
+            ("named/o/b", "tmp/b"),
+            ("named/o/last", "checkpoint/c"),
+            ("named/o/d", "named/other/d"),
+            ("wd/outputs/saved/a", "wd/saved/a"),
+        ] {
+            let path = temp.path().canonicalize().unwrap().join(path);
+            assert_eq!(path.canonicalize().unwrap(), path);
+            assert_eq!(fs::read_to_string(path).unwrap().trim(), source);
+        }
+        for link in ["named/o/alias", "named/o/wd", "named/o/named", "wd/outputs/e"] {
+            assert!(temp.path().join(link).is_symlink(), "{link}");
         }
     }
 

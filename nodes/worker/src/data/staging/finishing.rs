@@ -90,8 +90,9 @@ impl DataStaging<'_> {
             files: plan.notice.parent().unwrap_or(&plan.attempt),
             other_inputs: &activity.status().input_places,
             other_outputs: &Vec::from_iter(written.map(|item| outputs.join(item.key()))),
+            checkpoint_paths: &[],
             keep_free_bytes: plan.keep_free_bytes,
-            progress: &|| activity.begin("copying the inputs that outputs link to".to_owned(), 2),
+            progress: &|| activity.begin("copying the files that outputs link to".to_owned(), 2),
         };
         let _acting = self.access.act()?;
         links.replace().map_err(|error| TransferFailure::permanent(error.to_string()))
