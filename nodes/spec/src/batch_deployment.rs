@@ -101,6 +101,12 @@ impl BatchDeploymentFile {
         Ok(file)
     }
 
+    /// Warns of the values whose text YAML has changed, in the file and in those of its components.
+    pub fn changed_values(&self) -> Vec<SpecError> {
+        let own = self.positions.changed.iter().filter_map(|changed| changed.warning.clone());
+        own.chain(self.job.changed_values()).collect()
+    }
+
     /// Gives an error at a key of the job its line in the file.
     pub fn locate(&self, error: SpecError) -> SpecError {
         let is_placed = error.place().file.as_ref().is_some_and(|file| !file.is_empty());

@@ -18,6 +18,7 @@ mod ports;
 mod search_space;
 mod size;
 mod step;
+mod string_inputs;
 mod sweep;
 
 pub use body::PipelineBody;

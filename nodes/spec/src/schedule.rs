@@ -14,6 +14,7 @@ use std::path::{Path, PathBuf};
 
 use serde_json::{Map, json};
 
+use crate::diagnostics::changed_values::warn_of_changed_values;
 use crate::diagnostics::error::{SpecError, SpecProblem};
 use crate::import::rest::rest_body;
 use crate::reader::document::{Document, read_root};
@@ -46,7 +47,7 @@ pub struct ScheduleFile {
     pub definition: serde_json::Value,
     /// Else the job with its overrides, and the folder at which its paths start.
     pub job: Option<(Document, PathBuf)>,
-    /// Overrides that have no effect.
+    /// Overrides that have no effect, or whose text YAML has changed.
     pub warnings: Vec<SpecError>,
 }
 
@@ -150,6 +151,7 @@ fn read_job(
     let Some(named) = (if is_map { Fields::of(field)?.get("job") } else { Some(field.clone()) }) else {
         return Ok(Some((read_root(&Field::root(field.node, field.source()), folder)?, folder.to_owned())));
     };
+    warnings.extend(warn_of_changed_values(field));
     let written = named.name("the path of a job file, or `azureml:RUN`")?;
     if written.starts_with("azureml:") {
         return Ok(None);

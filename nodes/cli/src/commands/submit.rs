@@ -40,7 +40,7 @@ pub(crate) use sweep::SweepArgs;
 use tidegate_client::{Client, LogAttempts, RunOutputStream};
 
 use crate::commands::run::names::{NameUse, resolve_name};
-use crate::commands::warnings::ClusterNames;
+use crate::commands::warnings::{ClusterNames, is_known_team};
 use crate::error::CliError;
 use crate::global_options::GlobalOptions;
 use crate::log::{self, LogTarget};
@@ -117,7 +117,7 @@ pub(crate) struct SubmitArgs {
     /// result; can be repeated
     #[arg(long, value_name = "RUN")]
     after: Vec<AfterArg>,
-    /// Team to charge for fair share; quota is charged to the pool's team
+    /// Team that the run counts for [default: your first team]
     #[arg(long)]
     team: Option<String>,
     /// Maximum number of array elements that run at the same time
@@ -160,10 +160,13 @@ impl SubmitArgs {
         self.file = self.file.take().or(self.file_option.take());
         let file = self.file.as_deref();
         let script = match file {
-            Some(file) if is_batch_script(file) => Some(
-                SbatchCall { options: self.keys.take_for_script(), arguments: self.words.clone() }
-                    .convert_file(file)?,
-            ),
+            Some(file) if is_batch_script(file) => {
+                let options = self.keys.take_for_script();
+                let mut call = SbatchCall { options, arguments: self.words.clone(), classes: Vec::new() };
+                let as_written = call.convert_file(file)?;
+                sbatch::fetch_classes(&mut call, &as_written, self.keys.pool.as_deref(), global)?;
+                Some(if call.classes.is_empty() { as_written } else { call.convert_file(file)? })
+            }
             Some(file) if let Some(command) = command_line::mistaken_for_file(file) => {
                 return Err(CliError::Usage(format!(
                     "there is no job file {command}; to run a command, put `--` before it: `tidegate submit -- {command}`"
@@ -284,7 +287,7 @@ impl SubmitArgs {
         if let Some(named) = &self.environment {
             job.environment = environment::parse_environment(named)?;
         }
-        let without_effect = ignored(&job);
+        let as_read = job.clone();
         let job = with_labels(with_variables(self.keys.apply(job)?, &self.env)?, &self.require)?;
         let job = data_inputs::with_inputs(job, &self.input)?;
         let mut job = if self.set.is_empty() { job } else { with_changes(&job, &self.set)? };
@@ -298,12 +301,17 @@ impl SubmitArgs {
         if wrong.len() > inputs_from_addresses(&job).len() {
             return Err(CliError::Spec(wrong));
         }
-        Ok(CheckedJob { without_effect: run_warnings::keys_without_effect(&without_effect, &job), job })
+        let mut without_effect = run_warnings::keys_without_effect(&ignored(&as_read), &job);
+        without_effect.extend(as_read.changed_values(&job));
+        Ok(CheckedJob { job, without_effect })
     }
 
     fn warn(&self, client: &Client, response: &SubmitAnswer, job: &CommandJob) {
         run_warnings::warn(client, job);
-        run_warnings::note_imitated_nodes(client, &response.name, job);
+        if let Ok(run) = client.clone().without_retries().run(&response.name, None) {
+            run_warnings::note_imitated_nodes(&run, job);
+            run_warnings::note_defaults(&run);
+        }
         // A command that waits prints the reasons as they change.
         if !self.wait && !self.stream {
             run_warnings::warn_about_gang(client, &response.name, job);
@@ -322,6 +330,7 @@ impl SubmitArgs {
             ClusterNames::warn(client, |known| {
                 let unknown = self.team.as_ref().and_then(|team| known.about_team(team));
                 unknown
+                    .filter(|_| !is_known_team(client, team))
                     .into_iter()
                     .chain(run.and_then(|run| known.about_team_quota(team, &run.summary)))
                     .collect()
@@ -430,7 +439,7 @@ impl SubmitArgs {
 /// A job that some server can run.
 struct CheckedJob {
     job: CommandJob,
-    /// Warnings about keys that have no effect, unless the server's nodes make environments.
+    /// Warnings about keys that do not have the written effect. Some do if the server's nodes make environments.
     without_effect: Vec<SpecError>,
 }
 

@@ -503,7 +503,10 @@ impl PlanCompiler<'_> {
 }
 
 /// The name of a registered component, and its version or `latest`.
-fn parse_registered_name<'a>(field: &Field<'_>, written: &'a str) -> Result<(&'a str, &'a str), SpecError> {
+pub(super) fn parse_registered_name<'a>(
+    field: &Field<'_>,
+    written: &'a str,
+) -> Result<(&'a str, &'a str), SpecError> {
     let Some(rest) = written.strip_prefix("azureml:") else {
         return Err(
             field.invalid("`azureml:NAME:VERSION` or the component's keys; only a file can name a file")

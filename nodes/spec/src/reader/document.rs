@@ -48,14 +48,20 @@ impl Document {
         }
     }
 
-    /// The keys that have no effect on any server.
+    /// The keys that have no effect on any server, and the values whose text YAML has changed.
     pub fn warnings(&self) -> Vec<SpecError> {
         match self {
-            Document::Command(job) => crate::diagnostics::ignored::find_ignored_access(job),
+            Document::Command(job) => {
+                [crate::diagnostics::ignored::find_ignored_access(job), job.changed_values(job)].concat()
+            }
             Document::Pool(pool) => crate::find_ignored_in_pool(pool),
             // An error is among the findings.
-            Document::Pipeline(document) => document.check_alone().unwrap_or_default(),
-            Document::Component(document) => document.check_component().unwrap_or_default(),
+            Document::Pipeline(document) => {
+                [document.check_alone().unwrap_or_default(), document.changed_values()].concat()
+            }
+            Document::Component(document) => {
+                [document.check_component().unwrap_or_default(), document.changed_values()].concat()
+            }
         }
     }
 

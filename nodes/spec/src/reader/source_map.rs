@@ -3,6 +3,7 @@
 use std::collections::BTreeMap;
 use std::sync::Arc;
 
+use crate::diagnostics::changed_values::{ChangedValue, find_changed_values};
 use crate::diagnostics::error::{ErrorLocation, SpecError, SpecProblem};
 use crate::reader::fields::Field;
 use crate::reader::source::SourceText;
@@ -14,6 +15,8 @@ use crate::values::expand::TemplateError;
 pub(crate) struct SourceMap {
     source: Option<Arc<SourceText>>,
     keys: BTreeMap<String, KeyPositions>,
+    /// Only the file has the text of these values.
+    pub(crate) changed: Vec<ChangedValue>,
 }
 
 #[derive(Clone, Copy)]
@@ -29,7 +32,7 @@ impl SourceMap {
         }
         let mut keys = BTreeMap::new();
         collect(root, &mut keys);
-        SourceMap { source: Some(Arc::clone(root.source())), keys }
+        SourceMap { source: Some(Arc::clone(root.source())), keys, changed: find_changed_values(root) }
     }
 
     /// An error at the position of a key. A key in a referenced file has the position of the key that refers to the file.

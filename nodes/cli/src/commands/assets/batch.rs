@@ -1,6 +1,6 @@
 //! `tidegate batch-endpoint` and `tidegate batch-deployment`. Each has one version, so its commands name none.
 
-use super::file::{AssetFile, folder_of, take_text};
+use super::file::{AssetFile, folder_of, print_warnings, take_text};
 use super::kind::KindCommands;
 use super::subcommands::{AssetAction, ParsedAction, parse_as};
 use crate::commands::submit::BatchInvokeOptions;
@@ -246,6 +246,7 @@ fn read_deployment(
     model: Option<&str>,
 ) -> Result<(BatchDeploymentFile, Value, Upload), CliError> {
     let mut file = BatchDeploymentFile::read(path, model)?;
+    print_warnings(&file.changed_values());
     let upload = gather_pipeline(&mut file.job, folder_of(path));
     let upload = upload.map_err(|error| locate_error(&file, error))?;
     let mut definition = Value::Object(file.labels.clone());

@@ -47,8 +47,9 @@ impl JobFile {
             SourceJob::Pipeline(mut document) => {
                 let upload = super::pipeline::gather(&mut document, folder)?;
                 let job = document.read_head()?;
+                let without_effect = document.changed_values();
                 let pipeline = Some(*document);
-                return Ok(JobFile { job, pipeline, without_effect: Vec::new(), upload, earlier_job: None });
+                return Ok(JobFile { job, pipeline, without_effect, upload, earlier_job: None });
             }
         };
         record_commit(&mut job, folder);

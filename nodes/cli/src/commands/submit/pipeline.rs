@@ -16,7 +16,9 @@ use tidegate_api::{SubmitRequest, friendly_name};
 use tidegate_client::{Client, ClientError, Upload};
 use tidegate_scheduler::asset::AssetKind;
 use tidegate_spec::changes::{mentions, set, set_entry};
-use tidegate_spec::{CompiledPipeline, DataPath, PipelineDocument, PipelinePlan, SpecProblem, nearest};
+use tidegate_spec::{
+    CompiledPipeline, DataPath, FindComponent, PipelineDocument, PipelinePlan, SpecProblem, nearest,
+};
 
 /// At most this many different environments of steps are compared with what the server can make.
 const CHECKED_ENVIRONMENTS: usize = 10;
@@ -37,7 +39,7 @@ impl SubmitArgs {
         let gather_files = if self.like.is_some() { gather_pipeline } else { gather };
         let upload = gather_files(&mut document, folder)?;
         let client = global.client_for_child_of(document.json["parent_job_name"].as_str())?;
-        let mut compiled = compile(&document, &client)?;
+        let mut compiled = compile_as_written(&mut document, &client)?;
         if is_sweep {
             self.fit_trial_environment(&client, &mut document, &mut compiled)?;
         }
@@ -135,7 +137,7 @@ impl SubmitArgs {
         for (option, key, value) in self.keys.collect_changes()?.into_iter().chain(team) {
             let key = match option {
                 "--pool" => "settings.default_compute",
-                "--priority" | "--hold" | "--team" | "--time" => key,
+                "--priority" | "--class" | "--hold" | "--team" | "--time" => key,
                 "--retries" => "settings.default_step.tidegate.retries",
                 "--array" | "--each" | "--each-line" => {
                     return Err(CliError::Usage(format!(
@@ -314,9 +316,27 @@ pub(super) fn gather(document: &mut PipelineDocument, folder: &Path) -> Result<U
 
 /// Compiles with the components that the server has, so that errors come before the upload and with their lines.
 pub(super) fn compile(document: &PipelineDocument, client: &Client) -> Result<CompiledPipeline, CliError> {
+    Ok(with_components(client, |find| document.compile(find))??)
+}
+
+/// The same, after the string inputs of those components have got their text back. Warns of the values that have not.
+fn compile_as_written(
+    document: &mut PipelineDocument,
+    client: &Client,
+) -> Result<CompiledPipeline, CliError> {
+    let compiled = with_components(client, |find| {
+        document.keep_string_inputs(&mut *find);
+        document.compile(find)
+    })??;
+    document.changed_values().iter().for_each(|warning| note(format_args!("warning: {warning}")));
+    Ok(compiled)
+}
+
+/// Calls `work` with a function that fetches each registered component once.
+fn with_components<T>(client: &Client, work: impl FnOnce(FindComponent<'_>) -> T) -> Result<T, CliError> {
     let mut known = BTreeMap::new();
     let mut failure = None;
-    let compiled = document.compile(&mut |name, version| {
+    let result = work(&mut |name: &str, version: &str| {
         let fetch = || match client.asset(AssetKind::COMPONENT, name, version) {
             Ok(found) => Some((found.version, found.definition?)),
             Err(ClientError::Refused(problem)) if problem.status == 404 => None,
@@ -327,10 +347,7 @@ pub(super) fn compile(document: &PipelineDocument, client: &Client) -> Result<Co
         };
         known.entry((name.to_owned(), version.to_owned())).or_insert_with(fetch).clone()
     });
-    if let Some(error) = failure {
-        return Err(CliError::from(error));
-    }
-    Ok(compiled?)
+    failure.map_or(Ok(result), |error| Err(CliError::from(error)))
 }
 
 /// Adds file and line to a refusal of the server.
