@@ -5,6 +5,7 @@
 mod calls;
 mod forward;
 mod http;
+mod model_name;
 mod model_server;
 mod progress;
 mod slots;

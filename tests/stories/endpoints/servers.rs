@@ -19,6 +19,28 @@ fn apply(cluster: &TestCluster, keys: &str) -> Result<EndpointCaller> {
 }
 
 #[test]
+fn a_server_with_its_own_name_for_its_only_model_takes_that_of_the_endpoint() -> Result<()> {
+    let cluster = TestCluster::up()?;
+    let server = "import http.server, os\nclass Model(http.server.BaseHTTPRequestHandler):\n  \
+        def reply(self, body):\n    self.send_response(200); self.end_headers(); self.wfile.write(body)\n  \
+        def do_GET(self):\n    self.reply(b'{\"data\": [{\"id\": \"/some/path\"}]}')\n  \
+        def do_POST(self):\n    self.reply(self.rfile.read(int(self.headers['content-length'])))\n\
+        http.server.HTTPServer(('127.0.0.1', int(os.environ['TIDEGATE_PORT'])), Model).serve_forever()";
+    cluster.home().write("d/src/own.py", server)?;
+    apply(&cluster, "code_configuration: {code: src}\ntidegate: {command: python3 own.py}")?;
+    let agent: ureq::Agent = ureq::Agent::config_builder().proxy(None).build().into();
+    let mut response = agent
+        .post(format!("http://{}/serve/default/v1/completions", cluster.address()))
+        .header("authorization", format!("Bearer {}", cluster.token()?))
+        .send_json(json!({"model": "e", "prompt": "e"}))?;
+    assert_eq!(
+        response.body_mut().read_json::<serde_json::Value>()?,
+        json!({"model": "/some/path", "prompt": "e"})
+    );
+    Ok(())
+}
+
+#[test]
 fn a_server_that_closes_its_connections_fails_no_request_and_a_failed_probe_is_explained() -> Result<()> {
     let cluster = TestCluster::up()?;
     let server = "import http.server, os\nclass Model(http.server.SimpleHTTPRequestHandler):\n  \

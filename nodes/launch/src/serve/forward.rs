@@ -17,6 +17,7 @@ use tokio::{
 use super::{
     calls::{read_message, write_message},
     http::{SWITCHING_PROTOCOLS, encode_head, read_head},
+    model_name::rename_model,
     model_server::{ModelServer, ServerConnection},
     progress::ComputedRequest,
     slots::HeldSlot,
@@ -43,11 +44,12 @@ enum ForwardFailure {
 pub(super) async fn forward(
     server: &ModelServer,
     slot: HeldSlot,
-    (mut head, body): (HttpRequest, Vec<u8>),
+    (mut head, mut body): (HttpRequest, Vec<u8>),
     mut caller: CallerSocket,
 ) -> io::Result<()> {
     let computed = server.progress.begin();
     head.path_and_query = server.resolve_path(&head.path_and_query);
+    rename_model(server, &mut head, &mut body).await;
     let mut connection = match server.connect(server.settings.scoring.port).await {
         Ok(connection) => connection,
         Err(error) => return write_message(&mut caller.to, &FromInstance::Broken(error.to_string())).await,

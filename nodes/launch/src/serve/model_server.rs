@@ -30,6 +30,7 @@ use tokio::{
 use super::{
     InstanceFailure, doing,
     http::{encode_head, read_head},
+    model_name::OnlyModel,
     progress::ServerProgress,
 };
 
@@ -60,6 +61,7 @@ pub(super) struct ModelServer {
     /// The port of the routes that name none.
     port: OnceLock<u16>,
     pub(super) progress: ServerProgress,
+    pub(super) only_model: OnlyModel,
     /// Connections without a request, and since when.
     idle: Mutex<Vec<(Instant, ServerConnection)>>,
 }
@@ -112,7 +114,7 @@ impl ModelServer {
         let child = command.spawn().map_err(|error| io::Error::other(format!("{program}: {error}")));
         let progress = ServerProgress::new(settings.concurrency);
         Ok((
-            Self { settings, port, progress, idle: Mutex::default() },
+            Self { settings, port, progress, only_model: OnlyModel::default(), idle: Mutex::default() },
             child.map_err(doing("start the server"))?,
         ))
     }
@@ -186,16 +188,26 @@ impl ModelServer {
 
     /// Returns the status, and the beginning of the body.
     async fn get(&self, port: u16, path: &str) -> io::Result<(u16, String)> {
+        let (status, mut text) = self.fetch(port, path, 1).await?;
+        text.truncate(SHOWN_BYTES);
+        Ok((status, String::from_utf8_lossy(&text).trim().to_owned()))
+    }
+
+    /// Returns the status, and the body until it ends, breaks off, or has at least `enough` bytes.
+    pub(super) async fn fetch(&self, port: u16, path: &str, enough: usize) -> io::Result<(u16, Vec<u8>)> {
         let ServerConnection { mut from, mut to, port } = self.connect(port).await?;
         // A server with one thread would stay with this connection.
         let headers = vec![("connection".to_owned(), BlobData(b"close".to_vec()))];
         let request = HttpRequest { method: "GET".to_owned(), path_and_query: path.to_owned(), headers };
         to.write_all(&encode_head(&request, port, 0)).await?;
         let (head, mut body) = read_head(&mut from, &request.method).await?;
-        // The status has decided already.
-        let mut text = body.next_chunk(&mut from).await.ok().flatten().unwrap_or_default();
-        text.truncate(SHOWN_BYTES);
-        Ok((head.status, String::from_utf8_lossy(&text).trim().to_owned()))
+        let mut bytes = Vec::new();
+        while bytes.len() < enough
+            && let Ok(Some(chunk)) = body.next_chunk(&mut from).await
+        {
+            bytes.extend(chunk);
+        }
+        Ok((head.status, bytes))
     }
 }
 

@@ -1,0 +1,161 @@
+//! Lets a server that has its own name for its only model take requests that name the endpoint.
+
+use std::{ops::Range, time::Duration};
+
+use serde::Deserialize;
+use tidegate_wire::peer::HttpRequest;
+use tokio::{
+    sync::Mutex,
+    time::{Instant, timeout},
+};
+
+use super::{http::header, model_server::ModelServer};
+
+/// Where a server with OpenAI's API lists its models.
+const LIST_PATH: &str = "/v1/models";
+const LIST_BYTES: usize = 1 << 20;
+const LIST_TIMEOUT: Duration = Duration::from_secs(5);
+/// A server may load further models, so its list is read again after this time.
+const LIST_LIFETIME: Duration = Duration::from_secs(60);
+
+#[derive(Deserialize)]
+struct OpenAiModelList {
+    data: Vec<OpenAiListedModel>,
+}
+
+#[derive(Deserialize)]
+struct OpenAiListedModel {
+    id: String,
+}
+
+#[derive(Deserialize)]
+struct BodyWithModel<'a> {
+    model: &'a str,
+}
+
+/// When the server's list was last requested, and its model if it has exactly one.
+#[derive(Default)]
+pub(super) struct OnlyModel(Mutex<(Option<Instant>, Option<String>)>);
+
+impl OnlyModel {
+    async fn get(&self, server: &ModelServer) -> Option<String> {
+        let (requested, name) = &mut *self.0.lock().await;
+        if requested.is_some_and(|at| at.elapsed() < LIST_LIFETIME) {
+            return name.clone();
+        }
+        let list = server.fetch(server.settings.scoring.port, LIST_PATH, LIST_BYTES);
+        // A server that is too busy to answer still has the model that it had.
+        if let Ok(Ok((status, body))) = timeout(LIST_TIMEOUT, list).await {
+            let list = serde_json::from_slice::<OpenAiModelList>(&body).ok();
+            let only = list.filter(|list| status == 200 && list.data.len() == 1);
+            *name = only.and_then(|mut list| list.data.pop()).map(|model| model.id);
+        }
+        *requested = Some(Instant::now());
+        name.clone()
+    }
+}
+
+/// Where a request names its model.
+#[derive(Debug, PartialEq, Eq)]
+enum ModelMention {
+    Query(Range<usize>),
+    Json(Range<usize>),
+    Form(Range<usize>),
+}
+
+/// Replaces the endpoint's name in a request of OpenAI's API by that of the server's only model. No other byte changes.
+pub(super) async fn rename_model(server: &ModelServer, head: &mut HttpRequest, body: &mut Vec<u8>) {
+    // The built-in server for scoring scripts lists no models.
+    if server.settings.tells_port {
+        return;
+    }
+    if let Some(mention) = ModelMention::find(head, body)
+        && let Some(name) = server.only_model.get(server).await
+    {
+        mention.replace(head, body, &name);
+    }
+}
+
+impl ModelMention {
+    /// `None` unless the model is the endpoint.
+    fn find(head: &HttpRequest, body: &[u8]) -> Option<ModelMention> {
+        let target = Some(&head.path_and_query).filter(|target| target.starts_with("/v1/"))?;
+        let endpoint = header(&head.headers, "x-forwarded-prefix")?.rsplit('/').next()?;
+        let mut pairs = target.split_once('?').into_iter().flat_map(|(_, query)| query.split('&'));
+        if let Some(name) = pairs.find_map(|pair| pair.strip_prefix("model=")) {
+            return (name == endpoint).then(|| ModelMention::Query(locate(name, target.as_bytes())));
+        }
+        if header(&head.headers, "content-type").is_some_and(|kind| kind.starts_with("multipart/form-data")) {
+            let before = "; name=\"model\"\r\n\r\n";
+            let field = format!("{before}{endpoint}\r\n--");
+            let start = body.windows(field.len()).position(|bytes| bytes == field.as_bytes())? + before.len();
+            return Some(ModelMention::Form(start..start + endpoint.len()));
+        }
+        let name = serde_json::from_slice::<BodyWithModel<'_>>(body).ok()?.model;
+        (name == endpoint).then(|| ModelMention::Json(locate(name, body)))
+    }
+
+    fn replace(self, head: &mut HttpRequest, body: &mut Vec<u8>, name: &str) {
+        match self {
+            ModelMention::Query(range) => {
+                let encode = |byte: u8| match byte {
+                    b'-' | b'.' | b'_' | b'0'..=b'9' | b'a'..=b'z' | b'A'..=b'Z' => {
+                        char::from(byte).to_string()
+                    }
+                    _ => format!("%{byte:02X}"),
+                };
+                head.path_and_query.replace_range(range, &name.bytes().map(encode).collect::<String>());
+            }
+            ModelMention::Json(range) => {
+                let quoted = serde_json::Value::from(name).to_string();
+                body.splice(range.start - 1..range.end + 1, quoted.into_bytes());
+            }
+            ModelMention::Form(range) => drop(body.splice(range, name.bytes())),
+        }
+    }
+}
+
+/// The position of `part`, which is borrowed from `whole`.
+fn locate(part: &str, whole: &[u8]) -> Range<usize> {
+    let start = part.as_ptr().addr() - whole.as_ptr().addr();
+    start..start + part.len()
+}
+
+#[cfg(test)]
+mod tests {
+    use tidegate_wire::bulk::BlobData;
+
+    use super::*;
+
+    /// The target and the body of a request to the endpoint `chat`, as a server with the model `/m/"a"` gets them.
+    fn rename(target: &str, kind: &str, body: &str) -> String {
+        let headers = [("x-forwarded-prefix", "/serve/lab/chat"), ("content-type", kind)];
+        let headers = headers.map(|(name, value)| (name.to_owned(), BlobData(value.into()))).to_vec();
+        let mut head = HttpRequest { method: "POST".to_owned(), path_and_query: target.to_owned(), headers };
+        let mut body = body.as_bytes().to_vec();
+        if let Some(mention) = ModelMention::find(&head, &body) {
+            mention.replace(&mut head, &mut body, "/m/\"a\"");
+        }
+        format!("{} {}", head.path_and_query, String::from_utf8(body).unwrap())
+    }
+
+    #[test]
+    fn only_the_model_of_a_request_is_renamed() {
+        assert_eq!(
+            rename("/v1/chat", "", r#"{"a": {"model": "chat"}, "model" : "chat", "n": 1.50}"#),
+            r#"/v1/chat {"a": {"model": "chat"}, "model" : "/m/\"a\"", "n": 1.50}"#
+        );
+        assert_eq!(rename("/v1/live?a=chat&model=chat", "", ""), "/v1/live?a=chat&model=%2Fm%2F%22a%22 ");
+        let form = |name: &str| {
+            format!("--b\r\nContent-Disposition: form-data; name=\"model\"\r\n\r\n{name}\r\n--b--")
+        };
+        assert_eq!(
+            rename("/v1/audio", "multipart/form-data; boundary=b", &form("chat")),
+            format!("/v1/audio {}", form("/m/\"a\""))
+        );
+        for (target, body) in [("/v1/chat", r#"{"model": "adapter"}"#), ("/predict", r#"{"model": "chat"}"#)]
+        {
+            assert_eq!(rename(target, "", body), format!("{target} {body}"));
+        }
+    }
+}
