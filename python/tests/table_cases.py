@@ -1,7 +1,10 @@
 """The reader of tables. `test_tables.py` runs this in an environment that has pandas, but no pytest."""
 
 import contextlib
+import importlib.util
+import os
 import random
+import re
 import unittest
 from pathlib import Path
 from typing import Any
@@ -94,6 +97,88 @@ class Scoring(unittest.TestCase):
                 table = read(text, reader)
                 for name in table:
                     self.assertEqual(len(reader.guess(table[name], is_feature=True)), len(table))
+
+
+def write_random_file(choose: random.Random, file: Path, first: int, width: int) -> list[float | None]:
+    """Writes a table with stray quotes and with blank or short lines. Returns the weight that each of its lines has."""
+    delimiter = choose.choice(",;\t")
+    weights: list[float | None] = []
+    lines = [delimiter.join(["id", "weight", "text"][:width])]
+    for number in range(first, first + choose.randrange(3, 70)):
+        weight = choose.randrange(1000, 9999) / 1000
+        text = choose.choices(["plain", '"opens', 'closes"', '"quoted"', 'with " inside'], [40, 1, 2, 1, 1])[0]
+        cells = [f"r{number}", f"{weight:.3f}".replace(".", "," if delimiter == ";" else "."), text][:width]
+        cells = cells[: choose.choices([width, 0, 1], [60, 1, 1])[0]] if width > 1 else [choose.choice([*cells * 9, "", text])]
+        lines.append(delimiter.join(cells))
+        weights.append(weight if cells[1:] else None)
+    lines.append(delimiter.join([f"r{first + len(weights)}", "1", "last"][:width]))
+    file.write_bytes(choose.choice(["\n", "\r\n"]).join([*lines, *[""] * choose.randrange(3)]).encode())
+    return [*weights, 1]
+
+
+class Account(unittest.TestCase):
+    def test_the_rows_that_are_read_and_those_that_are_named_are_all_rows(self) -> None:
+        seeds = range(int(os.environ.get("TABLE_SEEDS", "60")))
+        read_tables = 0
+        for seed in seeds:
+            choose = random.Random(seed)
+            (folder := Path(f"random-{seed}")).mkdir()
+            width = choose.choice([1, 3, 3])
+            names = ["0.csv", *(f"{at}{choose.choice(['.csv', '.tsv', '.txt'])}" for at in range(1, choose.randint(1, 3)))]
+            written = {name: write_random_file(choose, folder / name, 100 * at, width) for at, name in enumerate(names)}
+            reader = TableReader(choose.choice([Purpose.SCRIPT, Purpose.TRAINING]))
+            with self.subTest(seed=seed):
+                try:
+                    table = reader.typed(read_table(folder, reader))
+                except TableError as error:
+                    self.assertRegex(str(error), r"^\d\.[ct]sv cannot be read as a table")
+                    continue
+                notes = "\n".join(reader.notes)
+                named = sum(map(int, re.findall(r"(?:are skipped|are no rows): (\d+)(?:,|$)", notes, re.MULTILINE)))
+                named += sum(len(rows) for name, rows in written.items() if re.search(f"other files are skipped: .*{name}", notes))
+                self.assertEqual(len(table) + named, sum(map(len, written.values())), notes)
+                self.assertNotIn("lines that are no rows", notes)
+                for row in table.dropna(subset="weight").itertuples() if width > 1 else ():
+                    file, line = divmod(int(row.id[1:]), 100)
+                    self.assertEqual(row.weight, written[names[file]][line])
+                read_tables += 1
+        self.assertGreater(read_tables, len(seeds) / 2)
+
+    def test_a_quote_in_an_unquoted_tsv_joins_no_rows(self) -> None:
+        self.assertEqual(read('id\ttext\n1\t"a\n2\tb\n3\t15"\n').text.tolist(), ['"a', "b", '15"'])
+        self.assertEqual(read('id\ttext\n1\t"a\nb"\n').text.tolist(), ["a\nb"])
+
+    def test_what_may_have_been_meant_otherwise_is_named(self) -> None:
+        for text, expected in [
+            ("7,ann,1.5\n8,bob,2.5\n", "the first line, '7,ann,1.5', is read as the header"),
+            ("a,b\n1,2\n3", "fewer fields than the header get missing values: 1, the first is line 3"),
+            ("Title,,\n\na,b,c\n1,2,3\n\n4,5,6\n", "empty lines are skipped: 1, the first is line 5"),
+            ("code\n1E5\n12\n", "row 1 of `code` has '1E5', which is read as a number"),
+            ("code\n401.9\n250.00\n", "row 2 of `code` has '250.00', which is read as a number"),
+            ("born\n1/25/55\n", "row 1 of `born` has '1/25/55', which is read as in 2055"),
+            ("land,2020,2021,price\nx,1,2,y\n", None),
+            ('price,text\n250.00,"a,b"\n12.50,\n\n', None),
+        ]:
+            reader = TableReader(types={"born": "datetime"})
+            read(text, reader)
+            self.assertTrue(expected in reader.notes[-1] if expected else not reader.notes, (text, reader.notes))
+
+    def test_a_validation_file_has_its_own_decimal_mark(self) -> None:
+        task = make_task("x,y\n" + "".join(f"{row}.250,{row}\n" for row in range(1, 30)), validation="x;y\n3,750;1\n4,125;2\n")
+        self.assertEqual((task.rows.x[0], task.validation.x.tolist()), (1.25, [3.75, 4.125]))
+
+    @unittest.skipUnless(importlib.util.find_spec("pyarrow"), "it needs pyarrow")
+    def test_the_index_and_the_partitions_of_parquet_are_named_or_read(self) -> None:
+        whole = pandas.DataFrame({"customer": ["a", "b"], "spent": [1, 2], "shop": ["north/1", "south"], "year": [2023, 2024]})
+        whole.set_index("customer").to_parquet("sales", partition_cols=["shop", "year"])
+        reader = TableReader()
+        self.assertEqual(list(read_table(Path("sales"), reader)), ["spent"])
+        self.assertEqual(re.findall(r"`(\w+)`", " ".join(reader.notes)), ["customer", "shop", "year"])
+        Path("sales/MLTable").write_text(
+            "paths: [folder: .]\ntransformations: [read_parquet: {include_index_and_partitions: true}]"
+        )
+        reader = TableReader()
+        self.assertEqual((read_table(Path("sales"), reader).to_dict(), reader.notes), (whole.to_dict(), []))
 
 
 class Training(unittest.TestCase):

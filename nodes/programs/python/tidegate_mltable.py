@@ -5,9 +5,10 @@ from __future__ import annotations
 import glob
 from pathlib import Path
 from typing import Any
+from urllib.parse import unquote
 
-from tidegate_columns import Booleans, Dates, TableError, holds_text
-from tidegate_tables import READERS, Purpose, TableReader, find_reader
+from tidegate_columns import WHOLE, Booleans, Dates, TableError, holds_text, whole_numbers
+from tidegate_tables import KEY_COLUMNS, READERS, Purpose, TableReader, find_reader
 
 STEPS = ("keep_columns", "drop_columns", "convert_column_types", "skip", "take", "take_random_sample")
 
@@ -43,6 +44,9 @@ def read_table(path: Path, reader: TableReader | None = None) -> Any:
         files = [file for file in _list_files(path) if file == path or find_reader(file, READERS)]
         steps = []
         files = files or [file for file in _list_files(path) if file.suffix.lower() == ".xlsx"]
+        if others := [str(file.relative_to(path)) for file in sorted(set(_list_files(path)) - set(files))]:
+            named = ", ".join(others[:5]) + (f" and {len(others) - 5} more" if others[5:] else "")
+            reader.notes.append(f"other files are skipped: {named}; to read them, name them in an MLTable file")
     if not files:
         raise TableError(f"{path.name} has no MLTable file, and no file that ends with {', '.join(READERS)} or .xlsx")
     kind, given = steps.pop(0) if steps and steps[0][0] in READERS.values() else (None, None)
@@ -54,6 +58,8 @@ def read_table(path: Path, reader: TableReader | None = None) -> Any:
             declared = {column: "string" for change in settings for column in _parse_names(change.get("columns"))}
             reader.types = {**declared, **reader.types}
             reader.names.update(declared)
+            numeric = (change for change in settings if _split_type(change.get("column_type"))[0] in ("int", "float"))
+            reader.later_numbers.update(column for change in numeric for column in _parse_names(change.get("columns")))
         elif name in ("keep_columns", "drop_columns"):
             reader.names.update(_parse_names(settings))
     table = _join_files(path, files, kind, options, reader)
@@ -74,16 +80,37 @@ def _join_files(path: Path, files: list[Path], kind: str | None, options: dict[s
     import pandas
 
     parts: list[Any] = []
-    for file in files:
+    partitions = _read_partitions(path, files)
+    for at, file in enumerate(files):
         part = reader.read_file(file, kind, options)
         if options.get("header") == "from_first_file":
             options = dict(options, header="no_header", names=list(part.columns))
+        if options.get(KEY_COLUMNS):
+            part = part.assign(**{name: values[[at] * len(part)] for name, values in partitions.items() if name not in part})
+        else:
+            reader.note_key_columns("the names of directories", [name for name in partitions if name not in part])
         if options.get("include_path_column"):
             part = part.assign(**{options.get("path_column", "Path"): str(file.relative_to(path))})
         if parts and set(part.columns) != set(parts[0].columns) and options.get("header") != "all_files_different_headers":
             raise TableError(f"{file.name} has other columns than {files[0].name}; name only files of one table")
         parts.append(part)
     return parts[0] if len(parts) == 1 else pandas.concat(parts, ignore_index=True)
+
+
+def _read_partitions(root: Path, files: list[Path]) -> dict[str, Any]:
+    """For each column that directories such as `shop=north` hold, as Spark and pandas write them, its value in each file."""
+    import numpy
+
+    found = [dict(unquote(name).split("=", 1) for name in file.relative_to(root).parts[:-1] if "=" in name[1:]) for file in files]
+    columns: dict[str, Any] = {}
+    for name in dict.fromkeys(name for pairs in found for name in pairs):
+        texts = [None if pairs.get(name) == "__HIVE_DEFAULT_PARTITION__" else pairs.get(name) for pairs in found]
+        if not all(text is None or WHOLE.fullmatch(text) for text in texts):
+            columns[name] = numpy.array(texts, object)
+        else:
+            numbers = [None if text is None else int(text) for text in texts]
+            columns[name] = whole_numbers(numbers) if None in numbers else numpy.array(numbers)
+    return columns
 
 
 def require_columns(table: Any, names: list[str], what: str) -> None:

@@ -1,4 +1,4 @@
-"""Finds the table in a file: its encoding, its delimiter and its header."""
+"""Finds the table in a file: its encoding, its delimiter, its header, and the lines that are not one row each."""
 
 from __future__ import annotations
 
@@ -12,7 +12,7 @@ import re
 import statistics
 import zipfile
 from pathlib import Path
-from typing import Any, Callable, Container
+from typing import Any, Callable, Container, Iterator
 
 from tidegate_columns import TableError, is_gap, whole_numbers
 
@@ -77,14 +77,90 @@ class Layout:
         self.rows = rows[self.delimiter][skipped:]
         if self.delimiter in DELIMITERS and len(self.rows[0]) == 1 and len(rows[likely][titles[likely]]) > 1:
             raise TableError(f"it has {likely!r} between its columns, not {delimiter!r}; change `delimiter` in MLTable")
-        self.start += sum(map(len, lines[: list(split[self.delimiter])[skipped]]))
+        above = list(split[self.delimiter])[skipped]
+        self.start += sum(map(len, lines[:above]))
+        self._data = data
+        self._first_line = above + 1 + bool(hint)
+        self.quoting: Any = csv.QUOTE_MINIMAL
+        if self.delimiter == "\t" and b'"' not in lines[above] and self._has_stray_quote():
+            self.quoting = csv.QUOTE_NONE
+            self.rows = list(_parse_records(lines[above:], self.delimiter, self.quoting).values())
+
+    def _iterate_lines(self) -> Iterator[bytes]:
+        return (line[0] for line in LINE.finditer(self._data, self.start))
+
+    def _has_stray_quote(self) -> bool:
+        """Databases write TSV without quoting. Then each line has all fields, also those that a quote seems to enclose."""
+        tabs = len(self.rows[0]) - 1
+        if not tabs or b'"' not in self._data or any(line.count(b"\t") != tabs for line in self._iterate_lines() if line.strip()):
+            return False
+        rows = csv.reader((line.decode().replace("\0", "") for line in self._iterate_lines()), delimiter="\t")
+        return any("\n" in cell or "\r" in cell for row in rows for cell in row)
+
+    def has_header_like_data(self, names: Container[str]) -> bool:
+        """Whether the first row has figures wherever the next ones do, or has a value that comes again below it."""
+        header, *body = ([cell.strip() for cell in row] for row in self.rows)
+        if not body or any(name in names for name in header):
+            return False
+        columns = [(name, [row[at] for row in body if at < len(row) and row[at]]) for at, name in enumerate(header)]
+        above_figures = [name for name, cells in columns if cells and all(map(FIGURE.fullmatch, cells))]
+        if not above_figures:
+            return any(name in cells for name, cells in columns)
+        # Columns are often numbered, or named after years.
+        numbers = [int(name) for name in above_figures if name.isdecimal() and len(name) < 10]
+        is_counted = len(numbers) == len(above_figures) > 1 and all(b - a == 1 for a, b in zip(numbers, numbers[1:]))
+        return all(map(FIGURE.fullmatch, above_figures)) and not is_counted
+
+    def account_for_lines(self, table: Any, has_header: bool, skips_spaces: bool, note: Note) -> None:
+        """Names the lines that have not become one whole row each. Empty lines at the end are no rows."""
+        if self.quoting == csv.QUOTE_NONE:
+            note("quotes are read as plain characters, because each line has all fields and a quote would join several lines")
+        data, start, expected = self._data, self.start, len(table) + has_header
+        breaks = data.count(b"\n", start) + data.count(b"\r", start) - data.count(b"\r\n", start)
+        has_all_fields = b'"' not in data and data.count(self.delimiter.encode(), start) == expected * (table.shape[1] - 1)
+        if breaks + (not data.endswith((b"\n", b"\r"))) == expected and (has_all_fields or not table.iloc[:, -1].hasnans):
+            return
+        if len(self.delimiter) > 1:
+            return _note_count(
+                note, "lines that are no rows", max(0, sum(1 for line in self._iterate_lines() if line.strip()) - expected)
+            )
+        lines = list(self._iterate_lines())
+        texts = (line.decode().replace("\0", "") for line in lines)
+        reader = csv.reader(texts, delimiter=self.delimiter, quoting=self.quoting, skipinitialspace=skips_spaces)
+        empty: list[int] = []
+        joined: list[int] = []
+        short: list[int] = []
+        at = rows = last = 0
+        for row in reader:
+            numbers = range(self._first_line + at, self._first_line + reader.line_num)
+            if len(row) < 2 and not lines[at].strip(b" \t\r\n"):
+                empty += numbers
+            else:
+                rows, last = rows + 1, numbers[0]
+                joined += numbers[1:]
+                short += numbers[:1] if len(row) < table.shape[1] else []
+            at = reader.line_num
+        note_lines(note, "empty lines are skipped", [number for number in empty if number < last])
+        note_lines(note, "lines that continue a quoted cell are no rows", joined, "; if that quote is a stray one, remove it")
+        note_lines(note, "rows with fewer fields than the header get missing values", short)
+        _note_count(note, "lines that are no rows", max(0, rows - expected))
 
 
-def _parse_records(lines: list[bytes], delimiter: str) -> dict[int, list[str]]:
+def note_lines(note: Note, what: str, numbers: list[int], advice: str = "") -> None:
+    if numbers:
+        _note_count(note, what, len(numbers), f", the first is line {numbers[0]}{advice}")
+
+
+def _note_count(note: Note, what: str, count: int, more: str = "") -> None:
+    if count:
+        note(f"{what}: {count}{more}")
+
+
+def _parse_records(lines: list[bytes], delimiter: str, quoting: Any = csv.QUOTE_MINIMAL) -> dict[int, list[str]]:
     """The rows that are not blank, by their first line."""
     # A cell may hold a whole document.
     csv.field_size_limit(2**31 - 1)
-    reader = csv.reader((line.decode().replace("\0", "") for line in lines), delimiter=delimiter[0])
+    reader = csv.reader((line.decode().replace("\0", "") for line in lines), delimiter=delimiter[0], quoting=quoting)
     records = {}
     line = 0
     for row in reader:
@@ -135,12 +211,14 @@ def _format_cell(cell: Any) -> Any:
     return str(cell.value).zfill(len(cell.number_format)) if is_padded else cell.value
 
 
-def read_json_lines(data: bytes) -> Any:
+def read_json_lines(data: bytes, note: Note) -> Any:
     """pandas alone would make numbers of strings, and round whole numbers with gaps."""
     import pandas
 
     rows = []
-    for number, line in enumerate(data.splitlines(), 1):
+    lines = data.rstrip().splitlines()
+    note_lines(note, "empty lines are skipped", [number for number, line in enumerate(lines, 1) if not line.strip()])
+    for number, line in enumerate(lines, 1):
         try:
             rows += [json.loads(line)] if line.strip() else []
         except ValueError as error:
@@ -161,10 +239,18 @@ def read_json_lines(data: bytes) -> Any:
     return table.infer_objects()
 
 
-def read_parquet(file: Path) -> Any:
+def read_parquet(file: Path, keeps_index: bool) -> tuple[Any, list[str]]:
+    """The table, and the columns of its index that are left out. An unnamed index of whole numbers only counts rows."""
     import pandas
 
-    table = pandas.read_parquet(file).reset_index(drop=True)
+    table = pandas.read_parquet(file)
+    names = ["index" + (f"_{at}" if at else "") if name is None else name for at, name in enumerate(table.index.names)]
+    index = pandas.DataFrame({name: table.index.get_level_values(at) for at, name in enumerate(names)})
+    is_counter = table.index.names == [None] and table.index.dtype.kind in "iu"
+    index = index[[name for name in index if name not in table and not is_counter]]
+    table = table.reset_index(drop=True)
+    if keeps_index and len(index.columns):
+        table = pandas.concat([index, table], axis=1)
     if importlib.util.find_spec("pyarrow"):
         import pyarrow.parquet
 
@@ -173,4 +259,4 @@ def read_parquet(file: Path) -> Any:
             if pyarrow.types.is_signed_integer(column.type) and column.name in table and table[column.name].dtype.kind == "f":
                 values = pyarrow.parquet.read_table(file, columns=[column.name])[0].to_pylist()
                 table[column.name] = whole_numbers(values)
-    return table
+    return table, [] if keeps_index else [str(name) for name in index]

@@ -6,6 +6,7 @@ It reads cells as text, and then gives each column one format: that of its decla
 from __future__ import annotations
 
 import csv
+import datetime
 import enum
 import gzip
 import io
@@ -35,6 +36,8 @@ from tidegate_table_files import HEAD_LINES, Layout, Note, as_utf8, read_json_li
 READERS = {".csv": "read_delimited", ".tsv": "read_delimited", ".parquet": "read_parquet", ".jsonl": "read_json_lines"}
 # In a directory, such files are more often notes beside the table.
 OTHER_READERS = {".xlsx": "read_delimited", ".txt": "read_delimited", ".pqt": "read_parquet"}
+# The option of an MLTable that makes columns of an index, and of directories such as `shop=north`.
+KEY_COLUMNS = "include_index_and_partitions"
 RAW_TYPES = ("raw", "raw_number")
 # In training, this share of a column may be stray words among its numbers or dates.
 FEW = 0.05
@@ -84,6 +87,9 @@ class TableReader:
         self.delimiter = ","
         # The decimal marks that the first rows leave no doubt about.
         self.known_decimal_marks: set[str] = set()
+        # Columns that are declared as text only until an MLTable converts them to numbers.
+        self.later_numbers: set[str] = set()
+        self._has_read_text = False
 
     def read_file(self, file: Path, reader: str | None = None, options: dict[str, Any] | None = None) -> Any:
         """The cells of a file. `reader` and `options` are those of an MLTable."""
@@ -95,19 +101,67 @@ class TableReader:
         options = options or {}
         try:
             if reader == "read_parquet":
-                return read_parquet(file)
+                table, index = read_parquet(file, bool(options.get(KEY_COLUMNS)))
+                self.note_key_columns("the index of the Parquet table", index)
+                return table
             if file.suffix.lower() == ".xlsx":
                 return self.read_text(sheet_as_csv(file, note), dict(options, delimiter=",", encoding="utf8"), note)
             data = _read_content(file)
             if reader == "read_json_lines":
-                return read_json_lines(as_utf8(data, options.get("encoding"), note))
+                return read_json_lines(as_utf8(data, options.get("encoding"), note), note)
             return self.read_text(data, options, note)
         except UnicodeError as error:
             raise TableError(f"{file.name}: {error}; save it as UTF-8, or name its `encoding` in an MLTable file") from None
         except (ValueError, OSError, LookupError, EOFError, csv.Error, zlib.error) as error:
             raise TableError(f"{file.name} cannot be read as a table: {str(error).strip()}") from None
 
+    def note_key_columns(self, place: str, names: list[str]) -> None:
+        """Names columns that are not among the cells of a file, once for all files."""
+        listed = ", ".join(f"`{name}`" for name in names)
+        text = f"columns in {place} are left out: {listed}; to read them, give the reader in an MLTable file `{KEY_COLUMNS}: true`"
+        if names and text not in self.notes:
+            self.notes.append(text)
+
     def read_text(self, data: bytes, options: dict[str, Any], note: Note) -> Any:
+        """Numbers stay text until all files are joined, unless this file writes them in another way than the first."""
+        delimiter, marks = self.delimiter, self.known_decimal_marks
+        self.known_decimal_marks = set()
+        table = self._parse_text(data, options, note)
+        own = self.known_decimal_marks
+        if not self._has_read_text:
+            self._has_read_text = True
+        elif self.delimiter == delimiter and (own <= marks or not marks):
+            self.known_decimal_marks = marks | own
+        else:
+            if ";" in (delimiter, self.delimiter) or "," in marks | own:
+                table = self._convert_marked_numbers(table, note)
+            self.delimiter, self.known_decimal_marks = delimiter, marks
+        return table
+
+    def _convert_marked_numbers(self, table: Any, note: Note) -> Any:
+        """Gives the numbers with a point or a comma their values, by the decimal mark of their own file."""
+        table = table.copy(deep=False)
+        is_training = self.purpose is Purpose.TRAINING
+        for at, name in enumerate(table.columns):
+            is_number = self.types.get(name, self.types.get(at)) in (None, "integer", "number", "raw_number")
+            if not (is_number or name in self.later_numbers) or not holds_text(table[name]):
+                continue
+            cells = Cells(table[name])
+            noted = len(self.notes)
+            form = Numbers(self._choose_decimal_mark(cells), find_common_unit(cells) if is_training else None)
+            guesses, self.notes[noted:] = self.notes[noted:], []
+            numbers = {text: form.number(text) for text in cells.texts}
+            marked = {text: number for text, number in numbers.items() if number is not None and re.search("[.,]", text)}
+            strays = [text for text, number in numbers.items() if number is None]
+            if not marked or any(map(CODE.fullmatch, marked)) or strays and not (is_training and _are_few(cells, strays)):
+                continue
+            values = [marked.get(value.strip(), value) if isinstance(value, str) else value for value in table[name]]
+            table[name] = type(table[name])(values, index=table.index, dtype=object).infer_objects()
+            for text in guesses:
+                note(text)
+        return table
+
+    def _parse_text(self, data: bytes, options: dict[str, Any], note: Note) -> Any:
         import pandas
 
         data = as_utf8(data, options.get("encoding"), note)
@@ -122,6 +176,10 @@ class TableReader:
         if self.delimiter != ",":
             found = (decimal_marks([cell.strip()]) for row in layout.rows for cell in row)
             self.known_decimal_marks.update(marks[0] for marks in found if len(marks) == 1)
+        if has_header and not keeps_rows and layout.has_header_like_data(self.names):
+            advice = "if it is a row, add a header, or set `header: no_header` in an MLTable file"
+            note(f"the first line, {self.delimiter.join(header)[:60]!r}, is read as the header but looks like data; {advice}")
+        skips_spaces = len(header) > 1 and all(name[:1] == " " and self._name(name) != name for name in header[1:])
         names = None if has_header else options.get("names") or [f"Column{at + 1}" for at in range(len(header))]
         # Earlier versions round the last digits of a fraction wrongly, unless they are told not to.
         is_inexact = pandas.__version__ < "3.1"
@@ -132,7 +190,8 @@ class TableReader:
             sep=self.delimiter,
             names=names,
             dtype=dict.fromkeys(self._find_text_columns(layout, names or header, options, note), str),
-            skipinitialspace=len(header) > 1 and all(name[:1] == " " and self._name(name) != name for name in header[1:]),
+            skipinitialspace=skips_spaces,
+            quoting=layout.quoting,
             keep_default_na=self.is_like_mlflow,
             na_values=[""],
             low_memory=False,
@@ -140,6 +199,7 @@ class TableReader:
         )
         if not table.index.equals(pandas.RangeIndex(len(table))) or _has_more_fields(layout, table):
             raise TableError(f"its rows have more fields than its header; put values with {self.delimiter!r} in quotes")
+        layout.account_for_lines(table, has_header, skips_spaces, note)
         renamed = [self._name(name) for name in table.columns]
         if len(set(renamed)) == len(renamed):
             table.columns = renamed
@@ -238,6 +298,11 @@ class TableReader:
                         f"{cells.locate(twins[:1])}, which is read as the same number as {twins[0][:-1]!r};"
                         " if they differ, give the column the type `string` in an MLTable file"
                     )
+                elif isinstance(form, Numbers) and (codes := _find_codes(cells.texts)):
+                    self.notes.append(
+                        f"{cells.locate(codes)}, which is read as a number;"
+                        " if it is a code, give the column the type `string` in an MLTable file"
+                    )
                 self._adopt(cells, form, wrong)
                 return values
         return self.convert(column, "string") if self.purpose is Purpose.TRAINING else column
@@ -294,6 +359,11 @@ class TableReader:
 
     def _adopt(self, cells: Cells, form: Format, strays: list[Any]) -> None:
         self._report_gaps(cells, strays + cells.errors())
+        if isinstance(form, Dates) and (short := [text for text in cells.texts if not re.search(r"\d{4}", text)]):
+            years = dict(zip(short, (time.year for time in form.parse(short))))
+            this_year = datetime.datetime.now(datetime.timezone.utc).year
+            if future := [text for text in short if years[text] > this_year + 1]:
+                self.notes.append(f"{cells.locate(future)}, which is read as in {years[future[0]]}; write years with four digits")
         form.strays = form.strays.union(strays)
         self.formats.setdefault(cells.name, form)
 
@@ -322,7 +392,7 @@ def _ends_with_its_sum(column: Any) -> bool:
 
 
 def _are_measurements(head: list[str]) -> bool:
-    if any(map(CODE.fullmatch, head)) or _find_padded_twins(head):
+    if any(map(CODE.fullmatch, head)) or _find_padded_twins(head) or _find_codes(head):
         return False
     return sum(1 for cell in head if MEASUREMENT.fullmatch(cell)) >= HEAD_LINES / 2
 
@@ -331,6 +401,13 @@ def _find_padded_twins(texts: list[str]) -> list[str]:
     """Such as `3.10` beside `3.1`, which are one amount, but two versions."""
     known = set(texts)
     return [text for text in texts if text.endswith("0") and text[:-1] in known and re.fullmatch(r"\d+\.[1-9]\d*", text)]
+
+
+def _find_codes(texts: list[str]) -> list[str]:
+    """Such as `1E5`, or `250.00` beside `401.9`. Amounts that are padded with zeros all have as many decimals."""
+    found = [text for text in texts if "E" in text and re.fullmatch(r"\d+E\d+", text)]
+    padded = [text for text in texts if text.endswith("0") and re.fullmatch(r"\d+\.\d0", text)]
+    return found + (padded if padded and any(re.fullmatch(r"\d+\.\d", text) for text in texts) else [])
 
 
 def _has_more_fields(layout: Layout, table: Any) -> bool:
