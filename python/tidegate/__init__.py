@@ -7,9 +7,11 @@ client.submit("python train.py", gpus=1).watch()
 import importlib
 from typing import TYPE_CHECKING
 
+from .functions.imports import watch_imports as _watch_imports
 from .functions.joblib_backend import offer_to_joblib as _offer_to_joblib
 
 _offer_to_joblib()
+_watch_imports()
 
 if TYPE_CHECKING:
     from . import types as types

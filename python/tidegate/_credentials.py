@@ -1,4 +1,4 @@
-"""Keeps credentials out of the files that this library packs itself, by the rules of `tidegate submit`."""
+"""Keeps credentials and ignored files out of the files that this library packs itself, by the rules of `tidegate submit`."""
 
 import functools
 import json
@@ -13,19 +13,28 @@ from .errors import UsageError
 
 def find_credentials(directory: Path, files: Iterable[Path]) -> frozenset[Path]:
     """Those files below a directory that must not be uploaded. A warning names them."""
+    return _find(directory, files)
+
+
+def find_ignored(directory: Path, files: Iterable[Path]) -> frozenset[Path]:
+    """Those data files below a directory that its `.amlignore`, or else git, leaves out."""
+    return _find(directory, sorted(files), "--ignored")
+
+
+def _find(directory: Path, files: Iterable[Path], *options: str) -> frozenset[Path]:
     # Most packages have only source files, and need no process.
     suspects = [file for file in files if file.suffix != ".py" and file.is_file()]
     if not suspects:
         return frozenset()
     deciding = [*suspects, directory / ".gitignore", directory / ".amlignore"]
     times = tuple(file.stat().st_mtime_ns for file in deciding if file.exists())
-    return _query_program(directory, tuple(str(file.relative_to(directory)) for file in suspects), times)
+    return _query_program(directory, tuple(str(file.relative_to(directory)) for file in suspects), options, times)
 
 
 @functools.lru_cache(maxsize=64)
-def _query_program(directory: Path, names: tuple[str, ...], _times: tuple[int, ...]) -> frozenset[Path]:
+def _query_program(directory: Path, names: tuple[str, ...], options: tuple[str, ...], _times: tuple[int, ...]) -> frozenset[Path]:
     """The modification times only keep the cache from answering for files that have changed."""
-    command = [program(), "find-credentials", "--", str(directory)]
+    command = [program(), "find-credentials", *options, "--", str(directory)]
     ended = subprocess.run(command, input=json.dumps(names), capture_output=True, text=True, check=False)
     if ended.returncode != 0:
         raise UsageError(ended.stderr.strip().removeprefix("error: "))

@@ -24,14 +24,15 @@ mod log_copies;
 mod materialize;
 mod resume_download;
 mod scan;
+mod scrub;
 mod series;
 mod sqlite;
 mod tree;
 
 pub use archive::{ArchiveError, ArchiveStore, SeekableArchive, StoredFolder, read_archive};
 pub use backup::{
-    BackupError, BackupManifest, BackupReceiver, BackupSource, BackupSubject, MAX_PRESENT, ReceivedBackup,
-    StoredBackup,
+    BackupError, BackupLoss, BackupManifest, BackupReceiver, BackupRepair, BackupSource, BackupSubject,
+    MAX_PRESENT, ReceivedBackup, StoredBackup,
 };
 pub use blobs::{
     BlobInfo, BlobReader, BlobStore, BlobUsage, FolderLock, HandedFile, NearbyStore, RemovedBlobs,
@@ -42,19 +43,20 @@ pub use file_times::FileTimes;
 pub use hashing::{DigestWriter, LARGE_FILE_BYTES, ReadChunks, hash_reader};
 pub use history::tracking;
 pub use history::{
-    AttemptRow, BlobRoot, CheckpointRow, ContentOfJob, CopyChunk, CopyError, ElementRow, EventFilter,
-    HeldContent, HistoryCursor, HistoryError, HistoryPage, MeasuredItem, NotACursor, PinnedHistory,
-    ReadRoots, RunFilter, RunHistory, RunRow, SelectExpired, StorageMeter,
+    AttemptRow, BlobRoot, BlobUser, CheckpointRow, ContentOfJob, CopyChunk, CopyError, ElementRow,
+    EventFilter, HeldContent, HistoryCursor, HistoryError, HistoryPage, MeasuredItem, NotACursor,
+    PinnedHistory, ReadRoots, RunFilter, RunHistory, RunRow, SelectExpired, StorageMeter,
 };
 pub use history::{DATA_PROPERTY, PUBLISHES_PROPERTY, tag_of_use};
 pub use log_copies::LogCopies;
 pub use materialize::{BlobSource, FileMode, MaterializeError, materialize};
 pub use resume_download::{MissingEntries, ResumableSource};
 pub use scan::{
-    CREDENTIALS, CodeRules, DATA_FOLDER, DOWNLOAD, DOWNLOAD_MARKER, IgnoreRules, IgnoredPath, LargestFiles,
-    ScanError, ScanOptions, ScannedFolder, UnsupportedFiles, find_credentials, is_home_or_root, is_recreated,
-    preview_code, scan_folder, scan_folder_by, scan_folder_with,
+    CREDENTIALS, CodePreview, CodeRules, DATA_FOLDER, DOWNLOAD, DOWNLOAD_MARKER, IgnoreRules, IgnoredPath,
+    LargestFiles, ScanError, ScanOptions, ScannedFolder, UnsupportedFiles, find_credentials, find_ignored,
+    is_home_or_root, is_recreated, preview_code, scan_folder, scan_folder_by, scan_folder_with,
 };
+pub use scrub::{SCRUB_STEP_BYTES, Scrub};
 pub use series::{SampleValues, SeriesStore, Thinning};
 pub use tidegate_wire::{ContentAddress, Digest, NotADigest, bulk::BlobPart};
 pub use tree::{FolderTree, MAX_TREE_BYTES, PathClash, TreeEntry, TreeError, TreeKind, TreeUnion};

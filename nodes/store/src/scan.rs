@@ -5,6 +5,7 @@ mod credentials;
 mod default_ignores;
 mod error;
 mod follow;
+mod git_excludes;
 mod git_ignores;
 mod ignore_file;
 mod walk;
@@ -21,7 +22,7 @@ use std::path::{Path, PathBuf};
 pub use credentials::{CREDENTIALS, find_credentials, is_home_or_root};
 pub use default_ignores::{DATA_FOLDER, DOWNLOAD, DOWNLOAD_MARKER, is_recreated};
 pub use error::{LargestFiles, ScanError};
-pub use ignore_file::IgnoredPath;
+pub use ignore_file::{IgnoredPath, find_ignored};
 
 use crate::tree::{self, FolderTree, TreeEntry, TreeKind};
 use crate::{BlobStore, Digest, beneath, hash_reader};
@@ -95,6 +96,8 @@ pub struct ScannedFolder {
     pub left_out: Vec<(String, &'static str)>,
     /// Files and folders that ignore rules left out.
     pub ignored: Vec<IgnoredPath>,
+    /// What the user should know about how the ignore rules were found.
+    pub warnings: Vec<String>,
     /// Files that were reached through links that leave the folder.
     followed: BTreeSet<String>,
     folder: PathBuf,
@@ -151,7 +154,7 @@ pub fn scan_folder_with(
             walk::walk(&root, folder, "", &ignored, IgnoreVerdict::default(), options.unsupported)?
         }
     };
-    ignored.check_git()?;
+    let warnings = ignored.check_git()?;
     if options.ignore != IgnoreRules::Nothing {
         credentials::leave_out(folder, &mut found)?;
     }
@@ -167,20 +170,39 @@ pub fn scan_folder_with(
     leave_links_out(&mut entries, &mut left_out, options.unsupported);
     let tree =
         FolderTree::new(entries).map_err(|source| ScanError::Tree { folder: folder.to_owned(), source })?;
-    Ok(ScannedFolder { tree, left_out, ignored: found.ignored, followed, folder: folder.to_owned(), root })
+    Ok(ScannedFolder {
+        tree,
+        left_out,
+        ignored: found.ignored,
+        warnings,
+        followed,
+        folder: folder.to_owned(),
+        root,
+    })
+}
+
+/// What a scan of a code folder would find.
+#[derive(Debug)]
+pub struct CodePreview {
+    pub ignored: Vec<IgnoredPath>,
+    /// The size of each file that is not left out.
+    pub sizes: Vec<u64>,
+    /// As [`ScannedFolder::warnings`].
+    pub warnings: Vec<String>,
 }
 
 /// Lists what the ignore rules of a code folder leave out, and the sizes of the other files, without reading them.
 ///
 /// # Errors
 /// As [`scan_folder`], except for errors in reading files.
-pub fn preview_code(folder: &Path, code: CodeRules<'_>) -> Result<(Vec<IgnoredPath>, Vec<u64>), ScanError> {
+pub fn preview_code(folder: &Path, code: CodeRules<'_>) -> Result<CodePreview, ScanError> {
     refuse_home(folder)?;
     let ignored = IgnoreFile::read(folder, code)?;
     let mut found = follow::gather(folder, &ignored)?;
-    ignored.check_git()?;
+    let warnings = ignored.check_git()?;
     credentials::leave_out(folder, &mut found)?;
-    Ok((found.ignored, found.files.iter().map(|file| file.size).collect()))
+    let sizes = found.files.iter().map(|file| file.size).collect();
+    Ok(CodePreview { ignored: found.ignored, sizes, warnings })
 }
 
 fn refuse_home(folder: &Path) -> Result<(), ScanError> {

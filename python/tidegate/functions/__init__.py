@@ -1,5 +1,6 @@
 """Python functions as runs. docs/design/functions.md is the map.
 
-Nodes get these files with each run, and need nothing but Python. So the modules that they import (`decorator`, `inside`,
-`joblib_backend`, `node`, `pickling`, `script`, `start`, `supervisor`, `wire`) use only the standard library and cloudpickle.
+Nodes get these files with each run, and need nothing but Python. So the modules that they import (`decorator`, `imports`,
+`inside`, `joblib_backend`, `node`, `origins`, `pickling`, `recording`, `script`, `start`, `supervisor`, `wire`) use only the standard
+library and cloudpickle.
 """

@@ -1,6 +1,7 @@
 """Calls that are runs: they outlive the program that has submitted them."""
 
 import concurrent.futures
+import functools
 import os
 import tempfile
 import threading
@@ -13,6 +14,7 @@ from typing import IO, Any, Generic, NoReturn, TypeVar, overload
 
 import httpx
 
+from .._lending import lender
 from .._modes import finish
 from .._program import log
 from ..client import Client
@@ -55,7 +57,7 @@ def submit(function: object, options: CallOptions, calls: Iterable[tuple[Sequenc
         raise UsageError(f"in a pipeline, `{name_of(function)}(...)` adds a step; `remote`, `spawn` and `map` would run it now")
     check_options(options, *([] if is_map else ["max_concurrent"]))
     packed = pack_function(function)
-    own = modules.snapshot()
+    own = functools.cache(modules.snapshot)
     if is_map and isinstance(body := packed.pickled[0], bytes):
         # Each call would have its own copy.
         packed.pickled = packed.add(body), packed.pickled[1]
@@ -131,8 +133,8 @@ def _download(run: Run, file: str, element: int | None) -> IO[bytes]:
 def _load_exception(run: Run, state: str, element: int | None = None) -> BaseException | None:
     """The exception of a call that has ended, or `None` if it has completed."""
     subject = f"the call {run.name}" if element is None else f"call {element} of {run.name}"
-    if state == "Canceled" and children.is_deadlocked(run):
-        return CallFailed(f"{subject} was given up: {children.DEADLOCK}")
+    if state == "Canceled" and (reason := lender.deadlocks.get(run.name)):
+        return CallFailed(f"{subject} was given up: {reason}")
     if state == "Canceled":
         return CancelledError(f"{subject} was cancelled")
     if state != "Failed":

@@ -149,7 +149,7 @@ class Executor(concurrent.futures.Executor):
         self._echo = echo
         self._pid = os.getpid()
         self._initializer = initializer, tuple(initargs)
-        self._initial_parts = pack_initializer(initializer, self._initializer[1]) if initializer else []
+        self._initial_parts, needs = pack_initializer(initializer, self._initializer[1]) if initializer else ([], set())
         # The job has only the digest, so that those who can read or enter the run cannot send it calls.
         self._key = secrets.token_bytes(32)
         self._name = new_name(options.get("name") or "executor")
@@ -159,7 +159,7 @@ class Executor(concurrent.futures.Executor):
         self._looked_at = 0.0
         self._run_numbers = itertools.count(1)
         self._call_numbers = itertools.count(1)
-        self._modules = LoadedModules()
+        self._modules = LoadedModules(needs)
         self._lock = threading.RLock()
         self._first_lock = threading.Lock()
         self._queue: deque[CallFuture[Any]] = deque()
@@ -219,7 +219,7 @@ class Executor(concurrent.futures.Executor):
     def _submit(self, fn: object, packed: Packed, args: tuple[Any, ...], kwargs: dict[str, Any]) -> CallFuture[Any]:
         if os.getpid() != self._pid:
             raise UsageError("an executor belongs to the process that has made it; make another one after the fork")
-        request = Request(self._modules.current(), fn, packed, args, kwargs)
+        request = Request(self._modules.current, fn, packed, args, kwargs)
         if not self._pinned_job and not self._is_closed:
             self._start()
         call: CallFuture[Any] = CallFuture(request.name, next(self._call_numbers), self._pid)

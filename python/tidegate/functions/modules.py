@@ -1,25 +1,31 @@
-"""Packs the user's own modules, which no node has."""
+"""Takes the snapshot of the user's own modules, which no node has: their files, and the values that were changed in them."""
 
+import ast
 import functools
 import hashlib
 import importlib.util
 import io
 import os
 import re
-import site
 import sys
-import sysconfig
+import threading
+import time
 import zipfile
-from collections.abc import Iterator, Mapping
+from collections import defaultdict
+from collections.abc import Iterable, Iterator, Mapping
 from contextlib import suppress
 from pathlib import Path
-from typing import Any
+from typing import NamedTuple
 
-from .._credentials import find_credentials
-from .._program import log
+from .._credentials import find_credentials, find_ignored
 from ..errors import UsageError
+from .imports import WatchedModule, list_watched
 from .inside import Here
-from .pickling import Part
+from .origins import find_imported, is_installed
+from .origins import own_folder as _own_folder
+from .pickling import ANY_MODULE, Part, Snapshot
+from .recording import Seen, find_changes, is_definition
+from .settings import pack_settings, warn_of_edits, warn_once
 
 #: The most bytes of modules, as of a job's `code`.
 LIMIT = 300 << 20
@@ -31,48 +37,6 @@ def zipped(files: Mapping[str, bytes]) -> Part:
         for name in sorted(files):
             archive.writestr(zipfile.ZipInfo(name), files[name])
     return Part.of(buffer.getvalue())
-
-
-@functools.cache
-def _is_installed(root: Path) -> bool:
-    """Whether a folder of `sys.path` belongs to Python or to an installer."""
-    places = [sysconfig.get_path("stdlib"), sysconfig.get_path("platstdlib"), *site.getsitepackages()]
-    is_system = any(map(root.is_relative_to, places)) or not {"site-packages", "dist-packages"}.isdisjoint(root.parts)
-    return is_system or not root.is_dir() or (root != _own_folder() and any(root.glob("*.dist-info")))
-
-
-def _own_folder() -> Path:
-    """The folder of the script, or of the notebook."""
-    main = sys.modules["__main__"]
-    script = getattr(main, "__file__", None) if getattr(main, "__spec__", None) is None else None
-    return Path(script).resolve().parent if script else Path.cwd()
-
-
-@functools.cache
-def _find_origin(name: str, file: str) -> tuple[Path, Path] | None:
-    """Of a module of the user: its folder of `sys.path`, and its outermost package or else its file."""
-    path = Path(file).absolute()
-    names = name.split(".")
-    module = path.parent if path.stem == "__init__" else path
-    if names[0] in ("tidegate", "cloudpickle", "__main__") or module.name.partition(".")[0] != names[-1]:
-        return None
-    if len(module.parents) < len(names) or _is_installed(root := module.parents[len(names) - 1]):
-        return None
-    packages = (root.joinpath(*names[:depth]) for depth in range(1, len(names) + 1))
-    return root, next((package for package in packages if (package / "__init__.py").is_file()), path)
-
-
-def _find_imported() -> dict[str, tuple[Path, Path]]:
-    found = {}
-    for name, module in sys.modules.copy().items():
-        try:
-            # `getattr` would load a lazy module.
-            file = object.__getattribute__(module, "__dict__").get("__file__")
-        except AttributeError:
-            continue
-        if isinstance(file, str) and (origin := _find_origin(name, file)):
-            found[name] = origin
-    return found
 
 
 def _walk_files(path: Path) -> Iterator[Path]:
@@ -114,7 +78,7 @@ def _can_travel(environment: Path) -> bool:
 
 
 def _collect_sources() -> dict[str, Path]:
-    """The files by their names on the node."""
+    """The files that every call gets, by their names on the node."""
     if Here.is_node:
         received = (path for path in Path(Here.modules).rglob("*") if path.is_file() and path.parent.name != "__pycache__")
         return {str(path.relative_to(Here.modules)): path for path in sorted(received)}
@@ -124,14 +88,14 @@ def _collect_sources() -> dict[str, Path]:
     for path in [*own.glob("[!.]*.py"), *(init.parent for init in own.glob("[!.]*/__init__.py"))]:
         if path.stem not in ("tidegate", "cloudpickle"):
             files |= {str(file.relative_to(own)): file for file in _walk_files(path) if file.suffix == ".py"}
-    for root, path in set(_find_imported().values()):
+    for root, path in set(find_imported().values()):
         found = list(_walk_files(path))
         private = find_credentials(root, found)
         files |= {str(file.relative_to(root)): file for file in found if file not in private}
     return files
 
 
-def importable_sources(name: str) -> dict[str, Path]:
+def _find_importable(name: str, known: Mapping[str, Path]) -> dict[str, Path]:
     """The files that `import name` would find, if they are the user's own, as after `pip install -e`. Imports nothing."""
     try:
         spec = importlib.util.find_spec(name)
@@ -142,68 +106,210 @@ def importable_sources(name: str) -> dict[str, Path]:
     places = spec.submodule_search_locations or ([spec.origin] if spec.origin and spec.has_location else [])
     files = dict[str, Path]()
     for path in (Path(place).absolute() for place in places):
-        if _is_installed(path.parent):
+        if is_installed(path.parent):
             continue
-        # A directory next to the script, or without `__init__.py`, may hold any amount of data.
-        takes_data = spec.has_location and path.parent != _own_folder()
-        found = [file for file in _walk_files(path) if takes_data or file.suffix == ".py"]
-        private = find_credentials(path.parent, found)
         top = name if path.is_dir() else path.name
-        files |= {str(top / file.relative_to(path)): file for file in found if file not in private}
+        found = {str(top / file.relative_to(path)): file for file in _walk_files(path)}
+        found = {file: place for file, place in found.items() if file not in known}
+        # A directory next to the script, or without `__init__.py`, may hold much that is not meant for a node.
+        if not spec.has_location or path.parent == _own_folder():
+            found = _select_package_files(path, found)
+        private = find_credentials(path.parent, found.values())
+        files |= {file: place for file, place in found.items() if place not in private}
     return files
 
 
+def _select_package_files(top: Path, files: Mapping[str, Path]) -> dict[str, Path]:
+    """The modules, and the data that lies in a package, is not ignored, and fits."""
+    is_in_package = functools.cache(lambda path: (path / "__init__.py").is_file() or (path != top and is_in_package(path.parent)))
+    data = {file for file in files.values() if file.suffix != ".py" and file != top and is_in_package(file.parent)}
+    if ignored := sorted(find_ignored(top.parent, data)):
+        named = ", ".join(str(file.relative_to(top.parent)) for file in ignored[:3]) + (" and others" if ignored[3:] else "")
+        warn_once(f"the ignore rules leave {named} out of calls; to send them, import `{top.name}` at the top of the script")
+        data -= {*ignored}
+    if sum(file.stat().st_size for file in data) > LIMIT:
+        warn_once(
+            f"calls do not get the data files of `{top.name}`, which exceed {LIMIT >> 20} MiB; list the large ones in .amlignore"
+        )
+        data.clear()
+    return {name: file for name, file in files.items() if file.suffix == ".py" or file == top or file in data}
+
+
+#: A file is known by these. Unlike the time of a modification, that of a change cannot be set back.
+_Stamp = tuple[int, int, int]
+
+
+def _stamp(path: Path) -> _Stamp:
+    status = path.stat()
+    return status.st_size, status.st_mtime_ns, status.st_ctime_ns
+
+
+@functools.lru_cache(maxsize=16384)
+def _guess_imports(path: Path, _stamp: _Stamp) -> frozenset[str]:
+    """Words among which are all modules that a file imports. To parse every file of a large package would take seconds."""
+    text = re.sub(r"\\\r?\n", " ", path.read_text(errors="replace"))
+    statements = re.findall(r"\bfrom[ \t]+(\w+)[\w.]*[ \t]+import\b|\bimport[ \t]+([^\n;#]*)", text)
+    words = {word for statement in statements for word in re.findall(r"(?<![\w.])\w+", " ".join(statement))}
+    return frozenset(words | ({ANY_MODULE} if re.search(r"\b(import_module|__import__)\(", text) else set()))
+
+
+@functools.lru_cache(maxsize=4096)
+def _find_imports(path: Path, _stamp: _Stamp) -> frozenset[str]:
+    """The top-level modules that a file imports. One that Python cannot read imports nothing."""
+    names = set[str]()
+    with suppress(SyntaxError, ValueError):
+        for item in ast.walk(ast.parse(path.read_bytes())):
+            if isinstance(item, ast.Import):
+                names.update(alias.name.partition(".")[0] for alias in item.names)
+            elif isinstance(item, ast.ImportFrom) and item.module and not item.level:
+                names.add(item.module.partition(".")[0])
+    return frozenset(names)
+
+
+def _is_own(name: str) -> bool:
+    with suppress(ImportError, ValueError):
+        if spec := importlib.util.find_spec(name):
+            places = spec.submodule_search_locations or ([spec.origin] if spec.origin and spec.has_location else [])
+            return not all(is_installed(Path(place).absolute().parent) for place in places)
+    return False
+
+
+def _reach(needs: Iterable[str], known: Mapping[str, Path]) -> dict[str, dict[str, Path]]:
+    """The files of those of the user's top-level modules that are needed, or that those import, wherever the import stands.
+
+    `ANY_MODULE` is among them, without files, if one of them imports by a name that it computes.
+    """
+    by_name = defaultdict[str, dict[str, Path]](dict)
+    for file, path in known.items():
+        by_name[file.partition(os.sep)[0].partition(".")[0]][file] = path
+    is_own = functools.cache(lambda name: name in by_name or _is_own(name))
+    reached: dict[str, dict[str, Path]] = {}
+    names = {name.partition(".")[0] for name in needs} - {"", "__main__"}
+    while names := names - reached.keys():
+        name = names.pop()
+        files = reached[name] = _find_importable(name, known) | by_name.get(name, {}) if name != ANY_MODULE else {}
+        for path in (path for file, path in files.items() if file.endswith(".py")):
+            words = _guess_imports(path, stamp := _stamp(path))
+            names |= words & {ANY_MODULE}
+            if any(map(is_own, words - reached.keys() - names - {"__main__"})):
+                names |= _find_imports(path, stamp) - {"__main__"}
+    return {name: files for name, files in reached.items() if files or name == ANY_MODULE}
+
+
 @functools.lru_cache(maxsize=1)
-def _pack(files: tuple[tuple[int, str, Path, int], ...]) -> Part:
-    if (total := sum(size for size, *_ in files)) > LIMIT:
-        largest = ", ".join(f"{path} ({size >> 20} MiB)" for size, _, path, _ in sorted(files, reverse=True)[:3])
+def _pack(files: tuple[tuple[_Stamp, str, Path], ...]) -> Part:
+    if (total := sum(stamp[0] for stamp, *_ in files)) > LIMIT:
+        largest = ", ".join(f"{path} ({stamp[0] >> 20} MiB)" for stamp, _, path in sorted(files, reverse=True)[:3])
         raise UsageError(
             f"your own modules have {total >> 20} MiB, and may have {LIMIT >> 20}; the largest files are {largest}; "
             "move data out of the folders of packages"
         )
-    return zipped({name: path.read_bytes() for _, name, path, _ in files})
+    return zipped({name: path.read_bytes() for _, name, path in files})
 
 
-#: Of each module: its `__spec__`, which a reload replaces, and the second of its file's last change that is known here.
-_changed_at: dict[str, tuple[object, int]] = {}
+class _Selection(NamedTuple):
+    """What some code needs of the user's modules."""
+
+    #: The files that every call gets, and by top-level name those that the code reaches.
+    common: dict[str, Path]
+    reached: dict[str, dict[str, Path]]
+    watched: dict[str, WatchedModule]
+
+    @staticmethod
+    def of(needs: Iterable[str]) -> "_Selection":
+        watched = list_watched()
+        warn_of_edits(watched)
+        common = _collect_sources()
+        return _Selection(common, _reach(needs, common), watched)
+
+    def list_used(self) -> set[str]:
+        """The top-level names of the modules that a call may use."""
+        return {name.partition(".")[0] for name in self.watched} if ANY_MODULE in self.reached else set(self.reached)
+
+    def stamp_files(self) -> tuple[tuple[_Stamp, str, Path], ...]:
+        files = {name: (_stamp(path), name, path) for name, path in self.common.items()}
+        for package, found in sorted(self.reached.items()):
+            more = {name: (_stamp(path), name, path) for name, path in found.items() if name not in files}
+            if more and sum(stamp[0] for stamp, *_ in (files | more).values()) > LIMIT:
+                warn_once(f"calls do not get all files of `{package}`, since your own modules would exceed {LIMIT >> 20} MiB")
+            else:
+                files |= more
+        return tuple(files.values())
+
+    def pack_settings(self, used: Iterable[str]) -> Part | None:
+        return Part.of(pickled) if (pickled := pack_settings(self.watched, set(used))) else None
 
 
-def _warn_of_edits() -> None:
-    for name in _find_imported():
-        with suppress(OSError, AttributeError, KeyError, TypeError):
-            spec: Any = sys.modules[name].__spec__
-            known = now = int(os.stat(spec.origin).st_mtime)
-            if name in _changed_at and _changed_at[name][0] is spec:
-                known = _changed_at[name][1]
-            elif spec.cached and not sys.dont_write_bytecode and os.path.exists(spec.cached):
-                # The import has noted the time in the compiled file, unless its flags say that it has a hash.
-                header = Path(spec.cached).read_bytes()
-                known = now if any(header[4:8]) else int.from_bytes(header[8:12], "little")
-            _changed_at[name] = spec, now
-            if known != now:
-                log.warning("%s has changed since it was imported here; calls get the file as it is now", spec.origin)
+def snapshot(needs: Iterable[str] = ()) -> Snapshot:
+    """The modules as they are now, for code that refers to the modules `needs`."""
+    selection = _Selection.of(needs)
+    return Snapshot(_pack(selection.stamp_files()), selection.pack_settings(selection.list_used()))
 
 
-def snapshot() -> Part:
-    """The modules as their files are now."""
-    _warn_of_edits()
-    found = [(name, path, path.stat()) for name, path in _collect_sources().items()]
-    return _pack(tuple((status.st_size, name, path, status.st_mtime_ns) for name, path, status in found))
+def snapshot_for_step(needs: Iterable[str]) -> dict[str, Part]:
+    """The same as inputs, with only the modules that a step reaches: others must not spoil its reuse."""
+    selection = _Selection.of(needs)
+    inputs = defaultdict[str, dict[str, bytes]](dict)
+    for name, files in sorted(selection.reached.items()):
+        for file, path in files.items():
+            inputs["module_" + re.sub("[^a-z0-9]", "_", name.lower())][file] = path.read_bytes()
+    settings = selection.pack_settings(selection.reached)
+    return {name: zipped(files) for name, files in inputs.items()} | ({"settings": settings} if settings else {})
 
 
 class LoadedModules:
-    """A snapshot that is renewed only after an import or a reload, since to look at files takes longer than a call."""
+    """A snapshot that follows the modules of this process. An edit that was not loaded changes neither them nor it."""
 
-    def __init__(self) -> None:
-        self._state: tuple[int, dict[str, object], Part] | None = None
+    #: To look at files takes longer than a call, so it gets at most this share of the time.
+    _SHARE_OF_FILES = 0.02
 
-    def current(self) -> Part:
-        if self._state and self._state[0] == len(sys.modules):
-            _, specs, part = self._state
+    def __init__(self, needs: Iterable[str] = ()) -> None:
+        self._lock = threading.RLock()
+        self._needs = set(needs)
+        self._module_count = -1
+        self._selection = _Selection({}, {}, {})
+        self._recordings: list[tuple[WatchedModule, Seen]] = []
+        self._unloaded: list[tuple[_Stamp, Path]] = []
+        self._next_look = 0.0
+        self._snapshot = Snapshot(zipped({}), None)
+
+    def current(self, needs: Iterable[str]) -> Snapshot:
+        with self._lock:
             # A reload gives a module a new `__spec__`.
-            if all(getattr(sys.modules.get(name), "__spec__", None) is spec for name, spec in specs.items()):
-                return part
+            specs = (getattr(sys.modules.get(name), "__spec__", None) is it.spec for name, it in self._selection.watched.items())
+            if self._module_count != len(sys.modules) or not self._needs.issuperset(needs) or not all(specs):
+                self._read_files({*self._needs, *needs})
+            elif changed := [(old, new) for watched, old in self._recordings if (new := watched.record()) is not old]:
+                if any(is_definition(new.find(route)) for old, new in changed for route in find_changes(old, new)):
+                    self._read_files(self._needs)
+                else:
+                    self._read_values(self._snapshot.files)
+            elif time.monotonic() >= self._next_look:
+                self._warn_of_changed_files()
+            return self._snapshot
+
+    def _read_files(self, needs: set[str]) -> None:
         count = len(sys.modules)
-        specs = {name: getattr(sys.modules.get(name), "__spec__", None) for name in _find_imported()}
-        self._state = count, specs, snapshot()
-        return self._state[2]
+        selection = _Selection.of(needs)
+        files = selection.stamp_files()
+        part = _pack(files)
+        self._selection = selection
+        self._read_values(part)
+        loaded = {vars(watched.module).get("__file__") for watched in selection.watched.values()}
+        used = {name for found in selection.reached.values() for name in found}
+        self._unloaded = [(stamp, path) for stamp, name, path in files if name in used and str(path) not in loaded]
+        self._needs, self._module_count = needs, count
+
+    def _read_values(self, files: Part) -> None:
+        used = self._selection.list_used()
+        recordings = [(it, it.record()) for name, it in self._selection.watched.items() if name.partition(".")[0] in used]
+        self._snapshot = Snapshot(files, self._selection.pack_settings(used))
+        self._recordings = recordings
+
+    def _warn_of_changed_files(self) -> None:
+        """A local call would read such a file as it is now."""
+        start = time.monotonic()
+        for stamp, path in self._unloaded:
+            if not path.exists() or _stamp(path) != stamp:
+                warn_once(f"{path} has changed, but the executor's calls get it as it was until the next import or reload")
+        self._next_look = start + (time.monotonic() - start) / self._SHARE_OF_FILES

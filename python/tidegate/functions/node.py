@@ -24,7 +24,7 @@ from typing import IO, Any
 
 import cloudpickle
 
-from . import wire
+from . import imports, wire
 from .inside import BUNDLED, RUNTIME, Here, awaited
 from .pickling import PartReader, name_of, unpack
 from .script import Script
@@ -117,6 +117,8 @@ class Caller:
     def __init__(self, read_part: PartReader) -> None:
         self._read_part = read_part
         self._modules = ""
+        self._files = set[str]()
+        self._settings = ""
         self._folder = tempfile.mkdtemp(prefix="modules-")
         self._pid = os.getpid()
         self._script = Script(self._folder)
@@ -133,6 +135,9 @@ class Caller:
         """Unpacks the user's modules. If one has changed, all are imported anew, and the initializer executes again."""
         has_changed = False
         with zipfile.ZipFile(io.BytesIO(self._read_part(digest))) as archive:
+            for name in self._files - {*archive.namelist()}:
+                Path(self._folder, name).unlink(missing_ok=True)
+            self._files = {*archive.namelist()}
             for name in archive.namelist():
                 path = Path(self._folder, name)
                 if path.exists():
@@ -159,9 +164,14 @@ class Caller:
     def call(self, request: bytes, write: Callable[[object], None]) -> bytes | None:
         """Gives the result to `write`, or returns the description of an exception."""
         try:
-            modules, function, arguments, results, initializer = pickle.loads(request)
+            modules, settings, function, arguments, results, initializer = pickle.loads(request)
             if modules != self._modules:
                 self._use_modules(modules)
+            if settings != self._settings:
+                # If this fails, the next call tries again.
+                self._settings = "?"
+                imports.applied.use(pickle.loads(self._read_part(settings)) if settings else imports.Settings())
+                self._settings = settings
             if initializer != self._initializer:
                 self._initialize(initializer)
             items: list[Any] = []
@@ -213,6 +223,8 @@ def run_one() -> None:
         for name, path in os.environ.items():
             if name.startswith("AZURE_ML_INPUT_module_"):
                 shutil.unpack_archive(path, caller._folder, "zip")
+        if given("settings"):
+            imports.applied.use(pickle.loads(_mapped(given("settings"))))
     failure = caller.call(calls[start : start + length], write)
     if failure or Here.is_stopping:
         (outputs / RESULT_FILE).unlink(missing_ok=True)

@@ -1,5 +1,6 @@
 """Turns what a node has sent into a result or an exception, and the end of a run into its cause."""
 
+import functools
 import io
 import linecache
 import pickle
@@ -8,6 +9,8 @@ import signal
 import weakref
 from contextlib import suppress
 from typing import Any
+
+from cloudpickle.cloudpickle import _DYNAMIC_CLASS_TRACKER_BY_ID
 
 from .._program import log
 from ..errors import CallFailed, RemoteError, TidegateError
@@ -22,17 +25,33 @@ class RemoteTraceback(Exception):
     """The `__cause__` of an exception from a node."""
 
 
-#: The script's classes that steps have got.
-step_classes: "weakref.WeakSet[type]" = weakref.WeakSet()
+#: The classes that only a node had, while a result brings them.
+_arriving: "weakref.WeakSet[type]" = weakref.WeakSet()
+
+
+def _find_or_make_class(make: Any, *args: Any) -> type:
+    """Even to make a class and drop it would change the caller, through `__init_subclass__` or a metaclass."""
+    kind = _DYNAMIC_CLASS_TRACKER_BY_ID.get(args[-2])
+    if kind is None:
+        _arriving.add(kind := make(*args))
+    return kind
+
+
+def _fill_class(fill: Any, kind: type, state: object) -> type:
+    if kind in _arriving:
+        fill(kind, state)
+        _arriving.discard(kind)
+    return kind
 
 
 class _ResultUnpickler(pickle.Unpickler):
+    """cloudpickle would overwrite the classes of the script with the node's copies."""
+
     def find_class(self, module: str, name: str) -> Any:
         found = super().find_class(module, name)
-        if name != "_class_setstate":
-            return found
-        # cloudpickle would replace the methods of such a class by copies, and its steps would then not be reused.
-        return lambda kind, state: kind if kind in step_classes else found(kind, state)
+        if module.startswith("cloudpickle") and name in ("_make_skeleton_class", "_make_skeleton_enum", "_class_setstate"):
+            return functools.partial(_fill_class if name == "_class_setstate" else _find_or_make_class, found)
+        return found
 
 
 def load_result(body: Body, name: str) -> Any:
@@ -57,7 +76,7 @@ def load_exception(description: bytes, run: str) -> BaseException:
     pickled, summary, text = pickle.loads(description)
     error: BaseException = RemoteError(summary)
     with suppress(Exception):
-        error = pickle.loads(pickled)
+        error = _ResultUnpickler(io.BytesIO(pickled)).load()
     # The node has the source of neither a script nor a notebook.
     text = re.sub(r'(?m)^  File "(.+)", line (\d+), in .+\n(?!    )', _format_frame, text)
     error.__cause__ = RemoteTraceback(f"in run {run}\n{text.rstrip()}")

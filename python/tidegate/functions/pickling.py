@@ -1,9 +1,11 @@
 """Turns functions and arguments into bytes. Large values become parts that are named by their content, and so travel once."""
 
+import dis
 import functools
 import hashlib
 import inspect
 import io
+import os
 import pickle
 import pkgutil
 import sys
@@ -11,8 +13,8 @@ import weakref
 from collections.abc import Callable, Iterable, Iterator, Mapping, Sequence
 from concurrent.futures import Future
 from contextlib import suppress
-from types import CodeType, FunctionType
-from typing import Any, ClassVar
+from types import CodeType, FunctionType, ModuleType
+from typing import Any, ClassVar, NamedTuple
 
 import cloudpickle
 
@@ -39,6 +41,10 @@ _GLOBAL_GENERATORS = [("random", "_inst"), ("numpy.random.mtrand", "_rand")]
 #: The modules that have a type of generator, by the type's name.
 _GENERATOR_TYPES = {"Random": ["random"], "RandomState": ["numpy.random"], "Generator": ["numpy.random", "torch"]}
 
+#: Among the modules that code needs, this says that it imports by a name that it computes.
+ANY_MODULE = "*"
+_CACHED_FUNCTION = type(functools.cache(len))
+
 #: A pickle or the digest of one, and the digests of its buffers.
 Pickled = tuple[bytes | str, list[str]]
 #: Gives a private copy of the part with a digest.
@@ -60,6 +66,23 @@ class Part:
         return cls._known.get(digest) or cls._known.setdefault(digest, cls(digest, bytes(data)))
 
 
+class Snapshot(NamedTuple):
+    """The user's modules: a zip file, and the values that were changed in them."""
+
+    files: Part
+    settings: Part | None
+
+
+class Made:
+    """Is unpickled as the result of a call."""
+
+    def __init__(self, function: object, *args: object) -> None:
+        self._call = function, args
+
+    def __reduce__(self) -> Any:
+        return self._call
+
+
 class Packed:
     """A value as it was when it was packed, with the parts and the futures that are in it."""
 
@@ -67,6 +90,8 @@ class Packed:
         self.parts: list[Part] = []
         self.futures: list[Future[Any]] = []
         self.generators: list[object] = []
+        #: The modules that it refers to or imports.
+        self.needs = set[str]()
         buffers: list[str] = []
 
         def stays_inside(buffer: pickle.PickleBuffer) -> bool:
@@ -122,11 +147,55 @@ def _warn_of_generator(function: str, holder: str) -> None:
     )
 
 
+@functools.lru_cache(maxsize=4096)
+def _list_imports(code: CodeType) -> list[str]:
+    names = [step.argval for step in dis.get_instructions(code) if step.opname == "IMPORT_NAME"]
+    return names + [ANY_MODULE] * bool({"import_module", "__import__"} & {*code.co_names})
+
+
+#: On a node, by name: the version of each cached function of the script, and its cache.
+_caches: dict[str, tuple[str, Any]] = {}
+
+
+def _restore_cache(function: Any, name: str, version: str, parameters: dict[str, Any]) -> Any:
+    """The cache outlasts a call for as long as the function and its variables stay the same."""
+    if not version or _caches.get(name, ("",))[0] != version:
+        cached: Any = functools.lru_cache(**parameters)(lambda *args, **kwargs: cached.__wrapped__(*args, **kwargs))
+        _caches[name] = version, cached
+    # Each call has its own copy of the function, which shares its variables with the others of that call.
+    return functools.update_wrapper(_caches[name][1], function)
+
+
 class _Pickler(cloudpickle.Pickler):  # type: ignore[misc]
     packed: Packed
     seen: dict[int, tuple[object, object]]
+    #: Whether a later call may use the caches that this one fills.
+    keeps_caches = True
+
+    def _reduce_cached(self, cached: Any) -> Any:
+        """Pickle would send only the name, and no node has the script."""
+        version = ""
+        if self.keeps_caches:
+            version = hashlib.sha256(repr(Packed(cached.__wrapped__, _VersionPickler).pickled).encode()).hexdigest()
+        return _restore_cache, (cached.__wrapped__, cached.__qualname__, version, cached.cache_parameters())
+
+    def _reduce_function(self, function: FunctionType) -> Any:
+        """`from os import environ` means the variables of the node, as `os.environ` does."""
+        reduced = super().reducer_override(function)
+        if reduced is not NotImplemented:
+            variables = reduced[2][1]["__globals__"]
+            for name, value in variables.items():
+                if value is os.environ or value is os.environb:
+                    variables[name] = Made(pkgutil.resolve_name, "os:environ" if value is os.environ else "os:environb")
+        return reduced
 
     def reducer_override(self, value: Any) -> Any:
+        if isinstance(value, ModuleType) or callable(value):
+            self.packed.needs.add(value.__name__ if isinstance(value, ModuleType) else str(getattr(value, "__module__", "")))
+        if type(value) is FunctionType:
+            return self._reduce_function(value)
+        if type(value) is _CACHED_FUNCTION and (value.__module__ == "__main__" or "<locals>" in getattr(value, "__qualname__", "")):
+            return self._reduce_cached(value)
         # What a call wrote to its copy would be lost without a word.
         if type(value) is getattr(sys.modules.get("numpy"), "memmap", None) and value.mode in ("r+", "w+"):
             _warn_of_memmap(value.filename)
@@ -139,6 +208,7 @@ class _Pickler(cloudpickle.Pickler):  # type: ignore[misc]
             self.packed.generators.append(value)
         if not isinstance(value, CodeType):
             return super().reducer_override(value)
+        self.packed.needs.update(_list_imports(value))
         # cloudpickle drops the name of the file, which tracebacks need.
         rebuild, fields = self.dispatch_table[CodeType](value)
         return rebuild, tuple(value.co_filename if field == "<dynamic-code>" else field for field in fields)
@@ -159,6 +229,12 @@ class _Pickler(cloudpickle.Pickler):  # type: ignore[misc]
                 return None
             self.seen[id(value)] = value, (self.packed.add(pickle.dumps(value, 5)), len(self.seen))
         return self.seen[id(value)][1]
+
+
+class _VersionPickler(_Pickler):
+    """Finds the version of a cached function, which may refer to itself."""
+
+    keeps_caches = False
 
 
 class _Unpickler(pickle.Unpickler):
@@ -244,16 +320,23 @@ def pack_function(function: object, kind: Any = None) -> Packed:
     return packed
 
 
-def pack_initializer(initializer: Callable[..., object], arguments: Iterable[object]) -> list[Part]:
-    """The part that a request names, and then those that it needs."""
+def pack_initializer(initializer: Callable[..., object], arguments: Iterable[object]) -> tuple[list[Part], set[str]]:
+    """The part that a request names and then those that it needs, and the modules that it needs."""
     packed = pack_function(functools.update_wrapper(functools.partial(initializer, *arguments), initializer, updated=()))
-    return [Part.of(pickle.dumps(packed.pickled)), *packed.parts]
+    return [Part.of(pickle.dumps(packed.pickled)), *packed.parts], packed.needs
 
 
 class Request:
     """One call, with everything as it was at the submission."""
 
-    def __init__(self, modules: Part, function: object, packed: Packed, args: Sequence[object], kwargs: Mapping[str, object]):
+    def __init__(
+        self,
+        take_snapshot: Callable[[frozenset[str]], Snapshot],
+        function: object,
+        packed: Packed,
+        args: Sequence[object],
+        kwargs: Mapping[str, object],
+    ) -> None:
         try:
             arguments = Packed((args, kwargs))
         except Exception as error:
@@ -262,8 +345,9 @@ class Request:
             raise _build_pickling_error(error, function, iter(named)) from error
         self.name = name_of(function)
         self.futures = arguments.futures
-        self.parts = [modules, *packed.parts, *arguments.parts]
-        self._fields = modules.digest, packed.pickled, arguments.pickled
+        files, settings = take_snapshot(frozenset(packed.needs | arguments.needs))
+        self.parts = [files, *filter(None, [settings]), *packed.parts, *arguments.parts]
+        self._fields = files.digest, settings.digest if settings else "", packed.pickled, arguments.pickled
 
     def seal(self, initializer: str = "") -> bytes:
         """What a node gets, with the digest of an initializer. Raises what the futures among the arguments raise."""

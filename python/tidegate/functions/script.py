@@ -12,13 +12,16 @@ from typing import Any
 
 import cloudpickle
 
+from .imports import Settings, applied
 from .inside import Here, NodeExecutor
 
 
 class Script:
     """There is one in each process. It makes the process that of a node."""
 
-    def __init__(self, modules: str) -> None:
+    def __init__(self, modules: str, settings: Settings | None = None) -> None:
+        if settings:
+            applied.use(settings)
         Here.is_node = True
         Here.modules = modules
         vars(sys.modules["tidegate"])["Executor"] = NodeExecutor
@@ -57,8 +60,12 @@ class Script:
             # The pool then raises an error. It would hang if its processes died.
             self._forget()
             pickled = pickle.dumps([])
-        code = f"import pickle, sys; sys.path[:] = path; from {__name__} import Script; Script(modules).name(pickle.loads(items))"
-        return exec, (code, {"path": sys.path, "modules": Here.modules, "items": pickled})
+        code = f"import pickle, sys; sys.path[:] = path; from {__name__} import Script\n"
+        code += "Script(modules, pickle.loads(settings)).name(pickle.loads(items))"
+        return exec, (
+            code,
+            {"path": sys.path, "modules": Here.modules, "settings": pickle.dumps(applied.settings), "items": pickled},
+        )
 
     @contextmanager
     def calling(self, items: list[Any]) -> Iterator[None]:

@@ -1,17 +1,13 @@
 """Makes the call of a function a step. Equal calls give equal bytes in any process and folder, so that they are reused."""
 
-import ast
-import dis
 import functools
 import inspect
 import linecache
 import operator
 import os
 import pickle
-import re
 import zlib
 from collections.abc import Iterator, Mapping
-from contextlib import suppress
 from pathlib import Path
 from types import CodeType, FunctionType, ModuleType
 from typing import Any, cast, get_args, get_origin
@@ -24,20 +20,9 @@ from ..functions import modules, node
 from ..functions.decorator import Function
 from ..functions.durable import _build_inputs
 from ..functions.jobs import CallOptions, _runtime, _start_script, start_command
-from ..functions.outcomes import step_classes
-from ..functions.pickling import _ATOMS, Part, Request, _Pickler, name_of, pack_function
+from ..functions.pickling import _ATOMS, Made, Part, Request, Snapshot, _Pickler, name_of, pack_function
 from .graph import Graph, Step
 from .values import LITERALS, Input, Item, Output, Port, Promise, annotations, evaluated
-
-
-class _Made:
-    """Is unpickled as the result of a call."""
-
-    def __init__(self, function: object, *args: object) -> None:
-        self._call = function, args
-
-    def __reduce__(self) -> Any:
-        return self._call
 
 
 def _read_source(code: CodeType) -> str:
@@ -48,6 +33,8 @@ def _read_source(code: CodeType) -> str:
 class _StepPickler(_Pickler):
     """Leaves out what tells the place or the process. Notes the inputs of the step, and the modules that it needs."""
 
+    keeps_caches = False
+
     def __init__(self, graph: Graph, names: dict[int, str], inputs: dict[str, Any], needs: set[str], *args: Any, **how: Any):
         super().__init__(*args, **how)
         self._graph = graph
@@ -55,10 +42,10 @@ class _StepPickler(_Pickler):
         self._inputs = inputs
         self._needs = needs
 
-    def _given(self, value: object, title: str = "") -> _Made:
+    def _given(self, value: object, title: str = "") -> Made:
         title = title or self._names.get(id(value), "in_function")
         if isinstance(value, Item):
-            return _Made(operator.getitem, self._given(value._whole, title), value._key)
+            return Made(operator.getitem, self._given(value._whole, title), value._key)
         name = f"arg_{title}"
         port = self._graph.port(value)
         number = 1
@@ -70,7 +57,7 @@ class _StepPickler(_Pickler):
         if isinstance(port, Port):
             kind = port._kind if port._modules is None else "result"
             self._needs.update(port._modules or ())
-        return _Made(node.step_value, f"INPUT_{name}", kind)
+        return Made(node.step_value, f"INPUT_{name}", kind)
 
     def persistent_id(self, value: Any) -> object:
         # Pickle offers texts and sets only here. The order of a set differs between processes.
@@ -78,7 +65,7 @@ class _StepPickler(_Pickler):
         if not is_set and not (type(value) is str and "${{parent.inputs." in value):
             return super().persistent_id(value)
         if id(value) not in self.seen:
-            self.seen[id(value)] = value, [_Made(type(value), sorted(value, key=repr)) if is_set else self._given(value)]
+            self.seen[id(value)] = value, [Made(type(value), sorted(value, key=repr)) if is_set else self._given(value)]
         return self.seen[id(value)][1]
 
     def reducer_override(self, value: Any) -> Any:
@@ -90,12 +77,11 @@ class _StepPickler(_Pickler):
                 value,
             )
         if isinstance(value, CodeType):
-            self._needs.update(step.argval for step in dis.get_instructions(value) if step.opname == "IMPORT_NAME")
             # Lines count from the function's start, so that an edit above it changes nothing.
             source = _read_source(value)
             file = f"<{value.co_name} {zlib.crc32(source.encode()):x}>"
             rebuild, fields = super().reducer_override(value.replace(co_filename=file, co_firstlineno=1))
-            return node.with_source, (_Made(rebuild, *fields), source)
+            return node.with_source, (Made(rebuild, *fields), source)
         if isinstance(value, FunctionType):
             self.globals_ref.setdefault(
                 id(value.__globals__), {key: value.__globals__.get(key) for key in ("__name__", "__package__")}
@@ -113,43 +99,9 @@ def _identify(kind: type) -> None:
     while _DYNAMIC_CLASS_TRACKER_BY_ID.setdefault(name, kind) is not kind:
         name += "'"
     _DYNAMIC_CLASS_TRACKER_BY_CLASS[kind] = name
-    step_classes.add(kind)
     # Pickle notes this at the first instance.
     if "__slotnames__" in vars(kind):
         delattr(kind, "__slotnames__")
-
-
-def _find_imports(source: bytes) -> Iterator[str]:
-    """The top-level modules that a file imports. One that Python cannot read imports nothing."""
-    with suppress(SyntaxError, ValueError):
-        for item in ast.walk(ast.parse(source)):
-            if isinstance(item, ast.Import):
-                yield from (alias.name.partition(".")[0] for alias in item.names)
-            elif isinstance(item, ast.ImportFrom) and item.module and not item.level:
-                yield item.module.partition(".")[0]
-
-
-def _pack_own_modules(needs: set[str]) -> dict[str, Part]:
-    """An input for each of these modules and packages of the user, and all that they import. Others must not spoil the reuse."""
-    modules._warn_of_edits()
-    known = modules._collect_sources()
-    files = dict[str, bytes]()
-    names = {name.partition(".")[0] for name in needs}
-    searched = {"", "__main__"}
-    while names := names - searched:
-        name = names.pop()
-        searched.add(name)
-        # A function may import a package only when it is called, so this process need not have loaded it.
-        found = modules.importable_sources(name)
-        found |= {file: path for file, path in known.items() if file.partition(os.sep)[0].partition(".")[0] == name}
-        for file, path in found.items():
-            files[file] = path.read_bytes()
-            if file.endswith(".py"):
-                names.update(_find_imports(files[file]))
-    inputs: dict[str, dict[str, bytes]] = {}
-    for file in sorted(files):
-        inputs.setdefault("module_" + re.sub("[^a-z0-9]", "_", re.split("[./]", file.lower())[0]), {})[file] = files[file]
-    return {name: modules.zipped(own) for name, own in inputs.items()}
 
 
 def _flatten(value: Any, depth: int = 4) -> Iterator[object]:
@@ -170,7 +122,7 @@ def _plain_input(name: str, value: Any, inputs: dict[str, Any]) -> Any:
         repr(value) in ("False", "0", "0.0") or (1e-9 < abs(value) < 1e12 and float(f"{value:.12g}") == value)
     )
     inputs[f"arg_{name}"] = value if is_literal else {"type": "uri_file", "path": Part.of(pickle.dumps(value, 5))}
-    return _Made(node.step_value, f"INPUT_arg_{name}", LITERALS[type(value)] if is_literal else "result")
+    return Made(node.step_value, f"INPUT_arg_{name}", LITERALS[type(value)] if is_literal else "result")
 
 
 def _replace_paths(value: Any, depth: int = 4) -> Any:
@@ -209,12 +161,14 @@ def add_call(graph: Graph, function: Any, options: Mapping[str, Any], args: Any,
         names |= {id(item): name for item in _flatten(given[name]) if isinstance(item, Promise | Input | str)}
         if signature.parameters[name].kind not in (inspect.Parameter.VAR_POSITIONAL, inspect.Parameter.VAR_KEYWORD):
             given[name] = _plain_input(name, given[name], inputs)
-    given |= {name: _Made(node.step_value, f"OUTPUT_{name}", "path") for name in written}
+    given |= {name: Made(node.step_value, f"OUTPUT_{name}", "path") for name in written}
     call = inspect.BoundArguments(signature, cast(Any, given))
     whole = functools.update_wrapper(functools.partial(function, *call.args, **call.kwargs), function, ["__name__"], ())
     packed = pack_function(whole, functools.partial(_StepPickler, graph, names, inputs, needs))
     parts = {"start": _start_script(cast(CallOptions, options)), "runtime": _runtime()}
-    parts |= _build_inputs([Request(modules.zipped({}), function, packed, (), {})]) | _pack_own_modules(needs)
+    needs |= packed.needs
+    request = Request(lambda _: Snapshot(modules.zipped({}), None), function, packed, (), {})
+    parts |= _build_inputs([request]) | modules.snapshot_for_step(needs)
     parts["function"] = parts.pop("calls")
     inputs |= {name: {"type": "uri_file", "path": part} for name, part in parts.items()}
     keys = {"command": start_command("call", title), "inputs": inputs, "tidegate": {"keep_files": "10Gi"}}

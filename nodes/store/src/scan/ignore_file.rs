@@ -61,6 +61,26 @@ pub struct IgnoredPath {
     pub is_default: bool,
 }
 
+/// Those files of `folder` that its `.amlignore`, or else git's rules, leave out, and warnings about git.
+///
+/// # Errors
+/// The ignore file cannot be read, or git does not answer.
+pub fn find_ignored<'a>(folder: &Path, files: &[&'a str]) -> Result<(Vec<&'a str>, Vec<String>), ScanError> {
+    let rules = IgnoreFile::read(folder, CodeRules { as_git: true, ..CodeRules::default() })?;
+    let is_ignored = |file: &&str| {
+        let mut above = IgnoreVerdict::default();
+        for (end, _) in file.match_indices('/') {
+            above = rules.judge(&file[..end], true, false, above);
+            if above.wholly {
+                return true;
+            }
+        }
+        rules.judge(file, false, false, above).left_out
+    };
+    let ignored = files.iter().copied().filter(is_ignored).collect();
+    rules.check_git().map(|warnings| (ignored, warnings))
+}
+
 impl IgnoreFile {
     /// For scans that do not use ignore files.
     pub(super) fn nothing() -> Self {
@@ -83,9 +103,9 @@ impl IgnoreFile {
         Ok(read)
     }
 
-    /// Fails if git has timed out. Call it after all paths have been judged.
-    pub(super) fn check_git(&self) -> Result<(), ScanError> {
-        self.0.as_ref().and_then(|rules| rules.git.as_ref()).map_or(Ok(()), GitIgnores::check_timeout)
+    /// Returns warnings about git, or fails if it is not known what git ignores. Call it after all paths have been judged.
+    pub(super) fn check_git(&self) -> Result<Vec<String>, ScanError> {
+        self.0.as_ref().and_then(|rules| rules.git.as_ref()).map_or(Ok(Vec::new()), GitIgnores::finish)
     }
 
     /// Whether a path stays although it is left out by default for this reason: a download that the command names.

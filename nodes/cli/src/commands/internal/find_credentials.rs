@@ -1,6 +1,7 @@
 //! `tidegate find-credentials`: lets the Python library leave out the same files as `submit` when it packs files itself.
 
 use crate::error::CliError;
+use crate::output::note;
 use crate::upload::note_credentials;
 use anyhow::Context;
 use clap::Args;
@@ -11,6 +12,9 @@ use std::path::PathBuf;
 pub(crate) struct FindCredentialsArgs {
     /// The directory of the files that standard input lists, as JSON
     directory: PathBuf,
+    /// List the files that the ignore rules leave out, instead of those with credentials
+    #[arg(long)]
+    ignored: bool,
 }
 
 impl FindCredentialsArgs {
@@ -19,9 +23,17 @@ impl FindCredentialsArgs {
         let files: Vec<String> =
             serde_json::from_str(&listed).context("standard input is not a list of files")?;
         let files: Vec<&str> = files.iter().map(String::as_str).collect();
-        let found = tidegate_store::find_credentials(&self.directory, &files).map_err(anyhow::Error::from)?;
-        let found: Vec<&str> = found.iter().map(String::as_str).collect();
-        note_credentials(&found);
+        let found: Vec<String> = if self.ignored {
+            let (found, warnings) =
+                tidegate_store::find_ignored(&self.directory, &files).map_err(anyhow::Error::from)?;
+            warnings.iter().for_each(note);
+            found.into_iter().map(str::to_owned).collect()
+        } else {
+            let found =
+                tidegate_store::find_credentials(&self.directory, &files).map_err(anyhow::Error::from)?;
+            note_credentials(&found.iter().map(String::as_str).collect::<Vec<_>>());
+            found.into_iter().collect()
+        };
         Ok(serde_json::to_writer(io::stdout(), &found).context("cannot write to standard output")?)
     }
 }
