@@ -19,8 +19,10 @@ fuzz_target!(|bytes: &[u8]| {
             writer: time as u32 % 2,
             is_inherited: false,
             object: None,
+            observed_role: None,
         };
-        records[time as usize % 2].add(CheckpointSave { entries: line.split(' ').map(entry).collect() });
+        let entries = line.split(' ').map(entry).collect();
+        records[time as usize % 2].add(CheckpointSave { entries, ..CheckpointSave::default() });
     }
     let found = resumable(&(0..).zip(records).collect(), 0).checkpoints;
     assert!(found.len() <= 2);

@@ -6,6 +6,7 @@ pub(crate) mod assets;
 mod batch_ai;
 pub(crate) mod capacity;
 pub(crate) mod cluster;
+pub(crate) mod checkpoint;
 pub(crate) mod completions;
 pub(crate) mod convert;
 pub(crate) mod internal;

@@ -72,7 +72,7 @@ class Journal:
                 path.unlink()
 
     def whole_segments(self, heads: list[dict[str, Any]]) -> int:
-        """A checkpoint is not taken in one instant. So a segment counts only if the files that were there before it are too."""
+        """A segment counts only if the files from before it are there too, which agents up to 0.3.0 did not ensure."""
         present = self.output_sizes()
         missing = set()
         whole = 0

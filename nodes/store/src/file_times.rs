@@ -1,16 +1,21 @@
 //! The modification times of the entries of a tree. They are stored beside it, so equal folders keep equal digests.
 
 use std::io;
+use std::os::fd::AsFd;
 use std::path::Path;
-use std::time::{SystemTime, UNIX_EPOCH};
+use std::time::{Duration, SystemTime, UNIX_EPOCH};
 
 use rustix::fs::{AtFlags, Timespec, Timestamps, UTIME_OMIT, statat, utimensat};
 
 use crate::{Digest, FolderTree, TreeEntry, TreeError, TreeKind, beneath};
 
 const NANOS: i64 = 1_000_000_000;
-/// Top-level names with a dot, but for `.metadata`, are never part of a checkpoint, so this one is free.
+/// A checkpoint has no top-level name with this prefix, so this one is free.
 const IN_CHECKPOINT: &str = ".tidegate-times";
+/// The kernel's clock for file times advances in steps of at most this length.
+const MAX_TICK_MILLIS: i64 = 10;
+/// How many of the newest entries are worth a wait for the next tick.
+const MAX_WAITS: usize = 100;
 
 /// Nanoseconds since 1970, in the order of the tree's entries.
 #[derive(Debug, Clone, PartialEq, Eq)]
@@ -60,22 +65,46 @@ impl FileTimes {
     /// their order: otherwise they would be newer than what is written next.
     pub fn apply(&self, tree: &FolderTree, folder: &Path) -> io::Result<()> {
         let root = beneath::open_root(folder)?;
+        let mut entries = tree.entries().iter().zip(self.clamp_to_present());
+        entries.try_for_each(|(entry, time)| set_modified(&root, &entry.path, time))
+    }
+
+    /// Like [`apply`](Self::apply), but also gives the change times (`ctime`) the order of the modification times. A change time
+    /// cannot be set, so the newest entries wait for the clock.
+    pub fn apply_in_order(&self, tree: &FolderTree, folder: &Path) -> io::Result<()> {
+        let root = beneath::open_root(folder)?;
+        let paths = tree.entries().iter().map(|entry| entry.path.as_str());
+        let mut entries: Vec<(i64, &str)> = self.clamp_to_present().into_iter().zip(paths).collect();
+        entries.sort_unstable();
+        let follows_pause = |index: &usize| {
+            entries[*index].0.saturating_sub(entries[*index - 1].0) > MAX_TICK_MILLIS * 1_000_000
+        };
+        let waiting: Vec<usize> = (1..entries.len()).rev().filter(follows_pause).take(MAX_WAITS).collect();
+        let read_change_time = |path: &str| {
+            statat(&root, path, AtFlags::SYMLINK_NOFOLLOW).map(|found| (found.st_ctime, found.st_ctime_nsec))
+        };
+        for (index, (time, path)) in entries.iter().enumerate() {
+            set_modified(&root, path, *time)?;
+            let max_waits = if waiting.contains(&index) { MAX_TICK_MILLIS } else { 0 };
+            for _ in 0..max_waits {
+                if read_change_time(path)? > read_change_time(entries[index - 1].1)? {
+                    break;
+                }
+                std::thread::sleep(Duration::from_millis(1));
+                set_modified(&root, path, *time)?;
+            }
+        }
+        Ok(())
+    }
+
+    fn clamp_to_present(&self) -> Vec<i64> {
         let now = now();
         let mut ahead: Vec<i64> = self.0.iter().copied().filter(|time| *time > now).collect();
         ahead.sort_unstable();
         ahead.dedup();
-        for (entry, time) in tree.entries().iter().zip(&self.0) {
-            let time = ahead.binary_search(time).map_or(*time, |rank| now - (ahead.len() - rank) as i64);
-            let times = Timestamps {
-                last_access: Timespec { tv_sec: 0, tv_nsec: UTIME_OMIT },
-                last_modification: Timespec {
-                    tv_sec: time.div_euclid(NANOS),
-                    tv_nsec: time.rem_euclid(NANOS),
-                },
-            };
-            utimensat(&root, entry.path.as_str(), &times, AtFlags::SYMLINK_NOFOLLOW)?;
-        }
-        Ok(())
+        let clamp =
+            |time: &i64| ahead.binary_search(time).map_or(*time, |rank| now - (ahead.len() - rank) as i64);
+        self.0.iter().map(clamp).collect()
     }
 
     /// The tree of a checkpoint as it is stored: with one more file, whose content is the encoded times.
@@ -92,6 +121,14 @@ impl FileTimes {
         let files = stored.entries().iter().filter(|entry| entry.path != IN_CHECKPOINT);
         Ok((FolderTree::new(files.cloned().collect())?, Some(*digest)))
     }
+}
+
+fn set_modified(root: impl AsFd, path: &str, time: i64) -> io::Result<()> {
+    let times = Timestamps {
+        last_access: Timespec { tv_sec: 0, tv_nsec: UTIME_OMIT },
+        last_modification: Timespec { tv_sec: time.div_euclid(NANOS), tv_nsec: time.rem_euclid(NANOS) },
+    };
+    Ok(utimensat(root, path, &times, AtFlags::SYMLINK_NOFOLLOW)?)
 }
 
 fn now() -> i64 {

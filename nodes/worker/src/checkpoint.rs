@@ -3,24 +3,34 @@
 //! ```text
 //! before the command   restore    chooses among the saves of all instances, and writes the files
 //!                      paths      gives the directory the path that all attempts have
-//! while it runs        snapshot   links the files at one moment
-//! and after its end    unfinished finds those that are still being written
-//!                      saver      makes a save of the rest, and notes it in the `ledger`
-//!                      upload     sends what is new to the controllers, or to a `datastore`
+//! while it runs        saver      decides when a snapshot is due, and notes in the `ledger` what is stored
+//! and after its end    instant    takes a `snapshot` of the whole directory at one instant, if need be during a `freeze`
+//!                      writes     guesses from `open_files` and `formats` whether a save is in progress
+//!                      new_save   hashes what has changed
+//!                      upload     sends it to the controllers, or to a `datastore`
+//! after a failure      recovery   sends the run back by one checkpoint
 //! ```
 //!
-//! [`tidegate_store::checkpoint`] says which saves are kept, and which are whole.
+//! [`tidegate_store::checkpoint`] says which saves are kept, and which one is used.
 
 mod datastore;
+mod formats;
+mod freeze;
+mod idle_directories;
+mod instant;
 mod ledger;
+mod listing;
+mod new_save;
+mod open_files;
 mod paths;
+mod recovery;
 mod restore;
 mod saver;
 mod snapshot;
 mod timing;
-mod unfinished;
 mod upload;
 mod working_copy;
+mod writes;
 
 use std::{
     collections::BTreeMap,
@@ -55,10 +65,16 @@ pub(crate) const CHECKPOINT_PATH: &str = "checkpoint.";
 /// Why a checkpoint was not stored or not fetched.
 #[derive(Debug, thiserror::Error)]
 enum CheckpointError {
-    #[error(
-        "`{0}` was overwritten before it was stored; save less often, or write under a new name and rename the file"
-    )]
+    #[error("`{0}` was overwritten before it was stored")]
     Overwritten(String),
+    #[error(
+        "its files never rest, and those that change are too large to copy while the command is frozen for {} s; keep large \
+         databases and caches elsewhere, or pause their writes and call `tidegate checkpoint`",
+        instant::MAX_FREEZE.as_secs()
+    )]
+    TooLargeToFreeze,
+    #[error("another instance, or a process outside the run, keeps changing its files")]
+    OtherWriter,
     #[error("the content of {0} is not what was stored")]
     WrongContent(String),
     #[error("its files are in {0}; set `tidegate.checkpoint_store` to that address")]
@@ -92,6 +108,10 @@ struct SavingAttempt {
     kept: watch::Sender<Option<ContentId>>,
     final_digests: FinalDigests,
     activity: Mutex<SaveActivity>,
+    /// How long the command took until it advanced steadily.
+    startup_millis: Arc<OnceLock<u64>>,
+    /// A record that the preparation has stored, and that is announced before the attempt's end.
+    prepared_record: Mutex<Option<ContentId>>,
 }
 
 /// The state of an attempt's saves, which can be read while its saver is locked.
@@ -102,11 +122,31 @@ pub(crate) struct SaveActivity {
     /// A checkpoint is being uploaded. `last_write` is not updated until that ends.
     pub(crate) is_sending: bool,
     pub(crate) times: Option<SaveTimes>,
+    /// The start-up time that is stored with the run's checkpoint.
+    pub(crate) startup_millis: Option<u64>,
 }
 
 impl NodeCheckpoints {
     pub(crate) fn activity(&self, fence: Fence) -> SaveActivity {
         locked(&self.attempts).get(&fence).map(|attempt| *locked(&attempt.activity)).unwrap_or_default()
+    }
+
+    /// Lets the next save pass the start-up time of a command on to later attempts.
+    pub(crate) fn set_startup(&self, fence: Fence, millis: u64) {
+        if let Some(attempt) = self.find(fence) {
+            attempt.startup_millis.get_or_init(|| millis);
+        }
+    }
+
+    /// Deletes the empty directories that runs have left, once no further run comes to take them.
+    pub(crate) fn remove_idle_directories(&self) {
+        if let Some(paths) = self.paths.get() {
+            paths.idle.remove_expired();
+        }
+    }
+
+    fn find(&self, fence: Fence) -> Option<Arc<SavingAttempt>> {
+        locked(&self.attempts).get(&fence).cloned()
     }
 
     fn attempt(&self, fence: Fence) -> Arc<SavingAttempt> {

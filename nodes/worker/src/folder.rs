@@ -8,6 +8,7 @@
 //! keeper.*      files of the keeper
 //! usage         peak and mean of the attempts that run, for a later agent
 //! paces         how they have advanced, likewise
+//! shutdown      exists while the agent is asked to stop its runs for a shutdown
 //! cache/        contents fetched from the controllers
 //! envs/         environments that were built
 //! bin/          programs that every command finds in its PATH
@@ -20,6 +21,7 @@
 //!   code-files    the files of its code as they were before the command
 //!   report        how it ended, until a controller has acknowledged that
 //!   own/          if it executes as another user: all of the above but the last three and the logs
+//!   shared/       links to the files of its inputs that other runs have too, and their list
 //!   stacks        its Python stacks at its last stall
 //!   spool         what it has logged while no controller answered
 //!   run-started   exists once its command has started the job's MLflow run
@@ -48,16 +50,20 @@ mod links;
 mod plain;
 mod read;
 mod remove;
+mod reserve;
+mod shared_inputs;
 mod spare;
 mod temporary;
 
 pub(crate) use access::{find_closed_folder, give, make_traversable};
-pub(crate) use disk_space::DiskSpace;
+pub(crate) use disk_space::{DiskSpace, measure_disk_use};
 pub(crate) use input_links::InputLinks;
 pub(crate) use links::{relative_path, relative_target};
 pub(crate) use plain::plain_name;
 pub(crate) use read::{StoredReport, read_report};
 pub(crate) use remove::ignore_absent;
+pub(crate) use reserve::ResultsReserve;
+pub(crate) use shared_inputs::SharedInputs;
 
 /// A node's folder.
 #[derive(Debug, Clone)]
@@ -88,7 +94,7 @@ impl WorkerFolder {
         self.link.as_ref().map_or(Ok(()), plain::PlainLink::make)
     }
 
-    fn runs(&self) -> PathBuf {
+    pub(crate) fn runs(&self) -> PathBuf {
         self.root.join("runs")
     }
 
@@ -256,7 +262,12 @@ impl AttemptFolder {
         self.files.join("checkpoint")
     }
 
-    /// Where the files of a checkpoint are linked while they are stored.
+    /// The file by which the command declares its save complete.
+    pub(crate) fn checkpoint_marker(&self) -> PathBuf {
+        self.files.join("checkpoint-complete")
+    }
+
+    /// Where the snapshot of a checkpoint is while it is stored.
     pub(crate) fn linked(&self) -> PathBuf {
         self.files.join("checkpoint.linked")
     }
@@ -324,7 +335,7 @@ impl AttemptFolder {
 
     /// Empties the folder but for the logs: what the command prints follows what its preparation has printed, in the files that
     /// readers may have open.
-    fn clear_except_logs(&self) -> io::Result<()> {
+    pub(crate) fn clear_except_logs(&self) -> io::Result<()> {
         for entry in fs::read_dir(&self.root)? {
             let entry = entry?;
             match entry.file_type()?.is_dir() {
@@ -371,6 +382,13 @@ impl AttemptFolder {
     /// Opens a log for reading, even while its command writes to it.
     pub(crate) fn open_log(&self, log: &Path) -> io::Result<File> {
         self.spares.open_log(self, log)
+    }
+
+    /// Frees the space of an attempt whose report is made. `unwritten` is that report, unless it is in the folder already.
+    pub(crate) fn purge(&self, unwritten: Option<&StoredReport>) -> io::Result<()> {
+        self.spares.forget(self);
+        remove::all_but_report(self)?;
+        unwritten.map_or(Ok(()), |report| self.write_report(report))
     }
 
     /// Deletes the folder, beginning with the files from which a later agent would recover the attempt.

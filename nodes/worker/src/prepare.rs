@@ -34,6 +34,7 @@ use crate::{
 
 use contents::FetchedContents;
 pub(crate) use contents::{FolderFailure, folder_failure, write as write_tree};
+pub(crate) use disk::DiskShortages;
 use secrets::SecretValues;
 use submitting_shell::SubmittingShell;
 
@@ -47,6 +48,7 @@ pub(crate) struct Preparer {
     pub(crate) accounts: Arc<Accounts>,
     pub(crate) bodies: Mutex<JobCache>,
     pub(crate) cache: Cache,
+    pub(crate) shortages: DiskShortages,
     pub(crate) checkpoints: NodeCheckpoints,
     pub(crate) remote: LeaderClient,
     pub(crate) api: Arc<RunApi>,
@@ -93,6 +95,8 @@ impl Preparer {
             || assignment.gang.is_some()
             || job.spec.environment_variables.contains_key(TIDEGATE_SHELL)
             || job.spec.tidegate.data.is_some()
+            || job.spec.tidegate.checkpoint_hidden.is_some()
+            || job.spec.tidegate.checkpoint_shared.is_some()
         {
             return None;
         }
@@ -148,6 +152,7 @@ impl Preparer {
             Ok(prepared) => Some(Ok(prepared)),
             Err(FolderFailure::Dropped) => None,
             Err(FolderFailure::End(end)) => {
+                self.note_if_disk_is_full(assignment.fence, gathered.contents.total_bytes());
                 let failed = GatherFailure { end, chosen: Some(gathered.chosen.clone()) };
                 Some(Err(refusal(assignment, failed)))
             }
@@ -271,5 +276,7 @@ fn record(
         knows_code_files: true,
         checkpoint_caveat: None,
         purpose: None,
+        has_lent_directory: false,
+        stall_ignores_output: false,
     }
 }

@@ -156,6 +156,38 @@ exit 1"#;
     Ok(())
 }
 
+#[test]
+fn instances_that_share_a_directory_see_each_others_files_and_find_them_again() -> Result<()> {
+    let (cluster, folder) = start_with_config("[[datastores.allow]]\nfolders = ['FOLDER']\n")?;
+    cluster
+        .home()
+        .write("disk.yml", format!("{{name: disk, type: folder, path: {}}}", folder.path().display()))?;
+    run_stdout(&cluster, "apply disk.yml")?;
+    cluster.apply(POOL)?;
+    let script = r#"
+[ ! -e done ] || exit 0
+echo $RANK > part-$RANK
+[ $RANK = 0 ] || sleep 1000
+until [ -s part-1 ]; do sleep 0.05; done
+{ cat part-1; head -c 5000000 /dev/zero; } > .merged; mv .merged merged; touch done; exit 1"#;
+    let mut job = pair();
+    job["tidegate"] = json!({"checkpoint_store": "azureml://datastores/disk/paths/saved", "checkpoint_shared": true, "retries": 1});
+    submit(&cluster, script, job)?;
+    assert_eq!(cluster.wait_for_end_of("train")?, "Completed", "{}", cluster.run("train")?);
+    wait_for_stored(&cluster, "merged", "1")
+}
+
+#[test]
+fn both_instances_on_a_machine_rename_files_into_their_directories() -> Result<()> {
+    let cluster = TestCluster::up()?;
+    // `mv` would copy a file that it cannot rename, whereas `ln` fails across mounts as `rename` does.
+    let command = "echo $RANK > new; ln new $TIDEGATE_CHECKPOINT_DIR/state-$RANK";
+    cluster
+        .tidegate(["submit", "--name", "train", "--nodes", "2", "--wait", "--", "sh", "-c", command])?
+        .succeeded()?;
+    wait_for_stored(&cluster, "state-1", "1")
+}
+
 /// Four attempts each replace one file of 100 kB, and leave another as it is.
 const REPLACING: &str = r#"
 [ -e frozen ] || yes frozen | head -c 100000 > frozen

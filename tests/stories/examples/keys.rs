@@ -42,7 +42,7 @@ const FILLED_IN: [(&str, &str); 4] = [
 ];
 
 /// Keys of `tidegate` that need a datastore, which the cluster of the examples has not. docs/reference/mounts.md shows them.
-const OF_DATASTORES: [&str; 3] = ["mounts", "data_timeout", "checkpoint_store"];
+const OF_DATASTORES: [&str; 4] = ["mounts", "data_timeout", "checkpoint_store", "checkpoint_shared"];
 
 /// The translations of Batch AI's and Spark's files write these keys, and have their own examples.
 const TRANSLATED: [(&str, &str); 2] = [("tidegate", "own_mpirun"), ("distribution", "conf")];

@@ -35,6 +35,7 @@ pub(crate) fn may_have_data(job: &CommandJob) -> bool {
         || job.tidegate.data.is_some()
         || !job.tidegate.mounts.is_empty()
         || job.tidegate.checkpoint_store.is_some()
+        || job.tidegate.checkpoint_shared.is_some()
         || job
             .properties
             .keys()
@@ -114,6 +115,7 @@ pub(crate) async fn pin(
         let found = checkpoint_store(admission, &pinner.places, address).await;
         pinner.remote.checkpoints = Some(found.map_err(at("tidegate.checkpoint_store".to_owned()))?);
     }
+    check_shared_checkpoints(job, &pinner.remote).map_err(at("tidegate.checkpoint_shared".to_owned()))?;
     if pinner.remote.paths().next().is_some() {
         admission.check_secrets(&pinner.places.workspace, pinner.remote.secrets()).await?;
         job.tidegate.data = Some(Box::new(pinner.remote));
@@ -448,6 +450,23 @@ async fn checkpoint_store(
             "{OWN_DATASTORE} is on the controllers, where checkpoints go by default; name another datastore, or remove the key"
         ))),
     }
+}
+
+/// Refuses a shared checkpoint directory that cannot work. The node checks a store that comes from the pool.
+fn check_shared_checkpoints(job: &CommandJob, remote: &RemoteData) -> Result<(), AdmissionError> {
+    if job.tidegate.checkpoint_shared != Some(true) {
+        return Ok(());
+    }
+    if remote.checkpoints.as_ref().is_some_and(|path| !matches!(path.store, RemoteStore::Folder { .. })) {
+        return Err(wrong("the `checkpoint_store` must be a directory that all nodes have mounted"));
+    }
+    if !job.tidegate.checkpoints.is_empty() {
+        return Err(wrong(
+            "a shared directory starts empty, so it cannot begin from another run's checkpoint; pass that run's directory \
+             as an input",
+        ));
+    }
+    Ok(())
 }
 
 /// What a pool adds to the data of its runs.

@@ -54,6 +54,10 @@ job_keys! {
         #[key(text(|field| field.name("the name of a team")), changes = Run, of_parent)]
         pub team: Option<String>,
 
+        /// The [class](pools.md#classes) of the pool whose defaults, limits and quota apply, such as `debug`.
+        #[key(text(|field| field.name("the name of a class")), changes = Nothing, of_parent)]
+        pub class: Option<String>,
+
         /// Up to 1000 runs that must finish first. Each entry is a name or `{run: NAME, on: completed}`. `on` can also be
         /// `failed`, which includes cancelled runs, or `ended`.
         #[key(after::DEPENDENCIES, changes = Run, of_parent)]
@@ -142,6 +146,16 @@ job_keys! {
         #[key(TEXT, changes = Result, default = "the pool's")]
         pub checkpoint_store: Option<String>,
 
+        /// Gives all instances [one checkpoint directory](checkpoints.md#a-shared-directory) in the `checkpoint_store`, which
+        /// must be a directory that all nodes have mounted.
+        #[key(BOOLEAN, changes = Result, default = "`false`")]
+        pub checkpoint_shared: Option<bool>,
+
+        /// Also stores the top-level names of the [checkpoint directory](checkpoints.md#the-checkpoint-directory) that start
+        /// with a dot.
+        #[key(BOOLEAN, changes = Result, default = "`false`")]
+        pub checkpoint_hidden: Option<bool>,
+
         /// How long to wait for an [unresponsive datastore](mounts.md#failures).
         #[key(DURATION, changes = Run, default = "2 minutes")]
         pub data_timeout: Option<u64>,
@@ -149,6 +163,11 @@ job_keys! {
         /// A [rule](stall-rules.md) that restarts or fails the run after a time without progress, such as `{after: 1h}`.
         #[key(map::<StallRuleSpec>(), changes = Run, default = "the pool's")]
         pub on_stall: Option<StallRuleSpec>,
+
+        /// A run that used to log metrics or save checkpoints, and [now only prints](stalls.md#a-run-that-only-prints), counts
+        /// as stalled.
+        #[key(BOOLEAN, changes = Run, default = "`false`")]
+        pub stall_ignores_output: Option<bool>,
 
         /// A [rule](stall-rules.md) that ends the run once all its GPUs have been idle for some time.
         #[key(map::<StallRuleSpec>(), changes = Run, default = "the pool's")]
@@ -234,6 +253,7 @@ impl TidegateSettings {
         settings.survives_silence = self.on_disconnect == Some(OnDisconnect::Continue);
         settings.starts_held = self.hold == Some(true);
         settings.require = self.require.clone();
+        settings.class = self.class.clone();
         settings.attempts.keep_bytes = self.keep_files.map(MemorySize::bytes);
         let rules = StallRules {
             no_progress: self.on_stall.map(StallRuleSpec::for_stalls),

@@ -1,19 +1,28 @@
 //! Chooses one save of each instance, so that together they are a whole checkpoint.
+//!
+//! A run with one instance gets one of its snapshots as it is. Only the merge of several instances leaves anything out.
 
 use std::cmp::Reverse;
 use std::collections::{BTreeMap, HashMap, HashSet};
 
-use super::layout::{KnownSteps, find_mixed_saves, find_step, remove_remnants};
-use super::{CheckpointRecord, CheckpointSave, OTHER_RUN, SavedEntry};
+use super::layout::{
+    IncompleteStep, KnownSteps, find_mixed_saves, find_step, remove_remnants, step_directory,
+};
+use super::{CheckpointRecord, CheckpointSave, OTHER_RUN, SaveStatus, SavedEntry};
 
 /// What an instance can resume from.
 #[derive(Debug, Clone, Default, PartialEq, Eq)]
 pub struct Resumable {
     /// The latest checkpoint and the one before it, as far as they exist. They have the files of all instances.
     pub checkpoints: Vec<CheckpointSave>,
+    /// The newer checkpoint from which the run has gone back.
+    pub set_aside: Option<CheckpointSave>,
     /// Tells the user why the latest is not what was stored last.
     pub notes: Vec<String>,
 }
+
+/// The records of the last attempt that has stored any, by rank.
+type CurrentRecords<'a> = BTreeMap<u32, &'a CheckpointRecord>;
 
 /// One save of each instance, by rank.
 type SaveSet<'a> = BTreeMap<u32, &'a CheckpointSave>;
@@ -23,8 +32,8 @@ struct JoinedSaves<'a> {
     saves: SaveSet<'a>,
     /// A path occurs once for each instance that has written it.
     entries: Vec<&'a SavedEntry>,
-    /// Why steps were left out.
-    incomplete: Vec<String>,
+    status: SaveStatus,
+    incomplete: Vec<IncompleteStep<'a>>,
     /// Why its files do not belong together.
     mixed: Option<String>,
 }
@@ -34,52 +43,99 @@ struct JoinedSaves<'a> {
 pub fn resumable(records: &BTreeMap<u32, CheckpointRecord>, rank: u32) -> Resumable {
     // The records of the last attempt include what it has inherited from the others.
     let attempt = records.values().map(|record| record.attempt).max();
-    let current: BTreeMap<u32, &CheckpointRecord> = records
+    let current: CurrentRecords<'_> = records
         .iter()
         .filter(|(_, record)| Some(record.attempt) == attempt)
         .map(|(rank, record)| (*rank, record))
         .collect();
-    let instances = current.values().map(|record| record.instances).max().unwrap_or(1);
-    let known = KnownSteps::of(current.values().flat_map(|record| record.entries()).collect(), instances);
+    let Some((source_rank, source)) = current.get_key_value(&rank).or(current.first_key_value()) else {
+        return Resumable::default();
+    };
+    let instances = current.values().map(|record| record.instances).fold(current.len() as u32, u32::max);
+    let build_view = |joined: &JoinedSaves<'_>| {
+        // An instance that is in no set has stored nothing since its attempt began.
+        let own = match current.get(&rank) {
+            Some(own) => own.earlier.first(),
+            None => records.get(&rank).and_then(|own| joined.find_nearest(own)),
+        };
+        joined.build_view(rank, own)
+    };
+    let view_of =
+        |save: &CheckpointSave| build_view(&JoinedSaves::of(SaveSet::from([(*source_rank, save)]), 1));
+    let has_failed = current.values().any(|record| record.has_failed_to_resume);
+    let has_saved = current.values().any(|record| record.has_saved());
+    let is_set_aside = current.values().all(|record| record.set_aside.is_some());
+    let set_aside = source.set_aside.as_ref().filter(|_| is_set_aside).map(view_of);
+    let inherited = current.values().map(|record| record.earlier.len()).min().unwrap_or(0);
+    let mut found = match (set_aside, &source.earlier[..inherited]) {
+        (Some(newer), [tried, ..]) if has_failed && !has_saved => {
+            Resumable { checkpoints: vec![newer, view_of(tried)], ..Resumable::default() }
+        }
+        (None, [newer, previous, ..]) if has_failed && !has_saved => {
+            let set_aside = Some(view_of(newer));
+            return Resumable { checkpoints: vec![view_of(previous)], set_aside, notes: Vec::new() };
+        }
+        (set_aside, _) => {
+            let (chosen, notes) = choose(&current, rank, instances);
+            let checkpoints = chosen.iter().map(build_view).take_while(CheckpointSave::has_files).collect();
+            Resumable { checkpoints, set_aside, notes }
+        }
+    };
+    // Going back costs no retry, so the run must not get to try it again and again.
+    if has_failed && let Some(latest) = found.checkpoints.first_mut() {
+        latest.status = SaveStatus::Settled;
+    }
+    found
+}
+
+/// Returns the latest set of saves that can be used and the one before it, with the reasons for passing over newer ones.
+fn choose<'a>(
+    current: &CurrentRecords<'a>,
+    rank: u32,
+    instances: u32,
+) -> (Vec<JoinedSaves<'a>>, Vec<String>) {
+    let known =
+        KnownSteps::of(current.values().copied().flat_map(CheckpointRecord::entries).collect(), instances);
     let is_final = current.values().all(|record| record.is_final);
+    let is_merged = instances > 1;
     let mut candidates = Vec::new();
-    for saves in save_sets(&current, rank) {
-        let mut joined = JoinedSaves { entries: join(&saves), saves, incomplete: Vec::new(), mixed: None };
+    for saves in save_sets(current, rank) {
+        let mut joined = JoinedSaves::of(saves, instances);
         if is_final && candidates.is_empty() {
+            joined.status = SaveStatus::Settled;
+        } else if !matches!(joined.status, SaveStatus::Declared(_)) {
+            joined.judge(&known, is_merged);
+        }
+        if is_merged {
             remove_remnants(&mut joined.entries);
-        } else {
-            joined.incomplete = known.prune(&mut joined.entries);
-            joined.mixed = find_mixed_saves(&joined.entries);
         }
         candidates.push(joined);
     }
-    let Some(newest) = candidates.first() else { return Resumable::default() };
+    let Some(newest) = candidates.first() else { return Default::default() };
+    let best = if is_merged { find_best_merge } else { find_best_snapshot };
     let chosen = best(&candidates);
-    let mut notes: Vec<String> =
-        newest.incomplete.iter().map(|flaw| format!("{flaw}, so it is not used")).collect();
-    notes.extend(newest.mixed.iter().map(|flaw| match chosen {
-        Some(_) => format!("{flaw}, so an earlier save is used"),
-        None => format!("{flaw}, and no save is stored of all instances; save less often, or each step in a directory of its own"),
-    }));
+    if chosen.is_none() && newest.has_only_unfinished_state() {
+        return (Vec::new(), newest.describe_flaws(", and nothing was saved before it"));
+    }
+    let notes = match chosen {
+        Some(0) if is_merged => newest.describe_flaws(", so it is not used"),
+        Some(0) => Vec::new(),
+        Some(_) => newest.describe_flaws(", so an earlier save is used"),
+        None if is_merged => newest.describe_flaws(
+            ", and no save is stored of all instances; save less often, or each step in a directory of its own",
+        ),
+        None => newest.describe_flaws(", but no other save is stored"),
+    };
     let mut older = candidates.split_off(chosen.unwrap_or(0));
     let latest = older.remove(0);
     older.retain(|other| !other.has_progress_of(&latest));
-    // An instance that is in no set has stored nothing since its attempt began.
-    let own = records
-        .get(&rank)
-        .and_then(|own| if current.contains_key(&rank) { own.earlier.first() } else { own.all().next() });
-    let both = [Some(&latest), best(&older).map(|at| &older[at])].into_iter().flatten();
-    Resumable {
-        checkpoints: both
-            .map(|joined| joined.build_view(rank, own))
-            .take_while(CheckpointSave::has_files)
-            .collect(),
-        notes,
-    }
+    let previous = older.iter().position(|other| !is_merged && other.is_whole()).or_else(|| best(&older));
+    let previous = previous.map(|index| older.swap_remove(index));
+    ([latest].into_iter().chain(previous).collect(), notes)
 }
 
 /// Goes back in time from the newest saves: each set lacks the latest save of the set before.
-fn save_sets<'a>(records: &BTreeMap<u32, &'a CheckpointRecord>, rank: u32) -> Vec<SaveSet<'a>> {
+fn save_sets<'a>(records: &CurrentRecords<'a>, rank: u32) -> Vec<SaveSet<'a>> {
     let mut left: BTreeMap<u32, &'a [CheckpointSave]> =
         records.iter().map(|(rank, record)| (*rank, &record.saves[..])).collect();
     let mut sets = Vec::new();
@@ -124,9 +180,24 @@ fn join<'a>(saves: &SaveSet<'a>) -> Vec<&'a SavedEntry> {
     joined
 }
 
+/// The newest snapshot of a single instance in which no save is in progress.
+fn find_best_snapshot(candidates: &[JoinedSaves<'_>]) -> Option<usize> {
+    let usable = candidates.iter().enumerate().filter(|(_, joined)| joined.mixed.is_none());
+    let mut flawed: Option<(usize, &str)> = None;
+    for (index, joined) in usable {
+        let Some(step) = joined.incomplete.first() else { return Some(index) };
+        let (newest, newest_step) = *flawed.get_or_insert((index, step.path));
+        // The program has gone on from one step that looks incomplete to another, so that is how its steps look.
+        if newest_step != step.path {
+            return Some(newest);
+        }
+    }
+    None
+}
+
 /// The first candidate whose files belong together. If steps were left out of it, a later one may have the same step intact,
 /// or one that the program has deleted since.
-fn best(candidates: &[JoinedSaves<'_>]) -> Option<usize> {
+fn find_best_merge(candidates: &[JoinedSaves<'_>]) -> Option<usize> {
     let mut usable = candidates.iter().enumerate().filter(|(_, joined)| joined.mixed.is_none()).peekable();
     if let Some((at, _)) = usable.next_if(|(_, joined)| joined.incomplete.is_empty()) {
         return Some(at);
@@ -136,7 +207,75 @@ fn best(candidates: &[JoinedSaves<'_>]) -> Option<usize> {
     best.map(|(at, _)| at)
 }
 
-impl JoinedSaves<'_> {
+/// The status of the saves of several instances together.
+fn join_statuses(saves: &SaveSet<'_>, instances: u32) -> SaveStatus {
+    let statuses: Vec<&SaveStatus> = saves.values().map(|save| &save.status).collect();
+    if let Some(unfinished) = statuses.iter().find(|status| matches!(status, SaveStatus::Unfinished(_))) {
+        return (*unfinished).clone();
+    }
+    match statuses[..] {
+        [first, ..]
+            if statuses.len() >= instances as usize && statuses.iter().all(|other| *other == first) =>
+        {
+            first.clone()
+        }
+        _ => SaveStatus::Unknown,
+    }
+}
+
+impl<'a> JoinedSaves<'a> {
+    fn of(saves: SaveSet<'a>, instances: u32) -> Self {
+        // What an attempt has resumed from has the files of all instances already.
+        let is_inherited = |save: &&CheckpointSave| save.entries.iter().all(|entry| entry.is_inherited);
+        let status = join_statuses(&saves, if saves.values().all(is_inherited) { 1 } else { instances });
+        Self { entries: join(&saves), saves, status, incomplete: Vec::new(), mixed: None }
+    }
+
+    /// Looks for signs of a save in progress. A merge leaves incomplete steps out, because instances that save often may never
+    /// take their snapshots at the same step.
+    fn judge(&mut self, known: &KnownSteps<'a>, is_merged: bool) {
+        self.incomplete = known.find_incomplete(&self.entries);
+        if is_merged {
+            let steps: HashSet<&str> = self.incomplete.iter().map(|step| step.path).collect();
+            self.entries.retain(|entry| find_step(entry).is_none_or(|step| !steps.contains(step)));
+            self.mixed = find_mixed_saves(&self.entries);
+        }
+        if let SaveStatus::Unfinished(path) = &self.status {
+            self.mixed = Some(format!("`{path}` belongs to a save that did not end"));
+        }
+    }
+
+    fn is_whole(&self) -> bool {
+        self.mixed.is_none() && self.incomplete.is_empty() && self.status != SaveStatus::Overdue
+    }
+
+    /// Whether it has no state but that of a save in progress, so that the empty directory is the snapshot before it.
+    fn has_only_unfinished_state(&self) -> bool {
+        let is_unfinished = |path: &str| {
+            let step = step_directory(path);
+            self.incomplete.iter().any(|incomplete| Some(incomplete.path) == step)
+                || matches!(&self.status, SaveStatus::Unfinished(file)
+                    if file == path || step.is_some() && step == step_directory(file))
+        };
+        self.entries.iter().all(|entry| !entry.is_state() || is_unfinished(&entry.path))
+    }
+
+    fn describe_flaws(&self, consequence: &str) -> Vec<String> {
+        let steps =
+            self.incomplete.iter().map(|step| format!("`{}` is incomplete: {}", step.path, step.reason));
+        steps.chain(self.mixed.clone()).map(|flaw| flaw + consequence).collect()
+    }
+
+    /// The save of a record whose state was written closest in time to this one's.
+    fn find_nearest<'r>(&self, record: &'r CheckpointRecord) -> Option<&'r CheckpointSave> {
+        let time_of = |entry: &SavedEntry| entry.is_state().then_some(entry.modified);
+        let wanted = self.entries.iter().copied().filter_map(time_of).max();
+        record.all().min_by_key(|save| {
+            let written = save.entries.iter().filter_map(time_of).max();
+            written.zip(wanted).map(|(written, wanted)| written.abs_diff(wanted))
+        })
+    }
+
     /// When the newest directory of a step was written.
     fn last_step(&self) -> Option<i64> {
         let of_steps = self.entries.iter().filter(|entry| entry.is_state() && find_step(entry).is_some());
@@ -146,10 +285,13 @@ impl JoinedSaves<'_> {
     /// Whether it has all the state of another, so that going back to it would change nothing.
     fn has_progress_of(&self, other: &JoinedSaves<'_>) -> bool {
         let versions: HashSet<_> = self.entries.iter().map(|entry| (&entry.path, entry.modified)).collect();
-        other
-            .entries
-            .iter()
-            .all(|entry| !entry.is_state() || versions.contains(&(&entry.path, entry.modified)))
+        // The file that was waited for in vain passes for a database, but may be half a save.
+        let counts = if other.status == SaveStatus::Overdue {
+            SavedEntry::is_state
+        } else {
+            SavedEntry::is_part_of_save
+        };
+        other.entries.iter().all(|entry| !counts(entry) || versions.contains(&(&entry.path, entry.modified)))
     }
 
     /// What one instance finds: of a path that several have written its own version, and only its own outputs.
@@ -171,6 +313,11 @@ impl JoinedSaves<'_> {
             }
         }
         let inherit = |entry: &SavedEntry| SavedEntry { is_inherited: true, ..entry.clone() };
-        CheckpointSave { entries: seen.into_values().map(inherit).collect() }
+        let status = match &self.status {
+            // Nothing better is stored, and the next attempt must not pass over it again.
+            SaveStatus::Unfinished(_) => SaveStatus::Unknown,
+            status => status.clone(),
+        };
+        CheckpointSave { entries: seen.into_values().map(inherit).collect(), status }
     }
 }

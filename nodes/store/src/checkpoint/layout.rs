@@ -1,17 +1,20 @@
 //! What the names in a checkpoint directory say: which files are logs, which belong together, and whether some are missing.
 
 use std::collections::{BTreeMap, BTreeSet};
+use std::ops::Bound;
+
+use serde::{Deserialize, Serialize};
 
 use super::{OTHER_RUN, SavedEntry};
 use crate::TreeKind;
 use crate::beneath::split;
 
-/// In a save, the directory of the named outputs. A program's own top-level names with a dot are never stored.
+/// In a save, the directory of the named outputs.
 pub const OUTPUTS: &str = ".outputs";
 /// In a save, what precedes the paths of the files that a batch script has written in its working directory.
 pub const WORKING_COPY: &str = ".work/";
 /// transformers keeps this file in a directory while it saves there after a signal.
-pub const INCOMPLETE_MARKER: &str = "checkpoint-is-incomplete.txt";
+pub(super) const INCOMPLETE_MARKER: &str = "checkpoint-is-incomplete.txt";
 
 const LOG_EXTENSIONS: [&str; 7] = ["log", "csv", "tsv", "jsonl", "out", "err", "wandb"];
 const LOG_NAMES: [&str; 5] = ["log", "log.txt", "metrics", "metrics.txt", "hparams.yaml"];
@@ -19,17 +22,25 @@ const LOG_NAMES: [&str; 5] = ["log", "log.txt", "metrics", "metrics.txt", "hpara
 const STEP_PREFIXES: [&str; 6] = ["checkpoint", "ckpt", "step", "epoch", "iter", "iteration"];
 
 /// What an entry of a save is for.
-#[derive(Debug, Clone, Copy, PartialEq, Eq)]
+#[derive(Debug, Clone, Copy, PartialEq, Eq, Serialize, Deserialize)]
 pub enum SavedRole {
     /// The program resumes from it, so it is of use only when it is whole.
     State,
+    /// State that the program changes in place all the time, and that is whole at every instant.
+    Database,
     /// It is stored as far as it is written.
     Log,
     /// A part of a named output, also stored as far as it is written.
     Output,
 }
 
+/// Whether Tidegate uses this top-level name in saves, so that a program's own entry of that name cannot be stored.
+pub fn is_reserved_name(name: &str) -> bool {
+    name == OUTPUTS || WORKING_COPY.strip_suffix('/') == Some(name) || name.starts_with(".tidegate-")
+}
+
 impl SavedRole {
+    /// The role that a path suggests.
     pub fn of(path: &str) -> SavedRole {
         let name = split(path).1;
         let is_log = LOG_NAMES.contains(&name)
@@ -75,6 +86,31 @@ pub fn step_directory(path: &str) -> Option<&str> {
     let mut above = path.match_indices('/').map(|(end, _)| &path[..end]);
     let innermost = above.clone().rfind(|directory| is_step(directory))?;
     above.find(|directory| numbers(directory) == numbers(innermost))
+}
+
+/// Whether a new file is one more part of a save whose first files are among the `known` paths. In a directory that is only a
+/// number, which may also be a rank, a file that differs from a known one only by its digits belongs to the next save.
+pub(super) fn completes_step(known: &BTreeSet<&str>, path: &str) -> bool {
+    let below = |directory: &str| {
+        let prefix = format!("{directory}/");
+        let from_prefix = known.range::<str, _>((Bound::Included(prefix.as_str()), Bound::Unbounded));
+        from_prefix.copied().take_while(|other| other.starts_with(&prefix)).collect::<Vec<_>>()
+    };
+    if known.contains(path) {
+        return false;
+    }
+    if let Some(step) = step_directory(path) {
+        return !below(step).is_empty();
+    }
+    let mut above = path.match_indices('/').map(|(end, _)| &path[..end]);
+    let numbered = above.find(|directory| split(directory).1.parse::<u64>().is_ok());
+    let siblings = numbered.map(below).unwrap_or_default();
+    let pattern = strip_digits(path);
+    !siblings.is_empty() && siblings.iter().all(|other| strip_digits(other) != pattern)
+}
+
+fn strip_digits(path: &str) -> String {
+    path.replace(|c: char| c.is_ascii_digit(), "")
 }
 
 pub(super) fn find_step(entry: &SavedEntry) -> Option<&str> {
@@ -123,6 +159,12 @@ fn group_series<'a>(entries: &[&'a SavedEntry]) -> BTreeMap<(&'a str, String), S
     all
 }
 
+/// A step whose save has not ended, or has not been stored by all instances.
+pub(super) struct IncompleteStep<'a> {
+    pub(super) path: &'a str,
+    pub(super) reason: String,
+}
+
 /// What the steps of a run look like, from all saves of all its instances.
 pub(super) struct KnownSteps<'a> {
     series: BTreeMap<(&'a str, String), StepSeries<'a>>,
@@ -135,27 +177,19 @@ impl<'a> KnownSteps<'a> {
         Self { series: group_series(&entries), instances }
     }
 
-    /// Removes the newest steps as far as they are incomplete, and says why. Also removes what other instances still have of
-    /// older steps that the first one has deleted: on a shared disk that would be gone.
-    pub(super) fn prune(&self, entries: &mut Vec<&'a SavedEntry>) -> Vec<String> {
-        let mut removed = BTreeSet::new();
-        let mut reasons = Vec::new();
-        for (key, mut series) in group_series(entries) {
-            while let Some((numbers, newest)) = series.pop_last() {
+    /// Finds the newest steps as far as they are incomplete.
+    pub(super) fn find_incomplete(&self, entries: &[&'a SavedEntry]) -> Vec<IncompleteStep<'a>> {
+        let mut incomplete = Vec::new();
+        for (key, series) in group_series(entries) {
+            incomplete.extend(series.into_iter().rev().map_while(|(numbers, step)| {
                 let known =
                     self.series.get(&key).into_iter().flat_map(|known| known.range(..numbers.clone()));
                 let before = known.map(|(_, step)| step).max_by_key(|step| step.writers.len());
-                if let Some(flaw) = self.flaw(&newest, before).filter(|_| newest.is_written) {
-                    reasons.push(format!("`{}` is incomplete: {flaw}", newest.path));
-                    removed.insert(newest.path);
-                    continue;
-                }
-                removed.extend(remnants(&series, &newest));
-                break;
-            }
+                let reason = self.flaw(&step, before).filter(|_| step.is_written)?;
+                Some(IncompleteStep { path: step.path, reason })
+            }));
         }
-        entries.retain(|entry| find_step(entry).is_none_or(|step| !removed.contains(step)));
-        reasons
+        incomplete
     }
 
     /// `before` is the latest of the earlier steps to which the most instances have contributed.
@@ -167,9 +201,13 @@ impl<'a> KnownSteps<'a> {
         if has(".distcp") && !has(".metadata") {
             return Some("it lacks `.metadata`".to_owned());
         }
-        // Trainer writes its state last. Without the optimizer, a script may have called `save_model`.
-        if has("training_args.bin") && (has("optimizer.pt") || before.is_none()) && !has("trainer_state.json")
-        {
+        // Trainer writes its state last. With the arguments but without the optimizer, a script may have called `save_model`.
+        let is_of_trainer = if has("training_args.bin") {
+            has("optimizer.pt") || before.is_none()
+        } else {
+            before.is_some_and(|before| before.names.contains("trainer_state.json"))
+        };
+        if is_of_trainer && !has("trainer_state.json") {
             return Some("it lacks `trainer_state.json`".to_owned());
         }
         let is_of_all_ranks = has(".distcp") || step.names.iter().any(|name| name.starts_with("rng_state_"));
@@ -178,19 +216,11 @@ impl<'a> KnownSteps<'a> {
             None if is_of_all_ranks => (0..self.instances).find(|rank| !step.writers.contains(rank)),
             None => None,
         };
-        if let Some(rank) = absent.filter(|_| self.instances > 1) {
-            return Some(format!("it lacks the files of instance {rank}"));
-        }
-        let before = before.filter(|before| step.names.is_subset(&before.names))?;
-        before
-            .names
-            .difference(&step.names)
-            .next()
-            .map(|name| format!("it lacks `{name}`, which `{}` has", before.path))
+        absent.filter(|_| self.instances > 1).map(|rank| format!("it lacks the files of instance {rank}"))
     }
 }
 
-/// Removes only what other instances still have of steps that the first one has deleted.
+/// Removes what other instances still have of steps that the first one has deleted. On a shared disk that would be gone.
 pub(super) fn remove_remnants(entries: &mut Vec<&SavedEntry>) {
     let mut removed = BTreeSet::new();
     for series in group_series(entries).values() {
@@ -213,13 +243,14 @@ fn remnants<'a>(series: &StepSeries<'a>, whole: &StepFiles<'_>) -> Vec<&'a str> 
 /// Finds files that are overwritten at each save, and that are from different saves.
 pub(super) fn find_mixed_saves(entries: &[&SavedEntry]) -> Option<String> {
     let mut families: BTreeMap<(&str, String), Vec<&SavedEntry>> = BTreeMap::new();
-    for entry in entries.iter().copied().filter(|entry| entry.is_state() && entry.writer != OTHER_RUN) {
+    for entry in entries.iter().copied().filter(|entry| entry.is_part_of_save() && entry.writer != OTHER_RUN)
+    {
         let step = find_step(entry).unwrap_or_default();
         let rest = &entry.path[step.len()..];
         // The index of `torch.distributed.checkpoint` belongs to its shards.
         let family = match split(rest) {
             (directory, name) if name == ".metadata" || name.ends_with(".distcp") => format!("{directory}/"),
-            _ => rest.replace(|c: char| c.is_ascii_digit(), ""),
+            _ => strip_digits(rest),
         };
         families.entry((step, family)).or_default().push(entry);
     }

@@ -1,14 +1,14 @@
 //! The saves that one instance keeps, and how they are stored.
 //!
-//! Controllers know a checkpoint as one tree, and keep and replicate the blobs of its files. That tree is the newest save, which
-//! is all that earlier releases read. Hidden files in it hold the record, and the contents that only other saves have.
+//! Controllers know a checkpoint as one tree, and keep and replicate the blobs of its files. That tree is the newest usable save,
+//! which is all that earlier releases read. Hidden files in it hold the record, and the contents that only other saves have.
 
 use std::collections::{BTreeMap, BTreeSet};
 
 use serde::{Deserialize, Serialize};
 
-use super::layout::{INCOMPLETE_MARKER, KnownSteps, step_directory};
-use super::{CheckpointSave, OTHER_RUN, SavedEntry};
+use super::layout::{INCOMPLETE_MARKER, KnownSteps, completes_step};
+use super::{CheckpointSave, OTHER_RUN, SaveStatus, SavedEntry};
 use crate::{Digest, FileTimes, FolderTree, MAX_TREE_BYTES, TreeEntry, TreeError, TreeKind, tree};
 
 const RECORD_FILE: &str = ".tidegate-record";
@@ -45,6 +45,15 @@ pub struct CheckpointRecord {
     pub saves: Vec<CheckpointSave>,
     /// What the attempt resumed from, and the checkpoint before that, until its own saves take their place.
     pub earlier: Vec<CheckpointSave>,
+    /// The newer checkpoint from which the run has gone back. It is kept until the run has saved again.
+    #[serde(default)]
+    pub set_aside: Option<CheckpointSave>,
+    /// The attempt failed before it had saved, so the next one is to resume from another checkpoint.
+    #[serde(default)]
+    pub has_failed_to_resume: bool,
+    /// How long the command took until it advanced steadily, in the latest attempt that did.
+    #[serde(default)]
+    pub startup_millis: Option<u64>,
 }
 
 impl CheckpointRecord {
@@ -53,14 +62,30 @@ impl CheckpointRecord {
         self.saves.iter().chain(&self.earlier)
     }
 
-    /// The entries of all saves.
+    /// The entries of all saves, and of the checkpoint that is set aside.
     pub fn entries(&self) -> impl Iterator<Item = &SavedEntry> {
-        self.all().flat_map(|save| &save.entries)
+        self.all().chain(&self.set_aside).flat_map(|save| &save.entries)
     }
 
-    /// Whether the attempt has written some state itself.
-    pub fn has_progress(&self) -> bool {
-        self.saves.iter().any(|save| save.last_written_at().is_some())
+    /// Whether the attempt has saved its state. Many programs write a small file of settings before they load their
+    /// checkpoint, so a first write counts only if it has half the size of the step that the attempt resumed from.
+    pub fn has_saved(&self) -> bool {
+        let mut written = self.saves.iter().filter(|save| save.last_written_at().is_some());
+        let Some(newest) = written.next() else { return false };
+        let mut resumed = self.set_aside.iter().chain(&self.earlier).map(CheckpointSave::state);
+        let (Some(later), Some(before)) = (resumed.next(), resumed.next()) else { return true };
+        let step_bytes = sum_sizes(later.difference(&before).filter_map(|(.., content)| *content));
+        let own = newest.entries.iter().filter(|entry| entry.is_state() && !entry.is_inherited);
+        let own_bytes = sum_sizes(own.filter_map(SavedEntry::content));
+        written.next().is_some()
+            || matches!(newest.status, SaveStatus::Declared(_))
+            || own_bytes.saturating_mul(2 * u64::from(self.instances.max(1))) >= step_bytes
+    }
+
+    /// Whether the next attempt should go back one checkpoint if this one fails now.
+    pub fn can_go_back(&self) -> bool {
+        let is_doubtful = matches!(&self.earlier[..], [resumed, _, ..] if resumed.status.is_doubtful());
+        is_doubtful && self.set_aside.is_none() && !self.has_saved()
     }
 
     /// Whether a save only lacks files that the newest one brought. A program that deletes its checkpoint before it writes the
@@ -70,45 +95,71 @@ impl CheckpointRecord {
         let Some(newest) = known.next() else { return false };
         let before = known.find(|other| *other != newest).unwrap_or_default();
         let state = save.state();
+        let paths: BTreeSet<&str> = save.entries.iter().map(|entry| entry.path.as_str()).collect();
+        let is_lost = |path: &str| !paths.contains(path) && !path.ends_with(INCOMPLETE_MARKER);
         state.is_subset(&newest)
-            && newest
-                .difference(&state)
-                .any(|gone| !before.contains(gone) && !gone.0.ends_with(INCOMPLETE_MARKER))
+            && newest.difference(&state).any(|gone| !before.contains(gone) && is_lost(gone.0))
     }
 
-    /// Adds a save, and forgets the oldest. One that only continues the newest takes its place.
-    pub fn add(&mut self, save: CheckpointSave) {
-        if self.is_continued_by(&save) {
+    /// Adds a save, and forgets those that are no longer needed. One that only continues the newest takes its place.
+    pub fn add(&mut self, mut save: CheckpointSave) {
+        if save.status == SaveStatus::Unknown
+            && let Some(newest) = self.all().next().filter(|newest| newest.state() == save.state())
+        {
+            save.status = newest.status.clone();
+        }
+        if self.is_continued_by(&save)
+            && (self.is_final || self.is_whole(&save) || !self.is_whole(&self.saves[0]))
+        {
             self.saves.remove(0);
         }
         self.saves.insert(0, save);
+        self.forget_old_saves();
+    }
+
+    fn forget_old_saves(&mut self) {
+        let last_whole = self.all().position(|save| self.is_whole(save)).filter(|_| !self.is_final);
         // Other instances may be a save behind.
-        let is_uncertain = self.instances > 1 || !self.is_final && self.is_newest_incomplete();
-        let repeats_start = self.saves.last().is_some_and(|oldest| oldest.last_written_at().is_none());
+        let is_uncertain = self.instances > 1 || !self.is_final && last_whole != Some(0);
         let kept = match (is_uncertain, self.is_final) {
             (false, true) => 1,
             _ => KEPT + usize::from(is_uncertain),
         };
-        let own = self.saves.len() - usize::from(repeats_start && !self.is_final);
-        self.saves.truncate(kept);
-        self.earlier.truncate(kept.saturating_sub(own));
+        // Until the attempt has saved, it may still have to go back.
+        if self.is_final || self.has_saved() {
+            let repeats_start = self.saves.last().is_some_and(|oldest| oldest.last_written_at().is_none());
+            let own = self.saves.len() - usize::from(repeats_start && !self.is_final);
+            let needed = last_whole.map_or(0, |index| (index + 1).saturating_sub(self.saves.len()));
+            self.earlier.truncate(kept.saturating_sub(own).max(needed));
+            self.set_aside = None;
+        }
+        let saves = std::mem::take(&mut self.saves).into_iter().enumerate();
+        let saves = saves.filter(|(index, _)| *index < kept || Some(*index) == last_whole);
+        self.saves = saves.map(|(_, save)| save).collect();
     }
 
-    fn is_newest_incomplete(&self) -> bool {
-        let mut newest: Vec<&SavedEntry> = self.saves.iter().take(1).flat_map(|save| &save.entries).collect();
-        !KnownSteps::of(self.entries().collect(), self.instances).prune(&mut newest).is_empty()
+    /// Whether nothing shows that the program was in the middle of a save. The steps of a distributed run can only be judged
+    /// with the files of all instances.
+    fn is_whole(&self, save: &CheckpointSave) -> bool {
+        match save.status {
+            SaveStatus::Declared(_) => true,
+            SaveStatus::Overdue | SaveStatus::Unfinished(_) => false,
+            SaveStatus::Unknown | SaveStatus::Settled if self.instances > 1 => true,
+            SaveStatus::Unknown | SaveStatus::Settled => {
+                let entries: Vec<&SavedEntry> = save.entries.iter().collect();
+                let known = KnownSteps::of(self.entries().chain(&save.entries).collect(), self.instances);
+                known.find_incomplete(&entries).is_empty()
+            }
+        }
     }
 
-    /// Whether a save has no new state but for more files in the directories of steps that the newest one has.
+    /// Whether a save has nothing new but logs, databases, and more files in the directories of steps that the newest one has.
     fn is_continued_by(&self, save: &CheckpointSave) -> bool {
         let Some(newest) = self.saves.first() else { return false };
-        let known = newest.state();
+        let known = newest.saved_files();
         let paths: BTreeSet<&str> = known.iter().map(|(path, ..)| *path).collect();
-        let steps: BTreeSet<&str> = paths.iter().filter_map(|path| step_directory(path)).collect();
-        let completes = |path: &str| {
-            !paths.contains(path) && step_directory(path).is_some_and(|step| steps.contains(step))
-        };
-        !self.would_lose_state(save) && save.state().difference(&known).all(|(path, ..)| completes(path))
+        !self.would_lose_state(save)
+            && save.saved_files().difference(&known).all(|(path, ..)| completes_step(&paths, path))
     }
 
     /// The tree that stands for the record of this instance, and the blobs that it needs besides the contents of the saves.
@@ -118,7 +169,8 @@ impl CheckpointRecord {
         if record.len() > MAX_TREE_BYTES {
             return Err(DamagedCheckpoint::TooLarge);
         }
-        let mut shown = self.saves.first().cloned().unwrap_or_default();
+        let shown = self.all().find(|save| !matches!(save.status, SaveStatus::Unfinished(_)));
+        let mut shown = shown.cloned().unwrap_or_default();
         shown.entries.retain(|entry| entry.is_kept_by(rank) && entry.is_in_directory());
         let mut hidden: BTreeMap<Digest, u64> =
             self.entries().filter(|entry| entry.is_kept_by(rank)).filter_map(SavedEntry::content).collect();
@@ -166,7 +218,7 @@ impl CheckpointRecord {
         if stored.get(RECORD_FILE).is_some() {
             let mut record: Self = rmp_serde::from_slice(description.unwrap_or_default())?;
             if rank == OTHER_RUN {
-                let saves = record.saves.iter_mut().chain(&mut record.earlier);
+                let saves = record.saves.iter_mut().chain(&mut record.earlier).chain(&mut record.set_aside);
                 saves.flat_map(|save| &mut save.entries).for_each(|entry| entry.writer = OTHER_RUN);
             }
             return record.check(stored, rank).map(|()| record);
@@ -178,7 +230,7 @@ impl CheckpointRecord {
         };
         let entries =
             tree.entries().iter().zip(times).map(|(entry, time)| plain_entry(entry, time, rank)).collect();
-        Ok(Self { saves: vec![CheckpointSave { entries }], ..Self::default() })
+        Ok(Self { saves: vec![CheckpointSave { entries, status: SaveStatus::Unknown }], ..Self::default() })
     }
 
     /// A job can name any tree as its checkpoint, and only the contents of that tree are known to belong to its workspace.
@@ -203,6 +255,10 @@ impl CheckpointRecord {
     }
 }
 
+fn sum_sizes(contents: impl Iterator<Item = (Digest, u64)>) -> u64 {
+    contents.fold(0, |sum, (_, size)| sum.saturating_add(size))
+}
+
 fn with_times(
     save: &CheckpointSave,
     mut blobs: Vec<Vec<u8>>,
@@ -216,5 +272,14 @@ fn with_times(
 
 fn plain_entry(entry: &TreeEntry, modified: i64, writer: u32) -> SavedEntry {
     let TreeEntry { path, kind } = entry.clone();
-    SavedEntry { path, kind, modified, replaced: None, writer, is_inherited: false, object: None }
+    SavedEntry {
+        path,
+        kind,
+        modified,
+        replaced: None,
+        writer,
+        is_inherited: false,
+        object: None,
+        observed_role: None,
+    }
 }

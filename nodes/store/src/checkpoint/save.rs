@@ -1,4 +1,4 @@
-//! The files of a checkpoint directory at one moment.
+//! The files of a checkpoint directory at one instant.
 
 use std::collections::{BTreeMap, BTreeSet};
 
@@ -28,6 +28,9 @@ pub struct SavedEntry {
     pub is_inherited: bool,
     /// The path of its content below the job's `checkpoint_store`. `None`: the controllers have it.
     pub object: Option<String>,
+    /// Set for a log or database that is known by its use, and not by its name.
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    pub observed_role: Option<SavedRole>,
 }
 
 impl SavedEntry {
@@ -44,11 +47,21 @@ impl SavedEntry {
         self.object.is_none() && [rank, OTHER_RUN].contains(&self.writer)
     }
 
-    pub(super) fn is_state(&self) -> bool {
-        self.kind != TreeKind::Dir && SavedRole::of(&self.path) == SavedRole::State
+    pub fn role(&self) -> SavedRole {
+        self.observed_role.unwrap_or_else(|| SavedRole::of(&self.path))
     }
 
-    pub(super) fn is_in_directory(&self) -> bool {
+    pub(super) fn is_state(&self) -> bool {
+        self.kind != TreeKind::Dir && matches!(self.role(), SavedRole::State | SavedRole::Database)
+    }
+
+    /// Whether the program writes it in distinct saves. A database changes all the time.
+    pub(super) fn is_part_of_save(&self) -> bool {
+        self.kind != TreeKind::Dir && self.role() == SavedRole::State
+    }
+
+    /// Whether it is in the checkpoint directory, and not among the outputs or in a working copy.
+    pub fn is_in_directory(&self) -> bool {
         !self.is_output() && !self.path.starts_with(WORKING_COPY)
     }
 
@@ -57,10 +70,35 @@ impl SavedEntry {
     }
 }
 
+/// What a node knew about the program's own save when it took a snapshot.
+#[derive(Debug, Clone, Default, PartialEq, Eq, Serialize, Deserialize)]
+pub enum SaveStatus {
+    /// No file was being written, but the program may have been between two files.
+    #[default]
+    Unknown,
+    /// The command had ended by itself, or the checkpoint before has already been tried in its place.
+    Settled,
+    /// The program declared it complete. The number counts the run's declarations.
+    Declared(u32),
+    /// Files were being written for so long that the node stopped waiting. It is used, since the program may never rest.
+    Overdue,
+    /// The file with this path belongs to a save that did not end.
+    Unfinished(String),
+}
+
+impl SaveStatus {
+    /// Whether a program that fails to load the save may succeed with the one before.
+    pub(super) fn is_doubtful(&self) -> bool {
+        !matches!(self, Self::Settled | Self::Declared(_))
+    }
+}
+
 /// A checkpoint directory, and below [`OUTPUTS`] the named outputs as they were then.
 #[derive(Debug, Clone, Default, PartialEq, Eq, Serialize, Deserialize)]
 pub struct CheckpointSave {
     pub entries: Vec<SavedEntry>,
+    #[serde(default)]
+    pub status: SaveStatus,
 }
 
 impl CheckpointSave {
@@ -97,8 +135,17 @@ impl CheckpointSave {
 
     /// Tells one version of the program's state from another.
     pub(super) fn state(&self) -> BTreeSet<EntryVersion<'_>> {
-        let state = self.entries.iter().filter(|entry| entry.is_state());
-        state.map(|entry| (entry.path.as_str(), entry.modified, entry.content())).collect()
+        self.collect_versions(SavedEntry::is_state)
+    }
+
+    /// The state without databases.
+    pub(super) fn saved_files(&self) -> BTreeSet<EntryVersion<'_>> {
+        self.collect_versions(SavedEntry::is_part_of_save)
+    }
+
+    fn collect_versions(&self, is_wanted: fn(&SavedEntry) -> bool) -> BTreeSet<EntryVersion<'_>> {
+        let wanted = self.entries.iter().filter(|entry| is_wanted(entry));
+        wanted.map(|entry| (entry.path.as_str(), entry.modified, entry.content())).collect()
     }
 
     /// When the attempt last wrote some of its state.

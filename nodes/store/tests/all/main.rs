@@ -1,4 +1,7 @@
-//! Tests of the blob store with full disks and killed processes.
+//! Tests of the choice among checkpoints, and of the blob store with full disks and killed processes.
 
+mod checkpoints;
 mod crash;
+mod damage;
 mod disk_full;
+mod git_excludes;

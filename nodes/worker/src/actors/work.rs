@@ -31,7 +31,7 @@ use crate::{
     contract::Notice,
     data,
     finish::{self, CollectedResults, Effort, FinishedReport},
-    folder::read_report,
+    folder::{StoredReport, read_report},
     health::{CheckOccasion, OperatorCheck},
     prepare::Preparer,
     threads::{FileThreads, spawn_blocking},
@@ -90,6 +90,7 @@ impl AgentActor {
 
     /// Begins to watch attempts that run now. It is called once a tick, so most short runs are never watched.
     pub(super) fn watch_running(&mut self, agent: &Addr<AgentActor>) {
+        self.preparer.checkpoints.remove_idle_directories();
         for (assignment, ..) in self.attempts.commands() {
             if !self.watched.contains_key(&assignment.fence) {
                 // Done on this thread: on another one, it could happen after the attempt has ended.
@@ -137,36 +138,40 @@ impl AgentActor {
     pub(super) fn finish(&mut self, mut finish: Box<Finish>, agent: Addr<AgentActor>) {
         let _span = self.attempts.span(finish.assignment.fence).entered();
         self.watched.remove(&finish.assignment.fence);
-        let runtime = tokio::runtime::Handle::current();
         let check = self.operator_check.clone().filter(|_| finish.ending.has_started());
+        let review = self.begin_review(&finish, &agent);
         let finisher = AttemptFinisher {
-            check: check.map(|check| (check, runtime.clone())),
+            check: check.map(|check| (check, tokio::runtime::Handle::current())),
             preparer: self.preparer.clone(),
             confinement: self.confinement.clone(),
             usage: self.final_usage(&finish),
             threads: self.threads.clone(),
             agent,
         };
-        self.threads.run(move || {
-            let reasons = finisher.preparer.diagnose_start_failure(&finish);
-            finish.notes.extend(reasons.into_iter().map(Note::detail));
-            finisher.preparer.explain_timeout(&mut finish);
-            finisher.preparer.add_launchers_reports(&mut finish);
-            let has_checkpoint = checkpoint::take_back(&finisher.preparer, &mut finish);
-            let has_logged = finisher.preparer.api.has_logged(finish.assignment.fence);
-            let has_data = data::is_staged(&finisher.preparer, &finish);
-            let collected = if has_logged || has_data || has_checkpoint {
-                Err(finish)
-            } else {
-                finisher.collect(finish, Effort::Light)
-            };
-            match collected {
-                Ok(found) => finisher.make_report(found),
-                // The results are large or need a controller. Store them in a task, to keep the file threads free for short
-                // runs.
-                Err(finish) => drop(runtime.spawn(finisher.store(finish, has_checkpoint).in_current_span())),
+        let Some(review) = review else { return finisher.begin(finish) };
+        let finishing = async move {
+            review.run(&mut finish).await;
+            finisher.begin(finish);
+        };
+        actix::spawn(finishing.in_current_span());
+    }
+
+    /// Deletes the files of ended attempts early. A controller on the same disk may need their space to accept the reports.
+    pub(super) fn purge_ended(&mut self) {
+        for (assignment, parcel) in self.attempts.list_ended() {
+            if !self.purged.insert(assignment.fence) {
+                continue;
             }
-        });
+            let folder = self.preparer.node.attempt(assignment.fence);
+            let report =
+                parcel.map(|parcel| StoredReport { assignment: assignment.clone(), parcel: parcel.clone() });
+            self.threads.run(move || {
+                // The attempt may have been acknowledged and deleted meanwhile.
+                if let Err(error) = crate::folder::ignore_absent(folder.purge(report.as_ref())) {
+                    tracing::warn!(%error, directory = %folder.root().display(), "cannot free the space of an ended attempt");
+                }
+            });
+        }
     }
 
     /// Sends a report that is only on disk.
@@ -185,7 +190,8 @@ impl AgentActor {
         });
     }
 
-    pub(super) fn remove(&self, fences: Vec<Fence>, agent: Addr<AgentActor>) {
+    pub(super) fn remove(&mut self, fences: Vec<Fence>, agent: Addr<AgentActor>) {
+        let purged: Vec<Fence> = fences.iter().copied().filter(|fence| self.purged.remove(fence)).collect();
         let preparer = self.preparer.clone();
         let spans: Vec<_> = fences.iter().map(|fence| self.attempts.span(*fence)).collect();
         self.threads.run(move || {
@@ -193,11 +199,15 @@ impl AgentActor {
             for (fence, span) in fences.iter().zip(spans) {
                 let _span = span.entered();
                 data::release(&preparer, *fence);
-                if let Err(error) = node.release(&node.attempt(*fence)) {
+                let folder = node.attempt(*fence);
+                // A folder that may still be being purged must not become a spare one.
+                let removed = if purged.contains(fence) { folder.remove() } else { node.release(&folder) };
+                if let Err(error) = removed {
                     tracing::warn!(%error, "cannot delete the whole directory of an attempt");
                 }
                 api.forget(*fence);
                 preparer.checkpoints.forget(*fence);
+                preparer.shortages.forget(*fence);
             }
             agent.do_send(AgentEvent::Removed(fences));
         });
@@ -275,6 +285,33 @@ struct AttemptFinisher {
 }
 
 impl AttemptFinisher {
+    fn begin(self, mut finish: Box<Finish>) {
+        let runtime = tokio::runtime::Handle::current();
+        self.threads.clone().run(move || {
+            let reasons = self.preparer.diagnose_start_failure(&finish);
+            finish.notes.extend(reasons.into_iter().map(Note::detail));
+            self.preparer.explain_timeout(&mut finish);
+            self.preparer.add_launchers_reports(&mut finish);
+            let has_checkpoint = checkpoint::take_back(&self.preparer, &mut finish);
+            let has_logged = self.preparer.api.has_logged(finish.assignment.fence);
+            let has_data = data::is_staged(&self.preparer, &finish);
+            let collected = if has_logged || has_data || has_checkpoint {
+                Err(finish)
+            } else {
+                self.collect(finish, Effort::Light)
+            };
+            match collected {
+                Ok(found) => self.make_report(found),
+                // The results are large or need a controller. Store them in a task, to keep the file threads free for short
+                // runs.
+                Err(mut finish) => {
+                    let has_checkpoint = finish::release_space(&self.preparer, &mut finish, has_checkpoint);
+                    drop(runtime.spawn(self.store(finish, has_checkpoint).in_current_span()));
+                }
+            }
+        });
+    }
+
     fn collect(&self, finish: Box<Finish>, effort: Effort) -> Result<CollectedResults, Box<Finish>> {
         let limit = self.preparer.environments.live().log_limit_bytes;
         let for_failure = finish.clone();
@@ -305,8 +342,7 @@ impl AttemptFinisher {
             tracing::debug!(bytes = found.contents.bytes(), "uploading the results before the report");
             // The semaphore is never closed.
             let _permit = UPLOADS.acquire().await;
-            let preparer = &finisher.preparer;
-            found = finish::store(found, &preparer.node, &preparer.remote).await;
+            found = finish::store(found, &finisher.preparer).await;
         }
         let threads = finisher.threads.clone();
         threads.run(move || finisher.make_report(found));
@@ -322,7 +358,7 @@ impl AttemptFinisher {
         // The attempt keeps its resources meanwhile, so the leader hears of a failure before it can place the next one.
         runtime.spawn(async move {
             if check.run(CheckOccasion::After(assignment)).await.is_some() {
-                agent.do_send(AgentEvent::OperatorChecked { refused: None });
+                agent.do_send(AgentEvent::OperatorChecked);
             }
             agent.do_send(finished);
         });

@@ -108,6 +108,16 @@ impl AttemptEnding {
     }
 }
 
+/// How much space a run with large files has left on the disk that its node shares with a controller.
+#[derive(Debug, Clone, Copy, PartialEq, Eq)]
+pub(crate) enum SpaceAtEnd {
+    /// There is enough, or the run is not the cause, or the node has a disk of its own.
+    Enough,
+    /// There is too little to copy the results.
+    Low,
+    Exhausted,
+}
+
 /// What a report is made from.
 #[derive(Debug, Clone)]
 pub(crate) struct Finish {
@@ -119,6 +129,10 @@ pub(crate) struct Finish {
     pub(crate) keeps_checkpoint: bool,
     /// Whether a check found the node's disk full during the attempt. If so, `notes` says that already.
     pub(crate) disk_was_full: bool,
+    /// Filled in while the attempt is finished.
+    pub(crate) space: SpaceAtEnd,
+    /// Whether it was stopped by the shutdown of its machine, as far as this agent knows.
+    pub(crate) was_shut_down: bool,
     /// Notes for the user. Finishing the attempt adds its own.
     pub(crate) notes: Vec<Note>,
     /// The outputs that could not be uploaded to their datastores. Filled in while the attempt is finished.
@@ -158,6 +172,12 @@ pub(crate) struct AttemptRecord {
     /// `None` if an earlier release prepared it: then it is not watched for stalls.
     #[serde(default)]
     pub(crate) purpose: Option<tidegate_spec::RunPurpose>,
+    /// The checkpoint directory was lent to it at the run's stable path, and not moved there from its folder.
+    #[serde(default)]
+    pub(crate) has_lent_directory: bool,
+    /// The job's key of this name.
+    #[serde(default)]
+    pub(crate) stall_ignores_output: bool,
 }
 
 impl AttemptRecord {

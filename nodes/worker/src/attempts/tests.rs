@@ -180,6 +180,8 @@ fn record(fence: u64) -> AttemptRecord {
         knows_code_files: true,
         checkpoint_caveat: None,
         purpose: None,
+        has_lent_directory: false,
+        stall_ignores_output: false,
         assignment: assignment(fence, OnDisconnect::Continue),
         outputs: vec![],
         environment: "host".into(),

@@ -87,6 +87,32 @@ impl CheckpointDatastore {
         format!("{}/{name}", self.directory)
     }
 
+    /// The path below the root of the directory that the instances of a run can share.
+    pub(super) fn shared_directory(&self) -> String {
+        format!("{}/shared", self.directory.split('/').next().unwrap_or_default())
+    }
+
+    pub(super) fn is_shared(&self, object: &str) -> bool {
+        object.split('/').nth(1) == Some("shared")
+    }
+
+    /// Creates the shared directory if it is missing, and returns its path on this machine. `None` if the datastore is no
+    /// directory of the machine.
+    pub(super) async fn open_shared_directory(
+        &self,
+        preparer: &Preparer,
+        fence: Fence,
+    ) -> Result<Option<PathBuf>, CheckpointError> {
+        let access = self.access(preparer, fence).await?;
+        let shared = self.root.join(&self.shared_directory());
+        let open = move || {
+            let remote = Remote::open(&shared, &access)?;
+            remote.check_writing(false)?;
+            remote.on_this_machine()
+        };
+        Ok(run_detached(open).await??.map(|(_, path)| path))
+    }
+
     /// Whether a path below the root belongs to another run, which may delete it.
     pub(super) fn is_foreign(&self, object: &str) -> bool {
         object.split('/').next() != self.directory.split('/').next()

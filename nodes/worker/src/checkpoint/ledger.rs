@@ -1,15 +1,21 @@
 //! What an attempt has stored so far. It is in the attempt's folder, so a later agent goes on from it.
 
-use std::{fs, io};
+use std::{fs, io, path::PathBuf};
 
 use serde::{Deserialize, Serialize};
 use tidegate_os::atomic_file::{self, Durability, PRIVATE};
-use tidegate_scheduler::ids::ContentId;
-use tidegate_store::checkpoint::CheckpointRecord;
+use tidegate_scheduler::{ids::ContentId, message::Assignment};
+use tidegate_store::{
+    Digest,
+    checkpoint::{CheckpointRecord, DamagedCheckpoint},
+};
 use tidegate_wire::usage::SaveTimes;
 
-use super::{datastore::CheckpointDatastore, snapshot::FileStamps, working_copy::WorkingCopy};
-use crate::folder::AttemptFolder;
+use super::{datastore::CheckpointDatastore, listing::FileStamps, rank, working_copy::WorkingCopy};
+use crate::{
+    folder::AttemptFolder,
+    link::{ContentSource, UploadContents},
+};
 
 #[derive(Debug, Clone, Default, Serialize, Deserialize)]
 pub(super) struct CheckpointLedger {
@@ -23,6 +29,15 @@ pub(super) struct CheckpointLedger {
     pub(super) working_copy: Option<WorkingCopy>,
     #[serde(default)]
     pub(super) times: SaveTimes,
+    /// Top-level names that start with a dot are stored too.
+    #[serde(default)]
+    pub(super) keeps_hidden: bool,
+    /// All instances use one directory in the datastore, so nothing is restored into it.
+    #[serde(default)]
+    pub(super) is_shared: bool,
+    /// That directory, for the one instance that records it.
+    #[serde(default)]
+    pub(super) shared_directory: Option<PathBuf>,
 }
 
 impl CheckpointLedger {
@@ -31,6 +46,27 @@ impl CheckpointLedger {
             Err(error) if error.kind() == io::ErrorKind::NotFound => Ok(Self::default()),
             bytes => rmp_serde::from_slice(&bytes?).map_err(io::Error::other),
         }
+    }
+
+    pub(super) fn describe_attempt(&mut self, assignment: &Assignment) {
+        self.record.attempt = assignment.attempt;
+        self.record.instances =
+            if assignment.gang.is_some() && !self.is_shared { assignment.count } else { 1 };
+    }
+
+    /// Encodes the record, and adds it to what is sent to the controllers.
+    pub(super) fn seal(
+        &mut self,
+        assignment: &Assignment,
+        contents: &mut UploadContents,
+    ) -> Result<(), DamagedCheckpoint> {
+        self.describe_attempt(assignment);
+        let (tree, blobs) = self.record.encode(rank(assignment))?;
+        for bytes in blobs.into_iter().chain([tree.encode()]) {
+            contents.add(Digest::of(&bytes), bytes.len() as u64, ContentSource::Memory(bytes.into()));
+        }
+        self.content = Some(tree.digest().into());
+        Ok(())
     }
 
     pub(super) fn write(&self, folder: &AttemptFolder) -> io::Result<()> {

@@ -9,29 +9,35 @@ use std::{
 };
 
 use futures_util::future::try_join_all;
+use tidegate_os::{locked, unix_user::UnixAccount};
+use tidegate_remote::RemoteFault;
 use tidegate_scheduler::{
     job::ResumeFrom,
     message::{Assignment, End},
 };
-use tidegate_spec::OutputMode;
+use tidegate_spec::{OutputMode, RemoteStore};
 use tidegate_store::{
-    BlobStore, Digest, FileMode, FolderTree, MAX_TREE_BYTES, TreeEntry, TreeKind,
-    checkpoint::{CheckpointRecord, OTHER_RUN, resumable},
+    BlobStore, Digest, FileMode, FolderTree, MAX_TREE_BYTES, StoreError, TreeEntry, TreeKind,
+    checkpoint::{CheckpointRecord, CheckpointSave, OTHER_RUN, SavedRole, resumable},
 };
 use tidegate_wire::note::Note;
 
 use super::{
-    CheckpointError,
+    CheckpointError, CheckpointPlace,
     datastore::CheckpointDatastore,
     ledger::CheckpointLedger,
+    listing::{DirectoryListing, FileStamp, list_outputs},
     rank,
-    snapshot::{ScratchDirectory, scan},
+    snapshot::ScratchDirectory,
+    timing,
     working_copy::{WorkingCopy, remove_replaced_files},
+    writes::WriteWatch,
 };
 use crate::{
     environments::PreparationLog,
-    folder::AttemptFolder,
+    folder::{AttemptFolder, give},
     job::JobPlan,
+    link::{BlobTransferError, UploadContents},
     prepare::{FolderFailure, Preparer, folder_failure, write_tree},
 };
 
@@ -43,6 +49,8 @@ pub(crate) struct FetchedCheckpoint {
     cache: Option<BlobStore>,
     /// The directory that holds the files downloaded from the datastore.
     downloaded: Option<ScratchDirectory>,
+    /// The directory that all instances share, if the job asks for one.
+    shared: Option<PathBuf>,
     notes: Vec<Note>,
 }
 
@@ -64,13 +72,81 @@ impl FetchedCheckpoint {
             fetched.ledger.record.store = Some(datastore.root.address.clone());
             fetched.ledger.datastore = Some(datastore);
         }
-        let fetching = async {
-            fetched.choose(preparer, job, assignment).await?;
-            fetched.fetch_contents(preparer, assignment).await
-        };
-        fetching.await.map_err(|error| classify_error("cannot fetch the run's checkpoint", &error))?;
+        fetched.ledger.keeps_hidden = job.spec.tidegate.checkpoint_hidden == Some(true);
+        if job.spec.tidegate.checkpoint_shared == Some(true) {
+            fetched.open_shared_directory(preparer, assignment).await?;
+        }
+        let chosen = fetched.choose(preparer, job, assignment).await;
+        chosen.map_err(|error| classify_fetch_error(assignment, &error))?;
+        if let Err(error) = fetched.fetch_contents(preparer, assignment).await {
+            fetched.fall_back(preparer, assignment, &error).await?;
+        }
         fetched.notes.iter().for_each(|note| log.line(&note.text));
         Ok(fetched)
+    }
+
+    async fn open_shared_directory(
+        &mut self,
+        preparer: &Preparer,
+        assignment: &Assignment,
+    ) -> Result<(), End> {
+        let no_directory = || {
+            End::CannotStart {
+            reason: "`tidegate.checkpoint_shared` needs a `checkpoint_store`, in the job or its pool, that is a directory which \
+                     all nodes have mounted"
+                .to_owned(),
+        }
+        };
+        let is_folder =
+            |datastore: &&CheckpointDatastore| matches!(datastore.root.store, RemoteStore::Folder { .. });
+        let datastore = self.ledger.datastore.as_ref().filter(is_folder).ok_or_else(no_directory)?;
+        let opened = datastore.open_shared_directory(preparer, assignment.fence).await;
+        let opened =
+            opened.map_err(|error| classify_error("cannot open the shared checkpoint directory", &error))?;
+        let directory = opened.ok_or_else(no_directory)?;
+        if !assignment.resume.from.is_latest() {
+            let reason = format!(
+                "a shared checkpoint directory has no earlier versions; delete what the run must not use in {}, and retry it \
+                 with `--checkpoint latest`",
+                directory.display()
+            );
+            return Err(End::CannotStart { reason });
+        }
+        self.ledger.is_shared = true;
+        self.ledger.keeps_hidden = true;
+        self.ledger.shared_directory = (rank(assignment) == 0).then(|| directory.clone());
+        self.shared = Some(directory);
+        Ok(())
+    }
+
+    /// Changes to the previous checkpoint, if the latest cannot be fetched because it is damaged.
+    async fn fall_back(
+        &mut self,
+        preparer: &Preparer,
+        assignment: &Assignment,
+        error: &CheckpointError,
+    ) -> Result<(), End> {
+        if !is_damage(error) || self.ledger.record.earlier.len() < 2 {
+            return Err(classify_fetch_error(assignment, error));
+        }
+        self.ledger.record.earlier.remove(0);
+        let fetched = self.fetch_contents(preparer, assignment).await;
+        fetched.map_err(|error| classify_fetch_error(assignment, &error))?;
+        let reason =
+            format!("the latest checkpoint is damaged, so the run resumes from the one before: {error}");
+        if assignment.gang.is_none() {
+            self.notes.push(Note::incomplete(reason));
+            return Ok(());
+        }
+        // Other instances may have the damaged file in their caches. So all start again, from a record without that checkpoint.
+        let mut contents = UploadContents::default();
+        let stored = async {
+            self.ledger.seal(assignment, &mut contents)?;
+            Ok::<_, CheckpointError>(preparer.remote.put(&contents).await?)
+        };
+        stored.await.map_err(|error| classify_error("cannot change to the previous checkpoint", &error))?;
+        *locked(&preparer.checkpoints.attempt(assignment.fence).prepared_record) = self.ledger.content;
+        Err(End::GivenBack { reason })
     }
 
     pub(crate) fn notes(&self) -> &[Note] {
@@ -92,14 +168,20 @@ impl FetchedCheckpoint {
             stored.iter().map(|(rank, content)| read_record(preparer, (*content).into(), *rank)),
         )
         .await?;
-        let mut found =
-            resumable(&stored.iter().map(|(rank, _)| *rank).zip(records).collect(), rank(assignment));
-        self.notes.extend(
-            found.notes.iter().map(|note| Note::incomplete(format!("in the last checkpoint, {note}"))),
-        );
+        let records: BTreeMap<u32, CheckpointRecord> =
+            stored.iter().map(|(rank, _)| *rank).zip(records).collect();
+        self.ledger.record.startup_millis = records.get(&rank(assignment)).and_then(|own| own.startup_millis);
+        let mut found = resumable(&records, rank(assignment));
+        // The program finds a shared directory as it is, whichever save is chosen for its outputs.
+        let notes = found.notes.iter().filter(|_| self.shared.is_none());
+        self.notes.extend(notes.map(|note| Note::incomplete(format!("in the last checkpoint, {note}"))));
         if assignment.resume.from == ResumeFrom::Previous && found.checkpoints.len() > 1 {
             found.checkpoints.remove(0);
             self.notes.push(Note::detail("it resumes from the previous checkpoint, as its retry has asked"));
+        }
+        if found.set_aside.is_some() {
+            let text = "it resumes from the previous checkpoint, because an attempt failed soon after it resumed from the latest";
+            self.notes.push(Note::incomplete(text));
         }
         if !found.checkpoints.is_empty() {
             let is_uploaded = |name: &String| {
@@ -119,7 +201,29 @@ impl FetchedCheckpoint {
             found = resumable(&BTreeMap::from([(0, given)]), 0);
         }
         self.ledger.record.earlier = found.checkpoints;
+        self.ledger.record.set_aside = found.set_aside;
+        if self.shared.is_some() {
+            self.assign_shared_entries(rank(assignment));
+        }
         Ok(())
+    }
+
+    /// Makes the entries of the shared directory those of rank 0 alone. Inherited ones would count as deleted by the others.
+    fn assign_shared_entries(&mut self, rank: u32) {
+        for save in &mut self.ledger.record.earlier {
+            save.entries.retain(|entry| rank == 0 || !entry.is_in_directory());
+            save.entries
+                .iter_mut()
+                .filter(|entry| entry.is_in_directory())
+                .for_each(|entry| entry.is_inherited = false);
+        }
+    }
+
+    /// What is written to the node before the command starts.
+    fn select_restored(&self) -> Option<CheckpointSave> {
+        let mut save = self.ledger.record.earlier.first()?.clone();
+        save.entries.retain(|entry| self.shared.is_none() || !entry.is_in_directory());
+        Some(save)
     }
 
     async fn fetch_contents(
@@ -127,7 +231,7 @@ impl FetchedCheckpoint {
         preparer: &Preparer,
         assignment: &Assignment,
     ) -> Result<(), CheckpointError> {
-        let Some(save) = self.ledger.record.earlier.first() else { return Ok(()) };
+        let Some(save) = self.select_restored() else { return Ok(()) };
         tracing::debug!(
             entries = save.entries.len(),
             "fetching the checkpoint from which the attempt resumes"
@@ -137,37 +241,68 @@ impl FetchedCheckpoint {
         contents.sort_unstable();
         contents.dedup();
         let cache = self.cache.insert(preparer.cache.open().await?);
-        preparer.remote.fetch(cache, contents).await?;
+        preparer.fetch_blobs(assignment.fence, cache, contents, 0).await?;
         if !save.objects().is_empty() {
             let datastore = self
                 .ledger
                 .datastore
                 .as_ref()
                 .ok_or_else(|| CheckpointError::OtherStore("a datastore".to_owned()))?;
-            self.downloaded = Some(datastore.download(preparer, assignment.fence, save).await?);
+            self.downloaded = Some(datastore.download(preparer, assignment.fence, &save).await?);
         }
         Ok(())
     }
 
-    /// Writes the files into the attempt's folder, which has its code already. Blocks.
-    pub(crate) fn write(
+    /// Writes the files into the attempt's folder, which has its code already, and returns where the command finds its
+    /// checkpoint directory. Blocks.
+    pub(crate) fn install(
         &self,
+        preparer: &Preparer,
         job: &JobPlan,
         assignment: &Assignment,
         folder: &AttemptFolder,
-    ) -> Result<(), FolderFailure> {
+        has_image: bool,
+        account: Option<&UnixAccount>,
+    ) -> Result<CheckpointPlace, FolderFailure> {
         let in_folder = |error: io::Error| folder_failure(folder.root(), &error);
         let working_copy = WorkingCopy::of(job, assignment, folder).map_err(in_folder)?;
-        let ledger = CheckpointLedger { working_copy, ..(*self.ledger).clone() };
-        let (Some(save), Some(cache)) = (self.ledger.record.earlier.first(), &self.cache) else {
-            // There is nothing to restore, but the saver must know what to store and where.
-            if ledger.datastore.is_some() || ledger.working_copy.is_some() {
-                ledger.write(folder).map_err(in_folder)?;
+        let mut ledger = CheckpointLedger { working_copy, ..(*self.ledger).clone() };
+        let restored = self.select_restored().zip(self.cache.as_ref());
+        if let Some((save, cache)) = &restored {
+            let local = job.outputs.iter().filter(|output| !output.is_remote);
+            let outputs: Vec<String> = local.map(|output| output.name.clone()).collect();
+            self.write_files(save, cache, &outputs, folder, account)?;
+            if let Some(copy) = &ledger.working_copy {
+                copy.disown_others(save, rank(assignment), folder).map_err(in_folder)?;
             }
-            return Ok(());
-        };
-        let outputs: Vec<String> =
-            job.outputs.iter().filter(|output| !output.is_remote).map(|output| output.name.clone()).collect();
+            stamp_restored_files(&mut ledger, folder, &outputs).map_err(in_folder)?;
+        }
+        // Even with nothing to restore, the saver must know what to store and where.
+        if restored.is_some()
+            || ledger.datastore.is_some()
+            || ledger.working_copy.is_some()
+            || ledger.keeps_hidden
+        {
+            ledger.write(folder).map_err(in_folder)?;
+        }
+        Ok(match self.shared.clone() {
+            Some(shared) if has_image => CheckpointPlace::by_launcher(shared.clone(), shared),
+            Some(shared) => CheckpointPlace::at(shared),
+            None => {
+                preparer.checkpoint_paths().claim(assignment, folder, has_image, restored.is_none(), account)
+            }
+        })
+    }
+
+    fn write_files(
+        &self,
+        save: &CheckpointSave,
+        cache: &BlobStore,
+        outputs: &[String],
+        folder: &AttemptFolder,
+        account: Option<&UnixAccount>,
+    ) -> Result<(), FolderFailure> {
+        let in_folder = |error: io::Error| folder_failure(folder.root(), &error);
         let parts = outputs.iter().map(|name| (save.output(name), folder.output(name)));
         let objects = save.objects();
         let mut placed = BTreeMap::new();
@@ -186,23 +321,13 @@ impl FetchedCheckpoint {
                 .iter()
                 .try_for_each(|entry| self.move_in(entry, &place, &mut placed))
                 .map_err(in_folder)?;
-            times.apply(&tree, &place).map_err(in_folder)?;
-        }
-        if let Some(copy) = &ledger.working_copy {
-            copy.disown_others(save, rank(assignment), folder).map_err(in_folder)?;
-        }
-        let mut stamps = scan(folder, &outputs, &ledger, &mut Vec::new()).map_err(in_folder)?;
-        // Without their stamps, the files of another run are stored again, as this run's own.
-        for entry in &save.entries {
-            if let (Some(datastore), Some(object)) = (&self.ledger.datastore, &entry.object)
-                && datastore.is_foreign(object)
-            {
-                stamps.remove(&entry.path);
+            // A later change of the owner would disturb the order of the change times.
+            if let Some(account) = account.filter(|_| place == folder.checkpoint()) {
+                give(&place, &account.as_file_user()).map_err(in_folder)?;
             }
+            times.apply_in_order(&tree, &place).map_err(in_folder)?;
         }
-        CheckpointLedger { times: super::timing::at_start(&stamps), stamps, ..ledger }
-            .write(folder)
-            .map_err(in_folder)
+        Ok(())
     }
 
     /// Moves a downloaded file into place, so that it takes disk space only once. Further files with the same content are
@@ -226,6 +351,32 @@ impl FetchedCheckpoint {
     }
 }
 
+/// Notes in the ledger which files are those of the checkpoint, so that they are not read again.
+fn stamp_restored_files(
+    ledger: &mut CheckpointLedger,
+    folder: &AttemptFolder,
+    outputs: &[String],
+) -> io::Result<()> {
+    let mut stamps = DirectoryListing::read(folder, ledger)?.stamps;
+    stamps.append(&mut list_outputs(folder, outputs)?);
+    let writes = WriteWatch::continue_from(&ledger.record);
+    ledger.times = timing::at_start(writes.select(&stamps, &[SavedRole::State, SavedRole::Database]));
+    let entries = ledger.record.all().take(1).flat_map(|save| &save.entries);
+    let entries: BTreeMap<&String, _> = entries.map(|entry| (&entry.path, entry)).collect();
+    let is_stored = |path: &String, stamp: &mut FileStamp| {
+        let Some(entry) = entries.get(path) else { return !ledger.is_shared };
+        // The files of another run are stored again, as this run's own.
+        let located = ledger.datastore.as_ref().zip(entry.object.as_ref());
+        let is_foreign = located.is_some_and(|(datastore, object)| datastore.is_foreign(object));
+        // A shared directory may have changed since it was last recorded.
+        let is_outdated = ledger.is_shared && entry.is_in_directory() && entry.modified != stamp.modified;
+        !is_foreign && !is_outdated
+    };
+    stamps.retain(is_stored);
+    ledger.stamps = stamps;
+    Ok(())
+}
+
 async fn read_record(
     preparer: &Preparer,
     tree: Digest,
@@ -238,6 +389,34 @@ async fn read_record(
         None => None,
     };
     Ok(CheckpointRecord::decode(&tree, description.as_deref(), rank)?)
+}
+
+/// Whether a content of a checkpoint is gone or wrong, so that another try would not help.
+fn is_damage(error: &CheckpointError) -> bool {
+    use BlobTransferError::{Lost, Missing, Store, WrongContent};
+    match error {
+        CheckpointError::WrongContent(_)
+        | CheckpointError::Transfer(
+            Lost(_) | Missing(_) | WrongContent { .. } | Store(StoreError::Mismatch { .. }),
+        ) => true,
+        CheckpointError::Datastore(error) => match &error.fault {
+            RemoteFault::File { error, .. } => error.kind() == io::ErrorKind::NotFound,
+            fault => matches!(fault, RemoteFault::Missing),
+        },
+        _ => false,
+    }
+}
+
+fn classify_fetch_error(assignment: &Assignment, error: &CheckpointError) -> End {
+    // A controller may still get a missing blob from another one.
+    if !is_damage(error) || matches!(error, CheckpointError::Transfer(BlobTransferError::Missing(_))) {
+        return classify_error("cannot fetch the run's checkpoint", error);
+    }
+    let reason = format!(
+        "cannot fetch the run's checkpoint: {error}; `tidegate run retry {} --checkpoint none` starts from the beginning",
+        assignment.run
+    );
+    End::CannotStart { reason }
 }
 
 fn classify_error(what: &str, error: &CheckpointError) -> End {

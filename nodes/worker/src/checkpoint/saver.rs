@@ -1,83 +1,50 @@
-//! Decides when the checkpoint directory is stored, and with which files. Its calls block.
+//! Decides when the checkpoint directory is stored. Its calls block.
 
 use std::{
     collections::{BTreeMap, BTreeSet},
-    fs::{self, File},
-    io::{self, Read},
-    os::unix::fs::MetadataExt,
-    path::{Path, PathBuf},
-    time::{Duration, Instant},
+    fs, io,
+    path::PathBuf,
+    sync::{Arc, OnceLock},
+    time::{Duration, Instant, SystemTime, UNIX_EPOCH},
 };
 
-use tidegate_os::parallel::map_files;
+use tidegate_remote::some_names;
 use tidegate_scheduler::message::End;
-use tidegate_store::{
-    Digest, TreeKind,
-    checkpoint::{
-        CheckpointSave, INCOMPLETE_MARKER, OTHER_RUN, OUTPUTS, SavedEntry, SavedRole, WORKING_COPY,
-        step_directory,
-    },
-};
+use tidegate_store::checkpoint::{SaveStatus, SavedRole};
 use tidegate_wire::note::Note;
 
 use super::{
     CheckpointError,
     ledger::CheckpointLedger,
+    listing::{DirectoryListing, FileStamp, FileStamps, StampKind, list_outputs, measure_age},
+    new_save::NewSave,
     rank,
-    snapshot::{FileStamp, FileStamps, Snapshot, StampKind, resolve_entry_path, scan, with_role},
+    snapshot::Snapshot,
     timing::SaveTimer,
-    unfinished::{is_part_of_save, is_whole, open_files},
+    writes::WriteWatch,
 };
 use crate::{
     attempts::{AttemptEnding, AttemptRecord},
     environments::PreparationLog,
-    folder::{AttemptFolder, make, relative_path},
-    link::{ContentSource, EarlySender, FilePart, FinalDigests, LeaderClient, UploadContents, open_log},
+    folder::{AttemptFolder, ignore_absent},
+    link::{FinalDigests, LeaderClient},
     prepare::Preparer,
 };
 
-/// The shortest interval between saves in which only logs have changed. Each MiB of logs adds a second.
+/// The shortest interval between saves in which only logs and databases have changed. Each MiB of them adds a second.
 const LOG_INTERVAL: Duration = Duration::from_secs(10);
-/// How long a save waits for a file that is being overwritten. After that, the other files are stored without it.
-const WAIT_FOR_PARTIAL: Duration = Duration::from_secs(600);
-const WAIT_FOR_CHANGING: Duration = Duration::from_secs(5);
-/// The user is told of a file that is unfinished for this long.
-const WARN_AFTER: Duration = Duration::from_secs(30);
-/// Files that a killed command wrote this shortly before its end may be incomplete.
-const DOUBTFUL_NANOS: i64 = 1_000_000_000;
+/// A program that has written no state for this long is probably not between two files of a save.
+const QUIET: Duration = Duration::from_millis(500);
+/// A hidden entry that is this old is no draft.
+const DRAFT_LIFETIME: Duration = Duration::from_secs(5);
 /// A working directory may hold a whole data set, so the pause after a scan is this many times as long as the scan.
 const SCAN_PAUSE: u32 = 10;
 const MAX_NOTES: usize = 20;
-
-/// Why a file is not stored now.
-#[derive(Debug, Clone, Copy, PartialEq, Eq)]
-enum FileDoubt {
-    /// It was just written to.
-    Changing,
-    /// It is open, or lacks its end.
-    Partial,
-}
-
-#[derive(Debug)]
-struct UnfinishedFile {
-    doubt: FileDoubt,
-    stamp: FileStamp,
-    since: Instant,
-}
-
-/// A save that is ready to be sent.
-#[derive(Debug)]
-pub(super) struct NewSave {
-    pub(super) snapshot: Snapshot,
-    /// The ledger once it is stored.
-    pub(super) ledger: CheckpointLedger,
-    /// What goes to the controllers.
-    pub(super) contents: UploadContents,
-    /// The directory with what goes to the datastore.
-    pub(super) objects: Option<PathBuf>,
-    /// The files that are sent from their links, and must not change meanwhile.
-    pub(super) linked: Vec<String>,
-}
+const MAX_HIDDEN_NAMES: usize = 10;
+const STATE: &[SavedRole] = &[SavedRole::State];
+const ALWAYS_OPEN: &[SavedRole] = &[SavedRole::Log, SavedRole::Database];
+/// What counts as the program's work, for its progress and its goodput.
+const WORK: &[SavedRole] = &[SavedRole::State, SavedRole::Database];
 
 #[derive(Debug)]
 pub(super) struct CheckpointSaver {
@@ -85,33 +52,52 @@ pub(super) struct CheckpointSaver {
     /// What the user was told, by its topic.
     pub(super) notes: BTreeMap<String, Note>,
     pub(super) timer: SaveTimer,
-    folder: AttemptFolder,
-    attempt: AttemptRecord,
-    remote: LeaderClient,
-    final_digests: FinalDigests,
-    aliases: Vec<PathBuf>,
+    pub(super) folder: AttemptFolder,
+    pub(super) attempt: AttemptRecord,
+    pub(super) remote: LeaderClient,
+    pub(super) final_digests: FinalDigests,
+    pub(super) aliases: Vec<PathBuf>,
+    pub(super) startup_millis: Arc<OnceLock<u64>>,
+    pub(super) writes: WriteWatch,
+    /// Large files that were overwritten while a snapshot only linked to them.
+    pub(super) overwritten: BTreeSet<String>,
+    /// The command is not frozen again before this moment.
+    pub(super) freeze_due: Instant,
     /// The files as of the last check that left nothing to store.
     handled: FileStamps,
+    had_new_state: bool,
     logs_due: Instant,
     scan_due: Instant,
-    /// What `begin` leaves for `complete`: the snapshot, and the device and inode of each file that was open for writing.
-    pending: Option<(Snapshot, BTreeSet<(u64, u64)>)>,
-    unfinished: BTreeMap<String, UnfinishedFile>,
+    /// The time of the latest marker, until the save that it declares is stored.
+    declared_at: Option<i64>,
+    /// The program has changed its files before a snapshot of its latest declared save was taken.
+    has_missed_declaration: bool,
+    named_hidden: BTreeSet<String>,
 }
 
 impl CheckpointSaver {
     pub(super) fn load(preparer: &Preparer, folder: AttemptFolder) -> io::Result<Self> {
         let attempt = folder.read_record()?;
         let ledger = CheckpointLedger::read(&folder)?;
+        let mut aliases = preparer.checkpoint_paths().aliases(&attempt.assignment);
+        aliases.extend(ledger.shared_directory.clone());
+        let shared = preparer.checkpoints.find(attempt.assignment.fence).unwrap_or_default();
+        let now = Instant::now();
         Ok(Self {
-            aliases: preparer.checkpoint_paths().aliases(&attempt.assignment),
+            aliases,
             remote: preparer.remote.clone(),
-            final_digests: preparer.checkpoints.final_digests(attempt.assignment.fence),
+            final_digests: shared.final_digests.clone(),
+            startup_millis: shared.startup_millis.clone(),
+            writes: WriteWatch::continue_from(&ledger.record),
+            overwritten: BTreeSet::new(),
             handled: ledger.stamps.clone(),
-            logs_due: Instant::now(),
-            scan_due: Instant::now(),
-            pending: None,
-            unfinished: BTreeMap::new(),
+            had_new_state: false,
+            freeze_due: now,
+            logs_due: now,
+            scan_due: now,
+            declared_at: None,
+            has_missed_declaration: false,
+            named_hidden: BTreeSet::new(),
             notes: BTreeMap::new(),
             timer: SaveTimer::default(),
             folder,
@@ -139,6 +125,8 @@ impl CheckpointSaver {
     pub(super) fn commit(&mut self, ledger: CheckpointLedger) -> io::Result<()> {
         self.mark_handled(ledger.stamps.clone());
         self.ledger = ledger;
+        self.declared_at = None;
+        self.has_missed_declaration = false;
         self.timer.count(&self.ledger.stamps, &mut self.ledger.times);
         if let Some(caveat) = self.attempt.checkpoint_caveat.take() {
             self.warn_once("path", Note::detail(caveat));
@@ -147,9 +135,10 @@ impl CheckpointSaver {
     }
 
     fn mark_handled(&mut self, stamps: FileStamps) {
-        let log_bytes: u64 = with_role(&stamps, SavedRole::Log).map(|(_, stamp)| stamp.size).sum();
+        let log_bytes: u64 = self.writes.select(&stamps, ALWAYS_OPEN).map(|(_, stamp)| stamp.size).sum();
         self.logs_due = Instant::now() + LOG_INTERVAL + Duration::from_secs(log_bytes >> 20);
         self.handled = stamps;
+        self.had_new_state = false;
     }
 
     /// Whether this is not rank 0. Such an instance resumes from the checkpoint of rank 0, so its outputs are stored even if
@@ -158,369 +147,231 @@ impl CheckpointSaver {
         rank(&self.attempt.assignment) > 0
     }
 
-    fn has_changes(&self, stamps: &FileStamps) -> bool {
-        let differs = |role| !with_role(stamps, role).eq(with_role(&self.handled, role));
-        let have_logs_grown =
-            || differs(SavedRole::Log) || self.is_secondary_rank() && differs(SavedRole::Output);
-        differs(SavedRole::State) || Instant::now() >= self.logs_due && have_logs_grown()
-    }
-
-    /// Begins a check of a running command: takes a snapshot if files have changed. Returns whether it took one.
-    pub(super) fn begin(&mut self, command: Option<u32>) -> Result<bool, CheckpointError> {
-        self.pending = None;
+    /// Checks the directory of a running command, and makes a save of it if one is due.
+    pub(super) fn save_running(&mut self, command: Option<u32>) -> Result<Option<NewSave>, CheckpointError> {
         let started = Instant::now();
-        if started < self.scan_due {
-            return Ok(false);
+        let marker = self.read_marker()?;
+        if started < self.scan_due && marker.is_none() {
+            return Ok(None);
         }
-        let acting = self.folder.act_as_owner()?;
-        let with_outputs = self.is_secondary_rank() && started >= self.logs_due;
-        let outputs = if with_outputs { &self.attempt.outputs[..] } else { &[] };
-        let mut left_out = Vec::new();
-        let stamps = scan(&self.folder, outputs, &self.ledger, &mut left_out)?;
-        if self.ledger.working_copy.is_some() {
+        let listing = self.list()?;
+        if self.ledger.working_copy.is_some() || self.ledger.shared_directory.is_some() {
             self.scan_due = started + started.elapsed() * SCAN_PAUSE;
         }
-        self.timer.observe(&self.folder, &stamps, &self.ledger.stamps);
-        let take = || Snapshot::take(&self.folder, &self.attempt.outputs, &self.ledger);
-        let snapshot = self.has_changes(&stamps).then(take).transpose()?;
-        drop(acting);
-        if let Some(text) = left_out.pop() {
-            self.warn_once("left out", Note::incomplete(format!("a later attempt would miss files; {text}")));
+        self.observe(&listing, DRAFT_LIFETIME);
+        let is_declared = self.check_declaration(&listing);
+        if !is_declared && (self.count_declarations().is_some() || !self.is_due(&listing.stamps)?) {
+            return self.remove_marker(marker).map(|()| None);
         }
-        if let Some(snapshot) = snapshot {
-            self.pending = Some((snapshot, command.map(open_files).transpose()?.unwrap_or_default()));
-        }
-        Ok(self.pending.is_some())
-    }
-
-    /// Completes the check after a pause: makes a save of the files that have not changed since the snapshot.
-    pub(super) fn complete(&mut self) -> Result<Option<NewSave>, CheckpointError> {
-        let Some((mut snapshot, open)) = self.pending.take() else { return Ok(None) };
-        let device = fs::metadata(self.folder.root())?.dev();
-        self.find_unfinished(&snapshot, &|saver, path, stamp| {
-            // Programs keep `*.txt` files open as logs, so being open does not make them unfinished.
-            let is_open = open.contains(&(device, stamp.inode))
-                && Path::new(path).extension().is_none_or(|end| end != "txt");
-            if is_open || saver.is_new(path, stamp) && is_whole(&snapshot.link(path), path) == Some(false) {
-                return Some(FileDoubt::Partial);
+        let Some((listing, snapshot, overdue)) = self.take_instant(command, is_declared)? else {
+            return Ok(None);
+        };
+        let is_still_declared = self.check_declaration(&listing);
+        self.remove_marker(marker)?;
+        let status = match overdue {
+            _ if is_still_declared => self.declare(),
+            // Nobody has looked for a save in progress.
+            _ if is_declared => return Ok(None),
+            Some(path) => {
+                let text = format!(
+                    "`{path}` in the checkpoint directory has been open or incomplete for a long time, so it is stored as it is"
+                );
+                self.warn_once("overdue", Note::detail(text));
+                SaveStatus::Overdue
             }
-            snapshot.has_changed(path).then_some(FileDoubt::Changing)
-        })?;
-        self.keep_rewritten_logs(&mut snapshot, &|snapshot, path| snapshot.has_changed(path));
-        let slow = self
-            .unfinished
-            .iter()
-            .find(|(path, file)| file.since.elapsed() > WARN_AFTER && is_part_of_save(path));
-        if let Some(path) = slow.map(|(path, _)| path.clone()) {
-            let what = match step_directory(&path) {
-                Some(step) => format!("`{step}` is not stored"),
-                None if self.ledger.stamps.contains_key(&path) => {
-                    "it is not stored, and delays the other files".to_owned()
-                }
-                None => "it is not stored".to_owned(),
-            };
-            let text = format!(
-                "`{path}` in the checkpoint directory is still being written, so {what}; if it is a log, name it `*.log`"
-            );
-            self.warn_once(&path.replace(|c: char| c.is_ascii_digit(), ""), Note::detail(text));
-        }
-        if self.withhold(&mut snapshot.stamps) && self.has_changes(&snapshot.stamps) {
-            self.make_save(snapshot, None)
-        } else {
-            Ok(None)
-        }
+            None => SaveStatus::Unknown,
+        };
+        self.make_save(snapshot, status, None)
     }
 
-    /// Makes the save of a command that has ended.
+    /// Makes the save of a command that has ended, which is simply all that it has left.
     pub(super) fn save_final(&mut self, ending: &AttemptEnding) -> Result<Option<NewSave>, CheckpointError> {
-        self.pending = None;
+        let has_succeeded = ending.end == End::Succeeded;
         // The working directory is now among the results. Only a gang may still start again.
-        if ending.end == End::Succeeded && self.attempt.assignment.gang.is_none() {
+        if has_succeeded && self.attempt.assignment.gang.is_none() {
             self.ledger.working_copy = None;
         }
-        let acting = self.folder.act_as_owner()?;
-        let mut snapshot = Snapshot::take(&self.folder, &self.attempt.outputs, &self.ledger)?;
-        drop(acting);
-        self.find_unfinished(&snapshot, &|saver, path, stamp| saver.doubt_after(ending, path, stamp))?;
-        if let Some(path) = self.unfinished.keys().next() {
-            let text = format!(
-                "`{path}` was still being written when the command ended, so the checkpoint has what was stored before in its place"
-            );
-            self.warn_once("cut", Note::detail(text));
-        }
-        if !ending.returned {
-            let late = ending.ended.0.cast_signed().saturating_mul(1000) - DOUBTFUL_NANOS;
-            self.keep_rewritten_logs(&mut snapshot, &|snapshot, path| snapshot.stamps[path].modified >= late);
-        }
-        let is_usable = self.withhold(&mut snapshot.stamps);
-        let has = |role| with_role(&snapshot.stamps, role).next().is_some();
-        let is_used = has(SavedRole::State)
-            || has(SavedRole::Log)
-            || has(SavedRole::Output) && self.is_secondary_rank()
+        // A write to a mapped file may leave its time unchanged.
+        let writes = &self.writes;
+        self.ledger.stamps.retain(|path, _| writes.role(path) != SavedRole::Database);
+        self.read_marker()?;
+        let (listing, snapshot, cut) = self.take_final(ending)?;
+        self.observe(&listing, Duration::ZERO);
+        let is_declared = self.check_declaration(&listing);
+        let undeclared = self.count_declarations().and_then(|_| {
+            let mut work = self.writes.select(&listing.stamps, WORK);
+            work.find(|(path, stamp)| self.handled.get(*path) != Some(stamp)).map(|(path, _)| path.clone())
+        });
+        let status = match undeclared.or(cut) {
+            _ if has_succeeded => SaveStatus::Settled,
+            _ if is_declared => self.declare(),
+            Some(path) => SaveStatus::Unfinished(path),
+            None if matches!(ending.end, End::Exited { .. } | End::GivenBack { .. }) => SaveStatus::Settled,
+            None => SaveStatus::Unknown,
+        };
+        let has = |roles| self.writes.select(&snapshot.stamps, roles).next().is_some();
+        let is_used = has(STATE)
+            || has(ALWAYS_OPEN)
+            || has(&[SavedRole::Output]) && self.is_secondary_rank()
             || self.ledger.record.all().next().is_some();
-        let is_changed = ending.end == End::Succeeded || snapshot.stamps != self.ledger.stamps;
-        if is_usable && is_used && is_changed {
-            self.make_save(snapshot, Some(&ending.end))
+        if is_used && (has_succeeded || is_declared || snapshot.stamps != self.ledger.stamps) {
+            self.make_save(snapshot, status, Some(&ending.end))
         } else {
             Ok(None)
         }
     }
 
-    /// Keeps the stored version of each log that has shrunk, while the new version `is_unfinished`. Such a log is being
-    /// rewritten, and may be a table from which the program resumes.
-    fn keep_rewritten_logs(&self, snapshot: &mut Snapshot, is_unfinished: &dyn Fn(&Snapshot, &str) -> bool) {
-        for (path, stored) in with_role(&self.ledger.stamps, SavedRole::Log) {
-            let has_shrunk = |now: &FileStamp| now.inode == stored.inode && now.size < stored.size;
-            if snapshot.stamps.get(path).is_some_and(has_shrunk) && is_unfinished(snapshot, path) {
-                snapshot.stamps.insert(path.clone(), stored.clone());
-            }
-        }
-    }
-
-    fn is_new(&self, path: &str, stamp: &FileStamp) -> bool {
-        self.ledger.stamps.get(path) != Some(stamp)
-    }
-
-    /// Guesses whether a command ended in the middle of writing this file. All of its files are closed by now, complete or
-    /// not.
-    fn doubt_after(&self, ending: &AttemptEnding, path: &str, stamp: &FileStamp) -> Option<FileDoubt> {
-        let place = resolve_entry_path(&self.folder, path);
-        if ending.end == End::Succeeded || !self.is_new(path, stamp) {
-            return None;
-        }
-        if let Some(is_whole) = is_whole(&place, path) {
-            return (!is_whole).then_some(FileDoubt::Partial);
-        }
-        // A shared disk would have the file as far as it was written.
-        if !is_part_of_save(path) {
-            return None;
-        }
-        // A program that has made or renamed something afterwards was done with this file.
-        let mut above = place
-            .ancestors()
-            .skip(1)
-            .take(path.split('/').count())
-            .filter_map(|above| FileStamp::of(above).ok());
-        let open = self
-            .unfinished
-            .get(path)
-            .filter(|file| file.doubt == FileDoubt::Partial && file.stamp.inode == stamp.inode);
-        if let Some(open) = open {
-            let is_done =
-                above.any(|above| above.modified > stamp.modified) || ending.returned && open.stamp != *stamp;
-            return (!is_done).then_some(FileDoubt::Partial);
-        }
-        let is_late = stamp.modified >= ending.ended.0.cast_signed().saturating_mul(1000) - DOUBTFUL_NANOS;
-        let is_done =
-            ending.returned || stamp.size > 0 && above.any(|above| above.modified >= stamp.modified);
-        (is_late && !is_done).then_some(FileDoubt::Changing)
-    }
-
-    fn find_unfinished(&mut self, snapshot: &Snapshot, doubt: FindDoubt<'_>) -> io::Result<()> {
+    /// Makes a record that has the next attempt resume from another checkpoint.
+    pub(super) fn save_failure(&mut self) -> Result<Option<NewSave>, CheckpointError> {
         let _acting = self.folder.act_as_owner()?;
-        let mut found = BTreeMap::new();
-        for (path, stamp) in
-            with_role(&snapshot.stamps, SavedRole::State).filter(|(_, stamp)| stamp.is_file())
-        {
-            let marks_step = path.ends_with(INCOMPLETE_MARKER).then_some(FileDoubt::Partial);
-            if let Some(doubt) = marks_step.or_else(|| doubt(self, path, stamp)) {
-                if !self.unfinished.contains_key(path) {
-                    tracing::debug!(?path, ?doubt, "a file of the checkpoint is still being written");
-                }
-                let since = self.unfinished.get(path).map_or_else(Instant::now, |file| file.since);
-                found.insert(path.clone(), UnfinishedFile { doubt, stamp: stamp.clone(), since });
-            }
-        }
-        self.unfinished = found;
-        Ok(())
-    }
-
-    /// Puts the stored version, or nothing, in the place of each unfinished file and of the step that it belongs to. Returns
-    /// false if the other files must wait, because they would not fit the stored version.
-    fn withhold(&self, stamps: &mut FileStamps) -> bool {
-        let mut withheld = BTreeSet::new();
-        for (path, file) in &self.unfinished {
-            let timeout = if file.doubt == FileDoubt::Partial { WAIT_FOR_PARTIAL } else { WAIT_FOR_CHANGING };
-            let may_belong_to_save = file.since.elapsed() < timeout && is_part_of_save(path);
-            match step_directory(path) {
-                Some(step) if may_belong_to_save || file.doubt == FileDoubt::Partial => {
-                    withheld.insert(Path::new(step))
-                }
-                None if may_belong_to_save && self.ledger.stamps.contains_key(path) => return false,
-                _ => withheld.insert(Path::new(path)),
-            };
-        }
-        let is_withheld = |path: &str| Path::new(path).ancestors().any(|above| withheld.contains(above));
-        stamps.retain(|path, _| !is_withheld(path));
-        let stored = self.ledger.stamps.iter().filter(|(path, _)| is_withheld(path));
-        stamps.extend(stored.map(|(path, stamp)| (path.clone(), stamp.clone())));
-        true
+        let mut new = NewSave::new(Snapshot::new(self.folder.linked())?, self.ledger.clone());
+        new.ledger.record.has_failed_to_resume = true;
+        new.ledger.seal(&self.attempt.assignment, &mut new.contents)?;
+        Ok(Some(new))
     }
 
     /// Builds the save for a snapshot; `None` if it would lose stored state. `end` is how the command ended, if it has.
     fn make_save(
         &mut self,
         snapshot: Snapshot,
+        status: SaveStatus,
         end: Option<&End>,
     ) -> Result<Option<NewSave>, CheckpointError> {
-        let acting = self.folder.act_as_owner()?;
-        let ledger = CheckpointLedger { stamps: snapshot.stamps.clone(), ..self.ledger.clone() };
-        let mut new = NewSave {
-            snapshot,
-            ledger,
-            contents: UploadContents::default(),
-            objects: None,
-            linked: Vec::new(),
-        };
-        if new.ledger.datastore.is_none() {
-            let known = if end.is_some() { self.final_digests.clone() } else { FinalDigests::default() };
-            new.contents.send_early(EarlySender::new(&self.remote, None, known));
-        }
-        let save = self.read_entries(&mut new, end.is_none())?;
-        drop(acting);
-        let is_final = end == Some(&End::Succeeded);
         // A script that requeues itself means what it has deleted, such as a lock file.
-        let is_requeued = matches!(end, Some(End::GivenBack { .. }));
-        if !is_final && !is_requeued && self.ledger.record.would_lose_state(&save) {
+        let is_meant = matches!(end, Some(End::Succeeded | End::GivenBack { .. }))
+            || matches!(status, SaveStatus::Declared(_));
+        let (mut new, save) = self.read_snapshot(snapshot, status, end.is_some())?;
+        if !is_meant && self.ledger.record.would_lose_state(&save) {
             tracing::debug!("not storing the checkpoint: it lacks state that the stored one has");
-            self.mark_handled(new.ledger.stamps);
+            self.mark_handled(new.snapshot.stamps);
             return Ok(None);
         }
-        let (tree, _) = save.directory_tree()?;
-        if let Some((path, _)) = with_role(&new.ledger.stamps, SavedRole::State)
-            .find(|(path, _)| !path.starts_with(WORKING_COPY) && tree.get(path).is_none())
-        {
-            let rule =
-                "a checkpoint has only files, directories and links within itself, with names in UTF-8";
-            self.warn_once(
-                "unsupported",
-                Note::incomplete(format!("`checkpoint/{path}` was not kept: {rule}")),
-            );
-        }
-        let assignment = &self.attempt.assignment;
+        self.warn_of_unsupported(&new.snapshot.stamps, &save)?;
+        new.ledger.stamps = new.snapshot.stamps.clone();
+        new.ledger.describe_attempt(&self.attempt.assignment);
         let record = &mut new.ledger.record;
-        record.attempt = assignment.attempt;
-        record.instances = if assignment.gang.is_some() { assignment.count } else { 1 };
-        record.is_final = is_final;
+        record.is_final = end == Some(&End::Succeeded);
+        record.startup_millis = self.startup_millis.get().copied().or(record.startup_millis);
         record.add(save);
-        let (tree, blobs) = record.encode(rank(assignment))?;
-        for bytes in blobs.into_iter().chain([tree.encode()]) {
-            new.contents.add(Digest::of(&bytes), bytes.len() as u64, ContentSource::Memory(bytes.into()));
-        }
-        new.ledger.content = Some(tree.digest().into());
+        new.ledger.seal(&self.attempt.assignment, &mut new.contents)?;
         Ok(Some(new))
     }
 
-    /// Reads the files that have changed, and adds the contents that this instance has not stored yet.
-    fn read_entries(&self, new: &mut NewSave, is_running: bool) -> io::Result<CheckpointSave> {
-        let record = &self.ledger.record;
-        let writer = rank(&self.attempt.assignment);
-        let newest: BTreeMap<&String, &SavedEntry> =
-            record.all().take(1).flat_map(|save| &save.entries).map(|entry| (&entry.path, entry)).collect();
-        let own = record.entries().filter(|entry| entry.writer == writer);
-        let mut stored: BTreeMap<Digest, Option<String>> =
-            own.filter_map(|entry| Some((entry.content()?.0, entry.object.clone()))).collect();
-        let is_unread = |(path, stamp): &(&String, &FileStamp)| {
-            stamp.is_file() && (self.is_new(path, stamp) || !newest.contains_key(path))
-        };
-        let unread: Vec<_> = new.snapshot.stamps.iter().filter(is_unread).collect();
-        let bytes = unread.iter().map(|(_, stamp)| stamp.size).sum();
-        let mut read =
-            map_files(&unread, bytes, &|(path, stamp)| new.read(path, stamp.size, is_running))?.into_iter();
-        let mut entries = Vec::new();
-        for (path, stamp) in new.snapshot.stamps.clone() {
-            let before = newest.get(&path).copied();
-            if let Some(before) = before.filter(|_| !self.is_new(&path, &stamp)) {
-                entries.push(before.clone());
-                continue;
-            }
-            let (kind, object) = match &stamp.kind {
-                StampKind::Unsupported => continue,
-                StampKind::Directory => (TreeKind::Dir, None),
-                StampKind::Link { target } => (
-                    TreeKind::Symlink {
-                        target: self.relative(&path, target).unwrap_or_else(|| target.clone()),
-                    },
-                    None,
-                ),
-                StampKind::File { executable } => {
-                    let (source, digest, size) =
-                        read.next().expect("the same files were read in the same order");
-                    if source == new.snapshot.link(&path) {
-                        new.linked.push(path.clone());
-                    }
-                    let object = stored.remove(&digest).map_or_else(|| new.add(source, digest, size), Ok)?;
-                    stored.insert(digest, object.clone());
-                    (TreeKind::File { digest, size, executable: *executable }, object)
-                }
-            };
-            let is_copy = |before: &&SavedEntry| {
-                before.writer == OTHER_RUN && before.kind == kind && before.modified == stamp.modified
-            };
-            if let Some(before) = before.filter(is_copy) {
-                entries.push(SavedEntry { object, ..before.clone() });
-                continue;
-            }
-            let modified = stamp.modified;
-            let replaced = before.map(|before| before.modified);
-            entries.push(SavedEntry { path, kind, modified, replaced, writer, is_inherited: false, object });
+    fn list(&self) -> io::Result<DirectoryListing> {
+        let _acting = self.folder.act_as_owner()?;
+        DirectoryListing::read(&self.folder, &self.ledger)
+    }
+
+    /// Times the program's writes, and names what is left out. Hidden entries are named once they are `min_age` old.
+    fn observe(&mut self, listing: &DirectoryListing, min_age: Duration) {
+        let work = self.writes.select(&listing.stamps, WORK);
+        self.timer.observe(work, &self.ledger.stamps, &|path| self.ledger.resolve(&self.folder, path));
+        if let Some(text) = listing.notes.last().filter(|_| !min_age.is_zero()) {
+            self.warn_once("left out", Note::incomplete(format!("a later attempt would miss files; {text}")));
         }
-        Ok(CheckpointSave { entries })
-    }
-
-    /// The relative form of a link that leads into its own directory by an absolute path.
-    fn relative(&self, path: &str, target: &str) -> Option<String> {
-        let (mut roots, link) = match path.splitn(3, '/').collect::<Vec<_>>()[..] {
-            [OUTPUTS, name, link] => (vec![self.folder.output(name)], link),
-            _ if let Some(link) = path.strip_prefix(WORKING_COPY) => (vec![self.folder.work()], link),
-            _ => ([vec![self.folder.checkpoint()], self.aliases.clone()].concat(), path),
-        };
-        roots.extend(roots[0].canonicalize());
-        let inside = roots.iter().find_map(|root| Path::new(target).strip_prefix(root).ok())?;
-        relative_path(inside, Path::new(link))?.into_os_string().into_string().ok()
-    }
-}
-
-type FindDoubt<'a> = &'a dyn Fn(&CheckpointSaver, &str, &FileStamp) -> Option<FileDoubt>;
-
-impl NewSave {
-    /// Returns from where a file is sent, its digest and its size. Logs and outputs may grow meanwhile, so they are copied.
-    fn read(&self, path: &str, size: u64, is_running: bool) -> io::Result<(PathBuf, Digest, u64)> {
-        let open = |place: &Path| {
-            open_log(place).map_err(|error| io::Error::new(error.kind(), format!("`{path}`: {error}")))
-        };
-        let mut source = self.snapshot.link(path);
-        if is_running && SavedRole::of(path) != SavedRole::State {
-            let copy = source.with_extension("copy");
-            io::copy(&mut open(&source)?.take(size), &mut File::create_new(&copy)?)?;
-            source = copy;
+        let is_old = |modified: i64| measure_age(modified).unwrap_or_default() >= min_age;
+        let hidden = listing
+            .hidden
+            .iter()
+            .filter(|(name, modified)| !self.named_hidden.contains(name) && is_old(*modified));
+        let mut names: Vec<String> = hidden.map(|(name, _)| name.clone()).collect();
+        if names.is_empty() || self.named_hidden.len() >= MAX_HIDDEN_NAMES {
+            return;
         }
-        let (digest, size) = self.contents.hash(open(&source)?, size)?;
-        Ok((source, digest, size))
-    }
-
-    /// Adds a content to what is sent. Returns its path in the datastore, if it goes there.
-    fn add(&mut self, source: PathBuf, digest: Digest, size: u64) -> io::Result<Option<String>> {
-        let Some(datastore) = &self.ledger.datastore else {
-            self.contents.add(
-                digest,
-                size,
-                ContentSource::File(source, vec![FilePart::Bytes { from: 0, len: size }]),
-            );
-            return Ok(None);
+        names.sort();
+        let why = if self.ledger.keeps_hidden {
+            "Tidegate uses these names itself, so choose others"
+        } else {
+            "top-level names that start with a dot need `tidegate: {checkpoint_hidden: true}` in the job"
         };
-        let objects = self.snapshot.directory.0.join("objects");
-        if self.objects.is_none() {
-            make(&objects)?;
-        }
-        let name = datastore.name_of(digest);
-        fs::hard_link(source, self.objects.insert(objects).join(&name))?;
-        Ok(Some(datastore.object(&name)))
+        self.warn_once(
+            &names[0],
+            Note::detail(format!("the checkpoint lacks {}: {why}", some_names(&names))),
+        );
+        self.named_hidden.extend(names);
     }
 
-    /// Fails if a file no longer has the content that was read.
-    pub(super) fn check(&self) -> Result<(), CheckpointError> {
-        let changed = self.linked.iter().find(|path| self.snapshot.has_changed(path));
-        changed.map_or(Ok(()), |path| Err(CheckpointError::Overwritten(path.clone())))
+    /// Whether a snapshot is worth taking now.
+    fn is_due(&mut self, stamps: &FileStamps) -> io::Result<bool> {
+        let differs =
+            |stamps, roles| !self.writes.select(stamps, roles).eq(self.writes.select(&self.handled, roles));
+        let has_new_state = differs(stamps, STATE);
+        let is_due = if has_new_state {
+            let mut state = self
+                .writes
+                .select(stamps, STATE)
+                .filter(|(path, stamp)| self.handled.get(*path) != Some(stamp));
+            let is_quiet =
+                state.all(|(_, stamp)| measure_age(stamp.modified).is_some_and(|age| age >= QUIET));
+            // Instances that are never quiet take their snapshots in the same second, so that they see the same save.
+            let second = SystemTime::now().duration_since(UNIX_EPOCH).unwrap_or_default().as_secs();
+            is_quiet || self.had_new_state && second.is_multiple_of(2)
+        } else if Instant::now() < self.logs_due {
+            false
+        } else {
+            differs(stamps, ALWAYS_OPEN) || self.is_secondary_rank() && self.have_outputs_changed()?
+        };
+        self.had_new_state = has_new_state;
+        Ok(is_due)
+    }
+
+    fn have_outputs_changed(&self) -> io::Result<bool> {
+        let _acting = self.folder.act_as_owner()?;
+        let outputs = list_outputs(&self.folder, &self.attempt.outputs)?;
+        let roles = &[SavedRole::Output];
+        Ok(!self.writes.select(&outputs, roles).eq(self.writes.select(&self.handled, roles)))
+    }
+
+    /// Returns the time of the marker by which the program declares its save complete, if there is one.
+    fn read_marker(&mut self) -> io::Result<Option<i64>> {
+        let marker = match FileStamp::of(&self.folder.checkpoint_marker()) {
+            Err(error) if error.kind() == io::ErrorKind::NotFound => None,
+            stamp => Some(stamp?.modified),
+        };
+        self.declared_at = marker.or(self.declared_at);
+        Ok(marker)
+    }
+
+    /// Tells a program that waits for its marker to go on. A marker that it has renewed meanwhile stays.
+    fn remove_marker(&self, seen: Option<i64>) -> Result<(), CheckpointError> {
+        let marker = self.folder.checkpoint_marker();
+        if seen.is_some() && FileStamp::of(&marker).ok().map(|stamp| stamp.modified) == seen {
+            ignore_absent(fs::remove_file(marker))?;
+        }
+        Ok(())
+    }
+
+    /// Whether the listing shows the directory as the program has declared it. Forgets a declaration that it has outlived.
+    fn check_declaration(&mut self, listing: &DirectoryListing) -> bool {
+        let Some(declared_at) = self.declared_at else { return false };
+        // The times of directories show deletions, unless the journal of a database keeps changing them.
+        let has_database = self.writes.select(&listing.stamps, &[SavedRole::Database]).next().is_some();
+        let directories = listing.stamps.values().filter(|stamp| stamp.kind == StampKind::Directory);
+        let directories =
+            directories.map(|stamp| stamp.modified).chain([listing.modified]).filter(|_| !has_database);
+        let files = self.writes.select(&listing.stamps, STATE).map(|(_, stamp)| stamp.modified);
+        // A time in the future was set by the program, and says nothing about the order of its writes.
+        if files.chain(directories).all(|modified| modified <= declared_at || measure_age(modified).is_none())
+        {
+            return true;
+        }
+        self.declared_at = None;
+        self.has_missed_declaration = true;
+        let text = "the checkpoint directory changed before a declared save was taken; wait until the marker file is gone, \
+                    as `tidegate checkpoint` does";
+        self.warn_once("missed", Note::detail(text));
+        false
+    }
+
+    /// The number of saves that the program has declared, if its latest is one of them. Only declared saves are used then.
+    fn count_declarations(&self) -> Option<u32> {
+        match self.ledger.record.all().next()?.status {
+            SaveStatus::Declared(count) if !self.has_missed_declaration => Some(count),
+            _ => None,
+        }
+    }
+
+    fn declare(&self) -> SaveStatus {
+        SaveStatus::Declared(self.count_declarations().unwrap_or(0).saturating_add(1))
     }
 }

@@ -1,132 +1,24 @@
-//! The files of a checkpoint at one moment, while its command goes on: hard links to them, in a directory of ours.
-//!
-//! A file that the command replaces or deletes later is still whole here. One that it writes to changes its stamp.
+//! Holds versions of files in a directory of ours, so that they can be stored while their command goes on.
 
 use std::{
     collections::BTreeMap,
-    fs, io,
-    os::unix::fs::MetadataExt,
+    fs::{self, File},
+    io::{self, Read},
     path::{Path, PathBuf},
+    time::Instant,
 };
 
-use serde::{Deserialize, Serialize};
-use tidegate_os::closed_folders::remove_folder;
-use tidegate_store::{
-    Digest,
-    checkpoint::{OUTPUTS, SavedRole, WORKING_COPY},
+use tidegate_os::{closed_folders::remove_folder, large_files::clone_file};
+use tidegate_store::Digest;
+
+use super::listing::{FileStamp, FileStamps};
+use crate::{
+    folder::{DiskSpace, ignore_absent, make},
+    link::open_log,
 };
 
-use super::ledger::CheckpointLedger;
-use crate::folder::{AttemptFolder, ignore_absent, make};
-
-/// How often to start again when the directory changes while its files are linked.
-const TAKE_TRIES: usize = 10;
-
-/// The stamp of each entry, by its path in a save.
-pub(super) type FileStamps = BTreeMap<String, FileStamp>;
-
-/// Tells one version of an entry from another.
-#[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
-pub(super) struct FileStamp {
-    pub(super) kind: StampKind,
-    pub(super) inode: u64,
-    pub(super) size: u64,
-    /// Nanoseconds since 1970.
-    pub(super) modified: i64,
-}
-
-#[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
-pub(super) enum StampKind {
-    Directory,
-    File {
-        executable: bool,
-    },
-    Link {
-        target: String,
-    },
-    /// A socket, a pipe or a device, or its name is not UTF-8.
-    Unsupported,
-}
-
-impl FileStamp {
-    pub(super) fn of(place: &Path) -> io::Result<Self> {
-        let found = fs::symlink_metadata(place)?;
-        let kind = match found.file_type() {
-            _ if place.file_name().is_some_and(|name| name.to_str().is_none()) => StampKind::Unsupported,
-            kind if kind.is_dir() => StampKind::Directory,
-            kind if kind.is_file() => StampKind::File { executable: found.mode() & 0o100 != 0 },
-            kind if kind.is_symlink() => {
-                StampKind::Link { target: fs::read_link(place)?.to_string_lossy().into_owned() }
-            }
-            _ => StampKind::Unsupported,
-        };
-        let modified = found.mtime().saturating_mul(1_000_000_000).saturating_add(found.mtime_nsec());
-        Ok(Self { kind, inode: found.ino(), size: found.size(), modified })
-    }
-
-    pub(super) fn is_file(&self) -> bool {
-        matches!(self.kind, StampKind::File { .. })
-    }
-}
-
-/// The entries with this role, without directories.
-pub(super) fn with_role(stamps: &FileStamps, role: SavedRole) -> impl Iterator<Item = (&String, &FileStamp)> {
-    stamps
-        .iter()
-        .filter(move |(path, stamp)| stamp.kind != StampKind::Directory && SavedRole::of(path) == role)
-}
-
-/// Where an entry of a save is in the attempt's folder.
-pub(super) fn resolve_entry_path(folder: &AttemptFolder, path: &str) -> PathBuf {
-    if let Some(rest) = path.strip_prefix(WORKING_COPY) {
-        return folder.work().join(rest);
-    }
-    match path.split_once('/') {
-        Some((OUTPUTS, rest)) => folder.output(rest),
-        _ => folder.checkpoint().join(path),
-    }
-}
-
-/// Lists the ledger's working copy, the checkpoint directory and these outputs. The outputs come last, so that they contain at
-/// least the work that the checkpoint counts as done. Notes name the files that are left out.
-pub(super) fn scan(
-    folder: &AttemptFolder,
-    outputs: &[String],
-    ledger: &CheckpointLedger,
-    notes: &mut Vec<String>,
-) -> io::Result<FileStamps> {
-    let mut stamps = match &ledger.working_copy {
-        Some(copy) => copy.scan(&folder.work(), notes)?,
-        None => FileStamps::new(),
-    };
-    ignore_absent(add_entries(&folder.checkpoint(), "", &mut stamps))?;
-    for name in outputs {
-        let place = folder.output(name);
-        if fs::symlink_metadata(&place).is_ok_and(|found| found.is_dir()) {
-            ignore_absent(add_entries(&place, &format!("{OUTPUTS}/{name}/"), &mut stamps))?;
-        }
-    }
-    Ok(stamps)
-}
-
-pub(super) fn add_entries(directory: &Path, above: &str, stamps: &mut FileStamps) -> io::Result<()> {
-    for entry in fs::read_dir(directory)? {
-        let entry = entry?;
-        let path = format!("{above}{}", entry.file_name().to_string_lossy());
-        // Top-level names with a dot are drafts. `torch.distributed.checkpoint` cannot load its files without `.metadata`.
-        if above.is_empty() && path.starts_with('.') && path != ".metadata" {
-            continue;
-        }
-        ignore_absent(FileStamp::of(&entry.path()).and_then(|stamp| {
-            if stamp.kind == StampKind::Directory {
-                add_entries(&entry.path(), &format!("{path}/"), stamps)?;
-            }
-            stamps.insert(path, stamp);
-            Ok(())
-        }))?;
-    }
-    Ok(())
-}
+/// A copy is abandoned after this many bytes if its source has changed or its time is up.
+const CHUNK_BYTES: u64 = 16 << 20;
 
 /// A directory that is deleted on drop.
 #[derive(Debug)]
@@ -147,80 +39,114 @@ impl Drop for ScratchDirectory {
     }
 }
 
+/// How a snapshot holds a version of a file.
+#[derive(Debug, Clone, Copy, PartialEq, Eq)]
+pub(super) enum CaptureMethod {
+    /// A clone where the file system has them, and otherwise a copy.
+    Copy,
+    /// A hard link, which survives a rename or a deletion. The snapshot is abandoned if the file is overwritten.
+    Link,
+    /// A hard link to a file that only grows. Its first bytes are copied when it is read.
+    Prefix,
+    /// The file stays in the shared directory, which is in the datastore already.
+    InPlace,
+}
+
+#[derive(Debug)]
+pub(super) struct CapturedFile {
+    pub(super) method: CaptureMethod,
+    pub(super) place: PathBuf,
+    pub(super) stamp: FileStamp,
+}
+
 #[derive(Debug)]
 pub(super) struct Snapshot {
     pub(super) directory: ScratchDirectory,
     pub(super) stamps: FileStamps,
+    /// The files that are not stored yet.
+    pub(super) files: BTreeMap<String, CapturedFile>,
 }
 
 impl Snapshot {
-    /// Links the program's state, and the other files that differ from those that are `stored`.
-    ///
-    /// # Errors
-    ///
-    /// The system's error; `WouldBlock` if the directory changes too fast.
-    pub(super) fn take(
-        folder: &AttemptFolder,
-        outputs: &[String],
-        stored: &CheckpointLedger,
-    ) -> io::Result<Snapshot> {
-        for _ in 0..TAKE_TRIES {
-            let mut snapshot = Snapshot {
-                directory: ScratchDirectory::make(folder.linked())?,
-                stamps: scan(folder, outputs, stored, &mut Vec::new())?,
-            };
-            if snapshot.link_all(folder, &stored.stamps)? {
-                return Ok(snapshot);
+    pub(super) fn new(directory: PathBuf) -> io::Result<Self> {
+        Ok(Self {
+            directory: ScratchDirectory::make(directory)?,
+            stamps: FileStamps::new(),
+            files: BTreeMap::new(),
+        })
+    }
+
+    /// Captures the version of a file that has this stamp, unless an earlier try has. Returns false if that version is gone,
+    /// or the deadline has passed.
+    pub(super) fn capture(
+        &mut self,
+        path: &str,
+        wanted: CapturedFile,
+        deadline: Option<Instant>,
+    ) -> io::Result<bool> {
+        let CapturedFile { method, place: source, stamp } = wanted;
+        if self.files.get(path).is_some_and(|file| file.stamp == stamp && file.method == method) {
+            return Ok(true);
+        }
+        self.files.remove(path);
+        let place = self.directory.0.join(Digest::of(path.as_bytes()).hex());
+        ignore_absent(fs::remove_file(&place))?;
+        let captured = match method {
+            CaptureMethod::Copy => copy(&source, &place, &stamp, deadline),
+            CaptureMethod::Link | CaptureMethod::Prefix => {
+                fs::hard_link(&source, &place).and_then(|()| FileStamp::of(&place)).map(|linked| {
+                    linked == stamp || method == CaptureMethod::Prefix && linked.inode == stamp.inode
+                })
             }
-        }
-        Err(io::Error::new(
-            io::ErrorKind::WouldBlock,
-            "its files are replaced faster than they can be linked",
-        ))
-    }
-
-    /// Returns whether no state was replaced or deleted since it was listed.
-    fn link_all(&mut self, folder: &AttemptFolder, stored: &FileStamps) -> io::Result<bool> {
-        let mut state = Vec::new();
-        let mut others = Vec::new();
-        for (path, stamp) in self.stamps.iter().filter(|(_, stamp)| stamp.is_file()) {
-            match SavedRole::of(path) {
-                SavedRole::State => state.push((path, stamp)),
-                _ if stored.get(path) == Some(stamp) => {}
-                _ => others.push(path.clone()),
+            CaptureMethod::InPlace => Ok(true),
+        };
+        match captured {
+            Ok(true) => {
+                let place = if method == CaptureMethod::InPlace { source } else { place };
+                self.files.insert(path.to_owned(), CapturedFile { method, place, stamp });
+                Ok(true)
             }
-        }
-        // The newest is the most likely to be replaced next.
-        state.sort_unstable_by_key(|(_, stamp)| std::cmp::Reverse(stamp.modified));
-        for (path, stamp) in state {
-            if self.make_link(folder, path)?.is_none_or(|linked| linked.inode != stamp.inode) {
-                return Ok(false);
+            Err(error) if FileStamp::of(&source).is_ok_and(|now| now == stamp) => {
+                Err(io::Error::new(error.kind(), format!("cannot take a snapshot of `{path}`: {error}")))
             }
-        }
-        for path in others {
-            match self.make_link(folder, &path)? {
-                Some(linked) => self.stamps.insert(path, linked),
-                None => self.stamps.remove(&path),
-            };
-        }
-        Ok(true)
-    }
-
-    fn make_link(&self, folder: &AttemptFolder, path: &str) -> io::Result<Option<FileStamp>> {
-        match fs::hard_link(resolve_entry_path(folder, path), self.link(path)) {
-            Ok(()) => FileStamp::of(&self.link(path)).map(Some),
-            Err(error) if error.kind() == io::ErrorKind::NotFound => Ok(None),
-            Err(error) => Err(io::Error::new(error.kind(), format!("cannot link `{path}`: {error}"))),
+            Ok(false) | Err(_) => Ok(false),
         }
     }
 
-    /// Our link to the file with this path.
-    pub(super) fn link(&self, path: &str) -> PathBuf {
-        self.directory.0.join(Digest::of(path.as_bytes()).hex())
+    /// The first file that is held without a copy, and was written to since it was captured.
+    pub(super) fn find_overwritten(&self) -> Option<&str> {
+        let is_overwritten = |file: &CapturedFile| {
+            matches!(file.method, CaptureMethod::Link | CaptureMethod::InPlace)
+                && !FileStamp::of(&file.place).is_ok_and(|now| now == file.stamp)
+        };
+        self.files.iter().find(|(_, file)| is_overwritten(file)).map(|(path, _)| path.as_str())
     }
+}
 
-    /// Whether a file was written to since it was listed.
-    pub(super) fn has_changed(&self, path: &str) -> bool {
-        FileStamp::of(&self.link(path)).ok().as_ref() != self.stamps.get(path)
+fn copy(source: &Path, target: &Path, stamp: &FileStamp, deadline: Option<Instant>) -> io::Result<bool> {
+    let source = open_log(source)?;
+    let mut copy = File::create_new(target)?;
+    let is_current = || source.metadata().map(|found| stamp.matches(&found));
+    if !is_current()? {
+        return Ok(false);
+    }
+    if clone_file(&source, &copy) {
+        return is_current();
+    }
+    // The command needs the disk more than its snapshot does.
+    if stamp.size > CHUNK_BYTES && DiskSpace::of(target)?.is_less_than(stamp.size.saturating_mul(2)) {
+        return Err(io::Error::new(
+            io::ErrorKind::StorageFull,
+            "the node's disk has too little space for a copy",
+        ));
+    }
+    loop {
+        let copied = io::copy(&mut (&source).take(CHUNK_BYTES), &mut copy)?;
+        if !is_current()? || deadline.is_some_and(|deadline| Instant::now() > deadline) {
+            return Ok(false);
+        }
+        if copied < CHUNK_BYTES {
+            return Ok(true);
+        }
     }
 }

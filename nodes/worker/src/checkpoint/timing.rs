@@ -1,13 +1,11 @@
 //! Infers from file timestamps when a program saves a checkpoint, and how long a save takes.
 
-use std::{collections::BTreeMap, fs, time::UNIX_EPOCH};
+use std::{collections::BTreeMap, fs, path::PathBuf, time::UNIX_EPOCH};
 
 use tidegate_scheduler::time::WallMicros;
-use tidegate_store::checkpoint::SavedRole;
 use tidegate_wire::usage::SaveTimes;
 
-use super::snapshot::{FileStamp, FileStamps, resolve_entry_path, with_role};
-use crate::folder::AttemptFolder;
+use super::listing::{FileStamp, FileStamps};
 
 /// Files that are written with a shorter gap belong to one save.
 const GAP_MICROS: u64 = 500_000;
@@ -26,24 +24,29 @@ fn modified(stamp: &FileStamp) -> u64 {
 }
 
 /// The initial times of an attempt that resumes from the `restored` files.
-pub(super) fn at_start(restored: &FileStamps) -> SaveTimes {
-    let files = with_role(restored, SavedRole::State).filter(|(_, stamp)| stamp.is_file());
+pub(super) fn at_start<'a>(restored: impl Iterator<Item = (&'a String, &'a FileStamp)>) -> SaveTimes {
+    let files = restored.filter(|(_, stamp)| stamp.is_file());
     let newest = files.map(|(_, stamp)| modified(stamp)).max();
     SaveTimes { resumed_from: WallMicros(newest.unwrap_or(0)), ..SaveTimes::default() }
 }
 
 impl SaveTimer {
     /// Notes the files that differ from the `stored` ones. Blocks.
-    pub(super) fn observe(&mut self, folder: &AttemptFolder, found: &FileStamps, stored: &FileStamps) {
+    pub(super) fn observe<'a>(
+        &mut self,
+        found: impl Iterator<Item = (&'a String, &'a FileStamp)>,
+        stored: &FileStamps,
+        resolve: &dyn Fn(&str) -> PathBuf,
+    ) {
         let mut known = std::mem::take(&mut self.started_at);
-        for (path, stamp) in with_role(found, SavedRole::State) {
+        for (path, stamp) in found {
             let before = stored.get(path);
             if !stamp.is_file() || before == Some(stamp) {
                 continue;
             }
             // A file that is overwritten keeps its time of birth, so its write is dated from the first change that is seen.
             let born = || {
-                let time = fs::symlink_metadata(resolve_entry_path(folder, path)).ok()?.created().ok()?;
+                let time = fs::symlink_metadata(resolve(path)).ok()?.created().ok()?;
                 let is_new = before.is_none_or(|before| before.inode != stamp.inode);
                 Some(time.duration_since(UNIX_EPOCH).ok().filter(|_| is_new)?.as_micros() as u64)
             };
@@ -77,7 +80,7 @@ impl SaveTimer {
 #[cfg(test)]
 mod tests {
     use super::*;
-    use crate::checkpoint::snapshot::StampKind;
+    use crate::checkpoint::listing::StampKind;
 
     #[test]
     fn files_that_are_written_together_are_one_save() {
@@ -96,6 +99,6 @@ mod tests {
         let mut times = SaveTimes::default();
         timer.count(&saved, &mut times);
         assert_eq!((times.count, times.millis), (2, 16_000));
-        assert_eq!(at_start(&saved).resumed_from, WallMicros(206_000_000));
+        assert_eq!(at_start(saved.iter()).resumed_from, WallMicros(206_000_000));
     }
 }

@@ -18,18 +18,15 @@ use tokio::{
 };
 
 use super::{
-    CheckpointError, SaveActivity, rank,
-    saver::{CheckpointSaver, NewSave},
+    CheckpointError, SaveActivity, new_save::NewSave, rank, recovery::ResumeRecovery, saver::CheckpointSaver,
 };
 use crate::{attempts::Finish, data::UNSENT, prepare::Preparer, threads::spawn_blocking};
 
-/// A file is stored if it has not changed for this long.
-const QUIET: Duration = Duration::from_millis(500);
+/// How often an upload checks that its linked files are unchanged.
+const CHECK_INTERVAL: Duration = Duration::from_secs(1);
 const RETRY_AFTER: Duration = Duration::from_secs(3);
 /// How long the deletion of old files in a datastore waits for the controllers. The next save makes up for it.
 const ACKNOWLEDGE_WITHIN: Duration = Duration::from_secs(10);
-/// A command that fails within this time may have failed to load its checkpoint.
-const EARLY_FAILURE_US: u64 = 600_000_000;
 /// The topic of the note that saves fail.
 const FAILING: &str = "failing";
 
@@ -64,11 +61,16 @@ pub(crate) fn store_while_running(
             let mut turn =
                 SaverTurn { preparer: &preparer, fence, saver: &mut saver, kept, announce: &*announce };
             let started = Instant::now();
-            let looked = match turn.with(move |saver| saver.begin(command)).await {
-                // Discard the snapshot if the command has ended: its exit may have closed a half-written file.
-                Ok(true) if timeout(QUIET, &mut ended).await.is_ok() => return,
-                Ok(true) => turn.store(Box::new(CheckpointSaver::complete)).await,
-                started => started.map(drop),
+            let looked = match turn.with(move |saver| saver.save_running(command)).await {
+                // The command's exit may have closed a half-written file, which the save after its end judges better.
+                Ok(Some(new))
+                    if !new.is_declared() && ended.try_recv() != Err(oneshot::error::TryRecvError::Empty) =>
+                {
+                    let _has_panicked = spawn_blocking(move || drop(new)).await;
+                    return;
+                }
+                Ok(new) => turn.store_new(new).await,
+                Err(error) => Err(error),
             };
             let pause = looked.map_or_else(|error| turn.report_failure(&error, started), |()| Duration::ZERO);
             drop(saver);
@@ -82,16 +84,25 @@ pub(crate) fn store_while_running(
 
 /// Takes the directory back from a command that has ended. Returns whether [`store_last`] must be called. Blocks.
 pub(crate) fn take_back(preparer: &Preparer, finish: &mut Finish) -> bool {
-    let folder = preparer.node.attempt(finish.assignment.fence);
-    if let Err(error) = preparer.checkpoint_paths().release(&finish.assignment, &folder) {
-        finish
-            .notes
-            .push(Note::detail(format!("the node cannot take the checkpoint directory back: {error}")));
+    let fence = finish.assignment.fence;
+    let folder = preparer.node.attempt(fence);
+    match preparer.checkpoint_paths().release(finish, &folder) {
+        Ok(true) => return folder.ledger().exists() && finish.keeps_checkpoint,
+        Ok(false) => {}
+        Err(error) => {
+            let text = format!("the node cannot take the checkpoint directory back: {error}");
+            finish.notes.push(Note::detail(text));
+        }
+    }
+    if !finish.ending.has_started() {
+        return preparer
+            .checkpoints
+            .find(fence)
+            .is_some_and(|attempt| locked(&attempt.prepared_record).is_some());
     }
     let has_outputs = || finish.record.as_ref().is_some_and(|record| !record.outputs.is_empty());
     let has_entries = || fs::read_dir(folder.checkpoint()).is_ok_and(|mut entries| entries.next().is_some());
     finish.keeps_checkpoint
-        && finish.ending.has_started()
         && (has_entries() || folder.ledger().exists() || rank(&finish.assignment) > 0 && has_outputs())
 }
 
@@ -99,10 +110,15 @@ pub(crate) fn take_back(preparer: &Preparer, finish: &mut Finish) -> bool {
 pub(crate) async fn store_last(preparer: &Arc<Preparer>, finish: &mut Finish, announce: &Announce<'_>) {
     let fence = finish.assignment.fence;
     let attempt = preparer.checkpoints.attempt(fence);
+    if !finish.ending.has_started() {
+        let prepared = locked(&attempt.prepared_record).take();
+        return prepared.into_iter().for_each(announce);
+    }
     let mut saver = attempt.saver.lock().await;
     let mut turn = SaverTurn { preparer, fence, saver: &mut saver, kept: attempt.kept.subscribe(), announce };
     let ending = finish.ending.clone();
-    if let Err(error) = turn.store(Box::new(move |saver| saver.save_final(&ending))).await {
+    let stored = turn.store(Box::new(move |saver| saver.save_final(&ending))).await;
+    if let Err(error) = &stored {
         finish.notes.push(Note::detail(format!("the last checkpoint was not stored: {error}")));
         // The checkpoint may be the run's model, so losing it fails the run. A retry resumes from the previous checkpoint.
         if finish.ending.end == End::Succeeded
@@ -113,27 +129,21 @@ pub(crate) async fn store_last(preparer: &Arc<Preparer>, finish: &mut Finish, an
             return;
         }
     }
+    let saver_if_stored = turn.saver.as_deref().filter(|_| stored.is_ok());
+    let mut recovery = saver_if_stored.and_then(|saver| ResumeRecovery::choose(saver, finish));
+    if recovery.is_some_and(|recovery| recovery != ResumeRecovery::Advise)
+        && let Err(error) = turn.store(Box::new(CheckpointSaver::save_failure)).await
+    {
+        finish
+            .notes
+            .push(Note::detail(format!("the run cannot change to another checkpoint by itself: {error}")));
+        recovery = Some(ResumeRecovery::Advise);
+    }
     let Some(saver) = saver.as_ref() else { return };
     finish.notes.extend(saver.notes.values().cloned());
-    let Finish { ending, assignment, notes, .. } = finish;
-    let has_failed_early = matches!(ending.end, End::Exited { .. })
-        && ending.ended.0.saturating_sub(ending.started.0) < EARLY_FAILURE_US;
-    let record = &saver.ledger.record;
-    if has_failed_early
-        && assignment.checkpoint.is_some()
-        && !record.earlier.is_empty()
-        && !record.has_progress()
-    {
-        let (choice, effect) = if record.earlier.len() > 1 {
-            ("previous", "goes back one")
-        } else {
-            ("none", "starts from the beginning")
-        };
-        notes.push(Note::detail(format!(
-            "it resumed from a checkpoint, and failed before it saved another; if that checkpoint is the cause, \
-             `tidegate run retry {} --checkpoint {choice}` {effect}",
-            assignment.run
-        )));
+    if let Some(recovery) = recovery {
+        let note = recovery.apply(&saver.ledger.record, finish);
+        finish.notes.push(note);
     }
 }
 
@@ -156,9 +166,12 @@ impl SaverTurn<'_> {
     fn publish(&self, is_sending: bool) {
         let attempts = locked(&self.preparer.checkpoints.attempts);
         if let (Some(attempt), Some(saver)) = (attempts.get(&self.fence), self.saver.as_ref()) {
-            let times = Some(saver.ledger.times);
-            *locked(&attempt.activity) =
-                SaveActivity { last_write: saver.timer.last_write, is_sending, times };
+            *locked(&attempt.activity) = SaveActivity {
+                last_write: saver.timer.last_write,
+                is_sending,
+                times: Some(saver.ledger.times),
+                startup_millis: saver.ledger.record.startup_millis,
+            };
         }
     }
 
@@ -180,23 +193,29 @@ impl SaverTurn<'_> {
     /// Reports a failed save, and returns the pause before the next try.
     fn report_failure(&mut self, error: &CheckpointError, started: Instant) -> Duration {
         tracing::warn!(%error, "cannot store a checkpoint; trying again");
-        if let Some(saver) = self.saver {
-            saver.warn_once(
-                FAILING,
-                Note::detail(format!(
-                    "the newest checkpoint is not stored, and would be lost with the node: {error}"
-                )),
-            );
+        match (self.saver.as_mut(), error) {
+            // The next snapshot copies the file.
+            (Some(saver), CheckpointError::Overwritten(path)) => {
+                saver.overwritten.insert(path.clone());
+                return Duration::ZERO;
+            }
+            (Some(saver), _) => {
+                let text =
+                    format!("the newest checkpoint is not stored, and would be lost with the node: {error}");
+                saver.warn_once(FAILING, Note::detail(text));
+            }
+            (None, _) => {}
         }
-        if matches!(error, CheckpointError::Overwritten(_)) {
-            Duration::ZERO
-        } else {
-            started.elapsed().clamp(RETRY_AFTER, RETRY_AFTER * 10)
-        }
+        started.elapsed().clamp(RETRY_AFTER, RETRY_AFTER * 10)
     }
 
     async fn store(&mut self, make: MakeSave) -> Result<(), CheckpointError> {
-        let Some(new) = self.with(make).await?.map(Arc::new) else { return Ok(()) };
+        let new = self.with(make).await?;
+        self.store_new(new).await
+    }
+
+    async fn store_new(&mut self, new: Option<NewSave>) -> Result<(), CheckpointError> {
+        let Some(new) = new.map(Arc::new) else { return Ok(()) };
         self.publish(true);
         let sent = self.send(&new).await;
         // Drop the save on another thread even after a failure: deleting the last links to large files takes time.
@@ -238,7 +257,7 @@ impl SaverTurn<'_> {
         // Keep checking during the upload: the controllers refuse an overwritten file, and the upload would retry it in vain.
         let mut sending = std::pin::pin!(self.preparer.remote.put(&new.contents));
         loop {
-            match timeout(QUIET * 2, &mut sending).await {
+            match timeout(CHECK_INTERVAL, &mut sending).await {
                 Ok(Ok(())) => return Ok(()),
                 Ok(Err(error)) => return check(new).await.and(Err(error.into())),
                 Err(_) => check(new).await?,

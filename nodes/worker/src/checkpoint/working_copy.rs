@@ -11,7 +11,7 @@ use tidegate_store::{
     checkpoint::{CheckpointSave, WORKING_COPY},
 };
 
-use super::snapshot::{FileStamp, FileStamps, StampKind, add_entries};
+use super::listing::{FileStamp, FileStamps, StampKind, add_entries};
 use crate::{
     finish::files_beside_outputs,
     folder::{AttemptFolder, KEPT_FOLDERS, ignore_absent},

@@ -5,7 +5,7 @@
 
 use std::{
     fs, io,
-    os::unix::fs::{PermissionsExt, lchown},
+    os::unix::fs::{MetadataExt, PermissionsExt, lchown},
     path::{Path, PathBuf},
 };
 
@@ -61,13 +61,18 @@ impl AttemptFolder {
 pub(crate) fn give(folder: &Path, user: &FileUser) -> io::Result<()> {
     for entry in fs::read_dir(folder)? {
         let entry = entry?;
-        if entry.file_type()?.is_dir() {
-            give(&entry.path(), user)?
-        } else {
-            lchown(entry.path(), Some(user.user), Some(user.group))?
-        }
+        if entry.file_type()?.is_dir() { give(&entry.path(), user)? } else { set_owner(&entry.path(), user)? }
     }
-    lchown(folder, Some(user.user), Some(user.group))
+    set_owner(folder, user)
+}
+
+/// Leaves an entry alone that has this owner already, because even an idle `chown` renews its change time.
+fn set_owner(path: &Path, user: &FileUser) -> io::Result<()> {
+    let found = fs::symlink_metadata(path)?;
+    if (found.uid(), found.gid()) == (user.user, user.group) {
+        return Ok(());
+    }
+    lchown(path, Some(user.user), Some(user.group))
 }
 
 /// The first folder on the way to a file that the user may not pass. `None`: the user can reach the file.

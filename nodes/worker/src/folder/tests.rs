@@ -39,6 +39,8 @@ pub(crate) fn record(fence: u64) -> AttemptRecord {
         knows_code_files: true,
         checkpoint_caveat: None,
         purpose: None,
+        has_lent_directory: false,
+        stall_ignores_output: false,
         assignment: assignment(fence),
         outputs: vec!["model".into()],
         environment: "host".into(),

@@ -29,7 +29,7 @@ use crate::{
     checkpoint::CHECKPOINT_PATH,
     config::Capacity,
     environments::ChosenEnvironment,
-    folder::{AttemptFolder, DiskSpace, make},
+    folder::{AttemptFolder, DiskSpace, SharedInputs, make},
     job::{JobPlan, command_line, ranks_plan, shell_line, variables},
 };
 
@@ -75,9 +75,8 @@ impl Preparer {
         let mut paths = write_inputs(self, job, contents, &folder)?;
         paths.extend(data.paths.iter().cloned());
         make_outputs(job, &folder).map_err(in_folder)?;
-        checkpoint.write(job, assignment, &folder)?;
-        let place =
-            self.checkpoint_paths().claim(assignment, &folder, chosen.image.is_some(), account.as_deref());
+        let has_image = chosen.image.is_some();
+        let place = checkpoint.install(self, job, assignment, &folder, has_image, account.as_deref())?;
         paths.push((CHECKPOINT_PATH.to_owned(), place.path.display().to_string()));
         let layered =
             self.environments.with_layer(chosen, folder.files(), account.as_deref()).map_err(in_folder)?;
@@ -90,8 +89,7 @@ impl Preparer {
         check(&start)?;
         let key = gang_key.as_ref().map(|SecretText(key)| key.clone());
         if let Some(plan) = ranks_plan(usable, job, &start.argv, key, self.config.joined) {
-            let launched = self.prepare_launcher(&folder, &plan, chosen.image.is_some());
-            start.argv = launched.map_err(in_folder)?;
+            start.argv = self.prepare_launcher(&folder, &plan, has_image).map_err(in_folder)?;
         }
         add_preparation(&mut start, sources)?;
         let not_installed = add_own_package(&mut start, chosen, &folder)?;
@@ -112,6 +110,8 @@ impl Preparer {
         ];
         record.add_notes(details.into_iter().flatten().map(Note::detail).chain(checkpoint.notes().to_vec()));
         record.checkpoint_caveat = place.caveat;
+        record.has_lent_directory = place.is_lent;
+        record.stall_ignores_output = job.spec.tidegate.stall_ignores_output == Some(true);
         record.purpose = Some(crate::stalls::resolve_purpose(&job.spec));
         folder.write_record(&record).map_err(in_folder)?;
         tracing::debug!(directory = %folder.root().display(), environment = %chosen.name, "the attempt is prepared");
@@ -242,11 +242,13 @@ fn write_inputs(
     }
     let place = folder.files().join("inputs");
     make(&place).map_err(|error| folder_failure(&place, &error))?;
-    let written = job.inputs.iter().map(|input| {
-        let path = contents.write_input(input, folder, preparer.is_root)?;
-        Ok((input.name.clone(), path))
-    });
-    written.collect()
+    let mut shared = SharedInputs::default();
+    let mut paths = Vec::new();
+    for input in &job.inputs {
+        paths.push((input.name.clone(), contents.write_input(input, folder, preparer.is_root, &mut shared)?));
+    }
+    shared.write(folder).map_err(|error| folder_failure(folder.root(), &error))?;
+    Ok(paths)
 }
 
 fn make_outputs(job: &JobPlan, folder: &AttemptFolder) -> io::Result<()> {

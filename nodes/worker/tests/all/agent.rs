@@ -14,3 +14,5 @@ mod logs;
 mod machines;
 mod node;
 mod runs;
+mod shutdowns;
+mod snapshots;

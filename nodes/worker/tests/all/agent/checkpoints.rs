@@ -1,14 +1,17 @@
 //! Checkpoints are stored while a command runs and when it is stopped, and the next attempt gets them.
 
 use tidegate_scheduler::{
-    ids::Fence,
+    ids::{ContentId, Fence},
     message::{End, FromWorker, Phase, StopCause, ToWorker},
     time::Millis,
 };
-use tidegate_store::Digest;
+use tidegate_store::{Digest, FolderTree};
 use tidegate_wire::node::FromNode;
 
-use crate::agent::node::{AgentNode, assignment, job};
+use crate::agent::{
+    controller::Ended,
+    node::{AgentNode, assignment, job},
+};
 
 #[actix_rt::test]
 async fn the_next_attempt_gets_the_checkpoint() {
@@ -61,7 +64,94 @@ async fn a_table_that_is_rewritten_when_its_command_dies_keeps_its_stored_versio
     std::fs::write(node.attempt(1).join("wd/go"), "").unwrap();
     let last = node.controller.wait_saved(1).await;
     let files = node.controller.files(&Digest::from(last));
-    assert_eq!((files.len(), files[0].1.as_str()), (2, "1,2,3\n"), "{files:?}");
+    assert_eq!(
+        files,
+        [("done.csv".to_owned(), "1,2,3\n".to_owned())],
+        "the earlier snapshot is used as it was"
+    );
+}
+
+/// Stores `old` and then `new` in the file `state` while the command runs, and returns the second checkpoint.
+async fn save_twice(node: &mut AgentNode) -> ContentId {
+    let state = "$TIDEGATE_CHECKPOINT_DIR/state";
+    node.run(
+        1,
+        &format!("echo old > {state}; until [ -e go ]; do sleep 0.05; done; echo new > {state}; sleep 1000"),
+    )
+    .await;
+    node.controller.wait_saved(1).await;
+    std::fs::write(node.attempt(1).join("wd/go"), "").unwrap();
+    node.controller.wait_saved(1).await
+}
+
+async fn resume(node: &mut AgentNode, fence: u64, checkpoint: ContentId, command: &str) -> Ended {
+    let body = job(command, "");
+    let mut resumed = assignment(fence, &body);
+    resumed.attempt = fence as u32;
+    resumed.checkpoint = Some(checkpoint);
+    node.run_assignment(resumed, Some(&body)).await;
+    node.controller.wait_ended(fence).await
+}
+
+#[actix_rt::test]
+async fn a_failure_after_a_resume_goes_back_once_and_keeps_the_newer_checkpoint() {
+    let mut node = AgentNode::new().await;
+    let mut checkpoint = save_twice(&mut node).await;
+    let fail = "cat $TIDEGATE_CHECKPOINT_DIR/state; exit 3";
+    for (fence, state) in [(2, "new\n"), (3, "old\n"), (4, "new\n")] {
+        let ended = resume(&mut node, fence, checkpoint, fail).await;
+        assert_eq!(node.controller.stdout(&ended), state);
+        assert_eq!(matches!(ended.end(), End::GivenBack { .. }), fence == 2, "{ended:?}");
+        if fence < 4 {
+            checkpoint = node.controller.wait_saved(fence).await;
+        }
+    }
+}
+
+#[actix_rt::test]
+async fn a_checkpoint_that_lacks_a_content_falls_back_to_the_one_before() {
+    let mut node = AgentNode::new().await;
+    let checkpoint = save_twice(&mut node).await;
+    // Another controller has the record and the older content, but not the newer one.
+    let mut other = AgentNode::new().await;
+    let tree = node.controller.blob(&checkpoint.into());
+    let contents = FolderTree::decode(&tree).unwrap().contents();
+    let intact = contents.iter().filter(|digest| **digest != Digest::of(b"new\n"));
+    other
+        .controller
+        .blobs
+        .put_many(intact.map(|digest| node.controller.blob(digest)).chain([tree]).collect())
+        .unwrap();
+    let ended = resume(&mut other, 2, checkpoint, "cat $TIDEGATE_CHECKPOINT_DIR/state").await;
+    assert_eq!(other.controller.stdout(&ended), "old\n");
+    assert!(ended.report.notes.iter().any(|note| note.contains("latest checkpoint is damaged")), "{ended:?}");
+}
+
+#[actix_rt::test]
+async fn an_open_log_of_any_name_holds_back_no_save() {
+    let mut node = AgentNode::new().await;
+    node.run(1, "cd $TIDEGATE_CHECKPOINT_DIR; exec 3> trace.0; echo step >&3; echo 1 > .new; mv .new state; sleep 1000").await;
+    let saved = node.controller.wait_saved(1).await;
+    let expected =
+        [("state", "1\n"), ("trace.0", "step\n")].map(|(path, text)| (path.to_owned(), text.to_owned()));
+    assert_eq!(node.controller.files(&Digest::from(saved)), expected);
+    node.controller.send_message(ToWorker::Stop { fence: Fence(1), cause: StopCause::Canceled }).await;
+    let ended = node.controller.wait_ended(1).await;
+    assert!(!ended.report.notes.iter().any(|note| note.contains("trace.0")), "{ended:?}");
+}
+
+#[actix_rt::test]
+async fn hidden_names_are_named_unless_the_job_stores_them() {
+    let mut node = AgentNode::new().await;
+    let command = "cd $TIDEGATE_CHECKPOINT_DIR; echo 1 > .config; echo 2 > state";
+    for (fence, more) in [(1, ""), (2, r#""tidegate":{"checkpoint_hidden":true}"#)] {
+        node.run_job(fence, &job(command, more)).await;
+        let ended = node.controller.wait_ended(fence).await;
+        let saved = node.controller.wait_saved(fence).await;
+        let is_stored = node.controller.files(&Digest::from(saved)).iter().any(|(path, _)| path == ".config");
+        let is_named = ended.report.notes.iter().any(|note| note.contains("`.config`"));
+        assert_eq!((is_stored, is_named), (fence == 2, fence == 1), "{ended:?}");
+    }
 }
 
 #[actix_rt::test]

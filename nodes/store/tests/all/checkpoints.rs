@@ -1,30 +1,46 @@
-//! Tests which saves are kept and chosen. A save is written as words `PATH@TIME`.
+//! Tests which saves are kept and chosen. A save is written as words `PATH@TIME`, after an optional `STATUS:`.
 
 use std::collections::BTreeMap;
 
-use super::*;
-use crate::{Digest, FolderTree, TreeKind};
+use tidegate_store::checkpoint::{
+    CheckpointRecord, CheckpointSave, DamagedCheckpoint, OTHER_RUN, SaveStatus, SavedEntry, SavedRole,
+    resumable,
+};
+use tidegate_store::{Digest, FolderTree, TreeKind};
 
 type Records = BTreeMap<u32, CheckpointRecord>;
 
+/// In place of a save: the attempt fails, and asks for another checkpoint.
+const FAILS: &str = "fails";
+
 fn add(record: &mut CheckpointRecord, writer: u32, text: &str) {
+    let (status, text) = text.split_once(':').unwrap_or(("", text));
+    let status = match status {
+        "" => SaveStatus::Unknown,
+        "declared" => SaveStatus::Declared(1),
+        "overdue" => SaveStatus::Overdue,
+        "settled" => SaveStatus::Settled,
+        path => SaveStatus::Unfinished(path.to_owned()),
+    };
     let entry = |token: &str| {
         let (path, time) = token.split_once('@').unwrap();
         let modified = time.parse().unwrap();
+        let size = if path.ends_with(".json") { 1 } else { 100 };
         match record.entries().find(|known| known.path == path) {
             Some(known) if known.modified == modified => known.clone(),
             known => SavedEntry {
                 path: path.to_owned(),
-                kind: TreeKind::File { digest: Digest::of(token.as_bytes()), size: 1, executable: false },
+                kind: TreeKind::File { digest: Digest::of(token.as_bytes()), size, executable: false },
                 modified,
                 replaced: known.map(|known| known.modified),
                 writer,
                 is_inherited: false,
                 object: None,
+                observed_role: path.ends_with(".db").then_some(SavedRole::Database),
             },
         }
     };
-    let save = CheckpointSave { entries: text.split_whitespace().map(entry).collect() };
+    let save = CheckpointSave { entries: text.split_whitespace().map(entry).collect(), status };
     if !record.would_lose_state(&save) {
         record.add(save);
     }
@@ -34,13 +50,21 @@ fn add(record: &mut CheckpointRecord, writer: u32, text: &str) {
 fn attempt(before: &Records, instances: &[&[&str]]) -> Records {
     let mut after = before.clone();
     for (rank, saves) in (0..).zip(instances).filter(|(_, saves)| !saves.is_empty()) {
+        let resumed = resumable(before, rank);
         let mut record = CheckpointRecord {
             attempt: before.values().map(|record| record.attempt).max().unwrap_or(0) + 1,
             instances: instances.len() as u32,
-            earlier: resumable(before, rank).checkpoints,
+            earlier: resumed.checkpoints,
+            set_aside: resumed.set_aside,
             ..CheckpointRecord::default()
         };
-        saves.iter().for_each(|save| add(&mut record, rank, save));
+        for save in *saves {
+            if *save == FAILS {
+                record.has_failed_to_resume = true;
+            } else {
+                add(&mut record, rank, save);
+            }
+        }
         let (tree, blobs) = record.encode(rank).unwrap();
         after.insert(rank, CheckpointRecord::decode(&tree, Some(&blobs[0]), rank).unwrap());
     }
@@ -68,13 +92,78 @@ fn logs_do_not_displace_the_previous_checkpoint() {
 
 #[test]
 fn half_a_step_is_not_used_even_if_the_program_has_deleted_the_whole_one() {
-    let whole = "step-9/a@10 step-9/b@11";
-    for half in [&["step-9/a@10 step-9/b@11 step-10/a@20"][..], &["step-9/b@11", "", "step-10/a@20"]] {
+    let whole = "step-9/a@10 step-9/trainer_state.json@11";
+    let beside = format!("{whole} step-10/a@20");
+    for half in [&[beside.as_str()][..], &["step-9/trainer_state.json@11", "", "step-10/a@20"]] {
         let records = first(&[&[&["step-9/a@10", whole], half].concat()]);
         assert_eq!(found(&records, 0), [whole]);
-        assert!(resumable(&records, 0).notes[0].contains("`step-10` is incomplete: it lacks `b`"));
+        assert!(resumable(&records, 0).notes[0].contains("`step-10` is incomplete: it lacks `trainer_state"));
     }
     assert!(found(&first(&[&["step-1/__0_0.distcp@1"]]), 0).is_empty());
+}
+
+#[test]
+fn a_step_with_fewer_files_than_the_one_before_is_used() {
+    let newest = "latest@21 step-1/a@10 step-1/eval@11 step-2/a@20";
+    assert_eq!(found(&first(&[&["latest@12 step-1/a@10 step-1/eval@11", newest]]), 0)[0], newest);
+}
+
+#[test]
+fn no_file_is_removed_from_the_only_snapshot() {
+    let only = "step-1/.metadata@11 step-1/a.distcp@10 step-2/a.distcp@20";
+    assert_eq!(found(&first(&[&[only]]), 0), [only]);
+}
+
+#[test]
+fn steps_that_always_look_incomplete_are_used() {
+    let records = first(&[&["config@1", "config@1 step-1/a.distcp@10", "config@1 step-2/a.distcp@20"]]);
+    assert_eq!(found(&records, 0)[0], "config@1 step-2/a.distcp@20");
+}
+
+#[test]
+fn a_declaration_overrides_the_guesses() {
+    let records = first(&[&["config@1", "declared:config@1 step-1/a.distcp@10", "b:b@20 config@1"]]);
+    assert_eq!(found(&records, 0)[0], "config@1 step-1/a.distcp@10");
+}
+
+#[test]
+fn the_last_snapshot_without_a_save_in_progress_is_always_kept() {
+    let records = first(&[&["a@10", "overdue:a@20", "overdue:a@30", "overdue:a@40", "overdue:a@50"]]);
+    assert_eq!(found(&records, 0), ["a@50", "a@10"]);
+}
+
+#[test]
+fn neither_a_database_nor_the_parts_of_a_save_displace_the_previous_checkpoint() {
+    let records = first(&[&["a@10 x.db@11", "a@20 x.db@21", "a@20 x.db@22", "a@20 x.db@23"]]);
+    assert_eq!(found(&records, 0), ["a@20 x.db@23", "a@10 x.db@11"]);
+    let records = first(&[&["1000/a@10", "2000/a@20", "2000/a@20 2000/b@21"]]);
+    assert_eq!(found(&records, 0), ["2000/a@20 2000/b@21", "1000/a@10"]);
+}
+
+#[test]
+fn a_run_goes_back_once_and_returns_if_that_does_not_help() {
+    let can_go_back = |records: &Records| attempt(records, &[&[FAILS]])[&0].can_go_back();
+    let saved = first(&[&["a@10", "a@20"]]);
+    assert!(can_go_back(&saved) && !can_go_back(&first(&[&["a@10", "settled:a@20"]])));
+    let failed = attempt(&saved, &[&["a@20 args.json@30", FAILS]]);
+    assert_eq!(found(&failed, 0), ["a@10"]);
+    let evicted = attempt(&failed, &[&["a@10 args.json@40"]]);
+    let failed_again = attempt(&evicted, &[&[FAILS]]);
+    assert_eq!(found(&failed_again, 0)[0], "a@20");
+    assert!(!can_go_back(&failed) && !can_go_back(&failed_again));
+    let recovered = attempt(&failed, &[&["a@50"]]);
+    assert_eq!(found(&recovered, 0), ["a@50", "a@10"]);
+    assert!(recovered[&0].set_aside.is_none() && can_go_back(&recovered));
+}
+
+#[test]
+fn all_instances_go_back_together_unless_one_has_saved() {
+    let saved = first(&[&["state@10", "state@20"], &["state@11", "state@21"]]);
+    let failed = attempt(&saved, &[&[FAILS], &[]]);
+    assert_eq!([found(&failed, 0), found(&failed, 1)], [["state@10"], ["state@11"]]);
+    let advanced = attempt(&first(&[&["a@10", "a@20"], &[]]), &[&["a@30"], &[FAILS]]);
+    assert_eq!(found(&advanced, 1)[0], "a@30");
+    assert!(!attempt(&advanced, &[&[], &[FAILS]])[&1].can_go_back());
 }
 
 #[test]

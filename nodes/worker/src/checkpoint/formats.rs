@@ -1,15 +1,8 @@
-//! Signs that a file is not whole yet: a process has it open, or its format lacks its end.
+//! What the content of a file says about it: that it lacks its end, or that it is a database or a log.
 
-use std::{
-    collections::BTreeSet,
-    fs, io,
-    os::unix::fs::{FileExt, MetadataExt},
-    path::Path,
-};
+use std::{os::unix::fs::FileExt, path::Path};
 
 use serde_json::Value;
-use tidegate_keeper::terminate::find_process_family;
-use tidegate_store::checkpoint::{WORKING_COPY, step_directory};
 
 use crate::link::open_log;
 
@@ -18,42 +11,29 @@ const JSON_BYTES: u64 = 16 << 20;
 /// The last record of a ZIP file, with the longest comment.
 const ZIP_END_BYTES: u64 = 22 + 0xffff;
 const TENSOR_EXTENSIONS: [&str; 7] = ["pkl", "pickle", "pt", "pth", "ckpt", "safetensors", "npz"];
+const SQLITE_HEADER: &[u8; 16] = b"SQLite format 3\0";
+/// How many of its last bytes show whether a file is text.
+const TEXT_BYTES: u64 = 512;
 
-/// The device and inode of each file that a command's processes have open for writing only. Logs and databases stay open for
-/// the whole run, but do not count, since they are opened for appending or for reading too.
-pub(super) fn open_files(command: u32) -> io::Result<BTreeSet<(u64, u64)>> {
-    let mut open = BTreeSet::new();
-    for process in find_process_family(command.cast_signed(), Vec::new())? {
-        let process = Path::new("/proc").join(process.as_raw_nonzero().to_string());
-        // Processes end, and close files, meanwhile.
-        for entry in fs::read_dir(process.join("fd")).into_iter().flatten().flatten() {
-            let is_write_only = entry.metadata().is_ok_and(|link| link.mode() & 0o600 == 0o200);
-            // Other files may be on a mount that hangs.
-            let may_be_ours = || {
-                fs::read_link(entry.path()).is_ok_and(|file| {
-                    ["checkpoint", "/wd/"].iter().any(|part| file.to_string_lossy().contains(part))
-                })
-            };
-            if is_write_only && may_be_ours() && !appends(&process.join("fdinfo").join(entry.file_name())) {
-                open.extend(fs::metadata(entry.path()).map(|file| (file.dev(), file.ino())));
-            }
-        }
-    }
-    Ok(open)
+pub(super) fn has_tensor_extension(path: &str) -> bool {
+    path.rsplit_once('.').is_some_and(|(_, extension)| TENSOR_EXTENSIONS.contains(&extension))
 }
 
-fn appends(description: &Path) -> bool {
-    let text = fs::read_to_string(description).unwrap_or_default();
-    let flags =
-        text.lines().find_map(|line| i32::from_str_radix(line.strip_prefix("flags:")?.trim(), 8).ok());
-    flags.is_some_and(|flags| flags & libc::O_APPEND != 0)
+pub(super) fn is_sqlite(place: &Path) -> bool {
+    let mut start = [0; SQLITE_HEADER.len()];
+    open_log(place).and_then(|file| file.read_exact_at(&mut start, 0)).is_ok() && start == *SQLITE_HEADER
 }
 
-/// Whether a file is one of those that make up a save together. A working directory also has unrelated files.
-pub(super) fn is_part_of_save(path: &str) -> bool {
-    !path.starts_with(WORKING_COPY)
-        || step_directory(path).is_some()
-        || path.rsplit_once('.').is_some_and(|(_, extension)| TENSOR_EXTENSIONS.contains(&extension))
+/// Whether a file ends with a whole line of text, as a log does.
+pub(super) fn ends_with_line(place: &Path) -> bool {
+    let read_end = || {
+        let file = open_log(place).ok()?;
+        let size = file.metadata().ok()?.len();
+        let mut end = vec![0; size.min(TEXT_BYTES) as usize];
+        file.read_exact_at(&mut end, size.saturating_sub(TEXT_BYTES)).ok().map(|()| end)
+    };
+    // Progress bars and colours need a few control characters, but no text has these.
+    read_end().is_some_and(|end| end.ends_with(b"\n") && end.iter().all(|byte| *byte > 6))
 }
 
 /// Whether the file with this name is whole, if its format tells. `torch.save` and NumPy write ZIP files.
@@ -90,6 +70,8 @@ pub(super) fn is_whole(place: &Path, name: &str) -> Option<bool> {
 
 #[cfg(test)]
 mod tests {
+    use std::fs;
+
     use super::*;
 
     #[test]

@@ -1,0 +1,85 @@
+//! Stops the processes of a command for a moment, so that its files rest.
+//!
+//! Signals work without cgroups and with a keeper of any release. A snapshot is verified whether or not the command is frozen,
+//! so a process that is missed, or continued by someone else, cannot spoil it.
+
+use std::{
+    io::{self, Write},
+    os::unix::process::CommandExt,
+    process::{Command, Stdio},
+    sync::mpsc,
+    thread,
+    time::Instant,
+};
+
+use rustix::{
+    io::Errno,
+    process::{Pid, Signal, kill_process},
+};
+use tidegate_keeper::{procfs, terminate::find_process_family};
+use tidegate_os::search_path::shell_program;
+
+/// Continues the processes on its input once that is closed, which also happens if the agent dies. The last one comes first, so
+/// that a shell with job control never sees a stopped child.
+const GUARD: &str =
+    r#"while read -r pid; do all="$pid $all"; done; for pid in $all; do kill -CONT "$pid"; done"#;
+/// How often to look for processes that were started while others were being stopped.
+const MAX_ROUNDS: usize = 10;
+const MPI_LAUNCHERS: [&str; 4] = ["mpirun", "mpiexec", "orterun", "prterun"];
+
+/// Calls `work` while the processes of a command are stopped. They continue at the deadline, even if `work` hangs.
+pub(super) fn run_frozen<T>(command: u32, deadline: Instant, work: impl FnOnce() -> T) -> io::Result<T> {
+    let (input, mut pipe) = io::pipe()?;
+    let mut guard = Command::new(shell_program())
+        .args(["-c", GUARD])
+        .env_clear()
+        .stdin(input)
+        .stdout(Stdio::null())
+        .stderr(Stdio::null())
+        .process_group(0)
+        .spawn()?;
+    let stopped = stop_family(command, &mut pipe);
+    let result = thread::scope(|scope| {
+        let (_is_working, finished) = mpsc::channel::<()>();
+        thread::Builder::new().spawn_scoped(scope, move || {
+            let _has_timed_out = finished.recv_timeout(deadline.saturating_duration_since(Instant::now()));
+            drop(pipe);
+        })?;
+        stopped.map(|()| work())
+    });
+    guard.wait()?;
+    result
+}
+
+/// Stops parents before their children, and tells the guard of each process before it is stopped.
+fn stop_family(command: u32, guard: &mut impl Write) -> io::Result<()> {
+    let mut seen: Vec<Pid> = Vec::new();
+    for _ in 0..MAX_ROUNDS {
+        let mut found = find_process_family(command.cast_signed(), Vec::new())?;
+        found.retain(|pid| !seen.contains(pid));
+        if found.is_empty() {
+            break;
+        }
+        found.sort_by_cached_key(|pid| {
+            procfs::process(pid.as_raw_nonzero().get()).map(|process| process.started_boot_us)
+        });
+        for pid in found.iter().filter(|pid| !is_spared(**pid)) {
+            guard.write_all(format!("{}\n", pid.as_raw_nonzero()).as_bytes())?;
+            match kill_process(*pid, Signal::STOP) {
+                // It has ended, or runs below `sudo`.
+                Ok(()) | Err(Errno::SRCH | Errno::PERM) => {}
+                Err(error) => return Err(error.into()),
+            }
+        }
+        seen.extend(found);
+    }
+    Ok(())
+}
+
+/// What a person or a debugger has stopped must stay so. Open MPI's launcher would print a line for each SIGCONT.
+fn is_spared(pid: Pid) -> bool {
+    let stat = procfs::read_text(pid.as_raw_nonzero().get(), "stat").unwrap_or_default();
+    let (head, fields) = stat.rsplit_once(") ").unwrap_or_default();
+    fields.starts_with(['T', 't'])
+        || head.split_once(" (").is_some_and(|(_, name)| MPI_LAUNCHERS.contains(&name))
+}

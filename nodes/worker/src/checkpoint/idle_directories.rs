@@ -1,0 +1,76 @@
+//! Lends empty directories to first attempts, so that a short run which never saves costs one rename.
+//!
+//! Such a directory is at the run's stable path from the start, and gets a holder only if its command runs for a while. After a
+//! run that has succeeded without touching it, it stays where it is until the next run takes it.
+
+use std::{
+    fs, io,
+    os::unix::fs::MetadataExt,
+    path::{Path, PathBuf},
+    sync::Mutex,
+    time::{Duration, Instant},
+};
+
+use rustix::fs::{CWD, RenameFlags, renameat_with};
+use tidegate_os::locked;
+
+use crate::folder::{ignore_absent, make};
+
+/// A directory that no run has taken for this long is deleted.
+const MAX_IDLE: Duration = Duration::from_secs(2);
+
+#[derive(Debug)]
+struct IdleDirectory {
+    path: PathBuf,
+    inode: u64,
+    since: Instant,
+}
+
+impl IdleDirectory {
+    /// If the report of a success is lost, another attempt of that run may put its own directory at the path.
+    fn is_in_place(&self) -> bool {
+        fs::symlink_metadata(&self.path).is_ok_and(|found| found.ino() == self.inode)
+    }
+
+    fn remove(&self) {
+        if self.is_in_place()
+            && let Err(error) = ignore_absent(fs::remove_dir(&self.path))
+        {
+            tracing::debug!(%error, directory = %self.path.display(), "an idle checkpoint directory stays");
+        }
+    }
+}
+
+#[derive(Debug, Default)]
+pub(super) struct IdleDirectories(Mutex<Vec<IdleDirectory>>);
+
+impl IdleDirectories {
+    /// Puts an empty directory at a path. Fails if something is there.
+    pub(super) fn lend(&self, path: &Path) -> io::Result<()> {
+        let idle = locked(&self.0).pop();
+        if let Some(idle) = idle.filter(IdleDirectory::is_in_place) {
+            if renameat_with(CWD, &idle.path, CWD, path, RenameFlags::NOREPLACE).is_ok() {
+                return Ok(());
+            }
+            idle.remove();
+        }
+        make(path)
+    }
+
+    /// Keeps a directory for the next run if it is as it was lent. Returns whether it is.
+    pub(super) fn keep_if_untouched(&self, path: PathBuf) -> bool {
+        let Ok(found) = fs::symlink_metadata(&path) else { return false };
+        let is_untouched = found.mode() == libc::S_IFDIR | 0o700
+            && fs::read_dir(&path).is_ok_and(|mut entries| entries.next().is_none());
+        if is_untouched {
+            locked(&self.0).push(IdleDirectory { path, inode: found.ino(), since: Instant::now() });
+        }
+        is_untouched
+    }
+
+    pub(super) fn remove_expired(&self) {
+        let expired: Vec<_> =
+            locked(&self.0).extract_if(.., |idle| idle.since.elapsed() > MAX_IDLE).collect();
+        expired.iter().for_each(IdleDirectory::remove);
+    }
+}

@@ -1,0 +1,233 @@
+//! Takes a snapshot of the checkpoint directory as it was at one instant.
+//!
+//! It lists the directory, captures the files that are not stored yet, and lists it again. If both listings are equal, the
+//! directory was like that in between. Otherwise it tries again, and at last while the command is frozen.
+
+use std::{
+    collections::{BTreeMap, BTreeSet},
+    fs, io,
+    os::unix::fs::MetadataExt,
+    thread,
+    time::{Duration, Instant},
+};
+
+use tidegate_store::checkpoint::{SavedRole, WORKING_COPY};
+
+use super::{
+    CheckpointError,
+    freeze::run_frozen,
+    listing::{DirectoryListing, FileStamp, FileStamps, list_outputs, measure_age},
+    open_files::list_open_files,
+    saver::CheckpointSaver,
+    snapshot::{CaptureMethod, CapturedFile, Snapshot},
+    writes::{ChangedFile, WriteVerdict},
+};
+use crate::attempts::AttemptEnding;
+
+/// How often a snapshot is tried while the command runs freely.
+const FREE_TRIES: usize = 5;
+/// The longest time for which a command is frozen.
+pub(super) const MAX_FREEZE: Duration = Duration::from_secs(3);
+/// The pause after a freeze is this many times as long as the freeze.
+const FREEZE_PAUSE: u32 = 20;
+const PAUSE_AFTER_FAILED_FREEZE: Duration = Duration::from_secs(600);
+/// Two writes within one tick of the kernel's clock get the same time, so a file is captured only once its time is older.
+const TICK: Duration = Duration::from_millis(12);
+/// Larger files are linked if possible, because a copy would take their space again.
+const MAX_COPIED_BYTES: u64 = 4 << 20;
+
+/// A verified listing, its snapshot, and the path of a file that may be unfinished.
+pub(super) type TakenInstant = (DirectoryListing, Snapshot, Option<String>);
+
+/// The tries for one snapshot. Each keeps the files that the earlier ones have captured.
+struct InstantTries {
+    snapshot: Snapshot,
+    /// The command whose open files show a save in progress; `None` if it is unknown, or has ended.
+    command: Option<u32>,
+    /// Whether a save in progress is a reason to take no snapshot now.
+    waits_for_saves: bool,
+    is_running: bool,
+    overdue: Option<String>,
+}
+
+enum TryOutcome {
+    Verified(DirectoryListing),
+    SaveInProgress,
+    Moved,
+}
+
+impl CheckpointSaver {
+    /// Takes a snapshot while the command runs; `None` if this is no good moment.
+    pub(super) fn take_instant(
+        &mut self,
+        command: Option<u32>,
+        is_declared: bool,
+    ) -> Result<Option<TakenInstant>, CheckpointError> {
+        let _acting = self.folder.act_as_owner()?;
+        let snapshot = Snapshot::new(self.folder.linked())?;
+        let mut tries = InstantTries {
+            snapshot,
+            command,
+            waits_for_saves: !is_declared,
+            is_running: true,
+            overdue: None,
+        };
+        let mut outcome = self.try_freely(&mut tries)?;
+        // The writers of a shared directory are on other nodes too.
+        let may_freeze = Instant::now() >= self.freeze_due && self.ledger.shared_directory.is_none();
+        if let (TryOutcome::Moved, Some(command), true) = (&outcome, command, may_freeze) {
+            outcome = self.try_frozen(&mut tries, command)?;
+        }
+        let TryOutcome::Verified(listing) = outcome else { return Ok(None) };
+        self.add_outputs(&mut tries.snapshot, CaptureMethod::Prefix)?;
+        Ok(Some((listing, tries.snapshot, tries.overdue)))
+    }
+
+    /// Takes a snapshot after the command's last process has ended.
+    pub(super) fn take_final(&mut self, ending: &AttemptEnding) -> Result<TakenInstant, CheckpointError> {
+        let _acting = self.folder.act_as_owner()?;
+        let snapshot = Snapshot::new(self.folder.linked())?;
+        let mut tries = InstantTries {
+            snapshot,
+            command: None,
+            waits_for_saves: false,
+            is_running: false,
+            overdue: None,
+        };
+        let TryOutcome::Verified(listing) = self.try_freely(&mut tries)? else {
+            return Err(CheckpointError::OtherWriter);
+        };
+        self.add_outputs(&mut tries.snapshot, CaptureMethod::Link)?;
+        let stored = self.ledger.stamps.clone();
+        let changed = self.list_changed(&listing.stamps, &stored);
+        let cut = self.writes.find_cut_file(&changed, ending);
+        Ok((listing, tries.snapshot, cut))
+    }
+
+    fn try_freely(&mut self, tries: &mut InstantTries) -> io::Result<TryOutcome> {
+        for _ in 1..FREE_TRIES {
+            match self.try_once(tries, None)? {
+                TryOutcome::Moved => {}
+                outcome => return Ok(outcome),
+            }
+        }
+        self.try_once(tries, None)
+    }
+
+    fn try_frozen(&mut self, tries: &mut InstantTries, command: u32) -> Result<TryOutcome, CheckpointError> {
+        tracing::debug!("the files of the checkpoint never rest: freezing the command");
+        let started = Instant::now();
+        let deadline = started + MAX_FREEZE;
+        let outcome = run_frozen(command, deadline, || {
+            loop {
+                match self.try_once(tries, Some(deadline)) {
+                    Ok(TryOutcome::Moved) if Instant::now() < deadline => {}
+                    outcome => return outcome,
+                }
+            }
+        })??;
+        if matches!(outcome, TryOutcome::Moved) {
+            self.freeze_due = Instant::now() + PAUSE_AFTER_FAILED_FREEZE;
+            return Err(CheckpointError::TooLargeToFreeze);
+        }
+        self.freeze_due = Instant::now() + started.elapsed().min(MAX_FREEZE) * FREEZE_PAUSE;
+        Ok(outcome)
+    }
+
+    fn try_once(&mut self, tries: &mut InstantTries, deadline: Option<Instant>) -> io::Result<TryOutcome> {
+        let listing = DirectoryListing::read(&self.folder, &self.ledger)?;
+        let stored = self.list_stored();
+        let changed = self.list_changed(&listing.stamps, &stored);
+        if tries.is_running {
+            let device = fs::metadata(self.folder.root())?.dev();
+            let open =
+                tries.command.map_or(Ok(BTreeMap::new()), |command| list_open_files(command, device))?;
+            match self.writes.judge(&changed, &open) {
+                WriteVerdict::InProgress if tries.waits_for_saves && tries.overdue.is_none() => {
+                    return Ok(TryOutcome::SaveInProgress);
+                }
+                WriteVerdict::Overdue(path) => tries.overdue = Some(path),
+                WriteVerdict::InProgress | WriteVerdict::AtRest => {}
+            }
+            let times = listing.stamps.values().map(|stamp| stamp.modified).chain([listing.modified]);
+            let youngest = times.filter_map(measure_age).min();
+            thread::sleep(TICK.saturating_sub(youngest.unwrap_or(TICK)));
+        }
+        let mut is_complete = true;
+        for file in changed {
+            let method = self.choose_method(&file, tries.is_running);
+            let wanted = CapturedFile { method, place: file.place, stamp: file.stamp.clone() };
+            // The other files are captured nevertheless, so that a freeze has less to do.
+            is_complete &= tries.snapshot.capture(file.path, wanted, deadline)?;
+            if deadline.is_some_and(|deadline| Instant::now() > deadline) {
+                return Ok(TryOutcome::Moved);
+            }
+        }
+        if !is_complete || !listing.is_same(&DirectoryListing::read(&self.folder, &self.ledger)?) {
+            return Ok(TryOutcome::Moved);
+        }
+        tries.snapshot.files.retain(|path, file| listing.stamps.get(path) == Some(&file.stamp));
+        tries.snapshot.stamps = listing.stamps.clone();
+        Ok(TryOutcome::Verified(listing))
+    }
+
+    /// The stamps of the entries that the newest save has.
+    fn list_stored(&self) -> FileStamps {
+        let entries = self.ledger.record.all().take(1).flat_map(|save| &save.entries);
+        let paths: BTreeSet<&String> = entries.map(|entry| &entry.path).collect();
+        let stored = self.ledger.stamps.iter().filter(|(path, _)| paths.contains(path));
+        stored.map(|(path, stamp)| (path.clone(), stamp.clone())).collect()
+    }
+
+    fn list_changed<'a>(&self, stamps: &'a FileStamps, stored: &'a FileStamps) -> Vec<ChangedFile<'a>> {
+        let changed =
+            stamps.iter().filter(|(path, stamp)| stamp.is_file() && stored.get(*path) != Some(stamp));
+        let describe = |(path, stamp): (&'a String, &'a FileStamp)| ChangedFile {
+            path,
+            stamp,
+            stored: stored.get(path),
+            place: self.ledger.resolve(&self.folder, path),
+        };
+        changed.map(describe).collect()
+    }
+
+    fn choose_method(&self, file: &ChangedFile<'_>, is_running: bool) -> CaptureMethod {
+        let is_large = file.stamp.size > MAX_COPIED_BYTES;
+        let is_shared = self.ledger.shared_directory.is_some() && !file.path.starts_with(WORKING_COPY);
+        match self.writes.role(file.path) {
+            SavedRole::State if is_shared && is_large => CaptureMethod::InPlace,
+            _ if is_shared => CaptureMethod::Copy,
+            _ if !is_running => CaptureMethod::Link,
+            _ if !is_large || self.overwritten.contains(file.path) => CaptureMethod::Copy,
+            SavedRole::State => CaptureMethod::Link,
+            SavedRole::Log | SavedRole::Output => CaptureMethod::Prefix,
+            SavedRole::Database => CaptureMethod::Copy,
+        }
+    }
+
+    /// Adds the named outputs as far as they are written. They come last, so that they contain at least the work that the
+    /// checkpoint counts as done.
+    fn add_outputs(&self, snapshot: &mut Snapshot, method: CaptureMethod) -> io::Result<()> {
+        let mut outputs = list_outputs(&self.folder, &self.attempt.outputs)?;
+        let stored = self.list_stored();
+        let changed: Vec<_> = self
+            .list_changed(&outputs, &stored)
+            .into_iter()
+            .map(|file| (file.path.to_owned(), file.place))
+            .collect();
+        for (path, place) in changed {
+            outputs.remove(&path);
+            // The command may have deleted or replaced the file since it was listed.
+            for _ in 0..FREE_TRIES {
+                let Some(stamp) = FileStamp::of(&place).ok().filter(FileStamp::is_file) else { break };
+                let wanted = CapturedFile { method, place: place.clone(), stamp: stamp.clone() };
+                if snapshot.capture(&path, wanted, None)? {
+                    outputs.insert(path, stamp);
+                    break;
+                }
+            }
+        }
+        snapshot.stamps.append(&mut outputs);
+        Ok(())
+    }
+}

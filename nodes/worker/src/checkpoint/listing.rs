@@ -1,0 +1,177 @@
+//! Lists the entries of a checkpoint directory, each with a stamp that changes when the entry does.
+
+use std::{
+    collections::BTreeMap,
+    fs::{self, Metadata},
+    io,
+    os::unix::fs::MetadataExt,
+    path::{Path, PathBuf},
+    time::{Duration, SystemTime, UNIX_EPOCH},
+};
+
+use serde::{Deserialize, Serialize};
+use tidegate_store::checkpoint::{OUTPUTS, WORKING_COPY, is_reserved_name};
+
+use super::ledger::CheckpointLedger;
+use crate::folder::AttemptFolder;
+
+/// The stamp of each entry, by its path in a save.
+pub(super) type FileStamps = BTreeMap<String, FileStamp>;
+
+/// Tells one version of an entry from another.
+#[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
+pub(super) struct FileStamp {
+    pub(super) kind: StampKind,
+    pub(super) inode: u64,
+    pub(super) size: u64,
+    /// Nanoseconds since 1970.
+    pub(super) modified: i64,
+}
+
+#[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
+pub(super) enum StampKind {
+    Directory,
+    File {
+        executable: bool,
+    },
+    Link {
+        target: String,
+    },
+    /// A socket, a pipe or a device, or its name is not UTF-8.
+    Unsupported,
+}
+
+impl FileStamp {
+    pub(super) fn of(place: &Path) -> io::Result<Self> {
+        let found = fs::symlink_metadata(place)?;
+        let kind = match found.file_type() {
+            _ if place.file_name().is_some_and(|name| name.to_str().is_none()) => StampKind::Unsupported,
+            kind if kind.is_dir() => StampKind::Directory,
+            kind if kind.is_file() => StampKind::File { executable: found.mode() & 0o100 != 0 },
+            kind if kind.is_symlink() => {
+                StampKind::Link { target: fs::read_link(place)?.to_string_lossy().into_owned() }
+            }
+            _ => StampKind::Unsupported,
+        };
+        Ok(Self { kind, inode: found.ino(), size: found.size(), modified: read_modified(&found) })
+    }
+
+    pub(super) fn is_file(&self) -> bool {
+        matches!(self.kind, StampKind::File { .. })
+    }
+
+    /// Whether an open file is still the version that has this stamp.
+    pub(super) fn matches(&self, found: &Metadata) -> bool {
+        (self.inode, self.size, self.modified) == (found.ino(), found.size(), read_modified(found))
+    }
+}
+
+fn read_modified(found: &Metadata) -> i64 {
+    found.mtime().saturating_mul(1_000_000_000).saturating_add(found.mtime_nsec())
+}
+
+/// How long ago a file time was; `None` if it is in the future.
+pub(super) fn measure_age(modified: i64) -> Option<Duration> {
+    SystemTime::now().duration_since(UNIX_EPOCH + Duration::from_nanos(modified.max(0).cast_unsigned())).ok()
+}
+
+/// The checkpoint directory and the working copy. If two listings are equal, nothing has changed between them.
+#[derive(Debug, Default)]
+pub(super) struct DirectoryListing {
+    pub(super) stamps: FileStamps,
+    /// The modification time of the directory itself, which shows that a top-level name has come or gone.
+    pub(super) modified: i64,
+    /// The top-level names that are skipped, with their modification times.
+    pub(super) hidden: Vec<(String, i64)>,
+    /// Names the files of the working copy that are left out.
+    pub(super) notes: Vec<String>,
+}
+
+impl DirectoryListing {
+    pub(super) fn read(folder: &AttemptFolder, ledger: &CheckpointLedger) -> io::Result<Self> {
+        let mut listing = Self::default();
+        if let Some(copy) = &ledger.working_copy {
+            listing.stamps = copy.scan(&folder.work(), &mut listing.notes)?;
+        }
+        ignore_vanished(listing.add_directory(&ledger.directory(folder), ledger.keeps_hidden))?;
+        Ok(listing)
+    }
+
+    fn add_directory(&mut self, directory: &Path, keeps_hidden: bool) -> io::Result<()> {
+        self.modified = read_modified(&fs::metadata(directory)?);
+        for entry in fs::read_dir(directory)? {
+            let entry = entry?;
+            let name = entry.file_name().to_string_lossy().into_owned();
+            // Hidden names are drafts, but `torch.distributed.checkpoint` cannot load its files without `.metadata`.
+            let is_draft = !keeps_hidden && name.starts_with('.') && name != ".metadata";
+            ignore_vanished(if is_draft || is_reserved_name(&name) {
+                entry.metadata().map(|found| self.hidden.push((name, read_modified(&found))))
+            } else {
+                add_entry(&entry.path(), name, &mut self.stamps)
+            })?;
+        }
+        Ok(())
+    }
+
+    pub(super) fn is_same(&self, other: &Self) -> bool {
+        self.modified == other.modified && self.stamps == other.stamps
+    }
+}
+
+/// Lists the named outputs by their paths in a save.
+pub(super) fn list_outputs(folder: &AttemptFolder, outputs: &[String]) -> io::Result<FileStamps> {
+    let mut stamps = FileStamps::new();
+    for name in outputs {
+        let place = folder.output(name);
+        if fs::symlink_metadata(&place).is_ok_and(|found| found.is_dir()) {
+            ignore_vanished(add_entries(&place, &format!("{OUTPUTS}/{name}/"), &mut stamps))?;
+        }
+    }
+    Ok(stamps)
+}
+
+pub(super) fn add_entries(directory: &Path, above: &str, stamps: &mut FileStamps) -> io::Result<()> {
+    for entry in fs::read_dir(directory)? {
+        let entry = entry?;
+        let path = format!("{above}{}", entry.file_name().to_string_lossy());
+        ignore_vanished(add_entry(&entry.path(), path, stamps))?;
+    }
+    Ok(())
+}
+
+fn add_entry(place: &Path, path: String, stamps: &mut FileStamps) -> io::Result<()> {
+    let stamp = FileStamp::of(place)?;
+    if stamp.kind == StampKind::Directory {
+        add_entries(place, &format!("{path}/"), stamps)?;
+    }
+    stamps.insert(path, stamp);
+    Ok(())
+}
+
+/// The command deletes and replaces entries while they are listed.
+fn ignore_vanished(result: io::Result<()>) -> io::Result<()> {
+    match result {
+        Err(error) if matches!(error.kind(), io::ErrorKind::NotFound | io::ErrorKind::NotADirectory) => {
+            Ok(())
+        }
+        result => result,
+    }
+}
+
+impl CheckpointLedger {
+    /// Where the agent finds the checkpoint directory.
+    pub(super) fn directory(&self, folder: &AttemptFolder) -> PathBuf {
+        self.shared_directory.clone().unwrap_or_else(|| folder.checkpoint())
+    }
+
+    /// Where an entry of a save is on the node.
+    pub(super) fn resolve(&self, folder: &AttemptFolder, path: &str) -> PathBuf {
+        if let Some(rest) = path.strip_prefix(WORKING_COPY) {
+            return folder.work().join(rest);
+        }
+        match path.split_once('/') {
+            Some((OUTPUTS, rest)) => folder.output(rest),
+            _ => self.directory(folder).join(path),
+        }
+    }
+}

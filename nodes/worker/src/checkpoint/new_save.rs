@@ -1,0 +1,233 @@
+//! Turns a snapshot into a save, and collects the contents that have to be sent.
+
+use std::{
+    collections::BTreeMap,
+    fs::{self, File},
+    io::{self, Read},
+    path::{Path, PathBuf},
+};
+
+use tidegate_os::parallel::map_files;
+use tidegate_store::{
+    Digest, TreeKind,
+    checkpoint::{CheckpointSave, OTHER_RUN, OUTPUTS, SaveStatus, SavedEntry, SavedRole, WORKING_COPY},
+};
+use tidegate_wire::note::Note;
+
+use super::{
+    CheckpointError,
+    ledger::CheckpointLedger,
+    listing::{FileStamps, StampKind},
+    rank,
+    saver::CheckpointSaver,
+    snapshot::{CaptureMethod, CapturedFile, Snapshot},
+};
+use crate::{
+    folder::{make, relative_path},
+    link::{ContentSource, EarlySender, FilePart, FinalDigests, UploadContents, open_log},
+};
+
+/// A save that is ready to be sent.
+#[derive(Debug)]
+pub(super) struct NewSave {
+    pub(super) snapshot: Snapshot,
+    /// The ledger once it is stored.
+    pub(super) ledger: CheckpointLedger,
+    /// What goes to the controllers.
+    pub(super) contents: UploadContents,
+    /// The directory with what goes to the datastore.
+    pub(super) objects: Option<PathBuf>,
+}
+
+/// A captured file that has been hashed.
+struct HashedFile {
+    method: CaptureMethod,
+    source: PathBuf,
+    digest: Digest,
+    size: u64,
+}
+
+impl CheckpointSaver {
+    /// Reads the files that have changed, and adds the contents that this instance has not stored yet.
+    pub(super) fn read_snapshot(
+        &self,
+        snapshot: Snapshot,
+        status: SaveStatus,
+        has_ended: bool,
+    ) -> Result<(NewSave, CheckpointSave), CheckpointError> {
+        let _acting = self.folder.act_as_owner()?;
+        let mut new = NewSave::new(snapshot, self.ledger.clone());
+        if new.ledger.datastore.is_none() {
+            let known = if has_ended { self.final_digests.clone() } else { FinalDigests::default() };
+            new.contents.send_early(EarlySender::new(&self.remote, None, known));
+        }
+        let files: Vec<_> = new.snapshot.files.iter().collect();
+        let bytes = files.iter().map(|(_, file)| file.stamp.size).sum();
+        let hashed = map_files(&files, bytes, &|(path, file)| new.hash(path, file))?;
+        let hashed = files.iter().map(|(path, _)| (*path).clone()).zip(hashed).collect();
+        let entries = self.build_entries(&mut new, hashed)?;
+        Ok((new, CheckpointSave { entries, status }))
+    }
+
+    fn build_entries(
+        &self,
+        new: &mut NewSave,
+        mut hashed: BTreeMap<String, HashedFile>,
+    ) -> io::Result<Vec<SavedEntry>> {
+        let record = &self.ledger.record;
+        let writer = rank(&self.attempt.assignment);
+        let newest: BTreeMap<&String, &SavedEntry> =
+            record.all().take(1).flat_map(|save| &save.entries).map(|entry| (&entry.path, entry)).collect();
+        // The program may delete a file of the shared directory, so no other entry can rely on its content.
+        let is_lasting = |entry: &&SavedEntry| {
+            let located = self.ledger.datastore.as_ref().zip(entry.object.as_ref());
+            entry.writer == writer && !located.is_some_and(|(datastore, object)| datastore.is_shared(object))
+        };
+        let own = record.entries().filter(is_lasting);
+        let mut stored: BTreeMap<Digest, Option<String>> =
+            own.filter_map(|entry| Some((entry.content()?.0, entry.object.clone()))).collect();
+        let mut entries = Vec::new();
+        for (path, stamp) in new.snapshot.stamps.clone() {
+            let before = newest.get(&path).copied();
+            if let Some(before) = before.filter(|_| self.ledger.stamps.get(&path) == Some(&stamp)) {
+                entries.push(before.clone());
+                continue;
+            }
+            let (kind, object) = match &stamp.kind {
+                StampKind::Unsupported => continue,
+                StampKind::Directory => (TreeKind::Dir, None),
+                StampKind::Link { target } => {
+                    let target = self.make_relative(&path, target).unwrap_or_else(|| target.clone());
+                    (TreeKind::Symlink { target }, None)
+                }
+                StampKind::File { executable } => {
+                    let file =
+                        hashed.remove(&path).expect("a snapshot captures each file that is not stored");
+                    let kind =
+                        TreeKind::File { digest: file.digest, size: file.size, executable: *executable };
+                    (kind, new.add(&path, file, &mut stored)?)
+                }
+            };
+            // Files of another run, and databases after the command's end, are read again although they may be unchanged.
+            let is_unchanged = |before: &&SavedEntry| {
+                [OTHER_RUN, writer].contains(&before.writer)
+                    && before.kind == kind
+                    && before.modified == stamp.modified
+            };
+            if let Some(before) = before.filter(is_unchanged) {
+                entries.push(SavedEntry { object, ..before.clone() });
+                continue;
+            }
+            entries.push(SavedEntry {
+                observed_role: self.writes.observed_role(&path),
+                modified: stamp.modified,
+                replaced: before.map(|before| before.modified),
+                is_inherited: false,
+                path,
+                kind,
+                writer,
+                object,
+            });
+        }
+        Ok(entries)
+    }
+
+    /// The relative form of a link that leads into its own directory by an absolute path.
+    fn make_relative(&self, path: &str, target: &str) -> Option<String> {
+        let (mut roots, link) = match path.splitn(3, '/').collect::<Vec<_>>()[..] {
+            [OUTPUTS, name, link] => (vec![self.folder.output(name)], link),
+            _ if let Some(link) = path.strip_prefix(WORKING_COPY) => (vec![self.folder.work()], link),
+            _ => ([vec![self.folder.checkpoint()], self.aliases.clone()].concat(), path),
+        };
+        roots.extend(roots[0].canonicalize());
+        let inside = roots.iter().find_map(|root| Path::new(target).strip_prefix(root).ok())?;
+        relative_path(inside, Path::new(link))?.into_os_string().into_string().ok()
+    }
+
+    pub(super) fn warn_of_unsupported(
+        &mut self,
+        stamps: &FileStamps,
+        save: &CheckpointSave,
+    ) -> Result<(), CheckpointError> {
+        let (tree, _) = save.directory_tree()?;
+        let mut state = self.writes.select(stamps, &[SavedRole::State]).map(|(path, _)| path);
+        let missing = state.find(|path| !path.starts_with(WORKING_COPY) && tree.get(path).is_none()).cloned();
+        drop(state);
+        if let Some(path) = missing {
+            let rule =
+                "a checkpoint has only files, directories and links within itself, with names in UTF-8";
+            self.warn_once(
+                "unsupported",
+                Note::incomplete(format!("`checkpoint/{path}` was not kept: {rule}")),
+            );
+        }
+        Ok(())
+    }
+}
+
+impl NewSave {
+    pub(super) fn new(snapshot: Snapshot, ledger: CheckpointLedger) -> Self {
+        Self { snapshot, ledger, contents: UploadContents::default(), objects: None }
+    }
+
+    fn hash(&self, path: &str, file: &CapturedFile) -> Result<HashedFile, CheckpointError> {
+        let open = |place: &Path| {
+            open_log(place).map_err(|error| io::Error::new(error.kind(), format!("`{path}`: {error}")))
+        };
+        let mut source = file.place.clone();
+        if file.method == CaptureMethod::Prefix {
+            source.set_extension("copy");
+            let copied =
+                io::copy(&mut open(&file.place)?.take(file.stamp.size), &mut File::create_new(&source)?)?;
+            if copied < file.stamp.size && SavedRole::of(path) != SavedRole::Output {
+                return Err(CheckpointError::Overwritten(path.to_owned()));
+            }
+        }
+        let (digest, size) = self.contents.hash(open(&source)?, file.stamp.size)?;
+        Ok(HashedFile { method: file.method, source, digest, size })
+    }
+
+    /// Adds a content to what is sent, unless it is `stored`. Returns its path in the datastore, if it goes there.
+    fn add(
+        &mut self,
+        path: &str,
+        HashedFile { method, source, digest, size }: HashedFile,
+        stored: &mut BTreeMap<Digest, Option<String>>,
+    ) -> io::Result<Option<String>> {
+        if let Some(object) = stored.get(&digest) {
+            return Ok(object.clone());
+        }
+        let object = match &self.ledger.datastore {
+            Some(datastore) if method == CaptureMethod::InPlace => {
+                return Ok(Some(format!("{}/{path}", datastore.shared_directory())));
+            }
+            Some(datastore) => {
+                let objects = self.snapshot.directory.0.join("objects");
+                if self.objects.is_none() {
+                    make(&objects)?;
+                }
+                let name = datastore.name_of(digest);
+                fs::hard_link(source, self.objects.insert(objects).join(&name))?;
+                Some(datastore.object(&name))
+            }
+            None => {
+                let parts = vec![FilePart::Bytes { from: 0, len: size }];
+                self.contents.add(digest, size, ContentSource::File(source, parts));
+                None
+            }
+        };
+        stored.insert(digest, object.clone());
+        Ok(object)
+    }
+
+    pub(super) fn is_declared(&self) -> bool {
+        self.ledger.record.saves.first().is_some_and(|save| matches!(save.status, SaveStatus::Declared(_)))
+    }
+
+    /// Fails if a file no longer has the content that was read.
+    pub(super) fn check(&self) -> Result<(), CheckpointError> {
+        self.snapshot
+            .find_overwritten()
+            .map_or(Ok(()), |path| Err(CheckpointError::Overwritten(path.to_owned())))
+    }
+}

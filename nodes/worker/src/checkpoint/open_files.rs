@@ -1,0 +1,50 @@
+//! Finds the files that a command's processes have open for writing.
+
+use std::{collections::BTreeMap, fs, io, os::unix::fs::MetadataExt, path::Path};
+
+use tidegate_keeper::terminate::find_process_family;
+
+/// How a file is open for writing.
+#[derive(Debug, Clone, Copy, PartialEq, Eq)]
+pub(super) enum WriteAccess {
+    Append,
+    WriteOnly,
+    ReadWrite,
+}
+
+/// Returns the open files on this device, by their inodes.
+pub(super) fn list_open_files(command: u32, device: u64) -> io::Result<BTreeMap<u64, WriteAccess>> {
+    let mut open = BTreeMap::new();
+    for process in find_process_family(command.cast_signed(), Vec::new())? {
+        let process = Path::new("/proc").join(process.as_raw_nonzero().to_string());
+        // Processes end, and close files, meanwhile.
+        for entry in fs::read_dir(process.join("fd")).into_iter().flatten().flatten() {
+            let is_writable = entry.metadata().is_ok_and(|link| link.mode() & 0o200 != 0);
+            // Other files may be on a mount that hangs.
+            let may_be_ours = || {
+                fs::read_link(entry.path()).is_ok_and(|file| {
+                    ["checkpoint", "/wd/"].iter().any(|part| file.to_string_lossy().contains(part))
+                })
+            };
+            if is_writable
+                && may_be_ours()
+                && let Ok(file) = fs::metadata(entry.path())
+                && file.dev() == device
+            {
+                open.insert(file.ino(), read_access(&process.join("fdinfo").join(entry.file_name())));
+            }
+        }
+    }
+    Ok(open)
+}
+
+fn read_access(description: &Path) -> WriteAccess {
+    let text = fs::read_to_string(description).unwrap_or_default();
+    let flags =
+        text.lines().find_map(|line| i32::from_str_radix(line.strip_prefix("flags:")?.trim(), 8).ok());
+    match flags.unwrap_or_default() {
+        flags if flags & libc::O_APPEND != 0 => WriteAccess::Append,
+        flags if flags & libc::O_ACCMODE == libc::O_RDWR => WriteAccess::ReadWrite,
+        _ => WriteAccess::WriteOnly,
+    }
+}

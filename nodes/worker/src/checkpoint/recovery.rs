@@ -1,0 +1,74 @@
+//! Sends a run back by one checkpoint if it cannot resume from its latest.
+//!
+//! The core knows nothing of this. The attempt stores a record that makes every instance choose the other checkpoint, and is then
+//! given back, which costs no retry.
+
+use tidegate_keeper::strict_script::{ScriptOutcome, ScriptState};
+use tidegate_scheduler::message::End;
+use tidegate_store::checkpoint::CheckpointRecord;
+use tidegate_wire::note::Note;
+
+use super::saver::CheckpointSaver;
+use crate::{attempts::Finish, data::UNSENT};
+
+/// A command that fails within this time may have failed to load its checkpoint.
+const EARLY_FAILURE_US: u64 = 600_000_000;
+
+/// What follows from a failure soon after a resume.
+#[derive(Debug, Clone, Copy, PartialEq, Eq)]
+pub(super) enum ResumeRecovery {
+    GoBack,
+    /// The attempt had gone back, so the newer checkpoint was not the cause.
+    Return,
+    /// The checkpoint is unlikely to be the cause, or there is no other.
+    Advise,
+}
+
+impl ResumeRecovery {
+    /// `None` unless the attempt has resumed, and has failed early and before it saved.
+    pub(super) fn choose(saver: &CheckpointSaver, finish: &Finish) -> Option<Self> {
+        let Finish { ending, assignment, .. } = finish;
+        let record = &saver.ledger.record;
+        let has_failed = match ending.end {
+            End::Exited { code } => code != UNSENT,
+            End::Signaled { out_of_memory, .. } => !out_of_memory,
+            _ => false,
+        };
+        let is_early = ending.ended.0.saturating_sub(ending.started.0) < EARLY_FAILURE_US;
+        let has_resumed = assignment.checkpoint.is_some() && !record.earlier.is_empty();
+        if !has_failed || !is_early || !has_resumed || saver.ledger.is_shared || record.has_saved() {
+            return None;
+        }
+        let _acting = saver.folder.act_as_owner().ok()?;
+        match ScriptOutcome::of_preparation(&saver.folder.work()).state() {
+            ScriptState::Incomplete { .. } => None,
+            _ if record.set_aside.is_some() => Some(Self::Return),
+            _ if record.can_go_back() => Some(Self::GoBack),
+            _ => Some(Self::Advise),
+        }
+    }
+
+    /// Changes the end of the attempt and tells the user, once the record that the recovery needs is stored.
+    pub(super) fn apply(self, record: &CheckpointRecord, finish: &mut Finish) -> Note {
+        let run = &finish.assignment.run;
+        Note::detail(match self {
+            Self::GoBack => {
+                let reason = format!("it failed soon after it resumed ({}), so it goes back one checkpoint", finish.ending.end);
+                finish.ending.end = End::GivenBack { reason };
+                "the checkpoint that it resumed from may hold an unfinished save; the next attempt uses the one before, and no retry"
+                    .to_owned()
+            }
+            Self::Return => {
+                "it also failed with the previous checkpoint, so a further attempt resumes from the newer one again".to_owned()
+            }
+            Self::Advise => {
+                let (choice, effect) =
+                    if record.earlier.len() > 1 { ("previous", "goes back one") } else { ("none", "starts from the beginning") };
+                format!(
+                    "it resumed from a checkpoint, and failed before it saved another; if that checkpoint is the cause, \
+                     `tidegate run retry {run} --checkpoint {choice}` {effect}"
+                )
+            }
+        })
+    }
+}

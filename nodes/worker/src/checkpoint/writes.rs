@@ -1,0 +1,178 @@
+//! Guesses whether a program is in the middle of a save. The guess decides when a snapshot is taken and which one is preferred,
+//! but never what a snapshot contains.
+
+use std::{
+    collections::BTreeMap,
+    path::PathBuf,
+    time::{Duration, Instant},
+};
+
+use tidegate_scheduler::message::End;
+use tidegate_store::checkpoint::{CheckpointRecord, SavedRole, WORKING_COPY, step_directory};
+
+use super::{
+    formats::{ends_with_line, has_tensor_extension, is_sqlite, is_whole},
+    listing::{FileStamp, FileStamps, StampKind},
+    open_files::WriteAccess,
+};
+use crate::attempts::AttemptEnding;
+
+/// A save is waited for this long, and a second more for each MiB that it has written.
+const MIN_WAIT: Duration = Duration::from_secs(30);
+const MAX_WAIT: Duration = Duration::from_secs(600);
+/// A command that was killed may have been writing the files that it modified this shortly before.
+const LATE_NANOS: i64 = 1_000_000_000;
+const SQLITE_SUFFIXES: [&str; 3] = ["-journal", "-wal", "-shm"];
+
+/// A file that differs from its stored version.
+pub(super) struct ChangedFile<'a> {
+    pub(super) path: &'a str,
+    pub(super) stamp: &'a FileStamp,
+    pub(super) stored: Option<&'a FileStamp>,
+    pub(super) place: PathBuf,
+}
+
+#[derive(Debug, PartialEq, Eq)]
+pub(super) enum WriteVerdict {
+    AtRest,
+    InProgress,
+    /// The wait for the file with this path has lasted too long.
+    Overdue(String),
+}
+
+#[derive(Debug)]
+struct AwaitedSave {
+    since: Instant,
+    /// The files that have been open at every check since then, with their latest stamps.
+    open: BTreeMap<String, (FileStamp, WriteAccess)>,
+}
+
+/// What is known about how a program writes its files.
+#[derive(Debug, Default)]
+pub(super) struct WriteWatch {
+    /// The logs and databases that are known by their use, and not by their names.
+    roles: BTreeMap<String, SavedRole>,
+    awaited: Option<AwaitedSave>,
+}
+
+impl WriteWatch {
+    pub(super) fn continue_from(record: &CheckpointRecord) -> Self {
+        let entries = record.all().take(1).flat_map(|save| &save.entries);
+        let roles = entries.filter_map(|entry| Some((entry.path.clone(), entry.observed_role?))).collect();
+        Self { roles, awaited: None }
+    }
+
+    pub(super) fn observed_role(&self, path: &str) -> Option<SavedRole> {
+        let database = SQLITE_SUFFIXES.iter().find_map(|suffix| path.strip_suffix(suffix));
+        let of_database = database.and_then(|database| self.roles.get(database));
+        of_database.filter(|role| **role == SavedRole::Database).or(self.roles.get(path)).copied()
+    }
+
+    pub(super) fn role(&self, path: &str) -> SavedRole {
+        self.observed_role(path).unwrap_or_else(|| SavedRole::of(path))
+    }
+
+    /// The entries that have one of these roles, without directories.
+    pub(super) fn select<'a>(
+        &'a self,
+        stamps: &'a FileStamps,
+        roles: &'a [SavedRole],
+    ) -> impl Iterator<Item = (&'a String, &'a FileStamp)> {
+        stamps.iter().filter(move |(path, stamp)| {
+            stamp.kind != StampKind::Directory && roles.contains(&self.role(path))
+        })
+    }
+
+    /// Judges the changed files of a running command. `open` has the files that it has open for writing, by their inodes.
+    pub(super) fn judge(
+        &mut self,
+        changed: &[ChangedFile<'_>],
+        open: &BTreeMap<u64, WriteAccess>,
+    ) -> WriteVerdict {
+        let mut unfinished = Vec::new();
+        for file in changed.iter().filter(|file| SavedRole::of(file.path) == SavedRole::State) {
+            let access = open.get(&file.stamp.inode).copied();
+            match self.find_role(file, access) {
+                Some(role) => self.roles.insert(file.path.to_owned(), role),
+                None => self.roles.remove(file.path),
+            };
+            if self.role(file.path) == SavedRole::State && (access.is_some() || is_truncated(file)) {
+                unfinished.push((file, access));
+            }
+        }
+        let Some((first, _)) = unfinished.first() else {
+            self.awaited = None;
+            return WriteVerdict::AtRest;
+        };
+        let before = self.awaited.take();
+        let since = before.as_ref().map_or_else(Instant::now, |before| before.since);
+        let has_stayed_open =
+            |path: &str| before.as_ref().is_none_or(|before| before.open.contains_key(path));
+        let open: BTreeMap<_, _> = unfinished
+            .iter()
+            .filter(|(file, _)| has_stayed_open(file.path))
+            .filter_map(|(file, access)| Some((file.path.to_owned(), (file.stamp.clone(), (*access)?))))
+            .collect();
+        let written_mib: u64 = changed.iter().map(|file| file.stamp.size >> 20).sum();
+        if since.elapsed() < MAX_WAIT.min(MIN_WAIT + Duration::from_secs(written_mib)) {
+            self.awaited = Some(AwaitedSave { since, open });
+            return WriteVerdict::InProgress;
+        }
+        // No save keeps a file open for this long, so these must not hold back the next one.
+        self.roles.extend(open.into_iter().map(|(path, (_, access))| {
+            (path, if access == WriteAccess::ReadWrite { SavedRole::Database } else { SavedRole::Log })
+        }));
+        WriteVerdict::Overdue(first.path.to_owned())
+    }
+
+    fn find_role(&self, file: &ChangedFile<'_>, access: Option<WriteAccess>) -> Option<SavedRole> {
+        if is_sqlite(&file.place) {
+            return Some(SavedRole::Database);
+        }
+        let access = access?;
+        let name = file.path.rsplit('/').next().unwrap_or_default();
+        // Text that replaces a stored file is more likely to be a table than a log.
+        let is_log = access == WriteAccess::Append
+            || !may_be_part_of_save(file.path)
+            || file.stored.is_none()
+                && (ends_with_line(&file.place) || name.split('.').any(|part| part == "log"));
+        self.roles.get(file.path).copied().or(is_log.then_some(SavedRole::Log))
+    }
+
+    /// Finds a file that the end of a command has cut off. All files are closed by now, complete or not, so this needs clear
+    /// evidence: a wrong guess would discard the save at a notice, whereas a run recovers by itself from a missed one.
+    pub(super) fn find_cut_file(
+        &mut self,
+        changed: &[ChangedFile<'_>],
+        ending: &AttemptEnding,
+    ) -> Option<String> {
+        let databases = changed.iter().filter(|file| is_sqlite(&file.place));
+        self.roles.extend(databases.map(|file| (file.path.to_owned(), SavedRole::Database)));
+        let was_killed = matches!(ending.end, End::Signaled { .. } | End::System { .. });
+        let late = ending.ended.0.cast_signed().saturating_mul(1000) - LATE_NANOS;
+        let is_cut = |file: &&ChangedFile<'_>| {
+            let FileStamp { inode, size, modified, .. } = *file.stamp;
+            let has_just_shrunk = modified >= late
+                && file.stored.is_some_and(|stored| stored.inode == inode && stored.size > size);
+            let open = self.awaited.as_ref().and_then(|awaited| awaited.open.get(file.path));
+            match self.role(file.path) {
+                SavedRole::Database | SavedRole::Output => false,
+                SavedRole::State if is_truncated(file) => true,
+                SavedRole::State if was_killed && open.is_some_and(|(stamp, _)| stamp == file.stamp) => true,
+                SavedRole::State | SavedRole::Log => {
+                    has_just_shrunk && (was_killed || size == 0 && !ending.returned)
+                }
+            }
+        };
+        changed.iter().find(is_cut).map(|file| file.path.to_owned())
+    }
+}
+
+fn is_truncated(file: &ChangedFile<'_>) -> bool {
+    is_whole(&file.place, file.path) == Some(false)
+}
+
+/// A working directory also has files that are unrelated to any save.
+fn may_be_part_of_save(path: &str) -> bool {
+    !path.starts_with(WORKING_COPY) || step_directory(path).is_some() || has_tensor_extension(path)
+}
