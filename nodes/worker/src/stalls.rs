@@ -2,6 +2,7 @@
 //!
 //! The sampler calls this after its own readings, so a command that ends within a second costs nothing here.
 
+mod files;
 mod pace;
 mod purpose;
 mod py_spy;
@@ -23,7 +24,8 @@ use tidegate_scheduler::{
 };
 use tidegate_wire::usage::AttemptUsage;
 
-use crate::{folder::AttemptFolder, prepare::Preparer, usage::NodeMeter};
+use crate::{environments::PreparationLog, folder::AttemptFolder, prepare::Preparer, usage::NodeMeter};
+use files::OutputFileWatch;
 use pace::{CommandPace, PaceReading};
 pub(crate) use purpose::resolve_purpose;
 
@@ -42,6 +44,8 @@ pub(crate) struct WatchedCommand {
     pub(crate) is_excused: bool,
     pub(crate) stall_after: Option<Millis>,
     pub(crate) idle_after: Option<Millis>,
+    /// A command that only prints any more is stalled.
+    pub(crate) ignores_output: bool,
 }
 
 /// Watches all commands of a node.
@@ -68,6 +72,14 @@ struct CommandWatch {
     transferred: IoByteCounts,
     gpus_idle: Millis,
     is_idle_reported: bool,
+    #[serde(default)]
+    files: OutputFileWatch,
+    /// The pace of the command if its output is disregarded.
+    #[serde(default)]
+    report_pace: CommandPace,
+    /// The log says that the command only prints.
+    #[serde(default)]
+    is_printing_noted: bool,
 }
 
 #[derive(Debug, Clone, Copy, Default, Serialize, Deserialize)]
@@ -132,8 +144,7 @@ impl StallWatch {
                     cpu_milli,
                     ..watch.read_activity(&self.preparer, fence, &folder, pids)
                 };
-                watch.pace.instance = command.instance;
-                watch.pace.add(&reading, command.stall_after);
+                watch.add_reading(&self.preparer, command, &folder, &reading);
                 watch.add_gpus(usage, millis, command.idle_after);
             }
             stalls.extend(watch.reports(command));
@@ -152,11 +163,42 @@ impl StallWatch {
 }
 
 impl CommandWatch {
+    fn add_reading(
+        &mut self,
+        preparer: &Preparer,
+        command: &WatchedCommand,
+        folder: &AttemptFolder,
+        reading: &PaceReading,
+    ) {
+        self.pace.instance = command.instance;
+        self.pace.earlier_startup = preparer.checkpoints.activity(command.fence).startup_millis;
+        self.pace.add(reading, command.stall_after);
+        if let Some(millis) = self.pace.startup {
+            preparer.checkpoints.set_startup(command.fence, millis);
+        }
+        self.report_pace.instance = command.instance;
+        self.report_pace.add(&PaceReading { has_printed: false, ..*reading }, command.stall_after);
+        match self.report_pace.stall() {
+            Some((StallKind::NoProgress, quiet)) if reading.has_printed && !self.is_printing_noted => {
+                self.is_printing_noted = true;
+                let advice =
+                    "; with `tidegate: {stall_ignores_output: true}` in the job, that counts as a stall";
+                PreparationLog::new(folder.stderr()).line(&format!(
+                    "the run used to log metrics or save checkpoints, but has only printed for {}{}",
+                    Millis::seconds(quiet.0 / 1000),
+                    if command.ignores_output { "" } else { advice }
+                ));
+            }
+            Some(_) => {}
+            None => self.is_printing_noted = false,
+        }
+    }
+
     fn reports(&self, command: &WatchedCommand) -> Vec<StallReport> {
         let fence = command.fence;
         let mut reports = Vec::new();
         // Mere silence matters only in a distributed run, which stalls once all of its instances are quiet.
-        if let Some((kind, quiet)) = self.pace.stall()
+        if let Some((kind, quiet)) = self.find_stall(command)
             && (kind != StallKind::Silent || command.instance.is_some())
         {
             reports.push(StallReport { fence, kind, quiet });
@@ -165,6 +207,12 @@ impl CommandWatch {
             reports.push(StallReport { fence, kind: StallKind::IdleGpus, quiet: self.gpus_idle });
         }
         reports
+    }
+
+    fn find_stall(&self, command: &WatchedCommand) -> Option<(StallKind, Millis)> {
+        let without_output = self.report_pace.stall().filter(|_| command.ignores_output);
+        let stalls = [self.pace.stall(), without_output].into_iter().flatten();
+        stalls.min_by_key(|(kind, _)| *kind != StallKind::NoProgress)
     }
 
     /// Finds out what the command has done since the last reading.
@@ -180,9 +228,10 @@ impl CommandWatch {
         let before = self.transferred;
         self.transferred = read_io_counts(pids);
         // Unlike `||`, `|` does not short-circuit, so every mark is updated.
+        let has_printed = self.stdout.update(last_write(&folder.stdout()))
+            | self.stderr.update(last_write(&folder.stderr()));
         PaceReading {
-            has_printed: self.stdout.update(last_write(&folder.stdout()))
-                | self.stderr.update(last_write(&folder.stderr())),
+            has_printed: has_printed || self.files.has_changed(folder),
             has_reported: self.progress.update(last_write(&folder.progress()))
                 | self.metrics.update(calls.metric.0)
                 | self.checkpoint.update(saves.last_write.0),

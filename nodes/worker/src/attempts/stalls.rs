@@ -40,6 +40,7 @@ impl Attempts {
                 is_excused: self.leader.current().is_none() || assignment.is_leased && !self.has_lease(),
                 stall_after: stall_after.filter(|_| purpose == RunPurpose::Batch),
                 idle_after: rule_times.idle_gpus,
+                ignores_output: attempt.record.as_ref()?.stall_ignores_output,
             })
         };
         self.known

@@ -22,6 +22,7 @@ const READ_RATE: u64 = 1 << 20;
 pub(super) struct PaceReading {
     /// The elapsed time, or 0 while the command may be held up by Tidegate itself.
     pub(super) millis: u64,
+    /// The command has printed, or written to a file among its outputs and logs.
     pub(super) has_printed: bool,
     /// The command has logged a metric, reported its progress or written a checkpoint.
     pub(super) has_reported: bool,
@@ -51,6 +52,18 @@ pub(super) struct CommandPace {
     window: TransferWindow,
     /// Only a sign of life ends a stall, even if the settings change.
     stall: Option<StallKind>,
+    /// The time since the command started.
+    #[serde(default)]
+    elapsed: u64,
+    /// The value of `elapsed` at the first advance that was more than a start-up message.
+    #[serde(default)]
+    first_step: Option<u64>,
+    /// The start-up time, which is known once the command advances steadily.
+    #[serde(default)]
+    pub(super) startup: Option<u64>,
+    /// The start-up time of an earlier attempt.
+    #[serde(default)]
+    pub(super) earlier_startup: Option<u64>,
 }
 
 #[derive(Debug, Clone, Default, Serialize, Deserialize)]
@@ -80,23 +93,44 @@ impl CommandPace {
         let window =
             stall_after.map_or(TRANSFER_WINDOW_MS, |stall_after| TRANSFER_WINDOW_MS.min(stall_after.0 / 4));
         let has_advanced = reading.has_printed || reading.has_reported;
+        self.elapsed += reading.millis;
         if self.advances > 0 {
             self.age += reading.millis;
         }
         if self.window.add(reading, window) || reading.uses_cluster || has_advanced {
             self.end_pause(has_advanced);
             self.has_reported |= reading.has_reported;
+            if stall_after.is_some_and(|stall_after| self.is_past_start(stall_after)) {
+                self.measure_startup();
+            }
             return;
         }
         self.quiet += reading.millis;
         self.quiet_cpu += reading.millis * reading.cpu_milli;
         let Some(stall_after) = stall_after.filter(|stall_after| self.quiet >= stall_after.0) else { return };
-        if self.quiet >= self.longest_pause * PAUSE_FACTOR && self.has_advanced_before(stall_after) {
+        let normal_pause = if self.has_advanced_before(stall_after) {
+            Some(self.longest_pause)
+        } else {
+            self.earlier_startup.map(|startup| startup.max(self.longest_pause))
+        };
+        if normal_pause.is_some_and(|pause| self.quiet >= pause.saturating_mul(PAUSE_FACTOR)) {
             self.stall = Some(StallKind::NoProgress);
-        } else if !self.has_advanced_before(stall_after) || self.instance > Some(0) {
+        } else if normal_pause.is_none() || self.instance > Some(0) {
             // Instances other than the first often write only a rare checkpoint or warning, so their pauses are ignored.
             self.stall.get_or_insert(StallKind::Silent);
         }
+    }
+
+    /// A program may write its settings at once and then save rarely, so its first pauses are a part of its start-up too.
+    fn measure_startup(&mut self) {
+        let first_step = *self.first_step.get_or_insert(self.elapsed);
+        if self.advances >= MIN_ADVANCES {
+            self.startup.get_or_insert(first_step.max(self.longest_pause));
+        }
+    }
+
+    fn is_past_start(&self, stall_after: Millis) -> bool {
+        self.has_reported || self.age_at_advance >= stall_after.0 / START_DIVISOR
     }
 
     fn end_pause(&mut self, has_advanced: bool) {
@@ -117,10 +151,9 @@ impl CommandPace {
 
     /// A busy CPU excuses only a command that has printed nothing since its start: a waiting collective spins too.
     fn has_advanced_before(&self, stall_after: Millis) -> bool {
-        let is_past_start = self.has_reported || self.age_at_advance >= stall_after.0 / START_DIVISOR;
         // An idle instance may be a driver whose workers compute.
         let is_idle = self.instance.is_none() && self.quiet_cpu < self.quiet * COMPUTING_MILLI;
-        self.advances >= MIN_ADVANCES && (is_past_start || is_idle)
+        self.advances >= MIN_ADVANCES && (self.is_past_start(stall_after) || is_idle)
     }
 
     /// The kind of the current stall, and how long the command has been quiet.
@@ -218,6 +251,23 @@ mod tests {
             pace.add(&reading, Some(Millis::seconds(1800)));
         }
         assert_eq!(pace.stall, Some(StallKind::Silent));
+    }
+
+    #[test]
+    fn a_later_attempt_may_take_ten_times_the_earlier_startup() {
+        let stall_after = Some(Millis::seconds(1800));
+        let reports = PaceReading { has_reported: true, ..SPINS };
+        let mut first = CommandPace::default();
+        for reading in [PRINTS, PaceReading { millis: 598_000, ..SPINS }, reports, reports] {
+            first.add(&reading, stall_after);
+        }
+        assert_eq!(first.startup, Some(600_000));
+        let mut second = CommandPace { earlier_startup: first.startup, ..CommandPace::default() };
+        second.add(&PRINTS, stall_after);
+        second.add(&PaceReading { millis: 5_999_000, ..SPINS }, stall_after);
+        assert_eq!(second.stall, None);
+        second.add(&SPINS, stall_after);
+        assert_eq!(second.stall, Some(StallKind::NoProgress));
     }
 
     #[test]

@@ -18,6 +18,8 @@ const HELPER_FILES: [&str; 7] = [
 /// A rank whose innermost call is in one of these probably waits for the others.
 const COLLECTIVE_FILES: [&str; 5] =
     ["torch/distributed/", "torch/autograd/", "torch/nn/parallel/", "torch/cuda/", "deepspeed/comm/"];
+const LOADER_FILE: &str = "torch/utils/data/dataloader.py";
+const FETCH_FILE: &str = "torch/utils/data/_utils/fetch.py";
 /// A title or a problem names at most this many nodes.
 const NAMED_NODES: usize = 4;
 
@@ -52,6 +54,16 @@ fn is_helper(process: &DumpedProcess, dump: &StackDump) -> bool {
     is_known_helper(process) || process.rank.is_some() && dump.processes.iter().any(is_parent_rank)
 }
 
+/// Whether a process is a data loader's worker for which its parent waits. One that is idle is not what holds it up.
+fn is_awaited_worker(process: &DumpedProcess, dump: &StackDump) -> bool {
+    let waits_for_data = |parent: &DumpedProcess| {
+        parent.pid == process.parent
+            && main_stack(parent).iter().any(|frame| frame.file.ends_with(LOADER_FILE))
+    };
+    let is_fetching = main_stack(process).iter().any(|frame| frame.file.ends_with(FETCH_FILE));
+    is_fetching && dump.processes.iter().any(waits_for_data)
+}
+
 pub(super) fn groups(dumps: &[InstanceDump]) -> Vec<StackGroup> {
     let mut by_stack = BTreeMap::new();
     let mut ranks = BTreeSet::new();
@@ -59,8 +71,10 @@ pub(super) fn groups(dumps: &[InstanceDump]) -> Vec<StackGroup> {
     let mut are_ranks_unique = true;
     for InstanceDump { element, node, dump } in dumps {
         for process in &dump.processes {
-            let helper = is_helper(process, dump);
-            are_ranks_unique &= helper || process.rank.is_none_or(|rank| ranks.insert(rank));
+            let is_awaited = is_awaited_worker(process, dump);
+            let helper = !is_awaited && is_helper(process, dump);
+            let rank = process.rank.filter(|_| !is_awaited);
+            are_ranks_unique &= helper || rank.is_none_or(|rank| ranks.insert(rank));
             let group = by_stack.entry((helper, main_stack(process))).or_insert_with(|| StackGroup {
                 title: String::new(),
                 helper,
@@ -68,7 +82,7 @@ pub(super) fn groups(dumps: &[InstanceDump]) -> Vec<StackGroup> {
                 threads: process.threads.iter().map(thread_view).collect(),
             });
             group.processes.push(StackProcess {
-                rank: process.rank,
+                rank,
                 element: *element,
                 node: node.to_string(),
                 pid: process.pid,
@@ -178,6 +192,15 @@ mod tests {
     #[test]
     fn of_two_ranks_the_one_outside_a_collective_is_odd() {
         assert_eq!(titles(&[(0, 0, WAITS), (0, 1, "train.py")])[0], "rank 1 on n1 (process 2)");
+    }
+
+    #[test]
+    fn the_worker_for_which_a_rank_waits_is_no_helper() {
+        let idle = "torch/utils/data/_utils/worker.py";
+        assert_eq!(
+            titles(&[(0, 0, LOADER_FILE), (1, 0, FETCH_FILE), (1, 0, idle)]),
+            ["process 2 on n1", "rank 0 on n1 (process 1)", "helper process 3 on n1"]
+        );
     }
 
     #[test]
