@@ -72,7 +72,9 @@ fn is_launcher(image: &ProcessImage) -> bool {
     ["pt_elastic", "torchrun", "uv"].contains(&image.name.as_str())
         || matches!(
             (image.arg_basename(1), image.arg_basename(2)),
-            ("-m", "torch.distributed.run" | "torch.distributed.launch")
+            ("-m", "torch.distributed.run" | "torch.distributed.launch" | "accelerate.commands.launch")
+                | ("accelerate", "launch")
+                | ("accelerate-launch", _)
         )
 }
 

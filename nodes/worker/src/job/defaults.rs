@@ -1,5 +1,6 @@
 //! Default variables of a command. Its job, its environment and the node's configuration take precedence.
 
+use tidegate_keeper::variables::CommandVariables;
 use tidegate_os::env_vars;
 
 /// Python prints each line at once, and not at its end: so a log can be followed, and is complete if the program is killed.
@@ -18,6 +19,20 @@ const THREADS: [&str; 9] = [
     env_vars::TF_NUM_INTRAOP_THREADS,
     env_vars::TF_NUM_INTEROP_THREADS,
 ];
+
+/// Gives all numeric libraries the number of threads that is stated for one of them. PyTorch prefers `MKL_NUM_THREADS` to
+/// `OMP_NUM_THREADS`, so a default for the first would overrule the second.
+pub(super) fn follow_stated_threads(stated: &CommandVariables) -> Vec<(&'static str, String)> {
+    let numeric = [
+        env_vars::MKL_NUM_THREADS,
+        env_vars::OPENBLAS_NUM_THREADS,
+        env_vars::NUMEXPR_NUM_THREADS,
+        env_vars::TF_NUM_INTRAOP_THREADS,
+    ];
+    let mut names = [env_vars::OMP_NUM_THREADS].into_iter().chain(numeric);
+    let count = names.find_map(|name| stated.get(name)?.parse::<u32>().ok().filter(|count| *count > 0));
+    count.into_iter().flat_map(|count| numeric.map(|name| (name, count.to_string()))).collect()
+}
 
 /// The variables for a run with `vcpu` CPUs on a machine with `cores`, which the processes of the run share. A run that asked
 /// for no CPUs is not limited, and a single process of it gets no number of threads. A pool may offer more CPUs than its

@@ -34,6 +34,28 @@ pub(super) fn variables(
     all
 }
 
+/// The variables that the command of a run with one instance expands, so that a `torchrun` line also works on one node. The
+/// others stay unset, since libraries take them for a sign of a distributed run.
+pub(super) fn list_lone_variables(command: &str, port: u16) -> Vec<(&'static str, String)> {
+    let port = port.to_string();
+    let all = [
+        (env_vars::WORLD_SIZE, "1"),
+        (env_vars::NODE_RANK, "0"),
+        (env_vars::MASTER_ADDR, "127.0.0.1"),
+        (env_vars::MASTER_PORT, port.as_str()),
+    ];
+    let is_expanded = |name: &str| {
+        command.split('$').skip(1).any(|rest| match rest.strip_prefix('{') {
+            Some(braced) => braced.strip_prefix(name).is_some_and(|after| after.starts_with('}')),
+            None => rest.split(|c: char| !c.is_ascii_alphanumeric() && c != '_').next() == Some(name),
+        })
+    };
+    all.into_iter()
+        .filter(|(name, _)| is_expanded(name))
+        .map(|(name, value)| (name, value.to_owned()))
+        .collect()
+}
+
 /// Members may share a machine, so each has its own port.
 fn tensorflow(Rendezvous { addresses, port }: &Rendezvous, rank: u32) -> String {
     let places = (*port..).zip(addresses).map(|(port, address)| format!("\"{address}:{port}\""));

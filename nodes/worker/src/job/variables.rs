@@ -118,6 +118,10 @@ pub(crate) fn variables(
         for (name, value) in distribution.single_process_variables(ranks::lone_port(assignment)) {
             all.set(name, value);
         }
+    } else {
+        for (name, value) in gang::list_lone_variables(&job.spec.command, ranks::lone_port(assignment)) {
+            all.set(name, value);
+        }
     }
     set_data_paths(&mut all, job, folder, paths);
     for (name, value) in job_variables {
@@ -131,12 +135,16 @@ pub(crate) fn variables(
     let tasks =
         job.spec.tidegate.slurm.as_ref().map_or(1, |slurm| slurm.tasks_on(0, job.spec.instance_count()));
     let processes = distribution.map_or(tasks, Distribution::processes_per_instance);
-    for (name, value) in defaults::variables(assignment.resources.vcpu, base.cores, processes) {
+    set_defaults(&mut all, defaults::variables(assignment.resources.vcpu, base.cores, processes));
+    all
+}
+
+fn set_defaults(all: &mut CommandVariables, others: impl Iterator<Item = (&'static str, String)>) {
+    for (name, value) in defaults::follow_stated_threads(all).into_iter().chain(others) {
         if all.get(name).is_none() {
             all.set(name, value);
         }
     }
-    all
 }
 
 fn set_contract_paths(all: &mut CommandVariables, folder: &AttemptFolder, paths: &[(String, String)]) {
@@ -146,6 +154,7 @@ fn set_contract_paths(all: &mut CommandVariables, folder: &AttemptFolder, paths:
             env_vars::TIDEGATE_CHECKPOINT_DIR,
             lasting.map_or_else(|| folder.checkpoint(), |(_, path)| path.into()),
         ),
+        (env_vars::TIDEGATE_CHECKPOINT_MARKER, folder.checkpoint_marker()),
         (env_vars::TIDEGATE_CHECKPOINT_REQUEST, tidegate_keeper::checkpoint_request(&folder.work())),
         (env_vars::TIDEGATE_NOTICE_FILE, folder.notice()),
         (env_vars::TIDEGATE_PROGRESS_FILE, folder.progress()),
@@ -288,6 +297,26 @@ mod tests {
         let own =
             all(&format!(r#"{{"command":"x","environment":"azureml:e","environment_variables":{set}}}"#), 1);
         assert_eq!((own["PYTHONUNBUFFERED"].as_str(), own["MKL_NUM_THREADS"].as_str()), ("", "7"));
+    }
+
+    #[test]
+    fn one_stated_thread_count_rules_the_numeric_libraries() {
+        let set = all(
+            r#"{"command":"x","environment":"azureml:e","environment_variables":{"OMP_NUM_THREADS":5}}"#,
+            1,
+        );
+        assert_eq!(
+            ["MKL_NUM_THREADS", "OPENBLAS_NUM_THREADS", "GOMAXPROCS"].map(|name| &set[name]),
+            ["5", "5", "1"]
+        );
+    }
+
+    #[test]
+    fn a_single_instance_gets_the_rendezvous_variables_that_its_command_expands() {
+        let body = r#"{"command":"torchrun --nnodes $WORLD_SIZE ${MASTER_ADDR} ${NODE_RANK:-3}","environment":"azureml:e"}"#;
+        let set = all(body, 1);
+        assert_eq!([&set["WORLD_SIZE"], &set["MASTER_ADDR"]], ["1", "127.0.0.1"]);
+        assert!(!set.contains_key("NODE_RANK") && !set.contains_key("RANK"));
     }
 
     #[test]
