@@ -106,7 +106,7 @@ test-kubernetes: test-build $(KUBERNETES) $(PYTHON_TOOLS) ## Install the manifes
 		echo "tests/clouds/test_kubernetes.py: it needs root, and Kubernetes from micromamba" | tee -a "$${TIDEGATE_SKIPPED:-/dev/null}"; \
 	fi
 
-test-trainers: program $(TOOLS)/trainers/installed ## Evict trainings with the real Trainer, Lightning and torchrun (ONLY=lightning selects some)
+test-trainers: program $(TOOLS)/trainers/installed ## Evict trainings with the real Trainer, Lightning, torchrun, Keras, Optuna and Orbax (ONLY=lightning selects some)
 	TIDEGATE_BIN=$(abspath $(TARGET))/debug/tidegate $(TOOLS)/trainers/bin/pytest -p no:cacheprovider tests/trainers -k '$(ONLY)'
 
 $(TOOLS)/trainers/installed: tests/requirements-trainers.txt | $(PYTHON_TOOLS)

@@ -73,7 +73,17 @@ def send(processes: set[psutil.Process], number: signal.Signals) -> None:
 def started(home: Path) -> Iterator[Cluster]:
     """Starts a server whose runs use the Python environment of the tests."""
     environment = {"HOME": str(home), "PATH": f"{Path(sys.executable).parent}:{os.environ['PATH']}"}
-    up = [PROGRAM, "up", "-o", "json", "--http=127.0.0.1:0", "--on-sigterm=stop", "--data", str(home / "data")]
+    (home / "server.toml").write_text(f"[[datastores.allow]]\nfolders = ['{home}/shared']\n")
+    up = [
+        PROGRAM,
+        "up",
+        "-o",
+        "json",
+        "--http=127.0.0.1:0",
+        "--on-sigterm=stop",
+        f"--data={home}/data",
+        f"--config={home}/server.toml",
+    ]
     with subprocess.Popen(up, env=environment, stdout=subprocess.PIPE) as server:
         try:
             assert server.stdout
@@ -84,10 +94,18 @@ def started(home: Path) -> Iterator[Cluster]:
             server.terminate()
 
 
-class Training:
-    """A run of an example below `disturbed.py`, with one plan for each attempt but the last."""
+def load_example(example: str) -> dict[str, Any]:
+    """The job of an example, with its program below `disturbed.py`."""
+    job = yaml.safe_load((EXAMPLES / f"trainers/{example}.yml").read_text())
+    job["code"] = str(EXAMPLES / "trainers" / job["code"])
+    job["command"] = job["command"].replace(" with_", f" {Path(__file__).with_name('disturbed.py')} with_")
+    return job
 
-    def __init__(self, cluster: Cluster, name: str, example: str, nodes: int, plans: list[dict[str, int]]) -> None:
+
+class Training:
+    """A run of a job, with one plan for each attempt but the last."""
+
+    def __init__(self, cluster: Cluster, name: str, job: dict[str, Any], nodes: int, plans: list[dict[str, int]]) -> None:
         self.cluster = cluster
         self.name = name
         self.nodes = nodes
@@ -95,10 +113,7 @@ class Training:
         for attempt, plan in enumerate([*plans, {}], 1):
             (self.control / str(attempt)).mkdir(parents=True)
             (self.control / str(attempt) / "plan").write_text(json.dumps(plan))
-        job = yaml.safe_load((EXAMPLES / f"trainers/{example}.yml").read_text())
-        job["code"] = str(EXAMPLES / "trainers" / job["code"])
-        job["command"] = job["command"].replace(" with_", f" {Path(__file__).with_name('disturbed.py')} with_")
-        job["resources"] = {"instance_count": nodes}
+        job = {**job, "resources": {"instance_count": nodes}}
         job["environment_variables"] = {
             "CONTROL": str(self.control),
             "OMP_NUM_THREADS": "1",

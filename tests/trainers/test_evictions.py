@@ -9,7 +9,7 @@ from pathlib import Path
 
 import pytest
 import torch
-from cluster import Training, started
+from cluster import Training, load_example, started
 from safetensors.torch import load_file
 
 #: A half-written checkpoint stays unchanged for this long, so that a node could mistake it for a complete one.
@@ -75,7 +75,7 @@ def weights(training: Training, example: str) -> list[dict[str, torch.Tensor]]:
 )
 def test_an_evicted_training_ends_as_an_undisturbed_one(tmp_path: Path, example: str, nodes: int) -> None:
     with started(tmp_path) as cluster:
-        evicted = Training(cluster, "evicted", example, nodes, [eviction.plan() for eviction in EVICTIONS])
+        evicted = Training(cluster, "evicted", load_example(example), nodes, [eviction.plan() for eviction in EVICTIONS])
         for attempt, eviction in enumerate(EVICTIONS, 1):
             evict(evicted, attempt, eviction)
             # A start from step 0 would give the same weights.
@@ -83,7 +83,7 @@ def test_an_evicted_training_ends_as_an_undisturbed_one(tmp_path: Path, example:
             assert resumed == [eviction.resumed(example)] * nodes, f"{eviction}\n{evicted.describe()}"
         found = weights(evicted, example)
 
-        undisturbed = Training(cluster, "undisturbed", example, nodes, [])
+        undisturbed = Training(cluster, "undisturbed", load_example(example), nodes, [])
         last, best = weights(undisturbed, example)
         assert any(not last[name].equal(best[name]) for name in last), "the best checkpoint must be from before an eviction"
         assert evicted.best() == undisturbed.best()
