@@ -34,6 +34,9 @@ pub(crate) fn node_state(core: &Core, id: NodeId, node: &Node) -> (NodeState, Op
     if let Some((state, why)) = machine.and_then(|machine| machine_state(id, &node.phase, machine)) {
         return (state, Some(why));
     }
+    if let Some(problem) = core.state().cordoning_problem(id) {
+        return (NodeState::Unusable, Some(format!("no run starts until this is solved: {problem}")));
+    }
     let state = match &node.phase {
         NodePhase::Requested => NodeState::Requested,
         NodePhase::Booting => NodeState::Booting,

@@ -169,11 +169,11 @@ impl KeeperState {
 
     /// Begins the shutdown: all runs are stopped, and no new run starts.
     fn shut_down(&self) {
-        self.shutting_down.store(true, Ordering::Relaxed);
+        self.shutting_down.store(true, Ordering::SeqCst);
         self.wake_main_thread();
     }
 
     fn is_shutting_down(&self) -> bool {
-        self.shutting_down.load(Ordering::Relaxed)
+        self.shutting_down.load(Ordering::SeqCst)
     }
 }

@@ -225,9 +225,10 @@ fn wait_for_event(
         rustix::io::read(&keeper.event, &mut taken)?;
     }
     if signal {
+        // The signal stays pending until the flag is set, so that a command that ends meanwhile finds one of them.
+        keeper.shut_down();
         rustix::io::read(signals, &mut taken)?;
         tracing::info!("received a signal to end: stopping all runs");
-        keeper.shut_down();
     }
     Ok(())
 }

@@ -1,9 +1,11 @@
 //! Tells commands that were stopped together with the whole node from commands that failed.
 //!
-//! A service manager that stops a unit, or a machine that shuts down, signals one process after another. A command may die
-//! of that signal before the keeper receives its own. Such a command counts as stopped, not as failed.
+//! A service manager that stops a unit, or a machine that shuts down, signals one process after another. A command that ends
+//! after the keeper's signal was sent counts as stopped, whatever its exit code, since it may have saved and returned 0. One
+//! that dies of such a signal also does if the keeper's own follows soon.
 
 use std::{
+    mem::MaybeUninit,
     thread,
     time::{Duration, Instant},
 };
@@ -28,11 +30,23 @@ pub(super) fn cause(keeper: &KeeperState, outcome: &CommandOutcome) -> Cause {
         CommandOutcome::Lost { .. } => return Cause::Natural,
     };
     let until = Instant::now() + SIGNAL_TIMEOUT;
-    while SIGNALS.contains(&signal) && Instant::now() < until {
-        if keeper.is_shutting_down() {
-            return Cause::Stopped;
+    // The main thread sets the flag before it takes the signal, so this order misses neither.
+    while !(is_stop_pending() || keeper.is_shutting_down()) {
+        if !SIGNALS.contains(&signal) || Instant::now() >= until {
+            return Cause::Natural;
         }
         thread::sleep(POLL);
     }
-    Cause::Natural
+    Cause::Stopped
+}
+
+/// Whether this process was sent SIGTERM or SIGINT, which all its threads block, and has not taken the signal yet.
+fn is_stop_pending() -> bool {
+    let mut pending = MaybeUninit::<libc::sigset_t>::zeroed();
+    // SAFETY: all zeros is the empty set, and it lives through the calls.
+    unsafe {
+        libc::sigpending(pending.as_mut_ptr()) == 0
+            && (libc::sigismember(pending.as_ptr(), libc::SIGTERM) == 1
+                || libc::sigismember(pending.as_ptr(), libc::SIGINT) == 1)
+    }
 }

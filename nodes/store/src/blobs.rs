@@ -37,6 +37,7 @@ use std::thread::{self, JoinHandle};
 use std::time::Duration;
 
 pub use error::StoreError;
+pub(crate) use error::shows_damage;
 pub(crate) use files::sync_folder;
 pub use lock::FolderLock;
 pub use nearby::{HandedFile, NearbyStore};
@@ -147,10 +148,22 @@ impl BlobStore {
     /// # Errors
     /// [`StoreError::DiskFull`] if less than [`StoreOptions::keep_free`] would remain.
     pub fn check_disk_space_for(&self, bytes: u64) -> Result<(), StoreError> {
+        self.make_space(bytes, None)
+    }
+
+    /// The same for the remaining `bytes` of the part `name`, which is not removed.
+    ///
+    /// # Errors
+    /// As [`check_disk_space_for`](Self::check_disk_space_for).
+    pub fn check_disk_space_for_part(&self, name: Digest, bytes: u64) -> Result<(), StoreError> {
+        self.make_space(bytes, Some(name))
+    }
+
+    fn make_space(&self, bytes: u64, kept_part: Option<Digest>) -> Result<(), StoreError> {
         let check = || error::check_free_space(&self.inner.folder, self.inner.options.keep_free, bytes);
         // In a cache, most parts belong to canceled runs, which must not hold up the next run.
         let idle = if self.inner.options.durable { KEEP_PARTS_WHEN_FULL } else { Duration::ZERO };
-        check().or_else(|_| self.drop_idle_parts(idle).and_then(|()| check()))
+        check().or_else(|_| self.drop_idle_parts(idle, kept_part).and_then(|()| check()))
     }
 
     /// Stores a blob. In a durable store it is synced when this returns.
@@ -264,7 +277,7 @@ impl BlobStore {
     }
 
     /// How long ago a large blob of a cache was hashed; `None` if it was not, or if its file has changed since.
-    pub(crate) fn checked_ago(&self, digest: &Digest) -> Option<Duration> {
+    pub fn checked_ago(&self, digest: &Digest) -> Option<Duration> {
         self.inner.files.time_since_check(digest)
     }
 
@@ -412,14 +425,8 @@ fn make_private(folder: &Path) -> Result<(), StoreError> {
 
 fn open_database(path: &Path, durable: bool) -> Result<rusqlite::Connection, StoreError> {
     match small::open_writer(path, durable) {
-        Err(StoreError::Database { source, .. })
-            if !durable
-                && matches!(
-                    source.sqlite_error_code(),
-                    Some(rusqlite::ErrorCode::DatabaseCorrupt | rusqlite::ErrorCode::NotADatabase)
-                ) =>
-        {
-            tracing::warn!(path = %path.display(), error = %source, "the cache's database is damaged; starting with an empty cache");
+        Err(error) if !durable && error.is_damaged_database() => {
+            tracing::warn!(%error, "the cache's database is damaged; starting with an empty cache");
             crate::sqlite::delete(path)?;
             small::open_writer(path, durable)
         }

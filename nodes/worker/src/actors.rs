@@ -9,7 +9,9 @@ mod keeper;
 mod leader_sender;
 mod leave;
 mod link;
+mod rejection;
 mod sampler;
+mod shutdown;
 mod watch;
 mod work;
 

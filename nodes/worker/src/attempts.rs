@@ -33,13 +33,16 @@ mod lease;
 mod notices;
 mod recover;
 mod running_reports;
+mod shutdown;
 mod silence;
 mod stage;
 mod stalls;
 #[cfg(test)]
 mod tests;
 
-pub(crate) use action::{Action, AttemptEnding, AttemptRecord, Finish, Parcel, PreparationFailure, Prepared};
+pub(crate) use action::{
+    Action, AttemptEnding, AttemptRecord, Finish, Parcel, PreparationFailure, Prepared, SpaceAtEnd,
+};
 pub(crate) use leader::LinkId;
 pub(crate) use recover::RecoveredAttempt;
 pub(crate) use stage::attempt_span;
@@ -95,6 +98,8 @@ pub(crate) struct Attempts {
     evicted_at: Option<Millis>,
     /// Whether the eviction notice came directly from the cloud, so that the leader may not know of it.
     must_report_eviction: bool,
+    /// While the machine shuts down: by when the runs must have stopped and stored their checkpoints.
+    shutdown_at: Option<Millis>,
     leaving: bool,
     /// Attempts whose phase is still to be reported to the leader.
     unreported: BTreeSet<Fence>,
@@ -126,6 +131,7 @@ impl Attempts {
             next_lease_check: None,
             evicted_at: None,
             must_report_eviction: false,
+            shutdown_at: None,
             leaving: false,
             unreported: BTreeSet::new(),
             held_ends: Vec::new(),
@@ -453,6 +459,15 @@ impl Attempts {
         stages.filter(|stage| matches!(stage, AttemptStage::Finalizing | AttemptStage::Ended(_))).count()
     }
 
+    /// The attempts that only wait for their acknowledgement, each with its report if that is kept in memory.
+    pub(crate) fn list_ended(&self) -> impl Iterator<Item = (&Assignment, Option<&Parcel>)> {
+        self.known.values().filter_map(|attempt| match &attempt.stage {
+            AttemptStage::Ended(ReportLocation::Memory(parcel)) => Some((&*attempt.assignment, Some(parcel))),
+            AttemptStage::Ended(ReportLocation::File) => Some((&*attempt.assignment, None)),
+            _ => None,
+        })
+    }
+
     /// Whether a command runs, or is still to run.
     pub(crate) fn has_live(&self) -> bool {
         self.known.values().any(|attempt| attempt.stage.is_live())
@@ -465,8 +480,8 @@ impl Attempts {
     }
 
     fn prepare_next(&mut self) {
-        // The node's directory is about to be deleted.
-        if self.leaving {
+        // The node's directory is about to be deleted, or its processes to be killed.
+        if self.leaving || self.shutdown_at.is_some() {
             return;
         }
         let has_lease = self.has_lease();
@@ -505,6 +520,8 @@ impl Attempts {
             assignment: attempt.assignment.clone(),
             record: attempt.record.clone(),
             disk_was_full: attempt.disk_full,
+            space: SpaceAtEnd::Enough,
+            was_shut_down: attempt.stopping == Some(StopReason::Shutdown),
             notes: attempt.notes(&ending),
             unsent: Vec::new(),
             inputs: Vec::new(),

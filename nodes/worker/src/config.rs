@@ -37,7 +37,7 @@ pub struct WorkerConfig {
     pub identity: PathBuf,
     /// The certificate of the cluster's CA, in PEM.
     pub ca: PathBuf,
-    /// Whether the machine joined the cluster by itself. If so, its health is checked, and controllers refuse clones of it.
+    /// Whether the machine joined the cluster by itself. If so, its GPUs are checked, and controllers refuse clones of it.
     #[serde(default, skip_serializing_if = "std::ops::Not::not")]
     pub joined: bool,
     /// The address at which other nodes reach this one, for distributed runs. Default: the one that it shows the leader.

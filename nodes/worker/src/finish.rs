@@ -9,6 +9,7 @@ mod tree_collector;
 mod unsent;
 mod upload;
 
+pub(crate) use disk_filled::release_space;
 pub(crate) use report::{CollectedResults, Effort, FinishedReport, collect, make_report, without_results};
 pub(crate) use stray_files::{select as files_beside_outputs, size};
 pub(crate) use upload::store;

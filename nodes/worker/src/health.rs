@@ -1,58 +1,113 @@
-//! Checks whether a machine that joined can execute runs. A machine with a full disk or a dead GPU fails each run within
-//! seconds, so it would always be free for the next one.
+//! Checks whether a node can execute runs. One with a full disk or a dead GPU fails each run within seconds, so it would
+//! always be free for the next one.
 
 mod disk;
 mod gpu;
 mod operator;
 
-use std::{path::PathBuf, sync::Arc};
+use std::{
+    sync::Arc,
+    time::{Duration, Instant},
+};
 
-use crate::link::Cache;
+use tidegate_scheduler::ids::NodeId;
+
+use crate::{folder::ResultsReserve, gpus::GpuLimits, link::Cache, prepare::Preparer, threads::run_detached};
 use disk::DiskCheck;
 use gpu::GpuCheck;
 pub use operator::HealthCheckSettings;
 pub(crate) use operator::{CheckOccasion, OperatorCheck};
+
+/// How long the result for the GPUs is reused. Checking them takes seconds, and many preparations may fail in a row.
+const GPU_RESULT_LASTS: Duration = Duration::from_secs(5);
 
 /// The checks of one node.
 #[derive(Debug)]
 pub(crate) struct HealthChecks {
     disk: DiskCheck,
     gpu: GpuCheck,
+    gpu_result: Option<(Instant, Option<String>)>,
     /// Emptied before the disk counts as full.
     cache: Cache,
+    reserve: Option<ResultsReserve>,
+    /// Whether the node stands for a machine of its own. A local node shares its disk and has no GPUs to check.
+    pub(crate) is_machine: bool,
     /// The operator's check, which runs before and after each attempt instead of at intervals.
     pub(crate) operator: Option<Arc<OperatorCheck>>,
+    /// When the checks last ended, and whether they failed.
+    pub(crate) last: Option<(Instant, bool)>,
 }
 
 impl HealthChecks {
-    /// `keep_free` is the least space in bytes that a run needs to start, and `gpus` the number that the machine must have
-    /// within its limits.
-    pub(crate) fn new(
-        folder: PathBuf,
-        keep_free: u64,
-        gpus: usize,
-        limits: crate::gpus::GpuLimits,
-        cache: Cache,
-        operator: Option<OperatorCheck>,
-    ) -> Self {
-        let operator = operator.map(Arc::new);
-        Self { disk: DiskCheck::new(folder, keep_free), gpu: GpuCheck::new(gpus, limits), cache, operator }
+    pub(crate) fn new(preparer: &Preparer) -> Self {
+        let config = &preparer.config;
+        let is_machine = config.joined || config.health_check.is_some();
+        let offered = config.capacity.gpu_milli.div_ceil(1000) as usize;
+        // A machine can be several nodes, which share its GPUs.
+        let all = config.machine_gpus.as_ref().map_or(offered, |gpus| gpus.count.max(offered));
+        let gpus = if is_machine && offered > 0 { all } else { 0 };
+        let folder = preparer.node.root().to_owned();
+        let operator = config.health_check.clone();
+        let operator = operator.map(|check| OperatorCheck::new(check, NodeId(config.node), folder.clone()));
+        let disk = DiskCheck::new(folder, config.keep_free_mib << 20);
+        Self {
+            disk: if is_machine { disk } else { disk.without_share() },
+            gpu: GpuCheck::new(gpus, GpuLimits::from_config(config)),
+            gpu_result: None,
+            cache: preparer.cache.clone(),
+            reserve: ResultsReserve::of(config),
+            is_machine,
+            operator: operator.map(Arc::new),
+            last: None,
+        }
     }
 
-    /// Makes all checks. Returns why no run can start here.
-    pub(crate) async fn run(&mut self) -> Option<String> {
+    /// Makes all checks. Returns why no run can start here. `needed_bytes` is the free space for lack of which a preparation
+    /// has just failed.
+    pub(crate) async fn run(&mut self, needed_bytes: Option<u64>) -> Option<String> {
         let was_full = self.disk.is_full();
-        let mut problem = self.disk.find_problem();
-        // Empty the cache only when the disk becomes full: each time makes runs in preparation fetch their contents again.
-        if problem.is_some() && !was_full {
+        self.disk.note_shortage(needed_bytes);
+        let mut problem = self.check_disk().await;
+        // Emptying the cache makes runs in preparation fetch their contents again, so it is not repeated while the disk is full.
+        if self.disk.is_full() && !was_full || needed_bytes.is_some() && !self.disk.is_held_by_runs() {
             if let Err(error) = self.cache.clear().await {
                 tracing::warn!(%error, "the disk is nearly full, and the cache cannot be emptied");
             }
-            problem = self.disk.find_problem();
+            self.disk.note_shortage(needed_bytes);
+            problem = self.check_disk().await;
         }
-        match problem {
-            Some(problem) => Some(problem),
-            None => self.gpu.clone().check().await,
+        if problem.is_none() {
+            problem = self.check_gpus().await;
         }
+        self.last = Some((Instant::now(), problem.is_some()));
+        problem
+    }
+
+    async fn check_disk(&mut self) -> Option<String> {
+        let mut disk = self.disk.clone();
+        let reserve = self.reserve.clone();
+        let check = move || {
+            if let Some(Err(error)) = reserve.as_ref().map(ResultsReserve::fill) {
+                tracing::debug!(%error, "cannot set disk space aside for results");
+            }
+            (disk.find_problem(), disk)
+        };
+        match run_detached(check).await {
+            Ok((problem, disk)) => {
+                self.disk = disk;
+                problem
+            }
+            Err(error) => Some(format!("its disk cannot be checked: {error}")),
+        }
+    }
+
+    async fn check_gpus(&mut self) -> Option<String> {
+        if let Some((_, problem)) = self.gpu_result.as_ref().filter(|(at, _)| at.elapsed() < GPU_RESULT_LASTS)
+        {
+            return problem.clone();
+        }
+        let problem = self.gpu.clone().check().await;
+        self.gpu_result = Some((Instant::now(), problem.clone()));
+        problem
     }
 }

@@ -27,15 +27,6 @@ fn a_run_that_fills_the_disk_fails_and_the_server_keeps_working() -> Result<()> 
         .succeeded()?;
     let flood = job(&cluster, "yes 'some line' | head -c 600000000")?;
     cluster.tidegate(["submit", &flood, "--name", "flood"])?.succeeded()?;
-    // The run's log has used the space that storing it needs, so the server reports this and accepts no new runs.
-    let status = || Ok(cluster.json(["status"])?["refusing"].to_string());
-    let refusing = wait::until_value("new work to be refused", status, |reason| reason.contains("no space"))?;
-    assert_contains(&refusing, &["no space left in", "must stay free", "free some space"]);
-    let next = job(&cluster, "echo next")?;
-    let refused = cluster.tidegate(["submit", &next])?.ended_with(3)?;
-    assert_contains(&refused.stderr, &["no space left in", "free some space"]);
-    wait::until_value("the command to end", || cluster.state("flood"), |state| state == "Finalizing")?;
-    disk.resize(700)?;
     assert_eq!(cluster.wait_for_end_of("flood")?, "Failed");
     let run = cluster.run("flood")?;
     assert_contains(&run["notes"].to_string(), &["disk", "full", "may be incomplete"]);
@@ -43,13 +34,44 @@ fn a_run_that_fills_the_disk_fails_and_the_server_keeps_working() -> Result<()> 
     assert!(log.stdout.starts_with("some line\n"), "{}", log.stdout.len());
 
     // Afterwards new runs work, and earlier results still exist.
-    let after = job(&cluster, "echo after")?;
+    complete_next_run(&cluster)?;
+    assert_eq!(cluster.tidegate(["run", "logs", "before"])?.stdout, "before\n");
+    drop(cluster);
+    Ok(())
+}
+
+fn complete_next_run(cluster: &TestCluster) -> Result<()> {
+    let after = job(cluster, "echo after")?;
     wait::until("a submission to be accepted again", || {
         let ended = cluster.tidegate(["submit", &after, "--name", "after"])?;
         Ok((ended.code == Some(0)).then_some(()))
     })?;
     assert_eq!(cluster.wait_for_end_of("after")?, "Completed");
-    assert_eq!(cluster.tidegate(["run", "logs", "before"])?.stdout, "before\n");
+    Ok(())
+}
+
+#[test]
+fn files_that_fill_the_only_disk_can_be_fetched_and_discarded() -> Result<()> {
+    let folder = tempfile::tempdir()?;
+    let test = "files_that_fill_the_only_disk_can_be_fetched_and_discarded";
+    let Some(disk) = SmallDisk::mount(test, &folder.path().join("disk"), 224)? else { return Ok(()) };
+    let cluster = TestCluster::options().data(disk.path().join("data")).up()?;
+    cluster.apply(POOL)?;
+    let fills = job(&cluster, "seq 100000 > outputs/rows; cat /dev/zero > $TIDEGATE_CHECKPOINT_DIR/model")?;
+    cluster.tidegate(["submit", &fills, "--name", "fills"])?.succeeded()?;
+    assert_eq!(cluster.wait_for_end_of("fills")?, "Failed");
+    assert_contains(&cluster.run("fills")?.to_string(), &["disk was full", "unstored-checkpoint"]);
+
+    let fetched = folder.path().join("fetched");
+    cluster.tidegate(["run", "download", "fills", "--out", &fetched.to_string_lossy()])?.succeeded()?;
+    assert!(std::fs::read_to_string(fetched.join("outputs/rows"))?.ends_with("\n100000\n"));
+    let model_bytes = fetched.join("outputs/unstored-checkpoint/model").metadata()?.len();
+
+    cluster.tidegate(["run", "delete", "fills", "--yes"])?.succeeded()?;
+    let free = || Ok(rustix::fs::statvfs(disk.path()).map(|found| found.f_bavail * found.f_frsize)?);
+    // The reserve for results takes some of the space again.
+    wait::until_value("the space to be free again", free, |free| *free > model_bytes - (8 << 20))?;
+    complete_next_run(&cluster)?;
     drop(cluster);
     Ok(())
 }

@@ -1,14 +1,15 @@
 //! The actor that writes run history, on its own thread. Events that wait together share one transaction.
 
 use super::pending_events::PendingEvents;
-use crate::blobs::replaced_checkpoints::{self, ReplacedCheckpoint};
+use crate::blobs::replaced_checkpoints::{self, ReleasedFiles};
 use crate::controller::IncompleteHistory;
-use crate::messages::{CopyHistory, FlushHistory, PinHistory, RecordEvent, SettleHistory};
+use crate::damage::DamageList;
+use crate::messages::{AddChecksums, CopyHistory, FlushHistory, PinHistory, RecordEvent, SettleHistory};
 use crate::replicate::blobs::ReplicatedBlobs;
-use crate::replicate::history::{copy, fetch_missing};
+use crate::replicate::history::{copy, has_source};
 use crate::stop_signals::FatalSignal;
 use crate::transfer_error::TransferError;
-use actix::{Actor, ActorFutureExt, AsyncContext, Context, Handler, WrapFuture};
+use actix::{Actor, ActorFutureExt, AsyncContext, Context, Handler, SpawnHandle, WrapFuture};
 use std::sync::Arc;
 use std::time::Duration;
 use tidegate_scheduler::event::Event;
@@ -21,9 +22,6 @@ const SWEEP_EVERY: Duration = Duration::from_secs(3600);
 /// still being sent.
 const SWEEP_AFTER: Duration = Duration::from_secs(24 * 3600);
 
-/// The pause after the start before blobs are fetched that were stored while this controller was down.
-const CATCH_UP_AFTER: Duration = Duration::from_secs(10);
-
 /// How long events wait before they are written; readers have them written at once. The pause keeps history's syncs off the
 /// disk while the log syncs the placement that follows a submission, and lets short runs share a transaction.
 const WRITE_AFTER: Duration = Duration::from_millis(100);
@@ -32,22 +30,27 @@ const WRITE_AT: usize = 2048;
 /// The most events that wait while earlier ones are copied, or while the disk is full. Later events are dropped, and then
 /// copied from another controller or read from the log at the next start.
 const MAX_WAITING: usize = 200_000;
-/// How often a write is retried when the disk is full.
+/// How often a write is retried when the disk is full, and how soon damage is acted on.
 const RETRY_EVERY: Duration = Duration::from_millis(500);
 
 pub(crate) struct HistoryActor {
     history: RunHistory,
     fatal: FatalSignal,
     blobs: ReplicatedBlobs,
+    damage: Arc<DamageList>,
     /// Whether this is the only controller, as far as its data folder says.
     alone: bool,
     pending: PendingEvents,
-    /// Whether missing history is being copied from another controller.
-    copying: bool,
     /// Whether the disk is full. Events wait until it has space, and new runs are refused meanwhile.
     disk_full: bool,
+    /// Whether the other controllers are being asked for a history that can replace this damaged one.
+    seeking_source: bool,
+    /// Whether the file is to have checksums.
+    has_checksums: bool,
+    /// The copy of missing history from another controller, while it is in progress.
+    copy: Option<SpawnHandle>,
     /// Leads to the task that frees checkpoints, once the actor has started.
-    replaced: Option<UnboundedSender<ReplacedCheckpoint>>,
+    replaced: Option<UnboundedSender<ReleasedFiles>>,
 }
 
 impl HistoryActor {
@@ -55,16 +58,20 @@ impl HistoryActor {
         history: RunHistory,
         fatal: FatalSignal,
         blobs: ReplicatedBlobs,
+        damage: Arc<DamageList>,
         alone: bool,
     ) -> HistoryActor {
         HistoryActor {
             history,
             fatal,
             blobs,
+            damage,
             alone,
             pending: PendingEvents::default(),
-            copying: false,
             disk_full: false,
+            seeking_source: false,
+            has_checksums: false,
+            copy: None,
             replaced: None,
         }
     }
@@ -73,26 +80,73 @@ impl HistoryActor {
     fn copy_up_to(&mut self, index: u64, ctx: &mut Context<HistoryActor>) {
         self.pending.forget(index);
         match self.history.set_gap(index) {
-            Ok(true) if !self.copying => {
-                self.copying = true;
+            Ok(true) if self.copy.is_none() => {
                 let copying = copy(self.history.clone(), self.blobs.peers().clone());
-                ctx.spawn(copying.into_actor(self).map(|(), actor, ctx| {
-                    actor.copying = false;
+                self.copy = Some(ctx.spawn(copying.into_actor(self).map(|(), actor, ctx| {
+                    actor.copy = None;
                     match actor.history.gap() {
                         // Another snapshot skipped more events during the copy.
                         Some(index) => actor.copy_up_to(index, ctx),
                         None => actor.write(),
                     }
-                    actix_rt::spawn(fetch_missing(actor.history.clone(), actor.blobs.clone()));
-                }));
+                    actor.damage.request_repair();
+                })));
             }
             Ok(_) => {}
+            // Replacing the file needs no source first, because the gap can only be filled from another controller anyway.
+            Err(error) if self.history.note_damage(&error) && !self.has_no_peers() => {
+                self.replace(index, ctx)
+            }
             Err(error) => self.fatal.report(format!("run history cannot be written: {error}")),
         }
     }
 
+    /// Replaces a damaged file once another controller has a good one. Until then most of it is still better than nothing.
+    fn repair(&mut self, ctx: &mut Context<HistoryActor>) {
+        if self.history.damage().is_none() || std::mem::replace(&mut self.seeking_source, true) {
+            return;
+        }
+        let seeking = has_source(self.history.clone(), self.blobs.peers().clone());
+        ctx.spawn(seeking.into_actor(self).map(|is_found, actor, ctx| {
+            actor.seeking_source = false;
+            if is_found {
+                actor.replace(0, ctx);
+            }
+        }));
+    }
+
+    /// Starts anew with an empty file, and copies what the old one had, and at least the events up to `needs`.
+    fn replace(&mut self, needs: u64, ctx: &mut Context<HistoryActor>) {
+        if let Some(copy) = self.copy.take() {
+            ctx.cancel_future(copy);
+        }
+        match self.history.replace_damaged() {
+            Ok(index) => {
+                tracing::warn!(
+                    "damaged run history was set aside, and is copied again from another controller"
+                );
+                self.add_checksums();
+                self.copy_up_to(index.max(needs), ctx);
+            }
+            Err(error) => self.fatal.report(format!("damaged run history cannot be replaced: {error}")),
+        }
+    }
+
+    fn add_checksums(&self) {
+        if self.has_checksums
+            && let Err(error) = self.history.add_checksums()
+        {
+            tracing::warn!(%error, "run history has no checksums; the next start tries again to add them");
+        }
+    }
+
+    /// Whether events have to wait for disk space or for a repair.
+    fn is_blocked(&self) -> bool {
+        self.disk_full || (self.history.damage().is_some() && !self.has_no_peers())
+    }
+
     fn write(&mut self) {
-        if self.pending.events().is_empty() || self.copying {
+        if self.pending.events().is_empty() || self.copy.is_some() {
             return;
         }
         let replaced = replaced_checkpoints::find_replaced(self.pending.events(), &self.history);
@@ -112,6 +166,8 @@ impl HistoryActor {
                     tracing::warn!(%error, "the disk is full: run history waits for free space");
                 }
             }
+            // The events wait until the file is replaced.
+            Err(error) if self.history.note_damage(&error) && !self.has_no_peers() => {}
             // The log still has the events, and a restart writes them again. Until then history would be out of date.
             Err(error) => self.fatal.report(format!("run history cannot be written: {error}")),
         }
@@ -137,14 +193,14 @@ impl HistoryActor {
         }
     }
 
-    /// Adds an event, or drops it if too many wait for disk space.
+    /// Adds an event, or drops it if too many wait.
     fn add(&mut self, event: Arc<Event>) {
-        let limit = if self.disk_full { MAX_WAITING } else { usize::MAX };
+        let limit = if self.is_blocked() { MAX_WAITING } else { usize::MAX };
         if self.pending.add(event, limit) {
             tracing::error!(
                 waiting = self.pending.len(),
-                "the disk is full and too many events wait: run history drops new events, and gets them again once the \
-                 disk has space"
+                "the disk is full or run history is damaged, and too many events wait: run history drops new events, \
+                 and gets them again once it can be written"
             );
         }
     }
@@ -161,15 +217,11 @@ impl Actor for HistoryActor {
             replaced_checkpoints::free(arriving, self.history.clone(), self.blobs.clone()).into_actor(self),
         );
         ctx.run_interval(RETRY_EVERY, |actor, ctx| {
+            actor.repair(ctx);
             if actor.disk_full || !actor.pending.is_settled() {
                 actor.retry(ctx);
             }
         });
-        let catch_up = |actor: &mut HistoryActor, _: &mut Context<HistoryActor>| {
-            actix_rt::spawn(fetch_missing(actor.history.clone(), actor.blobs.clone()));
-        };
-        ctx.run_later(CATCH_UP_AFTER, catch_up);
-        ctx.run_interval(SWEEP_EVERY, catch_up);
         ctx.run_interval(SWEEP_EVERY, |actor, _| {
             let history = actor.history.clone();
             actix_rt::task::spawn_blocking(move || match history.sweep_blobs(SWEEP_AFTER) {
@@ -186,10 +238,10 @@ impl Handler<RecordEvent> for HistoryActor {
     fn handle(&mut self, RecordEvent(event): RecordEvent, ctx: &mut Context<HistoryActor>) {
         let index = event.index;
         self.add(event);
-        if self.copying && self.pending.len() > MAX_WAITING {
+        if self.copy.is_some() && self.pending.len() > MAX_WAITING {
             return self.copy_up_to(index - 1, ctx);
         }
-        if self.disk_full || self.copying {
+        if self.is_blocked() || self.copy.is_some() {
             return;
         }
         if self.pending.len() == 1 {
@@ -197,6 +249,15 @@ impl Handler<RecordEvent> for HistoryActor {
         } else if self.pending.len() >= WRITE_AT {
             self.write();
         }
+    }
+}
+
+impl Handler<AddChecksums> for HistoryActor {
+    type Result = ();
+
+    fn handle(&mut self, _: AddChecksums, _: &mut Context<HistoryActor>) {
+        self.has_checksums = true;
+        self.add_checksums();
     }
 }
 
@@ -214,7 +275,7 @@ impl Handler<PinHistory> for HistoryActor {
 
     fn handle(&mut self, PinHistory(reply): PinHistory, _: &mut Context<HistoryActor>) {
         self.write();
-        let pinned = if self.copying {
+        let pinned = if self.copy.is_some() {
             Err(IncompleteHistory::Copying.into())
         } else if self.pending.is_settled() {
             self.history.pin().map_err(|error| TransferError::from(error).into())

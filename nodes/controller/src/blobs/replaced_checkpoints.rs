@@ -1,4 +1,5 @@
 //! Frees the files of replaced checkpoints at once. The sweep would leave them for a day, in which a training writes terabytes.
+//! On a disk that is short of space, the results of deleted runs are freed in the same way.
 
 use crate::replicate::blobs::ReplicatedBlobs;
 use std::collections::{BTreeMap, HashSet};
@@ -13,34 +14,45 @@ const REPEAT_AFTER: Duration = Duration::from_secs(60);
 /// A round reads what all runs refer to. The pause after it is so many times as long, so a large history is read less often.
 const PAUSE_FACTOR: u32 = 10;
 
-/// A checkpoint, and the one that has taken its place.
-pub(crate) struct ReplacedCheckpoint {
-    old: Digest,
-    new: Digest,
+/// Files that may no longer be needed.
+pub(crate) enum ReleasedFiles {
+    /// Those of a checkpoint that are not in the one that has taken its place.
+    Replaced {
+        old: Digest,
+        new: Digest,
+    },
+    OfDeletedRuns(HashSet<Digest>),
 }
 
-/// The checkpoints that these events replace. Call it before they are written.
+/// The files that these events replace or delete. Call it before they are written.
 pub(crate) fn find_replaced(
     events: &[Arc<Event>],
     history: &RunHistory,
-) -> Result<Vec<ReplacedCheckpoint>, HistoryError> {
+) -> Result<Vec<ReleasedFiles>, HistoryError> {
     let mut newest = BTreeMap::new();
     let mut replaced = Vec::new();
     for event in events {
+        if let What::Forgotten { runs } = &event.what {
+            match history.release_results(runs) {
+                Ok(files) if files.is_empty() => {}
+                Ok(files) => replaced.push(ReleasedFiles::OfDeletedRuns(files)),
+                Err(error) => tracing::warn!(%error, "the files of deleted runs are left to the sweep"),
+            }
+        }
         let What::Checkpointed { slot, content, .. } = &event.what else { continue };
         let new = Digest::from(*content);
         let old = match newest.insert(*slot, new) {
             None => history.checkpoint(*slot)?.map(|row| row.tree),
             old => old,
         };
-        replaced.extend(old.map(|old| ReplacedCheckpoint { old, new }));
+        replaced.extend(old.map(|old| ReleasedFiles::Replaced { old, new }));
     }
     Ok(replaced)
 }
 
 /// Frees what arrives, until its sender is gone. What a restart forgets is left to the sweep.
 pub(crate) async fn free(
-    mut arriving: UnboundedReceiver<ReplacedCheckpoint>,
+    mut arriving: UnboundedReceiver<ReleasedFiles>,
     history: RunHistory,
     blobs: ReplicatedBlobs,
 ) {
@@ -51,10 +63,15 @@ pub(crate) async fn free(
             return;
         }
         let mut known = Vec::new();
-        for checkpoint in replaced {
-            // Without the new tree, the files that it shares with the old one would seem unused.
-            if blobs.open_blob(checkpoint.new).await.is_ok_and(|tree| tree.is_some()) {
-                known.push(checkpoint);
+        for files in replaced {
+            match files {
+                ReleasedFiles::OfDeletedRuns(files) => candidates.extend(files),
+                ReleasedFiles::Replaced { old, new } => {
+                    // Without the new tree, the files that it shares with the old one would seem unused.
+                    if blobs.open_blob(new).await.is_ok_and(|tree| tree.is_some()) {
+                        known.push((old, new));
+                    }
+                }
             }
         }
         let history = history.clone();
@@ -71,11 +88,11 @@ pub(crate) async fn free(
 }
 
 fn free_once(
-    replaced: &[ReplacedCheckpoint],
+    replaced: &[(Digest, Digest)],
     candidates: &mut HashSet<Digest>,
     history: &RunHistory,
 ) -> Result<Vec<Digest>, HistoryError> {
-    for ReplacedCheckpoint { old, new } in replaced {
+    for (old, new) in replaced {
         candidates.extend(history.find_large_files(&[*old])?.difference(&history.find_large_files(&[*new])?));
     }
     history.free_blobs(candidates)

@@ -98,7 +98,8 @@ impl<'a> FreshnessCheck<'a> {
     ) -> ReconcileResult<Vec<Option<String>>> {
         let inputs =
             pinned.tidegate.data.as_ref().map(|data| &data.inputs).filter(|inputs| !inputs.is_empty());
-        if runs.is_empty() || inputs.is_none() && pinned.environment.is_host() {
+        let has_data = inputs.is_some() || !pinned.data_inputs().is_empty();
+        if runs.is_empty() || !has_data && pinned.environment.is_host() {
             return Ok(vec![None; runs.len()]);
         }
         let runs: Vec<CheckedRun> = self
@@ -111,9 +112,18 @@ impl<'a> FreshnessCheck<'a> {
                 .then(|| format!("its environment was rebuilt after run {}", run.name))
         };
         let mut reasons: Vec<Option<String>> = runs.iter().map(outdated).collect();
-        let Some(inputs) = inputs else { return Ok(reasons) };
+        if !has_data {
+            return Ok(reasons);
+        }
         let observed = load_observations(self.app, &runs).await?;
-        for (name, path) in inputs {
+        // This includes stored inputs, whose files a run may have shared with one that wrote to them.
+        for ((reason, run), observed) in reasons.iter_mut().zip(&runs).zip(&observed) {
+            let changed = observed.all().find(|input| input.check == InputCheck::Changed);
+            let changed =
+                changed.map(|input| format!("its input `{}` changed during run {}", input.name, run.name));
+            *reason = reason.take().or(changed);
+        }
+        for (name, path) in inputs.into_iter().flatten() {
             if reasons.contains(&None) {
                 let present = self.present_files(job, path).await?;
                 for ((reason, run), observed) in reasons.iter_mut().zip(&runs).zip(&observed) {
@@ -139,15 +149,19 @@ async fn list(
 ) -> ReconcileResult<PresentFiles> {
     let user = job.settings.owner.as_deref().unwrap_or(SERVER_USER).to_owned();
     let caller = Requester { user, from: format!("run {}", job.submit.name) };
-    if let Some(why) = only_for_nodes(app, &caller, &path.store) {
-        return Ok(PresentFiles::Unknown { why: why.to_owned() });
-    }
+    let workspace = &job.submit.workspace;
     let fingerprint =
         |remote: &Remote| remote.list(ListDepth::All)?.fingerprint().map_err(|fault| remote.error(fault));
-    let listed = with_remote(app, &caller, &job.submit.workspace, path.clone(), fingerprint);
+    let listed = async {
+        if let Some(why) = only_for_nodes(app, &caller, workspace, &path.store).await? {
+            return ReconcileResult::Ok(Err(why.to_owned()));
+        }
+        let listed = with_remote(app, &caller, workspace, path.clone(), fingerprint).await?;
+        Ok(listed.map_err(|error| error.fault.to_string()))
+    };
     let why = match tokio::time::timeout(limit, listed).await {
         Ok(Ok(Ok(fingerprint))) => return Ok(PresentFiles::Fingerprint(fingerprint)),
-        Ok(Ok(Err(error))) => error.fault.to_string(),
+        Ok(Ok(Err(why))) => why,
         Ok(Err(problem)) if problem.is_transient() => return Err(problem),
         Ok(Err(problem)) => problem.to_string(),
         Err(_) => format!("listing it takes more than {} s", limit.as_secs()),

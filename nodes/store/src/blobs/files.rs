@@ -253,6 +253,14 @@ impl BlobFiles {
         wanted.insert(digest, Instant::now());
     }
 
+    /// Forgets that a blob was wanted, unless that was within the last `age`.
+    pub(super) fn forget_wanted(&self, digest: &Digest, age: Duration) {
+        let mut wanted = locked(&self.wanted);
+        if wanted.get(digest).is_some_and(|since| since.elapsed() >= age) {
+            wanted.remove(digest);
+        }
+    }
+
     pub(super) fn is_wanted(&self, digest: &Digest) -> bool {
         let wanted = self.wanted.lock().unwrap_or_else(PoisonError::into_inner);
         Arc::strong_count(&self.backups) > 1

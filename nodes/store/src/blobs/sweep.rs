@@ -144,6 +144,11 @@ impl BlobStore {
         self.inner.files.is_wanted(digest)
     }
 
+    /// Forgets that a client wanted a large blob, unless that was within the last `age`.
+    pub(crate) fn forget_wanted(&self, digest: &Digest, age: Duration) {
+        self.inner.files.forget_wanted(digest, age);
+    }
+
     /// Removes a large blob, however young it is. Returns whether it is gone.
     pub(crate) fn remove_unless_wanted(&self, digest: &Digest) -> Result<bool, StoreError> {
         self.inner.files.remove_unless_wanted(digest)
@@ -183,7 +188,7 @@ impl BlobStore {
     /// # Errors
     /// As [`remove`](Self::remove) and [`for_each`](Self::for_each).
     pub fn shrink_to(&self, max_bytes: u64) -> Result<RemovedBlobs, StoreError> {
-        self.drop_idle_parts(Duration::ZERO)?;
+        self.drop_idle_parts(Duration::ZERO, None)?;
         let mut blobs = Vec::new();
         self.for_each(|blob| blobs.push(blob))?;
         blobs.sort_unstable_by_key(|blob| (blob.touched, blob.digest));

@@ -1,9 +1,12 @@
 //! Finds the blobs that runs and other roots refer to, and removes all others.
 
+mod deleted_runs;
 pub(super) mod measure;
+pub(super) mod users;
 
 use std::collections::{HashMap, HashSet};
 use std::sync::PoisonError;
+use std::sync::atomic::Ordering::SeqCst;
 use std::time::Duration;
 
 use tidegate_scheduler::command::Submit;
@@ -144,6 +147,8 @@ impl RunHistory {
     }
 
     fn find_referenced(&self) -> Result<ReferencedBlobs<'_>, HistoryError> {
+        let replacements = self.inner.replacements.load(SeqCst);
+        let was_behind = self.is_behind();
         let mut found = ReferencedBlobs::new(self);
         found.add_roots();
         self.add_tracked_files(&mut found.digests)?;
@@ -163,6 +168,10 @@ impl RunHistory {
             after = last;
         }
         found.add_tree_files()?;
+        if was_behind || self.inner.replacements.load(SeqCst) != replacements {
+            let (what, reason) = ("the runs".to_owned(), "history is being copied again".to_owned());
+            found.unreadable.get_or_insert(HistoryError::Unreadable { what, reason });
+        }
         Ok(found)
     }
 }

@@ -1,12 +1,16 @@
 //! The actor that owns the attempts. It receives all events, and carries out the actions that follow from them.
 
-use std::{collections::HashMap, sync::Arc, time::Duration};
+use std::{
+    collections::{HashMap, HashSet},
+    sync::Arc,
+    time::Duration,
+};
 
 use actix::{Actor, Addr, AsyncContext, Context, Handler, Message, MessageResult};
 use tidegate_keeper::protocol::{AttemptStatus, FromKeeper, ToKeeper};
 use tidegate_scheduler::{
     ids::{ContentId, Fence},
-    message::{FromWorker, Progress},
+    message::{FromWorker, Progress, StopCause, ToWorker},
     stall::StallReport,
     time::{Millis, Moment},
 };
@@ -14,11 +18,12 @@ use tidegate_wire::node::{FromNode, ToNode};
 use tokio::sync::{mpsc, oneshot};
 
 use super::{
-    health::{self, MachineHealth},
+    health::{MachineHealth, SharedChecks},
     keeper::{KeeperLocation, KeeperOrders},
     leave,
     link::{ControllerLinksActor, Follow, ReportAddress, SendToLeader, StartDialing, UseControllers},
     sampler::LatestSample,
+    shutdown::PendingShutdown,
 };
 use crate::{
     WorkerError,
@@ -47,8 +52,8 @@ pub(crate) struct AgentParts {
     pub(crate) threads: FileThreads,
     pub(crate) keeper: KeeperLocation,
     pub(crate) link: Addr<ControllerLinksActor>,
-    /// The health checks; `None` if a provider made the node and the operator has configured no check.
-    pub(crate) checks: Option<HealthChecks>,
+    /// Whether the node is a rented VM.
+    pub(crate) is_vm: bool,
     pub(crate) renew: RenewCertificates,
     /// Receives the result when this process must end.
     pub(crate) exit: oneshot::Sender<Result<ExitReason, WorkerError>>,
@@ -62,12 +67,18 @@ pub(crate) struct AgentActor {
     pub(super) keeper: KeeperLocation,
     pub(super) link: Addr<ControllerLinksActor>,
     exit: Option<oneshot::Sender<Result<ExitReason, WorkerError>>>,
-    /// The health checks, until the actor starts and moves them into a task of their own.
-    checks: Option<HealthChecks>,
+    pub(super) checks: SharedChecks,
+    /// False for a local node.
+    pub(super) is_machine: bool,
+    /// Whether the node is a rented VM on which this agent has seen no command run.
+    pub(super) is_unused_vm: bool,
+    pub(super) shutdown: Option<PendingShutdown>,
+    /// Ended attempts whose files were deleted early, because the disk is nearly full.
+    pub(super) purged: HashSet<Fence>,
     renew: RenewCertificates,
     pub(super) health: MachineHealth,
     pub(super) operator_check: Option<Arc<OperatorCheck>>,
-    /// Attempts that were not started because the operator's check failed, until the leader has acknowledged them.
+    /// Attempts that were not started because a health check failed, until the leader has acknowledged them.
     pub(super) refused: Vec<(Fence, String)>,
     pub(super) setup: tokio::sync::watch::Sender<Setup>,
     /// Takes orders to the keeper, while one is connected.
@@ -96,14 +107,17 @@ impl Actor for AgentActor {
         ctx.set_mailbox_capacity(usize::MAX >> 3);
         super::keeper::stay_connected(self.keeper.clone(), ctx.address());
         self.start_sampling(ctx.address());
-        if let Some(checks) = self.checks.take() {
-            health::watch(checks, ctx.address());
-        }
+        self.watch_health(ctx.address());
+        self.follow_shutdown(self.clock.now());
         ctx.run_interval(TICK, |agent, ctx| {
-            if DiskSpace::of(agent.preparer.node.root()).is_ok_and(|disk_space| disk_space.is_exhausted()) {
-                agent.attempts.on_disk_full();
+            if let Some(space) = DiskSpace::of(agent.preparer.node.root()).ok().filter(DiskSpace::is_low) {
+                if space.is_exhausted() {
+                    agent.attempts.on_disk_full();
+                }
+                agent.purge_ended();
             }
             let now = agent.clock.now();
+            agent.follow_shutdown(now);
             agent.attempts.on_tick(now);
             agent.replace_keeper(now);
             agent.watch_running(&ctx.address());
@@ -114,12 +128,17 @@ impl Actor for AgentActor {
 
 impl AgentActor {
     pub(crate) fn new(parts: AgentParts) -> Self {
-        let AgentParts { attempts, clock, preparer, threads, keeper, link, checks, renew, exit } = parts;
+        let AgentParts { attempts, clock, preparer, threads, keeper, link, is_vm, renew, exit } = parts;
+        let checks = HealthChecks::new(&preparer);
         Self {
-            health: if checks.is_some() { MachineHealth::Unknown } else { MachineHealth::Unchecked },
-            operator_check: checks.as_ref().and_then(|checks| checks.operator.clone()),
+            health: MachineHealth::Unknown,
+            operator_check: checks.operator.clone(),
             refused: Vec::new(),
-            checks,
+            is_machine: checks.is_machine,
+            is_unused_vm: is_vm,
+            checks: Arc::new(checks.into()),
+            shutdown: None,
+            purged: HashSet::new(),
             renew,
             setup: Default::default(),
             attempts,
@@ -263,9 +282,11 @@ pub(super) enum AgentEvent {
         problem: Option<String>,
     },
     /// The result of the operator's health check may have changed.
-    OperatorChecked {
-        /// The attempt that does not start because of it, with what is wrong.
-        refused: Option<(Fence, String)>,
+    OperatorChecked,
+    /// An attempt does not start because a health check fails.
+    Rejected {
+        fence: Fence,
+        problem: String,
     },
     /// The setup command has ended.
     SetUp(Setup),
@@ -314,8 +335,9 @@ impl Handler<AgentEvent> for AgentActor {
                 self.forget_refusals(&fences, now.wall);
                 self.attempts.on_removed(now, &fences);
             }
-            AgentEvent::OperatorChecked { refused } => {
-                self.refused.extend(refused);
+            AgentEvent::OperatorChecked => self.report_health(now.wall),
+            AgentEvent::Rejected { fence, problem } => {
+                self.refused.push((fence, problem));
                 self.report_health(now.wall);
             }
             AgentEvent::Checked { problem } => self.on_checked(problem, now.wall),
@@ -338,6 +360,11 @@ impl AgentActor {
         match message {
             ToNode::Say(message) => {
                 self.preparer.checkpoints.on_controller(&message);
+                if let ToWorker::Stop { fence, cause: StopCause::Canceled } = message
+                    && self.attempts.is_over(fence) == Some(true)
+                {
+                    self.preparer.shortages.abandon(fence);
+                }
                 self.attempts.on_controller(now, link, message);
             }
             ToNode::Controllers { addresses } => self.link.do_send(UseControllers(addresses)),

@@ -1,4 +1,4 @@
-//! Reports the health checks of a machine that joined. Nodes that a provider made are not checked.
+//! Repeats the health checks of a node, and reports them.
 
 use std::{sync::Arc, time::Duration};
 
@@ -21,16 +21,19 @@ use crate::{
     threads::run_detached,
 };
 
-/// How often a machine is checked.
+/// How often a node is checked.
 const INTERVAL: Duration = Duration::from_secs(60);
-/// How often it is checked while something is wrong.
+/// How often a machine is checked while something is wrong.
 const RECHECK: Duration = Duration::from_secs(10);
+/// The same for a local node, whose checks cost next to nothing.
+const LOCAL_RECHECK: Duration = Duration::from_secs(2);
 
-/// What the agent knows about its machine.
+/// The checks, which also run after each attempt that could not start.
+pub(super) type SharedChecks = Arc<tokio::sync::Mutex<HealthChecks>>;
+
+/// What the agent knows about its node.
 #[derive(Debug)]
 pub(super) enum MachineHealth {
-    /// A provider made the node, so its machine is not checked.
-    Unchecked,
     /// The first check is not done.
     Unknown,
     Checked {
@@ -38,27 +41,32 @@ pub(super) enum MachineHealth {
     },
 }
 
-/// Checks the machine until the agent ends.
-pub(super) fn watch(mut checks: HealthChecks, agent: Addr<AgentActor>) {
-    actix::spawn(async move {
-        if let Some(check) = checks.operator.clone() {
-            actix::spawn(repeat_failed(check.clone(), agent.clone()));
-            check.run(CheckOccasion::Start).await;
-        }
-        loop {
-            let problem = checks.run().await;
-            let pause = if problem.is_some() { RECHECK } else { INTERVAL };
-            if agent.send(AgentEvent::Checked { problem }).await.is_err() {
-                return;
+impl AgentActor {
+    /// Checks the node until the agent ends.
+    pub(super) fn watch_health(&self, agent: Addr<AgentActor>) {
+        let checks = self.checks.clone();
+        let operator = self.operator_check.clone();
+        let pause = if self.is_machine { RECHECK } else { LOCAL_RECHECK };
+        actix::spawn(async move {
+            if let Some(check) = operator {
+                actix::spawn(repeat_failed(check.clone(), agent.clone()));
+                check.run(CheckOccasion::Start).await;
             }
-            tokio::time::sleep(pause).await;
-        }
-    });
+            while agent.connected() {
+                let mut checks = checks.lock().await;
+                if checks.last.is_none_or(|(at, has_failed)| has_failed || at.elapsed() >= INTERVAL) {
+                    agent.do_send(AgentEvent::Checked { problem: checks.run(None).await });
+                }
+                drop(checks);
+                tokio::time::sleep(pause).await;
+            }
+        });
+    }
 }
 
 /// Repeats the operator's check after each failure, until it passes.
 async fn repeat_failed(check: Arc<OperatorCheck>, agent: Addr<AgentActor>) {
-    while agent.send(AgentEvent::OperatorChecked { refused: None }).await.is_ok() {
+    while agent.send(AgentEvent::OperatorChecked).await.is_ok() {
         if check.problem().is_none() {
             check.failure().await;
         } else {
@@ -81,7 +89,7 @@ pub(super) async fn check_before(
     };
     let Some(problem) = problem else { return Ok(()) };
     let end = End::System { reason: format!("its node has not started it: {problem}") };
-    agent.do_send(AgentEvent::OperatorChecked { refused: Some((fence, problem)) });
+    agent.do_send(AgentEvent::Rejected { fence, problem });
     Err(PreparationFailure { end, record: None })
 }
 
@@ -89,8 +97,7 @@ impl AgentActor {
     /// A future that waits for the setup command; `None` if there is no need. The leader assigns runs to a node that a
     /// provider made without waiting for its setup.
     pub(super) fn await_setup(&self) -> Option<impl Future<Output = Result<(), PreparationFailure>> + use<>> {
-        let must_wait =
-            matches!(self.health, MachineHealth::Unchecked) && self.setup.borrow().problem().is_some();
+        let must_wait = !self.is_machine && self.setup.borrow().problem().is_some();
         let mut setup = must_wait.then(|| self.setup.subscribe())?;
         Some(async move {
             let ended = setup.wait_for(|setup| *setup != Setup::Running).await;
@@ -116,7 +123,8 @@ impl AgentActor {
     }
 
     pub(super) fn on_checked(&mut self, problem: Option<String>, wall: WallMicros) {
-        if let Some(problem) = &problem {
+        let is_known = matches!(&self.health, MachineHealth::Checked { problem: known } if *known == problem);
+        if let Some(problem) = problem.as_ref().filter(|_| !is_known) {
             tracing::warn!("no run can start here: {problem}");
         }
         self.health = MachineHealth::Checked { problem };
@@ -132,10 +140,13 @@ impl AgentActor {
         let refusal = || self.refused.first().map(|(_, problem)| problem.clone());
         let operator_problem =
             self.operator_check.as_ref().and_then(|check| check.problem()).or_else(refusal);
-        let problem = match (self.setup.borrow().problem().or(operator_problem), &self.health) {
+        let shutdown = self.shutdown.as_ref().map(|_| "its machine is shutting down".to_owned());
+        // The runs of a local node wait for its setup, and fail with it.
+        let setup_problem = self.setup.borrow().problem().filter(|_| self.is_machine);
+        let problem = match (shutdown.or(setup_problem).or(operator_problem), &self.health) {
             (Some(problem), _) => Some(problem),
             (None, MachineHealth::Checked { problem }) => problem.clone(),
-            (None, MachineHealth::Unchecked | MachineHealth::Unknown) => return,
+            (None, MachineHealth::Unknown) => return,
         };
         self.send_to_leader(FromNode::Say(FromWorker::Health { problem, clock }));
     }

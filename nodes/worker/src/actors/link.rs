@@ -6,7 +6,7 @@ use std::{collections::BTreeMap, net::SocketAddr, path::PathBuf, time::Duration}
 use actix::{Actor, Addr, AsyncContext, Context, Handler, Message, MessageResult};
 use tidegate_scheduler::message::FromWorker;
 use tidegate_transport::{close::CloseCode, endpoint::Endpoint, link::Link};
-use tidegate_wire::node::{FromNode, STALLS_PROTOCOL};
+use tidegate_wire::node::{CONFIGURE_PROTOCOL, FromNode, STALLS_PROTOCOL};
 use tokio::sync::watch;
 
 use super::{agent::AgentActor, dial::ControllerDialer, leader_sender::LeaderSender};
@@ -42,6 +42,7 @@ pub(crate) struct DialSettings {
     pub(crate) node: WorkerFolder,
     /// The address at which other nodes reach this one, if it differs from the one that the leader's link uses.
     pub(crate) reachable: Option<String>,
+    pub(crate) has_joined: bool,
 }
 
 pub(crate) struct ControllerLinksActor {
@@ -310,9 +311,13 @@ impl Handler<SendToLeader> for ControllerLinksActor {
         SendToLeader { link, message }: SendToLeader,
         _: &mut Context<ControllerLinksActor>,
     ) {
-        if matches!(message, FromNode::Say(FromWorker::Stalls(_)))
-            && self.open.get(&link).is_some_and(|(_, open)| open.protocol() < STALLS_PROTOCOL)
-        {
+        let min_protocol = match message {
+            FromNode::Say(FromWorker::Stalls(_)) => STALLS_PROTOCOL,
+            // The first release does not know this message, and no machine joins it.
+            FromNode::Say(FromWorker::Health { .. }) if !self.dialing.has_joined => CONFIGURE_PROTOCOL,
+            _ => 0,
+        };
+        if self.open.get(&link).is_some_and(|(_, open)| open.protocol() < min_protocol) {
             return;
         }
         if let Some(sender) = self.sender.as_ref().filter(|sender| sender.id() == link) {

@@ -96,6 +96,10 @@ impl Attempts {
                 if exit.cause == Cause::LeaseEnded {
                     attempt.stopping.get_or_insert(StopReason::LeaseEnds);
                 }
+                // A keeper stops commands by itself only when it is told to end.
+                if exit.cause == Cause::Stopped && attempt.noticed.is_none() {
+                    attempt.stopping.get_or_insert(StopReason::Shutdown);
+                }
                 attempt.frozen = exit.frozen;
                 let mut ending = classify_exit(exit, attempt.noticed);
                 attempt.excuse_after_thaw(&mut ending.end);

@@ -49,12 +49,16 @@ impl Attempts {
     /// The time between SIGTERM and SIGKILL for an attempt. If the node is taken away, a quarter of its remaining time is kept
     /// for storing what the command saves until then.
     fn grace(&self, attempt: &AgentAttempt) -> Millis {
-        let evicted = self.evicted_at.map(|at| Millis(at.since(self.now.elapsed).0 / 4 * 3));
+        let evicted = self
+            .evicted_at
+            .into_iter()
+            .chain(self.shutdown_at)
+            .map(|at| Millis(at.since(self.now.elapsed).0 / 4 * 3));
         // Without a leader the lease may never be renewed, so the grace period must end with it.
         let is_unheard = matches!(attempt.stopping, Some(StopReason::Unheard | StopReason::LeaseEnds));
         let lease = self.lease.filter(|_| is_unheard && attempt.assignment.is_leased);
         let lease = lease.map(|lease| Millis(lease.end_ms).since(self.now.elapsed));
-        evicted.into_iter().chain(lease).fold(attempt.assignment.grace, Millis::min)
+        evicted.chain(lease).fold(attempt.assignment.grace, Millis::min)
     }
 
     /// Writes the notice file of a running attempt, unless it has one.
@@ -92,7 +96,9 @@ impl Attempts {
         let grace_ms = self.grace(attempt).0;
         let cause = match attempt.stopping {
             Some(StopReason::LeaseEnds) => Cause::LeaseEnded,
-            Some(StopReason::Requested(_) | StopReason::Unheard) | None => Cause::Stopped,
+            Some(StopReason::Requested(_) | StopReason::Unheard | StopReason::Shutdown) | None => {
+                Cause::Stopped
+            }
         };
         tracing::debug!(parent: &attempt.span, grace_ms, ?cause, "ordering the keeper to stop the command");
         let order = ToKeeper::Stop { fence: fence.0, grace_ms, cause };
@@ -106,6 +112,7 @@ impl StopReason {
         match self {
             StopReason::Requested(cause) => cause.into(),
             StopReason::Unheard | StopReason::LeaseEnds => NoticeReason::Disconnected,
+            StopReason::Shutdown => NoticeReason::Evicted,
         }
     }
 }

@@ -56,6 +56,8 @@ pub(super) enum StopReason {
     Unheard,
     /// No leader has renewed the lease of this machine, and the run may soon start elsewhere.
     LeaseEnds,
+    /// The machine shuts down.
+    Shutdown,
 }
 
 #[derive(Debug)]

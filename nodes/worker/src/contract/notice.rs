@@ -1,6 +1,9 @@
 //! The notice file: it tells a command that it must stop, why, and how soon. It is there before SIGTERM comes.
 
-use std::{io, path::Path};
+use std::{
+    io::{self, Read},
+    path::Path,
+};
 
 use tidegate_os::atomic_file::{self, Durability, PRIVATE};
 use tidegate_scheduler::{message::StopCause, time::Millis};
@@ -8,7 +11,7 @@ use tidegate_scheduler::{message::StopCause, time::Millis};
 /// Why a command must stop.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub(crate) enum NoticeReason {
-    /// The provider takes the node away.
+    /// The provider takes the node away, or its machine shuts down.
     Evicted,
     /// A run that is more entitled needs the node.
     Preempted,
@@ -78,6 +81,14 @@ impl From<StopCause> for NoticeReason {
 impl Notice {
     fn text(self) -> String {
         format!("{{\"why\":\"{}\",\"seconds\":{}}}\n", self.why.as_str(), self.left.0 / 1000)
+    }
+
+    /// Whether the file exists and gives another reason than `why`.
+    pub(crate) fn has_other_reason(path: &Path, why: NoticeReason) -> bool {
+        crate::link::open_log(path).is_ok_and(|file| {
+            let notice = serde_json::from_reader::<_, serde_json::Value>(io::BufReader::new(file.take(1024)));
+            !notice.is_ok_and(|notice| notice["why"] == why.as_str())
+        })
     }
 
     /// Writes the file atomically, so that the command never reads half of it.

@@ -230,11 +230,11 @@ fn free_up_space(activity: &TransferActivity, bytes: u64) -> Result<(), Transfer
     }
     let free = read_disk_space(cache)?.free_bytes.saturating_sub(activity.plan.keep_free_bytes);
     if bytes > free {
+        let needed_bytes = Some(bytes.saturating_add(activity.plan.keep_free_bytes));
         let bytes = size(bytes);
         let free = size(free);
-        return Err(TransferFailure::transient(format!(
-            "its {bytes} do not fit the node's disk, which has {free} free; use `ro_mount`"
-        )));
+        let reason = format!("its {bytes} do not fit the node's disk, which has {free} free; use `ro_mount`");
+        return Err(TransferFailure { needed_bytes, ..TransferFailure::transient(reason) });
     }
     Ok(())
 }

@@ -113,11 +113,13 @@ pub(crate) async fn stage(
     send_order(preparer, &folder, TransferOrder::Secrets(secrets)).await.map_err(system)?;
     tracing::debug!(directory = %folder.0.display(), "waiting for downloads and mounts");
     let status = wait(&folder, |status| status.is_ready || status.failure.is_some()).await.map_err(system)?;
-    match status.failure.clone() {
-        None => Ok(status),
-        Some(TransferFailure { reason, is_lasting: true }) => Err(End::CannotStart { reason }),
-        Some(TransferFailure { reason, .. }) => Err(End::System { reason }),
+    let Some(TransferFailure { reason, is_lasting, needed_bytes }) = status.failure else {
+        return Ok(status);
+    };
+    if let Some(bytes) = needed_bytes {
+        preparer.shortages.note(assignment.fence, bytes);
     }
+    Err(if is_lasting { End::CannotStart { reason } } else { End::System { reason } })
 }
 
 fn overwrite_warnings(job: &CommandJob) -> Vec<String> {

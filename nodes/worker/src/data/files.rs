@@ -145,15 +145,18 @@ pub(super) struct TransferFailure {
     pub(super) reason: String,
     /// Another attempt would fail in the same way.
     pub(super) is_lasting: bool,
+    /// The free disk space that the transfer would have needed, if that is why it failed.
+    #[serde(default)]
+    pub(super) needed_bytes: Option<u64>,
 }
 
 impl TransferFailure {
     pub(super) fn permanent(reason: impl Into<String>) -> Self {
-        Self { reason: reason.into(), is_lasting: true }
+        Self { reason: reason.into(), is_lasting: true, needed_bytes: None }
     }
 
     pub(super) fn transient(reason: impl Into<String>) -> Self {
-        Self { reason: reason.into(), is_lasting: false }
+        Self { reason: reason.into(), is_lasting: false, needed_bytes: None }
     }
 
     pub(super) fn of(self, item: &TransferItem) -> Self {
@@ -163,7 +166,7 @@ impl TransferFailure {
 
 impl From<RemoteError> for TransferFailure {
     fn from(error: RemoteError) -> Self {
-        Self { reason: error.to_string(), is_lasting: error.is_lasting() }
+        Self { reason: error.to_string(), is_lasting: error.is_lasting(), needed_bytes: None }
     }
 }
 

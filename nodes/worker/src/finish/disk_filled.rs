@@ -1,16 +1,90 @@
-//! Runs that filled the disk with their results, which could not be stored.
+//! Runs that filled the disk with their results.
 //!
-//! Another attempt would do the same again. So such a run has failed, and only the start and the end of its logs are kept.
+//! On the disk of a controller, the results would wait for the space that they occupy, so they are stored without a copy. If
+//! they cannot be stored, another attempt would do the same again. So the run has failed, and only the ends of its logs are kept.
+
+use std::{fs, io};
 
 use tidegate_scheduler::message::End;
 use tidegate_wire::artifacts::Artifacts;
 use tidegate_wire::note::Note;
 
-use super::{logs, report::CollectedResults};
-use crate::{folder::AttemptFolder, link::UploadContents};
+use super::{
+    logs,
+    report::{CollectedResults, FILLED_BYTES},
+};
+use crate::{
+    attempts::{Finish, SpaceAtEnd},
+    data::UNSENT,
+    folder::{AttemptFolder, DiskSpace, ResultsReserve, measure_disk_use},
+    link::UploadContents,
+    prepare::Preparer,
+};
 
+/// Where a checkpoint directory that cannot be copied goes, in the working directory.
+const MOVED_CHECKPOINT: &str = "outputs/unstored-checkpoint";
+/// A smaller checkpoint can be copied into the space that was set aside.
+const COPIED_BYTES: u64 = 4 << 20;
 /// How much of each log is kept. It is sent with the report.
 const LOG_BYTES: u64 = 64 << 10;
+
+/// Makes space for the results of a run that has filled the disk which its node shares with a controller. Returns whether its
+/// checkpoint directory is still to be stored as a checkpoint. Blocks.
+pub(crate) fn release_space(preparer: &Preparer, finish: &mut Finish, has_checkpoint: bool) -> bool {
+    let Some(reserve) = ResultsReserve::of(&preparer.config) else { return has_checkpoint };
+    let folder = preparer.node.attempt(finish.assignment.fence);
+    let Some(space) = DiskSpace::of(folder.root()).ok().filter(DiskSpace::is_low) else {
+        return has_checkpoint;
+    };
+    let enough = measure_disk_use(&folder.files().join("inputs"), u64::MAX) + FILLED_BYTES;
+    if measure_disk_use(folder.root(), enough) < enough {
+        return has_checkpoint;
+    }
+    finish.space = if space.is_exhausted() { SpaceAtEnd::Exhausted } else { SpaceAtEnd::Low };
+    if space.is_exhausted() && !std::mem::replace(&mut finish.disk_was_full, true) {
+        let text = format!(
+            "{space}: the disk was full when the run ended, so its logs and outputs may be incomplete"
+        );
+        finish.notes.push(Note::incomplete(text));
+    }
+    if let Err(error) = reserve.release() {
+        tracing::warn!(%error, "cannot release the disk space that is set aside for results");
+    }
+    has_checkpoint && !(finish.disk_was_full && keep_checkpoint_as_output(preparer, &folder, finish))
+}
+
+/// A checkpoint is stored as a copy, for which there is no space. Returns whether the directory was moved among the outputs.
+fn keep_checkpoint_as_output(preparer: &Preparer, folder: &AttemptFolder, finish: &mut Finish) -> bool {
+    let parsed = preparer.bodies().get(&finish.assignment.body);
+    let uses_datastore = parsed.is_some_and(|job| {
+        job.as_ref()
+            .as_ref()
+            .is_ok_and(|job| job.spec.tidegate.data.as_ref().is_some_and(|data| data.checkpoints.is_some()))
+    });
+    if uses_datastore || measure_disk_use(&folder.checkpoint(), COPIED_BYTES) < COPIED_BYTES {
+        return false;
+    }
+    if let Err(error) = move_checkpoint(folder) {
+        tracing::warn!(%error, "cannot keep the checkpoint directory among the outputs");
+        return false;
+    }
+    finish.notes.push(Note::incomplete(format!(
+        "the disk had no space for the last checkpoint, so its files are kept in `{MOVED_CHECKPOINT}`"
+    )));
+    if finish.ending.end == End::Succeeded {
+        finish.ending.end = End::Exited { code: UNSENT };
+        finish.notes.push(Note::detail("the command itself has succeeded"));
+    }
+    true
+}
+
+fn move_checkpoint(folder: &AttemptFolder) -> io::Result<()> {
+    let _acting = folder.act_as_owner()?;
+    // A file with a second name cannot be linked into the store. This also ends a save that waits for space.
+    tidegate_os::closed_folders::remove_folder(&folder.linked())?;
+    fs::create_dir_all(folder.work().join("outputs"))?;
+    fs::rename(folder.checkpoint(), folder.work().join(MOVED_CHECKPOINT))
+}
 
 /// Drops all results of a run but the start and the end of its logs, and turns a success into a failure.
 pub(super) fn keep_ends_of_logs(found: &mut CollectedResults, folder: &AttemptFolder, refused: &str) {
@@ -23,12 +97,14 @@ pub(super) fn keep_ends_of_logs(found: &mut CollectedResults, folder: &AttemptFo
     };
     let stdout = log(&folder.stdout());
     let stderr = log(&folder.stderr());
-    let Artifacts { environment, confinement, .. } = std::mem::take(&mut found.artifacts);
+    let Artifacts { environment, confinement, inputs, .. } = std::mem::take(&mut found.artifacts);
+    let disk_was_full = found.has_filled_disk;
     found.artifacts =
-        Artifacts { environment, confinement, stdout, stderr, disk_was_full: true, ..Artifacts::default() };
+        Artifacts { environment, confinement, inputs, stdout, stderr, disk_was_full, ..Artifacts::default() };
+    let cause = if found.has_filled_disk { "filled the disk" } else { "was canceled on a full disk" };
     found.contents = contents;
     found.notes.push(Note::incomplete(format!(
-        "the run filled the disk, so its results could not be stored: {refused}. Only the start and the end of its logs \
+        "the run {cause}, so its results could not be stored: {refused}. Only the start and the end of its logs \
          were kept"
     )));
     let end = &mut found.finish.ending.end;
@@ -42,13 +118,13 @@ pub(super) fn keep_ends_of_logs(found: &mut CollectedResults, folder: &AttemptFo
 
 #[cfg(test)]
 mod tests {
-    use std::{fs, sync::Arc};
+    use std::sync::Arc;
 
     use tidegate_scheduler::{ids::Fence, time::WallMicros};
 
     use super::*;
     use crate::{
-        attempts::{AttemptEnding, Finish},
+        attempts::AttemptEnding,
         finish::{make_report, without_results},
         folder::{WorkerFolder, assignment},
     };
@@ -79,6 +155,8 @@ mod tests {
             ending,
             keeps_checkpoint: false,
             disk_was_full: false,
+            space: SpaceAtEnd::Exhausted,
+            was_shut_down: false,
             notes: Vec::new(),
             unsent: Vec::new(),
             inputs: Vec::new(),

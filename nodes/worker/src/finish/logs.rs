@@ -48,7 +48,10 @@ pub(super) fn collect(
             file.take(written).read_to_end(&mut bytes)?;
             (Digest::of(&bytes), bytes.len() as u64, ContentSource::Memory(bytes.into()))
         }
-        None => stream(path, vec![FilePart::Bytes { from: 0, len: written }])?,
+        None => {
+            let (digest, len) = contents.hash(file, written)?;
+            (digest, len, ContentSource::File(path.to_owned(), vec![FilePart::Bytes { from: 0, len }]))
+        }
         Some(limit) => stream(path, find_parts(&file, written, limit)?)?,
     };
     contents.add(digest, kept, source);

@@ -6,46 +6,48 @@ use tidegate_wire::bulk::BulkRefusal;
 
 use super::{disk_filled, report::CollectedResults};
 use crate::{
-    folder::WorkerFolder,
-    link::{BlobTransferError, LeaderClient, UploadContents},
+    attempts::SpaceAtEnd,
+    link::{BlobTransferError, UploadContents},
+    prepare::Preparer,
 };
 
 /// How long the results of a run wait for controllers that have disk space.
 const SPACE_TIMEOUT: Duration = Duration::from_secs(24 * 3600);
+/// How long one try lasts. A full leader gives its leadership away within this time, if another controller has space.
+const TRY_TIMEOUT: Duration = Duration::from_secs(15);
 
 /// Stores contents that are too large to go with the report.
-pub(crate) async fn store(
-    mut found: CollectedResults,
-    node: &WorkerFolder,
-    remote: &LeaderClient,
-) -> CollectedResults {
-    match put_when_there_is_space(&found.contents, found.has_filled_disk, remote).await {
-        Ok(()) => found.contents = UploadContents::default(),
-        Err(BlobTransferError::Refused(reason)) if found.has_filled_disk => {
-            let folder = node.attempt(found.finish.assignment.fence);
-            disk_filled::keep_ends_of_logs(&mut found, &folder, &reason.to_string());
-        }
-        Err(error) => found.fail(format!("cannot store the results of the run: {error}")),
-    }
-    found
-}
-
-/// If the disks of the controllers are full, the results wait for space: the run has done its work, and another attempt
-/// would leave as much. A run that has filled the disk itself waits only for a short time.
-async fn put_when_there_is_space(
-    contents: &UploadContents,
-    has_filled_disk: bool,
-    remote: &LeaderClient,
-) -> Result<(), BlobTransferError> {
+pub(crate) async fn store(mut found: CollectedResults, preparer: &Preparer) -> CollectedResults {
+    let fence = found.finish.assignment.fence;
+    // Results that have filled a disk of their own get the full time, since space on the controllers does not depend on them.
+    let has_filled_own_disk = found.has_filled_disk && found.finish.space == SpaceAtEnd::Enough;
+    let remote = if has_filled_own_disk {
+        preparer.remote.clone()
+    } else {
+        preparer.remote.with_space_timeout(TRY_TIMEOUT)
+    };
     let since = Instant::now();
     loop {
-        match remote.put(contents).await {
+        match remote.put(&found.contents).await {
+            Ok(()) => found.contents = UploadContents::default(),
+            Err(BlobTransferError::Refused(reason))
+                if found.has_filled_disk || preparer.shortages.is_abandoned(fence) =>
+            {
+                disk_filled::keep_ends_of_logs(
+                    &mut found,
+                    &preparer.node.attempt(fence),
+                    &reason.to_string(),
+                );
+            }
+            // The run has done its work, and another attempt would leave as much.
             Err(BlobTransferError::Refused(BulkRefusal::DiskFull(reason)))
-                if !has_filled_disk && since.elapsed() < SPACE_TIMEOUT =>
+                if since.elapsed() < SPACE_TIMEOUT =>
             {
                 tracing::warn!(%reason, "the results of a run wait until the controllers have disk space");
+                continue;
             }
-            done => return done,
+            Err(error) => found.fail(format!("cannot store the results of the run: {error}")),
         }
+        return found;
     }
 }

@@ -1,14 +1,18 @@
 //! Free disk space.
 
 use std::{
-    fmt, io,
+    fmt, fs, io,
+    os::unix::fs::MetadataExt,
     path::{Path, PathBuf},
 };
 
 use rustix::fs::statvfs;
+use tidegate_os::closed_folders::list_mounts_below;
 
 /// With less free space than this, the disk counts as full.
 const FULL_BYTES: u64 = 1 << 20;
+/// With less free space than this, a controller on the same disk may be unable to store results.
+const LOW_BYTES: u64 = 64 << 20;
 
 /// The free space on the file system of a folder at one moment.
 #[derive(Debug, Clone, PartialEq, Eq)]
@@ -16,6 +20,7 @@ pub(crate) struct DiskSpace {
     folder: PathBuf,
     free_bytes: u64,
     total_bytes: u64,
+    is_short_of_inodes: bool,
 }
 
 impl DiskSpace {
@@ -26,7 +31,8 @@ impl DiskSpace {
         let no_inodes = stat.f_files > 0 && stat.f_favail == 0;
         let total_bytes = stat.f_blocks.saturating_mul(stat.f_frsize);
         let free_bytes = if no_inodes { 0 } else { free_bytes };
-        Ok(Self { folder: folder.to_owned(), free_bytes, total_bytes })
+        let is_short_of_inodes = stat.f_files > 0 && stat.f_favail < (stat.f_files / 20).clamp(32, 1000);
+        Ok(Self { folder: folder.to_owned(), free_bytes, total_bytes, is_short_of_inodes })
     }
 
     pub(crate) fn free_bytes(&self) -> u64 {
@@ -43,10 +49,41 @@ impl DiskSpace {
         self.free_bytes < FULL_BYTES
     }
 
+    pub(crate) fn is_low(&self) -> bool {
+        self.free_bytes < LOW_BYTES
+    }
+
+    /// Whether too few inodes are left for the files of a run.
+    pub(crate) fn is_short_of_inodes(&self) -> bool {
+        self.is_short_of_inodes
+    }
+
     /// Whether less than `bytes` are free.
     pub(crate) fn is_less_than(&self, bytes: u64) -> bool {
         self.free_bytes < bytes
     }
+}
+
+/// Returns the disk space that the files in `folder` take, counting no further than `enough` bytes. It skips mounts, which may
+/// hang, and whatever cannot be read, so the result is a lower bound.
+pub(crate) fn measure_disk_use(folder: &Path, enough: u64) -> u64 {
+    let Ok(folder) = folder.canonicalize() else { return 0 };
+    let Ok(mounts) = list_mounts_below(&folder) else { return 0 };
+    let mut directories = vec![folder];
+    let mut bytes = 0;
+    while bytes < enough
+        && let Some(directory) = directories.pop()
+    {
+        let entries = fs::read_dir(directory).into_iter().flatten().flatten();
+        for entry in entries.filter(|entry| !mounts.contains(&entry.path())) {
+            match entry.metadata() {
+                Ok(found) if found.is_dir() => directories.push(entry.path()),
+                Ok(found) => bytes += found.blocks() * 512,
+                Err(_) => {}
+            }
+        }
+    }
+    bytes
 }
 
 impl fmt::Display for DiskSpace {

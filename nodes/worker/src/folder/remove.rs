@@ -30,6 +30,26 @@ pub(super) fn attempt(folder: &AttemptFolder) -> io::Result<()> {
     remove_folder(folder.root())
 }
 
+/// Deletes everything but the report, and logs that are small enough to keep for their readers.
+pub(super) fn all_but_report(folder: &AttemptFolder) -> io::Result<()> {
+    const KEPT_LOG_BYTES: u64 = 1 << 20;
+    // With the record, a later agent would collect what is left and take it for the results.
+    ignore_absent(fs::remove_file(folder.assignment()))?;
+    for entry in fs::read_dir(folder.root())? {
+        let entry = entry?;
+        let path = entry.path();
+        let found = entry.metadata()?;
+        let is_log = path == folder.stdout() || path == folder.stderr();
+        let is_kept = path == folder.report() || is_log && found.len() <= KEPT_LOG_BYTES;
+        if found.is_dir() {
+            remove_folder(&path)?;
+        } else if !is_kept {
+            fs::remove_file(path)?;
+        }
+    }
+    Ok(())
+}
+
 /// Deletes the report, which would otherwise be sent again.
 pub(super) fn report(folder: &AttemptFolder) -> io::Result<()> {
     ignore_absent(fs::remove_file(folder.report()))
@@ -61,6 +81,7 @@ pub(super) fn clear(node: &WorkerFolder, keep_runs: bool) -> io::Result<()> {
         "usage",
         "paces",
         "api",
+        "shutdown",
         "incarnation",
         "lock",
     ] {

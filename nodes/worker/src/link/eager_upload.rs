@@ -12,7 +12,7 @@ use std::{
 };
 
 use tidegate_os::locked;
-use tidegate_store::{BlobPart, Digest, HandedFile, LARGE_FILE_BYTES, hash_reader};
+use tidegate_store::{BlobPart, Digest, HandedFile, LARGE_FILE_BYTES, StoreOptions, hash_reader};
 use tidegate_transport::link::Link;
 use tidegate_wire::bulk::BulkRequest;
 use tokio::{sync::Semaphore, task::JoinHandle};
@@ -36,6 +36,8 @@ pub(crate) struct EarlySender {
     /// The folder of an attempt whose processes have all ended.
     disposable: Option<PathBuf>,
     known: FinalDigests,
+    /// Smaller files get no head start.
+    min_bytes: u64,
     /// By the digest of the file; `None` for files that could not be read.
     parts: Mutex<BTreeMap<Option<Digest>, Vec<EarlyPart>>>,
 }
@@ -55,14 +57,25 @@ enum EarlyWay {
 
 impl EarlySender {
     pub(crate) fn new(remote: &LeaderClient, disposable: Option<PathBuf>, known: FinalDigests) -> Self {
-        Self { remote: remote.clone(), disposable, known, parts: Mutex::default() }
+        Self {
+            remote: remote.clone(),
+            disposable,
+            known,
+            min_bytes: LARGE_FILE_BYTES,
+            parts: Mutex::default(),
+        }
+    }
+
+    /// Includes every file that is too large for the store's database, so that a nearby store links it instead of copying it.
+    pub(crate) fn include_medium_files(&mut self) {
+        self.min_bytes = StoreOptions::default().small_limit as u64 + 1;
     }
 
     /// The digest and number of the first bytes of a file, up to `max_bytes`. Blocks.
     pub(super) fn hash(&self, file: File, max_bytes: u64) -> io::Result<(Digest, u64)> {
         let found = file.metadata()?;
         let len = found.len().min(max_bytes);
-        if len < LARGE_FILE_BYTES {
+        if len < self.min_bytes {
             return hash_reader(&mut file.take(max_bytes));
         }
         // A restarted agent finds the same name, and continues the transfer.

@@ -1,10 +1,16 @@
 //! Fetches blobs from a controller into the cache.
 
+use std::{
+    collections::HashMap,
+    sync::{Arc, Mutex, Weak},
+};
+
 use futures_util::{StreamExt, TryStreamExt, stream};
+use tidegate_os::locked;
 use tidegate_store::{BlobPart, BlobStore, Digest, NearbyStore, StoreError};
 use tidegate_transport::{bulk::BulkStream, error::BulkError, link::Link};
 use tidegate_wire::bulk::{BlobData, BulkReply, BulkRequest, PARTS_PROTOCOL};
-use tokio::sync::mpsc;
+use tokio::sync::{Mutex as AsyncMutex, OwnedMutexGuard, mpsc};
 
 use super::{
     cache::run_blocking,
@@ -17,6 +23,26 @@ const AT_ONCE: usize = 16;
 const QUEUED_CHUNKS: usize = 4;
 /// The largest blob there is, in bytes.
 const LARGEST: u64 = 1 << 40;
+
+/// Lets one attempt at a time fetch a blob. If that one fails or is canceled, the next continues its transfer.
+#[derive(Debug, Clone, Default)]
+pub(super) struct FetchTurns(Arc<Mutex<HashMap<Digest, Weak<AsyncMutex<()>>>>>);
+
+impl FetchTurns {
+    async fn take(&self, digest: Digest) -> OwnedMutexGuard<()> {
+        let turn = {
+            let mut turns = locked(&self.0);
+            // At most a few hundred blobs are under way, so a full table has mostly those that have arrived.
+            if turns.len() == turns.capacity() {
+                turns.retain(|_, turn| turn.strong_count() > 0);
+            }
+            let turn = turns.get(&digest).and_then(Weak::upgrade).unwrap_or_default();
+            turns.insert(digest, Arc::downgrade(&turn));
+            turn
+        };
+        turn.lock_owned().await
+    }
+}
 
 impl LeaderClient {
     /// Fetches a blob of at most `limit` bytes into memory.
@@ -58,13 +84,20 @@ impl LeaderClient {
         nearby: Option<&NearbyStore>,
         digest: Digest,
     ) -> Result<(), BlobTransferError> {
+        let _turn = self.fetch_turns.take(digest).await;
+        let known = cache.clone();
+        if run_blocking(move || known.len(&digest)).await?.is_some() {
+            return Ok(());
+        }
         if cache.quarantined(&digest).is_none() {
             match self.fetch_one(cache, nearby, digest).await {
                 Err(BlobTransferError::Store(StoreError::Mismatch { .. })) => {
                     tracing::warn!(%digest, "a blob has arrived damaged")
                 }
-                // Another attempt has fetched the same blob, and its transfer has failed.
-                Err(BlobTransferError::Store(StoreError::PartGone)) => {}
+                // The part that a canceled attempt left was dropped meanwhile, which says nothing about the controller's copy.
+                Err(BlobTransferError::Store(StoreError::PartGone)) => {
+                    return self.fetch_one(cache, nearby, digest).await;
+                }
                 fetched => return fetched,
             }
         }
@@ -125,11 +158,11 @@ async fn get_rest(link: Link, cache: BlobStore, digest: Digest) -> Result<(), Re
     let mut left = len.saturating_sub(offset);
     let (chunks, mut arriving) = mpsc::channel(QUEUED_CHUNKS);
     let storing = tokio::spawn(run_blocking(move || {
-        // Another attempt may have fetched the blob in the meantime.
+        // The last chunks of a canceled attempt may have completed the blob in the meantime.
         if cache.len(&digest)?.is_some() {
             return Ok(());
         }
-        cache.check_disk_space_for(left)?;
+        cache.check_disk_space_for_part(digest, left)?;
         let mut arriving = std::iter::from_fn(|| arriving.blocking_recv().map(Ok));
         cache.put_part(BlobPart::of(digest, len), offset, &mut arriving)
     }));

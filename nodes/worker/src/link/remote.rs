@@ -8,6 +8,7 @@ use tidegate_transport::{error::BulkError, link::Link};
 use tidegate_wire::bulk::{BulkRefusal, BulkReply, BulkRequest, PARTS_PROTOCOL};
 use tokio::{runtime::Handle, sync::watch, task::JoinError, time};
 
+use super::fetch::FetchTurns;
 use crate::{attempts::LinkId, config::WorkerConfig};
 
 /// How long a request may be refused or interrupted while its link works, before it fails.
@@ -33,6 +34,9 @@ pub(crate) struct LeaderClient {
     /// Whether a controller has started this node on its own machine.
     is_local: bool,
     pub(super) runtime: Handle,
+    pub(super) fetch_turns: FetchTurns,
+    /// How long a request is repeated that the controller refuses for a full disk.
+    space_timeout: Duration,
 }
 
 /// Why content was not fetched or stored.
@@ -114,7 +118,19 @@ pub(super) async fn call(link: &Link, request: BulkRequest) -> Result<BulkReply,
 
 impl LeaderClient {
     pub(crate) fn new(link: watch::Receiver<Option<LeaderLink>>, config: &WorkerConfig) -> Self {
-        Self { link, node: config.node, is_local: !config.joined, runtime: Handle::current() }
+        Self {
+            link,
+            node: config.node,
+            is_local: !config.joined,
+            runtime: Handle::current(),
+            fetch_turns: FetchTurns::default(),
+            space_timeout: RETRY_TIMEOUT,
+        }
+    }
+
+    /// Returns a client whose requests fail once the controller has had no space for this long.
+    pub(crate) fn with_space_timeout(&self, space_timeout: Duration) -> Self {
+        Self { space_timeout, ..self.clone() }
     }
 
     /// The link to the leader, if there is one now and the leader knows the parts of blobs.
@@ -173,7 +189,9 @@ impl LeaderClient {
             let leads = self.link.borrow().as_ref().is_some_and(|current| current.id == id);
             if leads && link.close_reason().is_none() {
                 let since = *failing_since.get_or_insert_with(time::Instant::now);
-                if since.elapsed() >= RETRY_TIMEOUT {
+                let is_full = matches!(error, BlobTransferError::Refused(BulkRefusal::DiskFull(_)));
+                let timeout = if is_full { self.space_timeout } else { RETRY_TIMEOUT };
+                if since.elapsed() >= timeout {
                     return Err(error);
                 }
                 tracing::warn!(%error, next_in = ?pause, "a transfer failed; trying again");

@@ -12,11 +12,14 @@ use tidegate_store::{
 
 use super::Preparer;
 use crate::{
-    folder::{AttemptFolder, DiskSpace, make, plain_name},
+    folder::{AttemptFolder, DiskSpace, SharedInputs, make, plain_name},
     job::{InputPlan, JobPlan},
     link::BlobTransferError,
     threads::spawn_blocking,
 };
+
+/// An input up to this size is copied for each run, which takes milliseconds, so that no other run can change it.
+const COPIED_BYTES: u64 = 16 << 20;
 
 /// The trees of a job's folders. All their contents are in the cache.
 #[derive(Debug, Default)]
@@ -54,7 +57,7 @@ pub(super) async fn fetch(
     let roots: Vec<Digest> =
         job.code.into_iter().chain(job.inputs.iter().map(|input| input.content.digest())).collect();
     let roots = roots.into_iter().chain(assignment.settings.code_times.map(Digest::from)).collect();
-    let fetched = preparer.remote.fetch(&cache, roots).await;
+    let fetched = preparer.fetch_blobs(assignment.fence, &cache, roots, 0).await;
     fetched.map_err(|error| error.end_of_fetch("the run's code or an input"))?;
     let mut trees = BTreeMap::new();
     let inputs = job.inputs.iter().filter_map(|input| match input.content {
@@ -72,7 +75,8 @@ pub(super) async fn fetch(
     let mut contents: Vec<Digest> = trees.values().flat_map(FolderTree::contents).collect();
     contents.sort_unstable();
     contents.dedup();
-    let fetched = preparer.remote.fetch(&cache, contents).await;
+    let total_bytes = trees.values().map(FolderTree::total_bytes).fold(0, u64::saturating_add);
+    let fetched = preparer.fetch_blobs(assignment.fence, &cache, contents, total_bytes).await;
     fetched.map_err(|error| {
         let file = describe_damaged_file(&error, &folders, &trees);
         let file = file.as_deref().unwrap_or("a file of the run's code or inputs");
@@ -140,6 +144,11 @@ async fn read_tree(cache: &BlobStore, digest: Digest) -> Result<FolderTree, Cach
 }
 
 impl FetchedContents {
+    /// The size of the directories among the code and the inputs.
+    pub(super) fn total_bytes(&self) -> u64 {
+        self.trees.values().map(FolderTree::total_bytes).fold(0, u64::saturating_add)
+    }
+
     /// Writes the code with its times into the working folder, and notes its files.
     pub(super) fn write_code(
         &self,
@@ -183,6 +192,7 @@ impl FetchedContents {
         input: &InputPlan,
         folder: &AttemptFolder,
         is_root: bool,
+        shared: &mut SharedInputs,
     ) -> Result<String, FolderFailure> {
         let Some(cache) = &self.cache else { return Err(FolderFailure::Dropped) };
         let place = folder.input(&input.name);
@@ -202,13 +212,21 @@ impl FetchedContents {
         };
         let mode = if input.writable {
             FileMode::Copy
-        } else if is_root {
+        } else if is_root || tree.total_bytes() <= COPIED_BYTES {
             // Root can write to read-only files: through a hard link, a run could change the cache.
             FileMode::ReadOnly
         } else {
             FileMode::HardLink
         };
         write(tree, &place, cache, mode)?;
+        if mode == FileMode::HardLink {
+            let linked =
+                shared.add(folder, &input.name, tree).map_err(|error| folder_failure(&place, &error))?;
+            // Another run may have written to a file between its check and its link.
+            if linked.iter().any(|digest| cache.checked_ago(digest).is_none()) {
+                return Err(FolderFailure::Dropped);
+            }
+        }
         let shown = place.display();
         if !input.is_file {
             return Ok(shown.to_string());

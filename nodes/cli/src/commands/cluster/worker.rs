@@ -24,6 +24,8 @@ pub(crate) enum WorkerCommand {
     Status(MachineDataArgs),
     /// Leave the cluster: stop all runs here, and delete the machine's files
     Leave(MachineDataArgs),
+    /// Stop this machine's runs as for an eviction, and wait until their checkpoints are stored
+    PrepareShutdown(MachineDataArgs),
     /// Print a systemd unit that runs the agents
     Unit,
     /// Add the user of the systemd units, with subordinate ids for podman
@@ -37,6 +39,7 @@ impl WorkerCommand {
             WorkerCommand::Run(worker) => worker.run(),
             WorkerCommand::Status(data) => status::run(format, &data.open_folder()?),
             WorkerCommand::Leave(data) => leave(&data.open_folder()?),
+            WorkerCommand::PrepareShutdown(data) => prepare_shutdown(&data.open_folder()?),
             WorkerCommand::Unit => output::print_line(SystemdUnit::WORKER.text()?.trim_end()),
             WorkerCommand::AddUser => Ok(machine::add_service_user().map(drop)?),
         }
@@ -78,6 +81,12 @@ impl WorkerRunArgs {
         tracing::info!(?reason, "the agent ends");
         Ok(())
     }
+}
+
+fn prepare_shutdown(folder: &MachineFolder) -> Result<(), CliError> {
+    tidegate_worker::prepare_shutdown(folder.path()).map_err(anyhow::Error::from)?;
+    note("the runs of this machine have stopped; it takes runs again in a minute unless it shuts down");
+    Ok(())
 }
 
 fn leave(folder: &MachineFolder) -> Result<(), CliError> {

@@ -1,6 +1,6 @@
 //! Fetches that are resumed, or that arrive damaged.
 
-use std::fs;
+use std::{fs, sync::atomic::Ordering};
 
 use tidegate_scheduler::message::End;
 
@@ -36,4 +36,18 @@ async fn a_job_that_arrives_damaged_is_requested_again() {
     node.run_assignment(assignment(1, &body), None).await;
     let end = format!("{:?}", node.controller.wait_ended(1).await.end());
     assert!(end.starts_with("CannotStart") && end.contains("no other controller has it"), "{end}");
+}
+
+#[actix_rt::test]
+async fn runs_that_start_together_share_one_transfer() {
+    let mut node = AgentNode::with(|config| config.joined = true).await;
+    let digest = node.controller.blobs.put("a".repeat(1 << 20)).unwrap();
+    let inputs = format!(r#""inputs":{{"text":{{"type":"uri_file","path":"blob:{digest}"}}}}"#);
+    for fence in 1..=8 {
+        node.run_job(fence, &job("test -s ${{inputs.text}}", &inputs)).await;
+    }
+    for fence in 1..=8 {
+        assert_eq!(*node.controller.wait_ended(fence).await.end(), End::Succeeded);
+    }
+    assert_eq!(node.controller.bulk.requests.load(Ordering::Relaxed), 1);
 }

@@ -3,9 +3,10 @@
 use std::{fs, path::Path, process::Command};
 
 use tempfile::TempDir;
-use tidegate_scheduler::message::End;
+use tidegate_scheduler::message::{End, FromWorker};
+use tidegate_wire::node::FromNode;
 
-use crate::agent::node::{AgentNode, job};
+use crate::agent::node::{AgentNode, job, until};
 
 /// A small file system of its own, if this machine permits mounting one.
 struct SmallNodeDisk(TempDir);
@@ -57,6 +58,69 @@ async fn on_a_full_disk_no_run_starts_and_the_reason_is_given() {
     fs::remove_file(disk.path().join("ballast")).unwrap();
     node.run(3, "echo fine").await;
     assert_eq!(*node.controller.wait_ended(3).await.end(), End::Succeeded);
+    drop(node);
+}
+
+/// Starts a node on a disk of 256 MiB.
+async fn start_on_small_disk(test: &str) -> Option<(AgentNode, SmallNodeDisk)> {
+    let disk = SmallNodeDisk::new(test, 256)?;
+    let place = disk.path().join("node");
+    fs::create_dir(&place).unwrap();
+    Some((AgentNode::with(|config| config.folder = place).await, disk))
+}
+
+/// Waits for the system failure of an attempt. Returns its reason, and the problem that the node had reported by then.
+async fn wait_failure(node: &mut AgentNode, fence: u64) -> (String, Option<String>) {
+    let ended = node.controller.wait_ended(fence).await;
+    let End::System { reason } = ended.end() else { panic!("{ended:?}") };
+    let health = node.controller.received().iter().rev().find_map(|message| match message {
+        FromNode::Say(FromWorker::Health { problem, .. }) => Some(problem.clone()),
+        _ => None,
+    });
+    (reason.clone(), health.flatten())
+}
+
+#[actix_rt::test]
+async fn a_node_without_inodes_rejects_a_run() {
+    let Some((mut node, disk)) = start_on_small_disk("a_node_without_inodes_rejects_a_run").await else {
+        return;
+    };
+    let remounted = Command::new("mount").args(["-o", "remount,nr_inodes=200"]).arg(disk.path()).status();
+    assert!(remounted.unwrap().success());
+    let files =
+        (0..).take_while(|number| fs::write(disk.path().join(number.to_string()), "").is_ok()).count();
+    assert!(files > 3);
+    // These are too few for the directory of a run.
+    (0..3).for_each(|number| fs::remove_file(disk.path().join(number.to_string())).unwrap());
+    node.run(1, "true").await;
+    let (_, problem) = wait_failure(&mut node, 1).await;
+    assert!(problem.as_ref().is_some_and(|problem| problem.contains("inodes")), "{problem:?}");
+    drop(node);
+}
+
+#[actix_rt::test]
+async fn a_run_is_rejected_for_its_size_only_if_other_runs_have_the_space() {
+    let test = "a_run_is_rejected_for_its_size_only_if_other_runs_have_the_space";
+    let Some((mut node, disk)) = start_on_small_disk(test).await else { return };
+    let source = TempDir::new().unwrap();
+    fs::write(source.path().join("rows"), vec![1; 84 << 20]).unwrap();
+    let input = node.controller.store_folder(source.path());
+    let large = job("true", &format!(r#""inputs":{{"rows":{{"type":"uri_folder","path":"{input}"}}}}"#));
+
+    let ballast = disk.path().join("ballast");
+    fs::write(&ballast, vec![1; 160 << 20]).unwrap();
+    node.run_job(1, &large).await;
+    let (reason, problem) = wait_failure(&mut node, 1).await;
+    assert!(reason.contains("too large for the free space"), "{reason}");
+    assert_eq!(problem, None);
+
+    let moved = node.path("moved");
+    node.run(2, &format!("mv {} $TMPDIR; touch {}; exec sleep 1000", ballast.display(), moved.display()))
+        .await;
+    until("another run has the space", || moved.exists()).await;
+    node.run_job(3, &large).await;
+    let (_, problem) = wait_failure(&mut node, 3).await;
+    assert!(problem.as_ref().is_some_and(|problem| problem.contains("nearly full")), "{problem:?}");
     drop(node);
 }
 

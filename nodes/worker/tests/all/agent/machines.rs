@@ -46,8 +46,8 @@ async fn a_machine_reports_its_health_before_its_attempts() {
     let problem =
         full.controller.received().iter().find_map(health).expect("it was checked").expect("a full disk");
     assert!(problem.starts_with("its disk is nearly full"), "{problem}");
-    let unchecked = AgentNode::new().await;
-    assert_eq!(unchecked.controller.received().iter().find_map(health), None);
+    let local = AgentNode::new().await;
+    assert_eq!(local.controller.received().iter().find_map(health), Some(None));
 }
 
 #[actix_rt::test]

@@ -162,9 +162,13 @@ impl AgentNode {
     }
 
     pub(crate) fn kill_keeper(&self) {
+        self.signal_keeper(rustix::process::Signal::KILL);
+    }
+
+    pub(crate) fn signal_keeper(&self, signal: rustix::process::Signal) {
         let pid = self.keeper_pid().expect("a keeper is running");
         let pid = rustix::process::Pid::from_raw(pid).unwrap();
-        rustix::process::kill_process(pid, rustix::process::Signal::KILL).unwrap();
+        rustix::process::kill_process(pid, signal).unwrap();
     }
 }
 

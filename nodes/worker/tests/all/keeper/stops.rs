@@ -205,6 +205,25 @@ async fn a_command_that_is_signaled_together_with_its_keeper_was_stopped() {
 }
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 1)]
+async fn a_command_that_returns_after_its_keeper_was_signaled_was_stopped() {
+    let mut node = KeeperNode::new(Cgroups::With).await;
+    let request = node.shell(1, "trap 'exit 0' TERM; echo $$ > ready; while :; do sleep 0.05; done");
+    node.start(request).await;
+    let command = number_in(&node.path("ready"));
+    let keeper = node.agent.pid;
+    // The command ends before the keeper can act on its signal.
+    node::kill(keeper, libc::SIGSTOP);
+    node::kill(keeper, libc::SIGTERM);
+    node::kill(command, libc::SIGTERM);
+    node::until("the command has ended", || !alive(command));
+    node::kill(keeper, libc::SIGCONT);
+    let exit = node.exit(1).await;
+    assert_eq!((exit.outcome, exit.cause), (CommandOutcome::Code(0), Cause::Stopped));
+    node::until("the keeper has exited", || !alive(keeper));
+    node.reconnect().await;
+}
+
+#[tokio::test(flavor = "multi_thread", worker_threads = 1)]
 async fn a_keeper_exits_when_it_has_neither_an_agent_nor_a_run() {
     let mut node = KeeperNode::with(Cgroups::With, &["--linger-ms", "300"]).await;
     let keeper = node.agent.pid;

@@ -1,0 +1,88 @@
+//! Decides whether the node or the run is to blame when an attempt could not start.
+//!
+//! The attempt's files are deleted first, and then the node is checked. If a check still fails, the node has rejected the attempt,
+//! which costs the run no try. Otherwise the failure counts, so a run that is too large for every node comes to an end.
+
+use std::{io, sync::Arc};
+
+use actix::Addr;
+use tidegate_os::closed_folders::remove_folder;
+use tidegate_scheduler::{limits::agreed, message::End};
+
+use super::{
+    agent::{AgentActor, AgentEvent},
+    health::SharedChecks,
+};
+use crate::{
+    attempts::Finish, checkpoint, folder::ignore_absent, prepare::Preparer, threads::spawn_blocking,
+};
+
+/// What is needed to review one attempt.
+pub(super) struct StartReview {
+    checks: SharedChecks,
+    preparer: Arc<Preparer>,
+    agent: Addr<AgentActor>,
+    is_unused_vm: bool,
+}
+
+impl AgentActor {
+    /// Returns the review that an attempt needs before it is finished, if any.
+    pub(super) fn begin_review(&mut self, finish: &Finish, agent: &Addr<AgentActor>) -> Option<StartReview> {
+        self.is_unused_vm &= !finish.ending.has_started() && self.watched.is_empty();
+        let has_failed = matches!(finish.ending.end, End::System { .. } | End::CannotStart { .. });
+        (has_failed && !finish.ending.has_started()).then(|| StartReview {
+            checks: self.checks.clone(),
+            preparer: self.preparer.clone(),
+            agent: agent.clone(),
+            is_unused_vm: self.is_unused_vm,
+        })
+    }
+}
+
+impl StartReview {
+    /// Checks the node, tells the agent the result, and corrects the attempt's end.
+    pub(super) async fn run(self, finish: &mut Finish) {
+        let fence = finish.assignment.fence;
+        let preparer = self.preparer.clone();
+        let mut copy = finish.clone();
+        let deleted = spawn_blocking(move || delete_files(&preparer, &mut copy)).await;
+        if let Err(error) = deleted.unwrap_or_else(|panicked| Err(panicked.into())) {
+            tracing::warn!(%error, "cannot delete the files of an attempt that has not started");
+        }
+        let needed_bytes = self.preparer.shortages.needed_bytes(fence);
+        // The lock is held until the agent has the result, so that results arrive in their order.
+        let mut checks = self.checks.lock().await;
+        let problem = checks.run(needed_bytes).await;
+        self.agent.do_send(AgentEvent::Checked { problem: problem.clone() });
+        let (End::System { reason } | End::CannotStart { reason }) = &mut finish.ending.end else { return };
+        let Some(problem) = problem else {
+            if needed_bytes.is_some() {
+                reason.push_str("; the run is too large for the free space of this node's disk");
+            }
+            return;
+        };
+        // An unhealthy VM is replaced by an equal one, so a run whose preparation breaks each new VM would rent them for ever.
+        let is_cause = self.is_unused_vm && finish.assignment.attempt >= u32::from(agreed::SYSTEM_TRIES);
+        finish.ending.end = if is_cause {
+            End::CannotStart {
+                reason: format!("{reason}; a new VM became unusable while it prepared the run: {problem}"),
+            }
+        } else {
+            End::System { reason: std::mem::take(reason) }
+        };
+        self.agent.do_send(AgentEvent::Rejected { fence, problem });
+    }
+}
+
+/// Frees the disk space that an attempt has taken for its start. Blocks.
+fn delete_files(preparer: &Preparer, finish: &mut Finish) -> io::Result<()> {
+    let fence = finish.assignment.fence;
+    let folder = preparer.node.attempt(fence);
+    // The keeper may have lost a command that did run, and its outputs are still to be stored.
+    if folder.read_record().is_ok_and(|record| record.assignment.fence == fence) {
+        let _acting = folder.act_as_owner()?;
+        return remove_folder(&folder.files().join("inputs"));
+    }
+    checkpoint::take_back(preparer, finish);
+    ignore_absent(folder.clear_except_logs())
+}

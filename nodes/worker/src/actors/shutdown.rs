@@ -1,0 +1,46 @@
+//! Follows a request to stop all runs because the machine shuts down.
+
+use std::time::{Duration, Instant};
+
+use tidegate_scheduler::time::{Millis, Moment};
+
+use super::agent::AgentActor;
+use crate::shutdown::{SHUTDOWN_TIMEOUT, ShutdownRequest};
+
+/// If this process still runs so long after the request has ended, the machine has not shut down.
+const RESUME_AFTER: Duration = Duration::from_secs(60);
+
+/// A shutdown that is under way.
+#[derive(Debug)]
+pub(super) struct PendingShutdown {
+    request: ShutdownRequest,
+    last_held: Instant,
+}
+
+impl AgentActor {
+    /// Begins, confirms or gives up a shutdown. Call this about once a second.
+    pub(super) fn follow_shutdown(&mut self, now: Moment) {
+        if let Some(request) = ShutdownRequest::find(self.preparer.node.root())
+            && self.shutdown.replace(PendingShutdown { request, last_held: Instant::now() }).is_none()
+        {
+            tracing::warn!("the machine shuts down: stopping all runs");
+            // The leader must know before it gets the runs back, or it would assign them here again.
+            self.report_health(now.wall);
+            self.attempts.on_shutdown(now, Millis::seconds(SHUTDOWN_TIMEOUT.as_secs()));
+        }
+        let Some(shutdown) = &mut self.shutdown else { return };
+        if shutdown.request.is_held() {
+            shutdown.last_held = Instant::now();
+            if self.attempts.is_ready_for_shutdown(now)
+                && let Err(error) = shutdown.request.confirm()
+            {
+                tracing::error!(%error, "cannot confirm that the node is ready for the shutdown");
+            }
+        } else if shutdown.last_held.elapsed() >= RESUME_AFTER {
+            tracing::warn!("the machine has not shut down: taking runs again");
+            self.shutdown = None;
+            self.report_health(now.wall);
+            self.attempts.on_shutdown_canceled(now);
+        }
+    }
+}

@@ -1,0 +1,104 @@
+//! Asks the agents of a machine to stop their runs before it shuts down, and waits for them.
+//!
+//! The request is a file in each node's directory, which the agent deletes when it is ready. It counts only while the requesting
+//! process holds its lock, so one that outlasts a boot stops nothing.
+
+use std::{
+    collections::BTreeMap,
+    fs::{self, File},
+    io,
+    os::unix::fs::OpenOptionsExt,
+    path::{Path, PathBuf},
+    thread,
+    time::{Duration, Instant},
+};
+
+use rustix::fs::{FlockOperation, flock};
+use tidegate_store::{FolderLock, StoreError};
+
+use crate::{WorkerError, folder::ignore_absent};
+
+/// The time that runs have to stop and to store their checkpoints. The systemd units wait a minute longer.
+pub(crate) const SHUTDOWN_TIMEOUT: Duration = Duration::from_secs(9 * 60);
+const REQUEST: &str = "shutdown";
+const POLL: Duration = Duration::from_millis(50);
+
+/// Has the agents of a worker's or a server's data directory stop their runs as for an eviction, and waits until their results
+/// are stored. Blocks.
+///
+/// # Errors
+///
+/// The directory cannot be read, a node cannot be asked, or an agent is not ready in time. The other nodes are stopped all the same.
+pub fn prepare_shutdown(data: &Path) -> Result<(), WorkerError> {
+    let deadline = Instant::now() + SHUTDOWN_TIMEOUT;
+    let mut requests = BTreeMap::new();
+    loop {
+        // A server may start further nodes for the runs that the others give back.
+        for node in
+            list_nodes(data).map_err(WorkerError::doing(format!("list the nodes in {}", data.display())))?
+        {
+            requests.entry(node).or_insert_with_key(|node| write_request(node));
+        }
+        let is_busy = |node: &&PathBuf| {
+            let has_attempts = fs::read_dir(node.join("runs")).is_ok_and(|mut runs| runs.next().is_some());
+            has_attempts
+                && node.join(REQUEST).exists()
+                && matches!(FolderLock::take(node), Err(StoreError::InUse { .. }))
+        };
+        match requests.keys().find(is_busy) {
+            None => break,
+            Some(node) if Instant::now() >= deadline => {
+                let what = format!("stop the runs of {}", node.display());
+                return Err(WorkerError::Io { what, error: io::ErrorKind::TimedOut.into() });
+            }
+            Some(_) => thread::sleep(POLL),
+        }
+    }
+    requests.into_iter().try_for_each(|(node, request)| {
+        // The agent may have deleted the request, and a node that was released meanwhile has no directory.
+        let withdrawn = request.and_then(|_file| fs::remove_file(node.join(REQUEST)));
+        ignore_absent(withdrawn).map_err(WorkerError::doing(format!("ask the agent of {}", node.display())))
+    })
+}
+
+/// A worker keeps its nodes in the data directory itself, and a server in `nodes`.
+fn list_nodes(data: &Path) -> io::Result<Vec<PathBuf>> {
+    let of_server = data.join("nodes");
+    let entries = fs::read_dir(if of_server.is_dir() { &of_server } else { data })?;
+    let mut nodes = entries.map(|entry| Ok(entry?.path())).collect::<io::Result<Vec<_>>>()?;
+    nodes.retain(|node| node.join("runs").is_dir());
+    Ok(nodes)
+}
+
+fn write_request(node: &Path) -> io::Result<File> {
+    let file =
+        File::options().write(true).create(true).truncate(false).mode(0o600).open(node.join(REQUEST))?;
+    flock(&file, FlockOperation::LockExclusive)?;
+    Ok(file)
+}
+
+/// A request, as an agent has found it.
+#[derive(Debug)]
+pub(crate) struct ShutdownRequest {
+    file: File,
+    path: PathBuf,
+}
+
+impl ShutdownRequest {
+    pub(crate) fn find(node: &Path) -> Option<Self> {
+        let path = node.join(REQUEST);
+        Some(Self { file: File::open(&path).ok()?, path }).filter(Self::is_held)
+    }
+
+    /// Whether the requesting process still runs. It waits for all nodes of the machine.
+    pub(crate) fn is_held(&self) -> bool {
+        let tried = flock(&self.file, FlockOperation::NonBlockingLockShared);
+        // A lock that stayed would hold up the next request.
+        tried.and_then(|()| flock(&self.file, FlockOperation::Unlock)) == Err(rustix::io::Errno::WOULDBLOCK)
+    }
+
+    /// Tells the requesting process that this node is ready.
+    pub(crate) fn confirm(&self) -> io::Result<()> {
+        ignore_absent(fs::remove_file(&self.path))
+    }
+}
