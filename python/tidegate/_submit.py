@@ -43,6 +43,7 @@ class SubmitOptions(TypedDict, total=False):
     environment: str | os.PathLike[str] | None
     experiment: str | None
     team: str | None
+    class_: str | None
     from_checkpoint: str | Run[Any] | None
     after: str | Run[Any] | Iterable[str | Run[Any]] | None
     env: Mapping[str, object] | None
@@ -94,7 +95,7 @@ def _format_value(key: str, value: Any) -> Any:
 
 
 def _format_option(key: str, value: Any) -> list[str]:
-    flag = "--" + key.replace("_", "-")
+    flag = "--" + key.removesuffix("_").replace("_", "-")
     if key in ("spot", "hold") and value is True:
         return [flag]
     if key == "set" and isinstance(value, Mapping):

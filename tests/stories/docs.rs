@@ -15,7 +15,7 @@ use std::{
 };
 
 use anyhow::{Context, Result, bail};
-use tidegate_tests::{TestCluster, tidegate_binary};
+use tidegate_tests::{FolderMachine, TestCluster, tidegate_binary};
 
 /// Ends a page at its first command that fails, and reads its files. `+ PAGE:LINE: COMMAND` comes before each output.
 const PRELUDE: &str = r#"
@@ -132,6 +132,16 @@ fn tutorial() -> Result<()> {
     Ok(())
 }
 
+const LAB: &str = "docs/operate/lab.md";
+
+#[test]
+fn operate_lab() -> Result<()> {
+    let cluster = TestCluster::up()?;
+    let join = |name| FolderMachine::join(&cluster, name, (64, 8), &["--label", "gpu=A100"]);
+    let _servers = [join("gpu1")?, join("gpu2")?, join("gpu3")?];
+    follow(&cluster, LAB, &read(LAB)?)
+}
+
 /// The pages below a directory of the repository that have commands to run or files to check.
 fn pages_with_commands(directory: &str) -> Result<Vec<String>> {
     let mut pages = Vec::new();
@@ -172,7 +182,7 @@ macro_rules! pages {
 
         #[test]
         fn every_page_is_tried() -> Result<()> {
-            let tried = [$($page,)* TUTORIAL, clients::AZURE, clients::EC2];
+            let tried = [$($page,)* TUTORIAL, LAB, clients::AZURE, clients::EC2];
             let mut untried = pages_with_commands("docs")?;
             untried.retain(|page| !page.starts_with("docs/design/") && !tried.contains(&page.as_str()));
             assert!(untried.is_empty(), "these pages have no test here: {untried:?}");

@@ -13,7 +13,7 @@ use tidegate_scheduler::limits::agreed;
 use tidegate_scheduler::policy::{Gang, Serverless};
 use tidegate_scheduler::resources::{Need, Resources};
 use tidegate_scheduler::time::Millis;
-use tidegate_spec::{CommandJob, DataPath, Literal, Tier, find_unsupported};
+use tidegate_spec::{CommandJob, DataPath, Literal, RunPurpose, Tier, find_unsupported};
 use tidegate_store::{ContentAddress, Digest};
 
 /// Time between SIGTERM and SIGKILL if the job does not set `grace_period`.
@@ -51,7 +51,8 @@ pub(crate) fn convert(
     settings.locality = crate::locality::keys(&job);
     // The core keeps the parent, and agents of earlier releases would refuse it.
     settings.tree.parent = job.parent_job_name.take();
-    settings.tree.has_own_priority = settings.tree.parent.is_some() && states_priority(&job);
+    settings.tree.has_own_priority = settings.tree.parent.is_some() && job.states_priority();
+    record_stated(&job, &mut settings);
     let code_times = job.tidegate.code_times.take().and_then(|address| ContentAddress::parse_blob(&address));
     settings.attempts.code_times = code_times.map(ContentId::from);
     leave_out_of_body(&mut job);
@@ -98,8 +99,16 @@ fn leave_out_of_body(job: &mut CommandJob) {
     job.tidegate.on_disconnect.take_if(|choice| *choice == tidegate_spec::OnDisconnect::Continue);
 }
 
-fn states_priority(job: &CommandJob) -> bool {
-    job.tidegate.priority.is_some() || job.queue_settings.is_some_and(|queue| queue.priority.is_some())
+/// Tells the core what the defaults of a pool must not replace, and whether the run is a session.
+fn record_stated(job: &CommandJob, settings: &mut JobSettings) {
+    let purpose = job.resolve_purpose();
+    // An instance serves until it is retired, so it must not get a pool's default time.
+    let timeout =
+        job.limits.and_then(|limits| limits.timeout).or((purpose == RunPurpose::Endpoint).then_some(0));
+    settings.stated.time_limit = timeout.map(Millis::seconds);
+    settings.stated.priority = job.states_priority();
+    settings.stated.preemptible = job.tidegate.preemptible.is_some();
+    settings.is_session = purpose == RunPurpose::Interactive;
 }
 
 /// Agents know an array by its number of elements, so the job itself gives an array of one its variables. That also works with

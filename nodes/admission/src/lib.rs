@@ -35,6 +35,7 @@ mod registry;
 mod rented_sizes;
 mod request;
 mod request_scope;
+mod script_cpus;
 mod serverless;
 pub mod shares;
 mod stored_content;

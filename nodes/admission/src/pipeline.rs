@@ -1,5 +1,6 @@
 //! Admits a pipeline: compiles it, admits each of its steps, and stores the plan.
 
+mod step_check;
 mod summary;
 
 use crate::admission::run_blocking;
@@ -11,11 +12,11 @@ use crate::request::CommandRequest;
 use crate::submissions::{AdmittedCommand, AdmittedJob, Submissions, SubmitPurpose};
 use crate::try_out::try_out;
 use serde_json::json;
-use std::collections::BTreeSet;
+use step_check::StepCheck;
 use summary::DocumentSummary;
 use tidegate_scheduler::asset::{AssetKey, AssetKind};
 use tidegate_scheduler::command::{AssetChange, AssetCommand, ClientCommand, Submit};
-use tidegate_scheduler::job::Job;
+use tidegate_scheduler::job::{Job, JobSettings};
 use tidegate_scheduler::limits::agreed::BODY_BYTES;
 use tidegate_scheduler::tree::sweep::TrialScore;
 use tidegate_scheduler::version::LAST_SCORES;
@@ -46,6 +47,7 @@ impl Submissions<'_> {
             return Err(AdmissionError::new(AdmissionFault::Definition(why), "name"));
         }
         settings.tree.has_steps = true;
+        settings.owner = Some(self.user.to_owned());
         let DocumentSummary { mut shown, submitted } = DocumentSummary::of(&head, &document)?;
 
         let state = self.admission.controller.read(|core| core.state().fork()).await?;
@@ -63,7 +65,7 @@ impl Submissions<'_> {
             None => {
                 let written = document.json.to_string().into_bytes();
                 document.fill_name(&submit.name);
-                let (plan, warnings) = self.plan(document, &submit, state).await?;
+                let (plan, warnings) = self.plan(document, (&submit, &settings), state).await?;
                 let encode = move || {
                     let text = serde_json::to_vec(&plan).map_err(AdmissionError::internal)?;
                     Ok((plan, Digest::of(&text), text))
@@ -105,7 +107,7 @@ impl Submissions<'_> {
     async fn plan(
         &self,
         document: PipelineDocument,
-        parent: &Submit,
+        (parent, settings): (&Submit, &JobSettings),
         state: State,
     ) -> Result<(PipelinePlan, Vec<String>), AdmissionError> {
         let assets = state.assets().clone();
@@ -125,7 +127,7 @@ impl Submissions<'_> {
         };
         let mut compiled = run_blocking(compile).await?;
         let mut warnings: Vec<String> = compiled.warnings.iter().map(ToString::to_string).collect();
-        let mut tried = BTreeSet::new();
+        let mut check = StepCheck::new(&state, parent, settings);
         for position in 0..compiled.plan.steps.len() {
             // There may be thousands of steps, and this thread serves other requests too.
             tokio::task::yield_now().await;
@@ -144,13 +146,10 @@ impl Submissions<'_> {
             let admitted = self.pin_and_check(request, true).await;
             let AdmittedCommand { job, mut pinned, warnings: more } =
                 admitted.map_err(|error| in_step(&compiled, position, error))?;
-            let Submit { pool, need, count, scheduling, .. } = &job.submit;
             warnings.extend(cost_is_not_counted(&compiled.plan.steps[position], &job.submit, &state));
-            if tried.insert(json!([pool, need, count, scheduling, job.settings.require]).to_string()) {
-                let key = if pool.is_some() { "job.compute" } else { "job" };
-                let refused = |refusal| in_step(&compiled, position, AdmissionError::new(refusal, key));
-                try_out(&state, ClientCommand::SubmitJob(job)).map_err(refused)?;
-            }
+            let key = if job.submit.pool.is_some() { "job.compute" } else { "job" };
+            let refused = |refusal| in_step(&compiled, position, AdmissionError::new(refusal, key));
+            check.check(job, position + 1 == compiled.plan.steps.len()).map_err(refused)?;
             let step = &mut compiled.plan.steps[position];
             // A body lacks the settings that only the core keeps.
             if !step.job.tidegate.is_default() {

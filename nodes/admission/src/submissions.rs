@@ -15,6 +15,7 @@ use crate::passwords::password_warning;
 use crate::reference::ContentReference;
 use crate::rented_sizes::RentedSizes;
 use crate::request::{CommandRequest, JobRequest};
+use crate::script_cpus::apply_default_cpus;
 use crate::shares::{TakenShare, budgets};
 use crate::this_machine::{MachineChoices, choose_this_machine};
 use crate::{local_inputs, model_inputs, programs, serverless};
@@ -134,9 +135,8 @@ impl<'a> Submissions<'a> {
                 self.check_role(&head.workspace)?;
                 locked(&self.expansion).take();
                 let slot = Box::pin(budgets::EXPANSIONS.take_midway(1)).await?;
-                let mut admitted = Box::pin(self.admit_pipeline(head, document)).await?;
+                let admitted = Box::pin(self.admit_pipeline(head, document)).await?;
                 *locked(&self.expansion) = (self.purpose == SubmitPurpose::DryRun).then_some(slot);
-                admitted.job.settings.owner = Some(self.user.to_owned());
                 Ok(admitted)
             }
         }
@@ -230,6 +230,9 @@ impl<'a> Submissions<'a> {
             warnings.extend(Box::pin(reserve_whole_nodes(controller, &mut submit, &mut settings)).await?);
         }
         let imitated = choose_this_machine(controller, &self.machine_choices, &mut submit).await?;
+        if pinned.has_implied_cpus() {
+            Box::pin(apply_default_cpus(controller, &pinned, &mut submit, &settings)).await?;
+        }
         if !settings.require.is_empty() {
             Box::pin(meet_gpu_model(admission, &mut submit, &mut settings)).await?;
         }

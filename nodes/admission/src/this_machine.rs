@@ -6,6 +6,7 @@ use tidegate_controller::{Controller, Stopping};
 use tidegate_scheduler::command::Submit;
 use tidegate_scheduler::policy::Serverless;
 use tidegate_scheduler::resources::{Need, Resources, VmSize};
+use tidegate_scheduler::run_rules::{RunRules, find_spare_capacity};
 use tidegate_scheduler::state::pools::{DEFAULT_POOL, Pool, THIS_MACHINE, plain_share};
 use tidegate_scheduler::{Core, State};
 
@@ -42,7 +43,9 @@ pub(crate) async fn choose_this_machine(
     let choose = move |core: &Core| {
         let state = core.state();
         match state.workspace(&workspace).and_then(|id| state.default_pool(id)) {
-            Some((_, pool)) if pool.has_alias(THIS_MACHINE) => in_one_pool(pool, need, members),
+            Some((id, pool)) if pool.has_alias(THIS_MACHINE) => {
+                in_one_pool(pool, &state.find_run_rules(id, None), need, members)
+            }
             _ if names_pool => MachineChoice::AsRequested,
             _ => choose_machine_pool(state, &workspace, need, members)
                 .map_or(MachineChoice::AsRequested, MachineChoice::Pool),
@@ -59,14 +62,18 @@ pub(crate) async fn choose_this_machine(
     Ok(None)
 }
 
-fn in_one_pool(machine: &Pool, need: Need, members: u64) -> MachineChoice {
+fn in_one_pool(machine: &Pool, rules: &RunRules, need: Need, members: u64) -> MachineChoice {
     let settings = &machine.settings;
     // A run that may move to another pool must ask there for what its job says.
     if !settings.policy.fallbacks.is_empty() {
         return MachineChoice::AsRequested;
     }
     if need == Need::WholeNode && members == 1 {
-        return MachineChoice::Share(plain_share(machine.capacity()));
+        // The job states no amounts, so it must not be refused for taking what the pool keeps for its GPUs.
+        let spare = find_spare_capacity(machine.capacity(), &rules.find_share_of_gpu().unwrap_or_default());
+        let share = plain_share(machine.capacity());
+        let (vcpu, memory_mib) = (share.vcpu.min(spare.vcpu), share.memory_mib.min(spare.memory_mib));
+        return MachineChoice::Share(Resources { vcpu, memory_mib, ..share });
     }
     let size = imitate_size(&settings.size);
     let at_once = machine.capacity().times(&need.on(machine.capacity()));

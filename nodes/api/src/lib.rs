@@ -6,6 +6,7 @@ mod advice;
 mod asset;
 mod configuration;
 mod controller;
+mod damage;
 mod exec;
 mod folder;
 mod job;
@@ -53,6 +54,9 @@ pub use controller::{
     CONTROLLERS_HEADER, ControllerRole, ControllerView, Drain, DrainEnd, DrainView, Invite, MissingData,
     RESTORED_HEADER,
 };
+pub use damage::{
+    DamageView, DamagedFileView, DamagedFiles, LossAcknowledgement, LossesAcknowledged, RepairState,
+};
 pub use exec::{ExecEvent, ExecRequest, ExecStart, ExecTerminal, STDERR_BYTE, STDOUT_BYTE, TerminalSize};
 pub use folder::UploadedFolder;
 pub use join::{
@@ -73,6 +77,12 @@ pub use problem::{Finding, Problem};
 pub use provider::{
     BootLogView, CostGroup, CostQuery, CostReport, CostRow, CostView, ForeignVms, ProviderFinding,
     ProviderView, RentalView, SpendingView,
+};
+pub use quota::runs::{
+    RunAllowance, RunBudget, RunQuotaPut, RunQuotaView, format_quota_unit, parse_quota_unit,
+};
+pub use quota::shares::{
+    FairShareView, GpuModelView, PersonShareView, PoolShareView, ShareView, TeamShareView,
 };
 pub use quota::{QuotaAllowance, QuotaBudget, QuotaPeriod, QuotaPut, QuotaView};
 pub use resource_use::{AttemptUseView, GaugeView, GpuUseView, NodeGpuView, NodeUseView, TopItem};
@@ -114,6 +124,7 @@ pub use user::sign_in::{
     IssuerView, PersonView, SIGN_IN_PATH, SignInBegin, SignInFinish, SignInFlow, SignInMethods,
     SignInProgress, SignInView,
 };
+pub use user::team::{TeamPut, TeamView};
 pub use user::{
     AuditEntry, NamedTokenCreate, RequestLimit, RoleName, RolePut, UnixUserPut, UsageView, UserCreate,
     UserToken, UserTokenCreate, UserTokenView, UserView,

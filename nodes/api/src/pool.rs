@@ -86,8 +86,8 @@ pub struct PoolView {
     /// Price, image and spending. Only for a pool of rented VMs.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub rental: Option<crate::provider::RentalView>,
-    /// Settings for the pool's provider, as they were given, the rules `on_stall` and `on_idle_gpus`, and `fallback_after` in
-    /// seconds.
+    /// Settings for the pool's provider, as they were given, the rules `on_stall` and `on_idle_gpus`, `fallback_after`,
+    /// `defaults`, `limits` and `classes`. Durations are in seconds.
     #[serde(default, skip_serializing_if = "serde_json::Value::is_null")]
     pub tidegate: serde_json::Value,
 }

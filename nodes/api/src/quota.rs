@@ -1,5 +1,8 @@
 //! Types of the quota routes.
 
+pub(crate) mod runs;
+pub(crate) mod shares;
+
 use crate::spelling::{read_region, read_tier};
 use serde::{Deserialize, Serialize};
 use utoipa::ToSchema;
@@ -32,7 +35,7 @@ pub struct QuotaView {
     pub reserved: u64,
     /// vCPU of nodes that are booting.
     pub provisioning: u64,
-    /// vCPU of nodes that exist.
+    /// vCPU of nodes that exist. For an allowance in the region `machines`, the vCPU that runs hold.
     pub bound: u64,
     /// vCPU in use beyond the account's own quota, borrowed from others.
     pub borrowed: u64,
@@ -44,6 +47,9 @@ pub struct QuotaView {
     /// Seconds until the budget's next period. Absent if there is no budget.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub budget_resets_in: Option<f64>,
+    /// `true` for an allowance of the region `machines` that an earlier release stored. It has no effect until it is set again.
+    #[serde(default, skip_serializing_if = "std::ops::Not::not")]
+    pub ignored: bool,
     /// What a limit that was just set leaves unlimited. Absent in lists.
     #[serde(default, skip_serializing_if = "Vec::is_empty")]
     pub warnings: Vec<String>,

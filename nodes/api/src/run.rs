@@ -252,6 +252,10 @@ pub struct RunDetails {
     /// Retention, required labels and further settings.
     #[serde(flatten)]
     pub settings: RunSettings,
+    /// The settings that the job does not state and has from its pool, by key: `time`, `priority`, `preemptible`, `cpus`,
+    /// `memory` or `on_idle_gpus`.
+    #[serde(default, skip_serializing_if = "BTreeMap::is_empty")]
+    pub defaults: BTreeMap<String, String>,
     /// Resources that each element needs.
     pub need: NeedView,
     /// How often a failed command is retried.
@@ -304,7 +308,10 @@ pub struct RunSettings {
     /// Labels that a machine must have to execute the run.
     #[serde(default, skip_serializing_if = "BTreeMap::is_empty")]
     pub require: BTreeMap<String, String>,
-    /// The time limit in seconds that was set after the submission, in place of the job's; 0 is no limit.
+    /// The class of the pool whose defaults, limits and quota apply to the run.
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    pub class: Option<String>,
+    /// The time limit in seconds that the pool gave or that was set later, in place of the job's; 0 is no limit.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub timeout: Option<u64>,
     /// The job's `tidegate.keep_files` in bytes.
@@ -322,6 +329,7 @@ impl From<&JobSettings> for RunSettings {
             removed_after: None,
             outputs_removed_after: None,
             require: settings.require.clone(),
+            class: settings.class.clone(),
             timeout: settings.attempts.time_limit.map(|limit| limit.0 / 1000),
             keep_files: settings.attempts.keep_bytes,
             code_times: None,

@@ -2,6 +2,7 @@
 
 pub(crate) mod session;
 pub(crate) mod sign_in;
+pub(crate) mod team;
 
 use crate::times::Timestamp;
 use serde::{Deserialize, Serialize};
@@ -71,6 +72,9 @@ pub struct UserView {
     /// Present if the user signs in at the issuer.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub person: Option<PersonView>,
+    /// The user's teams by workspace, from sign-in and from operators. Runs belong to the first by default.
+    #[serde(default, skip_serializing_if = "BTreeMap::is_empty")]
+    pub teams: BTreeMap<String, Vec<String>>,
 }
 
 impl UserView {
@@ -97,6 +101,7 @@ impl UserView {
             unix_user: None,
             expires_at: None,
             person: None,
+            teams: BTreeMap::new(),
         }
     }
 }
@@ -271,4 +276,7 @@ pub struct UsageView {
     pub vcpu_hours: f64,
     /// GPUs times hours.
     pub gpu_hours: f64,
+    /// The same hours by GPU model, if the query asks for them. Those of earlier releases have the model `unknown`.
+    #[serde(default, skip_serializing_if = "BTreeMap::is_empty")]
+    pub gpu_models: BTreeMap<String, f64>,
 }

@@ -20,14 +20,15 @@ pub(crate) mod unmatched;
 
 use crate::guard::RouteNeed::{Anywhere, InCluster, InWorkspace, InWorkspaces, Open, User};
 use crate::idempotency_key;
-use access::{audit, secrets, sign_in, storage, usage, user_tokens, users, workspaces};
+use access::{audit, secrets, sign_in, storage, teams, usage, user_tokens, users, workspaces};
 use actix_web::HttpResponse;
 use assets::{endpoints, models, schedules, webhooks};
 use cluster::{
-    backup, ca, configuration, controllers, drain, health, join, metrics, program, status, tokens, vitals,
+    backup, ca, configuration, controllers, drain, health, join, losses, metrics, program, status, tokens,
+    vitals,
 };
 use content::{blobs, folders};
-use pools::{costs, nodes, providers, quotas, sizes};
+use pools::{costs, nodes, providers, quotas, run_quotas, shares, sizes};
 use runs::{
     batch, change, control, dry_run, elements, exec, explain, keep, list, logs, outputs, show, submit, top,
     tracked, tree, wait,
@@ -102,6 +103,9 @@ fn by_role() -> Vec<Route> {
             pools::put, pools::delete, pools::drain, pools::resume, tokens::create, webhooks::send_test,
         ],
         InWorkspaces(Reader) => [list::list, pools::list, nodes::list, usage::list, top::list_top, costs::report],
+        InWorkspace(Reader) => [teams::list, shares::list],
+        InWorkspaces(Reader) => [run_quotas::list],
+        InWorkspace(Operator) => [teams::put, teams::delete, run_quotas::put],
         InWorkspaces(Operator) => [audit::list, tokens::list],
         InCluster(Reader) => [providers::list, vitals::vitals, metrics::metrics, configuration::show],
         InCluster(Operator) => [
@@ -111,6 +115,7 @@ fn by_role() -> Vec<Route> {
         InCluster(Owner) => [
             users::set_limit, users::set_unix_user, controllers::invite, controllers::remove, controllers::lead,
             ca::renew, ca::end_renewal, providers::delete_vms, backup::create, backup::take_over, configuration::put,
+            losses::acknowledge,
         ];
         ..assets::routes().chain(mlflow::routes()).chain(azureml::routes()).chain(batch_ai::routes())
     }

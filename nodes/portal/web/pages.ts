@@ -43,6 +43,7 @@ export const PAGES: Entry[] = [
   { path: "/nodes", view: lazyView("Nodes"), nav: { title: "Nodes", group: "Cluster", icon: "nodes", key: "n" } },
   { path: "/nodes/:name", view: lazyView("NodePage") },
   { path: "/quota", view: lazyView("Quota"), nav: { title: "Quota", group: "Cluster", icon: "quota", key: "q" } },
+  { path: "/share", view: lazyView("Share"), nav: { title: "Share", group: "Cluster", icon: "people" } },
   { path: "/interruptions", view: lazyView("Interruptions"), nav: { title: "Interruptions", group: "Cluster", icon: "bolt" } },
   { path: "/cost", view: lazyView("Cost"), nav: { title: "Cost", group: "Cluster", icon: "cost", key: "c" } },
   { path: "/planner", view: lazyView("Planner"), nav: { title: "Planner", group: "Cluster", icon: "planner" } },

@@ -8,7 +8,7 @@ use tidegate_gateway::DEFAULT_POOL_SIZES as SIZES;
 use tidegate_provider::{Catalogue, LocalSettings};
 use tidegate_scheduler::Refusal;
 use tidegate_scheduler::command::{ClientCommand, PoolSettings, QueueOrder};
-use tidegate_scheduler::policy::PoolPolicy;
+use tidegate_scheduler::policy::{PoolOptions, PoolPolicy};
 use tidegate_scheduler::resources::{Tier, VmSize};
 use tidegate_scheduler::state::DEFAULT_WORKSPACE;
 use tidegate_scheduler::state::pools::{DEFAULT_POOL, THIS_MACHINE};
@@ -30,11 +30,12 @@ pub fn first_nodes(catalogue: &Catalogue) -> Result<(VmSize, u32), ServerError> 
 
 /// Creates the pool `default` if there are no pools, and has the machine's pool follow the machine. Returns a text about them.
 pub(crate) async fn ensure(controller: &Controller, notify: impl Fn(String)) -> Result<String, ServerError> {
-    let is_new = controller.read(|core| core.state().pools().next().is_none()).await?;
+    let (is_new, order) =
+        controller.read(|core| (core.state().pools().next().is_none(), core.state().default_order())).await?;
     if is_new {
         let (size, nodes) = first_nodes(&controller.catalogue())?;
-        match send_command(controller, ClientCommand::ApplyPool(Box::new(settings(NAME, size, nodes)))).await
-        {
+        let pool = PoolSettings { order, ..settings(NAME, size, nodes) };
+        match send_command(controller, ClientCommand::ApplyPool(Box::new(pool))).await {
             Ok(()) => {}
             Err(Refusal::Unavailable(reason)) => {
                 tracing::warn!(%reason, "cannot create the default pool");
@@ -69,20 +70,30 @@ async fn ensure_this_machine(controller: &Controller, is_new: bool) -> Result<Op
             find(NAME).is_some_and(|(_, pool)| !pool.deleting && is_unchanged(&pool.settings));
         (
             ExistingPools { machine, default_is_unchanged, is_new },
-            found.map(|(_, pool)| pool.settings.clone()),
+            found.map(|(id, pool)| (pool.settings.clone(), state.pool_options(id))),
+            state.default_order(),
         )
     });
-    let (existing, known) = existing.await?;
-    let wanted = match known {
-        Some(known) => PoolSettings { size, ..known },
-        None => settings(THIS_MACHINE, size, 1),
+    let (existing, known, order) = existing.await?;
+    let (wanted, options) = match known {
+        Some((known, options)) => (PoolSettings { size, ..known }, options),
+        None => (PoolSettings { order, ..settings(THIS_MACHINE, size, 1) }, PoolOptions::default()),
     };
     let delete = async || {
         let workspace = DEFAULT_WORKSPACE.to_owned();
         let pool = wanted.name.clone();
         send_command(controller, ClientCommand::DeletePool { workspace, pool, force: false }).await
     };
-    let create = async || send_command(controller, ClientCommand::ApplyPool(Box::new(wanted.clone()))).await;
+    let create = async || {
+        send_command(controller, ClientCommand::ApplyPool(Box::new(wanted.clone()))).await?;
+        if options.is_empty() {
+            return Ok(());
+        }
+        // The pool that this one replaces took its defaults, limits and classes with it.
+        let (workspace, pool) = (DEFAULT_WORKSPACE.to_owned(), wanted.name.clone());
+        let options = Box::new(options.clone());
+        send_command(controller, ClientCommand::SetPoolOptions { workspace, pool, options }).await
+    };
     Ok(machine_pool::update(&wanted.size.capacity, existing, delete, create).await)
 }
 
@@ -107,18 +118,21 @@ fn settings(name: &str, size: VmSize, max_instances: u32) -> PoolSettings {
 fn is_unchanged(pool: &PoolSettings) -> bool {
     // Settings that a later release adds are not in the stored text.
     let provider = LocalSettings::parse(&pool.provider).map(|settings| settings.to_json());
-    let found = PoolSettings { provider: provider.unwrap_or_default(), ..pool.clone() };
+    // The default order depends on the release that created the pool.
+    let order = if pool.order == QueueOrder::People { QueueOrder::Fair } else { pool.order };
+    let found = PoolSettings { provider: provider.unwrap_or_default(), order, ..pool.clone() };
     SIZES.contains(&pool.size.name.as_str()) && found == settings(NAME, pool.size.clone(), MAX_INSTANCES)
 }
 
 /// The same for a pool as clients see it.
 pub fn is_unchanged_view(pool: &PoolView) -> bool {
     let amounts = (pool.min_instances, pool.max_instances, pool.headroom);
-    let names = [&pool.order, &pool.backfill, &pool.preemption, &pool.tier].map(String::as_str);
+    let names = [&pool.backfill, &pool.preemption, &pool.tier].map(String::as_str);
     SIZES.contains(&pool.size.as_str())
         && amounts == (0, MAX_INSTANCES, 0)
         && pool.idle_time_before_scale_down == IDLE.0 as f64 / 1000.0
-        && names == ["fair", "easy", "none", "dedicated"]
+        && ["fair", "people"].contains(&pool.order.as_str())
+        && names == ["easy", "none", "dedicated"]
         && pool.team.is_none()
         && pool.fallbacks.is_empty()
 }
@@ -178,6 +192,7 @@ mod tests {
         let size = Catalogue::builtin().find(SIZES[1]).unwrap();
         let made = settings(NAME, size, MAX_INSTANCES);
         assert!(is_unchanged(&made));
+        assert!(is_unchanged(&PoolSettings { order: QueueOrder::People, ..made.clone() }));
         assert!(is_unchanged(&PoolSettings { provider: br#"{"kind":"local"}"#.to_vec(), ..made.clone() }));
         assert!(!is_unchanged(&PoolSettings { max_instances: 1, ..made.clone() }));
         assert!(!is_unchanged(&PoolSettings { order: QueueOrder::Strict, ..made.clone() }));

@@ -39,6 +39,7 @@ use labels::LABELS;
 pub use limits::JobLimits;
 pub use output::{JobOutput, OutputMode};
 pub use purpose::{RunPurpose, UnknownPurpose};
+pub(crate) use queue::parse_priority;
 pub use queue::{JobTier, Priority, QueueSettings};
 pub(crate) use remote_data::read_mounts;
 pub use remote_data::{
@@ -288,6 +289,21 @@ impl CommandJob {
     pub fn priority(&self) -> u8 {
         let named = self.queue_settings.as_ref().and_then(|queue| queue.priority);
         self.tidegate.priority.unwrap_or_else(|| named.unwrap_or_default().level())
+    }
+
+    /// Returns whether the job has a priority of its own, which neither a parent nor a pool replaces.
+    pub fn states_priority(&self) -> bool {
+        self.tidegate.priority.is_some() || self.queue_settings.is_some_and(|queue| queue.priority.is_some())
+    }
+
+    /// Returns whether the job is a batch script that names no CPUs, and so has Slurm's default of one for each task.
+    pub fn has_implied_cpus(&self) -> bool {
+        let cpus = self.resources.as_ref().and_then(|resources| resources.cpus);
+        self.tidegate.slurm.as_ref().is_some_and(|slurm| {
+            slurm.cpus_per_task.is_none()
+                && !slurm.exclusive
+                && cpus == Some(slurm.tasks_on(0, self.instance_count()))
+        })
     }
 
     /// The number of instances of the run.

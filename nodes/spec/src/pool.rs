@@ -22,6 +22,7 @@ mod identity;
 mod instance;
 pub(crate) mod machines;
 mod rented;
+mod run_rules;
 pub(crate) mod sharing;
 
 pub use accelerator::Accelerator;
@@ -314,6 +315,18 @@ impl PoolSpec {
     /// The order in which queued runs start.
     pub fn order(&self) -> QueueOrder {
         self.sharing.order
+    }
+
+    /// Chooses the order if the file states none. `existing` is that of the pool that the file changes, if there is one.
+    pub fn fill_order(&mut self, existing: Option<QueueOrder>, default: QueueOrder) {
+        if !self.tidegate.as_ref().is_some_and(|keys| keys.contains_key("order")) {
+            self.sharing.order = match existing {
+                None => default,
+                // Removing `order: strict` from a file has always restored fair share between teams.
+                Some(QueueOrder::Strict) => QueueOrder::Fair,
+                Some(order) => order,
+            };
+        }
     }
 
     /// The settings that the core keeps beside the pool's policy.

@@ -18,6 +18,7 @@ KEYS = {
     "retries": "tidegate.retries",
     "priority": "tidegate.priority",
     "team": "tidegate.team",
+    "class_": "tidegate.class",
     "require": "tidegate.require",
     "env": "environment_variables",
 }

@@ -43,6 +43,7 @@ const EXPECTED: &[ExampleJob] = &[
         text.starts_with("GREETING=good morning RETRIES=3 DEBUG=") && text.contains("TIDEGATE_RUN=env-vars")
     }),
     completes("container.yml", |text| text.starts_with("hello from ")),
+    completes("debug-class.yml", |text| text == "at most 30 minutes, at high priority\n"),
     completes("environment.yml", |text| text.starts_with("Python 3.")),
     ExampleJob {
         file: "failing.yml",
@@ -112,6 +113,7 @@ fn submit(cluster: &TestCluster, expected: &ExampleJob) -> Result<CommandResult>
 #[test]
 fn every_example_job_ends_as_described() -> Result<()> {
     let cluster = TestCluster::up()?;
+    cluster.apply(&fs::read_to_string(folder().join("pools/limited.yml"))?)?;
     for expected in EXPECTED {
         let ended = submit(&cluster, expected)?.ended_with(expected.code)?;
         assert!((expected.prints)(&ended.stdout), "{}: {ended}", expected.file);

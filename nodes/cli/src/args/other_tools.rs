@@ -35,7 +35,8 @@ pub(super) const COMMANDS: &[(&str, &str, &str)] = &[
     ("sinfo -N, machines, workers, gpus, gpus list, show-gpus", "node list", ""),
     ("prices, catalog, instance-types", "size list", ""),
     ("autostop, autodown, scale", "pool apply", "--name POOL --set idle_time_before_scale_down=600"),
-    ("sshare, sacctmgr, limits", "quota list", ""),
+    ("sshare, shares, fairshare", "share", ""),
+    ("sacctmgr, limits", "quota list", ""),
     ("sreport", "usage", ""),
     ("cost-report, billing", "cost", ""),
     ("scrontab, cron", "schedule apply", "schedule.yml"),
@@ -100,7 +101,7 @@ pub(super) const OPTIONS: &[(&str, &str, &str)] = &[
         "name the runs to delete; `tidegate list --state Failed -q` prints the names of failed runs",
     ),
     ("--account -A", "team", "use `--team TEAM`"),
-    ("--qos --nice", "priority", "use `--priority`"),
+    ("--nice", "priority", "use `--priority`"),
     ("--export --env-file -e", "env", "use `--env NAME=VALUE` for each variable"),
     ("--secret", "env", "store it with `tidegate secret set NAME`, and add `--env 'KEY=${{secrets.NAME}}'`"),
     (

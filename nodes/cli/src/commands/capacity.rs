@@ -5,6 +5,7 @@ pub(crate) mod node;
 pub(crate) mod pool;
 pub(crate) mod provider;
 pub(crate) mod quota;
+pub(crate) mod share;
 pub(crate) mod size;
 
 use clap::builder::{StringValueParser, TypedValueParser};

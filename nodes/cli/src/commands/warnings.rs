@@ -5,6 +5,7 @@ use crate::output::note;
 use std::collections::BTreeSet;
 use tidegate_api::{PoolView, QuotaPut, QuotaView, RunSummary, WorkspaceView};
 use tidegate_client::Client;
+use tidegate_scheduler::state::machines::MACHINES_REGION;
 
 /// The workspaces, pools and quotas that exist.
 pub(crate) struct ClusterNames {
@@ -39,6 +40,7 @@ impl ClusterNames {
             let known = format_names(self.workspaces.iter().map(|known| known.name.as_str()));
             warnings.push(format!("there is no workspace `{name}` yet; existing workspaces: {known}"));
         } else if let Some(team) = &set.team
+            && now.region != MACHINES_REGION
             && self
                 .pools
                 .iter()
@@ -116,7 +118,9 @@ impl ClusterNames {
         let is_teams = |workspace: Option<&str>, of: &Option<String>| {
             workspace == Some(&*run.workspace) && of.as_deref() == Some(team)
         };
-        self.quotas.iter().find(|quota| is_teams(quota.workspace.as_deref(), &quota.team))?;
+        // On static pools, a team's quota counts its runs in any pool.
+        let mut of_vms = self.quotas.iter().filter(|quota| quota.region != MACHINES_REGION);
+        of_vms.find(|quota| is_teams(quota.workspace.as_deref(), &quota.team))?;
         let pools = self.pools.iter().filter(|pool| is_teams(Some(&pool.workspace), &pool.team));
         let pools: Vec<&str> = pools.map(|pool| pool.name.as_str()).collect();
         let advice = match pools.first() {
@@ -140,6 +144,14 @@ impl ClusterNames {
             format!("team `{team}` has no pool and no quota; existing teams: {known}")
         })
     }
+}
+
+/// Returns whether an operator has declared a team, or given it a quota of runs.
+pub(crate) fn is_known_team(client: &Client, team: &str) -> bool {
+    client.teams().is_ok_and(|page| page.items.iter().any(|known| known.name == team))
+        || client
+            .run_quotas()
+            .is_ok_and(|page| page.items.iter().any(|quota| quota.team.as_deref() == Some(team)))
 }
 
 /// Up to five different names.

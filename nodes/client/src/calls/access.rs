@@ -6,8 +6,8 @@ use crate::request::{present, segment};
 use tidegate_api::{
     AuditEntry, NamedTokenCreate, Page, RequestLimit, RolePut, SecretPut, SecretView, SessionCreate,
     ShellCreate, ShellView, SignInBegin, SignInCode, SignInFinish, SignInFlow, SignInMethods, SignInProgress,
-    StorageLimitPut, StorageView, UnixUserPut, UsageView, UserCreate, UserToken, UserTokenCreate,
-    UserTokenView, UserView, WorkspaceLimits, WorkspaceView,
+    StorageLimitPut, StorageView, TeamPut, TeamView, UnixUserPut, UsageView, UserCreate, UserToken,
+    UserTokenCreate, UserTokenView, UserView, WorkspaceLimits, WorkspaceView,
 };
 
 /// Which changes are listed. The fields are the query parameters of `GET /audit`.
@@ -133,6 +133,31 @@ impl Client {
         self.get(
             "/audit",
             &present([("limit", limit), ("action", action), ("user", user), ("cursor", cursor)]),
+        )
+    }
+
+    pub fn teams(&self) -> Result<Page<TeamView>, ClientError> {
+        self.get("/teams", &[])
+    }
+
+    /// Creates or changes a team.
+    pub fn set_team(&self, name: &str, body: &TeamPut) -> Result<TeamView, ClientError> {
+        self.put(&format!("/teams/{}", segment(name)), &[], body)
+    }
+
+    pub fn delete_team(&self, name: &str) -> Result<(), ClientError> {
+        self.delete(&format!("/teams/{}", segment(name)), &[])
+    }
+
+    /// As [`Client::usage`], with the GPU-hours of each model.
+    pub fn usage_by_model(
+        &self,
+        month: Option<String>,
+        user: Option<String>,
+    ) -> Result<Page<UsageView>, ClientError> {
+        self.get(
+            "/usage",
+            &present([("month", month), ("user", user), ("gpu_models", Some("true".to_owned()))]),
         )
     }
 

@@ -5,8 +5,8 @@ use crate::error::ClientError;
 use crate::request::{present, segment};
 use serde_json::{Value, json};
 use tidegate_api::{
-    DrainReason, Eviction, NodeDrain, NodeView, Page, PoolView, PutPreview, QuotaPut, QuotaView, SizeView,
-    TopItem,
+    DrainReason, Eviction, NodeDrain, NodeView, Page, PoolShareView, PoolView, PutPreview, QuotaPut,
+    QuotaView, RunQuotaPut, RunQuotaView, SizeView, TopItem,
 };
 
 /// Which nodes are listed. The fields are the query parameters of `GET /nodes`.
@@ -76,6 +76,20 @@ impl Client {
 
     pub fn set_quota(&self, body: &QuotaPut) -> Result<QuotaView, ClientError> {
         self.put("/quotas", &[], body)
+    }
+
+    /// Lists the quotas on what runs hold.
+    pub fn run_quotas(&self) -> Result<Page<RunQuotaView>, ClientError> {
+        self.get("/run-quotas", &[])
+    }
+
+    pub fn set_run_quota(&self, body: &RunQuotaPut) -> Result<RunQuotaView, ClientError> {
+        self.put("/run-quotas", &[], body)
+    }
+
+    /// Lists who holds what in each pool, or in one.
+    pub fn shares(&self, pool: Option<String>) -> Result<Page<PoolShareView>, ClientError> {
+        self.get("/shares", &present([("pool", pool)]))
     }
 
     /// With `force`, the runs of the pool are cancelled.

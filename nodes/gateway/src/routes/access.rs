@@ -5,6 +5,7 @@ pub(crate) mod new_secret;
 pub(crate) mod secrets;
 pub(crate) mod sign_in;
 pub(crate) mod storage;
+pub(crate) mod teams;
 pub(crate) mod usage;
 pub(crate) mod user_tokens;
 pub(crate) mod users;

@@ -4,6 +4,7 @@ pub(crate) mod artifacts;
 pub(crate) mod batch;
 pub(crate) mod change;
 pub(crate) mod control;
+pub(crate) mod defaults;
 pub(crate) mod dry_run;
 pub(crate) mod element_summary;
 pub(crate) mod elements;

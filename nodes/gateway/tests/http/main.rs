@@ -15,6 +15,7 @@ mod guards;
 mod harness;
 mod https;
 mod keys;
+mod lab;
 mod machines;
 mod many_runs;
 mod models;

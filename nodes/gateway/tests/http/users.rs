@@ -58,6 +58,9 @@ fn changes() -> Vec<(&'static str, &'static str, Value, Option<&'static str>)> {
         ("PUT", "/data/d", json!({"definition": {}}), Some("contributor")),
         ("POST", "/data-files", json!({"from": "a", "to": "b"}), Some("contributor")),
         ("DELETE", "/data-files?path=a", Value::Null, Some("contributor")),
+        ("PUT", "/run-quotas", json!({"unit": "gpus", "limit": 8}), Some("operator")),
+        ("PUT", "/teams/t", json!({}), Some("operator")),
+        ("DELETE", "/teams/t", Value::Null, Some("operator")),
     ];
     [of_runs, changes_of_assets_and_cluster()].concat()
 }
@@ -126,6 +129,7 @@ fn changes_of_assets_and_cluster() -> Vec<(&'static str, &'static str, Value, Op
         ("POST", "/drain", nothing(), None),
         ("POST", "/resume", nothing(), None),
         ("POST", "/take-over", nothing(), None),
+        ("POST", "/losses:acknowledge", json!({"all": true}), None),
     ]
 }
 

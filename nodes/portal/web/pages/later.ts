@@ -7,6 +7,7 @@ export { NodePage, Nodes } from "./cluster/Nodes";
 export { Planner } from "./cluster/Planner";
 export { PoolPage, Pools } from "./cluster/Pools";
 export { Quota } from "./cluster/Quota";
+export { Share } from "./cluster/Share";
 export { Data, DataAsset, Datastore } from "./Data";
 export { Endpoint, Endpoints } from "./Endpoints";
 export { Experiment, Experiments } from "./Experiments";

@@ -6,11 +6,13 @@ use crate::services::Services;
 use crate::trees::explain::UnknownName;
 use tidegate_api::{BandName, ElementCounts, RunState, StallView, Timestamp};
 use tidegate_scheduler::command::TrialVerdict;
+use tidegate_scheduler::duration::span;
 use tidegate_scheduler::ids::{Fence, RunId, Slot};
 use tidegate_scheduler::job::JobSettings;
 use tidegate_scheduler::message::{End, Phase, Progress};
 use tidegate_scheduler::policy::Topology;
 use tidegate_scheduler::resources::{Need, Resources};
+use tidegate_scheduler::run_rules::RunRules;
 use tidegate_scheduler::state::pools::plain_share;
 use tidegate_scheduler::state::runs::Run;
 use tidegate_scheduler::time::{Millis, WallMicros};
@@ -49,6 +51,8 @@ pub struct LiveRun {
     /// Deadline, counted from the submission.
     pub deadline: Option<Millis>,
     pub settings: JobSettings,
+    /// The present defaults and limits of its pool and class.
+    pub rules: RunRules,
     /// How long ended runs are kept.
     pub retention: Millis,
     pub progress: Option<Progress>,
@@ -121,6 +125,7 @@ impl LiveRun {
             dedicated_after: options.and_then(|options| options.dedicated_after),
             deadline: options.and_then(|options| options.deadline),
             settings: state.settings(id).cloned().unwrap_or_default(),
+            rules: state.find_run_rules(run.pool, state.settings(id).and_then(|own| own.class.as_deref())),
             retention: core.limits().retention,
             progress: progress(core, run),
             stall: stall(core, id, run_state),
@@ -135,7 +140,21 @@ impl LiveRun {
             End::Signaled { out_of_memory: true, .. } if self.memory_mib > 0 => {
                 format!("{end}: it may use {} MiB (pool {})", self.memory_mib, self.pool)
             }
+            End::TimedOut if let Some(rule) = self.describe_time_rule() => format!("{end}: {rule}"),
             _ => tidegate_spec::hide_passwords(&end.to_string()).into_owned(),
+        }
+    }
+
+    /// Names the limit or default of the pool from which the run has its time limit.
+    fn describe_time_rule(&self) -> Option<String> {
+        let limit = self.settings.attempts.time_limit?;
+        let class =
+            self.settings.class.as_ref().map(|class| format!("class {class} of ")).unwrap_or_default();
+        let (place, time) = (format!("{class}pool {}", self.pool), span(limit.0 as f64 / 1000.0));
+        if self.rules.limits.time == Some(limit) {
+            Some(format!("{place} allows at most {time}"))
+        } else {
+            (self.rules.defaults.time == Some(limit)).then(|| format!("the default of {place} is {time}"))
         }
     }
 }

@@ -41,6 +41,7 @@ pub async fn as_array(
     own.scheduling.team.clone_from(&of_parent.scheduling.team);
     own.scheduling.after.clone_from(&of_parent.scheduling.after);
     job.settings.tree.parent = parent.settings.tree.parent.clone();
+    job.settings.class.clone_from(&parent.settings.class);
     job.settings.starts_held = parent.settings.starts_held;
     warnings.push(format!(
         "this counts {} whole trials, each with its `tidegate.expected_time` or `limits.trial_timeout`; stopping and reuse make it less",

@@ -1,13 +1,19 @@
-//! What a run is for, as its submitter declares it.
+//! What a run is for, as its submitter declares it or as its job suggests.
 //!
 //! The purpose is stored as a property, and not under a key of its own: controllers and nodes of earlier releases reject
 //! unknown keys, but accept any property. A job that declares none keeps its stored form, and so its digest.
 
 use serde::{Deserialize, Serialize};
 
-use super::CommandJob;
+use super::{CommandJob, ServiceKind};
 
 const PURPOSE_PROPERTY: &str = "tidegate.purpose";
+/// The tag with which the controller declares that a run is an instance of an endpoint.
+const ENDPOINT_TAG: &str = "tidegate.endpoint";
+/// How the command of a deployment's instance begins, for a job without that tag.
+const ENDPOINT: &str = "exec tidegate inside serve ";
+/// How the command of a worker of the Python client's executor begins. Clients up to 0.3.0 declare no purpose for it.
+const EXECUTOR: &str = "exec sh \"$AZURE_ML_INPUT_start\" serve ";
 
 /// Decides whether a run is expected to advance by itself. Agents store the names of the variants.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, Serialize, Deserialize)]
@@ -50,9 +56,57 @@ impl CommandJob {
         purpose.map(Some).ok_or_else(|| UnknownPurpose(name.chars().take(80).collect()))
     }
 
+    /// Returns the declared purpose, or else the one that the job suggests.
+    pub fn resolve_purpose(&self) -> RunPurpose {
+        // Admission warns the submitter of an unknown purpose.
+        self.purpose().ok().flatten().unwrap_or_else(|| infer_purpose(self))
+    }
+
     pub fn set_purpose(&mut self, purpose: RunPurpose) {
         self.set_property(PURPOSE_PROPERTY, purpose.name());
     }
+}
+
+fn infer_purpose(job: &CommandJob) -> RunPurpose {
+    let mut services = job.services.iter().flatten().filter_map(|(_, service)| service.kind);
+    if job.tags.contains_key(ENDPOINT_TAG) || job.command.starts_with(ENDPOINT) {
+        RunPurpose::Endpoint
+    } else if services.any(|kind| kind != ServiceKind::TensorBoard) || waits_for_people(&job.command) {
+        RunPurpose::Interactive
+    } else {
+        RunPurpose::Batch
+    }
+}
+
+fn waits_for_people(command: &str) -> bool {
+    let joined_lines = command.replace("\\\n", " ");
+    let only_sleeps = matches!(
+        base_names(&joined_lines)[..],
+        ["sleep", _] | [.., "sleep", "infinity"] | [.., "tail", "-f", "null"]
+    );
+    only_sleeps
+        || command.starts_with(EXECUTOR)
+        || joined_lines.split([';', '&', '|', '\n']).any(starts_notebook_server)
+}
+
+fn starts_notebook_server(simple_command: &str) -> bool {
+    let names = base_names(simple_command);
+    // The words after `pip install` or `uv add` are packages, not programs.
+    let packages = names.iter().position(|name| matches!(*name, "install" | "add")).unwrap_or(names.len());
+    (0..packages).any(|at| {
+        matches!(
+            names[at..],
+            ["jupyter", "lab" | "notebook" | "server", ..]
+                | ["jupyter-lab" | "jupyter-notebook" | "code-server", ..]
+                | ["marimo", "edit", ..]
+        )
+    })
+}
+
+/// The words of a shell command, without quotes and leading directories.
+fn base_names(command: &str) -> Vec<&str> {
+    let tokens = command.split(|c: char| c.is_whitespace() || "'\";".contains(c));
+    tokens.filter_map(|token| token.rsplit('/').next()).filter(|name| !name.is_empty()).collect()
 }
 
 #[cfg(test)]
@@ -73,5 +127,29 @@ mod tests {
             assert_eq!(json!(job), expected);
             assert_eq!(CommandJob::from_json(&expected).unwrap().purpose(), Ok(Some(purpose)));
         }
+    }
+
+    #[test]
+    fn notebooks_and_placeholders_wait_for_people() {
+        for command in [
+            "sleep 8h",
+            "pip install x && sleep infinity",
+            "tail -f /dev/null",
+            ".venv/bin/jupyter lab --port 1",
+        ] {
+            assert!(waits_for_people(command), "{command}");
+        }
+        for command in
+            ["sleep 5; python train.py", "jupyter nbconvert --execute a.ipynb", "python train.py; sleep 5"]
+        {
+            assert!(!waits_for_people(command), "{command}");
+        }
+    }
+
+    #[test]
+    fn installing_a_notebook_server_does_not_make_a_training_interactive() {
+        assert!(!waits_for_people("pip install jupyter notebook && python train.py"));
+        assert!(!waits_for_people("apt-get install -y \\\n jupyter-notebook\npython train.py"));
+        assert!(waits_for_people("pip install jupyter notebook && jupyter notebook"));
     }
 }

@@ -2,9 +2,12 @@
 
 use serde::Serialize;
 
-use crate::keys::types::{KeyType, keywords, keywords_except};
+use crate::diagnostics::error::SpecError;
+use crate::keys::types::{KeyType, between, keywords, keywords_except};
 use crate::keys::{KeyShape, job_keys};
 use crate::pool::Tier;
+use crate::reader::fields::Field;
+use crate::reader::tree::Value;
 
 job_keys! {
     /// Azure ML's settings for the queue.
@@ -69,6 +72,16 @@ const PRIORITY: KeyType<Priority> = KeyType {
     },
     read: |field| field.parse_choice(&PRIORITIES, str::to_lowercase),
 };
+
+/// Reads a priority that is a number from 0 to 100, or one of Azure ML's names.
+pub(crate) fn parse_priority(field: &Field<'_>) -> Result<u8, SpecError> {
+    match &field.node.value {
+        Value::Text(text) if text.starts_with(char::is_alphabetic) => {
+            PRIORITY.read(field).map(Priority::level)
+        }
+        _ => between(0, 100).read(field),
+    }
+}
 
 impl JobTier {
     /// The tier of the VMs; none for [`JobTier::Null`].

@@ -81,7 +81,7 @@ pub(crate) fn without_effect(pool: &PoolSpec) -> Vec<SpecError> {
         ("idle_time_before_scale_down", pool.idle_time_before_scale_down.is_some(), stays),
         ("tidegate.headroom", headroom, stays),
         ("tier", pool.tier == Some(Tier::LowPriority), "no provider takes machines away that joined"),
-        ("location", pool.location.is_some(), "quota does not count machines that joined"),
+        ("location", pool.location.is_some(), "machines that joined are always in the region `machines`"),
         (
             "size",
             pool.size.is_some() && machines.node.is_some(),

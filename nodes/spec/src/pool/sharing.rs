@@ -6,6 +6,7 @@ use tidegate_scheduler::policy::{Backfill, PoolOptions, PoolPolicy, Preemption};
 use tidegate_scheduler::stall::StallRules;
 use tidegate_scheduler::time::Millis;
 
+use super::run_rules::{read_classes, read_values};
 use crate::diagnostics::error::SpecError;
 use crate::diagnostics::suggestion::nearest;
 use crate::job::{MountRequest, StallRuleSpec, read_mounts};
@@ -13,13 +14,16 @@ use crate::keys::DeclaredKeys;
 use crate::reader::fields::Field;
 
 /// The keys of a pool's `tidegate` map that are not provider settings.
-pub const POOL_SETTINGS: [&str; 14] = [
+pub const POOL_SETTINGS: [&str; 17] = [
     "provider",
     "team",
     "order",
     "backfill",
     "preemption",
     "min_run_time",
+    "defaults",
+    "limits",
+    "classes",
     "headroom",
     "fallbacks",
     "fallback_after",
@@ -35,7 +39,8 @@ pub fn pool_setting_like(key: &str) -> Option<&'static str> {
     nearest(key, POOL_SETTINGS)
 }
 
-const ORDERS: [(&str, QueueOrder); 2] = [("fair", QueueOrder::Fair), ("strict", QueueOrder::Strict)];
+const ORDERS: [(&str, QueueOrder); 3] =
+    [("people", QueueOrder::People), ("fair", QueueOrder::Fair), ("strict", QueueOrder::Strict)];
 const BACKFILLS: [(&str, Backfill); 3] =
     [("easy", Backfill::Easy), ("conservative", Backfill::Conservative), ("none", Backfill::None)];
 const PREEMPTIONS: [(&str, Preemption); 3] =
@@ -74,6 +79,9 @@ impl PoolSharing {
                 "backfill" => policy.backfill = value.parse_choice(&BACKFILLS, str::to_lowercase)?,
                 "preemption" => policy.preemption = value.parse_choice(&PREEMPTIONS, str::to_lowercase)?,
                 "min_run_time" => policy.min_run_time = Millis::seconds(value.duration(0)?),
+                "defaults" => sharing.options.rules.defaults = read_values(&value)?,
+                "limits" => sharing.options.rules.limits = read_values(&value)?,
+                "classes" => sharing.options.classes = read_classes(&value)?,
                 "headroom" => policy.headroom = value.count(0)?,
                 "fallbacks" => policy.fallbacks = parse_pools(&value)?,
                 "fallback_after" => sharing.options.fallback_after = Millis::seconds(value.duration(0)?),

@@ -1,6 +1,7 @@
 //! `tidegate usage` shows what the runs of each user and team have used.
 
 mod storage;
+mod totals;
 
 use crate::error::CliError;
 use crate::output::OutputFormat;
@@ -23,6 +24,9 @@ pub(crate) struct UsageArgs {
     /// Show the share of time that was kept work, by pool and team
     #[arg(long, conflicts_with = "storage")]
     goodput: bool,
+    /// Add totals by team, user and GPU model
+    #[arg(long, conflicts_with_all = ["storage", "goodput"])]
+    totals: bool,
 }
 
 impl UsageArgs {
@@ -39,13 +43,16 @@ impl UsageArgs {
                 )
             });
         }
-        let page = client.usage(self.month, self.user)?;
-        format.print(&page, |page| {
-            let headings =
-                ["MONTH", "WORKSPACE", "TEAM", "USER", "ATTEMPTS", "HOURS", "VCPU HOURS", "GPU HOURS"];
-            table(headings, page.items.iter().map(row))
-        })
+        if self.totals {
+            return totals::show(format, client.usage_by_model(self.month, self.user)?.items);
+        }
+        format.print(&client.usage(self.month, self.user)?, |page| format_items(&page.items))
     }
+}
+
+fn format_items(items: &[UsageView]) -> String {
+    let headings = ["MONTH", "WORKSPACE", "TEAM", "USER", "ATTEMPTS", "HOURS", "VCPU HOURS", "GPU HOURS"];
+    table(headings, items.iter().map(row))
 }
 
 fn goodput_table(kind: &'static str, groups: &[GroupGoodput]) -> String {

@@ -21,6 +21,11 @@ pub(crate) enum UserCommand {
     Create(UserCreateArgs),
     /// List users with their roles
     List,
+    /// Show the roles and teams of a user
+    Show {
+        /// Name of the user
+        name: String,
+    },
     /// Show who you are logged in as
     Whoami,
     /// Grant a role to a user, replacing the previous one
@@ -148,6 +153,9 @@ impl UserCommand {
             UserCommand::List => {
                 let page = client.users()?;
                 format.print(&page, |page| table(COLUMNS, page.items.iter().map(row)))
+            }
+            UserCommand::Show { name } => {
+                format.print(&find_user(client, &name)?, |user| table(COLUMNS, [row(user)]))
             }
             UserCommand::Whoami => {
                 let user = client.whoami()?;
@@ -334,16 +342,33 @@ fn row(user: &UserView) -> [String; 6] {
     ]
 }
 
-/// All roles of a user as text.
+/// Finds a user. Those who may not list users can still see themselves.
+fn find_user(client: &Client, name: &str) -> Result<UserView, CliError> {
+    let own = client.whoami()?;
+    if own.name == name {
+        return Ok(own);
+    }
+    client.users()?.items.into_iter().find(|user| user.name == name).ok_or_else(|| {
+        let detail = format!("there is no user {name}; `tidegate user list` shows the users");
+        tidegate_api::Problem::new(404, "unknown-user", "There is no such user", detail).into()
+    })
+}
+
+/// All roles and teams of a user as text.
 fn roles(user: &UserView) -> String {
     let name = |role: RoleName| AccessRole::from(role).name();
     let cluster = user.cluster.map(|role| name(role).to_owned());
+    // A server of an earlier release knows only the teams of a sign-in.
+    let teams =
+        user.person.as_ref().filter(|_| user.teams.is_empty()).map_or(&user.teams, |person| &person.teams);
     let within = user.workspaces.iter().map(|(workspace, role)| {
-        let teams = user.person.as_ref().and_then(|person| person.teams.get(workspace));
-        let teams = teams.map(|teams| format!(" (team {})", teams.join(" or "))).unwrap_or_default();
+        let teams =
+            teams.get(workspace).map(|teams| format!(" (team {})", teams.join(" or "))).unwrap_or_default();
         format!("{} in {workspace}{teams}", name(*role))
     });
-    let all: Vec<String> = cluster.into_iter().chain(within).collect();
+    let others = teams.iter().filter(|(workspace, _)| !user.workspaces.contains_key(*workspace));
+    let others = others.map(|(workspace, teams)| format!("team {} in {workspace}", teams.join(" or ")));
+    let all: Vec<String> = cluster.into_iter().chain(within).chain(others).collect();
     if all.is_empty() { "none".to_owned() } else { all.join(", ") }
 }
 

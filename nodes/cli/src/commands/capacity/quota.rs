@@ -1,26 +1,28 @@
-//! `tidegate quota` lists and sets vCPU quota.
+//! `tidegate quota` lists and sets quota: that of VMs, and that of what runs hold.
 
 mod import;
-mod quota_table;
+mod of_runs;
+pub(super) mod quota_table;
 
 use self::import::QuotaImportArgs;
-use self::quota_table::quota_table;
+use self::quota_table::{quota_table, run_quota_table};
 use crate::commands::warnings::ClusterNames;
 use crate::error::CliError;
 use crate::invalid_argument::InvalidArgument;
 use crate::output::{OutputFormat, note};
 use clap::{Args, Subcommand};
+use serde::Serialize;
 use std::str::FromStr;
-use tidegate_api::{QuotaAllowance, QuotaBudget, QuotaPeriod, QuotaPut};
-use tidegate_client::Client;
+use tidegate_api::{Page, QuotaAllowance, QuotaBudget, QuotaPeriod, QuotaPut, QuotaView, RunQuotaView};
+use tidegate_client::{Client, ClientError};
 use tidegate_os::env_vars;
 
 #[derive(Debug, Subcommand)]
 pub(crate) enum QuotaCommand {
-    /// List quota and its use, by region, workspace and team
+    /// List quotas and their use
     List,
-    /// Set or remove the quota of a region, workspace or team
-    Set(QuotaSetArgs),
+    /// Set or remove the quota of a region, workspace, team or user
+    Set(Box<QuotaSetArgs>),
     /// Import the limits of a provider account or of an Azure subscription
     Import(QuotaImportArgs),
 }
@@ -37,58 +39,71 @@ impl QuotaCommand {
 
 #[derive(Debug, Args)]
 pub(crate) struct QuotaSetArgs {
-    /// VM family, as shown by `tidegate pool show`, or `all` for the total of all families
+    /// What to count: `gpus`, `gpus:MODEL`, `vcpus`, `runs`, `queued` or `sessions` of runs, or the vCPUs of a VM family or of
+    /// `all` VMs
     family: String,
-    /// Maximum number of vCPUs; `none` removes the quota
+    /// Maximum amount; `none` removes the quota
     #[arg(required_unless_present_any = ["nominal", "borrowing_limit", "lending_limit", "weight", "budget"])]
-    limit: Option<VcpuLimit>,
+    limit: Option<AmountLimit>,
     /// VM tier: `dedicated` or `spot`
     #[arg(long, default_value = "dedicated", value_parser = super::tier_parser())]
     tier: String,
     /// Region of the pools, or the provider from which they rent [default: the region of local pools]
     #[arg(long, alias = "provider", alias = "location")]
     region: Option<String>,
-    /// Set the quota of this workspace, not of the whole region
+    /// Set the quota of this workspace [default: the current one; for VMs, the whole region]
     #[arg(long, value_name = "WORKSPACE", alias = "in")]
     for_workspace: Option<String>,
-    /// Set the quota of this team, which counts nodes of pools with `tidegate: {team: TEAM}`
-    #[arg(long, value_name = "TEAM", requires = "for_workspace", alias = "team")]
+    /// Set the quota of this team
+    #[arg(long, value_name = "TEAM", alias = "team")]
     for_team: Option<String>,
-    /// vCPUs that the workspace or team owns, and has first claim to
-    #[arg(long, value_name = "VCPU", conflicts_with = "limit")]
+    /// Set the quota of this user
+    #[arg(long, value_name = "USER", alias = "user", conflicts_with_all = ["for_team", "region"])]
+    for_user: Option<String>,
+    /// Give each user this quota
+    #[arg(long, alias = "each-user", conflicts_with_all = ["for_team", "for_user", "region"])]
+    for_each_user: bool,
+    /// Count only runs in this pool
+    #[arg(short, long, value_name = "NAME", conflicts_with = "region")]
+    pool: Option<String>,
+    /// Count only runs of this class
+    #[arg(long, value_name = "NAME", conflicts_with = "region")]
+    class: Option<String>,
+    /// Amount that is guaranteed, and lent while it is idle
+    #[arg(long, value_name = "N", conflicts_with = "limit")]
     nominal: Option<u64>,
-    /// Maximum vCPUs to borrow beyond the nominal quota; `none` for no limit [default: none]
-    #[arg(long, value_name = "VCPU", conflicts_with = "limit")]
-    borrowing_limit: Option<VcpuLimit>,
-    /// Maximum vCPUs of the nominal quota to lend to others; `none` for no limit [default: none]
-    #[arg(long, value_name = "VCPU", conflicts_with = "limit")]
-    lending_limit: Option<VcpuLimit>,
-    /// Weight in sharing unused quota with other workspaces, or other teams [default: 1]
+    /// Maximum to borrow beyond the nominal quota; `none` for no limit [default: none]
+    #[arg(long, value_name = "N", conflicts_with = "limit")]
+    borrowing_limit: Option<AmountLimit>,
+    /// Maximum of the nominal quota to lend to others; `none` for no limit [default: none]
+    #[arg(long, value_name = "N", conflicts_with = "limit")]
+    lending_limit: Option<AmountLimit>,
+    /// Weight in fair share among the other workspaces, teams or users [default: 1]
     #[arg(long, value_name = "N", conflicts_with = "limit")]
     weight: Option<u32>,
-    /// vCPU-hours per calendar day, week or month (UTC), such as `500/week`; `none` for no limit
+    /// GPU-hours or vCPU-hours per calendar day, week or month (UTC), such as `500/week`; `none` for no limit
     #[arg(long, value_name = "HOURS/PERIOD", conflicts_with = "limit")]
     budget: Option<BudgetArg>,
 }
 
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
-struct VcpuLimit(Option<u64>);
+struct AmountLimit(Option<u64>);
 
-impl FromStr for VcpuLimit {
+impl FromStr for AmountLimit {
     type Err = InvalidArgument;
 
-    fn from_str(text: &str) -> Result<VcpuLimit, InvalidArgument> {
+    fn from_str(text: &str) -> Result<AmountLimit, InvalidArgument> {
         match text {
-            "none" => Ok(VcpuLimit(None)),
+            "none" => Ok(AmountLimit(None)),
             number => number
                 .parse()
-                .map(|limit| VcpuLimit(Some(limit)))
-                .map_err(|_| InvalidArgument::Expected("a number of vCPU, or `none`")),
+                .map(|limit| AmountLimit(Some(limit)))
+                .map_err(|_| InvalidArgument::Expected("a whole number, or `none`")),
         }
     }
 }
 
-/// vCPU-hours in a period; `None` for no limit.
+/// Hours in a period; `None` for no limit.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 struct BudgetArg(Option<QuotaBudget>);
 
@@ -106,13 +121,13 @@ impl FromStr for BudgetArg {
             "month" => QuotaPeriod::Month,
             _ => {
                 return Err(InvalidArgument::Expected(
-                    "vCPU-hours per `day`, `week` or `month`, such as `500/week`, or `none`",
+                    "hours per `day`, `week` or `month`, such as `500/week`, or `none`",
                 ));
             }
         };
         let vcpu_hours = hours.parse().map_err(|_| InvalidArgument::Keyword {
             keyword: hours.to_owned(),
-            expected: "a number of vCPU-hours",
+            expected: "a number of hours",
         })?;
         Ok(BudgetArg(Some(QuotaBudget { vcpu_hours, period })))
     }
@@ -120,6 +135,12 @@ impl FromStr for BudgetArg {
 
 impl QuotaSetArgs {
     pub(crate) fn run(&self, format: OutputFormat, client: &Client) -> Result<(), CliError> {
+        if self.counts_runs(client)? {
+            return self.set_for_runs(format, client);
+        }
+        if self.for_team.is_some() && self.for_workspace.is_none() {
+            return Err(CliError::Usage("a team's quota of VMs needs --for-workspace too".to_owned()));
+        }
         if let Some(workspace) = client.workspace().filter(|_| self.for_workspace.is_none()) {
             self.check_workspace_option(&workspace)?;
         }
@@ -143,16 +164,19 @@ impl QuotaSetArgs {
         }
         let quota = client.set_quota(&wanted)?;
         format.print(&quota, |quota| quota_table(std::slice::from_ref(quota)))?;
-        if let Some(options) =
-            granted.filter(|_| wanted.limit.is_some()).and_then(|granted| self.beyond_limit(granted))
+        self.print_warnings(granted, &quota.warnings);
+        ClusterNames::warn(client, |names| names.about_quota(&wanted, &quota));
+        Ok(())
+    }
+
+    /// Prints what a new limit has removed from the allowance `granted`, and the server's warnings.
+    fn print_warnings(&self, granted: Option<QuotaAllowance>, warnings: &[String]) {
+        let is_replaced = self.limit.is_some_and(|limit| limit.0.is_some());
+        if let Some(options) = granted.filter(|_| is_replaced).and_then(|granted| self.beyond_limit(granted))
         {
             note(format_args!("warning: the limit has replaced {options}"));
         }
-        for warning in &quota.warnings {
-            note(format_args!("warning: {warning}"));
-        }
-        ClusterNames::warn(client, |names| names.about_quota(&wanted, &quota));
-        Ok(())
+        warnings.iter().for_each(|warning| note(format_args!("warning: {warning}")));
     }
 
     /// Refuses `--workspace`, which is easily confused with `--for-workspace`. If it only comes from the environment,
@@ -174,7 +198,8 @@ impl QuotaSetArgs {
         let QuotaAllowance { nominal, lending_limit, weight, budget, .. } = granted;
         let options = [
             // A region's limit is its nominal quota.
-            (nominal > 0 && self.for_workspace.is_some()).then(|| format!("--nominal {nominal}")),
+            (nominal > 0 && (self.for_workspace.is_some() || self.for_team.is_some()))
+                .then(|| format!("--nominal {nominal}")),
             lending_limit.map(|limit| format!("--lending-limit {limit}")),
             (weight != 1).then(|| format!("--weight {weight}")),
             budget.map(|budget| format!("--budget {}/{:?}", budget.vcpu_hours, budget.period).to_lowercase()),
@@ -202,9 +227,27 @@ fn family(name: &str) -> Option<String> {
     (name != "all").then(|| name.to_owned())
 }
 
+/// Both kinds of quota. Programs of earlier releases read `items`.
+#[derive(Serialize)]
+struct QuotaLists {
+    #[serde(flatten)]
+    of_vms: Page<QuotaView>,
+    #[serde(skip_serializing_if = "Vec::is_empty")]
+    run_quotas: Vec<RunQuotaView>,
+}
+
 pub(crate) fn list(format: OutputFormat, client: &Client) -> Result<(), CliError> {
-    let page = client.quotas()?;
-    format.print(&page, |page| quota_table(&page.items))
+    let of_vms = client.quotas()?;
+    let run_quotas = match client.run_quotas() {
+        // A server of an earlier release has none, and every user may list the quota of VMs in any workspace.
+        Err(ClientError::Refused(problem)) if matches!(problem.status, 403 | 404) => Vec::new(),
+        page => page?.items,
+    };
+    format.print(&QuotaLists { of_vms, run_quotas }, |QuotaLists { of_vms, run_quotas }| {
+        let of_runs = (!run_quotas.is_empty()).then(|| run_quota_table(run_quotas));
+        let of_vms = (!of_vms.items.is_empty() || of_runs.is_none()).then(|| quota_table(&of_vms.items));
+        of_runs.into_iter().chain(of_vms).collect::<Vec<_>>().join("\n\n")
+    })
 }
 
 #[cfg(test)]

@@ -1,6 +1,8 @@
 //! `tidegate doctor` asks each controller what it observes, and prints what is wrong.
 
 mod checks;
+mod damage;
+mod ignored_quota;
 mod reconcilers;
 
 use crate::error::CliError;
@@ -17,7 +19,9 @@ const VITALS_TIMEOUT: Duration = Duration::from_secs(8);
 
 pub(crate) fn run(format: OutputFormat, client: &Client) -> Result<(), CliError> {
     let first = client.clone().without_retries().vitals()?;
+    let ignored: Vec<_> = first.quotas.iter().filter_map(ignored_quota::report_ignored).collect();
     let mut report = checks::check(&fetch_all_vitals(client, first));
+    report.items.extend(ignored);
     let has_failed = report.items.iter().any(|finding| finding.result == Severity::Failed);
     // The list needs a leader, whose absence the other checks report.
     if !has_failed {

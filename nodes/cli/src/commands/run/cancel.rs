@@ -11,8 +11,10 @@ use crate::prompt;
 use crate::table::count;
 use clap::Args;
 use serde::Serialize;
-use tidegate_api::{RunState, Touched};
-use tidegate_client::{Client, RunSelection};
+use std::cmp::Reverse;
+use std::collections::{BTreeMap, BTreeSet};
+use tidegate_api::{RunState, RunSummary, Touched};
+use tidegate_client::{Client, ClientError, RunSelection};
 
 /// The options that select runs in place of their names.
 const FILTERS: [&str; 7] = ["state", "pool", "experiment", "tag", "mine", "user", "all"];
@@ -99,7 +101,13 @@ impl CancelCounts {
 impl RunCancelArgs {
     pub(crate) fn run(&self, format: OutputFormat, client: &Client) -> Result<(), CliError> {
         let is_filtered = self.names.is_empty();
-        let names = if is_filtered { self.list_selected(client)? } else { self.names.clone() };
+        let open = if is_filtered || self.names.len() > NAMED {
+            self.list_selected(client)?
+        } else {
+            self.fetch_named(client)?
+        };
+        let names =
+            if is_filtered { open.iter().map(|run| run.name.clone()).collect() } else { self.names.clone() };
         if names.is_empty() {
             crate::commands::capacity::pool::note_if_unknown(self.pool.as_deref(), client)?;
             note("no run that has not ended matches");
@@ -110,7 +118,7 @@ impl RunCancelArgs {
         let mut canceled = Canceled::default();
         let mut counts = CancelCounts::default();
         let is_summarized = names.len() > NAMED;
-        let result = for_each(client, &names, |name| {
+        let result = for_each(client, &order_waiting_first(&names, &open), |name| {
             match self.cancel(client, name) {
                 // The run ended after it was selected.
                 Err(CliError::Refused(problem)) if is_filtered && problem.word() == "already-ended" => {
@@ -141,6 +149,8 @@ impl RunCancelArgs {
         if is_summarized {
             note(counts.summarize(self.element));
         }
+        let accepted: BTreeSet<String> = canceled.runs.into_iter().collect();
+        canceled.runs = names.into_iter().filter(|name| accepted.contains(name)).collect();
         format.print(&canceled, |_| String::new())?;
         result
     }
@@ -163,8 +173,21 @@ impl RunCancelArgs {
         }
     }
 
-    /// The names of all runs that match the filter and have not ended.
-    fn list_selected(&self, client: &Client) -> Result<Vec<String>, CliError> {
+    /// Fetches the named runs, unless there is only one and so no order to choose.
+    fn fetch_named(&self, client: &Client) -> Result<Vec<RunSummary>, CliError> {
+        let mut runs = Vec::new();
+        for name in self.names.iter().filter(|_| self.names.len() > 1) {
+            match client.run(name, None) {
+                // Cancelling that run reports why.
+                Err(ClientError::Refused(_)) => {}
+                run => runs.push(run?.summary),
+            }
+        }
+        Ok(runs)
+    }
+
+    /// Lists all runs that match the filter and have not ended.
+    fn list_selected(&self, client: &Client) -> Result<Vec<RunSummary>, CliError> {
         // Without a state, the server would list the whole history.
         let states: Vec<String> = match self.state.as_slice() {
             [] => RunState::ALL.iter().filter(|state| !state.is_over()).map(RunState::to_string).collect(),
@@ -184,8 +207,25 @@ impl RunCancelArgs {
         };
         let client = in_one_workspace(client);
         let runs = all_pages(&|cursor| client.runs(&open, PAGE, cursor))?;
-        Ok(runs.into_iter().filter(|run| !run.state.is_over()).map(|run| run.name).collect())
+        Ok(runs.into_iter().filter(|run| !run.state.is_over()).collect())
     }
+}
+
+/// Orders runs so that cancelling one lets none of the others start.
+///
+/// Those that only wait come first, and those without waiting elements last. Among equals the newest comes first, because it
+/// may depend on an older one. Names that are not among `open` come at the end.
+fn order_waiting_first(names: &[String], open: &[RunSummary]) -> Vec<String> {
+    let open: BTreeMap<&str, &RunSummary> = open.iter().map(|run| (run.name.as_str(), run)).collect();
+    let mut names = names.to_vec();
+    names.sort_by_cached_key(|name| {
+        let rank = open.get(name.as_str()).map(|run| {
+            let submitted = run.submitted_at.as_ref().map(|at| at.0.clone());
+            (run.elements.queued == 0, run.elements.running > 0, Reverse(submitted))
+        });
+        (rank.is_none(), rank)
+    });
+    names
 }
 
 /// Asks at a terminal whether these runs are to be cancelled. Scripts must use --yes.
@@ -215,6 +255,22 @@ mod tests {
         );
         let counts = CancelCounts { accepted: 12, ..CancelCounts::default() };
         assert_eq!(counts.summarize(Some(2)), "element 2 of 12 runs is being cancelled");
+    }
+
+    #[test]
+    fn waiting_runs_are_cancelled_before_those_that_free_nodes() {
+        let runs = [("running", 0, 1), ("array", 5, 2), ("older", 1, 0), ("newer", 1, 0)];
+        let open = runs.iter().zip(1..).map(|((name, queued, running), day)| {
+            let run = serde_json::json!({
+                "name": name, "workspace": "w", "experiment": "e", "pool": "p", "state": "Queued", "count": 1,
+                "elements": {"queued": queued, "running": running, "completed": 0, "failed": 0, "canceled": 0},
+                "submitted_at": format!("2030-01-0{day}T00:00:00.000Z"),
+            });
+            serde_json::from_value(run).unwrap()
+        });
+        let names = ["unknown", "running", "array", "older", "newer"].map(str::to_owned);
+        let ordered = order_waiting_first(&names, &open.collect::<Vec<_>>());
+        assert_eq!(ordered, ["newer", "older", "array", "running", "unknown"]);
     }
 
     #[test]

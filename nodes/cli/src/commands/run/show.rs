@@ -240,6 +240,7 @@ fn page(details: &RunDetails, spent: Option<&RunGoodput>) -> String {
         ("elements", (run.count > 1).then(|| elements(run.count, &run.elements))),
         ("experiment", Some(one_line(&run.experiment).into_owned())),
         ("pool", Some(run.pool.clone())),
+        ("class", details.settings.class.clone()),
         ("command", command(details)),
         ("inputs", run.steps.map(|_| inputs(&details.job))),
         ("array value", array_value(details)),
@@ -254,6 +255,7 @@ fn page(details: &RunDetails, spent: Option<&RunGoodput>) -> String {
         ("time limit", time_limit(details).map(span)),
         ("priority", Some(format!("{} (band {})", details.priority, band(details.band)))),
         ("preemptible", details.protected.then(|| "no: never stopped for another run".to_owned())),
+        ("pool defaults", Some(format_defaults(details))),
         ("owner", Some(details.summary.owner.clone()).filter(|owner| !owner.is_empty())),
         ("team", details.team.clone()),
         ("after", Some(details.after.iter().map(after).collect::<Vec<_>>().join("\n"))),
@@ -285,6 +287,11 @@ fn page(details: &RunDetails, spent: Option<&RunGoodput>) -> String {
     if details.attempts.is_empty() { head } else { format!("{head}\n\n{}", format_attempts(details)) }
 }
 
+/// Lists the settings that a run has from its pool.
+pub(crate) fn format_defaults(details: &RunDetails) -> String {
+    details.defaults.iter().map(|(key, value)| format!("{key} {value}")).collect::<Vec<_>>().join(", ")
+}
+
 fn format_attempts(details: &RunDetails) -> String {
     let of = if details.summary.count > 1 {
         let one = if details.gang.is_some() { "instance" } else { "element" };
@@ -297,7 +304,9 @@ fn format_attempts(details: &RunDetails) -> String {
 
 /// Whether the limits that the run has asked for are enforced. `tidegate doctor` and the JSON have the mechanism and the reasons.
 fn limits(details: &RunDetails) -> Option<String> {
-    let has_limits = ["cpus", "memory"].iter().any(|key| !details.job["resources"][key].is_null());
+    let has_limits = ["cpus", "memory"]
+        .iter()
+        .any(|key| !details.job["resources"][key].is_null() || details.defaults.contains_key(*key));
     let sentence = details.attempts.last()?.confinement.as_ref().filter(|_| has_limits)?;
     sentence.trim_start_matches("limits of ").split(" (").next().map(str::to_owned)
 }

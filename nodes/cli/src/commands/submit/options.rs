@@ -17,7 +17,7 @@ use tidegate_spec::{
 pub(super) struct JobKeyOptions {
     /// Pool to run in
     #[arg(short, long, value_name = "NAME", alias = "partition")]
-    pool: Option<String>,
+    pub(super) pool: Option<String>,
     /// vCPUs per node
     #[arg(long, short_alias = 'c', alias = "cpus-per-task", value_name = "N")]
     #[arg(value_parser = clap::value_parser!(u32).range(1..))]
@@ -40,6 +40,9 @@ pub(super) struct JobKeyOptions {
     /// Priority from 0 to 100, or `low`, `medium` or `high`
     #[arg(long)]
     priority: Option<String>,
+    /// Class of the pool, such as `debug`, with its own limits and quota
+    #[arg(long, value_name = "NAME", alias = "qos")]
+    class: Option<String>,
     /// Run on spot VMs instead of in a named pool
     #[arg(long, conflicts_with = "pool", alias = "low-priority", alias = "use-spot")]
     spot: bool,
@@ -114,6 +117,7 @@ impl JobKeyOptions {
             // A number in the file would override a word.
             ("--priority", "tidegate.priority", level.map(|level| json!(level.ok()))),
             ("--priority", "queue_settings.priority", level.and_then(Result::err).map(Value::from)),
+            ("--class", "tidegate.class", self.class.as_deref().map(Value::from)),
             ("--spot", "compute", self.spot.then_some(Value::Null)),
             ("--spot", "queue_settings.job_tier", self.spot.then(|| "spot".into())),
             ("--hold", "tidegate.hold", self.hold.then_some(true.into())),

@@ -3,10 +3,11 @@
 use super::buildable::{has_content, remedy, status_for};
 use super::environment;
 use crate::commands::cluster::status::describe_overbooking;
+use crate::commands::run::show::format_defaults;
 use crate::error::CliError;
 use crate::output::note;
 use std::path::Path;
-use tidegate_api::{PreparationView, StatusView};
+use tidegate_api::{PreparationView, RunDetails, StatusView};
 use tidegate_client::Client;
 use tidegate_scheduler::state::pools::{SERVERLESS, THIS_MACHINE};
 use tidegate_server::default_pool::NAME as DEFAULT_POOL;
@@ -34,15 +35,21 @@ pub(super) fn warn(client: &Client, job: &CommandJob) {
 }
 
 /// Says so if a gang was moved from the machine's one node to imitated ones.
-pub(super) fn note_imitated_nodes(client: &Client, name: &str, job: &CommandJob) {
+pub(super) fn note_imitated_nodes(run: &RunDetails, job: &CommandJob) {
     let nodes = job.instance_count();
     if nodes > 1
         && job.serverless().is_none()
         && job.pool().is_none_or(|pool| pool == DEFAULT_POOL)
-        && let Ok(run) = client.clone().without_retries().run(name, None)
         && run.summary.pool.starts_with(SERVERLESS)
     {
         note(format_args!("the server's machine imitates the {nodes} nodes, in pool {}", run.summary.pool));
+    }
+}
+
+/// Names the settings that the run has from its pool.
+pub(super) fn note_defaults(run: &RunDetails) {
+    if !run.defaults.is_empty() {
+        note(format_args!("defaults of pool {}: {}", run.summary.pool, format_defaults(run)));
     }
 }
 

@@ -11,9 +11,12 @@ use crate::output::OutputFormat;
 use clap::Args;
 use std::ffi::OsString;
 use std::path::Path;
-use tidegate_client::Client;
+use tidegate_client::{Client, ClientError};
 use tidegate_os::env_vars::TIDEGATE_SHELL;
-use tidegate_spec::{CommandJob, Converted, SbatchCall, SlurmOption, SpecError, parse_slurm_options};
+use tidegate_scheduler::state::DEFAULT_WORKSPACE;
+use tidegate_spec::{
+    CommandJob, Converted, SbatchCall, SlurmOption, SpecError, compute_name, parse_slurm_options,
+};
 
 const NAME: &str = "sbatch";
 
@@ -53,7 +56,8 @@ impl SbatchArgs {
             ..SubmitArgs::default()
         };
         let wrapped = take("wrap");
-        let mut call = SbatchCall { options, arguments: rest.iter().skip(1).cloned().collect() };
+        let mut call =
+            SbatchCall { options, arguments: rest.iter().skip(1).cloned().collect(), classes: Vec::new() };
         let (text, name) = match (wrapped, rest.first()) {
             (Some(_), Some(_)) => return Err(CliError::Usage("give either --wrap or a script".to_owned())),
             (Some(line), None) => (format!("#!/bin/sh\n{}\n", line.value), "wrap"),
@@ -69,6 +73,7 @@ impl SbatchArgs {
                 name.display()
             ));
         }
+        fetch_classes(&mut call, &as_written, None, global)?;
         let client = global.client()?;
         if let Some(value) = directory::in_place(&client, &as_written.keys)? {
             if !submit.dry_run {
@@ -85,6 +90,34 @@ impl SbatchArgs {
         }
         submit.submit(Some(JobSource::Script(&script)), format, global)
     }
+}
+
+/// Gives a call the classes of the script's pool, if it has `--qos`. `pool` overrides the script's partition.
+pub(super) fn fetch_classes(
+    call: &mut SbatchCall,
+    script: &Converted,
+    pool: Option<&str>,
+    global: &GlobalOptions,
+) -> Result<(), CliError> {
+    if call.find_option(&text_of(script), "qos")?.is_none() {
+        return Ok(());
+    }
+    let client = global.client()?;
+    let workspace = client.workspace().unwrap_or_else(|| DEFAULT_WORKSPACE.to_owned());
+    let found = match pool.or(script.keys["compute"].as_str()) {
+        Some(name) => client.pool(compute_name(name)).map(Some),
+        None => client
+            .pools()
+            .map(|page| page.items.into_iter().find(|pool| pool.is_default && pool.workspace == workspace)),
+    };
+    let found = match found {
+        // The submission reports an unknown pool.
+        Err(ClientError::Refused(problem)) if problem.status < 500 => None,
+        found => found?,
+    };
+    let classes = found.as_ref().and_then(|pool| pool.tidegate["classes"].as_object());
+    call.classes = classes.into_iter().flat_map(|classes| classes.keys().cloned()).collect();
+    Ok(())
 }
 
 fn text_of(script: &Converted) -> String {

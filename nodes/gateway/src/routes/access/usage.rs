@@ -1,13 +1,19 @@
 //! Lists what users have used.
 
-use crate::app::App;
+use crate::app::{App, run_blocking};
 use crate::problem::{ApiResult, bad_request};
+use crate::routes::pools::gpu_models::{UNKNOWN_MODEL, name_model_of_size};
+use crate::routes::pools::run_quotas::fork_with_time;
 use actix_web::{HttpResponse, get, web};
 use serde::Deserialize;
+use std::collections::BTreeMap;
 use tidegate_api::{Page, UsageView, format_wall};
+use tidegate_scheduler::State;
 use tidegate_scheduler::state::quota::Now;
-use tidegate_scheduler::state::usage::{UsageKey, Used};
+use tidegate_scheduler::state::usage::{GpuSource, UsageKey, Used};
 use utoipa::IntoParams;
+
+const HOUR: f64 = 3_600_000.0;
 
 #[derive(Debug, Deserialize, IntoParams)]
 #[into_params(parameter_in = Query)]
@@ -20,28 +26,34 @@ pub(crate) struct UsageQuery {
     pub(crate) user: Option<String>,
 }
 
+#[derive(Debug, Deserialize, IntoParams)]
+#[into_params(parameter_in = Query)]
+pub(crate) struct UsageDetailQuery {
+    /// Whether each item also has its GPU-hours by model.
+    #[serde(default)]
+    gpu_models: bool,
+}
+
 /// Lists what the runs of each user and team have used, by month.
 ///
 /// An attempt counts from when it was placed on its node until it ended, with all vCPU and GPUs that it reserved. A run that
 /// needs a whole node counts with all that the node offers. Attempts that still run are included.
-#[utoipa::path(operation_id = "list_usage", tag = "users", params(UsageQuery), responses(
+#[utoipa::path(operation_id = "list_usage", tag = "users", params(UsageQuery, UsageDetailQuery), responses(
     (status = 200, description = "One item for each month, workspace, team and user", body = Page<UsageView>),
 ))]
 #[get("/api/v1/usage")]
-pub(crate) async fn list(app: web::Data<App>, query: web::Query<UsageQuery>) -> ApiResult {
+pub(crate) async fn list(
+    app: web::Data<App>,
+    query: web::Query<UsageQuery>,
+    detail: web::Query<UsageDetailQuery>,
+) -> ApiResult {
     let UsageQuery { workspace, month, user } = query.into_inner();
     check_month(month.as_deref())?;
-    let all = app
-        .read(|core| {
-            let state = core.state();
-            let named = |(key, used): (UsageKey, Used)| {
-                let workspace = state.workspace_name(key.workspace).to_owned();
-                view(&key, workspace, &used)
-            };
-            let now = Now { time: core.cluster_now(), wall: tidegate_controller::wall() };
-            state.usage_at(now).into_iter().map(named).collect::<Vec<_>>()
-        })
-        .await?;
+    let all = run_blocking({
+        let (state, now) = app.read(fork_with_time).await?;
+        move || ApiResult::Ok(list_views(&app, &state, now, detail.gpu_models))
+    })
+    .await?;
     let is = |wanted: &Option<String>, has: &str| wanted.as_ref().is_none_or(|wanted| wanted == has);
     let wanted = |item: &UsageView| {
         is(&workspace, &item.workspace) && is(&month, &item.month) && is(&user, &item.user)
@@ -49,8 +61,30 @@ pub(crate) async fn list(app: web::Data<App>, query: web::Query<UsageQuery>) -> 
     Ok(HttpResponse::Ok().json(Page::whole(all.into_iter().filter(wanted).collect::<Vec<_>>())))
 }
 
+fn list_views(app: &App, state: &State, now: Now, has_models: bool) -> Vec<UsageView> {
+    let mut models: BTreeMap<UsageKey, BTreeMap<String, u64>> = BTreeMap::new();
+    let by_source = if has_models { state.gpu_usage_at(now) } else { BTreeMap::new() };
+    for ((key, source), used) in by_source {
+        let model = match source {
+            GpuSource::Model(model) => model.into(),
+            GpuSource::VmSize(size) => name_model_of_size(app, &size),
+            _ => UNKNOWN_MODEL.to_owned(),
+        };
+        *models.entry(key).or_default().entry(model).or_default() += used;
+    }
+    let describe = |(key, used): (UsageKey, Used)| {
+        let mut own = models.remove(&key).unwrap_or_default();
+        // Earlier releases did not record the model.
+        if let (true, rest @ 1..) = (has_models, used.gpu.saturating_sub(own.values().sum())) {
+            *own.entry(UNKNOWN_MODEL.to_owned()).or_default() += rest;
+        }
+        let gpu_models = own.into_iter().map(|(model, used)| (model, used as f64 / 1000.0 / HOUR)).collect();
+        UsageView { gpu_models, ..view(&key, state.workspace_name(key.workspace).to_owned(), &used) }
+    };
+    state.usage_at(now).into_iter().map(describe).collect()
+}
+
 fn view(key: &UsageKey, workspace: String, used: &Used) -> UsageView {
-    const HOUR: f64 = 3_600_000.0;
     UsageView {
         month: format_wall(key.month).chars().take("2027-03".len()).collect(),
         workspace,
@@ -60,6 +94,7 @@ fn view(key: &UsageKey, workspace: String, used: &Used) -> UsageView {
         seconds: used.time as f64 / 1000.0,
         vcpu_hours: used.vcpu as f64 / HOUR,
         gpu_hours: used.gpu as f64 / 1000.0 / HOUR,
+        gpu_models: BTreeMap::new(),
     }
 }
 

@@ -1,5 +1,6 @@
 //! Creates, lists, changes and deletes users. A user's token is only in the answer that makes it.
 
+use super::teams::add_teams;
 use super::{new_secret, user_tokens};
 use crate::app::App;
 use crate::caller::Caller;
@@ -52,16 +53,15 @@ pub(crate) async fn list(
     scope: web::Query<WorkspaceQuery>,
 ) -> ApiResult {
     let users = app.controller.users();
-    if users.role(caller.user(), None).is_none() {
-        return Ok(HttpResponse::Ok().json(Page::whole(list_members(
-            &users,
-            &caller,
-            scope.workspace.as_deref(),
-        )?)));
-    }
-    let server_user = (!users.is_revoked(&app.guard.server_token())).then(|| server_user(&users));
-    let others = users.iter().filter_map(|(name, _)| view(&users, name));
-    Ok(HttpResponse::Ok().json(Page::whole(server_user.into_iter().chain(others).collect::<Vec<_>>())))
+    let listed = if users.role(caller.user(), None).is_none() {
+        list_members(&users, &caller, scope.workspace.as_deref())?
+    } else {
+        let server_user = (!users.is_revoked(&app.guard.server_token())).then(|| server_user(&users));
+        server_user.into_iter().chain(users.iter().filter_map(|(name, _)| view(&users, name))).collect()
+    };
+    let state = app.read(|core| core.state().fork()).await?;
+    let items: Vec<_> = listed.into_iter().map(|user| add_teams(&state, &caller, user)).collect();
+    Ok(HttpResponse::Ok().json(Page::whole(items)))
 }
 
 /// The users who have a role or their home in a workspace that the caller owns: in the one that is named, or else in any.
@@ -87,9 +87,11 @@ fn list_members(users: &Users, caller: &Caller, named: Option<&str>) -> ApiResul
 #[get("/api/v1/whoami")]
 pub(crate) async fn whoami(app: web::Data<App>, caller: Caller, request: HttpRequest) -> ApiResult {
     let users = app.controller.users();
+    let state = app.read(|core| core.state().fork()).await?;
     let Some(account) = view(&users, principal::user_of(caller.user())) else {
-        return Ok(HttpResponse::Ok().json(server_user(&users)));
+        return Ok(HttpResponse::Ok().json(add_teams(&state, &caller, server_user(&users))));
     };
+    let account = add_teams(&state, &caller, account);
     let holder = app.guard.find_holder(&app.guard.grant(&caller, request.headers(), true)?, &users)?;
     let UserView { name, cluster, workspaces, .. } =
         UserView::with_roles(caller.user(), &users.roles(caller.user()));
@@ -329,7 +331,9 @@ async fn respond_with_user(app: &App, caller: Caller, name: &str) -> ApiResult {
     let wanted = name.to_owned();
     let view = app.read(move |core| {
         let users = core.state().users();
-        view_for(&caller, users, &wanted).or_else(|| (wanted == SERVER_USER).then(|| server_user(users)))
+        let user =
+            view_for(&caller, users, &wanted).or_else(|| (wanted == SERVER_USER).then(|| server_user(users)));
+        user.map(|user| add_teams(core.state(), &caller, user))
     });
     let unknown = || Refusal::UnknownUser(name.to_owned());
     Ok(HttpResponse::Ok().json(view.await?.ok_or_else(unknown)?))

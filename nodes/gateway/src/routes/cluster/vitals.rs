@@ -7,16 +7,24 @@ use crate::routes::assets::webhooks;
 use crate::routes::pools::{self, providers, quotas};
 use crate::vocabulary::node_state;
 use actix_web::{HttpResponse, get, web};
-use std::time::SystemTime;
+use std::time::{Duration, SystemTime};
 use tidegate_api::{DiskView, NodeVitalsView, VitalsView};
-use tidegate_controller::{Controller, on_thread};
+use tidegate_controller::{Controller, FolderVitals, on_thread};
 use tidegate_scheduler::Core;
 use tidegate_scheduler::ids::NodeId;
 use tidegate_scheduler::state::nodes::Node;
+use tidegate_transport::error::TlsError;
 use tidegate_transport::tls::web::WebIdentity;
 use tidegate_wire::usage::unix_seconds;
+use tokio::sync::Semaphore;
+use tokio::time::timeout;
 
 const LISTED_DIGESTS: usize = 10;
+/// A controller whose disk hangs must still answer before `tidegate doctor` gives it up.
+const FILES_TIMEOUT: Duration = Duration::from_secs(4);
+
+/// Limits the threads that a hung disk can hold.
+static FILE_READERS: Semaphore = Semaphore::const_new(8);
 
 /// Returns what this controller observes of itself and of the cluster. It answers without a leader too.
 #[utoipa::path(tag = "server", responses(
@@ -29,28 +37,26 @@ pub(crate) async fn vitals(app: web::Data<App>) -> ApiResult {
 
 pub(super) async fn read(app: &App) -> ApiResult<VitalsView> {
     let is_confirmed = app.refresh_users().await;
-    let controller = app.controller.clone();
-    let files = app.https_files.clone();
-    let https = move || files.map(|(certificate, key)| WebIdentity::load(&certificate, &key));
-    let (own, https) = on_thread(move || (controller.vitals(), https())).await;
+    let (folder, https) = read_files(app).await.unwrap_or_default();
+    let own = app.controller.vitals();
+    let damaged = || folder.damage.iter().flat_map(|damage| &damage.groups).filter(|group| !group.is_missing);
     let controller = app.controller.clone();
     let (cluster, state) = app.read(move |core| (cluster(core, &controller), core.state().fork())).await?;
-    let limited = state.quota().keys().filter(|key| state.quota().allowance(key).is_some());
     let failing = state.webhooks().queues().filter(|(_, queue)| queue.failures > 0);
     Ok(VitalsView {
         version: own.process.version
             + &own.process.commit.map(|commit| format!(" ({commit})")).unwrap_or_default(),
         data: own.process.data,
-        disk: own.disk.map(disk),
-        damaged_files: own.damaged_files.as_ref().map(Vec::len),
-        damaged_digests: own
-            .damaged_files
-            .iter()
-            .flatten()
+        disk: folder.disk.map(disk),
+        disk_overdue_seconds: app.controller.disk_overdue().map(|waited| waited.as_secs()),
+        damaged_files: folder.damage.as_ref().map(|_| damaged().map(|group| group.count as usize).sum()),
+        damaged_digests: damaged()
+            .flat_map(|group| &group.files)
             .take(LISTED_DIGESTS)
-            .map(|digest| digest.hex())
+            .map(|file| file.digest.clone())
             .collect(),
-        certificate_expires: own.certificate_expires.map(unix_seconds),
+        damage: folder.damage.clone(),
+        certificate_expires: folder.certificate_expires.map(unix_seconds),
         https_certificate_expires: https
             .as_ref()
             .and_then(|read| read.as_ref().ok()?.not_after())
@@ -60,7 +66,7 @@ pub(super) async fn read(app: &App) -> ApiResult<VitalsView> {
         leader: cluster.leader.filter(|_| is_confirmed),
         events: own.events.into_iter().map(|(kind, count)| (kind.to_owned(), count)).collect(),
         providers: providers::views(app, &state),
-        quotas: limited.map(|key| quotas::view(&state, &key)).collect(),
+        quotas: quotas::list_granted(&state).map(|key| quotas::view(&state, &key)).collect(),
         config_differences: super::configuration::load_view(app).await?.differences,
         failing_webhooks: failing.map(|(key, queue)| webhooks::view(key, queue)).collect(),
         reconcilers: app.health.views(),
@@ -69,6 +75,27 @@ pub(super) async fn read(app: &App) -> ApiResult<VitalsView> {
         clock: unix_seconds(SystemTime::now()),
         ..cluster
     })
+}
+
+/// The readings that need a disk, with the configured certificate for HTTPS; `None` if the disk does not answer.
+async fn read_files(app: &App) -> Option<(FolderVitals, Option<Result<WebIdentity, TlsError>>)> {
+    if app.controller.disk_overdue().is_some() {
+        return None;
+    }
+    let controller = app.controller.clone();
+    let files = app.https_files.clone();
+    let reading = async {
+        let turn = FILE_READERS.acquire().await.ok()?;
+        let read = move || {
+            let _turn = turn;
+            (
+                controller.read_folder_vitals(),
+                files.map(|(certificate, key)| WebIdentity::load(&certificate, &key)),
+            )
+        };
+        Some(on_thread(read).await)
+    };
+    timeout(FILES_TIMEOUT, reading).await.ok()?
 }
 
 fn disk((free_bytes, total_bytes): (u64, u64)) -> DiskView {

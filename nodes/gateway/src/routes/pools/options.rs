@@ -1,10 +1,13 @@
 //! A pool's options. The core sets them with a command of their own, beside the pool's other settings.
 
+use super::stall_rules::format_rule;
 use crate::app::App;
 use crate::problem::ApiResult;
-use serde_json::Value;
+use crate::routes::runs::defaults::format_memory;
+use serde_json::{Map, Value};
 use tidegate_scheduler::command::ClientCommand;
 use tidegate_scheduler::policy::PoolOptions;
+use tidegate_scheduler::run_rules::{RunRules, RunValues};
 use tidegate_scheduler::{Refusal, version};
 use tidegate_spec::PoolSpec;
 
@@ -14,6 +17,7 @@ pub(super) async fn change(
     workspace: String,
     spec: &PoolSpec,
 ) -> ApiResult<Option<ClientCommand>> {
+    spec.options().check(&spec.name)?;
     let state = app.read(|core| core.state().fork()).await?;
     let known = state.workspace(&workspace).and_then(|workspace| state.find_pool(workspace, &spec.name));
     if *spec.options() == known.map(|(id, _)| state.pool_options(id)).unwrap_or_default() {
@@ -33,5 +37,30 @@ pub(super) fn add_to_settings(mut settings: Value, options: &PoolOptions) -> Val
     if options.fallback_after.0 > 0 {
         settings["fallback_after"] = (options.fallback_after.0 / 1000).into();
     }
+    for (key, values) in format_rules(&options.rules) {
+        settings[key] = values;
+    }
+    for (name, rules) in &options.classes {
+        settings["classes"][name] = format_rules(rules).into();
+    }
     settings
+}
+
+/// Returns the keys `defaults` and `limits` as a pool file has them, without empty ones.
+fn format_rules(rules: &RunRules) -> Map<String, Value> {
+    let all = [("defaults", rules.defaults), ("limits", rules.limits)].into_iter();
+    let given = all.filter(|(_, values)| *values != RunValues::default());
+    given.map(|(key, values)| (key.to_owned(), format_values(&values))).collect()
+}
+
+fn format_values(values: &RunValues) -> Value {
+    let all = [
+        ("time", values.time.map(|time| Value::from(time.0 / 1000))),
+        ("priority", values.priority.map(Value::from)),
+        ("preemptible", values.preemptible.map(Value::from)),
+        ("cpus_per_gpu", values.cpus_per_gpu.map(Value::from)),
+        ("memory_per_gpu", values.memory_mib_per_gpu.map(|mib| format_memory(mib).into())),
+        ("on_idle_gpus", values.on_idle_gpus.map(format_rule)),
+    ];
+    all.into_iter().filter_map(|(key, value)| Some((key, value?))).collect()
 }

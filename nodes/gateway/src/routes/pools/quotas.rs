@@ -7,12 +7,14 @@ use crate::named_fields::JsonBody;
 use crate::problem::{ApiError, ApiResult};
 use actix_web::{HttpResponse, get, put, web};
 use tidegate_api::{
-    Page, QuotaAllowance, QuotaBudget, QuotaPeriod, QuotaPut, QuotaView, read_region, read_tier,
+    Page, QuotaAllowance, QuotaBudget, QuotaPeriod, QuotaPut, QuotaView, parse_quota_unit, read_region,
+    read_tier,
 };
 use tidegate_scheduler::State;
 use tidegate_scheduler::access::AccessRole;
 use tidegate_scheduler::command::{ClientCommand, PoolSettings, QuotaKey};
 use tidegate_scheduler::resources::Tier;
+use tidegate_scheduler::run_quota::RunQuotaKey;
 use tidegate_scheduler::state::machines::MACHINES_REGION;
 use tidegate_scheduler::state::quota::{Allowance, Budget, Period};
 
@@ -33,11 +35,25 @@ pub(crate) async fn list(app: web::Data<App>, caller: Caller) -> ApiResult {
                 let whole_region = key.workspace.is_none() && key.family.is_some();
                 whole_region || granted.iter().any(|other| are_siblings(key, other))
             };
-            let visible = state.quota().keys().filter(|key| is_visible(state, caller.user(), key));
-            visible.filter(shown).map(|key| view(state, &key)).collect::<Vec<_>>()
+            let mut keys: Vec<QuotaKey> = state.quota().keys().filter(shown).collect();
+            let more: Vec<QuotaKey> = list_machines_keys(state).filter(|key| !keys.contains(key)).collect();
+            keys.extend(more);
+            let visible = keys.iter().filter(|key| is_visible(state, caller.user(), key));
+            visible.map(|key| view(state, key)).collect::<Vec<_>>()
         })
         .await?;
     Ok(HttpResponse::Ok().json(Page::whole(views)))
+}
+
+/// Lists the keys that have an allowance.
+pub(crate) fn list_granted(state: &State) -> impl Iterator<Item = QuotaKey> {
+    state.quota().keys().filter(|key| state.quota().allowance(key).is_some()).chain(list_machines_keys(state))
+}
+
+/// Lists the keys of the region `machines` that have an allowance. The core keeps those with the quota of runs.
+fn list_machines_keys(state: &State) -> impl Iterator<Item = QuotaKey> {
+    let accounts = state.run_quota().list_accounts(state.moment()).into_iter();
+    accounts.filter(|account| account.allowance.is_some()).filter_map(|account| account.key.to_machines_key())
 }
 
 /// The family of a pool of machines has the pool's name, which users without a role there must not learn.
@@ -94,10 +110,7 @@ pub(crate) async fn put(
                 ApiError::new(422, "unknown-family", "There is no such VM family", unknown).at("family")
             })?)
         }
-        Some(family) => match app.controller.catalogue().family(&family) {
-            Some(known) => Some(known.to_owned()),
-            None => return Err(unknown_family(&app, &family)),
-        },
+        Some(family) => Some(find_family(&app, &region, &family).await?),
     };
     let tier = read_tier(tier.as_deref()).map_err(|error| bad(error.to_string()).at("tier"))?;
     let granted = match (limit, allowance) {
@@ -112,10 +125,39 @@ pub(crate) async fn put(
     app.execute(&caller, key, ClientCommand::SetQuota { key: granted_to.clone(), allowance: granted })
         .await?;
     let response = app.read(move |core| QuotaView {
-        warnings: warn_unlimited_tier(core.state(), &granted_to).into_iter().collect(),
+        warnings: list_warnings(core.state(), &granted_to),
         ..view(core.state(), &granted_to)
     });
     Ok(HttpResponse::Ok().json(response.await?))
+}
+
+/// Returns the spelling of a family that the catalogue has, or of that of a static pool in the region `machines`.
+async fn find_family(app: &App, region: &str, family: &str) -> ApiResult<String> {
+    let state = app.read(|core| core.state().fork()).await?;
+    let of_machines =
+        state.pools().map(|(_, pool)| &pool.settings).filter(|pool| pool.region == MACHINES_REGION);
+    // A quota may outlive its pool, and must remain removable.
+    let granted = list_machines_keys(&state).filter_map(|key| key.family);
+    let mut own = of_machines.map(|pool| pool.size.family.clone()).chain(granted);
+    let own = own.find(|known| region == MACHINES_REGION && known.eq_ignore_ascii_case(family));
+    own.or_else(|| app.controller.catalogue().family(family).map(str::to_owned))
+        .ok_or_else(|| unknown_family(app, family))
+}
+
+fn list_warnings(state: &State, key: &QuotaKey) -> Vec<String> {
+    let Some(of_runs) = RunQuotaKey::from_machines_key(key) else {
+        return warn_unlimited_tier(state, key).into_iter().collect();
+    };
+    let warning = if state.quota().allowance(key).is_some() {
+        "the quota has no effect until all controllers are upgraded and it is set again"
+    } else if state.run_quota().allowance(&of_runs).is_some()
+        && !state.pools().any(|(_, pool)| of_runs.scope.covers(&pool.settings))
+    {
+        "the quota affects no pool yet: no static pool has this workspace, family and tier"
+    } else {
+        return Vec::new();
+    };
+    vec![warning.to_owned()]
 }
 
 fn is_limited(state: &State, key: &QuotaKey) -> bool {
@@ -177,6 +219,9 @@ fn unknown_family(app: &App, family: &str) -> ApiError {
     let near: Vec<&str> = catalogue.families().filter(is_similar).take(3).collect();
     // A common mistake is to give a VM size instead of its family.
     let hint = match (app.controller.catalogue().find(&written), near.as_slice()) {
+        _ if parse_quota_unit(family).is_some() => {
+            "as a unit of what runs hold, it takes neither `--region` nor `--tier`".to_owned()
+        }
         (Ok(size), _) => format!("this is a VM size; its family is {}", size.family),
         (Err(_), []) => "`tidegate size list` lists all families".to_owned(),
         (Err(_), near) => format!("did you mean {}?", near.join(" or ")),
@@ -185,7 +230,7 @@ fn unknown_family(app: &App, family: &str) -> ApiError {
     ApiError::new(422, "unknown-family", "There is no such VM family", detail).at("family")
 }
 
-fn allowance_from(wanted: QuotaAllowance) -> Allowance {
+pub(super) fn allowance_from(wanted: QuotaAllowance) -> Allowance {
     let QuotaAllowance { nominal, borrowing_limit, lending_limit, weight, budget } = wanted;
     let period = |period| match period {
         QuotaPeriod::Day => Period::Day,
@@ -196,7 +241,7 @@ fn allowance_from(wanted: QuotaAllowance) -> Allowance {
     Allowance { nominal, borrowing_limit, lending_limit, weight, budget }
 }
 
-fn allowance_view(allowance: Allowance) -> QuotaAllowance {
+pub(super) fn allowance_view(allowance: Allowance) -> QuotaAllowance {
     let Allowance { nominal, borrowing_limit, lending_limit, weight, budget } = allowance;
     let period = |period| match period {
         Period::Day => QuotaPeriod::Day,
@@ -209,6 +254,31 @@ fn allowance_view(allowance: Allowance) -> QuotaAllowance {
 }
 
 pub(crate) fn view(state: &State, key: &QuotaKey) -> QuotaView {
+    let of_nodes = view_nodes(state, key);
+    let account = RunQuotaKey::from_machines_key(key).and_then(|of_runs| {
+        let mut accounts = state.run_quota().list_accounts(state.moment()).into_iter();
+        accounts.find(|account| account.key == of_runs && account.allowance.is_some())
+    });
+    let Some(account) = account else { return of_nodes };
+    let of_runs = super::run_quotas::view(&account);
+    let nominal = account.allowance.map_or(0, |allowance| allowance.nominal);
+    QuotaView {
+        limit: account.limit,
+        allowance: account.allowance.map(allowance_view),
+        used: account.used,
+        reserved: 0,
+        provisioning: 0,
+        bound: account.used,
+        borrowed: if key.workspace.is_some() { account.used.saturating_sub(nominal) } else { 0 },
+        borrowed_lately: 0.0,
+        spent_vcpu_hours: of_runs.spent_hours,
+        budget_resets_in: of_runs.budget_resets_in,
+        ..of_nodes
+    }
+}
+
+/// Describes an account of the ledger that counts nodes.
+fn view_nodes(state: &State, key: &QuotaKey) -> QuotaView {
     let quota = state.quota();
     let now = state.moment();
     let usage = quota.usage(key);
@@ -230,6 +300,7 @@ pub(crate) fn view(state: &State, key: &QuotaKey) -> QuotaView {
         borrowed_lately: quota.borrowed_lately_milli(key, now) as f64 / 1000.0,
         spent_vcpu_hours: spending.map(|spending| spending.used as f64 / 3_600_000.0),
         budget_resets_in: spending.map(|spending| spending.resets_in.0 as f64 / 1000.0),
+        ignored: key.region == MACHINES_REGION && allowance.is_some(),
         warnings: Vec::new(),
     }
 }

@@ -4,7 +4,7 @@ use crate::app::App;
 use crate::problem::ApiResult;
 use serde_json::{Value, json};
 use tidegate_scheduler::command::ClientCommand;
-use tidegate_scheduler::stall::{StallAction, StallRules};
+use tidegate_scheduler::stall::{StallAction, StallRule, StallRules};
 use tidegate_scheduler::{Refusal, version};
 use tidegate_spec::PoolSpec;
 
@@ -31,11 +31,18 @@ pub(super) async fn change(
 /// those that do not know the rules keep them.
 pub(super) fn add_to_settings(mut settings: Value, rules: StallRules) -> Value {
     for (key, rule) in [("on_stall", rules.no_progress), ("on_idle_gpus", rules.idle_gpus)] {
-        let Some(rule) = rule else { continue };
-        settings[key] = json!({"after": rule.after.0 / 1000, "action": rule.action});
-        if rule.action == StallAction::Restart {
-            settings[key]["max_restarts"] = rule.max_restarts.into();
+        if let Some(rule) = rule {
+            settings[key] = format_rule(rule);
         }
     }
     settings
+}
+
+/// Returns a rule as a pool file has it.
+pub(super) fn format_rule(rule: StallRule) -> Value {
+    let mut keys = json!({"after": rule.after.0 / 1000, "action": rule.action});
+    if rule.action == StallAction::Restart {
+        keys["max_restarts"] = rule.max_restarts.into();
+    }
+    keys
 }

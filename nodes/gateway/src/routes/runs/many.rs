@@ -51,7 +51,13 @@ pub(crate) async fn cancel(
     query: web::Query<RunFilterQuery>,
     chosen: JsonBody<ChosenRuns>,
 ) -> ApiResult {
-    let runs = resolve_selectors(&app, &caller, query.into_inner(), &chosen).await?;
+    let mut runs = resolve_selectors(&app, &caller, query.into_inner(), &chosen).await?;
+    let state = app.read(|core| core.state().fork()).await?;
+    // Runs that wait come first, or they would start on the nodes that the others leave.
+    runs.sort_by_cached_key(|(_, which)| {
+        let counts = state.find_run(&which.workspace, &which.run).map(|(_, run)| run.elements.counts());
+        counts.filter(|counts| counts.placed > 0).map(|counts| counts.waiting == 0)
+    });
     change_each(&app, &caller, key, runs, ClientCommand::Cancel).await
 }
 

@@ -1,5 +1,6 @@
 //! Shows a run in full.
 
+use super::defaults::list_defaults;
 use crate::app::App;
 use crate::history_view::{self, HistoryAttempt};
 use crate::live_view::{self, ElementPosition, LiveRun};
@@ -18,7 +19,7 @@ use tidegate_scheduler::Core;
 use tidegate_scheduler::ids::{NodeId, RunId};
 use tidegate_scheduler::job::FOR_EVER;
 use tidegate_scheduler::time::{Millis, WallMicros};
-use tidegate_spec::PipelinePlan;
+use tidegate_spec::{CommandJob, PipelinePlan};
 use tidegate_store::{ContentAddress, RunRow};
 use utoipa::IntoParams;
 
@@ -187,6 +188,7 @@ fn details(
                 .map(|blob| ContentAddress::Blob(blob.into()).to_string()),
             ..RunSettings::from(&run.settings)
         },
+        defaults: find_defaults(run, &job),
         need: live_view::need(&run.need),
         retries: run.retries,
         grace_seconds: run.grace.0 as f64 / 1000.0,
@@ -202,6 +204,12 @@ fn details(
         notes: on_nodes().next_back().map(|attempt| attempt.notes.clone()).unwrap_or_default(),
         job,
     }
+}
+
+/// Only the jobs of pools with rules are parsed, since a job can be large.
+fn find_defaults(run: &LiveRun, job: &Value) -> BTreeMap<String, String> {
+    let job = (!run.rules.is_empty()).then(|| CommandJob::from_json(job).ok()).flatten();
+    job.map(|job| list_defaults(run, &job)).unwrap_or_default()
 }
 
 /// When an ended run, or its outputs, will be removed: after the retention time, or later if its user asked for that.

@@ -1,5 +1,6 @@
 //! Loads the job of a run as a [`StoredJob`], from which copies are made.
 
+use super::defaults::find_default_time;
 use crate::app::{App, run_blocking};
 use crate::history_view;
 use crate::live_view::{self, LiveRun};
@@ -64,7 +65,9 @@ fn restore_command(run: &LiveRun, body: &[u8]) -> ApiResult<Value> {
     job.tidegate.code_times =
         run.settings.attempts.code_times.map(|blob| ContentAddress::Blob(blob.into()).to_string());
     job.tidegate.keep_files = settings.keep_files.and_then(|bytes| format!("{bytes}B").parse().ok());
-    if let Some(timeout) = settings.timeout {
+    job.tidegate.class = settings.class;
+    // The copy gets the default of its own pool, which may be another.
+    if let Some(timeout) = settings.timeout.filter(|_| find_default_time(run, &job).is_none()) {
         job.limits.get_or_insert_default().timeout = Some(timeout);
     }
     if run.settings.survives_silence {

@@ -59,7 +59,8 @@ export function Quota() {
                   {!items.some((account) => account.allowance) && (
                     <Card>
                       <Empty title="No limits" commands={["tidegate quota set all 64"]}>
-                        Each pool grows to its <code>max_instances</code>.
+                        Each pool grows to its <code>max_instances</code>. <a href={link("/share")}>Share</a> shows the limits on
+                        GPUs and runs.
                       </Empty>
                     </Card>
                   )}

@@ -270,6 +270,14 @@ function About({ run }: Props) {
             run.pool && `${need.whole_node ? "a whole node" : sizes.filter(Boolean).join(", ")}${run.count > 1 ? ", each" : ""}`,
           ],
           ["Priority", `${run.priority} (${run.band})`],
+          ["Class", run.class],
+          [
+            "Pool defaults",
+            run.defaults &&
+              Object.entries(run.defaults)
+                .map((entry) => entry.join(" "))
+                .join(", "),
+          ],
           ["Queued for", run.pool && run.started_at && duration(secondsBetween(run.submitted_at, run.started_at) ?? 0)],
           [
             hasEnded(run.state) ? "Duration" : "Started",

@@ -4,17 +4,18 @@ use serde_json::{Value, json};
 use tidegate_scheduler::sorting::CompactSort;
 
 use super::options::{SlurmOption, SlurmOptionError};
-use super::script::{BatchScript, OptionPlace, current_folder};
+use super::script::{BatchScript, OptionPlace, SbatchCall, current_folder};
 use super::settings::SlurmSettings;
 use super::values::LimitSignal;
 use crate::diagnostics::error::SpecError;
 use crate::import::conversion::Converted;
 
 /// Options on which no result depends, and what there is in their place. All others that are not translated are refused.
-const WITHOUT_EFFECT: [(&str, &str); 8] = [
+const WITHOUT_EFFECT: [(&str, &str); 9] = [
     ("mail-type mail-user", "a webhook can tell of a run's end"),
     ("account wckey", "a run counts for its workspace, and for `tidegate submit --team`"),
-    ("qos nice priority deadline time-min", "see `tidegate submit --priority`"),
+    ("qos", "only `tidegate submit` and `tidegate sbatch` use it, if the pool has a class of that name"),
+    ("nice priority deadline time-min", "see `tidegate submit --priority`"),
     (
         "constraint prefer nodelist nodefile exclude reservation clusters cluster-constraint batch contiguous switches network \
          spread-job",
@@ -49,6 +50,7 @@ enum AmountPer {
 
 pub(super) struct ScriptJob<'a> {
     script: BatchScript<'a>,
+    classes: &'a [String],
     keys: Value,
     settings: SlurmSettings,
     nodes: Option<u32>,
@@ -63,14 +65,15 @@ impl<'a> ScriptJob<'a> {
     pub(super) fn convert(
         mut script: BatchScript<'a>,
         code: &str,
-        arguments: &[String],
+        call: &'a SbatchCall,
     ) -> Result<Converted, SpecError> {
         let source = script.source;
         let options = std::mem::take(&mut script.options);
         let mut job = ScriptJob {
             script,
+            classes: &call.classes,
             keys: json!({"type": "command", "display_name": source.name.rsplit('/').next()}),
-            settings: SlurmSettings { arguments: arguments.to_vec(), ..SlurmSettings::default() },
+            settings: SlurmSettings { arguments: call.arguments.clone(), ..SlurmSettings::default() },
             nodes: None,
             gpus: None,
             mebibytes: None,
@@ -134,6 +137,11 @@ impl<'a> ScriptJob<'a> {
             "signal" => {
                 LimitSignal::parse(value).ok_or_else(|| option.invalid(LimitSignal::EXPECTED))?;
                 self.settings.signal = Some(value.clone());
+            }
+            "qos"
+                if let Some(class) = self.classes.iter().find(|class| class.eq_ignore_ascii_case(value)) =>
+            {
+                self.keys["tidegate"]["class"] = json!(class)
             }
             "hold" => self.keys["tidegate"]["hold"] = json!(true),
             "output" => self.settings.output = Some(value.clone()),

@@ -19,6 +19,8 @@ pub struct SbatchCall {
     /// They override those of the script.
     pub options: Vec<SlurmOption>,
     pub arguments: Vec<String>,
+    /// The classes of the pool, of which `--qos` selects one.
+    pub classes: Vec<String>,
 }
 
 impl SbatchCall {
@@ -46,7 +48,7 @@ impl SbatchCall {
     fn convert(&self, source: &Arc<SourceText>, code: &str) -> Result<Converted, SpecError> {
         let mut script = BatchScript::read(source)?;
         script.options.extend(self.options.iter().map(|option| (option.clone(), None)));
-        ScriptJob::convert(script, code, &self.arguments)
+        ScriptJob::convert(script, code, self)
     }
 }
 

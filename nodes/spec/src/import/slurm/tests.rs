@@ -100,10 +100,21 @@ fn mistakes_are_refused() {
 }
 
 #[test]
+fn qos_selects_a_known_class_and_otherwise_has_no_effect() {
+    let call = SbatchCall { classes: vec!["debug".to_owned()], ..SbatchCall::default() };
+    let count_notes =
+        |options| call.convert_text(&script(options), "job.sh").map(|job| (job.notes.len(), job.keys));
+    let (notes, keys) = count_notes("--qos=DEBUG").unwrap();
+    assert_eq!((notes, &keys["tidegate"]["class"]), (0, &json!("debug")));
+    let (notes, keys) = count_notes("--qos=long").unwrap();
+    assert_eq!((notes, keys["tidegate"].get("class")), (1, None));
+}
+
+#[test]
 fn the_command_line_overrides_the_script() {
     let args = ["-c3", "--mem-per-cpu", "10", "job.sh", "-c4"].map(str::to_owned);
     let (options, rest) = parse_slurm_options(&args, false).unwrap();
-    let job = SbatchCall { options, arguments: rest[1..].to_vec() }
+    let job = SbatchCall { options, arguments: rest[1..].to_vec(), classes: Vec::new() }
         .convert_text(&script("-n2 -c1 --mem=1G"), "job.sh")
         .unwrap();
     assert_eq!(job.keys["resources"], json!({"instance_count": 1, "cpus": 6, "memory": "60Mi"}));

@@ -1,7 +1,7 @@
 //! Formats quotas as a table.
 
-use crate::table::table;
-use tidegate_api::{QuotaAllowance, QuotaPeriod, QuotaView};
+use crate::table::{table, table_without_empty};
+use tidegate_api::{QuotaAllowance, QuotaPeriod, QuotaView, RunQuotaView};
 
 pub(super) fn quota_table(quotas: &[QuotaView]) -> String {
     let headings =
@@ -10,7 +10,8 @@ pub(super) fn quota_table(quotas: &[QuotaView]) -> String {
         let coming = quota.reserved + quota.provisioning;
         let coming = (coming > 0).then(|| format!("{coming} starting"));
         let borrowed = (quota.borrowed > 0).then(|| format!("{} borrowed", quota.borrowed));
-        let notes: Vec<String> = coming.into_iter().chain(borrowed).collect();
+        let ignored = quota.ignored.then(|| "no effect until set again".to_owned());
+        let notes: Vec<String> = coming.into_iter().chain(borrowed).chain(ignored).collect();
         let used = match notes.as_slice() {
             [] => quota.used.to_string(),
             notes => format!("{} ({})", quota.used, notes.join(", ")),
@@ -35,6 +36,41 @@ pub(super) fn quota_table(quotas: &[QuotaView]) -> String {
         ]
     };
     table(headings, quotas.iter().map(row))
+}
+
+pub(super) fn run_quota_table(quotas: &[RunQuotaView]) -> String {
+    let headings =
+        ["UNIT", "WORKSPACE", "FOR", "POOL", "CLASS", "USED", "LIMIT", "NOMINAL", "WEIGHT", "BUDGET"];
+    let row = |quota: &RunQuotaView| {
+        let holder = match (&quota.team, &quota.user) {
+            (Some(team), _) => format!("team {team}"),
+            (_, Some(user)) => format!("user {user}"),
+            _ if quota.each_user => "each user".to_owned(),
+            _ => "all runs".to_owned(),
+        };
+        let allowance = quota.allowance.map(QuotaAllowance::from);
+        [
+            Some(quota.unit.clone()),
+            Some(quota.workspace.clone()),
+            Some(holder),
+            Some(quota.pool.clone().unwrap_or_else(|| "(all)".to_owned())),
+            quota.class.clone(),
+            (!quota.each_user).then(|| quota.used.to_string()),
+            Some(quota.limit.map_or_else(|| "none".to_owned(), |limit| limit.to_string())),
+            allowance.filter(|allowance| allowance.nominal > 0).as_ref().map(nominal),
+            allowance.filter(|allowance| allowance.weight != 1).map(|allowance| allowance.weight.to_string()),
+            format_budget(quota),
+        ]
+        .map(|cell| cell.unwrap_or_else(|| "-".to_owned()))
+    };
+    table_without_empty(headings, quotas.iter().map(row).collect(), &["CLASS", "NOMINAL", "WEIGHT", "BUDGET"])
+}
+
+/// Formats the budget of a quota with what is spent of it, if it has one.
+pub(in crate::commands::capacity) fn format_budget(quota: &RunQuotaView) -> Option<String> {
+    let budget = quota.budget?;
+    let spent = quota.spent_hours.filter(|_| !quota.each_user).map(|spent| format!("{spent:.1} of "));
+    Some(format!("{}{} hours per {}", spent.unwrap_or_default(), budget.hours, period_name(budget.period)))
 }
 
 /// The nominal quota, with the limits for lending and borrowing if they are set.

@@ -1,0 +1,55 @@
+//! Refuses a pipeline or a sweep at its submission if the core would refuse one of its steps later.
+
+use crate::target_pool::target_pool;
+use crate::try_out::try_out;
+use serde_json::json;
+use std::collections::BTreeSet;
+use tidegate_scheduler::command::{ClientCommand, Submit};
+use tidegate_scheduler::job::{Job, JobSettings};
+use tidegate_scheduler::{Refusal, State};
+
+/// Tries the steps of one parent on a fork of the state.
+pub(super) struct StepCheck<'a> {
+    state: &'a State,
+    parent: &'a Submit,
+    settings: &'a JobSettings,
+    /// The kinds of steps that were accepted. Thousands of steps are usually of a few kinds.
+    tried: BTreeSet<String>,
+    /// Whether the pool of any step has the class of the parent.
+    has_found_class: bool,
+}
+
+impl<'a> StepCheck<'a> {
+    pub(super) fn new(state: &'a State, parent: &'a Submit, settings: &'a JobSettings) -> StepCheck<'a> {
+        StepCheck { state, parent, settings, tried: BTreeSet::new(), has_found_class: false }
+    }
+
+    /// Tries a step with what it will inherit from its parent.
+    pub(super) fn check(&mut self, mut step: Box<Job>, is_last: bool) -> Result<(), Refusal> {
+        let Job { submit, settings, .. } = &mut *step;
+        settings.owner.clone_from(&self.settings.owner);
+        if !settings.stated.priority {
+            submit.priority = self.parent.priority;
+        }
+        if submit.scheduling.team.is_none() {
+            submit.scheduling.team.clone_from(&self.parent.scheduling.team);
+        }
+        if let Some(class) = &self.settings.class {
+            let pool = target_pool(self.state, &submit.workspace, submit.pool.as_deref());
+            let has_class = submit.scheduling.serverless.is_none()
+                && pool.is_some_and(|(id, _)| self.state.pool_options(id).classes.contains_key(class));
+            self.has_found_class |= has_class || settings.class.is_some();
+            // Only steps whose pool has the class inherit it. If there is none, the core explains that for the last step.
+            if has_class || (is_last && !self.has_found_class) {
+                settings.class.get_or_insert_with(|| class.clone());
+            }
+        }
+        let Submit { pool, need, count, priority, scheduling, .. } = submit;
+        let JobSettings { require, class, stated, stall_rules, .. } = settings;
+        let kind = json!([pool, need, count, priority, scheduling, require, class, stated, stall_rules]);
+        if self.tried.insert(kind.to_string()) {
+            try_out(self.state, ClientCommand::SubmitJob(step))?;
+        }
+        Ok(())
+    }
+}

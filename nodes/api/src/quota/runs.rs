@@ -1,0 +1,162 @@
+//! Types for quota on what runs hold.
+
+use super::{QuotaAllowance, QuotaBudget, QuotaPeriod, default_weight};
+use serde::{Deserialize, Serialize};
+use tidegate_scheduler::run_quota::QuotaUnit;
+use utoipa::ToSchema;
+
+const UNITS: [(&str, QuotaUnit); 5] = [
+    ("gpus", QuotaUnit::Gpus),
+    ("vcpus", QuotaUnit::Vcpus),
+    ("runs", QuotaUnit::RunningRuns),
+    ("queued", QuotaUnit::QueuedRuns),
+    ("sessions", QuotaUnit::Sessions),
+];
+
+/// Parses a unit such as `gpus` or `gpus:A100`. Returns `None` if the text names no unit.
+pub fn parse_quota_unit(text: &str) -> Option<QuotaUnit> {
+    match text.strip_prefix("gpus:") {
+        Some(model) => Some(QuotaUnit::GpusOfModel(model.to_owned())),
+        None => UNITS.into_iter().find(|(name, _)| *name == text).map(|(_, unit)| unit),
+    }
+}
+
+/// Reverses [`parse_quota_unit`].
+pub fn format_quota_unit(unit: &QuotaUnit) -> String {
+    match (unit, UNITS.iter().find(|(_, known)| known == unit)) {
+        (QuotaUnit::GpusOfModel(model), _) => format!("gpus:{model}"),
+        (_, Some((name, _))) => (*name).to_owned(),
+        (_, None) => unit.to_string(),
+    }
+}
+
+/// A quota on what runs hold, with its present use. Without `team`, `user` and `each_user`, it counts all runs together.
+#[derive(Clone, Debug, PartialEq, Serialize, Deserialize, ToSchema)]
+pub struct RunQuotaView {
+    /// `gpus`, `gpus:MODEL`, `vcpus`, `runs`, `queued` or `sessions`.
+    pub unit: String,
+    /// The workspace of the runs.
+    pub workspace: String,
+    /// The team whose runs it counts.
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    pub team: Option<String>,
+    /// The user whose runs it counts.
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    pub user: Option<String>,
+    /// `true` if it applies to each user separately. `used` is then 0.
+    #[serde(default, skip_serializing_if = "std::ops::Not::not")]
+    pub each_user: bool,
+    /// The pool in which it counts. Absent if it counts all pools together.
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    pub pool: Option<String>,
+    /// The class whose runs it counts. Absent if it counts all runs.
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    pub class: Option<String>,
+    /// The allowance that was set. Absent for a user who only has that of each user.
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    pub allowance: Option<RunAllowance>,
+    /// The limit in force. Absent if there is none.
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    pub limit: Option<u64>,
+    /// What the runs hold now.
+    pub used: f64,
+    /// The budget in force. Absent if there is none.
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    pub budget: Option<RunBudget>,
+    /// The hours of the budget that are used in its current period.
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    pub spent_hours: Option<f64>,
+    /// Seconds until the budget's next period.
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    pub budget_resets_in: Option<f64>,
+    /// Why a quota that was just set may not have the intended effect. Absent in lists.
+    #[serde(default, skip_serializing_if = "Vec::is_empty")]
+    pub warnings: Vec<String>,
+}
+
+/// What a workspace, a team or a user may hold, in the unit of the quota.
+#[derive(Clone, Copy, Debug, PartialEq, Eq, Serialize, Deserialize, ToSchema)]
+#[serde(deny_unknown_fields)]
+pub struct RunAllowance {
+    /// The amount that is guaranteed to a team. Others borrow it while it is idle.
+    #[serde(default)]
+    pub nominal: u64,
+    /// What may be held beyond `nominal`. Absent: no limit.
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    pub borrowing_limit: Option<u64>,
+    /// How much of `nominal` others may borrow. Absent: all.
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    pub lending_limit: Option<u64>,
+    /// The weight of a team or a user in fair share; 1 if absent.
+    #[serde(default = "default_weight")]
+    pub weight: u32,
+    /// A limit on use over time. Absent: no limit.
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    pub budget: Option<RunBudget>,
+}
+
+/// Hours of one unit, such as GPU-hours, per calendar period in UTC.
+#[derive(Clone, Copy, Debug, PartialEq, Eq, Serialize, Deserialize, ToSchema)]
+#[serde(deny_unknown_fields)]
+pub struct RunBudget {
+    /// The number of hours.
+    pub hours: u64,
+    /// The period to which the number applies.
+    pub period: QuotaPeriod,
+}
+
+impl From<QuotaAllowance> for RunAllowance {
+    fn from(allowance: QuotaAllowance) -> RunAllowance {
+        let QuotaAllowance { nominal, borrowing_limit, lending_limit, weight, budget } = allowance;
+        let budget = budget.map(|budget| RunBudget { hours: budget.vcpu_hours, period: budget.period });
+        RunAllowance { nominal, borrowing_limit, lending_limit, weight, budget }
+    }
+}
+
+impl From<RunAllowance> for QuotaAllowance {
+    fn from(allowance: RunAllowance) -> QuotaAllowance {
+        let RunAllowance { nominal, borrowing_limit, lending_limit, weight, budget } = allowance;
+        let budget = budget.map(|budget| QuotaBudget { vcpu_hours: budget.hours, period: budget.period });
+        QuotaAllowance { nominal, borrowing_limit, lending_limit, weight, budget }
+    }
+}
+
+/// A quota to set on what runs hold. With neither `limit` nor `allowance`, the quota is removed.
+#[derive(Clone, Debug, Default, PartialEq, Eq, Serialize, Deserialize, ToSchema)]
+#[serde(deny_unknown_fields)]
+pub struct RunQuotaPut {
+    /// `gpus`, `gpus:MODEL`, `vcpus`, `runs`, `queued` or `sessions`.
+    pub unit: String,
+    /// The team whose runs it counts. At most one of `team`, `user` and `each_user` may be given.
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    pub team: Option<String>,
+    /// The user whose runs it counts.
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    pub user: Option<String>,
+    /// Whether it applies to each user separately.
+    #[serde(default, skip_serializing_if = "std::ops::Not::not")]
+    pub each_user: bool,
+    /// The pool in which it counts. Absent: all pools of the workspace together.
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    pub pool: Option<String>,
+    /// The class whose runs it counts. Absent: all runs.
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    pub class: Option<String>,
+    /// An upper limit without a guarantee. Not together with `allowance`.
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    pub limit: Option<u64>,
+    /// The full allowance. Not together with `limit`.
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    pub allowance: Option<RunAllowance>,
+}
+
+impl RunQuotaPut {
+    /// Returns whether this request sets `quota`, given that both belong to the same workspace.
+    pub fn is_for(&self, quota: &RunQuotaView) -> bool {
+        let fold = |pool: &Option<String>| pool.as_deref().map(str::to_ascii_lowercase);
+        self.unit.eq_ignore_ascii_case(&quota.unit)
+            && fold(&self.pool) == fold(&quota.pool)
+            && (&self.team, &self.user, self.each_user) == (&quota.team, &quota.user, quota.each_user)
+            && self.class == quota.class
+    }
+}

@@ -1,0 +1,35 @@
+//! Types for the teams that operators declare.
+
+use serde::{Deserialize, Serialize};
+use utoipa::ToSchema;
+
+/// A team of a workspace.
+#[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize, ToSchema)]
+pub struct TeamView {
+    /// The name of the team.
+    pub name: String,
+    /// The workspace of the team.
+    pub workspace: String,
+    /// The users that an operator has added. People can also be members through single sign-on.
+    pub members: Vec<String>,
+    /// Whether only members and operators may submit runs for the team.
+    pub closed: bool,
+    /// What the operator should know about a change that was just made. Absent in lists.
+    #[serde(default, skip_serializing_if = "Vec::is_empty")]
+    pub warnings: Vec<String>,
+}
+
+/// Changes to a team. What is absent stays as it is.
+#[derive(Clone, Debug, Default, PartialEq, Eq, Serialize, Deserialize, ToSchema)]
+#[serde(deny_unknown_fields)]
+pub struct TeamPut {
+    /// The users who become members, at most 1,000.
+    #[serde(default, skip_serializing_if = "Vec::is_empty")]
+    pub add: Vec<String>,
+    /// The users who cease to be members, at most 1,000.
+    #[serde(default, skip_serializing_if = "Vec::is_empty")]
+    pub remove: Vec<String>,
+    /// Whether only members and operators may submit runs for the team. A new team is open.
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    pub closed: Option<bool>,
+}

@@ -1,0 +1,62 @@
+//! `tidegate quota set` for what runs hold: GPUs, vCPUs, and the number of runs and sessions.
+
+use super::QuotaSetArgs;
+use super::quota_table::run_quota_table;
+use crate::error::CliError;
+use crate::output::OutputFormat;
+use tidegate_api::{QuotaAllowance, RunQuotaPut, parse_quota_unit};
+use tidegate_client::Client;
+use tidegate_scheduler::state::DEFAULT_WORKSPACE;
+
+impl QuotaSetArgs {
+    /// Returns whether the command sets a quota of runs, and not one of VMs.
+    pub(super) fn counts_runs(&self, client: &Client) -> Result<bool, CliError> {
+        let is_unit = parse_quota_unit(&self.family).is_some();
+        let is_for_vms = self.region.is_some() || self.tier != "dedicated";
+        if self.for_user.is_some() || self.for_each_user || self.pool.is_some() || self.class.is_some() {
+            return if is_unit && !is_for_vms {
+                Ok(true)
+            } else {
+                Err(CliError::Usage(
+                    "--for-user, --for-each-user, --pool and --class take no --tier, and need one of the units gpus, \
+                     gpus:MODEL, vcpus, runs, queued and sessions"
+                        .to_owned(),
+                ))
+            };
+        }
+        if !is_unit || is_for_vms {
+            return Ok(false);
+        }
+        // A server can have a VM family named `gpus`, and the command lines that were valid for it keep their meaning.
+        let is_new_form = self.for_team.is_some() && self.for_workspace.is_none();
+        Ok(is_new_form || client.sizes(Some(self.family.clone()))?.items.is_empty())
+    }
+
+    pub(super) fn set_for_runs(&self, format: OutputFormat, client: &Client) -> Result<(), CliError> {
+        let workspace = self.for_workspace.clone().or_else(|| client.workspace());
+        let client = client.in_workspace(Some(workspace.unwrap_or_else(|| DEFAULT_WORKSPACE.to_owned())));
+        let mut wanted = RunQuotaPut {
+            unit: self.family.clone(),
+            team: self.for_team.clone(),
+            user: self.for_user.clone(),
+            each_user: self.for_each_user,
+            pool: self.pool.clone(),
+            class: self.class.clone(),
+            limit: self.limit.and_then(|limit| limit.0),
+            allowance: None,
+        };
+        // The server stores a quota under the name of its pool, and not under an alias.
+        if let Some(pool) = self.pool.as_ref().and_then(|pool| client.pool(pool).ok()) {
+            wanted.pool = Some(pool.name);
+        }
+        let current = client.run_quotas()?.items.into_iter().find(|quota| wanted.is_for(quota));
+        let granted = current.and_then(|quota| quota.allowance).map(QuotaAllowance::from);
+        if self.limit.is_none() {
+            wanted.allowance = self.apply_to(granted).map(Into::into);
+        }
+        let quota = client.set_run_quota(&wanted)?;
+        format.print(&quota, |quota| run_quota_table(std::slice::from_ref(quota)))?;
+        self.print_warnings(granted, &quota.warnings);
+        Ok(())
+    }
+}

@@ -1,0 +1,37 @@
+//! Finds the allowances for static pools that an earlier release stored without effect.
+
+use super::checks::{DoctorFinding, Severity};
+use tidegate_api::QuotaView;
+
+pub(super) fn report_ignored(quota: &QuotaView) -> Option<DoctorFinding> {
+    let allowance = quota.allowance.filter(|_| quota.ignored)?;
+    let options = [
+        ("--tier", Some(&quota.tier).filter(|tier| *tier != "dedicated")),
+        ("--for-workspace", quota.workspace.as_ref()),
+        ("--for-team", quota.team.as_ref()),
+    ];
+    let options: String =
+        options.into_iter().filter_map(|(name, value)| Some(format!(" {name} {}", value?))).collect();
+    let command = format!(
+        "tidegate quota set {} --region {}{options}",
+        quota.family.as_deref().unwrap_or("all"),
+        quota.region
+    );
+    let holder = match (&quota.workspace, &quota.team) {
+        (_, Some(team)) => format!("team {team}"),
+        (Some(workspace), None) => format!("workspace {workspace}"),
+        (None, None) => "all workspaces".to_owned(),
+    };
+    Some(DoctorFinding {
+        check: "quota",
+        result: Severity::Warning,
+        text: format!(
+            "the quota of {holder} on static pools was stored by an earlier release, and has no effect"
+        ),
+        // An option changes only its own setting, so repeating the weight stores the whole allowance again.
+        remedy: format!(
+            "`{command} --weight {}` makes it count as it is; `{command} none` removes it",
+            allowance.weight
+        ),
+    })
+}

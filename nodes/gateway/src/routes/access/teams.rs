@@ -1,0 +1,139 @@
+//! Lists, changes and deletes the teams of a workspace.
+
+use crate::app::App;
+use crate::caller::Caller;
+use crate::idempotency_key::IdempotencyKey;
+use crate::named_fields::JsonBody;
+use crate::problem::{ApiResult, bad_request, not_found};
+use crate::routes::parameters::WorkspaceQuery;
+use actix_web::{HttpResponse, delete, get, put, web};
+use tidegate_api::{Page, TeamPut, TeamView, UserView};
+use tidegate_scheduler::State;
+use tidegate_scheduler::command::ClientCommand;
+use tidegate_scheduler::run_quota::TeamChange;
+
+/// The maximum number of users that one request adds, or removes.
+const MAX_USERS: usize = 1000;
+
+/// Lists the teams that operators have declared in a workspace.
+#[utoipa::path(operation_id = "list_teams", tag = "users", params(WorkspaceQuery), responses(
+    (status = 200, description = "The teams", body = Page<TeamView>),
+))]
+#[get("/api/v1/teams")]
+pub(crate) async fn list(app: web::Data<App>, scope: web::Query<WorkspaceQuery>) -> ApiResult {
+    Ok(HttpResponse::Ok()
+        .json(Page::whole(app.read(move |core| list_views(core.state(), &scope.name())).await?)))
+}
+
+/// Creates a team, or changes its members or whether it is closed. Runs that were submitted before keep their team.
+#[utoipa::path(operation_id = "put_team", tag = "users", params(("name" = String, Path, description = "The team"), WorkspaceQuery),
+    request_body = TeamPut, responses(
+    (status = 200, description = "The team after the change", body = TeamView),
+))]
+#[put("/api/v1/teams/{name}")]
+pub(crate) async fn put(
+    app: web::Data<App>,
+    caller: Caller,
+    key: IdempotencyKey,
+    name: web::Path<String>,
+    scope: web::Query<WorkspaceQuery>,
+    wanted: JsonBody<TeamPut>,
+) -> ApiResult {
+    let TeamPut { add, remove, closed } = wanted.into_inner().0;
+    if add.len().max(remove.len()) > MAX_USERS {
+        return Err(bad_request(format!(
+            "`add` and `remove` take at most {MAX_USERS} users each; send several requests"
+        )));
+    }
+    if let Some(user) = add.iter().find(|user| remove.contains(user)) {
+        return Err(
+            bad_request(format!("user {user:.300} is both added and removed; choose one")).at("remove")
+        );
+    }
+    let mut change = TeamChange::new(scope.name(), name.into_inner());
+    (change.add, change.remove, change.is_closed) = (add, remove, closed);
+    let before = app.read(|core| core.state().fork()).await?;
+    app.execute(&caller, key, ClientCommand::ChangeTeam(Box::new(change.clone()))).await?;
+    let after = app.read(|core| core.state().fork()).await?;
+    let team = find_team(&after, &change)?;
+    Ok(HttpResponse::Ok().json(TeamView { warnings: list_warnings(&before, &after, &change), ..team }))
+}
+
+/// Deletes a team. Its quota stays, and so does the team of its runs.
+#[utoipa::path(operation_id = "delete_team", tag = "users", params(("name" = String, Path, description = "The team"), WorkspaceQuery), responses(
+    (status = 204, description = "The team is deleted"),
+))]
+#[delete("/api/v1/teams/{name}")]
+pub(crate) async fn delete(
+    app: web::Data<App>,
+    caller: Caller,
+    key: IdempotencyKey,
+    name: web::Path<String>,
+    scope: web::Query<WorkspaceQuery>,
+) -> ApiResult {
+    let mut change = TeamChange::new(scope.name(), name.into_inner());
+    change.deletes = true;
+    if app.earlier_outcome(key).await?.is_none() {
+        find_team(&app.read(|core| core.state().fork()).await?, &change)?;
+        app.execute(&caller, key, ClientCommand::ChangeTeam(Box::new(change))).await?;
+    }
+    Ok(HttpResponse::NoContent().finish())
+}
+
+fn list_views(state: &State, workspace: &str) -> Vec<TeamView> {
+    let views = state.list_teams(workspace).map(|(name, team)| TeamView {
+        name: name.to_owned(),
+        workspace: workspace.to_owned(),
+        members: team.members.iter().cloned().collect(),
+        closed: team.is_closed,
+        warnings: Vec::new(),
+    });
+    views.collect()
+}
+
+fn find_team(state: &State, TeamChange { workspace, team, .. }: &TeamChange) -> ApiResult<TeamView> {
+    let found = list_views(state, workspace).into_iter().find(|known| known.name == *team);
+    found.ok_or_else(|| {
+        not_found(format!("there is no team {team:.300}; `tidegate team list` shows the teams"))
+    })
+}
+
+fn list_warnings(before: &State, after: &State, change: &TeamChange) -> Vec<String> {
+    let TeamChange { workspace, team, add, remove, .. } = change;
+    let is_member = |state: &State, user: &str| state.list_teams_of(user, workspace).contains(&team.as_str());
+    let mut warnings = Vec::new();
+    for user in add {
+        if after.users().role(user, Some(workspace)).is_none() {
+            warnings.push(format!(
+                "user {user} has no role in workspace {workspace}, and so cannot submit runs yet"
+            ));
+        }
+        if let Some(first) = after.list_teams_of(user, workspace).first().filter(|first| *first != team) {
+            warnings
+                .push(format!("the runs of {user} belong to team {first}, unless they have `--team {team}`"));
+        }
+    }
+    for user in remove {
+        if is_member(after, user) {
+            warnings.push(format!("user {user} remains a member through single sign-on"));
+        } else if !is_member(before, user) {
+            warnings.push(format!("user {user:.300} was no member"));
+        }
+    }
+    warnings
+}
+
+/// Adds a user's teams in the workspaces in which the caller has a role.
+pub(super) fn add_teams(state: &State, caller: &Caller, mut user: UserView) -> UserView {
+    let names = state
+        .workspaces()
+        .map(|workspace| &*workspace.name)
+        .chain(user.workspaces.keys().map(String::as_str));
+    for workspace in names.filter(|name| state.users().role(caller.user(), Some(name)).is_some()) {
+        let teams = state.list_teams_of(&user.name, workspace);
+        if !teams.is_empty() {
+            user.teams.insert(workspace.to_owned(), teams.into_iter().map(str::to_owned).collect());
+        }
+    }
+    user
+}

@@ -1,0 +1,134 @@
+//! Lists and sets quota on what runs hold.
+
+mod warnings;
+
+use super::gpu_models::list_sizes_with;
+use super::quotas::{allowance_from, allowance_view};
+use crate::app::{App, run_blocking};
+use crate::caller::Caller;
+use crate::idempotency_key::IdempotencyKey;
+use crate::named_fields::JsonBody;
+use crate::problem::{ApiError, ApiResult};
+use crate::routes::parameters::{WorkspaceQuery, WorkspacesQuery};
+use actix_web::{HttpResponse, get, put, web};
+use tidegate_api::{Page, RunAllowance, RunQuotaPut, RunQuotaView, format_quota_unit, parse_quota_unit};
+use tidegate_scheduler::allowance::Allowance;
+use tidegate_scheduler::command::ClientCommand;
+use tidegate_scheduler::run_quota::{PoolSelector, QuotaHolder, QuotaUnit, RunQuotaChange, RunQuotaKey};
+use tidegate_scheduler::state::quota::Now;
+use tidegate_scheduler::state::run_quota::RunQuotaAccount;
+use tidegate_scheduler::{Core, State};
+
+/// Lists the quotas on what runs hold, with their use.
+///
+/// A user who holds something under the quota of each user has an item too.
+#[utoipa::path(operation_id = "list_run_quotas", tag = "quota", params(WorkspacesQuery), responses(
+    (status = 200, description = "All quotas of runs", body = Page<RunQuotaView>),
+))]
+#[get("/api/v1/run-quotas")]
+pub(crate) async fn list(app: web::Data<App>, scope: web::Query<WorkspacesQuery>) -> ApiResult {
+    let (state, now) = app.read(fork_with_time).await?;
+    let mut accounts = state.run_quota().list_accounts(now);
+    // `GET /quotas` lists those of the region `machines`.
+    accounts.retain(|account| {
+        (account.allowance.is_some() || account.limit.is_some() || account.spending.is_some())
+            && !matches!(account.key.scope.pools, PoolSelector::Machines { .. })
+            && (scope.workspace.is_none() || scope.workspace == account.key.scope.workspace)
+    });
+    Ok(HttpResponse::Ok().json(Page::whole(accounts.iter().map(view).collect::<Vec<_>>())))
+}
+
+/// Sets or removes a quota on what the runs of a workspace hold. Lowering one stops no run.
+#[utoipa::path(operation_id = "put_run_quota", tag = "quota", params(WorkspaceQuery), request_body = RunQuotaPut, responses(
+    (status = 200, description = "The quota after the change", body = RunQuotaView),
+))]
+#[put("/api/v1/run-quotas")]
+pub(crate) async fn put(
+    app: web::Data<App>,
+    caller: Caller,
+    key: IdempotencyKey,
+    scope: web::Query<WorkspaceQuery>,
+    wanted: JsonBody<RunQuotaPut>,
+) -> ApiResult {
+    let mut change = parse_change(scope.name(), wanted.into_inner().0)?;
+    let mut warnings = Vec::new();
+    if let (QuotaUnit::GpusOfModel(model), Some(_)) = (&change.key.scope.unit, change.allowance) {
+        (change.vm_sizes, warnings) = list_sizes_with(&app, model).await;
+    }
+    app.execute(&caller, key, ClientCommand::SetRunQuota(Box::new(change.clone()))).await?;
+    let (state, now) = app.read(fork_with_time).await?;
+    let response = run_blocking(move || {
+        state.normalize_key(&mut change.key);
+        let accounts = state.run_quota().list_accounts(now);
+        warnings.extend(warnings::list_warnings(&state, &change, &accounts));
+        let account = accounts.iter().find(|account| account.key == change.key);
+        ApiResult::Ok(RunQuotaView { warnings, ..account.map_or_else(|| view_unused(&change.key), view) })
+    });
+    Ok(HttpResponse::Ok().json(response.await?))
+}
+
+/// Returns a fork with the present time. That of the state stands still between entries, but budgets do not.
+pub(crate) fn fork_with_time(core: &Core) -> (State, Now) {
+    (core.state().fork(), Now { time: core.cluster_now(), wall: tidegate_controller::wall() })
+}
+
+fn parse_change(workspace: String, wanted: RunQuotaPut) -> ApiResult<RunQuotaChange> {
+    let RunQuotaPut { unit, team, user, each_user, pool, class, limit, allowance } = wanted;
+    let refuse =
+        |detail: &str, key: &str| ApiError::new(422, "bad-quota", "The quota is invalid", detail).at(key);
+    let unit = parse_quota_unit(&unit).ok_or_else(|| {
+        refuse("the units are `gpus`, `gpus:MODEL`, `vcpus`, `runs`, `queued` and `sessions`", "unit")
+    })?;
+    let holder = match (team, user, each_user) {
+        (None, None, false) => QuotaHolder::Everyone,
+        (Some(team), None, false) => QuotaHolder::Team(team),
+        (None, Some(user), false) => QuotaHolder::User(user),
+        (None, None, true) => QuotaHolder::EachUser,
+        _ => return Err(refuse("give only one of `team`, `user` and `each_user`", "user")),
+    };
+    if limit.is_some() && allowance.is_some() {
+        return Err(refuse("use either `limit` or `allowance`, not both", "limit"));
+    }
+    let mut key = RunQuotaKey::new(workspace, unit, holder);
+    key.scope.pools = pool.map_or(PoolSelector::All, PoolSelector::Named);
+    key.scope.class = class;
+    let allowance = allowance.map(|allowance| allowance_from(allowance.into()));
+    Ok(RunQuotaChange::new(key, limit.map(Allowance::capped).or(allowance)))
+}
+
+pub(super) fn view(account: &RunQuotaAccount) -> RunQuotaView {
+    let scale = account.key.scope.unit.scale();
+    let convert = |allowance| RunAllowance::from(allowance_view(allowance));
+    let spending = account.spending;
+    RunQuotaView {
+        allowance: account.allowance.map(convert),
+        limit: account.limit.map(|limit| limit / scale),
+        used: account.used as f64 / scale as f64,
+        budget: spending.and_then(|spending| {
+            convert(Allowance { budget: Some(spending.budget), ..Allowance::default() }).budget
+        }),
+        spent_hours: spending.map(|spending| spending.used as f64 / scale as f64 / 3_600_000.0),
+        budget_resets_in: spending.map(|spending| spending.resets_in.0 as f64 / 1000.0),
+        ..view_unused(&account.key)
+    }
+}
+
+/// Describes a key that has neither an allowance nor use.
+fn view_unused(RunQuotaKey { scope, holder, .. }: &RunQuotaKey) -> RunQuotaView {
+    RunQuotaView {
+        unit: format_quota_unit(&scope.unit),
+        workspace: scope.workspace.clone().unwrap_or_default(),
+        team: if let QuotaHolder::Team(team) = holder { Some(team.clone()) } else { None },
+        user: if let QuotaHolder::User(user) = holder { Some(user.clone()) } else { None },
+        each_user: *holder == QuotaHolder::EachUser,
+        pool: if let PoolSelector::Named(pool) = &scope.pools { Some(pool.clone()) } else { None },
+        class: scope.class.clone(),
+        allowance: None,
+        limit: None,
+        used: 0.0,
+        budget: None,
+        spent_hours: None,
+        budget_resets_in: None,
+        warnings: Vec::new(),
+    }
+}

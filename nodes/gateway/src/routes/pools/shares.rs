@@ -1,0 +1,194 @@
+//! Shows who holds what in each pool, with their shares and quotas, and which GPUs are free.
+
+use super::gpu_models::name_model_of_node;
+use super::{run_quotas, variant_name};
+use crate::app::{App, run_blocking};
+use crate::problem::ApiResult;
+use crate::routes::runs::explain::forecast_fork;
+use crate::vocabulary::node_state;
+use actix_web::{HttpResponse, get, web};
+use serde::Deserialize;
+use std::collections::{BTreeMap, BTreeSet};
+use tidegate_api::{
+    FairShareView, GpuModelView, NodeState, Page, PersonShareView, PoolShareView, RunQuotaView, ShareView,
+    TeamShareView,
+};
+use tidegate_scheduler::access::principal;
+use tidegate_scheduler::forecast::{Fork, ShareFractions, list_shares};
+use tidegate_scheduler::ids::{NodeId, PoolId, RunId};
+use tidegate_scheduler::run_quota::QuotaHolder;
+use tidegate_scheduler::state::DEFAULT_WORKSPACE;
+use tidegate_scheduler::state::pools::Pool;
+use tidegate_scheduler::state::run_quota::RunQuotaAccount;
+use tidegate_scheduler::{Core, Refusal, State};
+use utoipa::IntoParams;
+
+#[derive(Debug, Deserialize, IntoParams)]
+#[into_params(parameter_in = Query)]
+pub(crate) struct ShareQuery {
+    /// Name of the workspace; `default` if absent.
+    workspace: Option<String>,
+    /// Only this pool.
+    pool: Option<String>,
+}
+
+/// Lists who holds what in each pool of a workspace, each person's share and limits, and the free GPUs by model.
+#[utoipa::path(operation_id = "list_shares", tag = "quota", params(ShareQuery), responses(
+    (status = 200, description = "One item for each pool", body = Page<PoolShareView>),
+))]
+#[get("/api/v1/shares")]
+pub(crate) async fn list(app: web::Data<App>, query: web::Query<ShareQuery>) -> ApiResult {
+    let ShareQuery { workspace, pool } = query.into_inner();
+    let workspace = workspace.unwrap_or_else(|| DEFAULT_WORKSPACE.to_owned());
+    let read =
+        |core: &Core| (forecast_fork(core), run_quotas::fork_with_time(core).1, list_usable_nodes(core));
+    let (fork, now, usable) = app.read(read).await?;
+    let items = run_blocking(move || {
+        let state = fork.state();
+        let workspace = state.workspace(&workspace);
+        let pools: Vec<(PoolId, &Pool)> = match pool {
+            Some(name) => {
+                vec![workspace.and_then(|id| state.find_pool(id, &name)).ok_or(Refusal::UnknownPool(name))?]
+            }
+            None => state.pools().filter(|(_, pool)| Some(pool.workspace) == workspace).collect(),
+        };
+        let accounts = state.run_quota().list_accounts(now);
+        let views = pools.into_iter().map(|pool| view(&app, &fork, pool, &usable, &accounts));
+        Ok::<Vec<_>, Refusal>(views.collect())
+    });
+    Ok(HttpResponse::Ok().json(Page::whole(items.await?)))
+}
+
+/// Lists the nodes on which runs can start. Only the core knows which ones are silent.
+fn list_usable_nodes(core: &Core) -> BTreeSet<NodeId> {
+    let nodes = core.state().nodes();
+    let usable = nodes
+        .filter(|(id, node)| matches!(node_state(core, *id, node).0, NodeState::Idle | NodeState::Running));
+    usable.map(|(id, _)| id).collect()
+}
+
+/// The shares in one pool, by team and then by user.
+#[derive(Default)]
+struct ShareTally(BTreeMap<String, (ShareView, BTreeMap<String, ShareView>)>);
+
+impl ShareTally {
+    /// Changes the shares of both the team and the owner of a run.
+    fn charge(&mut self, state: &State, run: RunId, change: &dyn Fn(&mut ShareView)) {
+        let (team, people) = self.0.entry(state.charged_team(run).to_owned()).or_default();
+        change(team);
+        change(people.entry(principal::user_of(state.owner(run)).to_owned()).or_default());
+    }
+
+    /// Counts what the attempts on a node hold.
+    fn count_attempts(&mut self, state: &State, node: NodeId, model: &str) {
+        let fences = state.node(node).into_iter().flat_map(|node| &node.attempts);
+        for attempt in fences.filter_map(|fence| state.attempt(*fence)) {
+            let gpu_milli = attempt.resources.gpu_milli;
+            self.charge(state, attempt.slot.run, &|share| {
+                share.running += 1;
+                share.vcpu += u64::from(attempt.resources.vcpu);
+                if gpu_milli > 0 {
+                    add_gpus(&mut share.gpus, gpu_milli);
+                    add_gpus(share.gpu_models.entry(model.to_owned()).or_default(), gpu_milli);
+                }
+            });
+        }
+    }
+
+    fn add_fair_shares(&mut self, fork: &Fork, pool: PoolId) {
+        let convert = |ShareFractions { weight, entitled, present, recent, .. }| {
+            Some(FairShareView { weight, entitled, present, recent })
+        };
+        for listed in list_shares(fork, pool) {
+            let (team, people) = self.0.entry(listed.team).or_default();
+            team.fair_share = convert(listed.share);
+            for (user, share) in listed.people {
+                people.entry(user).or_default().fair_share = convert(share);
+            }
+        }
+    }
+
+    /// Adds the quotas of teams and people. `accounts` are those that count the pool.
+    fn add_quotas(&mut self, accounts: &mut dyn Iterator<Item = &RunQuotaAccount>) {
+        let mut templates = Vec::new();
+        let mut of_users = BTreeMap::new();
+        for account in accounts {
+            let is_binding = account.limit.is_some()
+                || account.spending.is_some()
+                || account.allowance.is_some_and(|allowance| allowance.nominal > 0);
+            match &account.key.holder {
+                QuotaHolder::Team(team) if is_binding => {
+                    self.0.entry(team.clone()).or_default().0.quotas.push(run_quotas::view(account));
+                }
+                QuotaHolder::EachUser if is_binding => templates.push(account),
+                QuotaHolder::User(user) if is_binding => {
+                    of_users
+                        .entry(user.as_str())
+                        .or_insert_with(BTreeMap::new)
+                        .insert(&account.key.scope, account);
+                }
+                _ => {}
+            }
+        }
+        for (user, share) in self.0.values_mut().flat_map(|(_, people)| people) {
+            // A user who holds nothing has no account, but is bound by that of each user all the same.
+            let mut own: BTreeMap<_, _> =
+                templates.iter().map(|account| (&account.key.scope, *account)).collect();
+            own.extend(of_users.get(user.as_str()).cloned().unwrap_or_default());
+            let describe = |account| RunQuotaView {
+                user: Some(user.clone()),
+                each_user: false,
+                ..run_quotas::view(account)
+            };
+            share.quotas = own.into_values().map(describe).collect();
+        }
+    }
+}
+
+/// Adds thousandths of a GPU to a sum, without the error that adding fractions would accumulate.
+fn add_gpus(sum: &mut f64, milli: u32) {
+    *sum = ((*sum * 1000.0).round() + f64::from(milli)) / 1000.0;
+}
+
+fn view(
+    app: &App,
+    fork: &Fork,
+    (id, pool): (PoolId, &Pool),
+    usable: &BTreeSet<NodeId>,
+    accounts: &[RunQuotaAccount],
+) -> PoolShareView {
+    let state = fork.state();
+    let mut tally = ShareTally::default();
+    let mut models: BTreeMap<String, GpuModelView> = BTreeMap::new();
+    for (number, node) in state.nodes().filter(|(_, node)| node.pool == id) {
+        let model = name_model_of_node(app, state, number, pool);
+        tally.count_attempts(state, number, &model);
+        if let total @ 1.. = node.capacity(pool).gpu_milli {
+            let gpus = models
+                .entry(model.clone())
+                .or_insert_with(|| GpuModelView { model, ..GpuModelView::default() });
+            add_gpus(&mut gpus.total, total);
+            add_gpus(&mut gpus.used, total.saturating_sub(node.free.gpu_milli));
+            add_gpus(&mut gpus.free, if usable.contains(&number) { node.free.gpu_milli } else { 0 });
+        }
+    }
+    for (number, run) in state.runs().iter().filter(|(_, run)| run.pool == id) {
+        if let waiting @ 1.. = run.elements.counts().waiting {
+            tally.charge(state, number, &|share| share.queued += u64::from(waiting));
+        }
+    }
+    tally.add_fair_shares(fork, id);
+    tally.add_quotas(&mut accounts.iter().filter(|account| account.key.scope.covers(&pool.settings)));
+    let teams = tally.0.into_iter().map(|(team, (share, people))| TeamShareView {
+        team: Some(team).filter(|team| !team.is_empty()),
+        share,
+        people: people.into_iter().map(|(user, share)| PersonShareView { user, share }).collect(),
+    });
+    PoolShareView {
+        pool: pool.settings.name.clone(),
+        workspace: pool.settings.workspace.clone(),
+        order: variant_name(&pool.settings.order),
+        gpu_models: models.into_values().collect(),
+        teams: teams.collect(),
+    }
+}
