@@ -32,6 +32,18 @@ groups:
         labels: {severity: warning}
         annotations:
           summary: "The leader does not hear controller {{ $labels.controller }}."
+      - alert: TidegateDiskHangs
+        expr: tidegate_disk_overdue_seconds > 0
+        for: 1m
+        labels: {severity: critical}
+        annotations:
+          summary: "The disk of the controller at {{ $labels.instance }} does not answer."
+      - alert: TidegateDataDamaged
+        expr: tidegate_history_damaged > 0 or tidegate_damaged_files{state=~"lost|pending"} > 0
+        for: 10m
+        labels: {severity: critical}
+        annotations:
+          summary: "The controller at {{ $labels.instance }} has damaged or lost data that it cannot repair."
       - alert: TidegateLeaderFlaps
         expr: max by (job) (delta(tidegate_raft_term[15m])) > 5
         labels: {severity: warning}

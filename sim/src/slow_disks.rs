@@ -43,7 +43,7 @@ pub fn simulate_slow_disks(seed: u64) -> SimulationVerdict {
         2 => world.play_hung_leader(),
         _ => world.play_load_on_leader(),
     };
-    played.map_or_else(|what| SimulationVerdict::Stuck { what: vec![what] }, |()| SimulationVerdict::Kept)
+    played.err().unwrap_or(SimulationVerdict::Kept)
 }
 
 impl DiskWorld {
@@ -62,37 +62,39 @@ impl DiskWorld {
     }
 
     /// Slow disks elect a leader that stays.
-    fn play_slow_election(&mut self, random: &mut Random) -> Result<(), String> {
+    fn play_slow_election(&mut self, random: &mut Random) -> Result<(), SimulationVerdict> {
         self.slow_down(random);
         for _ in 0..8 {
             if self.check_steady(Millis::seconds(15)).is_ok() {
                 return Ok(());
             }
         }
-        Err(format!("slow disks elect: no leader stays, and the term is {}", self.term()))
+        Err(to_stuck(format!("slow disks elect: no leader stays, and the term is {}", self.term())))
     }
 
     /// A leader stays when disks become slow.
-    fn play_slow_disks(&mut self, random: &mut Random) -> Result<(), String> {
+    fn play_slow_disks(&mut self, random: &mut Random) -> Result<(), SimulationVerdict> {
         self.run(Millis::seconds(2));
         self.slow_down(random);
         self.check_steady(Millis::seconds(15))
     }
 
     /// The others go on when the leader's disk hangs.
-    fn play_hung_leader(&mut self) -> Result<(), String> {
+    fn play_hung_leader(&mut self) -> Result<(), SimulationVerdict> {
         self.run(Millis::seconds(2));
-        let hung = self.find_leader().ok_or("hung disks are left: nobody leads at first")?;
+        let hung = self
+            .find_leader()
+            .ok_or_else(|| to_stuck("hung disks are left: no controller leads at first"))?;
         self.controllers[hung].sync = Millis::seconds(3600);
         self.run(Millis::seconds(8));
         if self.find_leader().is_none_or(|leader| leader == hung) {
-            return Err("hung disks are left: no controller with a working disk leads".to_owned());
+            return Err(to_stuck("hung disks are left: no controller with a working disk leads"));
         }
         self.check_steady(Millis::seconds(15))
     }
 
     /// Elections end although each new leader's disk becomes slow.
-    fn play_load_on_leader(&mut self) -> Result<(), String> {
+    fn play_load_on_leader(&mut self) -> Result<(), SimulationVerdict> {
         self.run(Millis::seconds(2));
         self.leaders_sync = Some(OVERDUE_SYNC);
         // Each controller may step down once.
@@ -108,14 +110,16 @@ impl DiskWorld {
     }
 
     /// Runs for a while, and demands that entries are applied without an election.
-    fn check_steady(&mut self, span: Millis) -> Result<(), String> {
+    fn check_steady(&mut self, span: Millis) -> Result<(), SimulationVerdict> {
         let (term, applied) = (self.term(), self.applied());
         self.run(span);
         if self.term() != term || self.find_leader().is_none() {
-            return Err(format!("slow disks keep their leader: that of term {term} has not lasted {span}"));
+            return Err(to_stuck(format!(
+                "slow disks keep their leader: that of term {term} has not lasted {span}"
+            )));
         }
         if self.applied() == applied {
-            return Err(format!("slow disks make progress: no entry was applied in {span}"));
+            return Err(to_stuck(format!("slow disks make progress: no entry was applied in {span}")));
         }
         Ok(())
     }
@@ -173,4 +177,8 @@ impl DiskWorld {
 
 fn to_moment(elapsed: Millis) -> Moment {
     Moment { elapsed, wall: WallMicros(elapsed.0 * 1000) }
+}
+
+fn to_stuck(what: impl Into<String>) -> SimulationVerdict {
+    SimulationVerdict::Stuck { what: vec![what.into()] }
 }

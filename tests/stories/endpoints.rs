@@ -165,9 +165,9 @@ fn answers_are_streamed_mirrored_and_collected() -> Result<()> {
     assert_eq!(text, "first\nlast\n");
     assert!(caller.send(&json!({"stream": gate, "breaks": true}))?.into_body().read_to_string().is_err());
 
-    cluster
-        .tidegate(["deployment", "apply", &deployment(cluster.home(), "green", "green", "")?])?
-        .succeeded()?;
+    let green =
+        deployment(cluster.home(), "green", "green", "request_settings: {request_timeout_ms: 180000}")?;
+    cluster.tidegate(["deployment", "apply", &green])?.succeeded()?;
     // A client repeats a change whose answer it has not got.
     let headers = [("Idempotency-Key", "once"), ("Content-Type", "application/json")];
     for _ in 0..2 {
@@ -195,7 +195,11 @@ fn answers_are_streamed_mirrored_and_collected() -> Result<()> {
         (&records[2]["request"]["row"], &records[2]["response"]["colour"]),
         (&json!(7), &json!("blue"))
     );
-    Ok(())
+
+    // This stream does not end, and neither would its copy.
+    let endless = caller.send(&json!({"stream": cluster.home().path().join("never")}))?;
+    BufReader::new(endless.into_body().into_reader()).read_line(&mut text)?;
+    wait::until_value("the copy to end with its original", copies, |count| count == 3).map(drop)
 }
 
 #[test]

@@ -30,6 +30,8 @@ pub(crate) const LONGEST_READ: Duration = Duration::from_mins(1);
 pub enum ShareHolder {
     User(String),
     Workspace(String),
+    /// A directory datastore, or one holder's use of it. The text names it.
+    Directory(String),
     /// All callers without a token together.
     Anonymous,
     /// The server, for work that is no part of a request.
@@ -41,7 +43,8 @@ impl ShareHolder {
         user.map_or(ShareHolder::Anonymous, |user| ShareHolder::User(principal::user_of(&user).to_owned()))
     }
 
-    fn current() -> ShareHolder {
+    /// The user of the current request, or else the server.
+    pub fn current() -> ShareHolder {
         RequestScope::current().map_or(ShareHolder::Server, |scope| ShareHolder::of_user(scope.user))
     }
 }
@@ -51,6 +54,7 @@ impl fmt::Display for ShareHolder {
         match self {
             ShareHolder::User(name) => write!(f, "user {name}"),
             ShareHolder::Workspace(name) => write!(f, "workspace {name}"),
+            ShareHolder::Directory(name) => f.write_str(name),
             ShareHolder::Anonymous => f.write_str("callers without a token"),
             ShareHolder::Server => f.write_str("the server itself"),
         }

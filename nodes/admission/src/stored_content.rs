@@ -80,7 +80,7 @@ impl Admission {
         let requested = digests.clone();
         for digest in run_blocking(move || Ok(local.hold(&requested)?)).await? {
             if !blobs.hold(vec![digest]).await?.is_empty() {
-                let damaged = blobs.local().quarantined(&digest).and_then(|_| tree?.path_of(digest));
+                let damaged = blobs.find_quarantined(digest).await?.and_then(|_| tree?.path_of(digest));
                 return Err(match damaged {
                     Some(path) => AdmissionFault::DamagedFile(path.to_owned()).into(),
                     None => AdmissionFault::MissingBlob(digest).into(),

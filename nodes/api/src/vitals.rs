@@ -27,6 +27,12 @@ pub struct VitalsView {
     /// The SHA-256 digests of up to ten of them, as `sha256sum` prints them.
     #[serde(default)]
     pub damaged_digests: Vec<String>,
+    /// For how many seconds a call to that disk has not returned, if that is overdue. Readings that need the disk are absent then.
+    #[serde(default)]
+    pub disk_overdue_seconds: Option<u64>,
+    /// What it has found damaged or missing. Absent if that cannot be read.
+    #[serde(default)]
+    pub damage: Option<crate::DamageView>,
     /// When its certificate expires. Absent if its file cannot be read.
     pub certificate_expires: Option<i64>,
     /// When the certificate of `http.certificate` expires, if there is one.

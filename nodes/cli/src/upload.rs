@@ -12,7 +12,8 @@ use std::path::Path;
 use tidegate_client::{Client, ClientError, Upload, UploadError, UploadEvent};
 use tidegate_spec::{CommandJob, LocalPathRole, PipelineDocument};
 use tidegate_store::{
-    CREDENTIALS, CodeRules, DATA_FOLDER, DOWNLOAD, IgnoredPath, ScanError, ScanOptions, preview_code,
+    CREDENTIALS, CodePreview, CodeRules, DATA_FOLDER, DOWNLOAD, IgnoredPath, ScanError, ScanOptions,
+    preview_code,
 };
 
 /// Files ignored by default are named up to this number.
@@ -98,6 +99,7 @@ fn report(event: UploadEvent<'_>, bar: &OnceCell<ProgressBar>) {
         }
         UploadEvent::Code { files, bytes } => note_code_size(files, bytes),
         UploadEvent::Ignored(ignored) => note_default_ignores(ignored),
+        UploadEvent::Warning(warning) => note(format_args!("warning: {}", one_line(warning))),
         UploadEvent::Begun(total) => drop(bar.set(progress("uploading", total))),
         UploadEvent::Sent(bytes) => bar.get().into_iter().for_each(|bar| bar.set_position(bytes)),
     }
@@ -171,16 +173,18 @@ pub(crate) fn note_code(job: &CommandJob, folder: &Path, as_git: bool) -> Result
         if !code.path.is_dir() {
             continue;
         }
-        let (ignored, sizes) = match preview_code(&code.path, CodeRules { as_git, command: &job.command }) {
-            Ok(found) => found,
-            Err(error @ ScanError::HomeOrRoot(_)) => {
-                return Err(ClientError::from(UploadError::from(error)).into());
-            }
-            Err(error) => {
-                note(format_args!("cannot upload the code: {error}"));
-                continue;
-            }
-        };
+        let CodePreview { ignored, sizes, warnings } =
+            match preview_code(&code.path, CodeRules { as_git, command: &job.command }) {
+                Ok(found) => found,
+                Err(error @ ScanError::HomeOrRoot(_)) => {
+                    return Err(ClientError::from(UploadError::from(error)).into());
+                }
+                Err(error) => {
+                    note(format_args!("cannot upload the code: {error}"));
+                    continue;
+                }
+            };
+        warnings.iter().for_each(|warning| report(UploadEvent::Warning(warning), &OnceCell::new()));
         note_code_size(sizes.len(), sizes.iter().sum());
         for out in ignored.iter().take(MAX_LISTED) {
             note(format_args!("not uploaded: {} ({})", one_line(&out.path), out.rule));

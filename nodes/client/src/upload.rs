@@ -35,6 +35,8 @@ pub enum UploadEvent<'a> {
     NoCondaFile(SpecError),
     /// These files of a folder are left out.
     Ignored(&'a [IgnoredPath]),
+    /// Something about a folder's ignore rules that the user should know.
+    Warning(&'a str),
     /// The job's code is a folder with this many files and bytes.
     Code { files: usize, bytes: u64 },
     /// The server lacks this many bytes.
@@ -247,6 +249,7 @@ impl Upload {
                 bytes: scanned.tree.total_bytes(),
             });
         }
+        scanned.warnings.iter().for_each(|warning| report(UploadEvent::Warning(warning)));
         report(UploadEvent::Ignored(&scanned.ignored));
         for (name, digest, length) in scanned.tree.files() {
             self.contents.entry(digest).or_insert_with(|| (length, UploadSource::File(path.join(name))));

@@ -6,14 +6,19 @@ pub(crate) mod restore;
 
 use crate::controller::{Controller, IncompleteHistory};
 use crate::core_handle::Stopping;
+use crate::damage::repair::{find_users, repair};
+use crate::damage::{acknowledged, to_subject};
+use crate::handles::Handles;
 use crate::messages::PinHistory;
 use crate::transfer_error::{BlobError, TransferError, run_blocking};
 use serde::{Deserialize, Serialize};
-use std::collections::HashSet;
+use std::io;
+use std::sync::Arc;
 use thiserror::Error;
 use tidegate_scheduler::{Core, State};
-use tidegate_store::{BackupSource, BackupSubject, Digest, StoreError};
+use tidegate_store::{BackupLoss, BackupRepair, BackupSource, BackupSubject, Digest, StoreError};
 use tidegate_transport::tls::{CaCert, ClusterCa};
+use tokio::runtime::Handle;
 use tokio::sync::oneshot;
 
 /// Why this controller cannot give a backup now.
@@ -61,7 +66,7 @@ impl Controller {
         let (state, history) =
             run_blocking(move || pinned.copy().map(|history| (state.encode(), history))).await?;
 
-        let lost = self.fetch_all_blobs().await?;
+        let lost = repair(&self.0.handles).await?.keys().copied().collect();
         let store = self.blobs().local().clone();
         // Also those that nothing refers to: uploads, and the content of runs that were deleted since the fork.
         let list = move || {
@@ -72,33 +77,42 @@ impl Controller {
         let (store, blobs) = run_blocking(list).await?;
         let keys = ClusterKeys { ca: ca.certificates(), ca_key: ca.key_pem(), token };
         let keys = rmp_serde::to_vec(&keys).map_err(TransferError::from)?;
-        Ok(BackupSource { subject, keys, state, history, store, blobs, lost, kept })
-    }
-
-    /// Fetches the blobs that only other controllers have, and returns those that none has.
-    async fn fetch_all_blobs(&self) -> Result<Vec<Digest>, NoBackup> {
-        let mut lost = HashSet::new();
-        // A fetched folder names more files. Runs that end meanwhile must not keep this going.
-        for _ in 0..MAX_NESTING {
-            let history = self.history().clone();
-            let mut has_fetched = false;
-            for digest in run_blocking(move || history.find_missing_blobs()).await? {
-                if !lost.contains(&digest) && self.blobs().fetch(digest).await? {
-                    has_fetched = true;
-                } else {
-                    lost.insert(digest);
-                }
-            }
-            if !has_fetched {
-                break;
-            }
-        }
-        Ok(lost.into_iter().collect())
+        let repair = Box::new(ClusterRepair { handles: self.0.handles.clone(), runtime: Handle::current() });
+        Ok(BackupSource { subject, keys, state, history, store, blobs, lost, kept, repair })
     }
 }
 
-/// More than the longest chain of blobs: a job names a definition, which names a folder, which names files.
-const MAX_NESTING: usize = 8;
+/// Serves the thread that sends a backup.
+struct ClusterRepair {
+    handles: Arc<Handles>,
+    runtime: Handle,
+}
+
+impl BackupRepair for ClusterRepair {
+    fn fetch(&self, digest: Digest) -> bool {
+        // A failed transfer is logged, and the backup reports the file.
+        matches!(self.runtime.block_on(self.handles.blobs.fetch(digest)), Ok(true))
+    }
+
+    fn select_losses(&self, mut digests: Vec<Digest>) -> io::Result<Vec<BackupLoss>> {
+        let acknowledged = acknowledged::load(&self.handles).map_err(io::Error::other)?;
+        digests.retain(|digest| !acknowledged.contains(digest));
+        let users =
+            self.runtime.block_on(find_users(&self.handles, digests.clone())).map_err(io::Error::other)?;
+        let describe = |digest| {
+            let users = users.get(&digest).filter(|users| !users.is_empty())?;
+            Some(BackupLoss {
+                digest,
+                needed_by: users.iter().map(|user| to_subject(user).to_string()).collect(),
+            })
+        };
+        let losses: Vec<BackupLoss> = digests.into_iter().filter_map(describe).collect();
+        // A file that is here, and was not sent, cannot be read. The list of damage knows the others already.
+        let is_here = |digest: &Digest| !matches!(self.handles.blobs.local().len(digest), Ok(None));
+        self.handles.damage.note_unreadable(losses.iter().map(|loss| loss.digest).filter(is_here));
+        Ok(losses)
+    }
+}
 
 fn subject(state: &State, ca: &ClusterCa) -> BackupSubject {
     let authorities = [Some(ca.cert()), ca.previous()].into_iter().flatten().map(CaCert::fingerprint);

@@ -4,6 +4,7 @@ mod keys;
 mod startup_file;
 mod view;
 
+pub(crate) use keys::ACKNOWLEDGED_LOSSES;
 pub use keys::InvalidConfig;
 pub use startup_file::OwnFile;
 pub(crate) use startup_file::adopt;
@@ -19,6 +20,7 @@ use tidegate_scheduler::State;
 use tidegate_scheduler::ids::NodeId;
 use tidegate_scheduler::state::configuration::{Configuration, RETENTION_DAYS};
 use tidegate_scheduler::time::Millis;
+use tidegate_store::Digest;
 use tidegate_transport::link::MessageClass;
 use tidegate_wire::node::{
     CONFIGURE_PROTOCOL, NodeConfiguration, PACKAGES_PROTOCOL, STALLS_PROTOCOL, ToNode,
@@ -104,6 +106,17 @@ impl ClusterSettings {
         (days < self.number(RETENTION_DAYS)).then(|| Millis::seconds(days.saturating_mul(86_400)))
     }
 
+    /// How long entries of the audit log are kept, unless that is for ever.
+    pub(crate) fn audit_retention(&self) -> Option<Millis> {
+        let days = self.number(keys::AUDIT_DAYS);
+        (days > 0).then(|| Millis(days.saturating_mul(86_400_000)))
+    }
+
+    /// The blob that lists the acknowledged losses.
+    pub(crate) fn acknowledged_losses(&self) -> Option<Digest> {
+        Digest::from_hex(self.values.get(ACKNOWLEDGED_LOSSES)?.as_str()?.as_bytes())
+    }
+
     /// Checks a user's change. Returns the value as it is stored, or `None` for `null`.
     pub fn check_change(&self, key: &str, value: &Value) -> Result<Option<String>, InvalidConfig> {
         keys::check_change(&self.values, key, value)
@@ -126,6 +139,10 @@ impl LiveSettings {
 
     pub(crate) fn now(&self) -> Arc<ClusterSettings> {
         self.now.borrow().clone()
+    }
+
+    pub(crate) fn watch(&self) -> watch::Receiver<Arc<ClusterSettings>> {
+        self.now.subscribe()
     }
 
     /// Takes over the state's configuration. Returns whether it has changed.

@@ -5,7 +5,7 @@ use crate::actors::pool::Pools;
 use crate::actors::snapshot;
 use crate::disk::{FolderError, Format};
 use crate::handles::Handles;
-use crate::messages::{CompactLog, CopyHistory, RecordEvent, SendToNode, WriteLog};
+use crate::messages::{AddChecksums, CompactLog, CopyHistory, RecordEvent, SendToNode, WriteLog};
 use crate::pending_replies::PendingReplies;
 use crate::replicate::controller_addresses::ControllerAddresses;
 use crate::replicate::snapshots;
@@ -15,7 +15,7 @@ use std::sync::Arc;
 use tidegate_scheduler::event::{Event, What};
 use tidegate_scheduler::ids::RunId;
 use tidegate_scheduler::state::authority::Authority;
-use tidegate_scheduler::{Effect, State};
+use tidegate_scheduler::{Effect, State, version};
 
 /// Carries out effects. The core's actor owns it.
 pub(crate) struct Effects {
@@ -23,6 +23,7 @@ pub(crate) struct Effects {
     disk: Addr<DiskActor>,
     format: Format,
     addresses: ControllerAddresses,
+    has_requested_checksums: bool,
     pub(crate) pools: Pools,
     pub(crate) replies: PendingReplies,
 }
@@ -35,7 +36,15 @@ impl Effects {
         addresses: ControllerAddresses,
         pools: Pools,
     ) -> Effects {
-        Effects { handles, disk, format, addresses, pools, replies: PendingReplies::default() }
+        Effects {
+            handles,
+            disk,
+            format,
+            addresses,
+            has_requested_checksums: false,
+            pools,
+            replies: PendingReplies::default(),
+        }
     }
 
     pub(crate) fn handles(&self) -> &Handles {
@@ -44,7 +53,13 @@ impl Effects {
 
     /// Raises the data folder's format to what this machine version writes.
     pub(crate) fn follow_version(&mut self, machine_version: u32) -> Result<(), FolderError> {
-        self.format.raise_to(machine_version)
+        self.format.raise_to(machine_version)?;
+        if machine_version >= version::DAMAGE_REPAIR
+            && !std::mem::replace(&mut self.has_requested_checksums, true)
+        {
+            self.handles.history_writer.do_send(AddChecksums);
+        }
+        Ok(())
     }
 
     /// Carries out one effect.

@@ -6,7 +6,9 @@ use crate::blobs::locked_copies::LockedCopies;
 use crate::blobs::output_checks::OutputChecks;
 use crate::configuration::LiveSettings;
 use crate::core_handle::CoreHandle;
+use crate::damage::DamageList;
 use crate::disk::SnapshotStore;
+use crate::disk_watch::DiskWatch;
 use crate::leadership::{self, Leadership};
 use crate::links::nodes::NodeLinks;
 use crate::links::peers::Peers;
@@ -37,6 +39,8 @@ pub(crate) struct Handles {
     /// Run history, for reading. It can be behind the events that the writer has taken.
     pub(crate) history: RunHistory,
     pub(crate) blobs: ReplicatedBlobs,
+    pub(crate) damage: Arc<DamageList>,
+    pub(crate) disk: DiskWatch,
     pub(crate) log_copies: LockedCopies,
     pub(crate) snapshots: SnapshotStore,
     pub(crate) job_specs: JobSpecCache,

@@ -12,6 +12,7 @@
 //! share one value of `handles`.
 
 mod actors;
+mod audit_retention;
 mod backup;
 mod blobs;
 mod clock;
@@ -19,6 +20,8 @@ mod config;
 mod configuration;
 mod controller;
 mod core_handle;
+mod damage;
+mod disk_watch;
 mod effects;
 mod handles;
 mod leader_watch;
@@ -51,6 +54,8 @@ pub use config::{CloudConfig, ControllerConfig, NodeSetup, SetUpNode};
 pub use configuration::{ClusterSettings, InvalidConfig, OwnFile, config_view};
 pub use controller::{Controller, IncompleteHistory, InviteError, typical_boot_time};
 pub use core_handle::Stopping;
+pub use damage::ContentReaders;
+pub use damage::acknowledged::AcknowledgeError;
 pub use leader_watch::{LEADER_TIMEOUT, LeaderWatch};
 pub use leadership::Leadership;
 pub use links::enter::NotEntered;
@@ -85,4 +90,4 @@ pub use trust::secrets::SecretError;
 
 /// The program name and version that a controller sends in each handshake.
 pub(crate) const BUILD: &str = concat!("tidegate ", env!("CARGO_PKG_VERSION"));
-pub use vitals::ControllerVitals;
+pub use vitals::{ControllerVitals, FolderVitals};

@@ -94,6 +94,11 @@ pub(crate) struct SettleHistory;
 #[rtype(result = "()")]
 pub(crate) struct CopyHistory(pub(crate) u64);
 
+/// To the history's actor: no older release can open the data folder any more, so the pages of history may get checksums.
+#[derive(Message)]
+#[rtype(result = "()")]
+pub(crate) struct AddChecksums;
+
 /// To the history's actor: makes all events that were recorded before durable. With an index, the sender states that these
 /// are all events up to that log entry.
 #[derive(Message)]

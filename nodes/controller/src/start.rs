@@ -18,6 +18,8 @@ use crate::config::ControllerConfig;
 use crate::configuration::{self, LiveSettings};
 use crate::controller::Controller;
 use crate::core_handle::CoreHandle;
+use crate::damage::acknowledged::keep_acknowledged_losses;
+use crate::damage::{DamageList, repair, scrub};
 use crate::disk::DataFolder;
 use crate::effects::Effects;
 use crate::handles::Handles;
@@ -41,9 +43,9 @@ use crate::stop_signals::{FatalSignal, RemovalSignal};
 use crate::trust::ca::{HeldAuthority, id_of};
 use crate::trust::ca_renewal::CertificateKeeper;
 use crate::trust::certificate::Certificate;
+use crate::{audit_retention, disk_watch};
 use actix::dev::channel::{AddressReceiver, channel};
 use actix::{Actor, Addr, Arbiter, Context};
-use std::path::PathBuf;
 use std::sync::Arc;
 use std::time::Duration;
 use tidegate_scheduler::consensus::Restored;
@@ -152,22 +154,14 @@ fn make_core(
 }
 
 /// Starts the history's actor. It copies the events before the log entry `behind` that it lacks from another controller.
-fn start_history(
-    threads: &Threads,
-    history: &RunHistory,
-    blobs: &ReplicatedBlobs,
-    fatal: &FatalSignal,
-    behind: u64,
-    alone: bool,
-) -> Addr<HistoryActor> {
-    let history = history.clone();
-    let fatal = fatal.clone();
-    let blobs = blobs.clone();
-    let actor = HistoryActor::start_in_arbiter(&threads.history.handle(), move |_| {
-        HistoryActor::new(history, fatal, blobs, alone)
-    });
+fn start_history(threads: &Threads, actor: HistoryActor, behind: u64) -> Addr<HistoryActor> {
+    let actor = HistoryActor::start_in_arbiter(&threads.history.handle(), move |_| actor);
     actor.do_send(CopyHistory(behind));
     actor
+}
+
+fn start_disk(threads: &Threads, actor: DiskActor) -> Addr<DiskActor> {
+    DiskActor::start_in_arbiter(&threads.disk.handle(), move |_| actor)
 }
 
 /// Starts the core's actor on a mailbox that exists already, because the other actors need its address first.
@@ -219,14 +213,18 @@ pub async fn start(config: ControllerConfig) -> Result<RunningController, StartE
     let core_handle = CoreHandle::new(Addr::<CoreActor>::new(sender).recipient());
     let settings = LiveSettings::new(config.file.clone(), config.catalogue.clone(), core.state());
     keep_and_expire_blobs(&history, &core_handle, settings.clone());
+    let damage = Arc::new(DamageList::default());
+    let writer = HistoryActor::new(history.clone(), fatal.clone(), blobs.clone(), damage.clone(), alone);
     let handles = Arc::new(Handles {
         authority: authority.clone(),
         agreed_authority: watch::Sender::default(),
         core: core_handle,
-        history_writer: start_history(&threads, &history, &blobs, &fatal, behind, alone),
+        history_writer: start_history(&threads, writer, behind),
         history,
         log_copies: LockedCopies::new(LogCopies::new(folder.store().join("logs"), blobs.local().clone())),
         blobs,
+        damage,
+        disk: Default::default(),
         snapshots,
         job_specs: JobSpecCache::default(),
         output_checks: Default::default(),
@@ -247,16 +245,13 @@ pub async fn start(config: ControllerConfig) -> Result<RunningController, StartE
     let nodes = config.nodes_folder(&folder);
     let providers = Providers::new(nodes, authority, controllers.path().to_owned(), &member.cluster, &config);
     let pools = Pools::new(threads.pool.handle(), providers, handles.core.clone());
-    let data = folder.path().to_owned();
-    let nodes = handles.node_links.clone();
+    let (data, nodes) = (folder.path().to_owned(), handles.node_links.clone());
     let addresses = ControllerAddresses::new((member.id, address), seeds, data, controllers, nodes);
-    let shared = handles.clone();
-    let disk = DiskActor::start_in_arbiter(&threads.disk.handle(), move |_| DiskActor::new(log, shared));
+    let disk = start_disk(&threads, DiskActor::new(log, folder.log(), handles.clone()));
     let effects = Effects::new(handles.clone(), disk, folder.format(), addresses, pools);
     start_core(&threads, mailbox, core, recorder, clock, effects);
-    start_tasks(&threads, folder.tls(), certificate, &endpoint, &handles);
-    let controller = Controller::new(handles, endpoint, config, member, folder);
-    finish_start(controller, threads, notices, alone).await
+    start_tasks(&threads, &folder, certificate, &endpoint, &handles);
+    finish_start(Controller::new(handles, endpoint, config, member, folder), threads, notices, alone).await
 }
 
 /// Hands the controller to its owner, once it can answer or has to wait for others.
@@ -283,23 +278,35 @@ fn start_watchers(threads: &Threads, controller: &Controller) {
 /// Starts the background tasks that are not actors.
 fn start_tasks(
     threads: &Threads,
-    tls: PathBuf,
+    folder: &DataFolder,
     certificate: Certificate,
     endpoint: &Endpoint,
     handles: &Arc<Handles>,
 ) {
-    let keeper =
-        CertificateKeeper { folder: tls, certificate, endpoint: endpoint.clone(), handles: handles.clone() };
-    // Surveys compare large sets, which must not delay the messages of Raft: they run on the thread of history.
-    let handles = keeper.handles.clone();
-    threads.history.spawn_fn(move || drop(actix_rt::spawn(scan::run(handles))));
-    threads.net.spawn(connections::accept(keeper.endpoint.clone(), keeper.handles.clone()));
-    threads.net.spawn(log_copies::settle(keeper.handles.clone()));
-    threads.net.spawn(keeper.run());
+    let keeper = CertificateKeeper {
+        folder: folder.tls(),
+        certificate,
+        endpoint: endpoint.clone(),
+        handles: handles.clone(),
+    };
+    let scrub_file = folder.store().join("scrub");
+    // These compare large sets or write files, which must not delay the messages of Raft: they run on the thread of history.
+    let shared = handles.clone();
+    threads.history.spawn_fn(move || {
+        actix_rt::spawn(scan::run(shared.clone()));
+        actix_rt::spawn(repair::run(shared.clone()));
+        actix_rt::spawn(scrub::run(shared.clone(), scrub_file));
+        actix_rt::spawn(audit_retention::run(shared));
+        actix_rt::spawn(keeper.run());
+    });
+    threads.net.spawn(connections::accept(endpoint.clone(), handles.clone()));
+    threads.net.spawn(log_copies::settle(handles.clone()));
+    threads.net.spawn(disk_watch::run(handles.clone()));
 }
 
 /// Says which blobs the store keeps for assets, and when it drops those of outputs.
 fn keep_and_expire_blobs(history: &RunHistory, core: &CoreHandle, settings: Arc<LiveSettings>) {
+    keep_acknowledged_losses(history, settings.clone());
     expire_outputs(history, core, settings);
     keep_asset_blobs(history, core);
     keep_code_times(history, core);

@@ -4,8 +4,8 @@ use crate::controller::Controller;
 use crate::process::ProcessView;
 use std::sync::atomic::{AtomicU64, Ordering};
 use std::time::SystemTime;
+use tidegate_api::DamageView;
 use tidegate_scheduler::event::{Ending, NodeChange, What};
-use tidegate_store::Digest;
 use tidegate_transport::tls::Identity;
 
 /// The kinds of events that are counted.
@@ -47,37 +47,47 @@ impl EventCounters {
     }
 }
 
-/// The readings of one controller. What cannot be read is absent.
+/// The readings of one controller that need no disk.
 #[derive(Debug)]
 pub struct ControllerVitals {
     pub process: ProcessView,
     /// The other controllers to which it has a link.
     pub peers: Vec<u64>,
-    /// The free and all bytes of the disk of its data folder.
-    pub disk: Option<(u64, u64)>,
-    /// The blobs that it has found damaged, and not replaced.
-    pub damaged_files: Option<Vec<Digest>>,
-    pub certificate_expires: Option<SystemTime>,
     pub events: [(&'static str, u64); COUNTED.len()],
 }
 
+/// The readings of one controller's data folder. What cannot be read is absent.
+#[derive(Debug, Default)]
+pub struct FolderVitals {
+    /// The free and all bytes of its disk.
+    pub disk: Option<(u64, u64)>,
+    pub damage: Option<DamageView>,
+    pub certificate_expires: Option<SystemTime>,
+}
+
 impl Controller {
-    /// Reads files, so it blocks.
     pub fn vitals(&self) -> ControllerVitals {
         let handles = &self.0.handles;
-        let disk = rustix::fs::statvfs(self.folder()).ok();
-        let certificate = self.0.lock.tls().join(crate::trust::certificate::FILE);
         ControllerVitals {
             process: handles.process_view(),
             peers: handles.peers.ids().into_iter().filter(|id| handles.peers.link(*id).is_some()).collect(),
-            disk: disk.map(|disk| {
-                (disk.f_bavail.saturating_mul(disk.f_frsize), disk.f_blocks.saturating_mul(disk.f_frsize))
-            }),
-            damaged_files: handles.blobs.local().all_quarantined().ok(),
-            certificate_expires: Identity::load(&certificate).ok().map(|identity| identity.not_after()),
             events: std::array::from_fn(|kind| {
                 (COUNTED[kind], handles.process.events.0[kind].load(Ordering::Relaxed))
             }),
+        }
+    }
+
+    /// Reads files, so it blocks.
+    pub fn read_folder_vitals(&self) -> FolderVitals {
+        let disk = rustix::fs::statvfs(self.folder()).ok();
+        let certificate = self.0.lock.tls().join(crate::trust::certificate::FILE);
+        let damage = crate::damage::build_view(&self.0.handles);
+        FolderVitals {
+            disk: disk.map(|disk| {
+                (disk.f_bavail.saturating_mul(disk.f_frsize), disk.f_blocks.saturating_mul(disk.f_frsize))
+            }),
+            damage: damage.inspect_err(|error| tracing::warn!(%error, "damaged files cannot be listed")).ok(),
+            certificate_expires: Identity::load(&certificate).ok().map(|identity| identity.not_after()),
         }
     }
 }

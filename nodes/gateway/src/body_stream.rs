@@ -37,7 +37,7 @@ where
     let too_long = || too_large(format!("{what} has at most {limit} bytes"));
     match declared_length(request.headers()).map(|length| length as u64) {
         Some(length) if length > limit => return Err(too_long()),
-        Some(length) => app.controller.blobs().check_space_for(length)?,
+        Some(length) => app.controller.blobs().check_space_for(length).await?,
         None => {}
     }
     let _thread = budgets::TRANSFERS.take(1).await?;

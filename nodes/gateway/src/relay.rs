@@ -89,7 +89,7 @@ async fn handle_guarded(
         if LOCAL_PATHS.contains(&request.path()) {
             return routes.respond(&request, body).await;
         }
-        RelayedRequest { app, routes, request: &request, permit: &permit }.run(body).await
+        RelayedRequest { app, routes, request: &request, permit: &permit }.run_while_disk_works(body).await
     };
     let user = request.caller.as_ref().map(Caller::user);
     permit.pass(user, &request.headers, body, route.is_none_or(table::Route::only_reads), respond).await
@@ -118,6 +118,20 @@ struct RelayedRequest<'a> {
 }
 
 impl RelayedRequest<'_> {
+    /// Sends the client to another controller if this one's disk hangs, also in the middle of a request.
+    async fn run_while_disk_works(&self, body: Payload) -> HttpResponse {
+        const WHY: &str = "the disk of this controller does not answer, so another one must be asked";
+        if self.app.controller.has_disk_failed() {
+            abandon(body);
+            return self.give_up(&no_leader(WHY));
+        }
+        tokio::select! {
+            biased;
+            response = self.run(body) => response,
+            () = self.app.controller.wait_for_disk_failure() => self.give_up(&problem::uncertain(WHY)),
+        }
+    }
+
     async fn run(&self, mut body: Payload) -> HttpResponse {
         let mut leader_watch = LeaderWatch::new(&self.app.controller);
         loop {

@@ -18,10 +18,9 @@ use actix_web::http::{KeepAlive, header};
 use actix_web::middleware::{self, Next};
 use actix_web::{Error, HttpMessage, HttpServer, ResponseError, web};
 use futures_util::future::LocalBoxFuture;
-use std::cell::RefCell;
 use std::io::{self, ErrorKind};
 use std::net::{IpAddr, Ipv4Addr, Ipv6Addr, SocketAddr, TcpListener};
-use std::sync::Arc;
+use std::sync::{Arc, Mutex};
 use std::time::Duration;
 use tidegate_admission::shares::budgets::BLOCKING_THREADS;
 use tidegate_controller::Controller;
@@ -197,8 +196,8 @@ impl Gateway {
         };
         let handle = server.handle();
         let renewal = certificates.map(|certificates| -> CertificateRenewal {
-            let certificates = RefCell::new(certificates);
-            Box::new(move |ca| certificates.borrow_mut().renew(ca))
+            let certificates = Mutex::new(certificates);
+            Arc::new(move |ca| tidegate_os::locked(&certificates).renew(ca))
         });
         let server = async move {
             let ended = server.await;

@@ -27,16 +27,41 @@ impl PersonClaims {
             }
             _ => None,
         };
-        let name = match settings.name_claim.as_deref() {
-            Some(name_claim) => text(name_claim),
-            None => text("preferred_username").or_else(|| text("email")),
-        };
+        let claimed = text(settings.name_claim.as_deref().unwrap_or("preferred_username"));
+        // An operator who names a claim gets the address only in place of a name that cannot be used.
+        let address = text("email").filter(|_| claimed.is_some() || settings.name_claim.is_none());
+        let name = choose_name(claimed, address);
         let subject = text("sub").ok_or_else(|| IdTokenFault::Missing("sub".to_owned()))?;
         Ok(PersonClaims { subject, name, groups })
     }
 }
 
+/// Whether something is left of a name or an address in a user's name, which is ASCII.
+pub(crate) fn is_usable_name(name: &str) -> bool {
+    let local = name.split('@').next().unwrap_or_default();
+    local.contains(|c: char| c.is_ascii_alphabetic() || (c.is_ascii_digit() && local.is_ascii()))
+}
+
+/// The first name that is usable, or else the first that exists.
+pub(crate) fn choose_name(first: Option<String>, second: Option<String>) -> Option<String> {
+    [first, second].into_iter().flatten().min_by_key(|name| !is_usable_name(name))
+}
+
 /// Tries `name` as one key before reading it as a dotted path, because some claims are named by URLs.
 fn claim<'a>(claims: &'a Value, name: &str) -> Option<&'a Value> {
     claims.get(name).or_else(|| name.split('.').try_fold(claims, |outer, key| outer.get(key)))
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn the_address_stands_in_for_a_name_without_latin_characters() {
+        let choose = |name: &str, address: &str| choose_name(Some(name.to_owned()), Some(address.to_owned()));
+        assert_eq!(choose("李明2", "li.ming@example.org").as_deref(), Some("li.ming@example.org"));
+        assert_eq!(choose("José", "jg@example.org").as_deref(), Some("José"));
+        assert_eq!(choose("4711", "ann@example.org").as_deref(), Some("4711"));
+        assert_eq!(choose("Иван", "иван@example.org").as_deref(), Some("Иван"));
+    }
 }

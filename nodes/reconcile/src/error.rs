@@ -106,6 +106,7 @@ fn is_transient_fault(fault: &AdmissionFault) -> bool {
         | AdmissionFault::Blob(BlobError::Store(error))
         | AdmissionFault::History(HistoryError::Store(error)) => {
             matches!(error, StoreError::DiskFull { .. } | StoreError::Stopped { .. })
+                || error.is_damaged_database()
         }
         AdmissionFault::NoShare(_)
         | AdmissionFault::Stopping(_)

@@ -7,8 +7,8 @@ use crate::supervision::health::ReconcilerHealth;
 use crate::trees::plans::PlansInUse;
 use std::sync::Arc;
 use tidegate_admission::shares::{budgets, on_thread};
-use tidegate_admission::{Admission, AdmissionConfig};
-use tidegate_controller::Controller;
+use tidegate_admission::{Admission, AdmissionConfig, content_of_job, content_of_version};
+use tidegate_controller::{ContentReaders, Controller};
 use tidegate_oidc::{OidcIssuer, SignInSettings};
 use tidegate_os::erased::erase;
 use tidegate_scheduler::access::Requester;
@@ -35,6 +35,8 @@ pub struct Services {
 
 impl Services {
     pub fn new(controller: Controller, config: AdmissionConfig) -> Services {
+        controller
+            .set_content_readers(ContentReaders { of_job: content_of_job, of_version: content_of_version });
         Services {
             outside: config.outside.clone(),
             admission: Admission::new(controller.clone(), config),

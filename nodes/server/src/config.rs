@@ -103,6 +103,8 @@ pub struct RetentionSettings {
     pub outputs_days: Option<u64>,
     /// How many ended runs are kept. Default: 1000000.
     pub runs: Option<u64>,
+    /// How long entries of the audit log are kept; 0 keeps them for ever. Default: 0.
+    pub audit_days: Option<u64>,
 }
 
 #[derive(Debug, Clone, Default, Serialize, Deserialize)]

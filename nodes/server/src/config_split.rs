@@ -39,6 +39,7 @@ impl ServerConfig {
             ("logs.limit_mib", json!(self.logs.limit_mib)),
             ("preparation.conda", json!(self.preparation.conda)),
             ("preparation.containers", json!(self.preparation.containers)),
+            ("retention.audit_days", json!(self.retention.audit_days)),
             ("retention.days", json!(self.retention.days)),
             ("retention.outputs_days", json!(self.retention.outputs_days)),
             ("retention.runs", json!(self.retention.runs)),

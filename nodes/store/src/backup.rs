@@ -18,10 +18,10 @@ use serde::{Deserialize, Serialize};
 use tidegate_scheduler::time::WallMicros;
 
 pub use receive::{BackupReceiver, ReceivedBackup};
-pub use send::BackupSource;
+pub use send::{BackupRepair, BackupSource};
 
 use crate::hashing::BackgroundDigest;
-use crate::{Digest, StoreError};
+use crate::{Digest, FolderTree, MAX_TREE_BYTES, StoreError};
 
 const MANIFEST: &str = "manifest";
 pub(crate) const CONTENT: &str = "content";
@@ -122,6 +122,23 @@ pub struct BackupManifest {
     blobs: Vec<Digest>,
     /// How many blobs no controller had, or could read.
     pub lost: u64,
+    /// How many of them a run or an asset needs, and nobody has acknowledged as lost. The backup is incomplete unless this is 0.
+    #[serde(default)]
+    pub needed: u64,
+    /// The first of those.
+    #[serde(default)]
+    pub losses: Vec<BackupLoss>,
+    /// The blobs that the cluster has lost, and that an earlier backup in the folder had.
+    #[serde(default)]
+    pub rescued: Vec<Digest>,
+}
+
+/// A blob that a backup lacks although it is needed.
+#[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
+pub struct BackupLoss {
+    pub digest: Digest,
+    /// The first runs and assets that need it, as text.
+    pub needed_by: Vec<String>,
 }
 
 /// A backup in a folder. Reading it changes nothing there.
@@ -178,7 +195,26 @@ impl StoredBackup {
     pub fn read_blob_list(&self) -> Result<Vec<Digest>, BackupError> {
         let mut list = Vec::new();
         self.read(&self.manifest.blobs, &mut list)?;
-        Ok(list.as_chunks().0.iter().copied().map(Digest::from_bytes).collect())
+        let mut blobs: Vec<Digest> = list.as_chunks().0.iter().copied().map(Digest::from_bytes).collect();
+        for digest in &self.manifest.rescued {
+            blobs.extend(self.list_rescued_files(digest)?);
+        }
+        blobs.sort_unstable();
+        blobs.dedup();
+        Ok(blobs)
+    }
+
+    /// A cluster that has lost a folder tree no longer knows which files belong to it, but the backup does.
+    fn list_rescued_files(&self, digest: &Digest) -> Result<Vec<Digest>, BackupError> {
+        let path = place(&self.folder, digest);
+        let mut bytes = Vec::new();
+        if fs::metadata(&path).map_err(|error| unreadable(&path, error))?.len() <= MAX_TREE_BYTES as u64 {
+            self.read(&[*digest], &mut bytes)?;
+        }
+        // A blob that is not a tree names no files.
+        let mut files = FolderTree::decode(&bytes).unwrap_or_default().contents();
+        files.retain(|file| place(&self.folder, file).exists());
+        Ok(files)
     }
 
     /// Every file of content, with its size.

@@ -7,10 +7,12 @@
 //! A controller that received a snapshot of the state never gets the events before it. History records this
 //! [gap](RunHistory::set_gap) and fills it with a [copy](RunHistory::export) from another controller.
 
+mod audit_retention;
 mod blob_gc;
 mod checkpoints;
 mod consistent_copy;
 mod copy;
+mod damage;
 mod data_runs;
 mod elements;
 mod gap;
@@ -32,13 +34,14 @@ pub mod tracking;
 use std::borrow::Borrow;
 use std::fmt;
 use std::path::Path;
-use std::sync::atomic::AtomicBool;
+use std::sync::atomic::{AtomicBool, AtomicU64};
 use std::sync::{Arc, Mutex, OnceLock, RwLock};
 
 use rusqlite::{Connection, Transaction, TransactionBehavior};
 use tidegate_scheduler::event::{Event, What};
 
 pub use blob_gc::measure::{MeasuredItem, StorageMeter};
+pub use blob_gc::users::BlobUser;
 pub use blob_gc::{BlobRoot, ReadRoots, SelectExpired};
 pub use checkpoints::CheckpointRow;
 pub use consistent_copy::PinnedHistory;
@@ -92,6 +95,11 @@ impl HistoryError {
         matches!(self, HistoryError::Store(StoreError::DiskFull { .. }))
     }
 
+    /// Whether the file of history, or another database, is not as it was written.
+    pub fn is_damaged_database(&self) -> bool {
+        matches!(self, HistoryError::Store(error) if error.is_damaged_database())
+    }
+
     /// Whether events are missing here; see [`RunHistory::is_behind`].
     pub fn is_behind(&self) -> bool {
         matches!(self, HistoryError::Behind { .. })
@@ -116,6 +124,8 @@ struct SharedHistory {
     verdicts: tracking::AwaitedVerdicts,
     /// A copy of [`HistoryWriter::is_behind`] that can be read without waiting for the writer.
     behind: AtomicBool,
+    /// How often the file was replaced. A search of several queries is incomplete if this changes meanwhile.
+    replacements: AtomicU64,
 }
 
 struct HistoryWriter {
@@ -144,7 +154,7 @@ impl RunHistory {
         let HistoryProgress { applied, needs, copy, floor: _ } = progress;
         let writer = HistoryWriter { db, applied, given: LogPosition::default(), needs, copy };
         let behind = AtomicBool::new(writer.is_behind());
-        let readers = ReaderPool::new(path.to_owned());
+        let readers = ReaderPool::new(path.to_owned()).checking_pages();
         let inner = SharedHistory {
             writer: Mutex::new(writer),
             readers,
@@ -154,6 +164,7 @@ impl RunHistory {
             holdings: Mutex::default(),
             verdicts: Mutex::default(),
             behind,
+            replacements: AtomicU64::new(0),
         };
         Ok(Self { inner: Arc::new(inner) })
     }
@@ -231,7 +242,7 @@ impl RunHistory {
         let writer = self.writer();
         tombstones::prune(&writer.db, tombstones::MAX_RECORDS)
             .and_then(|()| sqlite::sync(&writer.db, &schema::FORMAT))
-            .map_err(|error| StoreError::database(self.inner.readers.path(), error))?;
+            .map_err(|error| self.inner.readers.wrap_error(error))?;
         Ok(())
     }
 }

@@ -19,6 +19,7 @@ const FORMAT: DatabaseFormat = DatabaseFormat {
     indexes: "",
     synchronous: "NORMAL",
     autocheckpoint: 1000,
+    checks_pages: false,
 };
 
 /// The values of one sample. Its series says what they mean.

@@ -1,13 +1,16 @@
 //! Opening, reading and syncing SQLite databases, shared by the blob store and the run history.
 
+pub(crate) mod checksums;
+
 use std::fs::OpenOptions;
 use std::io;
 use std::os::unix::fs::OpenOptionsExt;
 use std::path::{Path, PathBuf};
-use std::sync::{Mutex, PoisonError};
+use std::sync::{Mutex, PoisonError, RwLock, RwLockWriteGuard, TryLockError};
 use std::time::Duration;
 
 use rusqlite::{Connection, OpenFlags};
+use tidegate_os::locked;
 
 use crate::StoreError;
 
@@ -26,6 +29,8 @@ pub(crate) struct DatabaseFormat {
     pub(crate) synchronous: &'static str,
     /// A commit that leaves more pages than this in the write-ahead log also checkpoints; 0 means never.
     pub(crate) autocheckpoint: u32,
+    /// Whether the database may have [`checksums`].
+    pub(crate) checks_pages: bool,
 }
 
 /// Opens the writing connection and creates the database if necessary.
@@ -52,7 +57,7 @@ fn make_private(path: &Path) -> Result<(), StoreError> {
 }
 
 fn try_open_writer(path: &Path, format: &DatabaseFormat) -> rusqlite::Result<Connection> {
-    let mut db = Connection::open_with_flags(path, flags(OpenFlags::SQLITE_OPEN_READ_WRITE))?;
+    let mut db = connect(path, OpenFlags::SQLITE_OPEN_READ_WRITE, format.checks_pages)?;
     db.busy_timeout(Duration::from_secs(10))?;
     db.set_prepared_statement_cache_capacity(64);
     // Must be set before the first table exists. Allows `release_pages`.
@@ -130,9 +135,10 @@ pub(crate) fn side_file(path: &Path, suffix: &str) -> PathBuf {
     file.into()
 }
 
-fn flags(access: OpenFlags) -> OpenFlags {
+pub(crate) fn connect(path: &Path, access: OpenFlags, checks_pages: bool) -> rusqlite::Result<Connection> {
     // No URI flag, because a folder's name may contain '?'. No mutex, because only one thread uses a connection at a time.
-    access | OpenFlags::SQLITE_OPEN_NO_MUTEX
+    let flags = access | OpenFlags::SQLITE_OPEN_NO_MUTEX;
+    if checks_pages { checksums::open(path, flags) } else { Connection::open_with_flags(path, flags) }
 }
 
 /// A pool of read-only connections.
@@ -140,6 +146,11 @@ fn flags(access: OpenFlags) -> OpenFlags {
 pub(crate) struct ReaderPool {
     path: PathBuf,
     idle: Mutex<Vec<Connection>>,
+    checks_pages: bool,
+    /// Each query holds this for reading. It is held for writing while the file is replaced.
+    in_use: RwLock<()>,
+    /// The first error that has shown the database to be damaged.
+    pub(crate) damage: Mutex<Option<StoreError>>,
 }
 
 /// The most idle connections to keep. If more threads read at the same time, extra connections are opened and closed.
@@ -147,7 +158,43 @@ const IDLE_READERS: usize = 8;
 
 impl ReaderPool {
     pub(crate) fn new(path: PathBuf) -> Self {
-        Self { path, idle: Mutex::default() }
+        Self {
+            path,
+            idle: Mutex::default(),
+            checks_pages: false,
+            in_use: RwLock::default(),
+            damage: Mutex::default(),
+        }
+    }
+
+    /// For a database that may have [`checksums`].
+    pub(crate) fn checking_pages(self) -> Self {
+        Self { checks_pages: true, ..self }
+    }
+
+    /// Remembers an error if it shows damage, and returns whether it does.
+    pub(crate) fn note_damage(&self, error: &StoreError) -> bool {
+        if error.is_damaged_database() {
+            locked(&self.damage).get_or_insert_with(|| {
+                tracing::error!(%error, "a database is damaged");
+                error.clone()
+            });
+        }
+        error.is_damaged_database()
+    }
+
+    /// Converts an error of this database, and remembers it if it shows damage.
+    pub(crate) fn wrap_error(&self, error: rusqlite::Error) -> StoreError {
+        let error = StoreError::database(&self.path, error);
+        self.note_damage(&error);
+        error
+    }
+
+    /// Waits for the queries in progress, and closes all connections. New queries fail until the result is dropped.
+    pub(crate) fn exclude_readers(&self) -> RwLockWriteGuard<'_, ()> {
+        let excluded = self.in_use.write().unwrap_or_else(PoisonError::into_inner);
+        self.close();
+        excluded
     }
 
     pub(crate) fn path(&self) -> &Path {
@@ -159,7 +206,12 @@ impl ReaderPool {
         &self,
         query: impl FnOnce(&Connection) -> rusqlite::Result<T>,
     ) -> Result<T, StoreError> {
-        let wrap = |error| StoreError::database(&self.path, error);
+        // Waiting here could deadlock, because one query may run inside another.
+        let in_use = self.in_use.try_read();
+        if matches!(in_use, Err(TryLockError::WouldBlock)) {
+            return Err(StoreError::damaged_database(&self.path, "it is being replaced; try again"));
+        }
+        let wrap = |error| self.wrap_error(error);
         let idle = self.idle.lock().unwrap_or_else(PoisonError::into_inner).pop();
         let db = match idle {
             Some(db) => db,
@@ -180,7 +232,7 @@ impl ReaderPool {
     }
 
     pub(crate) fn open(&self) -> rusqlite::Result<Connection> {
-        let db = Connection::open_with_flags(&self.path, flags(OpenFlags::SQLITE_OPEN_READ_ONLY))?;
+        let db = connect(&self.path, OpenFlags::SQLITE_OPEN_READ_ONLY, self.checks_pages)?;
         db.busy_timeout(Duration::from_secs(10))?;
         db.set_prepared_statement_cache_capacity(64);
         Ok(db)
@@ -203,6 +255,7 @@ mod tests {
             indexes: "CREATE INDEX by_name ON runs (name)",
             synchronous: "OFF",
             autocheckpoint: 0,
+            checks_pages: false,
         };
         assert!(matches!(open_writer(&path, &format), Err(StoreError::Format { found: 2, .. })));
     }

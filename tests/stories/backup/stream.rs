@@ -6,8 +6,22 @@ use std::path::Path;
 use anyhow::{Result, ensure};
 use tidegate_scheduler::time::WallMicros;
 use tidegate_store::{
-    BackupError, BackupReceiver, BackupSource, BackupSubject, BlobStore, Digest, StoreOptions, StoredBackup,
+    BackupError, BackupLoss, BackupReceiver, BackupRepair, BackupSource, BackupSubject, BlobStore, Digest,
+    StoreOptions, StoredBackup,
 };
+
+/// A cluster of one controller, which needs every blob.
+struct NoRepair;
+
+impl BackupRepair for NoRepair {
+    fn fetch(&self, _: Digest) -> bool {
+        false
+    }
+
+    fn select_losses(&self, digests: Vec<Digest>) -> io::Result<Vec<BackupLoss>> {
+        Ok(digests.into_iter().map(|digest| BackupLoss { digest, needed_by: Vec::new() }).collect())
+    }
+}
 
 /// The backup stream of a cluster at log entry `entry`, without the content that `folder` already has.
 fn stream(store: &BlobStore, entry: u64, folder: &Path) -> Result<Vec<u8>> {
@@ -39,6 +53,7 @@ fn stream(store: &BlobStore, entry: u64, folder: &Path) -> Result<Vec<u8>> {
         blobs,
         lost: Vec::new(),
         kept: store.keep_for_backup(),
+        repair: Box::new(NoRepair),
     };
     source.send(&BackupReceiver::open(folder)?.present(), &mut bytes)?;
     Ok(bytes)

@@ -171,3 +171,31 @@ fn a_local_output_is_read_once_and_linked_unless_a_checkpoint_has_it() -> Result
     assert_eq!((read()? - before) / SIZE, 1);
     Ok(())
 }
+
+#[test]
+fn a_lost_file_fails_backups_that_lack_it_until_its_loss_is_acknowledged() -> Result<()> {
+    let cluster = TestCluster::up()?;
+    cluster.home().write("write.yml", WRITE)?;
+    run_stdout(&cluster, "submit write.yml --name write --wait")?;
+    run_stdout(&cluster, "model register net azureml://jobs/write/outputs/m")?;
+    // A digest that a job merely mentions is no loss.
+    run_stdout(&cluster, &format!("submit --wait -- echo {}", Digest::of(b"never stored")))?;
+    run_stdout(&cluster, "backup create earlier")?;
+    let digest = Digest::of(&content()).hex();
+    assert_refused(&cluster, &format!("controller acknowledge-loss {digest}"), "is not lost")?;
+
+    damage(cluster.data())?;
+    assert_refused(&cluster, "backup create later", "needed by model net:1, run write")?;
+    assert_refused(&cluster, "backup inspect later", "the backup is incomplete")?;
+    let doctor = || Ok(run_line(&cluster, "doctor")?.stdout);
+    wait::until_value("the loss to be listed", doctor, |text| {
+        text.contains("needed by model net:1, run write")
+    })?;
+    run_stdout(&cluster, "backup create earlier")?;
+    assert!(cluster.home().path().join("earlier/content").join(&digest[..2]).join(&digest).exists());
+
+    run_stdout(&cluster, "controller acknowledge-loss --all")?;
+    run_stdout(&cluster, "backup create later")?;
+    assert!(!run_line(&cluster, "doctor")?.stdout.contains("damaged file"));
+    Ok(())
+}

@@ -6,7 +6,7 @@ use super::SharedBudget;
 
 const MIB: u32 = 1 << 20;
 
-/// The blocking threads that a runtime needs for [`THREADS`], [`TRANSFERS`], [`SIGN_INS`] and [`OPEN_STORES_OF_WORKSPACE`] together.
+/// The blocking threads that a runtime needs for [`THREADS`], [`TRANSFERS`] and [`SIGN_INS`] together, and for its own work.
 pub const BLOCKING_THREADS: usize = 528;
 
 pub static BODIES: SharedBudget = SharedBudget::new("memory for request bodies", 32 * MIB, 96 * MIB);
@@ -36,8 +36,16 @@ pub static THREADS: SharedBudget = SharedBudget::new("threads for searches and o
 pub static TRANSFERS: SharedBudget = SharedBudget::new("threads for transfers", 256, 384);
 /// Threads that wait for the issuer. Their requests have no user yet, so there is one share.
 pub static SIGN_INS: SharedBudget = SharedBudget::new("threads for sign-ins", 15, 16);
-/// Each takes a thread, and most start a program.
+/// Each takes a thread and starts a program, which gives up a silent store.
 pub static OPEN_STORES: SharedBudget = SharedBudget::new("connections to datastores", 16, 128);
 /// The same connections, by workspace. This total is the one that counts.
 pub static OPEN_STORES_OF_WORKSPACE: SharedBudget = SharedBudget::new("connections to datastores", 32, 64);
+/// Calls to a directory datastore. One that hangs keeps its thread for ever, so each directory has shares of its own, and these
+/// totals are far above them. This is one holder's share of one directory.
+pub static DIRECTORY_CALLS_OF_HOLDER: SharedBudget =
+    SharedBudget::new("calls to one directory datastore", 16, 1024);
+/// The same calls, by directory.
+pub static DIRECTORY_CALLS: SharedBudget = SharedBudget::new("calls to one directory datastore", 32, 1024);
+/// The same calls, by holder.
+pub static ALL_DIRECTORY_CALLS: SharedBudget = SharedBudget::new("calls to directory datastores", 128, 1024);
 pub static PLANNERS: SharedBudget = SharedBudget::new("processes of the planner", 1, 2);

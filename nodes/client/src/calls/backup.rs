@@ -7,6 +7,7 @@ use crate::request::{ApiRequest, RequestBody};
 use std::io::{self, Cursor, Read};
 use std::sync::mpsc::Receiver;
 use std::time::Duration;
+use tidegate_api::{LossAcknowledgement, LossesAcknowledged};
 use ureq::http::Method;
 
 /// How long a controller may take to copy its history and to list its blobs.
@@ -24,6 +25,14 @@ impl Client {
         let response =
             self.sender.send(&request.with(body), |response| Ok(response.into_body().into_reader()))?;
         Ok(BackupDownload { chunks: read_in_background(response), chunk: Cursor::default() })
+    }
+
+    /// Acknowledges that files are lost, so that backups no longer fail for them.
+    pub fn acknowledge_losses(
+        &self,
+        losses: &LossAcknowledgement,
+    ) -> Result<LossesAcknowledged, ClientError> {
+        self.post("/losses:acknowledge", &[], losses)
     }
 
     /// Lets a restored cluster take over its workers and VMs.

@@ -5,12 +5,15 @@ use crate::handles::Handles;
 use crate::messages::{CompactLog, WriteLog};
 use crate::stop_signals::PanicGuard;
 use actix::{Actor, AsyncContext, Context, Handler, Message};
+use std::fs::File;
+use std::path::PathBuf;
 use std::sync::Arc;
-use std::time::Duration;
+use std::time::{Duration, SystemTime};
 use tidegate_scheduler::Input;
 use tidegate_scheduler::consensus::Persist;
+use tidegate_store::Digest;
 
-/// How often the free disk space is checked.
+/// How often the disk is checked.
 const CHECK_EVERY: Duration = Duration::from_secs(2);
 
 pub(crate) struct DiskActor {
@@ -20,23 +23,59 @@ pub(crate) struct DiskActor {
     waiting: Vec<Persist>,
     /// The last reported reason why new runs are refused.
     pressure: Option<String>,
+    /// The folder of the log.
+    folder: PathBuf,
+    /// Whether a write has been synced since the last check.
+    has_synced: bool,
+    /// The damaged blobs at the last check.
+    quarantined: Vec<Digest>,
     _guard: PanicGuard,
 }
 
 impl DiskActor {
-    pub(crate) fn new(log: DurableLog, handles: Arc<Handles>) -> Self {
+    pub(crate) fn new(log: DurableLog, folder: PathBuf, handles: Arc<Handles>) -> Self {
         let _guard = PanicGuard(handles.fatal.clone(), "the durable log's writer");
-        DiskActor { log, handles, waiting: Vec::new(), pressure: None, _guard }
+        DiskActor {
+            log,
+            handles,
+            waiting: Vec::new(),
+            pressure: None,
+            folder,
+            has_synced: false,
+            quarantined: Vec::new(),
+            _guard,
+        }
     }
 
     fn flush(&mut self) {
         let batch = std::mem::take(&mut self.waiting);
         let Some(last) = batch.last().map(|persist| persist.number) else { return };
-        match self.log.persist(&batch) {
+        self.has_synced |= batch.iter().any(|persist| persist.must_sync);
+        match self.handles.disk.time(|| self.log.persist(&batch)) {
             Ok(()) => self.handles.core.input(Input::Persisted { number: last }),
             Err(error) => self.handles.fatal.report(format!("the durable log cannot be written: {error}")),
         }
+        self.handles.clone().disk.time(|| self.report_pressure());
+    }
+
+    fn check_disk(&mut self) {
+        // Only a write shows that a disk hangs. A single controller has nobody to give way to, and lets its disk sleep.
+        if !std::mem::take(&mut self.has_synced) && self.handles.roster.borrow().voters.len() > 1 {
+            let touch =
+                |folder: File| folder.set_modified(SystemTime::now()).and_then(|()| folder.sync_all());
+            if let Err(error) = File::open(&self.folder).and_then(touch) {
+                // The call has returned, and a disk that cannot be written stops the controller at its next entry.
+                tracing::debug!(%error, "the disk cannot be probed");
+            }
+        }
         self.report_pressure();
+        // If they cannot be listed, the next repair reports that.
+        if let Ok(quarantined) = self.handles.blobs.local().all_quarantined()
+            && quarantined != self.quarantined
+        {
+            self.quarantined = quarantined;
+            self.handles.damage.request_repair();
+        }
     }
 
     fn report_pressure(&mut self) {
@@ -59,7 +98,7 @@ impl Actor for DiskActor {
 
     fn started(&mut self, ctx: &mut Context<DiskActor>) {
         self.report_pressure();
-        ctx.run_interval(CHECK_EVERY, |actor, _| actor.report_pressure());
+        ctx.run_interval(CHECK_EVERY, |actor, _| actor.handles.clone().disk.time(|| actor.check_disk()));
     }
 }
 
@@ -91,11 +130,10 @@ impl Handler<CompactLog> for DiskActor {
     type Result = ();
 
     fn handle(&mut self, CompactLog(index): CompactLog, _: &mut Context<DiskActor>) {
-        let result =
-            self.handles.snapshots.compactable_index().map_err(|error| error.to_string()).and_then(|kept| {
-                let index = kept.map_or(0, |kept| kept.min(index));
-                self.log.compact_to(index).map_err(|error| error.to_string())
-            });
+        let result = self.handles.disk.time(|| {
+            let kept = self.handles.snapshots.compactable_index().map_err(|error| error.to_string())?;
+            self.log.compact_to(kept.map_or(0, |kept| kept.min(index))).map_err(|error| error.to_string())
+        });
         if let Err(error) = result {
             // A log that is longer than necessary does no harm.
             tracing::warn!(%error, "the durable log could not be compacted");

@@ -28,7 +28,9 @@ pub(crate) async fn serve_node(node: NodeId, link: Link, may_transfer: bool, han
                 let handles = handles.clone();
                 actix_rt::spawn(async move {
                     let result = if may_transfer {
-                        handle_node_request(node, request, stream, protocol, &handles).await
+                        let handled =
+                            Box::pin(handle_node_request(node, request, stream, protocol, &handles));
+                        handles.disk.run_unless_failed(handled).await.unwrap_or(Ok(()))
                     } else {
                         refuse_released(stream).await
                     };
@@ -123,7 +125,9 @@ async fn fetch_for_node(digest: Digest, protocol: u32, handles: &Handles) -> Opt
     // A controller that connects or disconnects during the fetch may not be asked.
     let reached_all = blobs.reaches_all();
     match blobs.fetch(digest).await {
-        Ok(false) if protocol >= PARTS_PROTOCOL && blobs.local().quarantined(&digest).is_some() => {
+        Ok(false)
+            if protocol >= PARTS_PROTOCOL && matches!(blobs.find_quarantined(digest).await, Ok(Some(_))) =>
+        {
             Some(BulkReply::Damaged { is_lost: reached_all && blobs.reaches_all() })
         }
         Ok(_) => None,
@@ -267,6 +271,6 @@ fn find_first_missing_byte(blobs: &BlobStore, part: &BlobPart) -> Result<Option<
     }
     let received = blobs.received_len(&part.name)?.min(part.len);
     // A blob that does not fit is refused before it is sent, because its bytes would take the space of others.
-    blobs.check_disk_space_for(part.len - received)?;
+    blobs.check_disk_space_for_part(part.name, part.len - received)?;
     Ok(Some(received))
 }

@@ -11,6 +11,9 @@ use tidegate_scheduler::state::configuration::{LOST_AFTER, RETENTION_DAYS, RETEN
 use tidegate_scheduler::state::pools::THIS_MACHINE;
 
 pub(super) const OUTPUTS_DAYS: &str = "retention.outputs_days";
+pub(super) const AUDIT_DAYS: &str = "retention.audit_days";
+/// Only the server sets this key, and it is not shown.
+pub(crate) const ACKNOWLEDGED_LOSSES: &str = "losses.acknowledged";
 pub(super) const USAGE_NOTES: &str = "workers.usage_notes_after";
 pub(super) const STALL_AFTER: &str = "workers.stall_after";
 pub(super) const LOCAL_NODES: &str = "workers.local";
@@ -21,10 +24,11 @@ pub(super) const ENVIRONMENTS: &str = "environments.";
 pub(super) const SIZES: &str = "sizes.";
 
 /// All keys but those of the two tables.
-pub(super) const SINGLE: [&str; 10] = [
+pub(super) const SINGLE: [&str; 11] = [
     LOG_LIMIT,
     CONDA,
     CONTAINERS,
+    AUDIT_DAYS,
     RETENTION_DAYS,
     OUTPUTS_DAYS,
     RETENTION_RUNS,
@@ -72,6 +76,7 @@ pub(super) fn default(key: &str) -> Value {
         STALL_AFTER => json!(1800),
         USAGE_NOTES => json!(60),
         LOG_LIMIT => json!(256),
+        AUDIT_DAYS => json!(0),
         CONDA | CONTAINERS | LOCAL_NODES => json!(false),
         _ => Value::Null,
     }

@@ -12,7 +12,8 @@ use tidegate_scheduler::{Limits, State};
 /// All keys with the values of `settings`.
 pub fn config_view(settings: &ClusterSettings, state: &State) -> ConfigView {
     let shared = state.configuration();
-    let all: BTreeSet<&str> = settings.values.keys().map(String::as_str).chain(keys::SINGLE).collect();
+    let mut all: BTreeSet<&str> = settings.values.keys().map(String::as_str).chain(keys::SINGLE).collect();
+    all.remove(keys::ACKNOWLEDGED_LOSSES);
     let item = |key: &str| {
         let known = shared.values().get(key);
         let source = match known {

@@ -8,6 +8,7 @@ use crate::replicate::shortage::Shortage;
 use crate::transfer_error::{BlobError, TransferError};
 use std::collections::VecDeque;
 use std::io::Read;
+use std::path::PathBuf;
 use std::sync::Arc;
 use std::sync::atomic::{AtomicU64, Ordering};
 use std::time::{Duration, Instant};
@@ -84,11 +85,16 @@ impl ReplicatedBlobs {
     }
 
     /// Refuses a client's upload before it is sent, if this disk has no space for it.
-    pub fn check_space_for(&self, bytes: u64) -> Result<(), BlobError> {
-        self.local.check_disk_space_for(bytes).map_err(|error| {
-            self.uploads.add(&error.to_string(), bytes, Instant::now());
-            error.into()
-        })
+    pub async fn check_space_for(&self, bytes: u64) -> Result<(), BlobError> {
+        let local = self.local.clone();
+        let checked = run_blocking(move || local.check_disk_space_for(bytes)).await;
+        checked.inspect_err(|error| self.uploads.add(&error.to_string(), bytes, Instant::now()))
+    }
+
+    /// The file with the damaged copy of a blob; see [`BlobStore::quarantined`].
+    pub async fn find_quarantined(&self, digest: Digest) -> Result<Option<PathBuf>, BlobError> {
+        let local = self.local.clone();
+        run_blocking(move || Ok(local.quarantined(&digest))).await
     }
 
     /// Notes that results of a run were refused. `bytes` is 0 if the disks of other controllers are full.
@@ -166,8 +172,8 @@ impl ReplicatedBlobs {
         if self.fetch(digest).await? {
             return Ok(true);
         }
-        self.local
-            .quarantined(&digest)
+        self.find_quarantined(digest)
+            .await?
             .map_or(Ok(false), |place| Err(StoreError::Damaged { digest, place }.into()))
     }
 
@@ -311,7 +317,7 @@ impl ReplicatedBlobs {
             other => return Err(TransferError::unexpected(other)),
         };
         // A leader without space for the blob gives leadership away.
-        self.check_space_for(len.saturating_sub(offset))?;
+        self.check_space_for(len.saturating_sub(offset)).await?;
         let part = BlobPart::of(digest, len);
         let stored =
             chunks::store(self.local.clone(), part, offset, &mut stream.recv, ChunkSource::Get).await;

@@ -1,7 +1,6 @@
 //! Copies run history between controllers, piece by piece. A controller needs that after a snapshot skipped log entries.
 
 use crate::links::peers::Peers;
-use crate::replicate::blobs::ReplicatedBlobs;
 use crate::transfer_error::{TransferError, run_blocking};
 use std::time::Duration;
 use tidegate_store::{CopyChunk, HistoryError, RunHistory};
@@ -10,29 +9,22 @@ use tidegate_transport::link::Link;
 use tidegate_wire::history::CopyCursor;
 use tidegate_wire::peer::{PeerReply, PeerRequest};
 use tokio::io::AsyncReadExt;
+use tokio::time::timeout;
 
 /// The pause after all controllers were asked in vain.
 const RETRY_AFTER: Duration = Duration::from_millis(200);
+/// How long a controller may take to say whether its history can be copied.
+const SOURCE_TIMEOUT: Duration = Duration::from_secs(10);
 
-/// Fetches the blobs that history refers to and that are missing here, because they were stored while this
-/// controller was down.
-pub(crate) async fn fetch_missing(history: RunHistory, blobs: ReplicatedBlobs) {
-    loop {
-        let reader = history.clone();
-        let missing = match run_blocking(move || reader.find_missing_blobs()).await {
-            Ok(missing) => missing,
-            Err(reason) => return tracing::warn!(%reason, "cannot find out which blobs are missing"),
-        };
-        let mut fetched = 0;
-        for digest in &missing {
-            fetched += usize::from(matches!(blobs.fetch(*digest).await, Ok(true)));
+/// Whether a connected controller could replace this history, because its own is intact and as far.
+pub(crate) async fn has_source(history: RunHistory, peers: Peers) -> bool {
+    let cursor = history.copy_cursor();
+    for link in peers.ids().into_iter().filter_map(|peer| peers.link(peer)) {
+        if matches!(timeout(SOURCE_TIMEOUT, reaches(&link, cursor)).await, Ok(Ok(true))) {
+            return true;
         }
-        // No connected controller has the remaining blobs. The next call looks for them again.
-        if fetched == 0 {
-            return;
-        }
-        tracing::info!(fetched, "blobs that were missing here were fetched");
     }
+    false
 }
 
 /// Copies history until none is missing, from each controller that can give a part.

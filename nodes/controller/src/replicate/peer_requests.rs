@@ -22,7 +22,8 @@ pub(crate) async fn serve(id: ControllerId, link: Link, handles: Arc<Handles>) {
             Ok((request, stream)) => {
                 let handles = handles.clone();
                 actix_rt::spawn(async move {
-                    if let Err(error) = handle_request(id, request, stream, handles).await {
+                    let handled = Box::pin(handle_request(id, request, stream, handles.clone()));
+                    if let Some(Err(error)) = handles.disk.run_unless_failed(handled).await {
                         tracing::debug!(controller = %id, %error, "a controller's request ended early");
                     }
                 });
@@ -95,6 +96,10 @@ async fn reply(
 
 /// The last log entry up to which history has all events.
 async fn complete_up_to(handles: &Handles) -> Result<u64, TransferError> {
+    // Otherwise controllers that are all damaged would give up their files for each other's.
+    if let Some(damage) = handles.history.damage() {
+        return Err(damage.into());
+    }
     let applied = handles.core.read(|core| core.state().applied()).await?;
     // Events that still wait to be written are not in history.
     let is_settled = handles.history_writer.send(SettleHistory).await.map_err(|_| Stopping)?;

@@ -83,9 +83,20 @@ pub(crate) fn open_history(
 ) -> Result<RunHistory, StartError> {
     let path = folder.store().join("history.db");
     let consent = folder.store().join("accept-history-loss");
-    let history = RunHistory::open(&path, blobs.clone())?;
-    // No blob is removed while history has a gap.
-    let is_behind = history.set_gap(snapshot)?;
+    let open = || {
+        let history = RunHistory::open(&path, blobs.clone())?;
+        // No blob is removed while history has a gap.
+        history.set_gap(snapshot).map(|is_behind| (history, is_behind))
+    };
+    let (history, is_behind) = match open() {
+        Err(error) if error.is_damaged_database() && !is_alone => {
+            tracing::error!(%error, "run history is set aside, and is copied again from another controller");
+            RunHistory::set_aside(&path)?;
+            open()?
+        }
+        Err(source) if source.is_damaged_database() => return Err(StartError::HistoryDamaged(source)),
+        opened => opened?,
+    };
     if consent.exists() {
         if is_behind {
             tracing::warn!(snapshot, "run history up to this log entry is given up");

@@ -43,6 +43,12 @@ pub enum StartError {
         consent.display()
     )]
     HistoryLost { path: PathBuf, consent: PathBuf },
+    /// Run history cannot be opened, and there is no other controller.
+    #[error(
+        "{0}. There is no other controller to copy it from. Restore the data directory from a backup, or move the file \
+         away and start again, which rebuilds it if the log still has all runs"
+    )]
+    HistoryDamaged(HistoryError),
     /// The file by which the operator gives up lost history cannot be removed.
     #[error("cannot remove {}: {source}", path.display())]
     Consent { path: PathBuf, source: std::io::Error },

@@ -61,7 +61,7 @@ async fn run_names(running: &RunningController) -> Vec<String> {
 }
 
 /// Waits until this controller's history has `count` runs.
-async fn wait_for_history(running: &RunningController, count: usize) {
+pub(crate) async fn wait_for_history(running: &RunningController, count: usize) {
     tokio::time::timeout(TIME_LIMIT, async {
         loop {
             running.controller.settle_history().await.unwrap();

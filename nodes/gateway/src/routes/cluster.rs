@@ -7,6 +7,7 @@ pub(crate) mod controllers;
 pub(crate) mod drain;
 pub(crate) mod health;
 pub(crate) mod join;
+pub(crate) mod losses;
 pub(crate) mod metrics;
 pub(crate) mod program;
 pub(crate) mod status;

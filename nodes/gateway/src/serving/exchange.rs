@@ -24,7 +24,7 @@ use tidegate_transport::bulk::BulkStream;
 use tidegate_wire::bulk::{BlobData, MAX_DATA};
 use tidegate_wire::peer::{HttpRequest, HttpResponse};
 use tidegate_wire::serve::{FromInstance, ToInstance};
-use tokio::sync::mpsc;
+use tokio::sync::{mpsc, oneshot};
 use tokio::time::{Instant, sleep, timeout};
 
 /// How often a waiting request looks for another instance.
@@ -51,6 +51,8 @@ pub(super) struct Exchange {
     response_status: u16,
     slot: Option<(BulkStream, InstanceRequestGuard)>,
     sample: Option<RequestSample>,
+    /// Tell the mirrored copies of this request that it has ended, and whether its caller had left.
+    copies: Vec<oneshot::Sender<bool>>,
 }
 
 /// Counts among this controller's requests at an instance.
@@ -71,6 +73,9 @@ impl Drop for InstanceRequestGuard {
 
 impl Drop for Exchange {
     fn drop(&mut self) {
+        for copy in self.copies.drain(..) {
+            let _has_ended = copy.send(self.counted_status == CALLER_LEFT);
+        }
         let meter = &self.deployment.meter;
         let latency = self.latency.unwrap_or_else(|| self.started_at.elapsed());
         meter.open.fetch_sub(1, Relaxed);
@@ -113,6 +118,7 @@ impl Exchange {
             response_status: 0,
             slot: None,
             sample: None,
+            copies: Vec::new(),
         };
         if earlier >= capacity {
             return Err(new.fail(
@@ -124,6 +130,34 @@ impl Exchange {
             ));
         }
         Ok(new)
+    }
+
+    /// Sends a copy of this request to another deployment, whose metrics show how it went.
+    ///
+    /// Nobody reads the copy's response, so an endless one would hold its slot for ever. The copy ends when the caller leaves.
+    /// After a complete response it gets the time that its deployment allows, because a mirror may well be the slower one.
+    pub(super) fn mirror(&mut self, mut copy: Exchange, head: HttpRequest, body: Bytes) {
+        let (notify, original_ended) = oneshot::channel();
+        self.copies.push(notify);
+        let RequestLimits { timeout_ms, queue_wait_ms, start_wait_ms, .. } = copy.limits;
+        let wait_ms = if copy.deployment.ready().count() == 0 { start_wait_ms } else { queue_wait_ms };
+        let cut_off = async move {
+            if original_ended.await == Ok(false) {
+                sleep(Duration::from_millis(timeout_ms.saturating_add(wait_ms))).await;
+            }
+        };
+        let mirrored = async move {
+            copy.send(head, &body).await?;
+            drop(body);
+            while copy.next_chunk().await?.is_some() {}
+            ApiResult::Ok(())
+        };
+        actix_rt::spawn(async move {
+            tokio::select! {
+                _ = mirrored => {}
+                () = cut_off => {}
+            }
+        });
     }
 
     /// Records a failure and returns its error. `what` completes a sentence whose subject is the deployment.

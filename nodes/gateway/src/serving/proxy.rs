@@ -139,18 +139,8 @@ impl AdmittedCall<'_> {
         if is_websocket(self.request) {
             mirrors.clear();
         }
-        for mut copy in
-            mirrors.into_iter().filter_map(|mirror| Exchange::enter(self.app.clone(), mirror).ok())
-        {
-            let head = head.clone();
-            let body = body.clone();
-            // Its failures show in the metrics of its deployment.
-            actix_rt::spawn(async move {
-                copy.send(head, &body).await?;
-                drop(body);
-                while copy.next_chunk().await?.is_some() {}
-                ApiResult::Ok(())
-            });
+        for copy in mirrors.into_iter().filter_map(|mirror| Exchange::enter(self.app.clone(), mirror).ok()) {
+            exchange.mirror(copy, head.clone(), body.clone());
         }
         let head = exchange.send(head, &body).await?;
         let response = headers::for_caller(self.request, &prefix, &head);

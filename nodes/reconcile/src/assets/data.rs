@@ -2,6 +2,7 @@
 
 mod file_rights;
 pub mod source;
+mod store_calls;
 
 use super::{command, to_added_version};
 use crate::error::{ReconcileResult, internal, invalid};
@@ -82,7 +83,7 @@ async fn list(
     path: RemotePath,
     origin: &mut DataOrigin,
 ) -> ReconcileResult<Option<DataShape>> {
-    if let Some(why) = source::only_for_nodes(app, caller, &path.store) {
+    if let Some(why) = source::only_for_nodes(app, caller, workspace, &path.store).await? {
         origin.not_listed = Some(why.to_owned());
         return Ok(None);
     }

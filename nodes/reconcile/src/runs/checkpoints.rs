@@ -104,7 +104,7 @@ impl RunCheckpoints {
             let stored = app.controller.blobs().put_stream(reader, Some(digest), part.total_bytes()).await;
             if let Err(error) = reading.await.map_err(internal)? {
                 // A full disk ends the reading too.
-                app.controller.blobs().check_space_for(part.total_bytes())?;
+                app.controller.blobs().check_space_for(part.total_bytes()).await?;
                 return Err(source::problem(&error));
             }
             stored?;

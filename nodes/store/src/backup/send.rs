@@ -3,11 +3,27 @@
 use std::fs::File;
 use std::io::{self, Read, Seek, Write};
 
-use super::{BackupManifest, BackupSubject, CONTENT_RECORD, FORMAT, MANIFEST_RECORD};
+use super::{BackupLoss, BackupManifest, BackupSubject, CONTENT_RECORD, FORMAT, MANIFEST_RECORD};
 use crate::{BlobInfo, BlobStore, Digest};
 
 /// State and history are cut into pieces of this size, so that only the changed ones are sent again.
 const CHUNK_BYTES: u64 = 256 << 10;
+/// The manifest has a size limit, so it names only so many losses.
+const MAX_LOSSES: usize = 100;
+/// The same for the lost blobs that an earlier backup had. All of them are kept, but the files of further trees may not be.
+const MAX_RESCUED: usize = 500_000;
+
+/// What the sender of a backup asks of its cluster. Calls block.
+pub trait BackupRepair: Send {
+    /// Replaces a blob that cannot be read by the copy of another controller. Returns whether that has worked.
+    fn fetch(&self, digest: Digest) -> bool;
+
+    /// Selects the blobs that a run or an asset needs, unless their loss was acknowledged.
+    ///
+    /// # Errors
+    /// When that cannot be found out.
+    fn select_losses(&self, digests: Vec<Digest>) -> io::Result<Vec<BackupLoss>>;
+}
 
 /// A cluster at one log entry.
 pub struct BackupSource {
@@ -22,6 +38,7 @@ pub struct BackupSource {
     pub lost: Vec<Digest>,
     /// Keeps replaced checkpoints until they are sent; see [`BlobStore::keep_for_backup`].
     pub kept: std::sync::Arc<()>,
+    pub repair: Box<dyn BackupRepair>,
 }
 
 struct BackupStream<'a, W> {
@@ -52,22 +69,42 @@ impl BackupSource {
         let state = stream.send_chunks(self.state.as_slice())?;
         let history = stream.send_chunks(&self.history)?;
         // A blob that the cluster has lost stays in the backup.
-        let mut all: Vec<Digest> = self.blobs.iter().map(|blob| blob.digest).chain(self.lost).collect();
+        let mut all: Vec<Digest> = self.blobs.iter().map(|blob| blob.digest).collect();
+        all.extend(&self.lost);
         all.sort_unstable();
         all.dedup();
         let mut list = Vec::new();
-        let mut lost = 0;
+        let mut missing = Vec::new();
         for digest in all {
-            if stream.has(&digest) || stream.send_blob(&self.store, digest)? {
+            let is_sent = stream.has(&digest)
+                || stream.send_blob(&self.store, digest)?
+                || (self.repair.fetch(digest) && stream.send_blob(&self.store, digest)?);
+            if is_sent {
                 list.extend(digest.as_bytes());
             } else {
-                lost += 1;
+                missing.push(digest);
             }
         }
         let blobs = stream.send_chunks(list.as_slice())?;
 
-        let manifest =
-            BackupManifest { format: FORMAT, subject: self.subject, keys, state, history, blobs, lost };
+        let rescued = self.lost.into_iter().filter(|digest| stream.has(digest)).take(MAX_RESCUED).collect();
+        let lost = missing.len() as u64;
+        let mut losses = self.repair.select_losses(missing)?;
+        let needed = losses.len() as u64;
+        losses.truncate(MAX_LOSSES);
+        let subject = self.subject;
+        let manifest = BackupManifest {
+            format: FORMAT,
+            subject,
+            keys,
+            state,
+            history,
+            blobs,
+            lost,
+            needed,
+            losses,
+            rescued,
+        };
         let json = serde_json::to_string_pretty(&manifest)? + "\n";
         let text = format!("{}\n{json}", Digest::of(json.as_bytes()));
         stream.begin(MANIFEST_RECORD, Digest::of(text.as_bytes()), text.len() as u64)?;
@@ -98,7 +135,7 @@ impl<W: Write> BackupStream<'_, W> {
     /// Returns whether the blob was sent whole. One damaged blob must not keep a cluster from having a backup.
     fn send_blob(&mut self, store: &BlobStore, digest: Digest) -> io::Result<bool> {
         let lost = |error: &dyn std::fmt::Display| {
-            tracing::warn!(%digest, %error, "a backup lacks this blob");
+            tracing::warn!(%digest, %error, "a blob cannot be read for a backup");
             false
         };
         let mut blob = match store.open_blob(&digest) {

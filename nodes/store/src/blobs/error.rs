@@ -4,9 +4,10 @@ use std::io;
 use std::path::{Path, PathBuf};
 use std::sync::Arc;
 
-use rusqlite::ErrorCode;
+use rusqlite::{ErrorCode, ffi};
 
 use crate::Digest;
+use crate::sqlite::checksums;
 
 /// An error of the blob store or its database.
 ///
@@ -85,7 +86,7 @@ pub enum StoreError {
         source: Arc<io::Error>,
     },
     /// An error of SQLite.
-    #[error("the database {} failed: {source}", path.display())]
+    #[error("the database {} {}: {source}", path.display(), if shows_damage(source) { "is damaged" } else { "failed" })]
     Database { path: PathBuf, source: Arc<rusqlite::Error> },
 }
 
@@ -101,6 +102,9 @@ impl StoreError {
 
     /// An error of the database `path`, or [`DiskFull`](Self::DiskFull) if that was the reason.
     pub(crate) fn database(path: &Path, source: rusqlite::Error) -> Self {
+        if source.sqlite_error().is_some_and(|error| error.extended_code == checksums::IOERR_DATA) {
+            return Self::damaged_database(path, "a page does not match its checksum");
+        }
         let folder = path.parent().unwrap_or(path);
         let full = match source.sqlite_error_code() {
             Some(ErrorCode::DiskFull) => true,
@@ -112,6 +116,17 @@ impl StoreError {
             return Self::disk_full(folder);
         }
         Self::Database { path: path.to_owned(), source: Arc::new(source) }
+    }
+
+    pub(crate) fn damaged_database(path: &Path, reason: &str) -> Self {
+        let source =
+            rusqlite::Error::SqliteFailure(ffi::Error::new(ffi::SQLITE_CORRUPT), Some(reason.to_owned()));
+        Self::Database { path: path.to_owned(), source: Arc::new(source) }
+    }
+
+    /// Whether a database file is not as it was written.
+    pub fn is_damaged_database(&self) -> bool {
+        matches!(self, Self::Database { source, .. } if shows_damage(source))
     }
 
     fn disk_full(folder: &Path) -> Self {
@@ -132,6 +147,10 @@ impl StoreError {
             _ => true,
         }
     }
+}
+
+pub(crate) fn shows_damage(error: &rusqlite::Error) -> bool {
+    matches!(error.sqlite_error_code(), Some(ErrorCode::DatabaseCorrupt | ErrorCode::NotADatabase))
 }
 
 /// The bytes that this process can still write to the file system of `folder`.

@@ -99,11 +99,11 @@ impl BlobStore {
     /// # Errors
     /// When their directory cannot be read.
     pub fn drop_expired_parts(&self) -> Result<(), StoreError> {
-        self.drop_idle_parts(KEEP_PARTS)
+        self.drop_idle_parts(KEEP_PARTS, None)
     }
 
-    /// Removes the parts, and the files of nodes on this machine, that have waited for this long.
-    pub(super) fn drop_idle_parts(&self, idle: Duration) -> Result<(), StoreError> {
+    /// Removes the parts, and the files of nodes on this machine, that have waited for this long, except for the part `kept`.
+    pub(super) fn drop_idle_parts(&self, idle: Duration, kept: Option<Digest>) -> Result<(), StoreError> {
         let before = unix_seconds().saturating_sub(idle.as_secs()).cast_signed();
         for path in read_folder(&self.inner.files.incoming)? {
             // A file without an extension belongs to a running call, which removes it.
@@ -112,6 +112,7 @@ impl BlobStore {
                 continue;
             }
             match path.file_stem().and_then(|stem| Digest::from_hex(stem.as_encoded_bytes())) {
+                Some(name) if extension == PART && Some(name) == kept => {}
                 Some(name) if extension == PART => {
                     let state = self.part_state(name);
                     if !has_other_transfer(&state)

@@ -33,6 +33,7 @@ pub(super) fn open_writer(path: &Path, durable: bool) -> Result<Connection, Stor
         synchronous: if durable { "FULL" } else { "OFF" },
         // The writer thread checkpoints itself, after it has replied to waiting callers.
         autocheckpoint: 0,
+        checks_pages: false,
     };
     sqlite::open_writer(path, &format)
 }

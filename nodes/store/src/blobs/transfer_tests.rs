@@ -79,7 +79,7 @@ fn wrong_and_abandoned_parts_are_dropped() {
     send(&store, part, b"wrong", 0).unwrap_err();
     store.sweep(Duration::ZERO, |_| false).unwrap();
     assert_eq!(store.received_len(&part.name).unwrap(), 5);
-    store.drop_idle_parts(Duration::ZERO).unwrap();
+    store.drop_idle_parts(Duration::ZERO, None).unwrap();
     send(&store, part, &bytes, 0).unwrap();
 }
 

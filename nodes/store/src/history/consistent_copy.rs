@@ -5,17 +5,20 @@ use std::os::unix::fs::OpenOptionsExt;
 use std::path::Path;
 
 use rusqlite::backup::{Backup, StepResult};
-use rusqlite::{Connection, ffi};
+use rusqlite::{Connection, OpenFlags, ffi};
 use tidegate_os::atomic_file::{DraftFile, PRIVATE};
 
 use super::{HistoryError, RunHistory};
-use crate::{BlobStore, StoreError};
+use crate::StoreError;
+use crate::blobs::shows_damage;
+use crate::sqlite::{self, checksums};
 
 /// History at one moment: an open read transaction. The write-ahead log grows until it is dropped.
 pub struct PinnedHistory {
     db: Connection,
-    blobs: BlobStore,
+    history: RunHistory,
     bytes: u64,
+    has_checksums: bool,
     /// The newest log entry that has an event in it.
     pub index: u64,
 }
@@ -33,9 +36,10 @@ impl RunHistory {
             let index = db.query_row("SELECT log_index FROM applied", [], |row| row.get(0))?;
             let number = |name| db.pragma_query_value(None, name, |row| row.get::<_, u64>(0));
             let bytes = number("page_count")? * number("page_size")?;
-            Ok(PinnedHistory { db, blobs: self.inner.blobs.clone(), bytes, index })
+            let has_checksums = checksums::has_checksums(&db)?;
+            Ok(PinnedHistory { db, history: self.clone(), bytes, has_checksums, index })
         };
-        Ok(pin().map_err(|error| StoreError::database(self.inner.readers.path(), error))?)
+        Ok(pin().map_err(|error| self.inner.readers.wrap_error(error))?)
     }
 }
 
@@ -48,15 +52,28 @@ impl PinnedHistory {
         let created = OpenOptions::new().write(true).create_new(true).mode(PRIVATE).open(path);
         drop(created.map_err(|error| StoreError::io("create", path, error))?);
         let copy = || {
-            let mut copy = Connection::open(path)?;
+            let mut copy = sqlite::connect(path, OpenFlags::SQLITE_OPEN_READ_WRITE, true)?;
             copy.pragma_update(None, "journal_mode", "OFF")?;
+            if self.has_checksums {
+                // Pages get checksums only once the header says so, and the copy writes the header last.
+                checksums::add_checksums(&copy)?;
+            }
             let step = Backup::new(&self.db, &mut copy)?.step(-1)?;
             match step {
                 StepResult::Done => Ok(()),
                 _ => Err(rusqlite::Error::SqliteFailure(ffi::Error::new(ffi::SQLITE_BUSY), None)),
             }
         };
-        copy().map_err(|error| StoreError::database(path, error))
+        // The new file is only written, so damage is that of the original.
+        copy().map_err(|error| match StoreError::database(path, error) {
+            StoreError::Database { source, .. } if shows_damage(&source) => {
+                let original = &self.history.inner.readers;
+                let error = StoreError::Database { path: original.path().to_owned(), source };
+                original.note_damage(&error);
+                error
+            }
+            other => other,
+        })
     }
 
     /// The same, to a file that is removed when it is closed.
@@ -64,9 +81,10 @@ impl PinnedHistory {
     /// # Errors
     /// [`StoreError::DiskFull`], or another write error.
     pub fn copy(self) -> Result<File, StoreError> {
-        self.blobs.check_disk_space_for(self.bytes)?;
+        let blobs = &self.history.inner.blobs;
+        blobs.check_disk_space_for(self.bytes)?;
         // The blob store removes what a crash leaves there.
-        let name = self.blobs.folder().join("incoming/history");
+        let name = blobs.folder().join("incoming/history");
         let draft = DraftFile::beside(&name);
         self.copy_to(draft.path())?;
         File::open(draft.path()).map_err(|error| StoreError::io("open", draft.path(), error))

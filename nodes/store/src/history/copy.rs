@@ -14,7 +14,6 @@ use rusqlite::{Connection, TransactionBehavior};
 
 use super::gap::{self, HistoryProgress};
 use super::{HistoryError, RunHistory};
-use crate::StoreError;
 pub use chunk::{CopyChunk, CopyError};
 use tidegate_wire::history::{CopyCursor, LogPosition, RowPosition};
 
@@ -78,7 +77,6 @@ impl RunHistory {
         };
         let copy = if chunk.is_last() { None } else { Some(chunk.next) };
         let applied = chunk.reached.unwrap_or(writer.applied);
-        let path = self.inner.readers.path();
         let packed = copy.as_ref().map(rmp_serde::to_vec).transpose();
         let packed = packed.map_err(|error| CopyError::Unreadable(error.to_string()))?;
         let write = || -> rusqlite::Result<()> {
@@ -92,7 +90,7 @@ impl RunHistory {
             transaction.execute("UPDATE applied SET needs = ?1, copy = ?2", (needs, packed))?;
             transaction.commit()
         };
-        write().map_err(|error| StoreError::database(path, error))?;
+        write().map_err(|error| self.inner.readers.wrap_error(error))?;
         writer.applied = applied;
         writer.needs = needs;
         writer.copy = copy;

@@ -92,7 +92,7 @@ impl RunHistory {
         writer: &HistoryWriter,
         change: impl FnOnce(&Connection) -> rusqlite::Result<T>,
     ) -> Result<T, StoreError> {
-        change(&writer.db).map_err(|error| StoreError::database(self.inner.readers.path(), error))
+        change(&writer.db).map_err(|error| self.inner.readers.wrap_error(error))
     }
 }
 

@@ -246,4 +246,5 @@ pub(super) const FORMAT: DatabaseFormat = DatabaseFormat {
     indexes: ADDITIONS,
     synchronous: "NORMAL",
     autocheckpoint: 4000,
+    checks_pages: true,
 };

@@ -1,7 +1,8 @@
 //! Finds the files that git leaves out of a folder.
 //!
 //! In a repository git itself is asked, so tracked files, `info/exclude` and the user's own excludes count. Where git cannot
-//! answer, the `.gitignore` files of subfolders and of the repository above are applied.
+//! answer, the `.gitignore` files of subfolders and of the repository above are applied. If git has failed, so are its
+//! exclude files.
 
 use std::cell::RefCell;
 use std::collections::{HashMap, HashSet};
@@ -15,7 +16,7 @@ use std::time::Duration;
 use ignore::gitignore::Gitignore;
 use tidegate_os::command::exchange_up_to;
 
-use super::ScanError;
+use super::{ScanError, git_excludes};
 
 /// Long enough for a large repository on a network file system.
 const GIT_LIMIT: Duration = Duration::from_secs(300);
@@ -26,7 +27,9 @@ pub(super) struct GitIgnores {
     /// The scanned folder, without links in its path.
     folder: PathBuf,
     known: RefCell<HashMap<PathBuf, FolderIgnores>>,
-    timeout: RefCell<Option<ScanError>>,
+    /// Why the scan could include files that git ignores.
+    failure: RefCell<Option<ScanError>>,
+    warnings: RefCell<Vec<String>>,
 }
 
 /// What one folder says about the paths below it.
@@ -36,16 +39,24 @@ struct FolderIgnores {
     /// All that git ignores in the repository; `None` if git cannot tell.
     listed: Option<HashSet<PathBuf>>,
     patterns: Gitignore,
+    /// The repository's exclude files, if git has failed.
+    excludes: Gitignore,
 }
 
 impl GitIgnores {
     pub(super) fn new(folder: PathBuf) -> GitIgnores {
-        GitIgnores { folder, known: RefCell::default(), timeout: RefCell::default() }
+        GitIgnores {
+            folder,
+            known: RefCell::default(),
+            failure: RefCell::default(),
+            warnings: RefCell::default(),
+        }
     }
 
-    /// Fails if git has timed out, because the scan could then include files that only git knows to be ignored.
-    pub(super) fn check_timeout(&self) -> Result<(), ScanError> {
-        self.timeout.take().map_or(Ok(()), Err)
+    /// Returns a warning for each repository that git has failed in. Fails if git has timed out or an exclude file cannot be read,
+    /// because the scan could then include files that git ignores.
+    pub(super) fn finish(&self) -> Result<Vec<String>, ScanError> {
+        self.failure.take().map_or_else(|| Ok(self.warnings.take()), Err)
     }
 
     /// Whether git ignores `path`, whose folder it does not ignore.
@@ -65,7 +76,7 @@ impl GitIgnores {
             let matched = rules.patterns.matched(&path, is_folder);
             anywhere = anywhere.or((!matched.is_none()).then(|| matched.is_ignore()));
             if rules.is_repository {
-                return anywhere == Some(true);
+                return anywhere.unwrap_or_else(|| rules.excludes.matched(&path, is_folder).is_ignore());
             }
             if folder == self.folder {
                 inside = anywhere;
@@ -80,18 +91,40 @@ impl GitIgnores {
         // As in git, a line that is no pattern matches nothing.
         let (patterns, _invalid) = Gitignore::new(folder.join(".gitignore"));
         // A repository that ignores everything, as one in a home folder does, is not that of the scanned folder.
-        let is_foreign = !folder.starts_with(&self.folder) && patterns.matched("\u{1}", false).is_ignore();
+        let unless_foreign = |rules: Gitignore| {
+            let is_foreign = !folder.starts_with(&self.folder) && rules.matched("\u{1}", false).is_ignore();
+            if is_foreign { Gitignore::empty() } else { rules }
+        };
+        let (listed, excludes) = match is_repository.then(|| self.query_git(folder)) {
+            Some(Err(reason)) => (None, self.read_excludes(folder, &reason)),
+            Some(Ok(listed)) => (listed, Gitignore::empty()),
+            None => (None, Gitignore::empty()),
+        };
         FolderIgnores {
             is_repository,
             is_link: folder.is_symlink(),
-            listed: is_repository.then(|| self.query_git(folder)).flatten(),
-            patterns: if is_foreign { Gitignore::empty() } else { patterns },
+            listed,
+            patterns: unless_foreign(patterns),
+            excludes: unless_foreign(excludes),
         }
     }
 
-    fn query_git(&self, repository: &Path) -> Option<HashSet<PathBuf>> {
-        if self.timeout.borrow().is_some() {
-            return None;
+    fn read_excludes(&self, repository: &Path, reason: &io::Error) -> Gitignore {
+        self.warnings.borrow_mut().push(format!(
+            "git cannot say what it ignores in {} ({reason}), so its .gitignore and exclude files were read directly; tracked \
+             files that they match are left out too",
+            repository.display()
+        ));
+        git_excludes::read(repository).unwrap_or_else(|error| {
+            self.failure.borrow_mut().get_or_insert(error);
+            Gitignore::empty()
+        })
+    }
+
+    /// An error is the reason why git has failed.
+    fn query_git(&self, repository: &Path) -> io::Result<Option<HashSet<PathBuf>>> {
+        if self.failure.borrow().is_some() {
+            return Ok(None);
         }
         let start = if repository.starts_with(&self.folder) { repository } else { &self.folder };
         let mut git = Command::new("git");
@@ -100,14 +133,19 @@ impl GitIgnores {
         let output = match exchange_up_to(&mut git, Vec::new(), GIT_LIMIT, MAX_STATUS_BYTES) {
             Ok(output) if output.status.success() => output.stdout,
             Err(error) if error.kind() == io::ErrorKind::TimedOut => {
-                *self.timeout.borrow_mut() = Some(ScanError::io("run `git status` in", start, "", error));
-                return None;
+                *self.failure.borrow_mut() = Some(ScanError::io("run `git status` in", start, "", error));
+                return Ok(None);
             }
-            Ok(_) | Err(_) => return None,
+            Ok(output) => {
+                let message = String::from_utf8_lossy(&output.stderr);
+                let first_line = message.lines().next().unwrap_or("`git status` has failed");
+                return Err(io::Error::other(format!("{first_line:.200}")));
+            }
+            Err(error) => return Err(io::Error::new(error.kind(), format!("it cannot be run: {error}"))),
         };
         let ignored = output.split(|byte| *byte == 0).filter_map(|line| line.strip_prefix(b"!! "));
         let listed: HashSet<PathBuf> = ignored.map(|path| repository.join(OsStr::from_bytes(path))).collect();
         // If the scanned folder is ignored as a whole, git names nothing in it.
-        (!start.ancestors().any(|folder| listed.contains(folder))).then_some(listed)
+        Ok((!start.ancestors().any(|folder| listed.contains(folder))).then_some(listed))
     }
 }

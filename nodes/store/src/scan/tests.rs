@@ -251,7 +251,7 @@ fn ignored_paths_are_listed_with_the_reason() {
     write(&folder, ".amlignore", "# large\ndata/\nlog\n!data/keep\n");
     let mut describe: Vec<String> = preview_code(folder.path(), CodeRules::default())
         .unwrap()
-        .0
+        .ignored
         .into_iter()
         .map(|out| format!("{} {} {}", out.path, out.is_default, out.rule))
         .collect();

@@ -16,8 +16,10 @@ use tidegate_client::{Client, parse_fingerprint};
 use tidegate_controller::{RestorableCluster, membership};
 use tidegate_scheduler::forecast::Blocker;
 use tidegate_server::token;
-use tidegate_store::{BackupError, BackupReceiver, BackupSubject, StoredBackup};
+use tidegate_store::{BackupError, BackupLoss, BackupManifest, BackupReceiver, BackupSubject, StoredBackup};
 use tidegate_transport::tls::Fingerprint;
+
+const NAMED_LOSSES: usize = 10;
 
 #[derive(Debug, Subcommand)]
 pub(crate) enum BackupCommand {
@@ -68,6 +70,11 @@ struct BackupReport {
     #[serde(skip_serializing_if = "Option::is_none")]
     copied_bytes: Option<u64>,
     missing_files: u64,
+    /// How many of the missing files are needed, and not acknowledged as lost.
+    lost_files: u64,
+    /// The first of those.
+    #[serde(skip)]
+    losses: Vec<BackupLoss>,
 }
 
 impl BackupCommand {
@@ -80,13 +87,15 @@ impl BackupCommand {
                 None => return take_over(&global.client()?),
             },
         };
-        if report.missing_files > 0 {
+        if report.missing_files > 0 && report.lost_files == 0 {
             note(format_args!(
-                "warning: runs name {} that the cluster lacked or could not read, such as outputs that have expired",
+                "warning: runs name {} that the cluster lacked or could not read, such as outputs that have expired or \
+                 acknowledged losses",
                 count(report.missing_files as usize, "file")
             ));
         }
-        format.print(&report, BackupReport::page)
+        format.print(&report, BackupReport::page)?;
+        if report.lost_files > 0 { Err(anyhow!(report.describe_losses()).into()) } else { Ok(()) }
     }
 }
 
@@ -125,9 +134,15 @@ fn create(folder: &Path, client: &Client) -> Result<BackupReport, CliError> {
     ));
     let bytes = received.backup.list_files()?.iter().map(|(_, size)| size).sum();
     let manifest = received.backup.manifest;
+    if !manifest.rescued.is_empty() {
+        note(format_args!(
+            "warning: the cluster has lost {} that this backup keeps from an earlier one; see `tidegate doctor`",
+            count(manifest.rescued.len(), "file")
+        ));
+    }
     Ok(BackupReport {
         copied_bytes: Some(received.copied),
-        ..BackupReport::of(folder, manifest.subject, bytes, manifest.lost)
+        ..BackupReport::from_manifest(folder, manifest, bytes)
     })
 }
 
@@ -135,7 +150,7 @@ fn inspect(folder: &Path) -> Result<BackupReport, CliError> {
     let backup = StoredBackup::open(folder)?;
     let bytes = check(&backup)?;
     note("every file matches its digest");
-    Ok(BackupReport::of(folder, backup.manifest.subject, bytes, backup.manifest.lost))
+    Ok(BackupReport::from_manifest(folder, backup.manifest, bytes))
 }
 
 /// Reads all files of a backup, and returns their size.
@@ -247,7 +262,26 @@ impl BackupReport {
             bytes,
             copied_bytes: None,
             missing_files,
+            lost_files: 0,
+            losses: Vec::new(),
         }
+    }
+
+    fn from_manifest(folder: &Path, manifest: BackupManifest, bytes: u64) -> BackupReport {
+        let whole = BackupReport::of(folder, manifest.subject, bytes, manifest.lost);
+        BackupReport { lost_files: manifest.needed, losses: manifest.losses, ..whole }
+    }
+
+    fn describe_losses(&self) -> String {
+        let describe =
+            |loss: &BackupLoss| format!("  {}, needed by {}\n", loss.digest.hex(), loss.needed_by.join(", "));
+        let named: String = self.losses.iter().take(NAMED_LOSSES).map(describe).collect();
+        format!(
+            "the backup is incomplete: it lacks {} that no connected controller could read. Everything else can be restored.\n\
+             {named}Start any controller that is down, or store the files again. To go on without them: `tidegate controller \
+             acknowledge-loss --all`",
+            count(self.lost_files as usize, "file")
+        )
     }
 
     fn page(&self) -> String {

@@ -1,5 +1,6 @@
 //! `tidegate controller` manages the controllers of a cluster.
 
+mod acknowledge_loss;
 mod init;
 mod install;
 mod join;
@@ -11,6 +12,7 @@ mod service;
 use crate::error::CliError;
 use crate::global_options::GlobalOptions;
 use crate::output::OutputFormat;
+use acknowledge_loss::ControllerAcknowledgeLossArgs;
 use clap::Subcommand;
 use init::ControllerInitArgs;
 use install::ControllerInstallArgs;
@@ -44,6 +46,8 @@ pub(crate) enum ControllerCommand {
     Lead(ControllerLeadArgs),
     /// Rotate the key of the cluster's certificate authority
     RenewAuthority(ControllerRenewAuthorityArgs),
+    /// Accept that stored files are lost, so that backups succeed again
+    AcknowledgeLoss(ControllerAcknowledgeLossArgs),
 }
 
 impl ControllerCommand {
@@ -59,6 +63,7 @@ impl ControllerCommand {
             ControllerCommand::List => list(format, &client()?),
             ControllerCommand::Lead(lead) => lead.run(format, &client()?),
             ControllerCommand::RenewAuthority(renew) => renew.run(format, &client()?),
+            ControllerCommand::AcknowledgeLoss(loss) => loss.run(format, &client()?),
         }
     }
 }

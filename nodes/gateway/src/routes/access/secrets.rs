@@ -127,7 +127,7 @@ pub(crate) async fn store_shell(
     }
     let sealed = app.controller.seal_shell(&scope.name(), caller.user(), &text).await?;
     let blobs = app.controller.blobs();
-    blobs.check_space_for(sealed.len() as u64)?;
+    blobs.check_space_for(sealed.len() as u64).await?;
     let address =
         blobs.put_many(vec![sealed]).await?.first().map(|digest| ContentAddress::Blob(*digest).to_string());
     Ok(HttpResponse::Ok().json(ShellView { address }))

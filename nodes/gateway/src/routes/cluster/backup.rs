@@ -113,9 +113,18 @@ impl From<NoBackup> for ApiError {
             NoBackup::History(error) => error.into(),
             NoBackup::Stopping(error) => stopping(error),
             NoBackup::Blob(error) => error.into(),
-            NoBackup::Copy(TransferError::Store(error)) => error.into(),
-            NoBackup::Copy(TransferError::History(error)) => error.into(),
-            NoBackup::Copy(error) => internal(error),
+            NoBackup::Copy(error) => error.into(),
+        }
+    }
+}
+
+impl From<TransferError> for ApiError {
+    fn from(error: TransferError) -> ApiError {
+        match error {
+            TransferError::Store(error) => error.into(),
+            TransferError::History(error) => error.into(),
+            TransferError::Blob(error) => error.into(),
+            error => internal(error),
         }
     }
 }

@@ -19,13 +19,17 @@ pub(crate) fn healthy() -> HttpResponse {
 
 /// Checks whether this controller can serve requests. Needs no token.
 ///
-/// It is ready when it has loaded its stored state, is a member of its cluster and knows the leader.
+/// It is ready when it has loaded its stored state, is a member of its cluster and knows the leader, and while its disk
+/// answers.
 #[utoipa::path(tag = "server", security(()), responses(
     (status = 200, description = "Requests can be served"),
     (status = 503, description = "Requests cannot be served now", body = tidegate_api::Problem),
 ))]
 #[get("/readyz")]
 pub(crate) async fn readyz(app: web::Data<App>) -> ApiResult {
+    if app.controller.disk_overdue().is_some() {
+        return Err(problem::no_leader("the disk of this controller does not answer"));
+    }
     let (member, leader) = app.read(|core| (core.members().contains(core.id().0), core.leader())).await?;
     match (member, leader) {
         (true, Some(_)) => Ok(HttpResponse::Ok().content_type("text/plain").body("ready\n")),

@@ -6,7 +6,7 @@ use crate::problem::ApiResult;
 use crate::routes::assets::endpoints;
 use actix_web::{HttpResponse, get, web};
 use std::collections::BTreeMap;
-use tidegate_api::{ControllerRole, NodeState, SpendingView, VitalsView};
+use tidegate_api::{ControllerRole, NodeState, RepairState, SpendingView, VitalsView};
 
 const STATES: [NodeState; 9] = {
     use NodeState::{Booting, Drained, Draining, Idle, Leaving, Requested, Running, Silent, Unusable};
@@ -14,7 +14,7 @@ const STATES: [NodeState; 9] = {
 };
 
 /// Each name after `tidegate_`, with its meaning. A name that ends in `_total` is a counter, and any other a gauge.
-const FAMILIES: [(&str, &str); 36] = [
+const FAMILIES: [(&str, &str); 40] = [
     ("build_info", "1, with the controller's number and release"),
     ("has_leader", "Whether a majority has just confirmed a leader"),
     ("is_leader", "Whether this controller leads"),
@@ -23,6 +23,13 @@ const FAMILIES: [(&str, &str); 36] = [
     ("clock_timestamp_seconds", "The clock of this controller"),
     ("disk_free_bytes", "Free space on the disk of the data directory"),
     ("disk_size_bytes", "Size of the disk of the data directory"),
+    ("disk_overdue_seconds", "For how long a call to that disk has been overdue, or 0"),
+    ("history_damaged", "Whether the run history of this controller is damaged"),
+    (
+        "damaged_files",
+        "Stored files that are damaged or missing on this controller, by the state of their repair",
+    ),
+    ("scrub_timestamp_seconds", "When this controller has last read its history and all its files"),
     ("certificate_expiry_timestamp_seconds", "When a certificate of this controller expires"),
     ("events_total", "Events that this controller has applied as the leader"),
     ("reconciler_up", "Whether a reconciler runs, rather than waiting to be restarted"),
@@ -103,6 +110,23 @@ impl MetricSeries {
         }
         for (kind, count) in &vitals.events {
             self.add("events_total", &[("kind", kind)], *count as f64);
+        }
+    }
+
+    fn add_damage(&mut self, vitals: &VitalsView) {
+        self.add("disk_overdue_seconds", &[], vitals.disk_overdue_seconds.unwrap_or_default() as f64);
+        let Some(damage) = &vitals.damage else { return };
+        self.add("history_damaged", &[], damage.history.is_some().into());
+        self.add("scrub_timestamp_seconds", &[], damage.scrubbed.unwrap_or_default() as f64);
+        for (state, label) in [
+            (RepairState::Lost, "lost"),
+            (RepairState::Pending, "pending"),
+            (RepairState::Unneeded, "unneeded"),
+            (RepairState::Acknowledged, "acknowledged"),
+        ] {
+            let count: u64 =
+                damage.groups.iter().filter(|group| group.state == state).map(|group| group.count).sum();
+            self.add("damaged_files", &[("state", label)], count as f64);
         }
     }
 
@@ -200,6 +224,7 @@ impl MetricSeries {
 fn render(vitals: &VitalsView) -> String {
     let mut all = MetricSeries::default();
     all.add_own(vitals);
+    all.add_damage(vitals);
     all.add_reconcilers(vitals);
     // Only the leader reports on the cluster, so that a sum over all controllers counts nothing twice.
     if vitals.leader == Some(vitals.controller) {

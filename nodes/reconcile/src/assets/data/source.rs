@@ -1,15 +1,14 @@
 //! Finds the files at an address, and reaches datastores for users, who never get their credentials.
 
-use super::file_rights;
+use super::{file_rights, store_calls};
 use crate::assets::models;
 use crate::error::{ReconcileError, ReconcileFault, ReconcileResult, internal, invalid, not_found};
 use crate::runs::{history, live};
 use crate::services::Services;
 use crate::trees::pipeline::plan_of_run;
 use crate::trees::sweep::find_best_trial;
-use std::path::Path;
+use std::path::PathBuf;
 use std::time::Duration;
-use tidegate_admission::shares::{self, ShareHolder, budgets};
 use tidegate_admission::{ContentReference, DataPlace};
 use tidegate_api::{ModelDefinition, RunState};
 use tidegate_remote::{Remote, RemoteAccess, RemoteError, RemoteFault};
@@ -18,10 +17,13 @@ use tidegate_scheduler::access::Requester;
 use tidegate_scheduler::ids::RunId;
 use tidegate_spec::{CommandJob, DataAddress, DataKind, RemotePath, RemoteStore, is_logged_address};
 use tidegate_store::{ContentAddress, FolderTree};
-use tokio::task::JoinError;
+use tokio::sync::oneshot;
+use tokio::time::timeout;
 
 /// A request waits this long for a silent store.
 const STORE_TIMEOUT: Duration = Duration::from_secs(20);
+/// How long a directory may take to show that it exists.
+const ROOT_TIMEOUT: Duration = Duration::from_secs(10);
 
 pub enum FoundFiles {
     /// With `true`, the only file of the folder is meant.
@@ -99,13 +101,18 @@ pub async fn find_below(
         }
     };
     if let FoundFiles::Remote(path) = &files {
-        check_reachable(app, caller, path)?;
+        check_reachable(app, caller, workspace, path).await?;
     }
     Ok(files)
 }
 
-pub fn check_reachable(app: &Services, caller: &Requester, path: &RemotePath) -> ReconcileResult<()> {
-    let Some(why) = only_for_nodes(app, caller, &path.store) else { return Ok(()) };
+pub async fn check_reachable(
+    app: &Services,
+    caller: &Requester,
+    workspace: &str,
+    path: &RemotePath,
+) -> ReconcileResult<()> {
+    let Some(why) = only_for_nodes(app, caller, workspace, &path.store).await? else { return Ok(()) };
     Err(invalid(format!(
         "{why}; a run can look: `tidegate submit --stream --input data={} -- ls -l '${{{{inputs.data}}}}'`",
         path.address
@@ -165,21 +172,29 @@ async fn find_remote_step(
 }
 
 /// Why this controller does not open a store for the caller.
-pub(crate) fn only_for_nodes(
+pub(crate) async fn only_for_nodes(
     app: &Services,
     caller: &Requester,
+    workspace: &str,
     store: &RemoteStore,
-) -> Option<&'static str> {
-    match store {
-        RemoteStore::Nfs { .. } | RemoteStore::Command { .. } => Some("only nodes mount this kind of store"),
-        RemoteStore::Folder { root } if !Path::new(root).is_dir() => {
-            Some("the server's machine does not have this directory")
+) -> ReconcileResult<Option<&'static str>> {
+    let root = match store {
+        RemoteStore::Nfs { .. } | RemoteStore::Command { .. } => {
+            return Ok(Some("only nodes mount this kind of store"));
         }
-        RemoteStore::Folder { .. } if app.controller.users().unix_user(&caller.user).is_some() => {
-            Some("your runs have a Unix user, and the server would use this directory with other rights")
-        }
-        _ => None,
+        RemoteStore::Folder { root } => PathBuf::from(root),
+        _ => return Ok(None),
+    };
+    let exists = store_calls::start(workspace, store, move || root.is_dir()).await?;
+    let Ok(exists) = timeout(ROOT_TIMEOUT, exists).await else {
+        return Ok(Some("this directory does not answer on the server's machine"));
+    };
+    if !exists.map_err(internal)? {
+        return Ok(Some("the server's machine does not have this directory"));
     }
+    let has_unix_user = app.controller.users().unix_user(&caller.user).is_some();
+    Ok(has_unix_user
+        .then_some("your runs have a Unix user, and the server would use this directory with other rights"))
 }
 
 /// Works with a store on another thread.
@@ -200,7 +215,7 @@ pub async fn start<T: Send + 'static, W: FnOnce(&Remote) -> Result<T, RemoteErro
     workspace: &str,
     path: RemotePath,
     work: W,
-) -> ReconcileResult<impl Future<Output = Result<Result<T, RemoteError>, JoinError>> + use<T, W>> {
+) -> ReconcileResult<oneshot::Receiver<Result<T, RemoteError>>> {
     let allowed = app.admission.load_data_places(workspace).await?.allowed;
     let mut access = RemoteAccess { allowed, timeout: STORE_TIMEOUT, ..RemoteAccess::default() };
     for name in path.store.secrets() {
@@ -214,13 +229,8 @@ pub async fn start<T: Send + 'static, W: FnOnce(&Remote) -> Result<T, RemoteErro
     if matches!(path.store, RemoteStore::Folder { .. }) {
         access.user = file_rights::resolve_default_user(app, caller).await?;
     }
-    let of_user = budgets::OPEN_STORES.take(1).await?;
-    let holder = ShareHolder::Workspace(workspace.to_owned());
-    let of_workspace = budgets::OPEN_STORES_OF_WORKSPACE.take_for(holder, 1, shares::WAIT_TIMEOUT).await?;
-    Ok(tokio::task::spawn_blocking(move || {
-        let _shares = [of_user, of_workspace];
-        work(&Remote::open(&path, &access)?)
-    }))
+    let store = path.store.clone();
+    store_calls::start(workspace, &store, move || work(&Remote::open(&path, &access)?)).await
 }
 
 /// Converts a store's error into one that clients do not retry, so that the user sees what the store has said.

@@ -164,7 +164,9 @@ impl Examination<'_> {
         if !self.has_leader {
             let away = voters.iter().filter(|id| **id != cluster.controller && !cluster.peers.contains(id));
             let away: Vec<String> = away.map(|id| format!("c{id}")).collect();
-            let why = if away.is_empty() {
+            let why = if self.responses.iter().any(|vitals| vitals.disk_overdue_seconds.is_some()) {
+                "too few of them can write to their disks".to_owned()
+            } else if away.is_empty() {
                 "an election is under way".to_owned()
             } else {
                 format!(
@@ -279,7 +281,7 @@ impl Examination<'_> {
                 }
             }
             self.check_certificates(vitals, &name);
-            self.check_damaged_files(vitals, &name);
+            self.findings.extend(super::damage::findings(vitals));
             if let Some(free) = shortage(vitals.disk) {
                 let remedy =
                     "free space there, or shorten `[retention]`; `tidegate run delete` removes ended runs";
@@ -294,17 +296,6 @@ impl Examination<'_> {
                 "free space there; nothing has to be repaired",
             );
         }
-    }
-
-    fn check_damaged_files(&mut self, vitals: &VitalsView, name: &str) {
-        let Some(damaged @ 1..) = vitals.damaged_files else { return };
-        let files = count(damaged, "damaged file");
-        let digests = vitals.damaged_digests.join(", ");
-        let more = if damaged > vitals.damaged_digests.len() { " and others" } else { "" };
-        let text = format!("{name} has {files} in {}/store/blobs, with SHA-256 {digests}{more}", vitals.data);
-        let remedy = "check that disk, find the originals with `sha256sum`, and store them again, as with \
-                      `tidegate data register NAME PATH`: see docs/reference/large-files.md";
-        self.add("disks", Warning, text, remedy);
     }
 
     fn check_certificates(&mut self, vitals: &VitalsView, name: &str) {

@@ -199,7 +199,7 @@ pub(crate) async fn copy(
             Vec::new()
         }
         DataPlace::Remote(path) => {
-            source::check_reachable(&app, &caller, &path)?;
+            source::check_reachable(&app, &caller, &workspace, &path).await?;
             upload(&app, &caller, &workspace, tree, file, *path).await?
         }
     };

@@ -146,7 +146,7 @@ async fn join_blocks(call: &ArmCall, name: &str, mut body: web::Payload) -> ApiR
     })?;
     let blocks = blocks.ok_or_else(|| bad_request("the list names a block that was not uploaded"))?;
     let blobs = call.app.controller.blobs();
-    blobs.check_space_for(blocks.iter().map(|(_, size)| size).sum())?;
+    blobs.check_space_for(blocks.iter().map(|(_, size)| size).sum()).await?;
     let reader = JoinedBlocks { store: blobs.local().clone(), left: blocks.into_iter(), open: None };
     Ok(blobs.put_stream(reader, None, call.app.config.limits.blob).await?)
 }

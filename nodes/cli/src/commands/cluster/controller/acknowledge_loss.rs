@@ -1,0 +1,26 @@
+//! `tidegate controller acknowledge-loss` lets the cluster go on without files that no controller has.
+
+use crate::error::CliError;
+use crate::output::OutputFormat;
+use crate::table::count;
+use clap::Args;
+use tidegate_api::LossAcknowledgement;
+use tidegate_client::Client;
+
+#[derive(Debug, Args)]
+pub(crate) struct ControllerAcknowledgeLossArgs {
+    /// SHA-256 digests of the files, as `tidegate doctor` shows them
+    #[arg(value_name = "DIGEST", required_unless_present = "all")]
+    digests: Vec<String>,
+    /// Acknowledge all files that are lost now
+    #[arg(long, conflicts_with = "digests")]
+    all: bool,
+}
+
+impl ControllerAcknowledgeLossArgs {
+    pub(crate) fn run(self, format: OutputFormat, client: &Client) -> Result<(), CliError> {
+        let done =
+            client.acknowledge_losses(&LossAcknowledgement { digests: self.digests, all: self.all })?;
+        format.print(&done, |done| format!("acknowledged the loss of {}", count(done.files as usize, "file")))
+    }
+}

@@ -1,0 +1,96 @@
+//! Notices when the disk of the data folder stops answering, so that nobody else waits for it.
+//!
+//! The disk's actor times its calls here. A hung call cannot report itself, so a task on another thread looks at the time.
+
+use crate::controller::Controller;
+use crate::handles::Handles;
+use std::sync::{Arc, Mutex};
+use std::time::{Duration, Instant};
+use tidegate_os::locked;
+use tidegate_scheduler::Input;
+use tokio::sync::watch;
+
+const CHECK_EVERY: Duration = Duration::from_millis(500);
+/// After this time an idle leader writes to the log, which shows whether the others can do better.
+const SUSPECT_AFTER: Duration = Duration::from_millis(1500);
+const OVERDUE_AFTER: Duration = Duration::from_secs(5);
+
+#[derive(Default)]
+pub(crate) struct DiskWatch {
+    /// The start of the call in progress.
+    busy_since: Mutex<Option<Instant>>,
+    /// Whether a call is overdue, and other controllers should do the work. A leader goes on waiting: if another controller could
+    /// do better, it would step down.
+    has_failed: watch::Sender<bool>,
+}
+
+impl DiskWatch {
+    /// Makes a call to the disk. Only one thread may do so.
+    pub(crate) fn time<T>(&self, call: impl FnOnce() -> T) -> T {
+        *locked(&self.busy_since) = Some(Instant::now());
+        let result = call();
+        *locked(&self.busy_since) = None;
+        result
+    }
+
+    fn waited(&self) -> Duration {
+        locked(&self.busy_since).map_or(Duration::ZERO, |since| since.elapsed())
+    }
+
+    pub(crate) fn has_failed(&self) -> bool {
+        *self.has_failed.borrow()
+    }
+
+    /// Returns when work should be left to other controllers.
+    pub(crate) async fn wait_for_failure(&self) {
+        // The sender is borrowed, so the channel cannot close.
+        drop(self.has_failed.subscribe().wait_for(|has_failed| *has_failed).await);
+    }
+
+    /// Runs work for another member, and gives it up if the disk fails. That member then asks another controller.
+    pub(crate) async fn run_unless_failed<T>(&self, work: impl Future<Output = T>) -> Option<T> {
+        tokio::select! {
+            biased;
+            () = self.wait_for_failure() => None,
+            done = work => Some(done),
+        }
+    }
+}
+
+pub(crate) async fn run(handles: Arc<Handles>) {
+    let mut was_overdue = false;
+    loop {
+        tokio::time::sleep(CHECK_EVERY).await;
+        let waited = handles.disk.waited();
+        let is_overdue = waited >= OVERDUE_AFTER;
+        match (std::mem::replace(&mut was_overdue, is_overdue), is_overdue) {
+            (false, true) => tracing::warn!(?waited, "the disk of the data directory does not answer"),
+            (true, false) => tracing::info!("the disk of the data directory answers again"),
+            _ => {}
+        }
+        let has_others = handles.roster.borrow().voters.len() > 1;
+        if has_others && waited >= SUSPECT_AFTER {
+            handles.core.input(Input::ProbeDisk);
+        }
+        let now = *handles.leadership.borrow();
+        let has_failed = is_overdue && has_others && now.leader != Some(now.own);
+        handles.disk.has_failed.send_if_modified(|known| std::mem::replace(known, has_failed) != has_failed);
+    }
+}
+
+impl Controller {
+    /// For how long a call to the disk has not returned, if that is overdue.
+    pub fn disk_overdue(&self) -> Option<Duration> {
+        Some(self.0.handles.disk.waited()).filter(|waited| *waited >= OVERDUE_AFTER)
+    }
+
+    /// Whether the disk is overdue, and clients should ask another controller.
+    pub fn has_disk_failed(&self) -> bool {
+        self.0.handles.disk.has_failed()
+    }
+
+    /// Returns when [`Controller::has_disk_failed`] holds.
+    pub async fn wait_for_disk_failure(&self) {
+        self.0.handles.disk.wait_for_failure().await;
+    }
+}

@@ -1,0 +1,70 @@
+//! Reads the exclude files of a repository in which git itself does not work.
+
+use std::fs::File;
+use std::io::{self, Read};
+use std::path::{Path, PathBuf};
+
+use ignore::gitignore::{Gitignore, GitignoreBuilder, gitconfig_excludes_path};
+
+use super::ScanError;
+
+const MAX_FILE_BYTES: u64 = 1 << 20;
+
+/// The rules of the user's excludes, of the file that the repository's configuration names, and of `info/exclude`.
+pub(super) fn read(repository: &Path) -> Result<Gitignore, ScanError> {
+    let git = find_git_folder(repository)?;
+    let configured = find_configured_excludes(&read_text(&git.join("config"))?);
+    // The last rule that matches decides, and in git `info/exclude` takes precedence.
+    let files = [
+        gitconfig_excludes_path(),
+        configured.map(|file| repository.join(file)),
+        Some(git.join("info/exclude")),
+    ];
+    let mut rules = GitignoreBuilder::new(repository);
+    for file in files.into_iter().flatten() {
+        for line in read_text(&file)?.lines() {
+            // As in git, a line that is no pattern matches nothing.
+            let _invalid = rules.add_line(None, line);
+        }
+    }
+    rules.build().map_err(|error| {
+        ScanError::io("apply git's exclude files of", repository, "", io::Error::other(error))
+    })
+}
+
+/// In a linked work tree or a submodule, `.git` is a file that names the folder, which may name a common one in turn.
+fn find_git_folder(repository: &Path) -> Result<PathBuf, ScanError> {
+    let entry = repository.join(".git");
+    if entry.is_dir() {
+        return Ok(entry);
+    }
+    let link = read_text(&entry)?;
+    let Some(own) = link.strip_prefix("gitdir:").map(|path| repository.join(path.trim())) else {
+        return Ok(entry);
+    };
+    Ok(own.join(read_text(&own.join("commondir"))?.trim()))
+}
+
+/// The value of `core.excludesFile`. No other section has a key of this name.
+fn find_configured_excludes(config: &str) -> Option<PathBuf> {
+    let mut settings = config.lines().rev().filter_map(|line| line.split_once('='));
+    let (_, value) = settings.find(|(key, _)| key.trim().eq_ignore_ascii_case("excludesfile"))?;
+    let value = value.trim().trim_matches('"');
+    match value.strip_prefix("~/") {
+        Some(below) => Some(std::env::home_dir()?.join(below)),
+        None => Some(value.into()).filter(|_| !value.is_empty()),
+    }
+}
+
+/// A file that does not exist is empty.
+fn read_text(path: &Path) -> Result<String, ScanError> {
+    let mut bytes = Vec::new();
+    let failed = |error| Err(ScanError::io("read git's file", path, "", error));
+    match File::open(path).and_then(|file| file.take(MAX_FILE_BYTES + 1).read_to_end(&mut bytes)) {
+        Ok(length) if length as u64 > MAX_FILE_BYTES => failed(io::ErrorKind::FileTooLarge.into()),
+        Err(error) if !matches!(error.kind(), io::ErrorKind::NotFound | io::ErrorKind::NotADirectory) => {
+            failed(error)
+        }
+        _ => Ok(String::from_utf8_lossy(&bytes).into_owned()),
+    }
+}

@@ -1,0 +1,39 @@
+//! What git would ignore stays out of the code although git itself fails.
+
+use std::fs;
+use std::path::Path;
+
+use tidegate_store::{CodeRules, ScanOptions, scan_folder_by};
+
+fn write(folder: &Path, path: &str, text: &str) {
+    let path = folder.join(path);
+    fs::create_dir_all(path.parent().unwrap()).unwrap();
+    fs::write(path, text).unwrap();
+}
+
+#[test]
+fn exclude_files_are_read_directly_with_a_warning() {
+    let temp = tempfile::tempdir().unwrap();
+    // These repositories have no `HEAD`, so git refuses them.
+    write(temp.path(), "main/.git/info/exclude", "private.csv\n*.tmp\n");
+    write(
+        temp.path(),
+        "main/.git/config",
+        &format!("[core]\n\texcludesFile = {}/more\n", temp.path().display()),
+    );
+    write(temp.path(), "more", "notes/\n");
+    write(temp.path(), "main/.git/worktrees/linked/commondir", "../..\n");
+    write(temp.path(), "linked/.git", "gitdir: ../main/.git/worktrees/linked\n");
+    for checkout in ["main", "linked"].map(|name| temp.path().join(name)) {
+        for path in ["train.py", "private.csv", "sub/private.csv", "notes/a", "a.tmp", "kept.tmp"] {
+            write(&checkout, path, "");
+        }
+        write(&checkout, ".gitignore", "!kept.tmp\n");
+        let scanned =
+            scan_folder_by(&checkout, &ScanOptions::CODE, CodeRules { as_git: true, command: "" }).unwrap();
+        let files: Vec<&str> =
+            scanned.tree.files().map(|(path, ..)| path).filter(|path| *path != ".git").collect();
+        assert_eq!(files, [".gitignore", "kept.tmp", "train.py"]);
+        assert!(matches!(&scanned.warnings[..], [warning] if warning.contains("git cannot say")));
+    }
+}
