@@ -78,7 +78,8 @@ pub use pipeline::{
 pub use pipeline::{PIPELINE_KEYS, PROGRAMS_INPUT, SHARDS, SWEEP_KEYS};
 pub use plan::{
     PlanCheckpoints, PlanEvictions, PlanFile, PlanGenerator, PlanJobSize, PlanPool, PlanPrice, PlanQuota,
-    PlanRunTimes, PlanSize, PlanSpec, PlanStockOuts, PlanWorkload, read_plan, read_plan_str, read_prices,
+    PlanRunQuota, PlanRunTimes, PlanSize, PlanSpec, PlanStockOuts, PlanUser, PlanWorkload, read_plan,
+    read_plan_str, read_prices,
 };
 pub use pool::{
     Accelerator, DEFAULT_IDLE_TIME, DEFAULT_MAX_INSTANCES, DEFAULT_SIZE, MachineNodeSize, MachinePool,

@@ -3,6 +3,7 @@
 //! ```text
 //! scenario   the whole file, and its variations
 //! pools      VM sizes, pools, quotas and prices
+//! run_quotas quota on what runs hold
 //! market     what the provider does: boots, stock-outs, evictions
 //! workload   the jobs: a trace, or how to draw them
 //! overlay    a variation as changes of the file
@@ -13,6 +14,7 @@ mod amounts;
 mod market;
 mod overlay;
 mod pools;
+mod run_quotas;
 mod scenario;
 #[cfg(test)]
 mod tests;
@@ -20,5 +22,6 @@ mod workload;
 
 pub use market::{PlanEvictions, PlanStockOuts};
 pub use pools::{PlanPool, PlanPrice, PlanQuota, PlanSize};
+pub use run_quotas::PlanRunQuota;
 pub use scenario::{PlanCheckpoints, PlanFile, PlanSpec, read_plan, read_plan_str, read_prices};
-pub use workload::{PlanGenerator, PlanJobSize, PlanRunTimes, PlanWorkload};
+pub use workload::{PlanGenerator, PlanJobSize, PlanRunTimes, PlanUser, PlanWorkload};

@@ -1,15 +1,17 @@
 //! What a reader must know of a replay, because its jobs were recorded elsewhere.
 
-use std::collections::BTreeSet;
-use tidegate_planner::cluster::{CostWindow, sizes_of_jobs};
+use std::collections::{BTreeMap, BTreeSet};
+use tidegate_planner::cluster::{CostWindow, Misfit, misfits, sizes_of_jobs};
 use tidegate_planner::gpu_model::GpuMatch;
 use tidegate_planner::report::{
     PlanPart,
     text::{number, span},
 };
 use tidegate_planner::scenario::Scenario;
+use tidegate_planner::study::Case;
 use tidegate_planner::summary::Figure;
 use tidegate_planner::workload::{Workload, WorkloadJob};
+use tidegate_scheduler::run_quota::QuotaHolder;
 use tidegate_scheduler::time::Millis;
 
 /// Shorter records have no warm-up: too little would be left.
@@ -86,6 +88,44 @@ pub(crate) fn other_hardware(scenario: &Scenario, workload: &Workload) -> Vec<St
         )
     });
     replaced.into_iter().chain(workload.reading.cuts.clone()).collect()
+}
+
+/// Names the jobs that the limits of a plan reject, and the rules that find no job to apply to.
+pub(crate) fn describe_rules(case: &Case, workload: &Workload) -> Vec<String> {
+    let (scenario, jobs) = (&case.scenario, &workload.jobs);
+    let mut rejected: BTreeMap<Misfit, (usize, &str)> = BTreeMap::new();
+    for (job, misfit) in jobs.iter().zip(misfits(scenario, jobs)) {
+        if let Some(misfit) = misfit.filter(|misfit| misfit.is_rejection()) {
+            rejected.entry(misfit).or_insert((0, &job.name)).0 += 1;
+        }
+    }
+    let describe = |(why, (count, name))| format!("Limits reject {}, such as {name}: {why}.", runs(count));
+    let mut notes: Vec<String> = rejected.into_iter().map(describe).collect();
+    let users: BTreeSet<&str> = jobs.iter().filter_map(|job| job.user.as_deref()).collect();
+    let teams = jobs.iter().filter_map(|job| job.team.as_deref());
+    let teams: BTreeSet<&str> =
+        teams.chain(scenario.pools.iter().filter_map(|pool| pool.team.as_deref())).collect();
+    let unused = scenario.run_quotas.iter().filter_map(|quota| match &quota.holder {
+        QuotaHolder::EachUser if users.is_empty() => {
+            Some("No run names a user, so all count as one user's.".to_owned())
+        }
+        QuotaHolder::User(user) if !users.contains(&**user) => {
+            Some(format!("User {user} has a quota, but no run."))
+        }
+        QuotaHolder::Team(team) if !teams.contains(&**team) => {
+            Some(format!("Team {team} has a quota, but no run."))
+        }
+        _ => None,
+    });
+    notes.extend(unused.collect::<BTreeSet<_>>());
+    let is_unknown = |job: &&WorkloadJob| {
+        job.class.is_some() && scenario.pools.iter().all(|pool| pool.find_class(job).is_none())
+    };
+    let has_classes = scenario.pools.iter().any(|pool| !pool.options.classes.is_empty());
+    if let count @ 1.. = jobs.iter().filter(is_unknown).filter(|_| has_classes).count() {
+        notes.push(format!("The class of {} is in no pool, and counts as none.", runs(count)));
+    }
+    notes.into_iter().map(|note| format!("{}: {note}", case.name)).collect()
 }
 
 /// People would not have submitted the same jobs if these had waited much longer.

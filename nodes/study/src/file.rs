@@ -1,6 +1,7 @@
 //! A scenario file as what is simulated: sizes come from the catalogue, and traces from their files.
 
 mod evictions;
+mod run_quotas;
 #[cfg(test)]
 mod tests;
 
@@ -17,13 +18,13 @@ use tidegate_planner::scenario::{
 };
 use tidegate_planner::study::{Case, Jobs, SimulatedBy, StudyWorkload};
 use tidegate_planner::workload::cutting::CutTo;
-use tidegate_planner::workload::generate::{JobSize, RunTimes};
+use tidegate_planner::workload::generate::{DrawnUser, JobSize, RunTimes};
 use tidegate_planner::workload::{ColumnNames, DateOrder, Generator, TraceFormat, TraceOptions, Workload};
 use tidegate_scheduler::resources::{Resources, Tier};
 use tidegate_scheduler::time::{Millis, WallMicros};
 use tidegate_spec::{
     PlanEvictions, PlanFile, PlanGenerator, PlanJobSize, PlanPool, PlanQuota, PlanRunTimes, PlanSpec,
-    PlanWorkload, read_plan,
+    PlanUser, PlanWorkload, read_plan,
 };
 
 /// The cases of a scenario file, with what a reader must know.
@@ -117,6 +118,7 @@ impl TraceCache<'_> {
                 on_notice: checkpoints.on_notice,
                 restore: Millis(checkpoints.restore),
             }),
+            operators: spec.operators.clone(),
             stops_at_requested: spec.stops_at_requested,
             length: spec.length.map(Millis),
             warm_up: Millis(spec.warm_up),
@@ -138,6 +140,7 @@ impl TraceCache<'_> {
             let evictions = evictions.map_err(|error| spec.error(&key("evictions"), error.to_string()))?;
             scenario.pools.push(build_planned_pool(pool, name, evictions));
         }
+        scenario.run_quotas = run_quotas::read(spec, &scenario)?;
         Ok(scenario)
     }
 
@@ -233,6 +236,12 @@ fn generator(drawn: &PlanGenerator) -> Generator {
         let needs = Resources { vcpu: size.cpus, memory_mib, gpu_milli: size.gpus.saturating_mul(1000) };
         (size.share, JobSize { instances: size.instances, needs })
     };
+    let user = |user: &PlanUser| {
+        (
+            user.share,
+            DrawnUser { name: user.name.as_str().into(), team: user.team.as_deref().map(Into::into) },
+        )
+    };
     Generator {
         length: Micros::seconds(drawn.length),
         begins: drawn.begins.map(WallMicros),
@@ -247,7 +256,7 @@ fn generator(drawn: &PlanGenerator) -> Generator {
         overestimate: drawn.overestimate,
         sizes: drawn.sizes.iter().map(size).collect(),
         teams: drawn.teams.iter().map(|(team, jobs)| (*jobs, Arc::from(&**team))).collect(),
-        users: Vec::new(),
+        users: drawn.users.iter().map(user).collect(),
     }
 }
 

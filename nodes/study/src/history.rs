@@ -2,6 +2,7 @@
 
 mod boots;
 mod node_time;
+mod sharing;
 mod turnaround;
 
 use crate::error::PlanError;
@@ -20,8 +21,9 @@ use tidegate_planner::workload::{TraceFormat, TraceOptions, Workload, read};
 use tidegate_scheduler::command::QueueOrder;
 use tidegate_scheduler::event::requeue_reason;
 use tidegate_scheduler::message::StopCause;
-use tidegate_scheduler::policy::{Backfill, PoolOptions, PoolPolicy, Preemption};
+use tidegate_scheduler::policy::{Backfill, PoolPolicy, Preemption};
 use tidegate_scheduler::resources::{Resources, Tier};
+use tidegate_scheduler::state::machines::MACHINES_REGION;
 use tidegate_scheduler::state::pools::THIS_MACHINE;
 use tidegate_scheduler::time::{Millis, WallMicros};
 use turnaround::Turnaround;
@@ -60,14 +62,16 @@ impl History {
             job.team = pool.and_then(|pool| pool.team.as_deref()).map(Into::into);
         }
         let mut assumptions = Vec::from_iter(turnaround.note());
-        let scenario = Scenario {
+        let planned = pools.items.iter().map(|pool| build_planned_pool(pool, &runs, &mut assumptions));
+        let mut scenario = Scenario {
             sizes: collect_priced_sizes(&pools.items, sizes),
-            pools: pools.items.iter().map(|pool| build_planned_pool(pool, &runs, &mut assumptions)).collect(),
+            pools: planned.collect::<Result<_, _>>()?,
             quotas: build_planned_quotas(&quotas.items),
             // An expected time is no limit in Tidegate.
             stops_at_requested: false,
             ..Scenario::default()
         };
+        assumptions.extend(sharing::add_sharing(client, &pools.items, &quotas.items, &mut scenario)?);
         assumptions.push("Pools, quotas and policies are those of today.".to_owned());
         let sources = NodeTimeSources {
             client,
@@ -187,7 +191,11 @@ fn size_name(pool: &PoolView) -> String {
     if pool.size.is_empty() { format!("node of {}", pool.name) } else { pool.size.clone() }
 }
 
-fn build_planned_pool(pool: &PoolView, runs: &[RunDetails], assumptions: &mut Vec<String>) -> PlannedPool {
+fn build_planned_pool(
+    pool: &PoolView,
+    runs: &[RunDetails],
+    assumptions: &mut Vec<String>,
+) -> Result<PlannedPool, PlanError> {
     let has_machines = pool.provider == "static";
     let seconds = |seconds: f64| Millis((seconds * 1000.0).max(0.0) as u64);
     let boot = boots(pool, runs).or_else(|| Some(Spread(vec![seconds(pool.boot_seconds?)])));
@@ -204,9 +212,7 @@ fn build_planned_pool(pool: &PoolView, runs: &[RunDetails], assumptions: &mut Ve
         ));
     }
     let nodes = pool.max_instances.max(1);
-    let mut options = PoolOptions::default();
-    options.fallback_after = seconds(pool.tidegate["fallback_after"].as_f64().unwrap_or_default());
-    PlannedPool {
+    Ok(PlannedPool {
         tier: tier_named(&pool.tier),
         region: pool.location.clone(),
         team: pool.team.clone(),
@@ -214,7 +220,11 @@ fn build_planned_pool(pool: &PoolView, runs: &[RunDetails], assumptions: &mut Ve
         // The node of this machine still comes and goes, and takes quota only while it is there.
         is_paid: has_machines || pool.size == THIS_MACHINE || pool.family == THIS_MACHINE,
         idle: seconds(pool.idle_time_before_scale_down),
-        order: if pool.order == "strict" { QueueOrder::Strict } else { QueueOrder::Fair },
+        order: match pool.order.as_str() {
+            "strict" => QueueOrder::Strict,
+            "people" => QueueOrder::People,
+            _ => QueueOrder::Fair,
+        },
         policy: PoolPolicy {
             backfill: match pool.backfill.as_str() {
                 "conservative" => Backfill::Conservative,
@@ -230,11 +240,11 @@ fn build_planned_pool(pool: &PoolView, runs: &[RunDetails], assumptions: &mut Ve
             headroom: pool.headroom,
             fallbacks: pool.fallbacks.clone(),
         },
-        options,
+        options: sharing::read_options(pool)?,
         boot: boot.unwrap_or_else(|| Spread(vec![DEFAULT_BOOT])),
         evictions: evictions(pool, runs).into_iter().collect(),
         ..PlannedPool::new(pool.name.clone(), size_name(pool), nodes)
-    }
+    })
 }
 
 /// The rate at which nodes were evicted while they had runs.
@@ -279,9 +289,9 @@ fn build_planned_quotas(views: &[QuotaView]) -> Vec<PlannedQuota> {
     quotas
 }
 
-/// A quota that limits something. That of a workspace counts like that of its region.
+/// A quota that limits VMs, which static pools do not have. That of a workspace counts like that of its region.
 fn build_planned_quota(quota: &QuotaView) -> Option<PlannedQuota> {
-    let allowance = quota.allowance?;
+    let allowance = quota.allowance.filter(|_| quota.region != MACHINES_REGION)?;
     let is_team = quota.team.is_some();
     let limit = quota.limit.unwrap_or(PlannedQuota::UNLIMITED);
     Some(PlannedQuota {
@@ -300,7 +310,7 @@ mod tests {
     use super::*;
     use serde_json::json;
 
-    fn make_rented_pool(tier: &str, price: f64) -> PoolView {
+    pub(super) fn make_rented_pool(tier: &str, price: f64) -> PoolView {
         let nodes = json!({ "coming": 0, "idle": 0, "running": 0, "unusable": 0, "leaving": 0 });
         let spending = json!({ "hourly_cost": 0, "monthly_cost": 0 });
         let rental = json!({ "hourly_price": price, "image": "ubuntu", "spending": spending });

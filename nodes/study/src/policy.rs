@@ -6,14 +6,18 @@ use crate::sizes::Sizes;
 use std::path::Path;
 use tidegate_api::read_region;
 use tidegate_planner::scenario::{PlannedPool, Scenario};
+use tidegate_scheduler::command::QueueOrder;
 use tidegate_scheduler::time::Millis;
 use tidegate_spec::{Document, PoolSpec, read_file};
 
 /// The scenario with the pool of this file.
 pub(crate) fn with_pool_file(scenario: &Scenario, file: &Path, sizes: &Sizes) -> Result<Scenario, PlanError> {
-    let Document::Pool(spec) = read_file(file)? else { return Err(PlanError::PolicyIsJob(file.to_owned())) };
+    let Document::Pool(mut spec) = read_file(file)? else {
+        return Err(PlanError::PolicyIsJob(file.to_owned()));
+    };
     let mut changed = scenario.clone();
     let known = changed.pools.iter().position(|pool| pool.name == spec.name);
+    spec.fill_order(known.map(|at| changed.pools[at].order), QueueOrder::People);
     let pool = match known {
         Some(at) if spec.size.is_none() => changed.pools[at].clone(),
         _ => {

@@ -63,6 +63,14 @@ impl Study {
         if advised.is_none() {
             assumptions.extend(caution::other_hardware(&first.scenario, &workload));
         }
+        for case in self
+            .cases
+            .iter()
+            .filter(|case| case.by == SimulatedBy::Tidegate && case.scenario.has_rules_for_users())
+        {
+            let jobs = case.jobs.for_seed(seeds.first)?;
+            assumptions.extend(caution::describe_rules(case, &jobs));
+        }
         assumptions.extend(caution::not_judged(&first.scenario, &workload));
         assumptions.extend(plans.first().and_then(|plan| caution::longer_waits(&workload, plan)));
         if let Some(base) = base

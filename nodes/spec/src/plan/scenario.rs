@@ -6,6 +6,7 @@ use std::sync::Arc;
 use super::amounts::millis;
 use super::overlay::overlay;
 use super::pools::{PlanPool, PlanPrice, PlanQuota, PlanSize, parse_prices};
+use super::run_quotas::PlanRunQuota;
 use super::workload::PlanWorkload;
 use crate::diagnostics::error::{SpecError, SpecProblem};
 use crate::diagnostics::suggestion::nearest;
@@ -41,6 +42,9 @@ pub struct PlanSpec {
     pub quotas: Vec<PlanQuota>,
     /// The weight of each team.
     pub teams: Vec<(String, u32)>,
+    pub run_quotas: Vec<PlanRunQuota>,
+    /// The users who are exempt from the limits of pools.
+    pub operators: Vec<String>,
     pub checkpoints: Option<PlanCheckpoints>,
     pub stops_at_requested: bool,
     pub length: Option<u64>,
@@ -67,6 +71,8 @@ const KEYS: &[&str] = &[
     "pools",
     "quotas",
     "teams",
+    "run_quotas",
+    "operators",
     "checkpoints",
     "stops_at_requested",
     "length",
@@ -188,6 +194,12 @@ impl PlanSpec {
             pools: read_items(&fields.required("pools")?, PlanPool::read)?,
             quotas: fields.read("quotas", |field| read_items(field, PlanQuota::read))?.unwrap_or_default(),
             teams: fields.read("teams", weights)?.unwrap_or_default(),
+            run_quotas: fields
+                .read("run_quotas", |field| read_items(field, PlanRunQuota::read))?
+                .unwrap_or_default(),
+            operators: fields
+                .read("operators", |field| read_items(field, |user| user.text()))?
+                .unwrap_or_default(),
             checkpoints: fields.read("checkpoints", PlanCheckpoints::read)?,
             stops_at_requested: fields.read("stops_at_requested", Field::boolean)?.unwrap_or(true),
             length: fields.read("length", millis)?,

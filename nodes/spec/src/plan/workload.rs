@@ -39,6 +39,16 @@ pub struct PlanGenerator {
     pub sizes: Vec<PlanJobSize>,
     /// How many jobs each team submits, relative to the others.
     pub teams: Vec<(String, u32)>,
+    pub users: Vec<PlanUser>,
+}
+
+/// A user to whom drawn jobs are assigned.
+#[derive(Debug, Clone, PartialEq, Eq)]
+pub struct PlanUser {
+    pub name: String,
+    /// How many jobs the user submits, relative to the others.
+    pub share: u32,
+    pub team: Option<String>,
 }
 
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
@@ -63,9 +73,10 @@ const TRACE: MapSchema =
     MapSchema { known: &["trace", "format", "dates", "node_gpus", "columns", "load"], read_only: &[] };
 const DRAWN: MapSchema = MapSchema { known: &["generate", "load"], read_only: &[] };
 const GENERATE: MapSchema = MapSchema {
-    known: &["length", "begins", "jobs_per_hour", "run_time", "overestimate", "sizes", "teams"],
+    known: &["length", "begins", "jobs_per_hour", "run_time", "overestimate", "sizes", "teams", "users"],
     read_only: &[],
 };
+const USER: MapSchema = MapSchema { known: &["share", "team"], read_only: &[] };
 const RUN_TIME: MapSchema = MapSchema { known: &["mean", "median", "p90"], read_only: &[] };
 const JOB_SIZE: MapSchema =
     MapSchema { known: &["share", "instances", "cpus", "memory", "gpus"], read_only: &[] };
@@ -128,7 +139,23 @@ impl PlanGenerator {
             teams: fields
                 .read("teams", |field| field.entries()?.into_iter().map(team).collect())?
                 .unwrap_or_default(),
+            users: fields
+                .read("users", |field| field.entries()?.into_iter().map(PlanUser::read).collect())?
+                .unwrap_or_default(),
         })
+    }
+}
+
+impl PlanUser {
+    /// Reads a share alone, or a map that also has the user's team.
+    fn read((name, field): (&str, Field<'_>)) -> Result<PlanUser, SpecError> {
+        let name = name.to_owned();
+        let Value::Map(_) = &field.node.value else {
+            return Ok(PlanUser { name, share: field.count(0)?, team: None });
+        };
+        let fields = field.read_map(&USER)?;
+        let share = fields.read("share", |field| field.count(0))?.unwrap_or(1);
+        Ok(PlanUser { name, share, team: fields.text("team")? })
     }
 }
 

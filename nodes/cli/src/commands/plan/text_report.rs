@@ -12,7 +12,7 @@ use tidegate_planner::workload::reading::MUCH_WORK;
 const LEVELS: [char; 8] = ['▁', '▂', '▃', '▄', '▅', '▆', '▇', '█'];
 /// The width of a small chart.
 const COLUMNS: usize = 60;
-/// More teams are not listed.
+/// More teams or users are not listed.
 const MAX_TEAMS: usize = 12;
 
 const PRELIMINARY: &str = "The simulations were stopped early, so these figures are preliminary.";
@@ -67,7 +67,8 @@ pub(super) fn summary(report: &PlanReport) -> String {
     ));
     parts.extend(bottlenecks(report));
     parts.push(costs(report));
-    parts.extend(teams(report));
+    parts.extend(format_groups(report, "team", ("COST A WEEK", Figure::CostPerWeek)));
+    parts.extend(format_groups(report, "user", ("GPU HOURS", Figure::GpuHours)));
     let charts: Vec<String> =
         report.plans.iter().take(1).flat_map(|plan| plan.supply.iter().map(chart)).collect();
     if !charts.is_empty() {
@@ -117,10 +118,10 @@ fn costs(report: &PlanReport) -> String {
     format!("\n{table}\n{}", report.windows().join("\n"))
 }
 
-/// Waits, cost and stopped runs of each team under each plan. A long list is only in the reports.
-fn teams(report: &PlanReport) -> Option<String> {
+/// Lists the waits, one more figure and the stopped runs of each team or user. A long list is only in the reports.
+fn format_groups(report: &PlanReport, kind: &str, (heading, figure): (&str, Figure)) -> Option<String> {
     let groups = &report.plans.first()?.groups;
-    let teams: Vec<&GroupPart> = groups.iter().filter(|part| part.kind == "team").collect();
+    let teams: Vec<&GroupPart> = groups.iter().filter(|part| part.kind == kind).collect();
     if teams.is_empty() || teams.len() > MAX_TEAMS {
         return None;
     }
@@ -128,13 +129,13 @@ fn teams(report: &PlanReport) -> Option<String> {
         let of_plan = |plan: &PlanPart| {
             let part = plan.groups.iter().find(|part| part.group == team.group)?;
             let text = |figure: Figure| cell(figure, part.figures.get(&figure));
-            let [wait, cost, stops] = [Figure::WaitP90, Figure::CostPerWeek, Figure::Stops].map(text);
+            let [wait, amount, stops] = [Figure::WaitP90, figure, Figure::Stops].map(text);
             let name = if part.name.is_empty() { "(none)".to_owned() } else { part.name.clone() };
-            Some([name, plan.title(), wait, cost, stops])
+            Some([name, plan.title(), wait, amount, stops])
         };
         report.plans.iter().filter_map(of_plan).collect::<Vec<_>>()
     });
-    Some(format!("\n{}", table(["TEAM", "PLAN", "P90 WAIT", "COST A WEEK", "STOPPED RUNS"], rows)))
+    Some(format!("\n{}", table([&kind.to_uppercase(), "PLAN", "P90 WAIT", heading, "STOPPED RUNS"], rows)))
 }
 
 fn format_assumptions(report: &PlanReport) -> Option<String> {
@@ -176,7 +177,8 @@ fn describe_unfinished(plan: &PlanPart) -> Option<String> {
     let counts = [
         (count(Figure::StillWaiting), "still waited at the end"),
         (count(Figure::StillRunning), "still ran at the end"),
-        (count(Figure::NeverFit), "can never start"),
+        (count(Figure::NeverFit) - count(Figure::Rejected), "can never start"),
+        (count(Figure::Rejected), "exceeded a limit for runs"),
     ];
     let some = counts.iter().filter(|(count, _)| *count > 0.0);
     let text: Vec<String> = some.map(|(count, what)| format!("{} {what}", text::number(*count))).collect();
