@@ -113,13 +113,17 @@ pub(crate) async fn stage(
     send_order(preparer, &folder, TransferOrder::Secrets(secrets)).await.map_err(system)?;
     tracing::debug!(directory = %folder.0.display(), "waiting for downloads and mounts");
     let status = wait(&folder, |status| status.is_ready || status.failure.is_some()).await.map_err(system)?;
-    let Some(TransferFailure { reason, is_lasting, needed_bytes }) = status.failure else {
-        return Ok(status);
-    };
+    let Some(failure) = status.failure else { return Ok(status) };
+    Err(record_failure(preparer, assignment.fence, failure))
+}
+
+/// Notes how much space the transfer lacked, if any, and returns how the attempt ends.
+fn record_failure(preparer: &Preparer, fence: Fence, failure: TransferFailure) -> End {
+    let TransferFailure { reason, is_lasting, needed_bytes } = failure;
     if let Some(bytes) = needed_bytes {
-        preparer.shortages.note(assignment.fence, bytes);
+        preparer.shortages.note(fence, bytes);
     }
-    Err(if is_lasting { End::CannotStart { reason } } else { End::System { reason } })
+    if is_lasting { End::CannotStart { reason } } else { End::System { reason } }
 }
 
 fn overwrite_warnings(job: &CommandJob) -> Vec<String> {
