@@ -67,7 +67,7 @@ pub use join_token::{JoinTokenError, JoinTokenText, read_secret, write_secret};
 pub use keep::{KeepAnswer, KeepRequest};
 pub use model::{MODEL_PROPERTY, ModelChange, ModelDefinition, ModelLineage};
 pub use node::capacity::{
-    NodeMapGroup, PlanAnswer, PlanOrder, PlanPoint, PlanReply, PoolHolders, QuotaHolder,
+    NodeMapGroup, PlanAnswer, PlanOrder, PlanPoint, PlanReply, PoolHolder, PoolHolders,
 };
 pub use node::{Eviction, IncidentView, NodeDrain, NodeState, NodeView, QuarantineView};
 pub use output::{OutputList, OutputView};

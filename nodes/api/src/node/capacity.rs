@@ -32,12 +32,13 @@ pub struct PoolHolders {
     pub vcpu: u64,
     pub queued_elements: u64,
     /// The user with the most vCPU first.
-    pub holders: Vec<QuotaHolder>,
+    pub holders: Vec<PoolHolder>,
 }
 
 /// What the runs of one user and team have of a pool.
 #[derive(Clone, Debug, Default, PartialEq, Serialize, Deserialize, ToSchema)]
-pub struct QuotaHolder {
+#[schema(as = QuotaHolder)]
+pub struct PoolHolder {
     pub user: String,
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub team: Option<String>,

@@ -21,7 +21,7 @@ pub fn parse_quota_unit(text: &str) -> Option<QuotaUnit> {
     }
 }
 
-/// Reverses [`parse_quota_unit`].
+/// Returns the text from which [`parse_quota_unit`] reads a unit.
 pub fn format_quota_unit(unit: &QuotaUnit) -> String {
     match (unit, UNITS.iter().find(|(_, known)| known == unit)) {
         (QuotaUnit::GpusOfModel(model), _) => format!("gpus:{model}"),

@@ -13,7 +13,7 @@ pub(crate) enum TeamCommand {
     Set(TeamSetArgs),
     /// List teams with their members
     List,
-    /// Delete teams
+    /// Delete teams, but keep their quota
     Delete(TeamDeleteArgs),
 }
 

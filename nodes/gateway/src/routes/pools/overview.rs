@@ -8,7 +8,7 @@ use crate::vocabulary::node_state;
 use actix_web::{HttpResponse, get, web};
 use std::cmp::Reverse;
 use std::collections::BTreeMap;
-use tidegate_api::{NodeMapGroup, Page, PoolHolders, QuotaHolder};
+use tidegate_api::{NodeMapGroup, Page, PoolHolder, PoolHolders};
 use tidegate_scheduler::access::principal;
 use tidegate_scheduler::ids::{PoolId, RunId};
 use tidegate_scheduler::resources::Resources;
@@ -100,17 +100,17 @@ fn pools(core: &Core, only: Option<&str>) -> BTreeMap<PoolId, PoolHolders> {
 }
 
 /// `runs` has the vCPU and the thousandths of GPUs of each run.
-fn by_user(state: &State, runs: BTreeMap<RunId, (u64, u64)>) -> Vec<QuotaHolder> {
+fn by_user(state: &State, runs: BTreeMap<RunId, (u64, u64)>) -> Vec<PoolHolder> {
     let mut runs: Vec<_> = runs.into_iter().filter_map(|(id, has)| Some((id, state.run(id)?, has))).collect();
     runs.compact_sort_by_key(|(_, _, has)| Reverse(*has));
-    let mut users: BTreeMap<(&str, &str), QuotaHolder> = BTreeMap::new();
+    let mut users: BTreeMap<(&str, &str), PoolHolder> = BTreeMap::new();
     for (id, run, (vcpu, gpu_milli)) in runs {
         let user = principal::user_of(state.owner(id));
         let team = run.team();
-        let holder = users.entry((user, team)).or_insert_with(|| QuotaHolder {
+        let holder = users.entry((user, team)).or_insert_with(|| PoolHolder {
             user: user.to_owned(),
             team: Some(team.to_owned()).filter(|team| !team.is_empty()),
-            ..QuotaHolder::default()
+            ..PoolHolder::default()
         });
         holder.vcpu += vcpu;
         holder.gpus += gpu_milli as f64 / 1000.0;
@@ -119,7 +119,7 @@ fn by_user(state: &State, runs: BTreeMap<RunId, (u64, u64)>) -> Vec<QuotaHolder>
             holder.runs.push(run.name.to_string());
         }
     }
-    let mut users: Vec<QuotaHolder> = users.into_values().collect();
+    let mut users: Vec<PoolHolder> = users.into_values().collect();
     users.compact_sort_by_key(|holder| Reverse(holder.vcpu));
     users
 }
