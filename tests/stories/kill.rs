@@ -6,5 +6,6 @@ mod controller;
 mod keeper;
 mod load;
 mod reboot;
+mod shutdown;
 mod submitters;
 mod verdict;

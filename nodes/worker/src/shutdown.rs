@@ -61,13 +61,27 @@ pub fn prepare_shutdown(data: &Path) -> Result<(), WorkerError> {
     })
 }
 
-/// A worker keeps its nodes in the data directory itself, and a server in `nodes`.
+/// A worker keeps its nodes in the data directory itself, and a server in a directory for each pool under `nodes`.
 fn list_nodes(data: &Path) -> io::Result<Vec<PathBuf>> {
-    let of_server = data.join("nodes");
-    let entries = fs::read_dir(if of_server.is_dir() { &of_server } else { data })?;
-    let mut nodes = entries.map(|entry| Ok(entry?.path())).collect::<io::Result<Vec<_>>>()?;
+    let mut nodes = list_directories(data)?;
+    for pool in list_directories_if_present(&data.join("nodes"))? {
+        nodes.extend(list_directories_if_present(&pool)?);
+    }
     nodes.retain(|node| node.join("runs").is_dir());
     Ok(nodes)
+}
+
+fn list_directories(parent: &Path) -> io::Result<Vec<PathBuf>> {
+    let mut paths = fs::read_dir(parent)?.map(|entry| Ok(entry?.path())).collect::<io::Result<Vec<_>>>()?;
+    paths.retain(|path| path.is_dir());
+    Ok(paths)
+}
+
+fn list_directories_if_present(parent: &Path) -> io::Result<Vec<PathBuf>> {
+    match list_directories(parent) {
+        Err(error) if error.kind() == io::ErrorKind::NotFound => Ok(Vec::new()),
+        listed => listed,
+    }
 }
 
 fn write_request(node: &Path) -> io::Result<File> {
