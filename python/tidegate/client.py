@@ -22,7 +22,18 @@ from .data import DataCalls
 from .endpoint import Endpoint, option_words
 from .errors import Refused
 from .run import Run
-from .types import EndpointStatus, NodeView, PoolView, Preview, RunState, RunSummary, ScheduleStatus, StatusView, UserView
+from .types import (
+    EndpointStatus,
+    NodeView,
+    PoolShareView,
+    PoolView,
+    Preview,
+    RunState,
+    RunSummary,
+    ScheduleStatus,
+    StatusView,
+    UserView,
+)
 
 Folder = str | os.PathLike[str] | None
 
@@ -168,6 +179,11 @@ class Calls(DataCalls[Mode]):
     async def pools(self) -> Table[PoolView]:
         """The pools, with their nodes and queues."""
         return await self._link.table("/pools", "name size tier nodes max_instances queued_elements")
+
+    @call
+    async def shares(self, pool: str | None = None) -> Table[PoolShareView]:
+        """Lists who holds what in each pool, with their shares and limits, and the free GPUs by model."""
+        return await self._link.table("/shares", "pool order gpu_models", {"pool": pool})
 
     @call
     async def put_pool(self, /, name: str, **keys: object) -> PoolView:

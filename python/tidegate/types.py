@@ -178,6 +178,7 @@ class RentalView(TypedDict):
     image_failure: NotRequired[str | None]
     spending: SpendingView
     tags: NotRequired[dict[str, str]]
+    warnings: NotRequired[list[str]]
 
 
 class PoolView(TypedDict):
@@ -402,6 +403,7 @@ class RunDetails(RunSummary, RunSettings):
     cost: NotRequired[CostView | None]
     datastores: NotRequired[list[str]]
     dedicated_after: NotRequired[int | None]
+    defaults: NotRequired[dict[str, str]]
     description: NotRequired[str | None]
     due_at: NotRequired[Timestamp | None]
     element: int
@@ -552,6 +554,7 @@ class UserView(TypedDict):
     name: str
     person: NotRequired[PersonView | None]
     requests_per_second: NotRequired[int | None]
+    teams: NotRequired[dict[str, list[str]]]
     unix_user: NotRequired[str | None]
     workspaces: dict[str, RoleName]
 
@@ -717,3 +720,78 @@ class DataLineage(TypedDict):
     made_by: NotRequired[str | None]
     tag: str
     used_by: list[DataUse]
+
+
+class GpuModelView(TypedDict):
+    free: float
+    model: str
+    total: float
+    used: float
+
+
+class FairShareView(TypedDict):
+    entitled: float
+    present: float
+    recent: float
+    weight: int
+
+
+QuotaPeriod = Literal["day", "week", "month"]
+
+
+class RunBudget(TypedDict):
+    hours: int
+    period: QuotaPeriod
+
+
+class RunAllowance(TypedDict):
+    borrowing_limit: NotRequired[int | None]
+    budget: NotRequired[RunBudget | None]
+    lending_limit: NotRequired[int | None]
+    nominal: NotRequired[int]
+    weight: NotRequired[int]
+
+
+class RunQuotaView(TypedDict):
+    allowance: NotRequired[RunAllowance | None]
+    budget: NotRequired[RunBudget | None]
+    budget_resets_in: NotRequired[float | None]
+    each_user: NotRequired[bool]
+    limit: NotRequired[int | None]
+    pool: NotRequired[str | None]
+    spent_hours: NotRequired[float | None]
+    team: NotRequired[str | None]
+    unit: str
+    used: float
+    user: NotRequired[str | None]
+    warnings: NotRequired[list[str]]
+    workspace: str
+
+
+class ShareView(TypedDict):
+    fair_share: NotRequired[FairShareView | None]
+    gpu_models: dict[str, float]
+    gpus: float
+    queued: int
+    quotas: list[RunQuotaView]
+    running: int
+    vcpu: int
+
+
+class PersonShareView(TypedDict):
+    share: ShareView
+    user: str
+
+
+class TeamShareView(TypedDict):
+    people: list[PersonShareView]
+    share: ShareView
+    team: NotRequired[str | None]
+
+
+class PoolShareView(TypedDict):
+    gpu_models: list[GpuModelView]
+    order: str
+    pool: str
+    teams: list[TeamShareView]
+    workspace: str

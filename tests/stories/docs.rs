@@ -137,7 +137,7 @@ const LAB: &str = "docs/operate/lab.md";
 #[test]
 fn operate_lab() -> Result<()> {
     let cluster = TestCluster::up()?;
-    let join = |name| FolderMachine::join(&cluster, name, (64, 8), &["--label", "gpu=A100"]);
+    let join = |name| FolderMachine::join(&cluster, name, (64, 8), &[]);
     let _servers = [join("gpu1")?, join("gpu2")?, join("gpu3")?];
     follow(&cluster, LAB, &read(LAB)?)
 }

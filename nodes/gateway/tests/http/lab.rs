@@ -143,6 +143,16 @@ fn the_runs_of_a_member_count_for_the_team_and_its_quota() {
 }
 
 #[test]
+fn runs_without_a_team_are_shown_once_under_the_team_of_their_pool() {
+    let server = TestGateway::start();
+    server.put("/pools/default", &build_pool(json!({"team": "nlp"})));
+    assert_eq!(server.post("/runs", &json!({"name": "r", "job": {"command": "true"}})).status, 201);
+    let teams = server.get("/shares").json()["items"][0]["teams"].clone();
+    assert_eq!((teams.as_array().unwrap().len(), &teams[0]["team"]), (1, &json!("nlp")), "{teams}");
+    assert_eq!(teams[0]["share"]["fair_share"]["entitled"], 1.0);
+}
+
+#[test]
 fn a_quota_warns_of_what_keeps_it_from_its_effect() {
     let server = TestGateway::start();
     let mut pool = build_pool(json!({"team": "nlp", "order": "fair"}));

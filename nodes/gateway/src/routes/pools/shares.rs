@@ -95,15 +95,26 @@ impl ShareTally {
         }
     }
 
-    fn add_fair_shares(&mut self, fork: &Fork, pool: PoolId) {
-        let convert = |ShareFractions { weight, entitled, present, recent, .. }| {
-            Some(FairShareView { weight, entitled, present, recent })
+    fn add_fair_shares(&mut self, fork: &Fork, id: PoolId, pool: &Pool) {
+        let add = |share: &mut ShareView, ShareFractions { weight, entitled, present, recent, .. }| {
+            let sum = share.fair_share.get_or_insert(FairShareView {
+                weight,
+                entitled: 0.0,
+                present: 0.0,
+                recent: 0.0,
+            });
+            sum.weight = sum.weight.max(weight);
+            sum.entitled = (sum.entitled + entitled).min(1.0);
+            sum.present += present;
+            sum.recent += recent;
         };
-        for listed in list_shares(fork, pool) {
-            let (team, people) = self.0.entry(listed.team).or_default();
-            team.fair_share = convert(listed.share);
+        for listed in list_shares(fork, id) {
+            // The queue keeps runs without a team apart, but they are charged to the team of the pool.
+            let name = pool.settings.team.clone().filter(|_| listed.team.is_empty()).unwrap_or(listed.team);
+            let (team, people) = self.0.entry(name).or_default();
+            add(team, listed.share);
             for (user, share) in listed.people {
-                people.entry(user).or_default().fair_share = convert(share);
+                add(people.entry(user).or_default(), share);
             }
         }
     }
@@ -177,7 +188,7 @@ fn view(
             tally.charge(state, number, &|share| share.queued += u64::from(waiting));
         }
     }
-    tally.add_fair_shares(fork, id);
+    tally.add_fair_shares(fork, id, pool);
     tally.add_quotas(&mut accounts.iter().filter(|account| account.key.scope.covers(&pool.settings)));
     let teams = tally.0.into_iter().map(|(team, (share, people))| TeamShareView {
         team: Some(team).filter(|team| !team.is_empty()),

@@ -102,7 +102,7 @@ function People({ pool }: { pool: Pool }) {
         optional("Limit", formatLimit),
         { title: "Running", kind: "number", cell: ({ share }) => count(share.running) },
         { title: "Queued", kind: "number", cell: ({ share }) => count(share.queued) },
-        optional("Fair share", ({ share }) => percent(share.fair_share?.entitled)),
+        optional("Fair share", ({ share }) => (share.running + share.queued > 0 ? percent(share.fair_share?.entitled) : "")),
         optional("Use now", ({ share }) => percent(share.fair_share?.present)),
         optional("Recent use", ({ share }) => percent(share.fair_share?.recent)),
         optional("Other limits", formatOtherLimits, "text"),
