@@ -129,14 +129,21 @@ impl WriteWatch {
         if is_sqlite(&file.place) {
             return Some(SavedRole::Database);
         }
-        let access = access?;
+        let known = self.roles.get(file.path).copied();
+        let Some(access) = access else {
+            // A program closes its log before it exits, and the next attempt must still know it for one.
+            let has_grown = file
+                .stored
+                .is_some_and(|stored| stored.inode == file.stamp.inode && stored.size < file.stamp.size);
+            return known.filter(|role| *role == SavedRole::Log && has_grown);
+        };
         let name = file.path.rsplit('/').next().unwrap_or_default();
         // Text that replaces a stored file is more likely to be a table than a log.
         let is_log = access == WriteAccess::Append
             || !may_be_part_of_save(file.path)
-            || file.stored.is_none()
-                && (ends_with_line(&file.place) || name.split('.').any(|part| part == "log"));
-        self.roles.get(file.path).copied().or(is_log.then_some(SavedRole::Log))
+            || name.split('.').any(|part| part == "log")
+            || file.stored.is_none() && ends_with_line(&file.place);
+        known.or(is_log.then_some(SavedRole::Log))
     }
 
     /// Finds a file that the end of a command has cut off. All files are closed by now, complete or not, so this needs clear
