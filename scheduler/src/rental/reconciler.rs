@@ -204,6 +204,11 @@ impl Reconciler {
         homes
     }
 
+    fn has_request_in_flight(&self, wanted: &Market) -> bool {
+        let in_flight = self.nodes.values().filter(|rental| rental.is_in_flight);
+        in_flight.filter_map(|rental| rental.request.as_ref()).any(|(requested, _)| requested == wanted)
+    }
+
     /// Adopts a node from the previous leader, which may have requested a VM for it without recording that.
     fn inherit(&mut self, now: Millis, state: &State, id: NodeId, node: &Node) {
         self.rental(id).uncertain = Some(now);
@@ -327,6 +332,10 @@ impl Reconciler {
             self.zones.choose(rented.settings, zones, rented.evicted, now)
         };
         let Some(zone) = same.or(chosen).cloned() else {
+            // If the other requests fail too, the whole pool can try the next zone.
+            if home.is_some_and(|zone| self.has_request_in_flight(&market(rented.settings, zone))) {
+                return;
+            }
             let why = if home.is_some() {
                 "the pool's fast network needs all its VMs in one zone, and "
             } else {

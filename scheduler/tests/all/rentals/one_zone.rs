@@ -68,10 +68,22 @@ fn a_stock_out_does_not_split_the_pool() {
     for (is_one_zone, expected) in [(false, "n2 in b"), (true, refusal)] {
         let mut two = TwoVms::new(is_one_zone);
         assert_eq!(two.list(Vec::new()), ["n1 in a", "n2 in a"]);
+        let result = Ok(live_vm(1, "a"));
+        two.reconciler.answer(two.now, CloudAnswer::Created { node: NodeId(1), result });
         two.run_out(2);
         let next = two.step();
         assert!(next.len() == 1 && next[0].starts_with(expected), "{next:?}");
     }
+}
+
+#[test]
+fn a_refused_node_waits_for_the_other_requests_of_its_pool() {
+    let mut two = TwoVms::new(true);
+    two.list(Vec::new());
+    two.run_out(2);
+    assert!(two.step().is_empty());
+    two.run_out(1);
+    assert_eq!(two.step(), ["n1 in b", "n2 in b"]);
 }
 
 #[test]
