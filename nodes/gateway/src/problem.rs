@@ -161,6 +161,13 @@ pub(crate) fn no_leader(detail: impl fmt::Display) -> ApiError {
     )
 }
 
+/// 503: this controller's disk hangs. Nothing was changed. It has the type of [`no_leader`], on which every client fails over.
+pub(crate) fn disk_hangs() -> ApiError {
+    let detail = "the disk of this controller does not answer".to_owned();
+    ApiError::new(503, "no-leader", "This controller cannot answer now", detail)
+        .with_hint(Hint::plain("use another controller; `tidegate doctor` names the disk"))
+}
+
 /// 503: too many requests are in progress. Nothing was changed.
 pub(crate) fn crowded(detail: impl fmt::Display) -> ApiError {
     ApiError::new(503, "crowded", "Too many requests are under way", detail.to_string())

@@ -120,10 +120,10 @@ struct RelayedRequest<'a> {
 impl RelayedRequest<'_> {
     /// Sends the client to another controller if this one's disk hangs, also in the middle of a request.
     async fn run_while_disk_works(&self, body: Payload) -> HttpResponse {
-        const WHY: &str = "the disk of this controller does not answer, so another one must be asked";
+        const WHY: &str = "the disk of this controller has stopped answering";
         if self.app.controller.has_disk_failed() {
             abandon(body);
-            return self.give_up(&no_leader(WHY));
+            return problem::disk_hangs().error_response();
         }
         tokio::select! {
             biased;

@@ -28,7 +28,7 @@ pub(crate) fn healthy() -> HttpResponse {
 #[get("/readyz")]
 pub(crate) async fn readyz(app: web::Data<App>) -> ApiResult {
     if app.controller.disk_overdue().is_some() {
-        return Err(problem::no_leader("the disk of this controller does not answer"));
+        return Err(problem::disk_hangs());
     }
     let (member, leader) = app.read(|core| (core.members().contains(core.id().0), core.leader())).await?;
     match (member, leader) {
