@@ -168,7 +168,14 @@ impl Rclone {
         let probe = format!("{}{name}", if is_file { &self.target } else { &self.folder });
         let run = |verb: &str| {
             let content = "Tidegate checks that it may write here.\n";
-            self.run_upload(&[verb, "--", &probe], None, content, &mut RcloneReport::default(), &mut |_| ())
+            // Without a checksum, `rcat` would compare its own clock with the time that the store gives the object.
+            self.run_upload(
+                &[verb, "--size-only", "--", &probe],
+                None,
+                content,
+                &mut RcloneReport::default(),
+                &mut |_| (),
+            )
         };
         run("rcat")?;
         Ok(run("deletefile").is_err().then_some(name))
