@@ -47,15 +47,36 @@ impl NaiveShare {
         NaiveShare::new(pool.teams.get(team), weight.unwrap_or(1), now)
     }
 
-    pub(crate) fn of_person(
+    /// Returns the shares of the people of a team who wait, each given with their first run. Whoever has had more than all
+    /// of them together, for their weight, is charged seven eighths of that run in advance.
+    fn of_people(
         quota: &NaiveRunQuota<'_>,
         pool: &Pool,
         team: &str,
-        user: &str,
+        people: &[(&str, &Run)],
         now: Millis,
-    ) -> NaiveShare {
-        let weight = quota.find_weight(pool, &QuotaHolder::User(user.into()));
-        NaiveShare::new(pool.people.get(team).and_then(|users| users.get(user)), weight.unwrap_or(1), now)
+    ) -> Vec<NaiveShare> {
+        let find_history = |user: &str| pool.people.get(team).and_then(|users| users.get(user));
+        let find_share = |user: &str| {
+            let weight = quota.find_weight(pool, &QuotaHolder::User(user.into()));
+            NaiveShare::new(find_history(user), weight.unwrap_or(1), now)
+        };
+        let find_past = |user: &str| NaiveShare {
+            has: find_history(user).map_or(0, |history| history.average_milli(now)).into(),
+            ..find_share(user)
+        };
+        let past: Vec<NaiveShare> = people.iter().map(|(user, _)| find_past(user)).collect();
+        let all = NaiveShare {
+            has: past.iter().map(|own| own.has).sum(),
+            weight: past.iter().map(|own| own.weight).sum(),
+        };
+        let charge = |((user, run), past): (&(&str, &Run), &NaiveShare)| {
+            let part = run.need.on(pool.capacity()).dominant_part(pool.capacity());
+            let (share, advance) =
+                (find_share(user), if past.compare(all).is_gt() { part * 7 / 8 } else { 0 });
+            NaiveShare { has: share.has + u128::from(advance) * 1000, ..share }
+        };
+        people.iter().zip(&past).map(charge).collect()
     }
 
     pub(crate) fn compare(self, other: NaiveShare) -> Ordering {
@@ -148,14 +169,22 @@ impl NaiveOrder {
         }
         let (mut people, mut teams) = (Vec::new(), Vec::new());
         for (team, users) in by_team {
-            for (user, own) in &users {
+            let find_first = |own: &[usize]| Some(waiting[*own.iter().min_by_key(|at| runs[**at].0)?].1);
+            let firsts: Vec<_> =
+                users.iter().filter_map(|(user, own)| Some((*user, find_first(own)?))).collect();
+            for (own, share) in users.values().zip(NaiveShare::of_people(quota, pool, team, &firsts, now)) {
                 own.iter().for_each(|at| runs[*at].1 = people.len());
-                people.push((NaiveShare::of_person(quota, pool, team, user, now), teams.len()));
+                people.push((share, teams.len()));
             }
             let first = users.values().flatten().map(|at| runs[*at].0).min().filter(|_| users.len() > 1);
             teams.push(NaiveTeam { share: NaiveShare::of_team(state, quota, pool, team, now), first });
         }
         NaiveOrder { runs, people, teams }
+    }
+
+    /// Returns the share of a run's owner.
+    pub(crate) fn find_personal_share(&self, at: usize) -> NaiveShare {
+        self.people[self.runs[at].1].0
     }
 
     pub(crate) fn has_rival_teams(&self) -> bool {

@@ -68,10 +68,11 @@ impl CompletedSubmission {
     pub(super) fn of(command: &ClientCommand, state: &State) -> Option<CompletedSubmission> {
         let mut job = complete_job(command, state)?;
         let objection = find_objection(&job.submit, &job.settings, state);
-        // Only a run that may move keeps its stated time limit, for the limits of other pools.
+        // A stated time limit is kept only where the limits of other pools may need it.
         let pool = find_pool_with_rules(&job.submit, state);
         let time_limit = std::mem::take(&mut job.settings.stated).time_limit;
-        if pool.is_some_and(|(_, pool)| !pool.settings.policy.fallbacks.is_empty()) {
+        let has_options = state.pools().any(|(id, _)| !state.pool_options(id).is_empty());
+        if has_options || pool.is_some_and(|(_, pool)| !pool.settings.policy.fallbacks.is_empty()) {
             job.settings.stated.time_limit = time_limit;
         }
         Some(CompletedSubmission { command: ClientCommand::SubmitJob(Box::new(job)), objection })

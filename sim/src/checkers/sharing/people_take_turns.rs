@@ -7,7 +7,7 @@ use crate::naive::constraints::NaiveConstraints;
 use crate::naive::demand::NaiveDemand;
 use crate::naive::run_quota::NaiveRunQuota;
 use crate::naive::runs::startable;
-use crate::naive::shares::NaiveShare;
+use crate::naive::shares::NaiveOrder;
 use tidegate_scheduler::command::QueueOrder;
 use tidegate_scheduler::ids::{NodeId, RunId};
 use tidegate_scheduler::state::runs::Run;
@@ -20,21 +20,23 @@ fn find_passed_run(at: &AppliedEntry<'_>, id: RunId, nodes: &[NodeId]) -> Option
     // Gangs and claimants have rights of their own.
     let run = state.run(id).filter(|_| nodes.len() == 1 && state.claims().next().is_none())?;
     let pool = state.pool(run.pool).filter(|pool| pool.settings.order == QueueOrder::People)?;
+    let of_team =
+        state.runs().iter().filter(|(_, other)| (other.pool, other.team()) == (run.pool, run.team()));
+    let waiting: Vec<(RunId, &Run)> = of_team.filter(|(_, other)| startable(other) > 0).collect();
     let is_equal = |(other, waiting): &(RunId, &Run)| {
-        (waiting.pool, waiting.band, waiting.team()) == (run.pool, run.band, run.team())
+        waiting.band == run.band
+            && NaiveDemand::of(waiting) == NaiveDemand::of(run)
             && state.owner(*other) != state.owner(id)
             && state.charged_team(*other) == state.charged_team(id)
-            && NaiveDemand::of(waiting) == NaiveDemand::of(run)
-            && startable(waiting) > 0
     };
-    let mut equals = state.runs().iter().filter(is_equal).map(|(other, _)| other).peekable();
+    let mut equals = waiting.iter().enumerate().filter(|(_, other)| is_equal(other)).peekable();
     equals.peek()?;
     let quota = NaiveRunQuota::for_pass(state, at.after.moment());
     let constraints = NaiveConstraints::new(state, run.pool, pool, &quota);
-    let find_share = |id| NaiveShare::of_person(&quota, pool, run.team(), state.owner(id), at.after.now());
-    equals.find(|other| {
-        find_share(*other).compare(find_share(id)).is_lt() && constraints.admits(*other, run.need, nodes)
-    })
+    let order = NaiveOrder::new(state, &quota, pool, &waiting, at.after.now());
+    let share = order.find_personal_share(waiting.iter().position(|(other, _)| *other == id)?);
+    let mut ahead = equals.filter(|(index, _)| order.find_personal_share(*index).compare(share).is_lt());
+    ahead.find(|(_, (other, _))| constraints.admits(*other, run.need, nodes)).map(|(_, (other, _))| *other)
 }
 
 impl Checker for PeopleTakeTurns {
