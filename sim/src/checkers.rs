@@ -76,6 +76,7 @@ pub(crate) fn all() -> Vec<Box<dyn Checker>> {
         Box::new(runs::gangs_are_whole::GangsAreWhole),
         Box::new(runs::grace_is_given::GraceIsGiven),
         Box::new(placement::preemption_is_justified::PreemptionIsJustified),
+        Box::new(placement::waiting_gives_no_right::WaitingGivesNoRight::default()),
         Box::new(pools::taken_nodes_are_justified::TakenNodesAreJustified),
         Box::new(pools::reclaims_are_entitled::ReclaimsAreEntitled),
         Box::new(placement::moves_are_justified::MovesAreJustified),

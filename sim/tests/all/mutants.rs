@@ -3,7 +3,7 @@
 #![cfg(feature = "mutants")]
 
 use tidegate_scheduler::mutants::Mutant;
-use tidegate_sim::{SimulationOptions, SimulationVerdict, shrink, simulate};
+use tidegate_sim::{SimulationOptions, SimulationVerdict, find_failure, shrink, simulate};
 
 fn with(mutant: Mutant) -> SimulationOptions {
     SimulationOptions { mutant: Some(mutant), ..SimulationOptions::default() }
@@ -51,6 +51,43 @@ fn assert_found(first: Mutant, count: usize, simulate: fn(u64) -> SimulationVerd
         assert!(simulate(seed).is_kept(), "seed {seed} fails without {mutant} too");
         println!("{mutant}: seed {seed}, {}", verdict.signature());
     }
+}
+
+/// Checks that each mutant trips the checker with the given title. What a seed draws changes with the simulator, so the
+/// given seed is only where the search starts.
+fn assert_found_by(cases: &[(Mutant, &str, u64)]) {
+    for &(mutant, title, first) in cases {
+        let found = (first..first + 300).find(|seed| find_failure(*seed, &with(mutant), title).is_some());
+        println!("{mutant}: seed {}, {title}", found.unwrap_or_else(|| panic!("`{title}` misses {mutant}")));
+    }
+}
+
+#[test]
+fn each_bug_of_sharing_is_found_by_its_checker() {
+    assert_found_by(&[
+        (Mutant::IgnoreRunQuota, "run quota is kept", 6),
+        (Mutant::SkipRunQuotaCheck, "run quota is rechecked", 6),
+        (Mutant::KeepRunCharge, "run quota is counted", 7),
+        (Mutant::IgnorePeople, "people take turns", 6),
+        (Mutant::NeverReclaim, "owners are served", 7),
+        (Mutant::PreemptOwners, "guarantees hold", 7),
+        (Mutant::ProtectGuests, "guests have no protection", 32),
+        (Mutant::StrandGpus, "GPUs keep their CPUs", 62),
+        (Mutant::SkipPoolLimits, "pool limits hold", 6),
+    ]);
+}
+
+#[test]
+fn each_bug_of_reservations_and_moves_is_found_by_its_checker() {
+    assert_found_by(&[
+        (Mutant::ForgetClaim, "S10 freed capacity", 51),
+        (Mutant::ReserveEmptyNodes, "S2 backfill", 10),
+        (Mutant::ReserveWholeNodes, "L3 harmless runs", 15),
+        (Mutant::ForecastEarlyEnds, "S17 latest start", 1),
+        (Mutant::PreemptByAge, "S10 promotion", 51),
+        (Mutant::FallBackEarly, "moves are justified", 11),
+        (Mutant::MoveToFullPool, "moves are justified", 11),
+    ]);
 }
 
 #[test]

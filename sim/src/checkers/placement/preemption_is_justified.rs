@@ -23,7 +23,7 @@ use tidegate_scheduler::time::Millis;
 pub(crate) struct PreemptionIsJustified;
 
 /// Whether this attempt may be preempted for the waiting run.
-fn may_go(
+pub(super) fn may_go(
     state: &State,
     quota: &NaiveRunQuota<'_>,
     pool: &Pool,

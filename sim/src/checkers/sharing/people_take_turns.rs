@@ -1,4 +1,5 @@
-//! With `order: people`, the first start of a pass does not pass an equal run of a colleague who has a lower share.
+//! With `order: people`, the first start of a pass does not pass the run of a colleague who has a lower share, if that
+//! run asks for no more.
 
 use super::list_planned_starts;
 use crate::checkers::{AppliedEntry, Checker};
@@ -10,6 +11,7 @@ use crate::naive::runs::startable;
 use crate::naive::shares::NaiveOrder;
 use tidegate_scheduler::command::QueueOrder;
 use tidegate_scheduler::ids::{NodeId, RunId};
+use tidegate_scheduler::resources::Need;
 use tidegate_scheduler::state::runs::Run;
 
 pub(crate) struct PeopleTakeTurns;
@@ -23,20 +25,29 @@ fn find_passed_run(at: &AppliedEntry<'_>, id: RunId, nodes: &[NodeId]) -> Option
     let of_team =
         state.runs().iter().filter(|(_, other)| (other.pool, other.team()) == (run.pool, run.team()));
     let waiting: Vec<(RunId, &Run)> = of_team.filter(|(_, other)| startable(other) > 0).collect();
-    let is_equal = |(other, waiting): &(RunId, &Run)| {
-        waiting.band == run.band
-            && NaiveDemand::of(waiting) == NaiveDemand::of(run)
+    let asks_no_more = |other: &Run| match (other.need, run.need) {
+        // Among owners, a smaller run may be outside the guarantee, because it holds nothing of what its team owns.
+        (Need::Part(own), Need::Part(started)) if !state.run_quota().has_owners(&pool.settings) => {
+            started.fits(&own)
+        }
+        (own, started) => own == started,
+    };
+    let is_rival = |(other, waiting): &(RunId, &Run)| {
+        let demand = NaiveDemand::of(waiting);
+        (waiting.band, demand.members) == (run.band, 1)
+            && demand.time <= NaiveDemand::of(run).time
+            && asks_no_more(waiting)
             && state.owner(*other) != state.owner(id)
             && state.charged_team(*other) == state.charged_team(id)
     };
-    let mut equals = waiting.iter().enumerate().filter(|(_, other)| is_equal(other)).peekable();
-    equals.peek()?;
+    let mut rivals = waiting.iter().enumerate().filter(|(_, other)| is_rival(other)).peekable();
+    rivals.peek()?;
     let quota = NaiveRunQuota::for_pass(state, at.after.moment());
     let constraints = NaiveConstraints::new(state, run.pool, pool, &quota);
     let order = NaiveOrder::new(state, &quota, pool, &waiting, at.after.now());
     let share = order.find_personal_share(waiting.iter().position(|(other, _)| *other == id)?);
-    let mut ahead = equals.filter(|(index, _)| order.find_personal_share(*index).compare(share).is_lt());
-    ahead.find(|(_, (other, _))| constraints.admits(*other, run.need, nodes)).map(|(_, (other, _))| *other)
+    let mut ahead = rivals.filter(|(index, _)| order.find_personal_share(*index).compare(share).is_lt());
+    ahead.find(|(_, (id, other))| constraints.admits(*id, other.need, nodes)).map(|(_, (other, _))| *other)
 }
 
 impl Checker for PeopleTakeTurns {
@@ -45,7 +56,7 @@ impl Checker for PeopleTakeTurns {
             && let Some(passed) = find_passed_run(at, *run, nodes)
         {
             problems.push(format!(
-                "people take turns: entry {}: {run} starts before the equal {passed}, whose owner has a lower share",
+                "people take turns: entry {}: {run} starts before {passed}, whose owner has a lower share",
                 at.index
             ));
         }

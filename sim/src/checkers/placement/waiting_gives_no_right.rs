@@ -1,0 +1,64 @@
+//! S10: a run that has risen to a higher band by waiting has no more right to preempt than before. No simulation lasts the day
+//! that this takes, so now and then the waiting runs are promoted on a fork, and the preemptions of its plan are judged.
+
+use super::preemption_is_justified::may_go;
+use crate::checkers::{AppliedEntry, Checker};
+use crate::coverage::Coverage;
+use crate::naive::run_quota::NaiveRunQuota;
+use crate::naive::runs::startable;
+use std::collections::BTreeSet;
+use tidegate_scheduler::command::{Command, Entry, PlanCommand};
+use tidegate_scheduler::index::Index;
+use tidegate_scheduler::limits::agreed;
+use tidegate_scheduler::plan::{self, DrainMode, PlanInput};
+use tidegate_scheduler::policy::Preemption;
+use tidegate_scheduler::time::Millis;
+
+/// The least time between two samples.
+const INTERVAL: Millis = Millis::seconds(20);
+
+#[derive(Default)]
+pub(crate) struct WaitingGivesNoRight {
+    sampled: Millis,
+}
+
+/// Describes a wrong preemption that the planner would make if the waiting runs had waited for another day.
+fn find_wrong_preemption(at: &AppliedEntry<'_>) -> Option<String> {
+    let preempts =
+        |pool| at.after.pool(pool).is_some_and(|pool| pool.settings.policy.preemption != Preemption::None);
+    let waiting = at.after.runs().iter().filter(|(_, run)| preempts(run.pool) && startable(run) > 0);
+    let (runs, pools): (Vec<_>, BTreeSet<_>) = waiting.map(|(id, run)| (id, run.pool)).unzip();
+    pools.first()?;
+    let (mut fork, now, wall) = (at.after.fork(), at.after.now().after(agreed::PROMOTION), at.after.wall());
+    fork.apply(
+        at.index + 1,
+        &Entry { now, wall, commands: vec![Command::Plan(PlanCommand::Promote { runs })] },
+    );
+    let input = PlanInput {
+        state: &fork,
+        now,
+        wall,
+        silent: &BTreeSet::new(),
+        drain: DrainMode::No,
+        limits: at.limits,
+    };
+    let quota = NaiveRunQuota::of(&fork, fork.moment());
+    plan::plan(&input, &mut Index::of(&fork), &pools).commands.iter().find_map(|command| {
+        let PlanCommand::Preempt { run: id, victims } = command else { return None };
+        let run = fork.run(*id)?;
+        victims.iter().find_map(|victim| {
+            let why = may_go(&fork, &quota, fork.pool(run.pool)?, (*id, run), *victim, now).err()?;
+            Some(format!("a day later, {victim} would be preempted for {id}, but {why}"))
+        })
+    })
+}
+
+impl Checker for WaitingGivesNoRight {
+    fn check_entry(&mut self, at: &AppliedEntry<'_>, _: &mut Coverage, problems: &mut Vec<String>) {
+        if at.after.now() >= self.sampled.after(INTERVAL) {
+            self.sampled = at.after.now();
+            let wrong = find_wrong_preemption(at);
+            problems.extend(wrong.map(|wrong| format!("S10 promotion: entry {}: {wrong}", at.index)));
+        }
+    }
+}
