@@ -84,7 +84,7 @@ fn each_bug_of_reservations_and_moves_is_found_by_its_checker() {
         (Mutant::ReserveEmptyNodes, "S2 backfill", 10),
         (Mutant::ReserveWholeNodes, "L3 harmless runs", 15),
         (Mutant::ForecastEarlyEnds, "S17 latest start", 1),
-        (Mutant::PreemptByAge, "S10 promotion", 51),
+        (Mutant::PreemptByAge, "S10 promotion", 19),
         (Mutant::FallBackEarly, "moves are justified", 11),
         (Mutant::MoveToFullPool, "moves are justified", 11),
     ]);
