@@ -105,12 +105,14 @@ fn a_checkpoint_is_restored_and_a_damaged_one_is_detected() -> Result<()> {
 }
 
 #[test]
-fn a_cancelled_upload_leaves_no_parts() -> Result<()> {
+fn an_interrupted_upload_leaves_no_parts() -> Result<()> {
     let Some(bucket) = EncryptedLab::start("aborted upload")? else { return Ok(()) };
     fs::write(bucket.proxy.folder.path().join("hold"), "")?;
-    let data = output("named/paths/made", "mode: upload") + "tidegate: {grace_period: 0}";
+    let data = output("named/paths/made", "mode: upload") + "tidegate: {data_timeout: 5}";
     bucket.lab.submit("large", "truncate -s 201M <out>/model", &data)?;
     bucket.wait_for_uploads(1)?;
-    bucket.lab.cluster.tidegate(["run", "cancel", "large"])?.succeeded()?;
+    // The transfer is interrupted for its silence, and the policy then refuses to start it again.
+    fs::write(bucket.proxy.folder.path().join("key"), "another")?;
+    bucket.lab.expect("large", "Failed", &["`model` did not arrive"])?;
     bucket.wait_for_uploads(0)
 }
