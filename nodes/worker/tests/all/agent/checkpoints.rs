@@ -74,13 +74,12 @@ async fn a_table_that_is_rewritten_when_its_command_dies_keeps_its_stored_versio
 /// Stores `old` and then `new` in the file `state` while the command runs, and returns the second checkpoint.
 async fn save_twice(node: &mut AgentNode) -> ContentId {
     let state = "$TIDEGATE_CHECKPOINT_DIR/state";
-    node.run(
-        1,
-        &format!("echo old > {state}; until [ -e go ]; do sleep 0.05; done; echo new > {state}; sleep 1000"),
-    )
-    .await;
+    // Runs with the same name and job share a checkpoint path. This file's path keeps concurrent tests apart.
+    let go = node.attempt(1).join("wd/go");
+    let wait = format!("until [ -e {} ]; do sleep 0.05; done", go.display());
+    node.run(1, &format!("echo old > {state}; {wait}; echo new > {state}; sleep 1000")).await;
     node.controller.wait_saved(1).await;
-    std::fs::write(node.attempt(1).join("wd/go"), "").unwrap();
+    std::fs::write(go, "").unwrap();
     node.controller.wait_saved(1).await
 }
 
