@@ -10,6 +10,7 @@ fn end_vm(overuse: Option<&str>) -> Option<String> {
     submit(&mut cluster, "train", 1, Need::WholeNode);
     report_created(&mut cluster, 1);
     cluster.boot(NodeId(1));
+    cluster.run_effects();
     cluster.sync_all();
     assert_eq!(cluster.running().len(), 1);
     let pool = RentingPool { zones: Vec::new(), boot_timeout: Millis::NEVER, is_one_zone: false };

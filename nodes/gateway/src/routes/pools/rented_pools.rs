@@ -81,7 +81,12 @@ pub(super) async fn build_command(
     };
     let settings = PoolSettings { region: name.clone(), ..settings(spec, workspace, size, own.to_json()) };
     agent_rights::check(app, caller, &settings).await?;
-    let rental = RentalTerms {
+    let terms = build_terms(rented, image);
+    Ok(ClientCommand::Rental(Box::new(RentalCommand::ApplyPool { settings, terms })))
+}
+
+fn build_terms(rented: &RentedPoolSpec, image: String) -> RentalTerms {
+    RentalTerms {
         limits: SpendingLimits {
             hourly: rented.max_hourly_cost.map(micros),
             monthly: rented.max_monthly_cost.map(micros),
@@ -89,8 +94,7 @@ pub(super) async fn build_command(
         },
         boot_timeout: rented.boot_timeout.map_or(RentalTerms::default().boot_timeout, Millis::seconds),
         image,
-    };
-    Ok(ClientCommand::Rental(Box::new(RentalCommand::ApplyPool { settings, terms: rental })))
+    }
 }
 
 /// Refuses a change that would leave the VMs of a pool in different networks, or that an earlier release could not read.

@@ -185,7 +185,8 @@ impl DialectState {
         let grant = self.grants.get(code).cloned();
         let is_public = self.dialect == Entra && grant.as_ref().is_some_and(|grant| grant.is_device);
         match field(form, "client_secret") {
-            "" if is_public => {}
+            // Entra ID also tells a public client that its token is revoked.
+            "" if is_public || (self.dialect == Entra && grant.is_none()) => {}
             _ if is_public => return refuse(401, "invalid_client", "AADSTS700025"),
             SECRET => {}
             _ => return refuse(401, "invalid_client", "Invalid client credentials."),
