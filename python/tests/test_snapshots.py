@@ -85,3 +85,17 @@ def test_a_package_that_imports_tidegate_sends_its_literals_and_nothing_that_it_
     printed, warnings = run_script(folder, files, {"KEY": "hunter2"})
     assert printed == "False\n"
     assert "calls get `app.config.RATE`" in warnings and "the script may change `app.config.DEVICE`" in warnings
+
+
+def test_a_setting_can_be_a_scalar_of_numpy(client, bare_python, folder):
+    script = """
+import sys, tidegate, config, numpy
+def read(): return repr((config.RATE, config.OPTIONS))
+with tidegate.Executor(1, python=sys.executable, pool="functions") as executor:
+    for value in [*numpy.linspace(0.2, 0.4, 2), numpy.float32(0.1), numpy.arange(3)[2], numpy.True_, numpy.str_("a"), 0.1]:
+        config.RATE = value
+        config.OPTIONS["steps"] = [value]
+        assert executor.submit(read).result() == read(), read()
+"""
+    _, warnings = run_script(folder, {"main.py": script, "config.py": "RATE = 0.1\nOPTIONS = {}\n"}, client.variables())
+    assert "calls do not get it" not in warnings

@@ -30,7 +30,15 @@ CODE: Step = (True, "__code__")
 _ATOM_TYPES = str, bytes, int, float, complex, bool, type(None), range, PosixPath, PurePosixPath, datetime.date, datetime.timedelta
 #: By their ids, since a metaclass can make a type unhashable.
 _ATOMS = set(map(id, _ATOM_TYPES))
+#: A loop over an array yields these. They are known by name, since NumPy may not be installed.
+_NUMPY_ATOMS = {"bool", "bool_", "str_", "float16", "float32", "float64"} | {
+    f"{kind}{bits}" for kind in ("int", "uint") for bits in (8, 16, 32, 64)
+}
 _get_code = operator.attrgetter("__code__")
+
+
+def _is_atom(kind: type) -> bool:
+    return id(kind) in _ATOMS or (kind.__name__ in _NUMPY_ATOMS and kind.__module__ == "numpy")
 
 
 class NotPlain(Exception):
@@ -44,14 +52,14 @@ class Seen:
 
     def __init__(self, value: object) -> None:
         self.kind: Any = type(value)
-        self.value: Any = value if id(self.kind) in _ATOMS else id(value)
+        self.value: Any = value if _is_atom(self.kind) else id(value)
         self.size = 0
         self.children: dict[Step, Seen] | None = None
         # Another object can get the id of one that was freed, but not its weak reference.
         self.reference = weakref.ref(value) if self.kind.__weakrefoffset__ else None
 
     def is_same_object(self, other: "Seen") -> bool:
-        if id(self.kind) in _ATOMS:
+        if _is_atom(self.kind):
             return self.kind is other.kind and (self.value is other.value or self.value == other.value)
         return self.kind is other.kind and self.value == other.value and self.reference is other.reference
 
@@ -94,7 +102,7 @@ class Recording:
     def _record(self, value: Any, depth: int) -> Seen:
         seen = Seen(value)
         self._budget -= 1
-        if id(seen.kind) in _ATOMS:
+        if _is_atom(seen.kind):
             return seen
         if function := _find_function(value):
             self._functions.append(function)
@@ -172,7 +180,7 @@ def find_changes(old: Seen | None, new: Seen | None, route: Route = ()) -> Itera
 
 def copy_plain(seen: Seen, module: ModuleType, route: Route) -> Any:
     """The value as it was recorded. One that was too large for that is taken from the module."""
-    if id(seen.kind) in _ATOMS:
+    if _is_atom(seen.kind):
         return seen.value
     if seen.children is None:
         with suppress(LookupError, TypeError):
@@ -190,7 +198,7 @@ def copy_plain(seen: Seen, module: ModuleType, route: Route) -> Any:
 
 
 def is_plain(value: Any, depth: int = 3 * MAX_DEPTH) -> bool:
-    if id(type(value)) in _ATOMS:
+    if _is_atom(type(value)):
         return True
     if not depth or type(value) not in (dict, list, tuple, set, frozenset):
         return False
