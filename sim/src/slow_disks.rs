@@ -164,7 +164,24 @@ impl DiskWorld {
             match effect {
                 Effect::Persist(persist) if persist.must_sync => controller.waiting = Some(persist.number),
                 Effect::SendPeer { message, .. } => self.messages.push_back(*message),
-                _ => {}
+                // These disks are judged by who leads, so the other effects need no response.
+                Effect::Persist(_)
+                | Effect::SendSnapshot { .. }
+                | Effect::Lead { .. }
+                | Effect::Follow
+                | Effect::Members
+                | Effect::Installed { .. }
+                | Effect::Removed
+                | Effect::Unsupported(_)
+                | Effect::Unreadable { .. }
+                | Effect::Readable { .. }
+                | Effect::SendWorker { .. }
+                | Effect::Provision { .. }
+                | Effect::Release { .. }
+                | Effect::Reply { .. }
+                | Effect::Record(_)
+                | Effect::Snapshot { .. }
+                | Effect::Compact { .. } => {}
             }
         }
         if controller.syncing.is_none() {

@@ -18,6 +18,8 @@ const BOUNDARIES: &[&str] = &[
     "nodes/remote/src/rclone.rs",
     "nodes/worker/src/containers/fetch_failure.rs",
     "nodes/worker/src/environments/programs.rs",
+    // The reports of the simulator's checkers, each of which begins with the checker's title.
+    "sim/src/single_checker.rs",
     // What releases have stored or sent as text.
     "nodes/api/src/asset/schedule.rs",
     "nodes/api/src/problem.rs",

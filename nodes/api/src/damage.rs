@@ -9,7 +9,7 @@ use utoipa::ToSchema;
 pub struct DamageView {
     /// What is wrong with its run history, until that is replaced.
     pub history: Option<String>,
-    /// The damaged file of run history that it has replaced, until somebody deletes that file.
+    /// The damaged file of run history that it has replaced, until an operator deletes that file.
     pub replaced_history: Option<String>,
     /// Why its last scrub has stopped.
     pub scrub_error: Option<String>,

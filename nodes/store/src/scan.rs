@@ -187,7 +187,7 @@ pub struct CodePreview {
     pub ignored: Vec<IgnoredPath>,
     /// The size of each file that is not left out.
     pub sizes: Vec<u64>,
-    /// As [`ScannedFolder::warnings`].
+    /// The warnings of the scan, as in [`ScannedFolder::warnings`].
     pub warnings: Vec<String>,
 }
 

@@ -1,6 +1,6 @@
 //! Reads history and all blobs in small steps, so that damage is found while another copy still exists.
 //!
-//! Reading is all that it does. History and the blob store record the damage that a read meets, whoever has asked for it.
+//! Reading is all that it does. History and the blob store record the damage that a read meets, no matter which task reads.
 
 use std::collections::VecDeque;
 use std::io::{self, Read};

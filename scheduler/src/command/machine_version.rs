@@ -14,30 +14,33 @@ impl ClientCommand {
     }
 
     fn find_pool_settings(&self) -> Option<&PoolSettings> {
-        match self {
-            ClientCommand::ApplyPool(settings) | ClientCommand::ApplyMachinePool(settings) => Some(settings),
-            ClientCommand::Rental(command) => match &**command {
-                RentalCommand::ApplyPool { settings, .. } => Some(settings),
-                _ => None,
-            },
-            _ => None,
+        if let ClientCommand::Rental(command) = self
+            && let RentalCommand::ApplyPool { settings, .. } = &**command
+        {
+            return Some(settings);
         }
+        let (ClientCommand::ApplyPool(settings) | ClientCommand::ApplyMachinePool(settings)) = self else {
+            return None;
+        };
+        Some(settings)
     }
 
     /// Removes the settings of a job that matter only to quota and defaults of [`version::SHARED_POOLS`]. Before that
     /// version there are none, so the job means the same without them.
     pub(crate) fn drop_sharing_hints(&mut self) {
-        let job: &mut Job = match self {
-            ClientCommand::Requested(request) => return request.command.drop_sharing_hints(),
-            ClientCommand::SubmitJob(job) => job,
-            ClientCommand::Tree(command) => match &mut **command {
-                TreeCommand::Step { job, .. } => job,
-                _ => return,
-            },
-            _ => return,
+        let drop_hints = |job: &mut Job| {
+            job.settings.is_session = false;
+            job.settings.stated = StatedSettings::default();
         };
-        job.settings.is_session = false;
-        job.settings.stated = StatedSettings::default();
+        if let ClientCommand::Requested(request) = self {
+            request.command.drop_sharing_hints();
+        } else if let ClientCommand::SubmitJob(job) = self {
+            drop_hints(job);
+        } else if let ClientCommand::Tree(command) = self
+            && let TreeCommand::Step { job, .. } = &mut **command
+        {
+            drop_hints(job);
+        }
     }
 
     fn find_version_of_variant(&self) -> u32 {

@@ -36,7 +36,7 @@ pub struct TeamFractions {
 
 /// A team or a person that competes with its siblings.
 #[derive(Clone, Copy, Default)]
-struct Contender {
+struct ShareRival {
     history: DecayingUse,
     is_waiting: bool,
 }
@@ -46,9 +46,9 @@ pub fn list_shares(fork: &Fork, id: PoolId) -> Vec<TeamFractions> {
     let Some(pool) = fork.state.pool(id) else { return Vec::new() };
     let input = fork.plan_input();
     let shares = PoolShares::new(&input, pool);
-    let mut teams = list_contenders(&pool.teams);
+    let mut teams = list_rivals(&pool.teams);
     let mut people: BTreeMap<&str, _> =
-        pool.people.iter().map(|(team, users)| (&**team, list_contenders(users))).collect();
+        pool.people.iter().map(|(team, users)| (&**team, list_rivals(users))).collect();
     for lane in fork.queues.queue(id).into_iter().flat_map(Queue::lanes) {
         teams.entry(lane.team()).or_default().is_waiting = true;
         if pool.settings.order == QueueOrder::People {
@@ -65,18 +65,18 @@ pub fn list_shares(fork: &Fork, id: PoolId) -> Vec<TeamFractions> {
     teams.into_iter().map(describe).collect()
 }
 
-fn list_contenders(histories: &BTreeMap<Box<str>, DecayingUse>) -> BTreeMap<&str, Contender> {
-    histories.iter().map(|(name, &history)| (&**name, Contender { history, is_waiting: false })).collect()
+fn list_rivals(histories: &BTreeMap<Box<str>, DecayingUse>) -> BTreeMap<&str, ShareRival> {
+    histories.iter().map(|(name, &history)| (&**name, ShareRival { history, is_waiting: false })).collect()
 }
 
 /// Divides the share of a parent between its children.
 fn divide(
     parent: ShareFractions,
-    children: &BTreeMap<&str, Contender>,
+    children: &BTreeMap<&str, ShareRival>,
     find_weight: &dyn Fn(&str) -> u32,
     now: Millis,
 ) -> BTreeMap<String, ShareFractions> {
-    let is_active = |child: &Contender| child.is_waiting || child.history.rate() > 0;
+    let is_active = |child: &ShareRival| child.is_waiting || child.history.rate() > 0;
     let (mut weights, mut present, mut recent) = (0.0, 0.0, 0.0);
     for (name, child) in children {
         weights += if is_active(child) { f64::from(find_weight(name)) } else { 0.0 };
@@ -84,7 +84,7 @@ fn divide(
         recent += child.history.value(now) as f64;
     }
     let fraction = |part: f64, whole: f64| if whole > 0.0 { part / whole } else { 0.0 };
-    let describe = |(name, child): (&&str, &Contender)| {
+    let describe = |(name, child): (&&str, &ShareRival)| {
         let weight = find_weight(name);
         let weights = weights + if is_active(child) { 0.0 } else { f64::from(weight) };
         let share = ShareFractions {

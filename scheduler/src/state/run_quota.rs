@@ -245,7 +245,7 @@ impl RunQuotaKey {
         (key.region == MACHINES_REGION).then_some(RunQuotaKey { scope, holder })
     }
 
-    /// Reverses [`RunQuotaKey::from_machines_key`].
+    /// Returns the key that [`RunQuotaKey::from_machines_key`] translates to this one, if there is any.
     pub fn to_machines_key(&self) -> Option<QuotaKey> {
         let PoolSelector::Machines { family, tier } = self.scope.pools.clone() else { return None };
         let team = if let QuotaHolder::Team(team) = &self.holder { Some(team.clone()) } else { None };

@@ -47,7 +47,7 @@ impl NaiveShare {
         NaiveShare::new(pool.teams.get(team), weight.unwrap_or(1), now)
     }
 
-    /// Returns the shares of the people of a team who wait, each given with their first run. Whoever has had more than all
+    /// Returns the shares of the people of a team who wait, each given with their first run. A person who has had more than all
     /// of them together, for their weight, is charged seven eighths of that run in advance.
     fn of_people(
         quota: &NaiveRunQuota<'_>,

@@ -42,7 +42,7 @@ pub struct PlanGenerator {
     pub users: Vec<PlanUser>,
 }
 
-/// A user to whom drawn jobs are assigned.
+/// A user who owns a part of the drawn jobs.
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub struct PlanUser {
     pub name: String,

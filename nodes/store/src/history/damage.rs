@@ -50,7 +50,7 @@ impl RunHistory {
         path == self.inner.readers.path() && self.inner.readers.note_damage(error)
     }
 
-    /// The damaged file that was set aside, until somebody deletes it.
+    /// The damaged file that was set aside, until an operator deletes it.
     pub fn find_replaced_file(&self) -> Option<PathBuf> {
         Some(sqlite::side_file(self.inner.readers.path(), DAMAGED)).filter(|file| file.exists())
     }

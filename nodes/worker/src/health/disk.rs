@@ -45,7 +45,7 @@ impl DiskCheck {
         self.shortage = needed_bytes.or(self.shortage);
     }
 
-    /// Blocks.
+    /// Describes why the disk cannot take another run, if it cannot. This blocks on the file system.
     pub(super) fn find_problem(&mut self) -> Option<String> {
         let space = match DiskSpace::of(&self.folder) {
             Ok(space) => space,

@@ -1,4 +1,4 @@
-//! Computes the share that each team and each person has of a pool. Whoever has the lowest share is next.
+//! Computes the share that each team and each person has of a pool. The one with the lowest share is next.
 
 use crate::command::QuotaKey;
 use crate::ids::RunId;
@@ -32,7 +32,7 @@ impl<'a> PoolShares<'a> {
     /// Returns the shares of the people of a team who wait. `people` has each one's name and first waiting run.
     ///
     /// Runs are indivisible, so present use alone would round each person's part of the pool the same way for ever.
-    /// Whoever has had more than the others is therefore charged most of their next run in advance, and so gets the odd
+    /// A person who has had more than the others is therefore charged most of their next run in advance, and so gets the odd
     /// place only after the others have caught up. A whole run would also upset a pool that divides evenly.
     pub(crate) fn list_personal_shares(&self, team: &str, people: &[(&str, RunId)]) -> Vec<Ratio> {
         let (histories, capacity) = (self.pool.people.get(team), self.pool.capacity());

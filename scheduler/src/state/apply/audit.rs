@@ -96,7 +96,9 @@ impl State {
                 .with(&or_none(allowance.as_ref().map(allowance_values))),
             ClientCommand::SetRunQuota(change) => {
                 let values = change.allowance.as_ref().map(allowance_values);
-                plain.with(&or_none(values.map(|values| values.replace("vCPU-hours", "hours"))))
+                plain
+                    .within(change.key.scope.workspace.as_deref())
+                    .with(&or_none(values.map(|values| values.replace("vCPU-hours", "hours"))))
             }
             ClientCommand::ChangeTeam(change) if change.deletes => plain,
             ClientCommand::ChangeTeam(change) => plain.with(&format_team_change(change)),
@@ -234,8 +236,7 @@ fn format_setting(setting: &RunSetting) -> String {
 }
 
 fn summary(command: &ClientCommand) -> Description {
-    let of = in_workspace;
-    let cluster = in_cluster;
+    let (of, cluster) = (in_workspace, in_cluster);
     match command {
         ClientCommand::Submit(submit) => of("run.submit", &submit.workspace, &submit.name),
         ClientCommand::SubmitJob(job) => of("run.submit", &job.submit.workspace, &job.submit.name),
@@ -276,12 +277,8 @@ fn summary(command: &ClientCommand) -> Description {
         }
         ClientCommand::SetWorkspace { workspace, .. } => of("workspace.set", workspace, ""),
         ClientCommand::SetQuota { key, .. } => cluster("quota.set", key.to_string()),
-        ClientCommand::SetRunQuota(change) => {
-            cluster("quota.set", change.key.to_string()).within(change.key.scope.workspace.as_deref())
-        }
-        ClientCommand::ChangeTeam(change) => {
-            of(if change.deletes { "team.delete" } else { "team.set" }, &change.workspace, &change.team)
-        }
+        ClientCommand::SetRunQuota(change) => cluster("quota.set", change.key.to_string()),
+        ClientCommand::ChangeTeam(change) => describe_team_change(change),
         ClientCommand::EvictNode { node, .. } => cluster("node.evict", node.to_string()),
         ClientCommand::DrainNode { node, .. } => cluster("node.drain", node.to_string()),
         ClientCommand::DrainNodeWithin { node, time, .. } => {
@@ -305,6 +302,10 @@ fn summary(command: &ClientCommand) -> Description {
         ClientCommand::TakeOver => cluster("cluster.take-over", String::new()),
         ClientCommand::Requested(request) => summary(&request.command),
     }
+}
+
+fn describe_team_change(change: &TeamChange) -> Description {
+    in_workspace(if change.deletes { "team.delete" } else { "team.set" }, &change.workspace, &change.team)
 }
 
 fn describe_act(act: &Act) -> Description {

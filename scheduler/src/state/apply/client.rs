@@ -38,9 +38,7 @@ impl State {
             Cmd::Retry(which) => self.retry_tree(self.select(which)?, which, context),
             Cmd::ApplyPool(settings) => self.apply_pool(settings, context),
             Cmd::DeletePool { workspace, pool, force } => self.delete_pool(workspace, pool, *force, context),
-            Cmd::SetStallRules { workspace: of, pool, rules } => {
-                self.set_stall_rules(of, pool, **rules, context)
-            }
+            Cmd::SetStallRules { workspace: of, pool, rules } => self.set_stalls(of, pool, **rules, context),
             Cmd::SetPoolOptions { workspace: of, pool, options } => {
                 self.set_pool_options(of, pool, options, context)
             }

@@ -10,14 +10,14 @@ const DEFAULT_PRIORITY: u8 = 50;
 impl RunRules {
     /// Fills in the settings that a job does not state, and checks the limits unless the job `is_exempt`.
     ///
-    /// # Errors
-    /// The end of a sentence that begins with the pool's name, and describes the first limit that the job exceeds.
+    /// Returns [a description](RunValues::describe_violation) of the first limit that the job exceeds, if any.
+    #[must_use]
     pub(super) fn apply(
         &self,
         submit: &mut Submit,
         settings: &mut JobSettings,
         is_exempt: bool,
-    ) -> Result<(), String> {
+    ) -> Option<String> {
         let limits = if is_exempt { RunValues::default() } else { self.limits };
         // These limits would refuse every job that is silent on them, so they are also defaults.
         let implied = RunValues {
@@ -36,7 +36,7 @@ impl RunRules {
                 settings.find_time_limit(),
             )
         };
-        limits.describe_violation(values).map_or(Ok(()), Err)
+        limits.describe_violation(values)
     }
 }
 

@@ -93,9 +93,9 @@ impl State {
         }
         let is_exempt = self.is_exempt(settings.owner.as_deref().unwrap_or(SERVER_USER), &submit.workspace);
         let rules = self.find_run_rules(id, settings.class.as_deref());
-        rules
-            .apply(submit, settings, is_exempt)
-            .map_err(|reason| refuse(settings.class.as_deref(), reason))?;
+        if let Some(reason) = rules.apply(submit, settings, is_exempt) {
+            return Err(refuse(settings.class.as_deref(), reason));
+        }
         self.describe_stranding(id, pool, submit.need).map_or(Ok(()), |reason| Err(refuse(None, reason)))
     }
 

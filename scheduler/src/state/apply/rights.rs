@@ -8,6 +8,7 @@ use crate::ids::{ContentId, Fence, NodeId, RunId};
 use crate::job::RunSetting;
 use crate::machine::{Admits, JoinToken};
 use crate::refusal::Refusal;
+use crate::run_quota::RunQuotaKey;
 use crate::state::users::expiry;
 use crate::time::Millis;
 use crate::version;
@@ -31,6 +32,17 @@ fn right_for_token(token: Option<&JoinToken>) -> Right<'_> {
             Right { role: AccessRole::Owner, workspace: None, own_run: None }
         }
     }
+}
+
+/// Returns the workspace whose operators may set a quota, or `None` if only those of the cluster may. Quota of runs only divides
+/// the pools of one workspace, but that for the region of static pools has always belonged to the cluster.
+fn find_managing_workspace(key: &RunQuotaKey) -> Option<&str> {
+    key.scope.workspace.as_deref().filter(|_| key.to_machines_key().is_none())
+}
+
+/// Returns the workspace of the pool that a command changes, or `None` if it concerns an account of the cluster.
+fn find_rental_workspace(command: &RentalCommand) -> Option<&str> {
+    if let RentalCommand::ApplyPool { settings, .. } = command { Some(&settings.workspace) } else { None }
 }
 
 impl State {
@@ -225,22 +237,14 @@ impl State {
             | ClientCommand::DrainPool { workspace, .. }
             | ClientCommand::ResumePool { workspace, .. } => within(AccessRole::Operator, workspace),
             ClientCommand::ChangeTeam(change) => within(AccessRole::Operator, &change.workspace),
-            // This quota only divides the pools of one workspace, which the workspace's operators manage anyway.
-            ClientCommand::SetRunQuota(change) if change.key.to_machines_key().is_none() => {
-                operator(change.key.scope.workspace.as_deref())
-            }
+            ClientCommand::SetRunQuota(change) => operator(find_managing_workspace(&change.key)),
             ClientCommand::SetSecret { workspace, .. }
             | ClientCommand::DeleteSecret { workspace, .. }
             | ClientCommand::AddEnvironment { workspace, .. }
             | ClientCommand::DeleteEnvironment { workspace, .. } => {
                 within(AccessRole::Contributor, workspace)
             }
-            ClientCommand::Rental(command) => match &**command {
-                RentalCommand::ApplyPool { settings, .. } => {
-                    within(AccessRole::Operator, &settings.workspace)
-                }
-                _ => cluster(AccessRole::Operator),
-            },
+            ClientCommand::Rental(command) => operator(find_rental_workspace(command)),
             ClientCommand::Asset(command) => within(command.key.kind.role, &command.key.workspace),
             ClientCommand::EvictNode { node, .. }
             | ClientCommand::DrainNode { node, .. }
@@ -253,7 +257,6 @@ impl State {
             ClientCommand::SetWorkspace { .. }
             | ClientCommand::LimitStorage { .. }
             | ClientCommand::SetQuota { .. }
-            | ClientCommand::SetRunQuota(_)
             | ClientCommand::SetDrain(_)
             | ClientCommand::Act(Act::DrainCluster { .. }) => cluster(AccessRole::Operator),
             ClientCommand::AddController { .. }

@@ -13,7 +13,7 @@ use crate::time::Millis;
 use crate::version;
 
 impl State {
-    pub(super) fn set_stall_rules(
+    pub(super) fn set_stalls(
         &mut self,
         workspace: &str,
         name: &str,

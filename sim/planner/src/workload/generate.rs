@@ -39,7 +39,7 @@ pub struct Generator {
     pub users: Vec<(u32, DrawnUser)>,
 }
 
-/// A user to whom jobs are assigned.
+/// A user who owns a part of the jobs.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub struct DrawnUser {
     pub name: Arc<str>,

@@ -121,7 +121,23 @@ fn judge(
             victims.iter().filter(|other| other != victim).flat_map(with_gang).collect();
         !gone.contains(victim) && fits(gone, &barred)
     };
-    // What is reserved for a run that is at least as urgent does not count as free.
+    let may_be_reserved = has_rival_ahead(state, &quota, pool, (id, waits), &on);
+    match victims.iter().find(useless).filter(|_| demand.members == 1 && !may_be_reserved) {
+        Some(victim) => Err(format!("{victim} is preempted for nothing")),
+        None => Ok(()),
+    }
+}
+
+/// Returns whether a run that is at least as urgent may have a reservation on the nodes `on`, which does not count as free.
+fn has_rival_ahead(
+    state: &State,
+    quota: &NaiveRunQuota<'_>,
+    pool: &Pool,
+    (id, waits): (RunId, &Run),
+    on: &BTreeSet<NodeId>,
+) -> bool {
+    let others =
+        |(other, run): (RunId, &Run)| other != id && run.pool == waits.pool && runs::startable(run) > 0;
     let is_owner = |other| on.iter().any(|node| quota.is_guaranteed(state, other, Some(*node)));
     // In a pool with owners, no claim can be taken over by another team.
     let has_own_right = |other| {
@@ -138,11 +154,7 @@ fn judge(
             || find_person(state, pool, other, run) != find_person(state, pool, id, waits)
             || position(other, run) < position(id, waits)
     };
-    let may_be_reserved = state.runs().iter().any(|other| is_rival(other) && is_first(other));
-    match victims.iter().find(useless).filter(|_| demand.members == 1 && !may_be_reserved) {
-        Some(victim) => Err(format!("{victim} is preempted for nothing")),
-        None => Ok(()),
-    }
+    state.runs().iter().any(|other| is_rival(other) && is_first(other))
 }
 
 impl Checker for PreemptionIsJustified {

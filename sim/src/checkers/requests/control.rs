@@ -32,10 +32,8 @@ fn judge_accepted(command: &ClientCommand, differs: &Difference, before: &State,
             run.is_some_and(|run| settings.iter().all(|setting| has(run, after.settings(id), setting)))
         }),
         Cmd::DeleteRun { workspace, run } => of_run(workspace, run, &|_, run| run.is_none()),
-        Cmd::DrainNode { node, .. } | Cmd::DrainNodeWithin { node, .. } => {
-            check_node_drain(*node, true, after)
-        }
-        Cmd::ResumeNode { node } => check_node_drain(*node, false, after),
+        Cmd::DrainNode { node, .. } | Cmd::DrainNodeWithin { node, .. } => check_drain(*node, true, after),
+        Cmd::ResumeNode { node } => check_drain(*node, false, after),
         Cmd::DrainPool { workspace, pool, .. } | Cmd::ResumePool { workspace, pool } => {
             let Some((id, _)) = find_pool(before, workspace, pool) else { return Ok(RequestEffect::Nothing) };
             check_pool_drain(id, matches!(command, Cmd::DrainPool { .. }), after)
@@ -106,7 +104,7 @@ fn deleted_secret(workspace: &str, name: &str, after: &State) -> (Difference, bo
 }
 
 /// What a drain of a node or its end may change, and whether the node follows it. A machine that is away has only a mark.
-fn check_node_drain(node: NodeId, drains: bool, after: &State) -> (Difference, bool) {
+fn check_drain(node: NodeId, drains: bool, after: &State) -> (Difference, bool) {
     let is_marked = after.machines().node(node).is_some_and(|machine| machine.drained.is_some());
     // A node that fails a health check stays cordoned when it is resumed.
     let is_cordoned =

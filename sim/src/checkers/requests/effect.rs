@@ -36,9 +36,7 @@ pub(super) fn judge(command: &ClientCommand, before: &State, after: &State) -> J
         Cmd::Cancel(which) => check_selected(which, &differs, before, after, &check_cancel),
         Cmd::Retry(which) => check_selected(which, &differs, before, after, &check_requeue),
         Cmd::ApplyPool(settings) => check_pool_apply(settings, &differs, before, after),
-        Cmd::DeletePool { workspace, pool, .. } => {
-            check_pool_delete(workspace, pool, &differs, before, after)
-        }
+        Cmd::DeletePool { workspace: of, pool, .. } => check_pool_delete(of, pool, &differs, before, after),
         Cmd::AddController { voter, replaces } => {
             check_add_controller(*voter, *replaces, &differs, before, after)
         }

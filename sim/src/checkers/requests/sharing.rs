@@ -36,10 +36,11 @@ fn is_excluded(state: &State, workspace: &str, user: &str, name: &str) -> bool {
 
 /// Returns a job with its owner's team and its pool's defaults, or `None` if the command is no submission.
 fn complete_job(command: &ClientCommand, state: &State) -> Option<Job> {
-    let mut job = match command {
-        ClientCommand::Submit(submit) => Job::from((**submit).clone()),
-        ClientCommand::SubmitJob(job) => (**job).clone(),
-        _ => return None,
+    let mut job = if let ClientCommand::SubmitJob(job) = command {
+        (**job).clone()
+    } else {
+        let ClientCommand::Submit(submit) = command else { return None };
+        Job::from((**submit).clone())
     };
     if let (None, Some(owner)) = (&job.submit.scheduling.team, &job.settings.owner) {
         job.submit.scheduling.team =
@@ -155,28 +156,26 @@ pub(super) fn find_run_allowance(
     command: &ClientCommand,
     state: &State,
 ) -> Option<(RunQuotaKey, Option<Allowance>)> {
-    match command {
-        ClientCommand::SetRunQuota(change) => Some((change.key.clone(), change.allowance)),
-        ClientCommand::SetQuota { key, allowance } if state.version() >= version::SHARED_POOLS => {
-            Some((RunQuotaKey::from_machines_key(key)?, *allowance))
-        }
-        _ => None,
+    if let ClientCommand::SetRunQuota(change) = command {
+        return Some((change.key.clone(), change.allowance));
     }
+    let ClientCommand::SetQuota { key, allowance } = command else { return None };
+    RunQuotaKey::from_machines_key(key)
+        .filter(|_| state.version() >= version::SHARED_POOLS)
+        .map(|key| (key, *allowance))
 }
 
 /// Returns whether a command about users, teams or the quota of runs must be refused. Simulated clients use valid names.
 pub(super) fn must_refuse(command: &ClientCommand, state: &State) -> bool {
-    match command {
-        ClientCommand::ChangeUser(change) => {
-            matches!(change, UserChange::Add { .. }) == state.users().get(change.name()).is_some()
-        }
-        ClientCommand::ChangeTeam(change) => change.add.iter().any(|user| state.users().get(user).is_none()),
-        ClientCommand::SetRunQuota(change) => {
-            let owns = change.allowance.is_some_and(|allowance| allowance.nominal > 0);
-            owns && !matches!(change.key.holder, QuotaHolder::Team(_))
-        }
-        _ => false,
+    if let ClientCommand::ChangeUser(change) = command {
+        return matches!(change, UserChange::Add { .. }) == state.users().get(change.name()).is_some();
     }
+    if let ClientCommand::ChangeTeam(change) = command {
+        return change.add.iter().any(|user| state.users().get(user).is_none());
+    }
+    let ClientCommand::SetRunQuota(change) = command else { return false };
+    let owns = change.allowance.is_some_and(|allowance| allowance.nominal > 0);
+    owns && !matches!(change.key.holder, QuotaHolder::Team(_))
 }
 
 fn has_changed_team(change: &TeamChange, before: &State, after: &State) -> bool {
