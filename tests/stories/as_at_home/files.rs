@@ -43,17 +43,12 @@ fn files_beside_the_outputs_are_kept_or_named() -> Result<()> {
 
     cluster.home().write("project/job.yml", "{command: sh train.sh, code: .}")?;
     let output = submit_in_project(&cluster, &["job.yml", "--name", "file", "--wait"])?.succeeded()?;
-    for part in [
-        "`model.pt` (8 B)",
-        "`runs/` (2 files",
-        "keep_files",
-        "as an artifact",
-        "`outputs/best` was not kept",
-    ] {
+    for part in ["`model.pt` (8 B)", "`runs/` (2 files", "keep_files", "as an artifact"] {
         assert!(output.stderr.contains(part), "{output}");
     }
     cluster.tidegate(["run", "download", "file"])?.succeeded()?;
     assert!(fetched("file", "outputs/o").is_some() && fetched("file", "model.pt").is_none());
+    assert_eq!(fetched("file", "outputs/best").as_deref(), Some("weights\n"), "a link stores its file");
 
     let long = submit_in_project(&cluster, &["--", "echo", &"x".repeat(70_000)])?.ended_with(3)?;
     assert!(long.stderr.contains("the command is too long"), "{}", long.stderr);
