@@ -208,7 +208,8 @@ impl InputCopy<'_> {
     }
 
     fn copy_file(&self, input: &LinkedInput, to: &Path) -> io::Result<()> {
-        if input.real.starts_with(self.files) && fs::hard_link(&input.real, to).is_ok() {
+        let is_of_datastore = self.links.other_inputs.iter().any(|other| input.real.starts_with(other));
+        if input.real.starts_with(self.files) && !is_of_datastore && fs::hard_link(&input.real, to).is_ok() {
             return Ok(());
         }
         let from = File::open(path_of(&input.opened))?;

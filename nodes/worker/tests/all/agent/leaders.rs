@@ -104,7 +104,8 @@ async fn a_lower_term_is_ignored_and_the_same_term_is_answered_again() {
     second.heartbeats(2).await;
     assert_eq!(third.lead(6).await, [(Fence(1), Phase::Finalizing)]);
     // An answer to the lower term would have come before this one.
-    let messages: Vec<&FromNode> = third.received().iter().collect();
+    let is_health = |message: &&FromNode| matches!(message, FromNode::Say(FromWorker::Health { .. }));
+    let messages: Vec<&FromNode> = third.received().iter().filter(|message| !is_health(message)).collect();
     assert!(matches!(messages[..], [FromNode::Say(FromWorker::Reachable { .. })]), "{messages:?}");
     assert_eq!(*third.wait_ended(1).await.end(), End::Succeeded);
 }

@@ -103,8 +103,15 @@ async fn a_run_is_rejected_for_its_size_only_if_other_runs_have_the_space() {
     let test = "a_run_is_rejected_for_its_size_only_if_other_runs_have_the_space";
     let Some((mut node, disk)) = start_on_small_disk(test).await else { return };
     let source = TempDir::new().unwrap();
-    fs::write(source.path().join("rows"), vec![1; 84 << 20]).unwrap();
-    let input = node.controller.store_folder(source.path());
+    let blobs = node.controller.blobs.clone();
+    // Hashing this much on the test's own thread would let the link to the agent time out.
+    let stored = actix_rt::task::spawn_blocking(move || {
+        fs::write(source.path().join("rows"), vec![1; 84 << 20]).unwrap();
+        let scanned =
+            tidegate_store::scan_folder(source.path(), &tidegate_store::ScanOptions::input(u64::MAX));
+        format!("tree:{}", scanned.unwrap().store_in(&blobs).unwrap())
+    });
+    let input = stored.await.unwrap();
     let large = job("true", &format!(r#""inputs":{{"rows":{{"type":"uri_folder","path":"{input}"}}}}"#));
 
     let ballast = disk.path().join("ballast");
