@@ -20,12 +20,14 @@ use tidegate_scheduler::message::{End, StopCause};
 use tidegate_scheduler::policy::{Backfill, Preemption, Scarcity, Topology};
 use tidegate_scheduler::refusal::OwnedThing;
 use tidegate_scheduler::resources::{Need, Tier};
+use tidegate_scheduler::run_quota::{PoolSelector, QuotaHolder, QuotaUnit};
 use tidegate_scheduler::stall::{StallAction, StallKind};
 use tidegate_scheduler::state::failures::OutcomeKind;
 use tidegate_scheduler::state::nodes::{Draining, NodePhase};
 use tidegate_scheduler::state::quota::Period;
 use tidegate_scheduler::state::runs::Band;
 use tidegate_scheduler::state::scarce::Source;
+use tidegate_scheduler::state::usage::GpuSource;
 use tidegate_scheduler::{Outcome, Refusal, State};
 
 /// Enums that cannot be traced by their type, because they are private or in the standard library.
@@ -50,7 +52,7 @@ fn trace_stored_types() -> Registry {
     trace!(AccessRole, UserChange, Act, KeptBlob, ExpectedAsset, AssetChange, OwnedThing);
     trace!(NodeChange, Outcome, Refusal, ResumeFrom, RunSetting, Admits, RentalCommand);
     trace!(ConfigCommand, WebhookCommand, tidegate_scheduler::command::TrialVerdict, TreeCommand);
-    trace!(StallKind, StallAction, OutcomeKind);
+    trace!(StallKind, StallAction, OutcomeKind, GpuSource, PoolSelector, QuotaHolder, QuotaUnit);
     trace!(ClientCommand, PlanCommand, Observation, Command, What);
     trace!(Entry, State, Event, LogEntry, HardState, SnapshotPoint, MembershipChange);
     for name in UNSEEN {
