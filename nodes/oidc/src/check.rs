@@ -62,7 +62,7 @@ pub fn check_issuer(settings: SignInSettings, path: &str) -> Vec<IssuerFinding> 
             )];
         }
         Ok(found) => found,
-        Err(error @ OidcError::Status { .. }) => {
+        Err(error @ (OidcError::Status { .. } | OidcError::Unreachable { .. })) => {
             return vec![report("issuer", Failed, format!("{error}; check `sign_in.issuer`"))];
         }
         Err(error) => return vec![report("issuer", Failed, error.to_string())],
@@ -167,7 +167,9 @@ impl IssuerCheck {
             }
             None if status >= 400 => (
                 Failed,
-                format!("the sign-in page answers with status {status}; register the redirect URI {uri}"),
+                format!(
+                    "the sign-in page answers with status {status}; check `client_id`, and register the redirect URI {uri}"
+                ),
             ),
             None => (
                 Warning,
@@ -181,9 +183,13 @@ impl IssuerCheck {
         let is_configured = self.issuer.settings.device_client_id.is_some();
         let (verdict, text) = match self.issuer.begin_on_device(Some(&random_secret())) {
             Ok(_) => (Passed, "the issuer hands them out".to_owned()),
-            Err(error) if is_configured => {
-                (Failed, format!("{error}; allow that grant for `device_client_id`, or remove the key"))
+            Err(OidcError::NoDeviceFlow) if is_configured => {
+                (Failed, "the issuer has none; remove `device_client_id`".to_owned())
             }
+            Err(error) if is_configured => (
+                Failed,
+                format!("{error}; check `device_client_id` and allow it that grant, or remove the key"),
+            ),
             Err(OidcError::NoDeviceFlow) => {
                 (Passed, "the issuer has none; use `tidegate login --with browser`".to_owned())
             }
