@@ -1,6 +1,6 @@
 //! The ledger of [quota on what runs hold](crate::run_quota).
 //!
-//! There is one [`Meter`] for each scope in which an allowance is set, so a cluster without such quota counts nothing.
+//! There is one `Meter` for each scope in which an allowance is set, so a cluster without such quota counts nothing.
 //! `apply` charges the ledger as attempts start and end. The planner asks the same questions of a copy, and charges its own
 //! decisions to that copy.
 
