@@ -1,4 +1,4 @@
-//! Notices when the disk of the data folder stops answering, so that nobody else waits for it.
+//! Detects when I/O on the data directory hangs, so that one disk does not block the rest of the cluster.
 //!
 //! The disk's actor times its calls here. A hung call cannot report itself, so a task on another thread looks at the time.
 
