@@ -9,6 +9,7 @@ mod configuration;
 mod disk_space;
 mod following;
 mod forecast_fork;
+mod gpu_reports;
 mod handle_input;
 mod leader_clock;
 mod leadership;

@@ -1,5 +1,6 @@
 //! What a run demands of its pool. Equal demands are planned as one, so the queue is kept by demand and not by run.
 
+use crate::limits::agreed;
 use crate::policy::Topology;
 use crate::resources::Need;
 use crate::time::Millis;
@@ -12,16 +13,31 @@ pub struct Demand {
     /// Elements that start at once; 1 unless the run is a gang.
     pub members: u32,
     pub topology: Topology,
-    /// Expected time of an element, rounded up; `NEVER` if unknown.
+    /// The expected or predicted time of an element, rounded up; `NEVER` if unknown.
     pub time: Millis,
     /// Equal for runs that require the same labels; 0 for those that require none.
     pub require: u64,
+    /// How long before a booking for others the run must start to use its resources. This never rests on a prediction.
+    pub lead: Millis,
+    /// Whether the run may be stopped for a booking, and so may borrow what a holder leaves idle.
+    pub may_cross: bool,
+    /// The [level](crate::state::runs::RunService::level) of the time that the run has had.
+    pub service_level: u8,
 }
 
 impl Demand {
     /// The demand of a run without a gang and without an `expected_time`.
     pub fn plain(need: Need) -> Demand {
-        Demand { need, members: 1, topology: Topology::Any, time: Millis::NEVER, require: 0 }
+        Demand {
+            need,
+            members: 1,
+            topology: Topology::Any,
+            time: Millis::NEVER,
+            require: 0,
+            lead: agreed::ASSUMED_RUN_TIME,
+            may_cross: false,
+            service_level: 0,
+        }
     }
 }
 

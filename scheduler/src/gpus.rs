@@ -41,17 +41,56 @@ impl GpuNeed {
 }
 
 impl Devices {
+    /// The empty set.
+    pub const NONE: Devices = Devices(0);
+    /// Every device that a node can have.
+    pub const ALL: Devices = Devices(u16::MAX);
+
+    /// Returns all devices of a node with `count` GPUs.
+    pub fn first(count: usize) -> Devices {
+        Devices::one(count).map_or(Devices::ALL, |next| Devices(next.0 - 1))
+    }
+
     /// Device `n` alone; `None` if no node has that many.
     pub fn one(n: usize) -> Option<Devices> {
         (n < Gpus::COUNT).then(|| Devices(1 << n))
     }
 
-    /// The devices that are in either set.
-    pub(crate) fn union(self, other: Devices) -> Devices {
+    /// Returns the devices that are in either set.
+    #[must_use]
+    pub fn union(self, other: Devices) -> Devices {
         Devices(self.0 | other.0)
     }
 
-    pub(crate) fn contains(self, device: usize) -> bool {
+    /// Returns the devices that are in both sets.
+    #[must_use]
+    pub fn intersection(self, other: Devices) -> Devices {
+        Devices(self.0 & other.0)
+    }
+
+    /// Returns the devices that are not in `other`.
+    #[must_use]
+    pub fn difference(self, other: Devices) -> Devices {
+        Devices(self.0 & !other.0)
+    }
+
+    /// Returns whether `other` has all of these devices.
+    pub fn is_subset(self, other: Devices) -> bool {
+        self.difference(other).is_empty()
+    }
+
+    /// Returns whether the set has no device.
+    pub fn is_empty(self) -> bool {
+        self.0 == 0
+    }
+
+    /// Returns the number of devices.
+    pub fn count(self) -> usize {
+        self.0.count_ones() as usize
+    }
+
+    /// Returns whether the set has the device with this number.
+    pub fn contains(self, device: usize) -> bool {
         Devices::one(device).is_some_and(|one| self.0 & one.0 != 0)
     }
 
@@ -64,6 +103,13 @@ impl Devices {
             left &= left.checked_sub(1)?;
             Some(first as usize)
         })
+    }
+}
+
+/// Collects device numbers. Those that no node can have are left out.
+impl FromIterator<usize> for Devices {
+    fn from_iter<I: IntoIterator<Item = usize>>(devices: I) -> Devices {
+        devices.into_iter().filter_map(Devices::one).fold(Devices::NONE, Devices::union)
     }
 }
 
@@ -124,6 +170,12 @@ impl Gpus {
     pub fn plus(mut self, need: GpuNeed, devices: Devices) -> Option<Gpus> {
         self.change(need, devices, |free, each| free.checked_add(each).filter(|free| *free <= Gpus::WHOLE))?;
         Some(self)
+    }
+
+    /// Returns the free capacity if these devices count as full.
+    pub(crate) fn without(mut self, devices: Devices) -> Gpus {
+        devices.iter().for_each(|device| self.free[device] = 0);
+        self
     }
 
     /// Sorts the GPUs, the fullest first, so that nodes compare equal if only the order of their GPUs differs.

@@ -3,6 +3,7 @@
 //! Programs build [`Submit`] and [`Scheduling`] with struct literals, so a new field would break them. New settings belong
 //! in [`JobSettings`], which is non-exhaustive.
 
+use crate::gpu_record::GpuRequirement;
 use crate::ids::{ContentId, FNV_OFFSET, PoolId, fnv1a};
 use crate::machine::{Labels, requirement_hash};
 use crate::policy::{Gang, Serverless};
@@ -94,6 +95,19 @@ pub struct JobSettings {
     /// What the job states itself, and so does not take from the defaults of its pool.
     #[serde(default)]
     pub stated: StatedSettings,
+    /// What the run requires of its GPUs beside their model.
+    #[serde(default)]
+    pub gpus: GpuRequirement,
+    /// The run does not start before this moment. One in the past has no effect.
+    #[serde(default)]
+    pub begin: Option<WallMicros>,
+    /// Whether the run may start on resources that a booking for others needs before the run ends, and be stopped then. If
+    /// this is `None`, it may once it has a checkpoint, unless it is [protected](Scheduling::protected).
+    #[serde(default)]
+    pub crosses_bookings: Option<bool>,
+    /// Whether the run serves requests, as an instance of a deployment does. Such a run never yields and is never moved.
+    #[serde(default)]
+    pub is_service: bool,
 }
 
 /// The settings that a job states, where [`Submit`] cannot tell them from its defaults.
@@ -116,10 +130,17 @@ impl JobSettings {
 
     /// Lets the queue group runs by the machines that they can use. It is 0 if any will do.
     pub(crate) fn requirement_hash(&self) -> u64 {
-        let of_labels = requirement_hash(&self.require);
-        let Some(min) = &self.least_machine else { return of_labels };
-        let parts = [of_labels, min.vcpu.into(), min.memory_mib, min.gpu_milli.into()];
-        fnv1a(FNV_OFFSET, parts.map(u64::to_le_bytes).as_flattened()).max(1)
+        let extend = |parts: &[u64]| {
+            parts.iter().fold(FNV_OFFSET, |hash, part| fnv1a(hash, &part.to_le_bytes())).max(1)
+        };
+        let mut hash = requirement_hash(&self.require);
+        if let Some(min) = &self.least_machine {
+            hash = extend(&[hash, min.vcpu.into(), min.memory_mib, min.gpu_milli.into()]);
+        }
+        if !self.gpus.is_empty() {
+            hash = extend(&[hash, self.gpus.min_memory_mib, self.gpus.is_uniform.into()]);
+        }
+        hash
     }
 }
 

@@ -54,10 +54,10 @@
 //! | names | stability |
 //! |---|---|
 //! | [`Core`], [`Member`], [`Loaded`], [`Limits`], [`Input`], [`Effect`], [`Outcome`], [`Refusal`] | stable within a major version; minor versions may add variants to enums |
-//! | [`command`], [`job`], [`message`], [`event`], [`ids`], [`resources`], [`policy`], [`stall`], [`gpus`], [`allowance`], [`run_quota`], [`run_rules`], [`machine`], [`access`], [`asset`], [`authority`], [`time`] | inputs and outputs: the same |
+//! | [`command`], [`job`], [`message`], [`event`], [`ids`], [`resources`], [`policy`], [`stall`], [`gpus`], [`gpu_record`], [`booking`], [`allowance`], [`run_quota`], [`run_rules`], [`machine`], [`access`], [`asset`], [`authority`], [`time`] | inputs and outputs: the same |
 //! | [`consensus::Restored`], [`consensus::Persist`], [`consensus::ConsensusError`] | data on disk: the same |
 //! | [`State`] and what its methods return, [`forecast::Fork`], [`forecast::explain`], [`forecast::dry_run`] | the same |
-//! | [`plan`], [`packing`], [`index`], [`demand`], [`duration`], [`record`], [`rental`], [`tree`], [`node_monitor`], [`leader_view`], [`version`], [`controllers`], [`page_map`], [`sorting`], [`mutants`], [`stored`], the rest of [`consensus`] and [`forecast`] | may change in any version |
+//! | [`plan`], [`packing`], [`index`], [`demand`], [`gpu_model`], [`duration`], [`record`], [`rental`], [`tree`], [`node_monitor`], [`leader_view`], [`version`], [`controllers`], [`page_map`], [`sorting`], [`mutants`], [`stored`], the rest of [`consensus`] and [`forecast`] | may change in any version |
 //!
 //! Every later version reads the log and the snapshots of earlier ones; [`stored`] says how their types may change.
 //!
@@ -76,6 +76,7 @@
 //! | a job | [`job::JobSettings`] | [`command::ClientCommand::SubmitJob`] |
 //! | a pool | `policy::PoolOptions` | `ClientCommand::SetPoolOptions` |
 //! | quota on what runs hold | [`run_quota::RunQuotaChange`] | [`command::ClientCommand::SetRunQuota`] |
+//! | a booking | [`booking::Booking`], made with `new` | [`command::ClientCommand::Booking`] |
 //! | anything else | a new type, added with the first such setting | a new command of its own |
 //!
 //! ## Structs that you only read
@@ -90,6 +91,7 @@ pub mod action;
 pub mod allowance;
 pub mod asset;
 pub mod authority;
+pub mod booking;
 pub mod command;
 pub mod consensus;
 pub mod controllers;
@@ -100,6 +102,8 @@ pub mod duration;
 pub mod effect;
 pub mod event;
 pub mod forecast;
+pub mod gpu_model;
+pub mod gpu_record;
 pub mod gpus;
 pub mod ids;
 pub mod index;

@@ -85,7 +85,7 @@ pub mod agreed {
     pub const SYSTEM_TRIES: u16 = 10;
     /// Evictions of one element that do not count as failures of the system.
     pub const EVICTIONS: u16 = 1000;
-    /// Preemptions of an element after which it is not preempted again.
+    /// Preemptions and unconfirmed yields of an element after which it is not stopped for another run again.
     pub const PREEMPTIONS: u16 = 10;
     /// Reasons, such as a provider's error message, are truncated to this many characters.
     pub const REASON: usize = 1000;
@@ -159,6 +159,14 @@ pub mod agreed {
     pub const TEAMS: u64 = 1000;
     /// The maximum number of classes of a pool.
     pub const CLASSES: u64 = 64;
+    /// The maximum number of bookings of a cluster.
+    pub const BOOKINGS: u64 = 1000;
+    /// The maximum number of windows of a booking. It is enough for one on every day of a year.
+    pub const BOOKING_WINDOWS: u64 = 400;
+    /// How long a run without an expected time is assumed to take, to decide whether it would cross a booking.
+    pub const ASSUMED_RUN_TIME: Millis = Millis::seconds(24 * 3600);
+    /// How long a run may wait after its yields, in total. From then on it yields no more, and any long run yields to it.
+    pub const MAX_SETBACK: Millis = Millis::seconds(24 * 3600);
     /// The maximum number of nodes of a pool.
     pub const INSTANCES: u32 = 100_000;
     /// The first pause after a VM could not be created. It doubles with each further failure.

@@ -1,5 +1,6 @@
 //! Machines that join a pool by themselves, and the tokens with which they and new controllers join.
 
+use crate::gpu_model;
 use crate::ids::{ContentId, ControllerId, FNV_OFFSET, fnv1a};
 use crate::resources::Resources;
 use crate::time::WallMicros;
@@ -8,6 +9,9 @@ use std::collections::BTreeMap;
 
 /// The label that names a machine's GPU model.
 pub const GPU_LABEL: &str = "gpu";
+
+/// The label that names a machine's rack or switch. It becomes the [domain](crate::policy::Topology) of its nodes.
+pub const DOMAIN_LABEL: &str = "tidegate.domain";
 
 /// Names with values, such as `gpu: NVIDIA A100-SXM4-40GB`.
 pub type Labels = BTreeMap<String, String>;
@@ -52,7 +56,7 @@ pub struct JoiningMachine {
     pub labels: Labels,
 }
 
-/// Whether these labels meet a requirement. The GPU model matches by case-insensitive substring, and other labels match
+/// Whether these labels meet a requirement. The GPU model matches as [`gpu_model::matches`] says, and other labels match
 /// exactly.
 pub fn fulfils(labels: &Labels, required: &Labels) -> bool {
     required.iter().all(|(name, wanted)| match labels.get(name) {
@@ -64,7 +68,7 @@ pub fn fulfils(labels: &Labels, required: &Labels) -> bool {
 
 /// Returns whether the GPU model that a machine reports is the one that a job or a quota names.
 pub fn matches_gpu_model(reported: &str, wanted: &str) -> bool {
-    reported.to_lowercase().contains(&wanted.to_lowercase())
+    gpu_model::matches(reported, 0, wanted)
 }
 
 /// Hashes the required labels, so that the queue can group runs by them. Only an empty requirement hashes to 0.
@@ -85,7 +89,7 @@ mod tests {
     }
 
     #[test]
-    fn the_gpu_model_matches_by_substring_and_other_labels_exactly() {
+    fn the_gpu_model_matches_by_its_name_and_other_labels_exactly() {
         let machine = labels(&[("gpu", "NVIDIA A100-SXM4-40GB"), ("room", "b12")]);
         assert!(fulfils(&machine, &labels(&[])));
         assert!(fulfils(&machine, &labels(&[("gpu", "a100")])));

@@ -1,5 +1,6 @@
 //! Messages between controllers and agents about runs. Both drivers carry them.
 
+use crate::gpu_record::{GpuPolicy, GpuRecord};
 use crate::gpus::Devices;
 use crate::ids::{ContentId, Fence, Slot};
 use crate::job::{AttemptSettings, OnDisconnect, ResumeFrom};
@@ -79,6 +80,9 @@ pub struct Assignment {
     pub settings: AttemptSettings,
     #[serde(default)]
     pub resume: ResumeOrder,
+    /// How the attempt's pool hands out its GPUs.
+    #[serde(default)]
+    pub gpu_policy: GpuPolicy,
 }
 
 /// What an agent needs, besides [`Assignment::checkpoint`], to fill the checkpoint directory.
@@ -119,12 +123,29 @@ pub enum StopCause {
     Capped,
     /// It has made no progress, or left its GPUs idle, for as long as a rule allows.
     Stalled,
+    /// A booking needs its resources.
+    Booked,
+    /// It gives way, just after a checkpoint, to a run that has had less time.
+    Yielded,
+    /// It moves to another node, which lets a waiting run start.
+    Relocated,
 }
 
 impl StopCause {
-    /// The cause to send to an agent. Agents of earlier releases cannot decode `Drained` and `Capped`.
+    /// Returns the cause to send to an agent. Agents of earlier releases cannot decode the later causes.
     pub(crate) fn for_agent(self) -> StopCause {
-        if matches!(self, StopCause::Drained | StopCause::Capped) { StopCause::NodeLeaving } else { self }
+        match self {
+            StopCause::Drained | StopCause::Capped => StopCause::NodeLeaving,
+            StopCause::Booked | StopCause::Yielded | StopCause::Relocated => StopCause::Preempted,
+            StopCause::Canceled
+            | StopCause::Superseded
+            | StopCause::NodeLeaving
+            | StopCause::Evicted
+            | StopCause::Preempted
+            | StopCause::GangBroken
+            | StopCause::Postponed
+            | StopCause::Stalled => self,
+        }
     }
 }
 
@@ -182,6 +203,9 @@ pub enum FromWorker {
     },
     /// All stalls on the node. Sent after each `Attach`, even if there is none, and whenever one begins or ends.
     Stalls(Vec<StallReport>),
+    /// All GPUs of the node, by device number. Sent before each `Attach` and after each check, from machine version
+    /// [`GPU_RECORDS`](crate::version::GPU_RECORDS) on.
+    Gpus(Vec<GpuRecord>),
 }
 
 /// A run's progress, as its program reports it.

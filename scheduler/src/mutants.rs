@@ -290,11 +290,45 @@ pub enum Mutant {
     ChargeRejection,
     /// A node that has rejected a run gets the next one.
     UseRejectingNode,
+    /// A GPU whose check has failed gets runs.
+    UseSickGpu,
+    /// A GPU with foreign use gets runs although its pool excludes it.
+    UseExcludedGpu,
+    /// A GPU model matches any part of a machine's label, so `A10` is an `A100`.
+    MatchAnyPart,
+    /// A run that requires GPUs of one model gets several.
+    MixGpuModels,
+    /// A GPU with foreign use is taken although another one is free.
+    TakeForeignGpuFirst,
+    /// Any run may start on resources that are booked before it ends.
+    CrossBookings,
+    /// Runs start on a node during its maintenance.
+    IgnoreMaintenance,
+    /// Runs on booked resources get no notice.
+    KeepIntruders,
+    /// What a holder has left idle is not taken back when its run waits.
+    KeepBookingLent,
+    /// A holder's runs are served like all others, and so are held by quota.
+    LimitHolders,
+    /// A booking by number keeps GPUs that have failed.
+    KeepFailedBookedGpus,
+    /// A booking is not compared with the others.
+    AcceptOverlap,
+    /// A run starts before its earliest start.
+    BeginEarly,
+    /// A run yields however old its checkpoint is.
+    YieldAnyTime,
+    /// A run also yields to runs that have had more time.
+    YieldToAnyone,
+    /// A run also yields to a team or a person that has the larger share.
+    YieldBeyondShare,
+    /// A run that moves gets no claim on its new place.
+    MoveWithoutClaim,
 }
 
 impl Mutant {
     /// All mutants, in order of declaration.
-    pub const ALL: [Mutant; 143] = [
+    pub const ALL: [Mutant; 160] = [
         Mutant::DropFence,
         Mutant::AcknowledgeBeforeSync,
         Mutant::SkipRefund,
@@ -438,6 +472,23 @@ impl Mutant {
         Mutant::StepDownInALoop,
         Mutant::ChargeRejection,
         Mutant::UseRejectingNode,
+        Mutant::UseSickGpu,
+        Mutant::UseExcludedGpu,
+        Mutant::MatchAnyPart,
+        Mutant::MixGpuModels,
+        Mutant::TakeForeignGpuFirst,
+        Mutant::CrossBookings,
+        Mutant::IgnoreMaintenance,
+        Mutant::KeepIntruders,
+        Mutant::KeepBookingLent,
+        Mutant::LimitHolders,
+        Mutant::KeepFailedBookedGpus,
+        Mutant::AcceptOverlap,
+        Mutant::BeginEarly,
+        Mutant::YieldAnyTime,
+        Mutant::YieldToAnyone,
+        Mutant::YieldBeyondShare,
+        Mutant::MoveWithoutClaim,
     ];
 }
 

@@ -1,10 +1,11 @@
 //! What the leader decides: pure functions of state, index and time, bounded by steps and never by a clock.
 //!
-//! The stages, in order: shed nodes above a quota; place queued runs on ready nodes; move runs away from pools that can
-//! get no node; release nodes that are not needed; preempt less entitled runs; request nodes for the remaining runs, and
-//! reclaim lent quota for them; drop runs that ended long ago.
+//! The stages, in order: shed nodes above a quota; clear booked resources; place queued runs on ready nodes; move runs away
+//! from pools that can get no node; release nodes that are not needed; let running attempts give way to waiting runs; request
+//! nodes for the remaining runs, and reclaim lent quota for them; drop runs that ended long ago.
 
 pub mod admission;
+pub(crate) mod bookings;
 mod cluster;
 pub mod deadlocks;
 mod moves;
@@ -45,6 +46,7 @@ pub(crate) use stopping::ranking::Challenger;
 pub(crate) use stopping::stalls;
 pub(crate) use stopping::tenure::{Tenure, Tenures};
 pub(crate) use stopping::victims::{Protection, list_victims};
+pub use stopping::yielding::find_fresh_time;
 
 /// Plans one pass over the pools in `dirty`, and leaves the index as it was.
 pub fn plan(input: &PlanInput<'_>, index: &mut Index, dirty: &BTreeSet<PoolId>) -> Plan {
@@ -73,12 +75,15 @@ pub(crate) fn plan_ahead(
     quota::over_quota::enforce_caps(input, index, &mut plan);
     quota::over_quota::shed_unpaid(input, index, &mut plan);
     placement::claims::release_unused(input, &mut plan);
+    queue::deferred::begin_due_runs(input, &mut plan);
     let first = input.state.turn(input.now);
     for id in dirty.range(first..).chain(dirty.range(..first)) {
         let Some(pool) = input.state.pool(*id) else {
             continue;
         };
         stopping::drain_deadlines::vacate(input, index.pool_nodes(*id), &mut plan);
+        let bookings = bookings::list_planned(input, *id);
+        bookings::enforce(input, &bookings, &mut plan);
         if input.drain > DrainMode::No {
             scaling::scale::drain(input, index.pool_nodes(*id), &mut plan);
             continue;
@@ -90,7 +95,7 @@ pub(crate) fn plan_ahead(
             queue::band_promotion::promote(input, queue, &mut plan);
             let open = u32::try_from(growth.nodes(*id, pool)).unwrap_or(u32::MAX);
             let constraints = PoolConstraints::find(input, *id, &run_quota);
-            let queued = QueuedPool { id: *id, pool, queue, growth: open, constraints };
+            let queued = QueuedPool { id: *id, pool, queue, growth: open, constraints, bookings };
             unplaced = PoolPlacement::new(input, queued, nodes, &mut taken, limit).place(&mut plan);
             unplaced = unplaced.within(input, pool, limit, !plan.unfinished.contains(id));
             unplaced.hand_over_quota(input, pool, &mut run_quota, &mut plan);
@@ -99,10 +104,10 @@ pub(crate) fn plan_ahead(
         }
         let scaled = ScaledPool { id: *id, pool, nodes: nodes.pool(*id), growth: growth.nodes(*id, pool) };
         requests.extend(scaling::scale::scale(input, scaled, &unplaced, &mut plan));
-        // Preempt only if the pool can get no node.
+        // Runs give way only if the pool can get no node.
         if growth.nodes(*id, pool) == 0 && !plan.unfinished.contains(id) {
             let view = PoolInPass { input, id: *id, pool, nodes };
-            stopping::preempt::preempt(view, &unplaced, &taken, &mut plan);
+            stopping::stop_for_waiting_runs(view, &unplaced, &taken, &mut plan);
         }
         // Backfill, preemption and the growth of other pools also depend on time, so plan again even if nothing
         // happens.

@@ -1,5 +1,6 @@
 //! Scheduling settings of pools and runs, as clients set them.
 
+use crate::gpu_record::GpuPolicy;
 use crate::resources::{Tier, VmSize};
 use crate::run_rules::RunRules;
 use crate::time::Millis;
@@ -33,6 +34,15 @@ pub struct PoolOptions {
     /// Named sets of defaults and limits that a job can [choose](crate::job::JobSettings::class) instead.
     #[serde(default)]
     pub classes: BTreeMap<String, RunRules>,
+    #[serde(default)]
+    pub gpus: GpuPolicy,
+    /// How long an attempt runs before it gives way, just after a checkpoint, to runs that have had less time. If this is
+    /// `None`, no run yields.
+    #[serde(default)]
+    pub yield_after: Option<Millis>,
+    /// Whether runs that have a checkpoint are moved to other nodes if that lets a waiting run start.
+    #[serde(default)]
+    pub defragments: bool,
 }
 
 impl PoolOptions {
@@ -53,6 +63,8 @@ pub enum Backfill {
     Easy,
     /// Runs that delay no earlier one.
     Conservative,
+    /// As `Easy`, but by run times that are predicted from each owner's recent runs, and the shortest first.
+    Predicted,
 }
 
 /// Which runs may be stopped for a more entitled one. Stopped runs are queued again.

@@ -9,6 +9,7 @@ use crate::access::AccessRole;
 use crate::asset::{AssetKey, AssetKind};
 use crate::ids::{ControllerId, NodeId, RunId};
 use crate::resources::Tier;
+use crate::time::WallMicros;
 use serde::{Deserialize, Serialize};
 use std::borrow::Cow;
 use std::fmt;
@@ -71,6 +72,15 @@ pub enum Refusal {
     BadPool { pool: String, reason: String },
     #[error("quota of {key}: {reason}")]
     BadQuota { key: String, reason: String },
+    #[error("booking {booking}: {reason}")]
+    BadBooking { booking: String, reason: String },
+    /// The booking conflicts with `others` from `at` on. If there are none, it exceeds its pool alone.
+    #[error("booking {booking}: {reason}")]
+    BookingConflict { booking: String, others: Vec<String>, at: WallMicros, reason: String },
+    #[error("there is no booking {0}")]
+    UnknownBooking(String),
+    #[error("{node} has no GPU {device}; it has {count}, which are numbered from 0")]
+    UnknownGpu { node: NodeId, device: u8, count: u8 },
     #[error("{what} is {is}, which is more than the limit of {limit}")]
     TooMuch { what: Cow<'static, str>, is: u64, limit: u64 },
     #[error(

@@ -38,6 +38,15 @@ impl Resources {
         }
     }
 
+    /// Returns the larger amount of each resource.
+    pub(crate) fn max_of_each(&self, other: &Resources) -> Resources {
+        Resources {
+            vcpu: self.vcpu.max(other.vcpu),
+            memory_mib: self.memory_mib.max(other.memory_mib),
+            gpu_milli: self.gpu_milli.max(other.gpu_milli),
+        }
+    }
+
     /// The dominant share: the largest fraction of any resource of `whole` that this amount takes, in millionths.
     pub fn dominant_part(&self, whole: &Resources) -> u64 {
         let part = |have: u64, of: u64| {

@@ -3,6 +3,7 @@
 pub mod apply;
 pub mod assets;
 pub mod authority;
+pub mod bookings;
 pub mod check;
 pub mod claims;
 pub mod configuration;
@@ -11,6 +12,7 @@ pub mod deadline;
 pub mod elements;
 pub mod environments;
 pub mod failures;
+pub(crate) mod gpus;
 mod guests;
 pub mod idempotency_keys;
 pub mod loans;
@@ -19,6 +21,7 @@ pub mod machines;
 mod names;
 pub mod nodes;
 pub mod pools;
+mod predictions;
 pub mod quota;
 pub mod rentals;
 mod restore;
@@ -43,7 +46,7 @@ use crate::controllers::{Controller, ControllerCard, DesiredRole};
 pub use crate::ids::DEFAULT_WORKSPACE;
 use crate::ids::{ControllerId, Fence, NodeId, PoolId, RequestKey, RunId, WorkspaceId};
 use crate::job::{AttemptSettings, JobSettings};
-use crate::machine;
+use crate::machine::GPU_LABEL;
 use crate::page_map::PageMap;
 use crate::policy::PoolOptions;
 use crate::time::{Millis, WallMicros};
@@ -137,6 +140,16 @@ pub struct State {
     pub(crate) teams: teams::DeclaredTeams,
     #[serde(default)]
     pub(crate) gpu_usage: usage::GpuUsageByMonth,
+    /// The nodes that have records of their GPUs, or a drained GPU.
+    #[serde(default)]
+    pub(crate) gpus: PageMap<NodeId, gpus::GpuInventory>,
+    #[serde(default)]
+    pub(crate) bookings: bookings::Bookings,
+    /// The runs that wait for their earliest start, by that moment.
+    #[serde(default)]
+    pub(crate) deferred: PageMap<(WallMicros, RunId), ()>,
+    #[serde(default)]
+    pub(crate) run_times: predictions::RunTimesByOwner,
 }
 
 impl State {
@@ -389,7 +402,7 @@ impl State {
         largest
     }
 
-    /// Whether a node has the labels and the capacity that a run requires.
+    /// Returns whether a node has the labels and the capacity that a run requires, and any GPU that suits it.
     pub(crate) fn fulfils(&self, node: NodeId, run: RunId) -> bool {
         let Some(JobSettings { require, least_machine: min_machine, matching_pools, .. }) =
             self.settings(run)
@@ -397,10 +410,15 @@ impl State {
             return true;
         };
         let capacity = || self.node(node).and_then(|node| Some(node.capacity(self.pool(node.pool)?)));
-        let has_labels = require.is_empty()
-            || self.machines.node(node).is_some_and(|machine| machine::fulfils(&machine.labels, require))
+        let labels = self.machines.node(node).map(|machine| &machine.labels);
+        let has_label = |(name, wanted): (&String, &String)| {
+            name == GPU_LABEL || labels.is_some_and(|labels| labels.get(name) == Some(wanted))
+        };
+        let has_labels = require.iter().all(has_label)
             || self.node(node).is_some_and(|node| matching_pools.contains(&node.pool));
-        has_labels && min_machine.as_ref().is_none_or(|min| capacity().is_some_and(|all| all.fits(min)))
+        has_labels
+            && min_machine.as_ref().is_none_or(|min| capacity().is_some_and(|all| all.fits(min)))
+            && !self.find_matching_gpus(node, run).is_empty()
     }
 
     /// Whether every VM of a pool has the labels and the capacity that a run requires, including those not yet requested.

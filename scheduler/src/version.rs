@@ -236,6 +236,15 @@ pub const NODE_HEALTH: u32 = 5;
 /// Adds quota on what runs hold, fair share between people, declared teams, and the defaults, limits and classes of pools.
 pub const SHARED_POOLS: u32 = 5;
 
+/// Adds a record for each GPU, drains of single GPUs, known models that match only as a whole, and the domains of machines.
+pub const GPU_RECORDS: u32 = 5;
+
+/// Adds bookings and the earliest start of runs.
+pub const BOOKINGS: u32 = 5;
+
+/// Adds backfill by predicted run times, and runs that yield or move at a checkpoint.
+pub const YIELDING: u32 = 5;
+
 /// The highest version that this build supports. It supports all earlier ones, too.
 pub const NEWEST: u32 = 5;
 

@@ -9,7 +9,8 @@ use super::webhook::WebhookCommand;
 use crate::access::{AccessReport, Act, Requester, UserChange};
 use crate::allowance::Allowance;
 use crate::authority::NewAuthority;
-use crate::ids::{ContentId, ControllerId, NodeId, RunId};
+use crate::booking::BookingCommand;
+use crate::ids::{ContentId, ControllerId, Fence, NodeId, RunId};
 use crate::job::{Job, RunSetting, Submit};
 use crate::machine::{JoinToken, JoiningMachine};
 use crate::policy::PoolOptions;
@@ -240,6 +241,20 @@ pub enum ClientCommand {
     SetRunQuota(Box<RunQuotaChange>),
     /// Declares, changes or deletes a team.
     ChangeTeam(Box<TeamChange>),
+    /// Takes one GPU out of service, or puts it back. A run that has the GPU goes on, and so do the node's other GPUs.
+    SetGpuDrain {
+        node: NodeId,
+        device: u8,
+        /// The reason for the drain, which may be empty. `None` resumes the GPU.
+        reason: Option<String>,
+    },
+    /// Creates, changes or deletes a booking.
+    Booking(Box<BookingCommand>),
+    /// Reports that an attempt went on from the checkpoint at which its element had yielded or moved. Those stops then no
+    /// longer count as preemptions. The server sends this itself.
+    ConfirmProgress {
+        fence: Fence,
+    },
 }
 
 /// A drain that is part of the state, unlike that of a server that is stopping.
@@ -302,6 +317,9 @@ impl ClientCommand {
             | ClientCommand::SetQuota { .. }
             | ClientCommand::SetRunQuota(_)
             | ClientCommand::ChangeTeam(_)
+            | ClientCommand::SetGpuDrain { .. }
+            | ClientCommand::Booking(_)
+            | ClientCommand::ConfirmProgress { .. }
             | ClientCommand::Lend(_)
             | ClientCommand::Keep { .. }
             | ClientCommand::Hold { .. }

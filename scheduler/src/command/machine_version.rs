@@ -4,13 +4,17 @@ use super::{ClientCommand, PoolSettings, QueueOrder, RentalCommand, TreeCommand}
 use crate::access::{Act, UserChange};
 use crate::job::{Job, JobSettings, RunSetting, StatedSettings};
 use crate::machine::Admits;
+use crate::policy::Backfill;
 use crate::version;
 
 impl ClientCommand {
     /// The first machine version in which all controllers can read this command.
     pub fn since(&self) -> u32 {
-        let has_new_order = self.find_pool_settings().is_some_and(|pool| pool.order == QueueOrder::People);
-        if has_new_order { version::SHARED_POOLS } else { self.find_version_of_variant() }
+        match self.find_pool_settings() {
+            Some(pool) if pool.policy.backfill == Backfill::Predicted => version::YIELDING,
+            Some(pool) if pool.order == QueueOrder::People => version::SHARED_POOLS,
+            _ => self.find_version_of_variant(),
+        }
     }
 
     fn find_pool_settings(&self) -> Option<&PoolSettings> {
@@ -25,11 +29,12 @@ impl ClientCommand {
         Some(settings)
     }
 
-    /// Removes the settings of a job that matter only to quota and defaults of [`version::SHARED_POOLS`]. Before that
-    /// version there are none, so the job means the same without them.
+    /// Removes the settings of a job that matter only to the quota, defaults, bookings and yields of machine version 5.
+    /// Before that version there are none, so the job means the same without them.
     pub(crate) fn drop_sharing_hints(&mut self) {
         let drop_hints = |job: &mut Job| {
             job.settings.is_session = false;
+            job.settings.is_service = false;
             job.settings.stated = StatedSettings::default();
         };
         if let ClientCommand::Requested(request) = self {
@@ -46,6 +51,9 @@ impl ClientCommand {
     fn find_version_of_variant(&self) -> u32 {
         match self {
             ClientCommand::SetRunQuota(_) | ClientCommand::ChangeTeam(_) => version::SHARED_POOLS,
+            ClientCommand::SetGpuDrain { .. } => version::GPU_RECORDS,
+            ClientCommand::Booking(_) => version::BOOKINGS,
+            ClientCommand::ConfirmProgress { .. } => version::YIELDING,
             ClientCommand::Submit(_)
             | ClientCommand::Cancel(_)
             | ClientCommand::Retry(_)
@@ -115,6 +123,9 @@ fn job_since(settings: &JobSettings) -> u32 {
     let has_hints = settings.is_session || settings.stated != StatedSettings::default();
     let features = [
         (has_hints || settings.class.is_some(), version::SHARED_POOLS),
+        (!settings.gpus.is_empty(), version::GPU_RECORDS),
+        (settings.begin.is_some() || settings.crosses_bookings.is_some(), version::BOOKINGS),
+        (settings.is_service, version::YIELDING),
         (!settings.matching_pools.is_empty(), version::HOME_POOLS),
         (settings.stall_rules.is_some(), version::STALLS),
         (settings.spread.is_some(), version::NODE_SPREAD),

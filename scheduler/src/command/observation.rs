@@ -1,6 +1,7 @@
 //! What agents, providers and the leader report.
 
 use crate::controllers::ControllerCard;
+use crate::gpu_record::GpuRecord;
 use crate::ids::{ContentId, ControllerId, Fence, NodeId};
 use crate::message::Report;
 use crate::policy::Scarcity;
@@ -115,5 +116,10 @@ pub enum Observation {
     NodeOverused {
         node: NodeId,
         reason: String,
+    },
+    /// The records of all GPUs of a node, after any of them has changed.
+    GpusReported {
+        node: NodeId,
+        records: Vec<GpuRecord>,
     },
 }

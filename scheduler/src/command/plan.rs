@@ -2,7 +2,9 @@
 
 use crate::gpus::Devices;
 use crate::ids::{ControllerId, Fence, NodeId, PoolId, RunId, Slot};
+use crate::message::StopCause;
 use serde::{Deserialize, Serialize};
+use std::collections::BTreeMap;
 
 /// A decision of the planner. `apply` refuses it if it no longer fits.
 #[derive(Clone, Debug, PartialEq, Serialize, Deserialize)]
@@ -95,6 +97,25 @@ pub enum PlanCommand {
     /// Ends the claim of a run that no longer waits, or that can no longer start on the claimed nodes.
     ReleaseClaim {
         run: RunId,
+    },
+    /// Stops attempts that give way to a booking, yield, or move, together with the rest of their gangs.
+    Displace {
+        /// The waiting run that gets their resources, or `None` if a booking does.
+        by: Option<RunId>,
+        victims: Vec<Fence>,
+        cause: StopCause,
+    },
+    /// Chooses the GPUs of a booking by number.
+    AssignBooking {
+        pool: PoolId,
+        name: String,
+        /// The revision of the booking for which they were chosen.
+        revision: u64,
+        gpus: BTreeMap<NodeId, Devices>,
+    },
+    /// Queues runs whose earliest start has come.
+    Begin {
+        runs: Vec<RunId>,
     },
 }
 

@@ -108,6 +108,7 @@ impl Core {
                 self.observe(Observation::Ended { node, report });
             }
             FromWorker::Stalls(stalls) => self.on_stalls(node, stalls),
+            FromWorker::Gpus(records) => self.on_gpus(node, records),
             FromWorker::Health { problem, clock } => self.on_health(node, problem, clock),
             FromWorker::Evicted { notice } => {
                 // A notice of 0 would mean that the VM is gone, but it has just sent this message.

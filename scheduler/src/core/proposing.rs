@@ -163,7 +163,9 @@ impl Core {
         for pool in plan.unfinished {
             self.index.mark_dirty(pool);
         }
-        let before_long = plan.waits.then(|| now.after(plan::REPLAN_INTERVAL));
+        // Bookings and earliest starts go by the wall clock, which may be set at any time.
+        let is_timed = state.has_upcoming_bookings(wall) || state.list_deferred_runs().next().is_some();
+        let before_long = (plan.waits || is_timed).then(|| now.after(plan::REPLAN_INTERVAL));
         self.replan_at = [self.replan_at, plan.look_again, before_long].into_iter().flatten().min();
         let requests = plan.requests.into_iter().map(|command| Command::Client { key: None, command });
         plan.commands.into_iter().map(Command::Plan).chain(requests).collect()

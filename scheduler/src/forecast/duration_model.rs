@@ -41,6 +41,12 @@ pub trait DurationModel {
     /// How much longer this attempt runs, counted from `now`: the time in `state` stands still while nothing happens.
     fn ends_in(&mut self, state: &State, attempt: &Attempt, now: Millis) -> Option<Millis>;
 
+    /// Returns when an attempt stores its next checkpoint, counted from `now`. This is called when it starts and after each
+    /// checkpoint. A program that saves is assumed to load its checkpoints too.
+    fn saves_in(&mut self, _state: &State, _attempt: &Attempt, _now: Millis) -> Option<Millis> {
+        None
+    }
+
     /// How long this attempt takes to end after a request to stop, which comes now or came before the simulation began.
     fn stops_in(&mut self, _state: &State, _attempt: &Attempt, _now: Millis) -> Millis {
         STOP_TIME

@@ -191,13 +191,12 @@ impl DurationModel for LikelyDurations {
     fn ends_in(&mut self, state: &State, attempt: &Attempt, now: Millis) -> Option<Millis> {
         let soon = Millis::seconds(1);
         let run = attempt.slot.run;
-        if attempt.until != Millis::NEVER {
-            let late = now.since(attempt.until);
+        let until = attempt.stated_end();
+        if until != Millis::NEVER {
+            let late = now.since(until);
             return match late.0 {
-                0 if mutants::is(Mutant::ForecastEarlyEnds) => {
-                    Some(Millis(attempt.until.since(now).0 / 2 + 1))
-                }
-                0 => Some(attempt.until.since(now).max(Millis(1))),
+                0 if mutants::is(Mutant::ForecastEarlyEnds) => Some(Millis(until.since(now).0 / 2 + 1)),
+                0 => Some(until.since(now).max(Millis(1))),
                 // An attempt that is late is expected to need the same time again.
                 _ => self.assume_remaining_time(run, UnknownDuration::Late, Some(late.max(soon))),
             };

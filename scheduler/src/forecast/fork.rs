@@ -3,7 +3,7 @@
 use super::boot_times::BootTimes;
 use super::queue_position::{self, QueuePosition};
 use crate::command::{ClientCommand, Command, Entry, Outcome, PoolSettings};
-use crate::ids::{NodeId, PoolId, RunId};
+use crate::ids::{Fence, NodeId, PoolId, RunId};
 use crate::index::{Index, Rank};
 use crate::limits::Limits;
 use crate::plan::{self, DrainMode, Plan, PlanInput, PoolConstraints};
@@ -54,6 +54,15 @@ impl Fork {
     /// The replicated state of this fork.
     pub fn state(&self) -> &State {
         &self.state
+    }
+
+    /// Lists the attempts that the next window of a booking stops, unless they end earlier than expected.
+    pub fn list_displaced_attempts(&self, workspace: &str, booking: &str) -> Vec<Fence> {
+        let (input, stored) = (self.plan_input(), self.state.find_booking(workspace, booking));
+        let planned =
+            stored.map(|stored| plan::bookings::list_planned(&input, stored.pool)).unwrap_or_default();
+        let planned = planned.iter().find(|planned| planned.stored.booking.name == booking);
+        planned.map(|planned| planned.list_displaced(&input)).unwrap_or_default()
     }
 
     pub(super) fn plan_input(&self) -> PlanInput<'_> {

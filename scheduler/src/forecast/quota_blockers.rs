@@ -34,7 +34,11 @@ pub(super) fn copy_ledger(present: &IndexedFork, id: RunId, run: &Run, pool: &Po
     let (state, now) = (present.state(), present.moment());
     let mut quota = state.copy_quota_for_plan(now);
     if let Some(claim) = state.claim(id).filter(|claim| claim.pool == run.pool && run.startable() > 0) {
-        quota.refund(&state.find_subject(id, pool), &state.list_holdings(pool, run.need, &claim.nodes), now);
+        quota.refund(
+            &state.find_subject(id, pool),
+            &state.list_holdings(id, pool, run.need, &claim.nodes),
+            now,
+        );
     }
     quota
 }

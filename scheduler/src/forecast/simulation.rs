@@ -5,7 +5,7 @@ use super::duration_model::{DurationModel, NodeLoss, RELEASE_TIME};
 use super::fork::IndexedFork;
 use crate::command::{ClientCommand, Command, Entry, Observation, Outcome, PlanCommand};
 use crate::event::{Event, NodeChange, What};
-use crate::ids::{Fence, NodeId};
+use crate::ids::{ContentId, Fence, NodeId};
 use crate::message::{End, Report, ToWorker};
 use crate::policy::Scarcity;
 use crate::refusal::Refusal;
@@ -35,6 +35,7 @@ enum UpcomingEvent {
     OutOfStock(NodeId),
     Lost(NodeId),
     Ended(Fence),
+    Saved(Fence),
     /// The provider takes the node away after this notice. Runs that end at the same moment have ended.
     Evicted(NodeId, Millis),
     Failed(NodeId),
@@ -111,6 +112,11 @@ impl<O: DurationModel> Simulation<O> {
         let mut changes = self.apply(vec![Command::Client { key: None, command }]);
         let reply = changes.replies.pop().map(|(_, reply)| reply);
         reply.unwrap_or(Err(Refusal::Uncertain))
+    }
+
+    /// Applies a report of an agent or a provider now, such as that a machine which has joined is ready.
+    pub fn observe(&mut self, observation: Observation) {
+        self.apply(vec![Command::Observed(observation)]);
     }
 
     /// Goes on until something is decided or happens, and returns the events; `None` once nothing more
@@ -222,6 +228,12 @@ impl<O: DurationModel> Simulation<O> {
                 // After its notice the node is gone, whether its runs have ended or not.
                 self.upcoming.insert((at.after(notice), UpcomingEvent::Evicted(node, Millis(0))));
             }
+            if let UpcomingEvent::Saved(fence) = upcoming
+                && self.state().attempt(fence).is_some_and(|attempt| attempt.tries.yielded > 0)
+            {
+                commands
+                    .push(Command::Client { key: None, command: ClientCommand::ConfirmProgress { fence } });
+            }
             commands.extend(self.report(upcoming).map(Command::Observed));
         }
         commands
@@ -244,6 +256,13 @@ impl<O: DurationModel> Simulation<O> {
             UpcomingEvent::Evicted(node, notice) => Some(Observation::NodeEvicted { node, notice }),
             UpcomingEvent::Failed(node) => Some(Observation::NodeFailed { node, reason: "it broke".into() }),
             UpcomingEvent::Ready(node) => Some(Observation::NodeReady { node, incarnation: 1 }),
+            UpcomingEvent::Saved(fence) => {
+                self.state().attempt(fence).filter(|attempt| attempt.stopping.is_none())?;
+                // The core ignores a checkpoint whose content it has already.
+                let mut content = [0; 32];
+                content[..8].copy_from_slice(&self.now().0.to_le_bytes());
+                Some(Observation::Checkpointed { fence, content: ContentId(content) })
+            }
             UpcomingEvent::Ended(fence) => {
                 let attempt = self.state().attempt(fence)?;
                 let end = if attempt.stopping.is_some() { End::Stopped } else { End::Succeeded };
@@ -306,7 +325,11 @@ impl<O: DurationModel> Simulation<O> {
         }
         for event in &changes.events {
             match event.what {
-                What::Started { fence, .. } => self.schedule_end(fence),
+                What::Started { fence, .. } => {
+                    self.schedule_end(fence);
+                    self.schedule_save(fence);
+                }
+                What::Checkpointed { fence, .. } => self.schedule_save(fence),
                 What::Node { node, change: NodeChange::Ready, .. } => self.schedule_loss(node),
                 _ => {}
             }
@@ -362,6 +385,13 @@ impl<O: DurationModel> Simulation<O> {
         self.upcoming.extend(rest.map(|rest| (now.after(rest), UpcomingEvent::Ended(fence))));
     }
 
+    fn schedule_save(&mut self, fence: Fence) {
+        let (state, now) = (&self.present.fork.state, self.present.fork.now);
+        let after = state.attempt(fence).and_then(|attempt| self.outside.saves_in(state, attempt, now));
+        self.upcoming
+            .extend(after.map(|after| (now.after(after.max(Millis(1))), UpcomingEvent::Saved(fence))));
+    }
+
     /// Schedules what was under way before the simulation began.
     fn schedule_pending(&mut self) {
         let state = self.state().fork();
@@ -385,6 +415,7 @@ impl<O: DurationModel> Simulation<O> {
         let running: Vec<Fence> = running.collect();
         for fence in running {
             self.schedule_end(fence);
+            self.schedule_save(fence);
         }
     }
 }

@@ -17,12 +17,21 @@ pub(crate) struct DemandClass {
     is_whole: bool,
     topology: Topology,
     require: u64,
+    may_cross: bool,
+    service_level: u8,
 }
 
 impl DemandClass {
     pub(crate) fn of(demand: &Demand) -> DemandClass {
-        let Demand { need, members, topology, require, .. } = *demand;
-        DemandClass { is_gang: members > 1, is_whole: need == Need::WholeNode, topology, require }
+        let Demand { need, members, topology, require, may_cross, service_level, .. } = *demand;
+        DemandClass {
+            is_gang: members > 1,
+            is_whole: need == Need::WholeNode,
+            topology,
+            require,
+            may_cross,
+            service_level,
+        }
     }
 }
 
@@ -45,7 +54,7 @@ pub(super) fn key(demand: &Demand) -> KdKey {
     let Resources { vcpu, memory_mib, gpu_milli } = demand.need.on(&Resources::default());
     let amounts = [demand.members.into(), gpu_milli.into(), vcpu.into(), demand.time.0, memory_mib];
     let [members, gpus, vcpu, time, memory] = amounts;
-    [interleave(amounts), members, gpus, vcpu, time, memory]
+    [interleave(amounts), members, gpus, vcpu, time, memory, demand.lead.0]
 }
 
 impl KdBounds for DemandBounds {
@@ -63,8 +72,9 @@ impl KdBounds for DemandBounds {
             _ => Need::WholeNode,
         };
         let members = self.min.members.min(other.min.members);
+        let (time, lead) = (self.min.time.min(other.min.time), self.min.lead.min(other.min.lead));
         DemandBounds {
-            min: Demand { need, members, time: self.min.time.min(other.min.time), ..self.min },
+            min: Demand { need, members, time, lead, ..self.min },
             first: self.first.min(other.first),
             queued: self.queued.min(other.queued),
             rises_at: self.rises_at.min(other.rises_at),

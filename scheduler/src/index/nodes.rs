@@ -28,7 +28,10 @@ enum IndexedNode {
 /// A node on which runs may start.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 struct ReadyNode {
+    /// The free capacity, in which GPUs that are out of service count as full.
     free: FreeCapacity,
+    /// Whether any GPU is out of service.
+    is_impaired: bool,
     /// Since when the node has been idle, if it is.
     idle: Option<Millis>,
     clears: Millis,
@@ -44,11 +47,12 @@ impl ReadyNode {
 }
 
 impl IndexedNode {
-    fn of(node: &Node) -> IndexedNode {
+    fn of(node: &Node, blocked: Devices) -> IndexedNode {
         match node.phase {
             NodePhase::Requested | NodePhase::Booting => IndexedNode::Coming(node.requested),
             NodePhase::Ready => IndexedNode::Ready(ReadyNode {
-                free: packing::free_capacity(&node.free, node.gpus),
+                free: packing::free_capacity(&node.free, node.gpus.without(blocked)),
+                is_impaired: !blocked.is_empty(),
                 idle: node.attempts.is_empty().then_some(node.since),
                 clears: node.clears,
             }),
@@ -67,6 +71,8 @@ pub struct PoolNodes {
     idle: BTreeSet<(Millis, NodeId)>,
     /// The idle nodes by GPUs, vCPU and memory. It is empty unless the machines are unequal.
     idle_by_size: BTreeSet<((u32, u64, u64), NodeId)>,
+    /// The idle nodes with a GPU that is out of service. No run can have all of such a node.
+    impaired: BTreeSet<NodeId>,
     clearing: BTreeSet<(Clearing, NodeId)>,
     coming: BTreeSet<(Millis, NodeId)>,
     draining: BTreeSet<(bool, NodeId)>,
@@ -86,6 +92,7 @@ impl PoolNodes {
         PoolNodes {
             capacities: CapacityIndex::new(rule),
             idle_by_size: BTreeSet::new(),
+            impaired: BTreeSet::new(),
             idle: BTreeSet::new(),
             clearing: BTreeSet::new(),
             coming: BTreeSet::new(),
@@ -105,11 +112,19 @@ impl PoolNodes {
     /// Otherwise the most recently used does, so that the others can be released.
     fn whole(&self) -> impl Iterator<Item = NodeId> + '_ {
         let equal = (!self.are_unequal()).then(|| self.idle.iter().rev().map(|(_, node)| *node));
-        self.idle_by_size.iter().map(|(_, node)| *node).chain(equal.into_iter().flatten())
+        let idle = self.idle_by_size.iter().map(|(_, node)| *node).chain(equal.into_iter().flatten());
+        idle.filter(|node| !self.impaired.contains(node))
     }
 
-    /// Adds a node to `idle_by_size` or removes it, if it belongs there.
-    fn list_by_size(&mut self, id: NodeId, node: &ReadyNode, is_listed: bool) {
+    /// Adds a node to `idle_by_size` and `impaired` or removes it, as far as it belongs there.
+    fn list_idle(&mut self, id: NodeId, node: &ReadyNode, is_listed: bool) {
+        if node.idle.is_some() && node.is_impaired {
+            if is_listed {
+                self.impaired.insert(id)
+            } else {
+                self.impaired.remove(&id)
+            };
+        }
         if node.idle.is_some() && self.are_unequal() {
             let entry = ((node.free.gpus.milli(), node.free.cpu, node.free.memory_mib), id);
             if is_listed {
@@ -276,7 +291,7 @@ impl PoolNodes {
                 self.idle.extend(ready.idle.map(|since| (since, id)));
                 self.clearing.insert((ready.clearing(), id));
                 self.capacities.put(id, ready.free);
-                self.list_by_size(id, &ready, true);
+                self.list_idle(id, &ready, true);
             }
             IndexedNode::Draining { is_busy } => drop(self.draining.insert((is_busy, id))),
             IndexedNode::Cordoned { is_busy } => drop(self.cordoned.insert((is_busy, id))),
@@ -294,7 +309,7 @@ impl PoolNodes {
                 }
                 self.clearing.remove(&(ready.clearing(), id));
                 self.capacities.remove(id);
-                self.list_by_size(id, &ready, false);
+                self.list_idle(id, &ready, false);
             }
             IndexedNode::Draining { is_busy } => drop(self.draining.remove(&(is_busy, id))),
             IndexedNode::Cordoned { is_busy } => drop(self.cordoned.remove(&(is_busy, id))),
@@ -305,8 +320,8 @@ impl PoolNodes {
 
     /// Does the same as `take` and `put`, but touches only what differs.
     fn change(&mut self, id: NodeId, old: ReadyNode, new: ReadyNode) {
-        self.list_by_size(id, &old, false);
-        self.list_by_size(id, &new, true);
+        self.list_idle(id, &old, false);
+        self.list_idle(id, &new, true);
         if old.idle != new.idle {
             if let Some(since) = old.idle {
                 self.idle.remove(&(since, id));
@@ -358,6 +373,11 @@ impl Nodes {
         Some((&ready.free, ready.clears))
     }
 
+    /// Returns whether a node is ready and has no run.
+    pub(crate) fn is_idle(&self, node: NodeId) -> bool {
+        matches!(self.entries.get(&node), Some((_, IndexedNode::Ready(ReadyNode { idle: Some(_), .. }))))
+    }
+
     /// Lists the expected ends of a pool's attempts in a period, each with its node, the earliest first.
     pub(crate) fn list_ends(
         &self,
@@ -400,7 +420,7 @@ impl Nodes {
             self.pools.insert(pool, PoolNodes::new(rule(pool, state)));
         }
         let before = self.entries.get(&id).map(|(pool, _)| *pool);
-        self.set(id, node.map(|node| (node.pool, IndexedNode::of(node))));
+        self.set(id, node.map(|node| (node.pool, IndexedNode::of(node, state.find_blocked_gpus(id)))));
         if let Some(pool) = before.filter(|pool| self.pools.get(pool).is_some_and(PoolNodes::is_empty)) {
             self.pools.remove(&pool);
         }
@@ -463,7 +483,10 @@ impl Nodes {
         let IndexedNode::Ready(ready) = entry else { return None };
         let free_capacity = ready.free.minus(&packing::task_shape(need)?, devices)?;
         let clears = ready.clears.max(until);
-        self.set(id, Some((pool, IndexedNode::Ready(ReadyNode { free: free_capacity, idle: None, clears }))));
+        self.set(
+            id,
+            Some((pool, IndexedNode::Ready(ReadyNode { free: free_capacity, idle: None, clears, ..ready }))),
+        );
         Some(TakenCapacity { id, before: (pool, entry) })
     }
 

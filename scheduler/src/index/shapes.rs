@@ -51,6 +51,11 @@ impl Rank {
         Rank { band: Reverse(band), ..self }
     }
 
+    /// Returns a rank in the same band that is ordered by `key` in place of priority and age.
+    pub(crate) fn with_key(self, key: u64) -> Rank {
+        Rank { key: i64::try_from(key).unwrap_or(i64::MAX), ..self }
+    }
+
     /// The band, which is compared before everything else.
     pub(crate) fn band(&self) -> Reverse<Band> {
         self.band

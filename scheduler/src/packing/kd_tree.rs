@@ -7,10 +7,10 @@
 use std::sync::Arc;
 
 /// The place of an item in a tree; see [`interleave`] for its first word.
-pub(crate) type KdKey = [u64; 6];
+pub(crate) type KdKey = [u64; 7];
 
 /// What `first_difference` returns for equal keys: one past the last bit.
-const SAME: u32 = 6 * u64::BITS;
+const SAME: u32 = 7 * u64::BITS;
 
 /// An item, or the bounds of several.
 pub(crate) trait KdBounds: Copy {

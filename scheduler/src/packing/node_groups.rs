@@ -83,7 +83,7 @@ impl CapacityBounds {
 
 impl KdBounds for CapacityBounds {
     fn key(&self) -> KdKey {
-        [interleave([self.gpu_milli.into(), self.cpu, self.memory_mib]), self.slot.into(), 0, 0, 0, 0]
+        [interleave([self.gpu_milli.into(), self.cpu, self.memory_mib]), self.slot.into(), 0, 0, 0, 0, 0]
     }
 
     fn join(&self, other: &CapacityBounds) -> CapacityBounds {

@@ -26,6 +26,15 @@ impl PlanInput<'_> {
     pub(crate) fn moment(&self) -> Now {
         Now { time: self.now, wall: self.wall }
     }
+
+    /// Converts a moment on the wall clock to the cluster's time. The result is after `now` exactly if that moment is still to
+    /// come.
+    pub(crate) fn to_cluster_time(&self, wall: WallMicros) -> Millis {
+        match wall.0.checked_sub(self.wall.0) {
+            Some(micros) => self.now.after(Millis(micros.div_ceil(1000))),
+            None => self.now.since(Millis((self.wall.0 - wall.0) / 1000)),
+        }
+    }
 }
 
 /// How long a leader waits until it plans again while runs wait and nothing happens.

@@ -2,8 +2,10 @@
 
 pub(super) mod claims;
 pub(super) mod constraints;
+pub(super) mod eligibility;
 pub(super) mod excluded_nodes;
 pub(super) mod gang;
+mod gpu_choice;
 pub(super) mod node_timeline;
 pub(super) mod place;
 pub(super) mod probe;

@@ -5,14 +5,18 @@ mod accounting;
 mod attempt_numbers;
 mod audit;
 mod authority;
+mod bookings;
 mod claims;
 mod client;
 mod controllers;
 mod cordon;
+mod deferral;
 mod dependencies;
+mod displacement;
 mod evictions;
 mod failing_nodes;
 mod gangs;
+mod gpus;
 mod job_defaults;
 mod loans;
 mod machine_health;
@@ -138,6 +142,7 @@ impl State {
     pub fn apply(&mut self, index: u64, entry: &Entry) -> Changes {
         debug_assert_eq!(index, self.applied + 1, "entries are applied in order, each once");
         self.applied = index;
+        self.count_booking_use(entry.wall);
         self.set_clocks(entry.now, entry.wall);
         let keyed = |command: &&Command| matches!(command, Command::Client { key: Some(_), .. });
         self.keys.expire(self.now, entry.commands.iter().filter(keyed).count());

@@ -4,7 +4,7 @@ use super::State;
 use crate::ids::{NodeId, PoolId, RunId};
 use crate::state::elements::ElementState;
 use crate::state::quota::Quota;
-use std::collections::BTreeMap;
+use std::collections::{BTreeMap, BTreeSet};
 
 impl State {
     /// Describes every inconsistency; empty if there is none.
@@ -22,7 +22,16 @@ impl State {
         self.runs.check_prerequisites(&mut broken);
         self.check_trees(&mut broken);
         self.check_guests(&mut broken);
+        self.check_deferred(&mut broken);
         broken
+    }
+
+    fn check_deferred(&self, broken: &mut Vec<String>) {
+        let deferred: BTreeSet<_> =
+            self.runs.iter().filter_map(|(id, run)| Some((run.begin()?, id))).collect();
+        if !deferred.iter().copied().eq(self.list_deferred_runs()) {
+            broken.push(format!("the runs with an earliest start are {deferred:?}, but others are listed"));
+        }
     }
 
     fn check_attempts(&self, broken: &mut Vec<String>) {

@@ -4,7 +4,9 @@
 //! which run attempts were stopped, and a new leader would give their resources to the first run that fits.
 
 use super::State;
+use super::runs::Run;
 use crate::ids::{NodeId, PoolId, RunId};
+use crate::message::StopCause;
 use crate::time::Millis;
 use serde::{Deserialize, Serialize};
 
@@ -20,6 +22,13 @@ pub struct PreemptionClaim {
 }
 
 impl State {
+    /// Returns whether a run can have a claim: it waits, or it is stopping in order to move to the claimed node.
+    pub fn may_claim(&self, run: &Run) -> bool {
+        let is_moving =
+            |fence| self.attempt(fence).is_some_and(|attempt| attempt.stopping == Some(StopCause::Relocated));
+        run.startable() > 0 || run.elements.placed().any(|(_, fence)| is_moving(fence))
+    }
+
     /// Returns the claim of a run for which other runs were stopped, until it starts.
     pub fn claim(&self, run: RunId) -> Option<&PreemptionClaim> {
         self.claims.get(&run)

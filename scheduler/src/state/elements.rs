@@ -5,6 +5,7 @@
 
 use crate::event::Ending;
 use crate::ids::Fence;
+use crate::limits::agreed;
 use serde::{Deserialize, Serialize};
 use std::collections::{BTreeMap, btree_map};
 use std::ops::Range;
@@ -27,12 +28,20 @@ pub struct Tries {
     /// A rule restarted it because it stood still.
     #[serde(default)]
     pub stalled: u16,
+    /// It yielded or moved, and has not shown since that it went on from its checkpoint.
+    #[serde(default)]
+    pub yielded: u16,
 }
 
 impl Tries {
+    /// Returns whether the element has been stopped for other runs so often that it is spared from now on.
+    pub fn is_exhausted(&self) -> bool {
+        self.preempted.saturating_add(self.yielded) >= agreed::PREEMPTIONS
+    }
+
     /// The number of the next attempt, from 1.
     pub fn next_attempt(&self) -> u32 {
-        let all = [self.user, self.system, self.evicted, self.preempted, self.stalled];
+        let all = [self.user, self.system, self.evicted, self.preempted, self.stalled, self.yielded];
         all.into_iter().map(u32::from).sum::<u32>().saturating_add(self.earlier).saturating_add(1)
     }
 }

@@ -54,7 +54,8 @@ impl State {
         let is_open = node.is_ready() || (offer.is_last_resort && (node.gives_way() || node.is_cordoned()));
         // An unhealthy node would reject the child again and again.
         let rejects = self.version() >= version::NODE_HEALTH && self.health_problem(lender.node).is_some();
-        if !is_open || rejects || !self.may_borrow_from(offer.child, lender.slot.run) {
+        let is_closed = !is_open || self.is_in_maintenance(lender.node, self.wall());
+        if is_closed || rejects || !self.may_borrow_from(offer.child, lender.slot.run) {
             return None;
         }
         let need = self.need_on(offer.child, lender.node)?;
@@ -103,10 +104,16 @@ impl State {
                 *left = left.saturating_sub(used);
             }
         }
-        let mut devices: Vec<usize> = (0..free.len()).filter(|device| unused[*device] >= each).collect();
+        let booked = self.find_gpus_booked_for_others(offer.child, lender);
+        let usable = self.find_usable_gpus(lender.node, offer.child).difference(booked);
+        let mut devices: Vec<usize> =
+            (0..free.len()).filter(|device| unused[*device] >= each && usable.contains(*device)).collect();
         let own = lender.granted_devices();
         devices.compact_sort_by_key(|device| (Reverse(free[*device]), !own.contains(*device), *device));
-        let chosen = devices.get(..count)?.iter().copied().filter_map(Devices::one);
-        Some(chosen.fold(Devices::default(), Devices::union))
+        let chosen = devices.get(..count)?;
+        let names = self.find_gpu_names(lender.node);
+        let is_mixed = chosen.windows(2).any(|pair| names.find_model(pair[0]) != names.find_model(pair[1]));
+        let must_be_uniform = self.settings(offer.child).is_some_and(|settings| settings.gpus.is_uniform);
+        (!is_mixed || !must_be_uniform).then(|| chosen.iter().copied().collect())
     }
 }

@@ -106,14 +106,15 @@ impl RunQuotas {
         self.meters.iter().map(|meter| &**meter).filter(move |meter| meter.scope().covers(pool))
     }
 
-    /// Returns the meter that decides who owns a node with this GPU model: the most specific one that has owners.
+    /// Returns the meter that decides who owns what a run holds: the most specific one that has owners.
     pub(crate) fn find_owning_meter<'a>(
         &'a self,
         pool: &'a PoolSettings,
-        model: Option<&str>,
+        holding: &Holding<'_>,
     ) -> Option<&'a Meter> {
-        let owning =
-            self.list_meters(pool).filter(|meter| meter.has_owners() && meter.counts_model(pool, model));
+        let owning = self
+            .list_meters(pool)
+            .filter(|meter| meter.has_owners() && meter.count_devices(pool, holding) > 0);
         owning.max_by_key(|meter| meter.specificity())
     }
 
@@ -138,7 +139,7 @@ impl RunQuotas {
 
     /// Returns how often a subject could start `holding` within the guarantee of its team.
     pub(crate) fn count_guaranteed(&self, subject: &QuotaSubject<'_>, holding: Holding<'_>) -> u64 {
-        let Some(meter) = self.find_owning_meter(subject.pool, holding.model) else { return 0 };
+        let Some(meter) = self.find_owning_meter(subject.pool, &holding) else { return 0 };
         let unused = meter.nominal(subject.team).saturating_sub(meter.used_by_team(subject.team));
         unused.checked_div(meter.measure(subject, &[holding])).unwrap_or(0)
     }

@@ -97,6 +97,44 @@ pub struct RunExtras {
     pub require: u64,
     #[serde(default)]
     pub past: PastAttempts,
+    /// Whether the run may be stopped for a booking, because its job says so or it has a checkpoint.
+    #[serde(default)]
+    pub may_cross_bookings: bool,
+    /// The earliest start, until it has come.
+    #[serde(default)]
+    pub begin: Option<WallMicros>,
+    /// How long an element is predicted to run, in a pool that backfills by predictions. This is no bound.
+    #[serde(default)]
+    pub predicted_time: Option<Millis>,
+    #[serde(default)]
+    pub service: RunService,
+}
+
+/// How much time a run has had in attempts that were interrupted. It is counted only in pools that yield or predict.
+#[derive(Clone, Copy, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
+#[non_exhaustive]
+pub struct RunService {
+    /// The time of the interrupted attempts of an element. For an array it is the mean of all elements.
+    pub served: Millis,
+    /// 0 until the run has had its pool's `yield_after`, and one more each time that `served` has doubled. A run yields only
+    /// to runs of a lower level, so two long runs change places ever more rarely.
+    pub level: u8,
+    /// When the run yielded, until it starts again.
+    pub yielded_at: Option<Millis>,
+    /// How long the run has waited after its earlier yields.
+    pub setback: Millis,
+}
+
+impl RunService {
+    /// Returns whether yielding has set the run back as far as any run may be.
+    pub fn is_set_back(&self, now: Millis) -> bool {
+        self.setback.after(now.since(self.yielded_at.unwrap_or(now))) >= agreed::MAX_SETBACK
+    }
+}
+
+/// Returns the [level](RunService::level) of a run that has had `served` in a pool whose `yield_after` is `share`.
+pub fn find_service_level(served: Millis, share: Millis) -> u8 {
+    (served.0 / share.0.max(1)).checked_ilog2().map_or(0, |doublings| doublings as u8 + 1)
 }
 
 impl RunExtras {
@@ -225,14 +263,52 @@ impl Run {
         self.terms.as_ref().and_then(|extras| extras.expected_time).unwrap_or(Millis::NEVER)
     }
 
+    /// Returns the time with which backfill plans an element: the predicted one, unless the expected one is shorter.
+    pub fn planned_time(&self) -> Millis {
+        let predicted = self.terms.as_ref().and_then(|extras| extras.predicted_time);
+        self.expected_time().min(predicted.unwrap_or(Millis::NEVER))
+    }
+
+    /// Returns the earliest start of the run, or `None` if it has none or that has come.
+    pub fn begin(&self) -> Option<WallMicros> {
+        self.terms.as_ref()?.begin
+    }
+
+    /// Returns whether the run may start on resources that a booking needs before the run ends.
+    pub fn may_cross_bookings(&self) -> bool {
+        self.terms.as_ref().is_some_and(|extras| extras.may_cross_bookings)
+    }
+
+    /// Returns how much time the run has had.
+    pub fn service(&self) -> RunService {
+        self.terms.as_ref().map(|extras| extras.service).unwrap_or_default()
+    }
+
+    /// Returns how long an element is assumed to run when that decides whether it ends before a booking.
+    pub fn assumed_time(&self) -> Millis {
+        Some(self.expected_time())
+            .filter(|time| *time != Millis::NEVER)
+            .map_or(agreed::ASSUMED_RUN_TIME, rounded)
+    }
+
+    /// Returns how long before a booking a run that crosses it must start, so that its notice is not due at once.
+    pub(crate) fn crossing_lead(&self) -> Millis {
+        rounded(self.grace.after(Millis::seconds(1)))
+    }
+
     /// What the run demands of its pool.
     pub fn demand(&self) -> Demand {
+        let may_cross = self.may_cross_bookings();
+        let lead = self.assumed_time();
         Demand {
             need: self.need,
             members: self.members(),
             topology: self.gang().map_or(Topology::Any, |gang| gang.topology),
-            time: rounded(self.expected_time()),
+            time: rounded(self.planned_time()),
             require: self.terms.as_ref().map_or(0, |extras| extras.require),
+            lead: if may_cross { lead.min(self.crossing_lead()) } else { lead },
+            may_cross,
+            service_level: self.service().level,
         }
     }
 
@@ -261,7 +337,8 @@ impl Run {
 
     /// How many elements may start now.
     pub fn startable(&self) -> u32 {
-        if !self.has_pool() || (self.elements.is_held() && !mutants::is(Mutant::StartHeld)) {
+        let is_held = self.elements.is_held() && !mutants::is(Mutant::StartHeld);
+        if !self.has_pool() || is_held || self.begin().is_some() {
             return 0;
         }
         let counts = self.elements.counts();
@@ -276,7 +353,7 @@ impl Run {
 }
 
 /// One attempt to execute an element on a node.
-#[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
+#[derive(Clone, Debug, PartialEq, Eq, Deserialize)]
 pub struct Attempt {
     pub slot: Slot,
     pub node: NodeId,
@@ -287,18 +364,26 @@ pub struct Attempt {
     /// Ended attempts of the element.
     pub tries: Tries,
     pub placed: Millis,
-    /// Expected end; `NEVER` if unknown.
+    /// The expected or predicted end; `NEVER` if unknown.
     pub until: Millis,
     /// Work since this moment is lost if the attempt stops: when it was placed, or its last checkpoint.
     pub saved: Millis,
     /// Set once the attempt was asked to stop.
     pub stopping: Option<StopCause>,
     /// Set if it runs in the place of attempts that wait. `resources` and `devices` are then only what it has not borrowed.
-    #[serde(default, skip_serializing_if = "Option::is_none")]
+    #[serde(default)]
     pub loan: Option<Box<Loan>>,
+    /// The end that follows from the run's expected time, if `until` is only a prediction.
+    #[serde(default)]
+    pub stated_until: Option<Millis>,
 }
 
 impl Attempt {
+    /// Returns the expected end without regard to predictions; `NEVER` if unknown.
+    pub fn stated_end(&self) -> Millis {
+        self.stated_until.unwrap_or(self.until)
+    }
+
     /// What it may use of its node, including what it has borrowed.
     pub fn granted(&self) -> Resources {
         self.loan.as_ref().map_or(self.resources, |loan| loan.resources)

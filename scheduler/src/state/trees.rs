@@ -174,7 +174,9 @@ impl State {
 
     /// The revision of a parent; `None` unless its steps may proceed now.
     pub fn steered_revision(&self, parent: RunId) -> Option<u64> {
-        let may_go_on = |run: &&Run| run.pending == 0 && !run.elements.is_held() && run.takes_children();
+        let may_go_on = |run: &&Run| {
+            run.pending == 0 && run.begin().is_none() && !run.elements.is_held() && run.takes_children()
+        };
         self.runs.get(parent).filter(may_go_on)?;
         self.trees.revisions.get(&parent).copied()
     }

@@ -94,6 +94,13 @@ impl GpuUsageByMonth {
         }
     }
 
+    /// Adds the use of several GPUs, of which each has had an equal part.
+    fn add_shared(&mut self, key: &UsageKey, sources: &[GpuSource], used: u64) {
+        for source in sources {
+            self.add(key.clone(), source.clone(), used / sources.len() as u64);
+        }
+    }
+
     fn add(&mut self, key: UsageKey, source: GpuSource, used: u64) {
         let all = Arc::make_mut(&mut self.0);
         let oldest = WallMicros(key.month.0.saturating_sub(agreed::USAGE_KEPT.0 * 1000));
@@ -133,11 +140,10 @@ impl State {
 
     /// Counts an attempt that ends now.
     pub(super) fn count_usage(&mut self, attempt: &Attempt) {
-        let source = self.find_gpu_source(attempt).filter(|_| self.version >= crate::version::SHARED_POOLS);
+        let counts_sources = self.version >= crate::version::SHARED_POOLS;
+        let sources = if counts_sources { self.list_gpu_sources(attempt) } else { Vec::new() };
         for (key, used) in self.compute_usage(attempt) {
-            if let Some(source) = &source {
-                self.gpu_usage.add(key.clone(), source.clone(), used.gpu);
-            }
+            self.gpu_usage.add_shared(&key, &sources, used.gpu);
             self.usage.add(key, used);
         }
     }
@@ -147,25 +153,27 @@ impl State {
         let state = State { now: now.time.max(self.now), wall: now.wall.max(self.wall), ..self.fork() };
         let mut all = self.gpu_usage.clone();
         for (_, attempt) in state.attempts() {
-            let Some(source) = state.find_gpu_source(attempt) else { continue };
+            let sources = state.list_gpu_sources(attempt);
             for (key, used) in state.compute_usage(attempt) {
-                all.add(key, source.clone(), used.gpu);
+                all.add_shared(&key, &sources, used.gpu);
             }
         }
         Arc::unwrap_or_clone(all.0)
     }
 
-    /// Returns where an attempt has its GPUs, or `None` if it has none.
-    fn find_gpu_source(&self, attempt: &Attempt) -> Option<GpuSource> {
-        if attempt.resources.gpu_milli == 0 {
-            return None;
-        }
-        Some(match self.gpu_model(attempt.node) {
-            Some(model) => GpuSource::Model(model.into()),
-            None => GpuSource::VmSize(
-                self.pool(self.node(attempt.node)?.pool)?.settings.size.name.as_str().into(),
-            ),
-        })
+    /// Lists the source of each GPU that an attempt holds.
+    fn list_gpu_sources(&self, attempt: &Attempt) -> Vec<GpuSource> {
+        let find = |device| {
+            let is_machine = self.machines.node(attempt.node).is_some();
+            let model = self.gpu_model(attempt.node).or_else(|| self.find_device_model(attempt.node, device));
+            Some(match model.filter(|_| is_machine) {
+                Some(model) => GpuSource::Model(model.into()),
+                None => GpuSource::VmSize(
+                    self.pool(self.node(attempt.node)?.pool)?.settings.size.name.as_str().into(),
+                ),
+            })
+        };
+        attempt.devices.iter().filter_map(find).collect()
     }
 
     /// What an attempt has used up to now, in each month that it ran in.

@@ -12,7 +12,7 @@ use crate::state::elements::{Elements, Tries};
 use crate::state::failures::PastAttempts;
 use crate::state::nodes::Node;
 use crate::state::pools::Pool;
-use crate::state::runs::RunExtras;
+use crate::state::runs::{Attempt, RunExtras};
 use serde::ser::{Serialize, SerializeStruct, Serializer};
 
 /// Implements `Serialize`. Fields are stored by position, so one is written if a later one is. Every field must be named.
@@ -64,6 +64,10 @@ layout!(State always {
     run_quota if !run_quota.is_empty(),
     teams if !teams.is_empty(),
     gpu_usage if !gpu_usage.is_empty(),
+    gpus if !gpus.is_empty(),
+    bookings if !bookings.is_empty(),
+    deferred if !deferred.is_empty(),
+    run_times if !run_times.is_empty(),
 });
 
 layout!(Pool always {
@@ -97,6 +101,15 @@ layout!(RunExtras always {
 } then {
     require if *require != 0,
     past if *past != PastAttempts::default(),
+    may_cross_bookings if *may_cross_bookings,
+    begin if begin.is_some(),
+    predicted_time if predicted_time.is_some(),
+    service if *service != Default::default(),
+});
+
+layout!(Attempt always { slot, node, resources, devices, tries, placed, until, saved, stopping } then {
+    loan if loan.is_some(),
+    stated_until if stated_until.is_some(),
 });
 
 layout!(Elements always { count, next, cut, returned, placed, ended, completed, failed, canceled } then {
@@ -107,6 +120,7 @@ layout!(Elements always { count, next, cut, returned, placed, ended, completed, 
 layout!(Tries always { user, system, evicted, preempted } then {
     earlier if *earlier != 0,
     stalled if *stalled != 0,
+    yielded if *yielded != 0,
 });
 
 layout!(JobSettings always { owner, keep_until, require, survives_silence } then {
@@ -123,6 +137,10 @@ layout!(JobSettings always { owner, keep_until, require, survives_silence } then
     class if class.is_some(),
     is_session if *is_session,
     stated if *stated != Default::default(),
+    gpus if !gpus.is_empty(),
+    begin if begin.is_some(),
+    crosses_bookings if crosses_bookings.is_some(),
+    is_service if *is_service,
 });
 
 layout!(Assignment always {
@@ -132,6 +150,7 @@ layout!(Assignment always {
     unix_user if unix_user.is_some(),
     settings if !settings.is_empty(),
     resume if *resume != ResumeOrder::default(),
+    gpu_policy if !gpu_policy.is_empty(),
 });
 
 #[cfg(test)]
@@ -198,6 +217,7 @@ mod tests {
             devices: Devices::default(),
             checkpoint: None,
             resume: Default::default(),
+            gpu_policy: Default::default(),
             gang: None,
             body: ContentId([0; 32]),
             on_disconnect: OnDisconnect::Continue,

@@ -204,12 +204,16 @@ fn a_snapshot_of_another_release_is_read_or_refused_by_name() {
     assert_eq!(image[2], before[2] + 10);
     // Add the last fields, which are empty, and one that this release does not know.
     let mut later = image.clone();
-    later[2] += 16;
+    later[2] += 20;
     later.extend([write(&state.is_standby), write(&state.configuration), write(&state.webhooks)].concat());
     later.extend([write(&state.skipped), write(&state.trees), write(&state.locality)].concat());
     later.extend([write(&state.drain), write(&state.stalls), write(&state.outcomes)].concat());
     later.extend([write(&state.pool_options), write(&state.guests), write(&state.claims)].concat());
     later.extend([write(&state.run_quota), write(&state.teams), write(&state.gpu_usage)].concat());
+    later.extend(
+        [write(&state.gpus), write(&state.bookings), write(&state.deferred), write(&state.run_times)]
+            .concat(),
+    );
     later.extend([0x92, 1, 2]);
     assert_eq!(read::<State>(&later).unwrap(), state);
 }

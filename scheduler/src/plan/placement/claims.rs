@@ -1,5 +1,6 @@
 //! Turns stored [claims](PreemptionClaim) into reservations, and releases those that can no longer be met.
 
+use super::eligibility::Eligibility;
 use super::timeline::{PoolInPass, PoolTimeline, Reservation, predict_end};
 use crate::command::PlanCommand;
 use crate::ids::{NodeId, PoolId, RunId};
@@ -22,7 +23,7 @@ pub(crate) struct LiveClaim<'a> {
 
 fn find_waiting_run<'a>(state: &'a State, run: RunId, claim: &PreemptionClaim) -> Option<&'a Run> {
     let is_open = state.pool(claim.pool).is_some_and(|pool| !pool.deleting);
-    state.run(run).filter(|run| is_open && run.pool == claim.pool && run.startable() > 0)
+    state.run(run).filter(|run| is_open && run.pool == claim.pool && state.may_claim(run))
 }
 
 /// Releases the claims of runs that have started elsewhere, or were cancelled, held or moved.
@@ -52,33 +53,37 @@ impl LiveClaim<'_> {
 }
 
 impl PoolTimeline {
-    /// Returns whether the run fits on its claimed nodes now, beside the claims that were served before.
-    pub(crate) fn can_redeem(&self, view: PoolInPass<'_>, claim: LiveClaim<'_>) -> bool {
+    /// Returns how the run fits on its claimed nodes now, beside the claims that were served before, or `None` if it does not.
+    pub(crate) fn find_redemption(&self, view: PoolInPass<'_>, claim: LiveClaim<'_>) -> Option<Eligibility> {
         let demand = claim.run.demand();
-        claim.nodes.iter().all(|&(node, members)| {
-            let opening = self.find_opening(view, node, demand.time);
-            opening.is_some_and(|opening| opening.count_fitting(&demand.need) >= members)
-        })
+        let mut alternatives = Eligibility::new(claim.id, &demand).list_alternatives(view).into_iter();
+        alternatives.find(|who| self.narrow_hosts(view, who, &demand, claim.nodes) == claim.nodes)
     }
 
     /// Reserves the resources of a claim from now on, so that what one victim frees waits for the other victims.
     ///
-    /// Returns when the last victim should have ended, or `None` if the attempts that are stopping free too little.
+    /// Returns when the last victim should have ended, or `None` if the attempts that are stopping free too little. A run
+    /// that moves is its own victim.
     pub(crate) fn reserve_claim(&mut self, view: PoolInPass<'_>, claim: LiveClaim<'_>) -> Option<Millis> {
         let (state, now, demand) = (view.input.state, view.input.now, claim.run.demand());
-        let fences =
-            claim.nodes.iter().filter_map(|(node, _)| state.node(*node)).flat_map(|node| &node.attempts);
-        let stopping =
-            fences.filter_map(|fence| state.attempt(*fence)).filter(|attempt| attempt.stopping.is_some());
+        let on_nodes =
+            claim.nodes.iter().flat_map(|(node, _)| state.attempts_on(*node)).map(|(_, attempt)| attempt);
+        let own = claim.run.elements.placed().filter(|_| claim.run.startable() == 0);
+        let stopping = on_nodes.chain(own.filter_map(|(_, fence)| state.attempt(fence)));
+        let stopping = stopping.filter(|attempt| attempt.stopping.is_some());
         let start = stopping.map(|attempt| predict_end(attempt.until, now)).max()?;
         let to = start.after(demand.time).after(Millis(1));
-        let amounts = claim.nodes.iter().map(|&(id, members)| {
-            let node = self.build_node(view, id, &|_, attempt| attempt.stopping.is_some())?;
-            let window = node.find_window(self.holds(id), now, to);
-            let fits = window.count_fitting(&demand.need) >= members;
-            fits.then(|| (id, node.choose_amount(&window, &demand.need, members)))
-        });
-        let amounts = amounts.collect::<Option<_>>()?;
+        let find_amounts = |who: Eligibility| {
+            let amounts = claim.nodes.iter().map(|&(id, members)| {
+                let node = self.build_node(view, id, &|_, attempt| attempt.stopping.is_some())?;
+                let window = self.restrict(view, id, node.find_window(self.holds(id), now, to), &who, now);
+                let fits = window.count_fitting(&demand.need) >= members;
+                fits.then(|| (id, node.choose_amount(&window, &demand.need, members)))
+            });
+            amounts.collect::<Option<_>>()
+        };
+        let amounts =
+            Eligibility::new(claim.id, &demand).list_alternatives(view).into_iter().find_map(find_amounts)?;
         self.add(Reservation { run: claim.id, is_claim: true, from: now, to, future_nodes: 0 }, amounts);
         Some(start)
     }

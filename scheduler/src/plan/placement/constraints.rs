@@ -71,8 +71,8 @@ impl<'a> PoolConstraints<'a> {
         self.input.state.find_subject(run, self.pool)
     }
 
-    fn find_holding(&self, need: Need, members: u32, node: Option<NodeId>) -> Holding<'a> {
-        self.input.state.find_holding(self.pool, need, members, node)
+    fn find_holding(&self, run: RunId, need: Need, members: u32, node: Option<NodeId>) -> Holding<'a> {
+        self.input.state.find_holding(run, self.pool, need, members, node)
     }
 
     /// Returns the groups of nodes on which a need is charged differently, or `None` if it is charged the same on all.
@@ -81,7 +81,11 @@ impl<'a> PoolConstraints<'a> {
             let state = self.input.state;
             let mut kinds: BTreeMap<_, Vec<NodeId>> = BTreeMap::new();
             for (id, node) in state.nodes().filter(|(_, node)| node.pool == self.id && node.is_ready()) {
-                kinds.entry((node.size, state.gpu_model(id))).or_default().push(id);
+                let names = state.find_gpu_names(id);
+                kinds
+                    .entry((node.size, names.to_kind(), names.is_mixed().then_some(id)))
+                    .or_default()
+                    .push(id);
             }
             kinds.into_values().collect()
         };
@@ -105,11 +109,14 @@ impl<'a> PoolConstraints<'a> {
     /// Returns how many more runs with this demand quota allows, at most.
     pub(crate) fn count_allowed(&self, run: RunId, demand: &Demand) -> u64 {
         let (subject, now) = (self.find_subject(run), self.input.moment());
-        let anywhere =
-            self.quota.count_allowed(&subject, &[self.find_holding(demand.need, demand.members, None)], now);
+        let anywhere = self.quota.count_allowed(
+            &subject,
+            &[self.find_holding(run, demand.need, demand.members, None)],
+            now,
+        );
         let Some(kinds) = self.find_kinds(demand.need).filter(|_| anywhere > 0) else { return anywhere };
         let count_members = |node| {
-            let member = Holding { running: 0, ..self.find_holding(demand.need, 1, Some(node)) };
+            let member = Holding { running: 0, ..self.find_holding(run, demand.need, 1, Some(node)) };
             self.quota.count_allowed(&subject, &[member], now)
         };
         let members =
@@ -144,7 +151,7 @@ impl<'a> PoolConstraints<'a> {
     }
 
     pub(crate) fn is_guaranteed_on(&self, run: RunId, demand: &Demand, node: Option<NodeId>) -> bool {
-        let holding = self.find_holding(demand.need, demand.members, node);
+        let holding = self.find_holding(run, demand.need, demand.members, node);
         self.quota.count_guaranteed(&self.find_subject(run), holding) > 0
     }
 
@@ -161,7 +168,7 @@ impl<'a> PoolConstraints<'a> {
     /// Returns the nodes on which not even one element of a run may start, although it may on others.
     pub(crate) fn find_forbidden(&self, run: RunId, need: Need) -> BTreeSet<NodeId> {
         let is_exhausted = |nodes: &&Vec<NodeId>| {
-            let holding = self.find_holding(need, 1, nodes.first().copied());
+            let holding = self.find_holding(run, need, 1, nodes.first().copied());
             self.quota.count_allowed(&self.find_subject(run), &[holding], self.input.moment()) == 0
         };
         let exhausted = self.find_kinds(need).into_iter().flatten().filter(is_exhausted).flatten();
@@ -172,7 +179,7 @@ impl<'a> PoolConstraints<'a> {
 
     /// Returns whether a run may start the given number of elements on each of these nodes.
     pub(crate) fn admits(&self, run: RunId, need: Need, nodes: &[(NodeId, u32)]) -> bool {
-        let holdings = self.input.state.list_holdings(self.pool, need, nodes);
+        let holdings = self.input.state.list_holdings(run, self.pool, need, nodes);
         nodes.iter().all(|(node, members)| self.count_spare_fits(*node, need) >= *members)
             && self.quota.count_allowed(&self.find_subject(run), &holdings, self.input.moment()) > 0
     }
@@ -188,7 +195,7 @@ impl<'a> PoolConstraints<'a> {
         hosts.retain_mut(|(node, members)| {
             *members = self.count_spare_fits(*node, need).min(*members);
             if self.find_kinds(need).is_some() {
-                let member = Holding { running: 0, ..self.find_holding(need, 1, Some(*node)) };
+                let member = Holding { running: 0, ..self.find_holding(run, need, 1, Some(*node)) };
                 let allowed = quota.count_allowed(&subject, &[member], now);
                 *members = u32::try_from(allowed).unwrap_or(u32::MAX).min(*members);
                 quota.charge(&subject, &[Holding { elements: (*members).into(), ..member }], now);
@@ -200,7 +207,7 @@ impl<'a> PoolConstraints<'a> {
 
     /// Counts a run that starts the given number of elements on each of these nodes, or has a claim on them.
     pub(crate) fn charge(&mut self, run: RunId, need: Need, nodes: &[(NodeId, u32)]) {
-        let holdings = self.input.state.list_holdings(self.pool, need, nodes);
+        let holdings = self.input.state.list_holdings(run, self.pool, need, nodes);
         self.quota.charge(&self.find_subject(run), &holdings, self.input.moment());
         if self.find_spare(need).is_some()
             && let Some(spare) = self.spare.get_mut()
@@ -215,13 +222,13 @@ impl<'a> PoolConstraints<'a> {
 
     /// Takes back the quota with which the pass's ledger has charged a claim in advance.
     pub(crate) fn refund_claim(&mut self, run: RunId, need: Need, nodes: &[(NodeId, u32)]) {
-        let holdings = self.input.state.list_holdings(self.pool, need, nodes);
+        let holdings = self.input.state.list_holdings(run, self.pool, need, nodes);
         self.quota.refund(&self.find_subject(run), &holdings, self.input.moment());
     }
 
     /// Counts `count` runs with this demand that will start on nodes which do not exist yet.
     pub(crate) fn charge_future(&mut self, run: RunId, demand: &Demand, count: u64) {
-        let each = self.find_holding(demand.need, demand.members, None);
+        let each = self.find_holding(run, demand.need, demand.members, None);
         let all = Holding { elements: each.elements * count, running: count, ..each };
         self.quota.charge(&self.find_subject(run), &[all], self.input.moment());
     }

@@ -82,15 +82,58 @@ impl Hold {
 }
 
 /// What a node can give to a run during all of a period.
-#[derive(Clone, Copy, Debug)]
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub(crate) struct Window {
     /// `None` if the whole node is reserved at some time in the period.
     free: Option<NodeAmount>,
     /// Whether no run is on the node, or has reserved any of it, in the period.
     is_empty: bool,
+    /// The GPUs that the run may use once they are free.
+    gpus: Devices,
 }
 
 impl Window {
+    /// Returns the window of a node on which nothing is reserved, and whose attempts stay.
+    pub(crate) fn from_free(free: &FreeCapacity, is_empty: bool) -> Window {
+        Window {
+            free: Some(NodeAmount::from_free(free)),
+            is_empty,
+            gpus: Devices::first(free.gpus.free().len()),
+        }
+    }
+
+    pub(crate) fn gpus(&self) -> Devices {
+        self.gpus
+    }
+
+    /// Returns the GPUs of which at least `each` thousandths are free.
+    pub(crate) fn list_gpus_with(&self, each: u16) -> Devices {
+        self.gpus.iter().filter(|device| self.free.is_some_and(|free| free.gpus[*device] >= each)).collect()
+    }
+
+    /// Leaves out all other GPUs than these. A node without one of its GPUs cannot be taken whole.
+    #[must_use]
+    pub(crate) fn keep_gpus(mut self, devices: Devices) -> Window {
+        for device in self.gpus.difference(devices).iter() {
+            self.is_empty = false;
+            self.free.iter_mut().for_each(|free| free.gpus[device] = 0);
+        }
+        Window { gpus: self.gpus.intersection(devices), ..self }
+    }
+
+    /// Leaves out what an element takes that has these resources on these devices.
+    #[must_use]
+    pub(crate) fn subtract(self, resources: &Resources, devices: Devices) -> Window {
+        let amount = NodeAmount::from_placement(resources, devices);
+        Window { free: self.free.map(|free| free.saturating_sub(&amount)), is_empty: false, ..self }
+    }
+
+    /// Leaves out the whole node.
+    #[must_use]
+    pub(crate) fn close(self) -> Window {
+        Window { free: None, is_empty: false, ..self }
+    }
+
     /// Returns how many elements with this need fit at once.
     pub(crate) fn count_fitting(&self, need: &Need) -> u32 {
         match need {
@@ -150,6 +193,16 @@ impl NodeTimeline {
         NodeTimeline { size, free_now, steps: ends, has_unknown_end }
     }
 
+    fn list_gpus(&self) -> Devices {
+        Devices::first(self.size.gpu_milli as usize / 1000)
+    }
+
+    /// Returns the window of the node without any attempt or reservation.
+    pub(crate) fn find_empty_window(&self) -> Window {
+        let gpus = Gpus::idle(self.list_gpus().count()).unwrap_or_default();
+        Window::from_free(&packing::free_capacity(&self.size, gpus), true)
+    }
+
     fn find_step(&self, time: Millis) -> Option<&(Millis, NodeAmount)> {
         self.steps[..self.steps.partition_point(|(end, _)| *end <= time)].last()
     }
@@ -163,7 +216,7 @@ impl NodeTimeline {
     pub(crate) fn find_window(&self, holds: &[Hold], from: Millis, to: Millis) -> Window {
         let overlapping = || holds.iter().filter(|hold| hold.overlaps(from, to));
         if overlapping().any(|hold| hold.amount.is_none()) {
-            return Window { free: None, is_empty: false };
+            return Window { free: None, is_empty: false, gpus: self.list_gpus() };
         }
         let free_at = |time: Millis| {
             let unreserved = self.find_step(time).map_or(self.free_now, |(_, free)| *free);
@@ -174,15 +227,20 @@ impl NodeTimeline {
         let begins = overlapping().map(|hold| hold.from).filter(|begin| *begin > from);
         let free = begins.fold(free_at(from), |free, begin| free.min(&free_at(begin)));
         let is_vacated = !self.has_unknown_end && self.steps.last().is_none_or(|(end, _)| *end <= from);
-        Window { free: Some(free), is_empty: is_vacated && overlapping().next().is_none() }
+        Window {
+            free: Some(free),
+            is_empty: is_vacated && overlapping().next().is_none(),
+            gpus: self.list_gpus(),
+        }
     }
 
     /// Like [`NodeTimeline::find_window`] from `now`, but an attempt that is due to end now still has its resources.
     pub(crate) fn find_opening(&self, holds: &[Hold], now: Millis, to: Millis) -> Window {
-        let Window { free, is_empty } = self.find_window(holds, now, to);
+        let Window { free, is_empty, gpus } = self.find_window(holds, now, to);
         Window {
             free: free.map(|free| free.min(&self.free_now)),
             is_empty: is_empty && self.steps.is_empty(),
+            gpus,
         }
     }
 
@@ -214,14 +272,12 @@ impl NodeTimeline {
         let mut free = window.free.unwrap_or_default();
         let mut reserved = NodeAmount::default();
         for _ in 0..members {
-            let mut devices: Vec<usize> =
-                (0..self.size.gpu_milli as usize / 1000).take(Gpus::COUNT).collect();
+            let mut devices: Vec<usize> = window.gpus.iter().collect();
             devices.sort_unstable_by_key(|&device| match free.gpus[device] {
                 left if left >= each => (Reverse(each), self.free_now.gpus[device], 0, device),
                 left => (Reverse(left), 0, reserved.gpus[device], device),
             });
-            let devices = devices.into_iter().take(count).filter_map(Devices::one);
-            let amount = NodeAmount::from_placement(part, devices.fold(Devices::default(), Devices::union));
+            let amount = NodeAmount::from_placement(part, devices.into_iter().take(count).collect());
             free = free.saturating_sub(&amount);
             reserved = reserved.plus(&amount);
         }

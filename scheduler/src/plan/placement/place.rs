@@ -4,12 +4,15 @@
 //! once is done. It takes them from their trees branch by branch, and skips each branch that cannot matter.
 
 mod blocked;
+mod choosing;
 mod claimants;
+mod holders;
 mod skipping;
 mod spreading;
 mod turns;
 
 use super::constraints::PoolConstraints;
+use super::eligibility::Eligibility;
 use super::excluded_nodes::find_excluded_nodes;
 use super::gang;
 use super::node_timeline::NodeAmount;
@@ -18,17 +21,19 @@ use super::timeline::{Openings, PoolInPass, PoolTimeline};
 use super::unplaced::Unplaced;
 use crate::command::{Place, PlanCommand};
 use crate::demand::Demand;
-use crate::gpus::Devices;
-use crate::ids::{NodeId, PoolId, RunId, Slot};
+use crate::ids::{Fence, NodeId, PoolId, RunId, Slot};
 use crate::index::{Nodes, PoolNodes, Queue, TakenCapacity};
 use crate::mutants::{self, Mutant};
+use crate::plan::bookings::PlannedBooking;
 use crate::plan::pass::{Plan, PlanInput};
-use crate::resources::{Need, Resources};
+use crate::resources::Need;
 use crate::state::pools::Pool;
 use crate::time::Millis;
+use holders::HolderTurn;
 use skipping::KnownFits;
 use spreading::SpreadChoice;
 use std::collections::{BTreeMap, BTreeSet};
+use std::rc::Rc;
 use turns::RunGroup;
 
 /// Places the runs of one pool during a pass. Its result borrows from the queue for `'q`.
@@ -44,14 +49,28 @@ pub(crate) struct PoolPlacement<'a, 'q> {
     /// How many more nodes the pool could request now.
     growth: u32,
     timeline: PoolTimeline,
-    /// Caches where a run may start, by its normalized expected time and the hash of its required labels.
-    openings: BTreeMap<(Millis, u64), Openings>,
+    /// Caches where runs may start.
+    openings: BTreeMap<OpeningsKey, Rc<Openings>>,
     known: KnownFits,
     /// How many runs of each spread group this pass has put on each node.
     spread: BTreeMap<(u64, NodeId), usize>,
     /// Whether only runs within their team's guarantee are served at present.
     is_owners_round: bool,
+    /// Is set while only the holder of a booking is served.
+    holder_turn: Option<HolderTurn>,
+    /// The runs of holders that wait for what is lent, each with the borrowers that must stop for it.
+    recalls: Vec<(RunId, Vec<Fence>)>,
     unplaced: Unplaced<'q>,
+}
+
+/// What runs with the same openings have in common.
+#[derive(Clone, PartialEq, Eq, PartialOrd, Ord)]
+struct OpeningsKey {
+    /// The [normalized](PoolTimeline::normalize_time) expected time.
+    time: Millis,
+    require: u64,
+    /// For each booking, whether it keeps the run out.
+    exclusions: Vec<bool>,
 }
 
 /// A pool that has queued runs.
@@ -62,6 +81,7 @@ pub(crate) struct QueuedPool<'q> {
     /// How many more nodes the pool could request now.
     pub(crate) growth: u32,
     pub(crate) constraints: Option<PoolConstraints<'q>>,
+    pub(crate) bookings: Vec<PlannedBooking>,
 }
 
 /// How many elements of a run were placed.
@@ -75,7 +95,7 @@ enum PlaceResult {
 impl<'a, 'q> PoolPlacement<'a, 'q> {
     pub(crate) fn new(
         input: &'q PlanInput<'q>,
-        QueuedPool { id, pool, queue, growth, constraints }: QueuedPool<'q>,
+        QueuedPool { id, pool, queue, growth, constraints, bookings }: QueuedPool<'q>,
         nodes: &'a mut Nodes,
         taken: &'a mut Vec<TakenCapacity>,
         limit: &'a mut RunningLimit,
@@ -96,11 +116,13 @@ impl<'a, 'q> PoolPlacement<'a, 'q> {
             taken,
             limit,
             growth,
-            timeline: PoolTimeline::default(),
+            timeline: PoolTimeline::new(bookings),
             openings: BTreeMap::new(),
             known: KnownFits::default(),
             spread: BTreeMap::new(),
             is_owners_round: false,
+            holder_turn: None,
+            recalls: Vec::new(),
             unplaced,
         }
     }
@@ -109,14 +131,36 @@ impl<'a, 'q> PoolPlacement<'a, 'q> {
         PoolInPass { input: self.input, id: self.id, pool: self.pool, nodes: self.nodes }
     }
 
+    fn find_eligibility(&self, run: RunId, demand: &Demand) -> Eligibility {
+        let mut who = Eligibility::new(run, demand);
+        if let Some((turn, found)) =
+            self.holder_turn.and_then(|turn| Some((turn, self.input.state.run(run)?)))
+        {
+            who.within = Some(turn.booking);
+            // A later booking must not keep a holder from its own, so the run may cross that one.
+            who.lead = who.lead.min(found.crossing_lead());
+        }
+        who
+    }
+
     /// Works out where a run with this demand may start: not on excluded nodes, nor on those without the labels that it
-    /// requires, nor on resources that are reserved before it would end. Returns the key of the result in `openings`.
-    fn load_openings(&mut self, run: RunId, demand: &Demand) -> (Millis, u64) {
-        let key = (self.timeline.normalize_time(demand.time, self.input.now), demand.require);
-        if !self.openings.contains_key(&key) {
-            let openings =
-                self.timeline.find_openings(self.view(), demand.time, self.without_labels(run, demand));
-            self.openings.insert(key, openings);
+    /// requires, nor on resources that are reserved or booked before it would end. Returns the key of the result in `openings`.
+    fn load_openings(&mut self, who: &Eligibility, demand: &Demand) -> OpeningsKey {
+        let (state, now) = (self.input.state, self.input.now);
+        let exclusions =
+            self.timeline.bookings.iter().map(|booking| booking.excludes(state, who, now)).collect();
+        let key = OpeningsKey {
+            time: self.timeline.normalize_time(demand.time, now),
+            require: demand.require,
+            exclusions,
+        };
+        // Within a booking, openings also depend on whether the run needs GPUs.
+        if who.within.is_some() || !self.openings.contains_key(&key) {
+            let without = self.without_labels(who.run, demand);
+            self.openings.insert(
+                key.clone(),
+                Rc::new(self.timeline.find_openings(self.view(), demand.time, who, without)),
+            );
         }
         key
     }
@@ -142,12 +186,13 @@ impl<'a, 'q> PoolPlacement<'a, 'q> {
     /// Places what fits, and returns the rest.
     pub(crate) fn place(mut self, plan: &mut Plan) -> Unplaced<'q> {
         self.unplaced.excluded.extend(&plan.over_quota);
-        if self.serve_claims(plan) {
+        if self.serve_holders(plan) || self.serve_claims(plan) {
             // The queue still lists the elements that have just started, so the rest is left to the next pass.
             plan.unfinished.insert(self.id);
             return Unplaced { constraints: self.unplaced.constraints, ..Unplaced::default() };
         }
-        self.walk_queue(plan);
+        self.walk_queue(&|_| true, plan);
+        self.stop_borrowers(plan);
         Unplaced { timeline: self.timeline, ..self.unplaced }
     }
 
@@ -195,9 +240,11 @@ impl<'a, 'q> PoolPlacement<'a, 'q> {
         let budget = self.input.limits.placements_per_pass.saturating_sub(plan.commands.len());
         let max = max.min(group.remaining).min(u32::try_from(budget).unwrap_or(u32::MAX));
         let spread = self.input.state.settings(run).and_then(|settings| settings.spread);
+        let who = self.find_eligibility(run, &demand);
         for placed in 0..max {
-            let key = self.load_openings(run, &demand);
-            let mut barred = self.openings[&key].find_barred(&need);
+            let key = self.load_openings(&who, &demand);
+            let openings = Rc::clone(&self.openings[&key]);
+            let mut barred = openings.find_barred(&need);
             let mut forbidden = self.find_forbidden(run, &demand);
             if !forbidden.is_empty() {
                 barred.to_mut().append(&mut forbidden);
@@ -214,21 +261,19 @@ impl<'a, 'q> PoolPlacement<'a, 'q> {
                 Some(SpreadChoice::Without(crowded)) => Some(crowded),
                 None => None,
             };
-            let best = self.nodes.pool_mut(self.id).and_then(|nodes| {
-                let mut choices = crowded.iter().chain(&avoided).chain([&*barred]);
-                choices.find_map(|without| nodes.find_best_fit(&need, without))
-            });
-            let Some((node, devices)) = best else { return PlaceResult::Blocked(placed) };
-            let (node, devices) = self
-                .best_by_locality(run, &need, node, crowded.as_ref().or(avoided.as_ref()).unwrap_or(&barred))
-                .unwrap_or((node, devices));
+            let mut choices = crowded.iter().chain(&avoided).chain([&*barred]);
+            let Some(place @ Place { node, devices }) =
+                choices.find_map(|without| self.choose_place(who, &demand, without))
+            else {
+                return PlaceResult::Blocked(placed);
+            };
             let is_suspect = avoided.as_ref().is_some_and(|avoided| avoided.contains(&node));
             let Some(element) = group.next_element(self.input.state, run, is_suspect) else {
                 return PlaceResult::Placed(placed);
             };
-            let Some(Place { node, devices }) = self.take_place(node, devices, &demand) else {
+            if self.take_place(place, &demand).is_none() {
                 return PlaceResult::Blocked(placed);
-            };
+            }
             self.charge(run, need, &[(node, 1)]);
             if let Some(spread) = spread {
                 *self.spread.entry((spread.group, node)).or_default() += 1;
@@ -238,108 +283,42 @@ impl<'a, 'q> PoolPlacement<'a, 'q> {
         PlaceResult::Placed(max)
     }
 
-    /// Takes the capacity for one element from a node: on the `preferred` devices, unless a reservation needs them.
-    fn take_place(&mut self, node: NodeId, preferred: Devices, demand: &Demand) -> Option<Place> {
-        let (now, resources) = (self.input.now, self.takes(&demand.need, node));
-        let devices = if self.timeline.is_restricted(node, now, demand.time) {
-            self.timeline
-                .find_opening(self.view(), node, demand.time)?
-                .choose_devices(&resources, preferred)?
-        } else {
-            preferred
-        };
-        let until = now.after(demand.time);
+    /// Takes the capacity for one element from a node.
+    fn take_place(&mut self, Place { node, devices }: Place, demand: &Demand) -> Option<()> {
+        let (resources, until) = (self.takes(&demand.need, node), self.input.now.after(demand.time));
         self.taken.push(self.nodes.take_capacity(node, &resources, devices, until)?);
         self.timeline.record_start(node, || NodeAmount::from_placement(&resources, devices), until);
-        if !self.timeline.holds(node).is_empty() {
-            self.openings.clear();
-        }
-        Some(Place { node, devices })
+        self.openings.retain(|_, openings| !openings.limited.contains_key(&node));
+        Some(())
     }
 
     /// Takes the capacity for one element on each of these nodes, which may repeat.
-    fn take_places(&mut self, nodes: Vec<NodeId>, demand: &Demand) -> Option<Vec<Place>> {
+    fn take_places(&mut self, nodes: Vec<NodeId>, demand: &Demand, who: &Eligibility) -> Option<Vec<Place>> {
         let take = |node| {
-            let (node, devices) = self.nodes.pool(self.id)?.devices_on(node, &demand.need)?;
-            self.take_place(node, devices, demand)
+            let (node, preferred) = self.nodes.pool(self.id)?.devices_on(node, &demand.need)?;
+            let (_, devices) = self.choose_devices(who, demand, node, preferred)?;
+            self.take_place(Place { node, devices }, demand).map(|()| Place { node, devices })
         };
         nodes.into_iter().map(take).collect()
     }
 
-    /// Among the nodes that are as good as `best`, chooses the one most likely to have the run's data and environment
-    /// cached.
-    fn best_by_locality(
-        &self,
-        run: RunId,
-        need: &Need,
-        best: NodeId,
-        without: &BTreeSet<NodeId>,
-    ) -> Option<(NodeId, Devices)> {
-        let state = self.input.state;
-        let nodes = self.nodes.pool(self.id)?;
-        let holders = state.settings(run)?.locality.iter().map(|key| state.locality.nodes(*key));
-        // Full free capacity does not prove that a node is idle, because a run may reserve nothing.
-        let is_idle = |node| state.node(node).is_some_and(|node| node.attempts.is_empty());
-        let is_equal = |node: &NodeId| {
-            !without.contains(node)
-                && nodes.is_as_good(*node, best, need)
-                && (*need != Need::WholeNode || is_idle(*node))
-        };
-        let mut chosen: Vec<NodeId> = Vec::new();
-        for has in holders {
-            if chosen.is_empty() {
-                chosen.extend(has.iter().copied().filter(is_equal));
-            } else if chosen.iter().any(|node| has.contains(node)) {
-                chosen.retain(|node| has.contains(node));
-            }
-        }
-        let node = if chosen.contains(&best) { best } else { *chosen.first()? };
-        nodes.devices_on(node, need)
-    }
-
-    /// What an element takes of a node.
-    fn takes(&self, need: &Need, node: NodeId) -> Resources {
-        let own = if self.pool.is_unequal() {
-            self.input.state.node(node).and_then(|node| node.size)
-        } else {
-            None
-        };
-        need.on(own.as_ref().unwrap_or(self.pool.capacity()))
-    }
-
     /// Places all members of a gang, or none.
     fn place_gang(&mut self, run: RunId, demand: &Demand, plan: &mut Plan) -> Option<()> {
-        let key = self.load_openings(run, demand);
-        let nodes = self.nodes.pool(self.id)?;
-        let mut hosts = self.openings[&key].limit_hosts(&demand.need, nodes.hosts(&demand.need));
+        let who = self.find_eligibility(run, demand);
+        let key = self.load_openings(&who, demand);
+        let mut hosts =
+            self.openings[&key].limit_hosts(&demand.need, self.nodes.pool(self.id)?.hosts(&demand.need));
         let forbidden = self.find_forbidden(run, demand);
         hosts.retain(|(node, _)| !forbidden.contains(node));
-        let choose = |hosts| self.choose_hosts(run, demand, nodes, hosts);
+        let choose = |hosts| self.choose_gang_nodes(who, demand, hosts);
         let elsewhere = self.find_avoided_nodes(run, &BTreeSet::new()).and_then(|avoided| {
             choose(hosts.iter().copied().filter(|(node, _)| !avoided.contains(node)).collect())
         });
-        let chosen = elsewhere.or_else(|| choose(hosts))?;
+        let (who, chosen) = elsewhere.or_else(|| choose(hosts))?;
         let members = gang::count_members(&chosen);
-        let places = self.take_places(chosen, demand)?;
+        let places = self.take_places(chosen, demand, &who)?;
         self.charge(run, demand.need, &members);
         plan.commands.push(PlanCommand::StartGang { run, places });
         Some(())
-    }
-
-    /// Chooses a node for each member of a gang. If the best choice breaks a constraint, chooses among fewer places.
-    fn choose_hosts(
-        &self,
-        run: RunId,
-        demand: &Demand,
-        nodes: &PoolNodes,
-        hosts: Vec<(NodeId, u32)>,
-    ) -> Option<Vec<NodeId>> {
-        let choose = |hosts| gang::choose_among(self.input.state, nodes, demand, hosts);
-        let Some(constraints) = self.constraints() else { return choose(hosts) };
-        let best = choose(hosts.clone())?;
-        if constraints.admits(run, demand.need, &gang::count_members(&best)) {
-            return Some(best);
-        }
-        choose(constraints.trim_hosts(run, demand.need, hosts))
     }
 }

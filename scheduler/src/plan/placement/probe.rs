@@ -2,6 +2,7 @@
 
 use super::claims::list_claims;
 use super::constraints::PoolConstraints;
+use super::eligibility::Eligibility;
 use super::excluded_nodes::find_excluded_nodes;
 use super::gang;
 use super::reservation::{ReservationRequest, StartSearch};
@@ -9,6 +10,7 @@ use super::timeline::{PoolInPass, PoolTimeline};
 use crate::demand::Demand;
 use crate::ids::{NodeId, PoolId, RunId};
 use crate::index::{PoolNodes, Queue};
+use crate::plan::bookings;
 use crate::plan::pass::PlanInput;
 use crate::plan::queue::queue_walk::QueueWalk;
 use crate::plan::scaling::pool_growth::PoolsView;
@@ -65,7 +67,10 @@ fn fits_behind_queue(
     let view = PoolInPass { input, id, pool, nodes: pools.nodes };
     let excluded = find_excluded_nodes(input, pool, Some(nodes));
     let constraints = PoolConstraints::find(input, id, input.state.run_quota());
-    let mut probe = Probe { view, nodes, excluded, constraints, timeline: PoolTimeline::default() };
+    let mut timeline = PoolTimeline::new(bookings::list_planned(input, id));
+    // Only the pool's own pass can tell whether a holder waits, so nothing is counted on to be lent.
+    timeline.bookings.iter_mut().for_each(|booking| booking.is_recalled = true);
+    let mut probe = Probe { view, nodes, excluded, constraints, timeline };
     if let Some(queue) = pools.queues.get(&id) {
         probe.reserve_for_queue(queue)?;
     }
@@ -96,9 +101,17 @@ impl Probe<'_> {
     }
 
     fn fits(&self, demand: &Demand, run: RunId) -> bool {
-        let openings = self.timeline.find_openings(self.view, demand.time, self.find_unusable(demand, run));
+        let who = Eligibility::new(run, demand);
+        let openings =
+            self.timeline.find_openings(self.view, demand.time, &who, self.find_unusable(demand, run));
         let hosts = openings.limit_hosts(&demand.need, self.nodes.hosts(&demand.need));
-        gang::choose_among(self.view.input.state, self.nodes, demand, hosts).is_some()
+        let choose = |hosts| gang::choose_among(self.view.input.state, self.nodes, demand, hosts).is_some();
+        if !who.is_uniform(self.view.input.state) {
+            return choose(hosts);
+        }
+        who.list_alternatives(self.view)
+            .iter()
+            .any(|who| choose(self.timeline.narrow_hosts(self.view, who, demand, &hosts)))
     }
 
     /// Makes the reservations of the pool's own runs. Returns `None` if it is uncertain what they leave: one of them is about
@@ -133,8 +146,8 @@ impl Probe<'_> {
             }
             tries.next().filter(|_| !fits)?;
             let is_overdue = demands.bounds.queued.after(input.limits.patience) <= input.now;
-            let request =
-                ReservationRequest { demand, without: &self.find_unusable(demand, run), growth: None };
+            let (who, without) = (Eligibility::new(run, demand), &self.find_unusable(demand, run));
+            let request = ReservationRequest { demand, who, without, growth: None };
             if let Some(start) = StartSearch::new(&self.timeline, view, request).find_start(is_overdue) {
                 self.timeline.reserve(view, run, demand, &start);
             }

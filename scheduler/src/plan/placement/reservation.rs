@@ -3,7 +3,8 @@
 //! Nodes that do not exist yet count only for what the existing ones leave missing, since a pool requests no more than
 //! that. An idle node that is not reserved would be released, and be missing when the new ones are ready.
 
-use super::node_timeline::AFTER_KNOWN_ENDS;
+use super::eligibility::Eligibility;
+use super::node_timeline::{AFTER_KNOWN_ENDS, Window};
 use super::timeline::{PoolInPass, PoolTimeline, Reservation};
 use crate::demand::Demand;
 use crate::ids::{NodeId, RunId};
@@ -25,6 +26,7 @@ const SPARE_NODES_CONSIDERED: usize = 256;
 #[derive(Clone, Copy)]
 pub(crate) struct ReservationRequest<'a> {
     pub(crate) demand: &'a Demand,
+    pub(crate) who: Eligibility,
     /// Nodes on which the run may not be placed.
     pub(crate) without: &'a BTreeSet<NodeId>,
     /// How many nodes the pool could request, beside those on their way; `None` if neither may be counted on.
@@ -41,6 +43,10 @@ pub(crate) struct PlannedStart {
     future_nodes: usize,
     /// How many members have a place only when an attempt without a known end has ended.
     uncertain: u32,
+    /// The eligibility under which the run fits there.
+    who: Eligibility,
+    /// The moment up to which attempts are trusted to end as expected.
+    horizon: Millis,
 }
 
 /// A node that could take members of a waiting run.
@@ -58,7 +64,7 @@ impl PoolTimeline {
     pub(crate) fn takes_reservations(&self, policy: Backfill) -> bool {
         let max = match policy {
             // Without backfill no run may pass the first one, but its nodes must not be released.
-            Backfill::None | Backfill::Easy => 1,
+            Backfill::None | Backfill::Easy | Backfill::Predicted => 1,
             Backfill::Conservative => MAX_RESERVATIONS,
         };
         self.reservations().iter().filter(|reservation| !reservation.is_claim).count() < max
@@ -75,18 +81,26 @@ impl PoolTimeline {
         start: &PlannedStart,
     ) {
         let is_known = start.at != Millis::NEVER;
-        let (at, to) = (start.at.min(AFTER_KNOWN_ENDS), start.at.after(demand.time));
+        let from = if is_known { start.at } else { view.input.now };
+        let to = start.at.after(demand.time);
         let amounts = start.nodes.iter().filter_map(|&(id, members)| {
             let node = self.load_node(view, id)?;
-            Some((id, node.choose_amount(&node.find_window(self.holds(id), at, to), &demand.need, members)))
+            let window = self.restrict(
+                view,
+                id,
+                node.find_window(self.holds(id), start.horizon, to),
+                &start.who,
+                from,
+            );
+            Some((id, node.choose_amount(&window, &demand.need, members)))
         });
-        let from = if is_known { start.at } else { view.input.now };
         let reservation = Reservation { run, is_claim: false, from, to, future_nodes: start.future_nodes };
         self.add(reservation, amounts.collect());
     }
 }
 
 /// A search for the start of one demand.
+#[derive(Clone)]
 pub(crate) struct StartSearch<'a> {
     timeline: &'a PoolTimeline,
     view: PoolInPass<'a>,
@@ -132,7 +146,28 @@ impl<'a> StartSearch<'a> {
     /// Returns the start to reserve. A run that has waited too long gets one even if its time is unknown, or new runs could
     /// delay it for ever.
     pub(crate) fn find_start(&self, is_overdue: bool) -> Option<PlannedStart> {
-        self.find_known().or_else(|| is_overdue.then(|| self.find_unknown()).flatten())
+        let known = self.find_best(&StartSearch::find_known);
+        known.or_else(|| {
+            is_overdue.then(|| self.find_best(&|search| search.find_unknown(AFTER_KNOWN_ENDS))).flatten()
+        })
+    }
+
+    /// Returns a start that relies on no attempt to end as expected, so that no wrong prediction can delay it further.
+    pub(crate) fn find_start_without_ends(&self) -> Option<PlannedStart> {
+        self.find_best(&|search| search.find_unknown(self.view.input.now))
+    }
+
+    /// Searches under each alternative of the run's eligibility, and returns the earliest and most certain start.
+    fn find_best(&self, find: &dyn Fn(&Self) -> Option<PlannedStart>) -> Option<PlannedStart> {
+        let alternatives = self.request.who.list_alternatives(self.view).into_iter();
+        let starts = alternatives.filter_map(|who| {
+            find(&StartSearch { request: ReservationRequest { who, ..self.request }, ..self.clone() })
+        });
+        starts.min_by_key(|start| (start.at, start.uncertain))
+    }
+
+    fn restrict(&self, node: NodeId, window: Window, start: Millis) -> Window {
+        self.timeline.restrict(self.view, node, window, &self.request.who, start)
     }
 
     /// Returns the earliest start that delays no reservation, or `None` if known ends and new nodes free too little.
@@ -143,8 +178,13 @@ impl<'a> StartSearch<'a> {
         let mut ends =
             self.timeline.list_ends(self.view).filter(|(_, node)| !without.contains(node)).peekable();
         let releases = self.timeline.reservations().iter().map(|other| other.to);
-        let other_times: BTreeSet<Millis> =
-            releases.chain(self.new_nodes.iter().copied()).filter(|time| *time != Millis::NEVER).collect();
+        let periods = self.timeline.bookings.iter().flat_map(|booking| &booking.periods);
+        let bookings = periods.flat_map(|period| [period.start, period.end]);
+        let other_times: BTreeSet<Millis> = releases
+            .chain(bookings)
+            .chain(self.new_nodes.iter().copied())
+            .filter(|time| *time != Millis::NEVER)
+            .collect();
         if ends.peek().is_none() && other_times.is_empty() {
             return None;
         }
@@ -190,7 +230,8 @@ impl<'a> StartSearch<'a> {
         let demand = self.request.demand;
         let hosts = nodes.filter_map(|id| {
             let node = self.timeline.load_node(self.view, id)?;
-            let window = node.find_window(self.timeline.holds(id), at, at.after(demand.time));
+            let window =
+                self.restrict(id, node.find_window(self.timeline.holds(id), at, at.after(demand.time)), at);
             let count = window.count_fitting(&demand.need);
             let is_skipped = count == 0 || (mutants::is(Mutant::ReserveEmptyNodes) && !window.is_empty());
             (!is_skipped).then(|| {
@@ -200,13 +241,13 @@ impl<'a> StartSearch<'a> {
         self.assign(at, hosts.collect::<BTreeMap<_, _>>().into_values().collect())
     }
 
-    /// Chooses nodes for a run that waits for attempts without a known end: those that lack the least. Returns `None` if
-    /// the pool has too few nodes that are large enough.
-    fn find_unknown(&self) -> Option<PlannedStart> {
-        let ReservationRequest { demand, without, .. } = self.request;
+    /// Chooses nodes for a run that waits for attempts without a known end: those that lack the least. Only the ends up
+    /// to `horizon` count. Returns `None` if the pool has too few nodes that are large enough.
+    fn find_unknown(&self, horizon: Millis) -> Option<PlannedStart> {
+        let (ReservationRequest { demand, without, .. }, now) = (self.request, self.view.input.now);
         let nodes = self.view.nodes.pool(self.view.id).into_iter().flat_map(PoolNodes::clearing);
         let nodes = nodes.map(|(_, node)| node).filter(|node| !without.contains(node));
-        let nodes = nodes.map(|node| (node, self.count_when_empty(node))).filter(|(_, max)| *max > 0);
+        let nodes = nodes.map(|node| (node, self.count_usable_when_empty(node))).filter(|(_, max)| *max > 0);
         // A gang that needs one domain may find it anywhere in the pool.
         let considered = match demand.topology {
             Topology::Required => usize::MAX,
@@ -214,12 +255,23 @@ impl<'a> StartSearch<'a> {
         };
         let hosts = nodes.take(considered).filter_map(|(id, max)| {
             let (node, holds) = (self.timeline.load_node(self.view, id)?, self.timeline.holds(id));
-            let window = node.find_window(holds, AFTER_KNOWN_ENDS, Millis::NEVER);
-            let opening = node.find_opening(holds, self.view.input.now, Millis::NEVER);
+            let window = self.restrict(id, node.find_window(holds, horizon, Millis::NEVER), now);
+            let opening = self.restrict(id, node.find_opening(holds, now, Millis::NEVER), now);
             let shortfall = [window, opening].map(|window| node.measure_shortfall(&window, &demand.need));
             Some(((shortfall, id), HostCapacity { node: id, known: window.count_fitting(&demand.need), max }))
         });
-        self.assign(Millis::NEVER, hosts.collect::<BTreeMap<_, _>>().into_values().collect())
+        let start = self.assign(Millis::NEVER, hosts.collect::<BTreeMap<_, _>>().into_values().collect())?;
+        Some(PlannedStart { horizon, ..start })
+    }
+
+    /// Like [`StartSearch::count_when_empty`], but only in what the run may use of the node now.
+    fn count_usable_when_empty(&self, id: NodeId) -> u32 {
+        let empty = self.timeline.load_node(self.view, id).map(|node| node.find_empty_window());
+        let restricted = empty.map(|window| self.restrict(id, window, self.view.input.now));
+        match restricted.filter(|_| restricted != empty) {
+            Some(window) => window.count_fitting(&self.request.demand.need),
+            None => self.count_when_empty(id),
+        }
     }
 
     /// Returns whether the pool's present and new nodes could hold all members if they were empty.
@@ -272,6 +324,14 @@ impl<'a> StartSearch<'a> {
             missing -= more;
         }
         let nodes = hosts.iter().map(|host| host.node).zip(counts).filter(|(_, count)| *count > 0);
-        (missing == 0).then(|| PlannedStart { at, nodes: nodes.collect(), future_nodes, uncertain })
+        let who = self.request.who;
+        (missing == 0).then(|| PlannedStart {
+            at,
+            nodes: nodes.collect(),
+            future_nodes,
+            uncertain,
+            who,
+            horizon: at,
+        })
     }
 }

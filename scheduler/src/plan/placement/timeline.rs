@@ -1,12 +1,16 @@
-//! The resources of a pool over time, during one pass: what its attempts free when, and what is reserved for waiting runs.
+//! The resources of a pool over time, during one pass: what its attempts free when, what is reserved for waiting runs,
+//! and what is booked.
 //!
 //! Backfill, preemption and fallbacks all ask this one model where a run fits. It is rebuilt in each pass, so an attempt
 //! that ends early or late moves the reservations.
 
+use super::eligibility::Eligibility;
 use super::node_timeline::{Hold, NodeAmount, NodeTimeline, Window};
+use crate::demand::Demand;
 use crate::ids::{Fence, NodeId, PoolId, RunId};
-use crate::index::Nodes;
+use crate::index::{Nodes, PoolNodes};
 use crate::mutants::{self, Mutant};
+use crate::plan::bookings::PlannedBooking;
 use crate::plan::pass::PlanInput;
 use crate::resources::Need;
 use crate::state::pools::Pool;
@@ -42,6 +46,7 @@ pub(crate) struct Reservation {
 /// The reservations and starts of a pass in one pool.
 #[derive(Default)]
 pub(crate) struct PoolTimeline {
+    pub(crate) bookings: Vec<PlannedBooking>,
     reservations: Vec<Reservation>,
     holds: BTreeMap<NodeId, Vec<Hold>>,
     /// The elements with a known end that the pass has started, which the state does not have yet. The last part of
@@ -57,6 +62,10 @@ pub(crate) fn predict_end(until: Millis, now: Millis) -> Millis {
 }
 
 impl PoolTimeline {
+    pub(crate) fn new(bookings: Vec<PlannedBooking>) -> PoolTimeline {
+        PoolTimeline { bookings, ..PoolTimeline::default() }
+    }
+
     pub(crate) fn reservations(&self) -> &[Reservation] {
         &self.reservations
     }
@@ -132,9 +141,37 @@ impl PoolTimeline {
     }
 
     /// Returns what a run that starts now and takes `time` can have of a node without delaying a reservation.
-    pub(crate) fn find_opening(&self, view: PoolInPass<'_>, node: NodeId, time: Millis) -> Option<Window> {
+    pub(crate) fn find_opening(
+        &self,
+        view: PoolInPass<'_>,
+        node: NodeId,
+        time: Millis,
+        who: &Eligibility,
+    ) -> Option<Window> {
         let now = view.input.now;
-        Some(self.load_node(view, node)?.find_opening(self.holds(node), now, now.after(time)))
+        let window = if self.is_restricted(node, now, time) {
+            self.load_node(view, node)?.find_opening(self.holds(node), now, now.after(time))
+        } else {
+            Window::from_free(view.nodes.find_ready(node)?.0, view.nodes.is_idle(node))
+        };
+        Some(self.restrict(view, node, window, who, now))
+    }
+
+    /// Lowers the number of members on each host to what a run with this eligibility can have there now.
+    pub(crate) fn narrow_hosts(
+        &self,
+        view: PoolInPass<'_>,
+        who: &Eligibility,
+        demand: &Demand,
+        hosts: &[(NodeId, u32)],
+    ) -> Vec<(NodeId, u32)> {
+        let narrowed = hosts.iter().filter_map(|&(node, count)| {
+            Some((
+                node,
+                self.find_opening(view, node, demand.time, who)?.count_fitting(&demand.need).min(count),
+            ))
+        });
+        narrowed.filter(|(_, count)| *count > 0).collect()
     }
 
     /// Returns whether a run that starts now and takes `time` meets a reservation on this node.
@@ -148,12 +185,22 @@ impl PoolTimeline {
         &self,
         view: PoolInPass<'_>,
         time: Millis,
+        who: &Eligibility,
         mut barred: BTreeSet<NodeId>,
     ) -> Openings {
+        let (state, now) = (view.input.state, view.input.now);
+        let reserved = self.holds.keys().copied().filter(|node| self.is_restricted(*node, now, time));
+        let excluding = self.bookings.iter().filter(|booking| booking.excludes(state, who, now));
+        let booked = excluding.flat_map(|booking| booking.parts.keys().copied());
+        // The index knows neither the models of GPUs nor the bounds of a booking.
+        let ready = view.nodes.pool(view.id).filter(|_| who.has_requirement || who.within.is_some());
+        let ready = ready.into_iter().flat_map(PoolNodes::free).map(|(_, node)| node);
+        let uneven = ready.filter(|node| who.within.is_some() || state.find_gpu_names(*node).is_mixed());
         let mut limited = BTreeMap::new();
-        for &node in self.holds.keys().filter(|node| self.is_restricted(**node, view.input.now, time)) {
+        for node in reserved.chain(booked).chain(uneven) {
             if barred.insert(node)
-                && let Some(window) = self.find_opening(view, node, time).filter(|window| !window.is_closed())
+                && let Some(window) =
+                    self.find_opening(view, node, time, who).filter(|window| !window.is_closed())
             {
                 limited.insert(node, window);
             }
@@ -173,12 +220,12 @@ impl PoolTimeline {
 pub(crate) struct Openings {
     /// The nodes whose free capacity such a run cannot simply take. This includes those in `limited`.
     pub(crate) barred: BTreeSet<NodeId>,
-    /// The nodes that are partly reserved, each with the rest.
+    /// The nodes of which such a run can have only a part, each with that part.
     pub(crate) limited: BTreeMap<NodeId, Window>,
 }
 
 impl Openings {
-    /// Lists the partly reserved nodes on which `need` fits, each with the number of times that it does.
+    /// Lists the limited nodes on which `need` fits, each with the number of times that it does.
     pub(crate) fn list_limited_hosts(&self, need: &Need) -> impl Iterator<Item = (NodeId, u32)> {
         let counts = self.limited.iter().map(|(node, window)| (*node, window.count_fitting(need)));
         counts.filter(|(_, count)| *count > 0)

@@ -16,12 +16,25 @@ use std::collections::BinaryHeap;
 /// and its index in the walk. The greatest is next.
 type Turn = Reverse<(Reverse<Band>, Ratio, Rank, usize)>;
 
-/// A part of a lane with the rank of its first run. The first part is the greatest.
-struct QueuePart<'q, T>(&'q Lane, Rank, T);
+/// A part of a lane. The first part is the greatest.
+struct QueuePart<'q, T> {
+    lane: &'q Lane,
+    /// The rank of its first run.
+    rank: Rank,
+    /// The rank by which the walk orders it.
+    order: Rank,
+    part: T,
+}
+
+impl<'q, T> QueuePart<'q, T> {
+    fn new(lane: &'q Lane, rank: Rank, part: T, sort_key: Option<fn(&T) -> u64>) -> Self {
+        QueuePart { lane, rank, order: sort_key.map_or(rank, |key| rank.with_key(key(&part))), part }
+    }
+}
 
 impl<T> Ord for QueuePart<'_, T> {
     fn cmp(&self, other: &Self) -> Ordering {
-        other.1.cmp(&self.1)
+        other.order.cmp(&self.order)
     }
 }
 
@@ -33,7 +46,7 @@ impl<T> PartialOrd for QueuePart<'_, T> {
 
 impl<T> PartialEq for QueuePart<'_, T> {
     fn eq(&self, other: &Self) -> bool {
-        self.1 == other.1
+        self.order == other.order
     }
 }
 
@@ -66,6 +79,8 @@ pub(crate) struct QueueWalk<'q, T> {
     current: Option<usize>,
     /// The parts that were put off, each with the index of its person.
     deferred: Vec<(usize, QueuePart<'q, T>)>,
+    /// Orders the parts of one band and share in place of their ranks, if it is set.
+    sort_key: Option<fn(&T) -> u64>,
 }
 
 impl<'q, T> QueueWalk<'q, T> {
@@ -96,11 +111,17 @@ impl<'q, T> QueueWalk<'q, T> {
                 });
             }
             if let Some(person) = people.last_mut() {
-                person.parts.push(QueuePart(lane, rank, part));
+                person.parts.push(QueuePart::new(lane, rank, part, None));
             }
         }
-        let mut walk =
-            QueueWalk { people, teams, order: BinaryHeap::new(), current: None, deferred: Vec::new() };
+        let mut walk = QueueWalk {
+            people,
+            teams,
+            order: BinaryHeap::new(),
+            current: None,
+            deferred: Vec::new(),
+            sort_key: None,
+        };
         if walk.is_shared() {
             walk.load_shares(&PoolShares::new(input, pool));
         }
@@ -116,11 +137,11 @@ impl<'q, T> QueueWalk<'q, T> {
             }
             if people.len() > 1 {
                 self.teams[people[0].team].first =
-                    people.iter().filter_map(|person| Some(person.parts.peek()?.1)).min();
+                    people.iter().filter_map(|person| Some(person.parts.peek()?.rank)).min();
             }
             if people.len() > 1 && !mutants::is(Mutant::IgnorePeople) {
                 let find_first =
-                    |person: &PersonTurns<'q, T>| Some((person.lane.user(), person.parts.peek()?.1.run()));
+                    |person: &PersonTurns<'q, T>| Some((person.lane.user(), person.parts.peek()?.rank.run()));
                 let waiting: Vec<_> = people.iter().filter_map(find_first).collect();
                 let found = shares.list_personal_shares(people[0].lane.team(), &waiting);
                 people.iter_mut().zip(found).for_each(|(person, share)| person.share = share);
@@ -137,7 +158,7 @@ impl<'q, T> QueueWalk<'q, T> {
 
     fn requeue_person(&mut self, index: usize) {
         let PersonTurns { team, share, parts, .. } = &self.people[index];
-        if let Some(QueuePart(_, rank, _)) = parts.peek() {
+        if let Some(QueuePart { order: rank, .. }) = parts.peek() {
             self.teams[*team].people.push(Reverse((rank.band(), *share, *rank, index)));
         }
     }
@@ -147,6 +168,23 @@ impl<'q, T> QueueWalk<'q, T> {
         if let Some(Reverse((band, _, rank, _))) = people.peek() {
             self.order.push(Reverse((*band, *share, first.unwrap_or(*rank), index)));
         }
+    }
+
+    /// Orders the parts that are still to come by a key, the smallest first. Bands and shares still come before it.
+    pub(crate) fn sort_by(&mut self, key: fn(&T) -> u64) {
+        self.sort_key = Some(key);
+        for person in &mut self.people {
+            let parts = std::mem::take(&mut person.parts).into_iter();
+            person.parts = parts.map(|old| QueuePart::new(old.lane, old.rank, old.part, Some(key))).collect();
+        }
+        self.current = None;
+        self.order.clear();
+        self.teams.iter_mut().for_each(|team| team.people.clear());
+        self.assign_turns();
+    }
+
+    pub(crate) fn is_sorted(&self) -> bool {
+        self.sort_key.is_some()
     }
 
     /// Returns whether shares are compared, so that the order can change with each start.
@@ -171,7 +209,7 @@ impl<'q, T> QueueWalk<'q, T> {
             let Reverse((.., team)) = self.order.pop()?;
             Reverse((.., person)) = self.teams[team].people.pop()?;
         }
-        let QueuePart(lane, rank, part) = self.people.get_mut(person)?.parts.pop()?;
+        let QueuePart { lane, rank, part, .. } = self.people.get_mut(person)?.parts.pop()?;
         self.current = Some(person);
         Some((lane, rank, part))
     }
@@ -179,7 +217,7 @@ impl<'q, T> QueueWalk<'q, T> {
     /// Adds a part of the lane that was served last.
     pub(crate) fn push(&mut self, lane: &'q Lane, rank: Rank, part: T) {
         if let Some(person) = self.current {
-            self.people[person].parts.push(QueuePart(lane, rank, part));
+            self.people[person].parts.push(QueuePart::new(lane, rank, part, self.sort_key));
         }
     }
 
@@ -196,14 +234,14 @@ impl<'q, T> QueueWalk<'q, T> {
 
     /// Puts off a part of the lane that was served last, until [`QueueWalk::resume_deferred`].
     pub(crate) fn defer(&mut self, lane: &'q Lane, rank: Rank, part: T) {
-        self.deferred.extend(self.current.map(|person| (person, QueuePart(lane, rank, part))));
+        self.deferred.extend(self.current.map(|person| (person, QueuePart::new(lane, rank, part, None))));
     }
 
     /// Continues a walk that has ended with the parts that were put off.
     pub(crate) fn resume_deferred(&mut self) {
         self.current = None;
-        for (person, part) in self.deferred.drain(..) {
-            self.people[person].parts.push(part);
+        for (person, QueuePart { lane, rank, part, .. }) in self.deferred.drain(..) {
+            self.people[person].parts.push(QueuePart::new(lane, rank, part, self.sort_key));
         }
         self.assign_turns();
     }

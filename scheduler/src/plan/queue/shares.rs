@@ -29,6 +29,12 @@ impl<'a> PoolShares<'a> {
         compute_share(self.pool.teams.get(team), more, self.find_team_weight(team), self.input.now)
     }
 
+    /// Returns the share that a person would have within a team with `more` millionths of a node added.
+    pub(crate) fn find_personal_share(&self, team: &str, user: &str, more: i64) -> Ratio {
+        let history = self.pool.people.get(team).and_then(|users| users.get(user));
+        compute_share(history, more, self.find_user_weight(user), self.input.now)
+    }
+
     /// Returns the shares of the people of a team who wait. `people` has each one's name and first waiting run.
     ///
     /// Runs are indivisible, so present use alone would round each person's part of the pool the same way for ever.

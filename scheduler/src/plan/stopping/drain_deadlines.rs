@@ -3,7 +3,6 @@
 use crate::command::PlanCommand;
 use crate::index::PoolNodes;
 use crate::plan::pass::{Plan, PlanInput};
-use crate::time::Millis;
 
 pub(crate) fn vacate(input: &PlanInput<'_>, nodes: Option<&PoolNodes>, plan: &mut Plan) {
     let state = input.state;
@@ -14,7 +13,7 @@ pub(crate) fn vacate(input: &PlanInput<'_>, nodes: Option<&PoolNodes>, plan: &mu
         };
         let mut attempts = node.attempts.iter().filter_map(|fence| state.attempt(*fence));
         if deadline > input.wall {
-            plan.look_again_at(input.now.after(Millis((deadline.0 - input.wall.0).div_ceil(1000))));
+            plan.look_again_at(input.to_cluster_time(deadline));
         } else if attempts.any(|attempt| attempt.stopping.is_none()) {
             plan.commands.push(PlanCommand::Vacate { node: id });
         }

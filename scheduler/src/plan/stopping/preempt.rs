@@ -3,13 +3,14 @@
 
 use super::ranking::{Challenger, ClaimRank};
 use super::tenure::Tenures;
-use super::victim_search::{VictimChoice, VictimSearch};
+use super::victim_search::{VictimChoice, VictimLimit, VictimSearch};
 use super::victims::{self, NODES_CONSIDERED};
 use crate::command::PlanCommand;
 use crate::ids::{NodeId, RunId};
 use crate::index::TakenCapacity;
 use crate::mutants::{self, Mutant};
 use crate::plan::pass::Plan;
+use crate::plan::placement::eligibility::Eligibility;
 use crate::plan::placement::timeline::{PoolInPass, Reservation};
 use crate::plan::placement::unplaced::Unplaced;
 use crate::policy::Preemption;
@@ -133,14 +134,25 @@ fn choose_victims(
     };
     let honoured: Vec<bool> = timeline.reservations().iter().enumerate().map(is_honoured).collect();
     let is_owned = |node| constraints.is_some_and(|pool| pool.is_guaranteed_on(id, &demand, Some(node)));
+    let is_owner = rank.is_guaranteed;
+    let list_victims = |node| {
+        let mut victims = victims::list_victims(state, node, view.input.now).unwrap_or_default();
+        victims.retain(|victim| {
+            let attempt = state.attempt(victim.fence);
+            attempt.is_some_and(|attempt| {
+                challenger.may_stop(attempt, tenures.find(attempt), victim.protection, is_owner)
+            })
+        });
+        victims
+    };
     let search = VictimSearch {
         view,
         timeline,
-        challenger: &challenger,
-        tenures,
-        is_owner: rank.is_guaranteed,
+        who: Eligibility::new(id, &demand),
         demand,
         honoured: &honoured,
+        list_victims: &list_victims,
+        limit: Some(VictimLimit { tenures, team: challenger.charged_team, is_owner }),
     };
     let forbidden =
         constraints.map(|constraints| constraints.find_forbidden(id, run.need)).unwrap_or_default();
@@ -150,7 +162,7 @@ fn choose_victims(
             && state.fulfils(*node, id)
             && (!rank.is_guaranteed || is_owned(*node))
     };
-    let choice = search.choose(nodes.filter(is_usable).take(NODES_CONSIDERED))?;
+    let choice = search.choose(&nodes.filter(is_usable).take(NODES_CONSIDERED).collect::<Vec<_>>())?;
     // Later starts of the same pass may have used up the quota that the run had in its turn.
     constraints
         .is_none_or(|constraints| constraints.admits(id, run.need, &choice.nodes))

@@ -4,8 +4,9 @@
 
 use super::tenure::Tenure;
 use super::victims::Protection;
+use crate::access::principal;
+use crate::command::QueueOrder;
 use crate::ids::RunId;
-use crate::limits::agreed;
 use crate::mutants::{self, Mutant};
 use crate::plan::pass::PlanInput;
 use crate::plan::queue::shares::PoolShares;
@@ -56,6 +57,7 @@ pub(crate) struct Challenger<'a> {
     state: &'a State,
     pool: &'a Pool,
     shares: PoolShares<'a>,
+    id: RunId,
     run: &'a Run,
     /// The team whose quota the run uses.
     pub(crate) charged_team: &'a str,
@@ -71,7 +73,7 @@ impl<'a> Challenger<'a> {
         let share = (pool.settings.policy.preemption == Preemption::Shares)
             .then(|| shares.find_team_share(run.team(), part));
         let band = rank(Stake::Waiting(run), false).band;
-        Challenger { state, pool, shares, run, charged_team: state.charged_team(id), band, share }
+        Challenger { state, pool, shares, id, run, charged_team: state.charged_team(id), band, share }
     }
 
     /// Returns whether the challenger may stop an attempt. `is_owner` tells whether it stays within its team's guarantee on
@@ -89,7 +91,7 @@ impl<'a> Challenger<'a> {
                 false
             }
             Tenure::Borrowed(_) if is_owner && is_of_other_team() => return true,
-            Tenure::Borrowed(_) => attempt.tries.preempted < agreed::PREEMPTIONS,
+            Tenure::Borrowed(_) => !attempt.tries.is_exhausted(),
             Tenure::Guaranteed if is_of_other_team() => false,
             Tenure::Guaranteed | Tenure::Unowned => protection == Protection::None,
         };
@@ -112,6 +114,35 @@ impl<'a> Challenger<'a> {
                 self.shares.find_team_share(run.team(), -part) >= own_share
             }
             _ => false,
+        }
+    }
+
+    /// Returns whether an attempt that has had its turn may yield to the challenger.
+    ///
+    /// It never yields to a lower priority, nor out of its team's guarantee. Between teams or people, the challenger's must not
+    /// end up with more than the other has now, so splitting work into short runs gains no share.
+    pub(crate) fn may_take_turn_from(&self, attempt: &Attempt, tenure: Tenure<'_>) -> bool {
+        let (state, id) = (self.state, attempt.slot.run);
+        let Some(run) = state.run(id).filter(|_| id != self.id) else { return false };
+        let is_guaranteed =
+            matches!(tenure, Tenure::Guaranteed) && state.charged_team(id) != self.charged_team;
+        if is_guaranteed || run.priority > self.run.priority || run.band > self.run.band {
+            return false;
+        }
+        let capacity = self.pool.capacity();
+        let part = self.run.need.on(capacity).dominant_part(capacity) as i64 * i64::from(self.run.members());
+        let [team, own_team] = [run.team(), self.run.team()];
+        let [user, own_user] = [id, self.id].map(|run| principal::user_of(state.owner(run)));
+        match self.pool.settings.order {
+            _ if Band::of(run.priority) < self.band || mutants::is(Mutant::YieldBeyondShare) => true,
+            QueueOrder::Fair | QueueOrder::People if team != own_team => {
+                self.shares.find_team_share(team, 0) >= self.shares.find_team_share(own_team, part)
+            }
+            QueueOrder::People if user != own_user => {
+                self.shares.find_personal_share(team, user, 0)
+                    >= self.shares.find_personal_share(team, own_user, part)
+            }
+            QueueOrder::Strict | QueueOrder::Fair | QueueOrder::People => true,
         }
     }
 

@@ -88,7 +88,7 @@ impl<'a> Tenures<'a> {
                 *sum += meter.measure(&subject, &[holding]);
             }
             if run.is_protected() && !is_stopping {
-                let meter = state.run_quota().find_owning_meter(subject.pool, holding.model);
+                let meter = state.run_quota().find_owning_meter(subject.pool, &holding);
                 protected.extend(meter.map(|meter| (unit, meter, subject.team)));
             }
         }
@@ -113,7 +113,7 @@ impl<'a> Tenures<'a> {
         let find = || {
             let run = state.run(attempt.slot.run).filter(|_| self.has_owners)?;
             let (subject, holding) = state.find_charge(attempt)?;
-            let meter = state.run_quota().find_owning_meter(subject.pool, holding.model)?;
+            let meter = state.run_quota().find_owning_meter(subject.pool, &holding)?;
             let own @ 1.. = meter.measure(&subject, &[holding]) else { return None };
             let unit = (find_unit(run, attempt), meter.scope());
             let amount = self.units.get(&unit).copied().unwrap_or(own);

@@ -1,12 +1,13 @@
 //! Chooses the attempts to stop so that a waiting run fits: the least entitled ones, that lose the least work, and no
 //! more than it needs.
 
-use super::ranking::{Challenger, ClaimRank};
+use super::ranking::ClaimRank;
 use super::tenure::Tenures;
 use super::victims::{self, Protection, Victim};
 use crate::demand::Demand;
 use crate::ids::{Fence, NodeId, RunId};
 use crate::mutants::{self, Mutant};
+use crate::plan::placement::eligibility::Eligibility;
 use crate::plan::placement::node_timeline::Hold;
 use crate::plan::placement::timeline::{PoolInPass, PoolTimeline};
 use crate::policy::Topology;
@@ -21,25 +22,48 @@ pub(crate) struct VictimChoice {
     pub(crate) nodes: Vec<(NodeId, u32)>,
 }
 
+/// Keeps a search from taking more from another team than that team borrows.
+#[derive(Clone, Copy)]
+pub(crate) struct VictimLimit<'a> {
+    pub(crate) tenures: &'a Tenures<'a>,
+    /// The team that the waiting run is charged to.
+    pub(crate) team: &'a str,
+    /// Whether the run stays within its team's guarantee on the nodes that are searched.
+    pub(crate) is_owner: bool,
+}
+
 /// A search for the victims of one waiting run.
+#[derive(Clone, Copy)]
 pub(crate) struct VictimSearch<'a> {
     pub(crate) view: PoolInPass<'a>,
     pub(crate) timeline: &'a PoolTimeline,
-    pub(crate) challenger: &'a Challenger<'a>,
-    pub(crate) tenures: &'a Tenures<'a>,
-    /// Whether the run stays within its team's guarantee on the nodes that are searched.
-    pub(crate) is_owner: bool,
+    pub(crate) who: Eligibility,
     pub(crate) demand: Demand,
     /// For each reservation of the timeline, whether the run must leave it intact.
     pub(crate) honoured: &'a [bool],
+    /// Lists the attempts on a node that may be stopped for the run, the cheapest first.
+    pub(crate) list_victims: &'a dyn Fn(NodeId) -> Vec<Victim>,
+    pub(crate) limit: Option<VictimLimit<'a>>,
 }
 
 impl VictimSearch<'_> {
-    /// Chooses victims on these nodes; `None` if the run does not fit even without all attempts that it outranks.
-    pub(crate) fn choose(&self, nodes: impl Iterator<Item = NodeId>) -> Option<VictimChoice> {
+    /// Chooses victims on these nodes; `None` if the run does not fit even without all attempts that may be stopped.
+    pub(crate) fn choose(&self, nodes: &[NodeId]) -> Option<VictimChoice> {
+        let alternatives = self.who.list_alternatives(self.view).into_iter();
+        let choices = alternatives.filter_map(|who| VictimSearch { who, ..*self }.choose_victims(nodes));
+        choices.min_by_key(|choice| choice.victims.len())
+    }
+
+    /// Returns how many elements, up to `max`, fit on these nodes without all attempts that may be stopped.
+    pub(crate) fn count_places(&self, nodes: &[NodeId], max: u32) -> u32 {
+        let choices = nodes.iter().filter_map(|node| self.choose_on_node(*node, max, &[]));
+        choices.fold(0, |sum, choice| choice.members.saturating_add(sum)).min(max)
+    }
+
+    fn choose_victims(&self, nodes: &[NodeId]) -> Option<VictimChoice> {
         let members = self.demand.members;
         let mut choices: Vec<NodePreemption> =
-            nodes.filter_map(|node| self.choose_on_node(node, members, &[])).collect();
+            nodes.iter().filter_map(|node| self.choose_on_node(*node, members, &[])).collect();
         choices.sort_unstable();
         let chosen = match self.demand.topology {
             Topology::Required => self.choose_in_one_domain(choices),
@@ -56,14 +80,8 @@ impl VictimSearch<'_> {
     /// Chooses what must stop on a node so that as many members as possible, up to `max`, fit there. `chosen` has the
     /// victims on other nodes.
     fn choose_on_node(&self, id: NodeId, max: u32, chosen: &[Fence]) -> Option<NodePreemption> {
-        let (state, now, is_owner) = (self.view.input.state, self.view.input.now, self.is_owner);
-        let mut victims = victims::list_victims(state, id, now)?;
-        victims.retain(|victim| {
-            state.attempt(victim.fence).is_some_and(|attempt| {
-                self.challenger.may_stop(attempt, self.tenures.find(attempt), victim.protection, is_owner)
-            })
-        });
-        let (victims, mut others) = group_by_gang(state, victims);
+        let (state, now) = (self.view.input.state, self.view.input.now);
+        let (victims, mut others) = group_by_gang(state, (self.list_victims)(id));
         let holds = self.timeline.holds(id).iter().filter(|hold| self.honoured[hold.reservation]);
         let holds: Vec<Hold> = holds.copied().collect();
         let count_fitting = |taken: &[Victim]| {
@@ -73,14 +91,18 @@ impl VictimSearch<'_> {
                 attempt.stopping.is_some() || gone.contains(&fence)
             });
             let window = node.map(|node| node.find_window(&holds, now, now.after(self.demand.time)));
-            window.map_or(0, |window| window.count_fitting(&self.demand.need))
+            window.map_or(0, |window| {
+                self.timeline.restrict(self.view, id, window, &self.who, now).count_fitting(&self.demand.need)
+            })
         };
         let limit = |mut victims: Vec<Victim>, may_overshoot| {
-            self.tenures.limit_victims(&mut victims, chosen, self.challenger.charged_team, may_overshoot);
+            if let Some(limit) = self.limit {
+                limit.tenures.limit_victims(&mut victims, chosen, limit.team, may_overshoot);
+            }
             (count_fitting(&victims).min(max), victims)
         };
         // An owner takes another team below its guarantee only if what that team borrows is not enough.
-        let beyond = is_owner.then(|| limit(victims.clone(), true));
+        let beyond = self.limit.is_some_and(|limit| limit.is_owner).then(|| limit(victims.clone(), true));
         let within = limit(victims, false);
         let (members, victims) = beyond.filter(|(members, _)| *members > within.0).unwrap_or(within);
         if members == 0 {
@@ -109,7 +131,7 @@ impl VictimSearch<'_> {
                 if is_outdated { self.choose_on_node(choice.node, unplaced, &victims) } else { Some(choice) };
             let Some(choice) = choice else { continue };
             unplaced -= choice.members;
-            if self.tenures.has_owners() {
+            if self.limit.is_some_and(|limit| limit.tenures.has_owners()) {
                 victims.extend(choice.victims.iter().map(|victim| victim.fence));
             }
             chosen.push(choice);

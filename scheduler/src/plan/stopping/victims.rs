@@ -3,7 +3,6 @@
 use super::ranking::{ClaimRank, Stake, rank};
 use crate::ids::{Fence, NodeId};
 use crate::index::PoolNodes;
-use crate::limits::agreed;
 use crate::mutants::{self, Mutant};
 use crate::resources::Resources;
 use crate::state::State;
@@ -48,10 +47,14 @@ pub(crate) fn stoppable(state: &State, node: NodeId, now: Millis) -> Option<Vec<
 pub(crate) fn list_victims(state: &State, node: NodeId, now: Millis) -> Option<Vec<Victim>> {
     let node = state.node(node)?;
     let pool = state.pool(node.pool)?;
-    let mut victims: Vec<Victim> =
-        node.attempts.iter().filter_map(|fence| victim(state, pool, *fence, now)).collect();
+    Some(sort(node.attempts.iter().filter_map(|fence| find_victim(state, pool, *fence, now))))
+}
+
+/// Collects victims, the cheapest first.
+pub(crate) fn sort(victims: impl Iterator<Item = Victim>) -> Vec<Victim> {
+    let mut victims: Vec<Victim> = victims.collect();
     victims.sort_unstable();
-    Some(victims)
+    victims
 }
 
 /// When the next attempt in a pool has run for `min_run_time`, before which it is not stopped.
@@ -71,15 +74,23 @@ pub(crate) fn next_stoppable_at(
     placed.filter(|at| *at > now).min()
 }
 
-fn victim(state: &State, pool: &Pool, fence: Fence, now: Millis) -> Option<Victim> {
+/// Returns an attempt as a victim, unless it is stopping, is within its `min_run_time`, or runs within its own booking.
+pub(crate) fn find_victim(state: &State, pool: &Pool, fence: Fence, now: Millis) -> Option<Victim> {
     let attempt = state.attempt(fence).filter(|attempt| attempt.stopping.is_none())?;
+    let wall = state.wall().after(now.since(state.now()));
+    let is_spared = now < attempt.placed.after(pool.settings.policy.min_run_time)
+        || state.is_within_booking(attempt.slot.run, attempt.node, attempt.granted_devices(), wall);
+    (!is_spared).then(|| rate_victim(state, fence, now))?
+}
+
+/// Works out what it costs to stop an attempt, whether or not that is allowed.
+pub(crate) fn rate_victim(state: &State, fence: Fence, now: Millis) -> Option<Victim> {
+    let attempt = state.attempt(fence)?;
     let run = state.run(attempt.slot.run)?;
-    if now < attempt.placed.after(pool.settings.policy.min_run_time) {
-        return None;
-    }
+    let pool = state.pool(run.pool)?;
     let protection = if run.is_protected() && !mutants::is(Mutant::PreemptProtected) {
         Protection::Requested
-    } else if attempt.tries.preempted >= agreed::PREEMPTIONS {
+    } else if attempt.tries.is_exhausted() {
         Protection::Exhausted
     } else {
         Protection::None

@@ -87,7 +87,9 @@ impl State {
     /// Returns whether a pool treats runs of different users differently, so that its queue must keep them apart.
     pub fn tells_people_apart(&self, id: PoolId) -> bool {
         self.pool(id).is_some_and(|pool| {
-            pool.settings.order == QueueOrder::People || self.run_quota.covers(&pool.settings)
+            pool.settings.order == QueueOrder::People
+                || self.run_quota.covers(&pool.settings)
+                || self.list_pool_bookings(id).next().is_some()
         })
     }
 

@@ -3,6 +3,7 @@
 use super::{ApplyContext, State};
 use crate::access::{AccessRole, Act, GroupRights, Requester, Roles, SERVER_USER, UserChange};
 use crate::allowance::Allowance;
+use crate::booking::BookingCommand;
 use crate::command::{
     AssetChange, AssetCommand, ClientCommand, ConfigCommand, Outcome, RentalCommand, RunLimits,
 };
@@ -86,6 +87,7 @@ impl State {
             ClientCommand::EvictNode { node, .. }
             | ClientCommand::DrainNode { node, .. }
             | ClientCommand::DrainNodeWithin { node, .. }
+            | ClientCommand::SetGpuDrain { node, .. }
             | ClientCommand::ResumeNode { node }
             | ClientCommand::MachineStopped { node }
             | ClientCommand::RevokeMachine { node } => plain.within(self.workspace_of_node(*node)),
@@ -132,6 +134,8 @@ impl State {
             | ClientCommand::Track(_)
             | ClientCommand::Tree(_)
             | ClientCommand::Lend(_)
+            | ClientCommand::Booking(_)
+            | ClientCommand::ConfirmProgress { .. }
             | ClientCommand::AddEnvironment { .. }
             | ClientCommand::DeleteEnvironment { .. }
             | ClientCommand::AddController { .. }
@@ -253,7 +257,9 @@ fn summary(command: &ClientCommand) -> Description {
         ClientCommand::Rental(command) => describe_rental(command),
         ClientCommand::Configure(command) => describe_configuration(command),
         ClientCommand::Webhook(_) => cluster("webhook.report", String::new()),
-        ClientCommand::Tree(_) | ClientCommand::Lend(_) => cluster("run.steer", String::new()),
+        ClientCommand::Tree(_) | ClientCommand::Lend(_) | ClientCommand::ConfirmProgress { .. } => {
+            cluster("run.steer", String::new())
+        }
         ClientCommand::ReportAccess(_) => cluster("access.report", String::new()),
         ClientCommand::ReportStorage { workspace, .. } => of("workspace.report", workspace, ""),
         ClientCommand::LimitStorage { workspace, max_bytes } => {
@@ -279,6 +285,10 @@ fn summary(command: &ClientCommand) -> Description {
         ClientCommand::SetQuota { key, .. } => cluster("quota.set", key.to_string()),
         ClientCommand::SetRunQuota(change) => cluster("quota.set", change.key.to_string()),
         ClientCommand::ChangeTeam(change) => describe_team_change(change),
+        ClientCommand::Booking(command) => describe_booking(command),
+        ClientCommand::SetGpuDrain { node, device, reason } => {
+            describe_gpu_drain(*node, *device, reason.is_some())
+        }
         ClientCommand::EvictNode { node, .. } => cluster("node.evict", node.to_string()),
         ClientCommand::DrainNode { node, .. } => cluster("node.drain", node.to_string()),
         ClientCommand::DrainNodeWithin { node, time, .. } => {
@@ -302,6 +312,16 @@ fn summary(command: &ClientCommand) -> Description {
         ClientCommand::TakeOver => cluster("cluster.take-over", String::new()),
         ClientCommand::Requested(request) => summary(&request.command),
     }
+}
+
+fn describe_booking(command: &BookingCommand) -> Description {
+    let (workspace, name) = command.key();
+    let is_deletion = matches!(command, BookingCommand::Delete { .. });
+    in_workspace(if is_deletion { "booking.delete" } else { "booking.apply" }, workspace, name)
+}
+
+fn describe_gpu_drain(node: crate::ids::NodeId, device: u8, drains: bool) -> Description {
+    in_cluster(if drains { "node.drain" } else { "node.resume" }, format!("{node}: gpu={device}"))
 }
 
 fn describe_team_change(change: &TeamChange) -> Description {

@@ -12,7 +12,7 @@ impl State {
         nodes: &[(NodeId, u32)],
         context: &mut ApplyContext<'_>,
     ) -> Option<()> {
-        let pool = self.runs.get(id).filter(|run| run.startable() > 0)?.pool;
+        let pool = self.runs.get(id).filter(|run| self.may_claim(run))?.pool;
         let is_usable = |node| self.node(node).is_some_and(|node| node.pool == pool && node.is_ready());
         if self.version < crate::version::CLAIMS || !nodes.iter().all(|(node, _)| is_usable(*node)) {
             return None;

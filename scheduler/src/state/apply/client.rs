@@ -50,6 +50,11 @@ impl State {
             Cmd::SetQuota { key, allowance } => self.set_quota(key, *allowance, context),
             Cmd::SetRunQuota(change) => self.set_run_quota(change, context),
             Cmd::ChangeTeam(change) => self.change_team(change),
+            Cmd::SetGpuDrain { node, device, reason } => {
+                self.set_gpu_drain(*node, *device, reason.as_deref(), context)
+            }
+            Cmd::Booking(command) => self.change_booking(command, context),
+            Cmd::ConfirmProgress { fence } => self.confirm_progress(*fence),
             Cmd::Keep { workspace, run, until } => self.keep(workspace, run, *until, context),
             Cmd::Hold { workspace, run, held } => self.hold(workspace, run, *held, context),
             Cmd::SetRun { workspace, run, settings } => self.set_run(workspace, run, settings, context),
@@ -372,10 +377,14 @@ impl State {
         {
             settings.name.clone_from(&pool.settings.name);
         }
+        let predicted = known.map(|(id, _)| id).filter(|id| self.predicts_run_times(*id));
         let id = match known.map(|(id, _)| id) {
             Some(id) => self.change_pool(id, &settings, context)?,
             None => self.add_pool(workspace, settings.clone()),
         };
+        if predicted.is_some() && !self.predicts_run_times(id) {
+            self.drop_predictions(id, context);
+        }
         self.count_machine_nodes(id, context);
         context.touch(IndexUpdate::Pool(id));
         self.record_pool(&settings, context);

@@ -160,6 +160,7 @@ impl State {
     pub(super) fn expect_end(&mut self, fence: Fence, by: Millis, context: &mut ApplyContext<'_>) {
         let Some(attempt) = self.attempts.get_mut(&fence) else { return };
         let before = std::mem::replace(&mut attempt.until, by);
+        attempt.stated_until = None;
         let id = attempt.node;
         self.update_node_end(id, before);
         // If the attempt is overdue, its new expected end is later than the old one.
@@ -222,6 +223,7 @@ impl State {
         }
         if is_new {
             self.bill_attempt(fence);
+            self.on_checkpoint_stored(slot.run, context);
         }
     }
 

@@ -7,7 +7,7 @@ use crate::command::{Outcome, PoolSettings};
 use crate::event::NodeChange;
 use crate::ids::{ContentId, NodeId, PoolId};
 use crate::limits::agreed;
-use crate::machine::{Admits, JoinToken, JoiningMachine, Labels};
+use crate::machine::{Admits, DOMAIN_LABEL, JoinToken, JoiningMachine, Labels};
 use crate::message::{StopCause, ToWorker};
 use crate::refusal::{Refusal, check_limit};
 use crate::resources::{Resources, VmSize};
@@ -129,7 +129,9 @@ impl State {
         check_labels(&joining.labels)?;
         let known = self.machines.nodes_with_key(joining.key);
         if !known.is_empty() {
-            return self.join_again(known, joining.capacity, context);
+            let outcome = self.join_again(known.clone(), joining.capacity, context)?;
+            known.into_iter().for_each(|node| self.set_domain(node, &joining.labels, context));
+            return Ok(outcome);
         }
         let Admits::Workers { workspace, pool, node } = self.check_join_token(&joining.token)? else {
             return Err(Refusal::OtherJoinToken { admits: "controllers".into(), wanted: "worker".into() });
@@ -230,10 +232,21 @@ impl State {
             self.nodes.insert(id, node);
             self.quota.charge(&account, Stage::Bound, vcpu, now);
         }
+        self.set_domain(id, &machine.labels, context);
         self.machines.add_node(id, machine);
         context.touch(IndexUpdate::Node(id));
         self.record_node(id, NodeChange::Requested, context);
         id
+    }
+
+    /// Puts a node into the domain that its machine names, if it names one.
+    fn set_domain(&mut self, id: NodeId, labels: &Labels, context: &mut ApplyContext<'_>) {
+        if let Some(domain) = labels.get(DOMAIN_LABEL).filter(|_| self.version >= version::GPU_RECORDS)
+            && let Some(node) = self.nodes.get_mut(&id)
+        {
+            node.domain = domain.as_str().into();
+            context.touch(IndexUpdate::Node(id));
+        }
     }
 
     /// A pool of machines has exactly the nodes that joined, so the planner changes nothing.

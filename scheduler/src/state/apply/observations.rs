@@ -42,6 +42,7 @@ impl State {
             Observation::Checkpointed { fence, content } => self.store_checkpoint(*fence, *content, context),
             Observation::NodeFailed { node, reason } => self.on_node_failed(*node, reason, context),
             Observation::NodeOverused { node, reason } => self.on_node_overused(*node, reason, context),
+            Observation::GpusReported { node, records } => self.on_gpus_reported(*node, records, context),
             Observation::Outage { span } => self.book_outage(*span),
             Observation::Stalls { node, stalls } => self.on_stalls_reported(*node, stalls, context),
             Observation::NodeLost { node } => self.on_node_lost(*node, context),
@@ -181,6 +182,7 @@ impl State {
         self.machines.remove_node(id);
         self.authority.forget(id);
         self.failing.remove(&id);
+        self.gpus.remove(&id);
         if let Some(pool) = self.pools.get_mut(&pool_id) {
             pool.nodes -= 1;
             let account = pool.account();
@@ -273,6 +275,7 @@ impl State {
             self.drained_pools.remove(&id);
             self.outcomes.remove(&id);
             self.pool_options.remove(&id);
+            self.bookings.remove(&|stored| stored.pool == id);
             self.machines.remove_pool(id);
             self.rentals.pools.remove(&id);
             // Guests from this pool are no longer charged to its team.

@@ -31,7 +31,7 @@ fn verdict(
 ) -> AttemptVerdict {
     let canceled = (run.cancel_requested || attempt.stopping == Some(StopCause::Canceled))
         && !mutants::is(Mutant::RequeueCanceled);
-    let Tries { user, system, evicted, preempted, earlier, stalled } = attempt.tries;
+    let Tries { user, system, evicted, preempted, earlier, stalled, yielded } = attempt.tries;
     let tries = attempt.tries;
     let for_free = || AttemptVerdict::Requeued(Tries { earlier: earlier.saturating_add(1), ..tries });
     match (end, attempt.stopping) {
@@ -45,6 +45,10 @@ fn verdict(
         (_, Some(StopCause::Preempted)) => {
             AttemptVerdict::Requeued(Tries { preempted: preempted.saturating_add(1), ..tries })
         }
+        (_, Some(StopCause::Yielded | StopCause::Relocated)) => {
+            AttemptVerdict::Requeued(Tries { yielded: yielded.saturating_add(1), ..tries })
+        }
+        (_, Some(StopCause::Booked)) => for_free(),
         (_, Some(StopCause::Postponed | StopCause::Drained | StopCause::Capped | StopCause::NodeLeaving)) => {
             let earlier = earlier.saturating_add(u32::from(version >= version::PAST_ATTEMPTS));
             AttemptVerdict::Requeued(Tries { earlier, ..tries })
@@ -128,6 +132,7 @@ impl State {
         if *end == End::Succeeded {
             self.record_run_time(&attempt);
         }
+        self.count_service(&attempt, end, context);
         let slot = attempt.slot;
         let Some(run) = self.runs.get(slot.run) else { return };
         let is_refused =

@@ -45,6 +45,13 @@ impl State {
             PlanCommand::RaiseVersion { to } => self.raise_version(*to),
             PlanCommand::Forget { runs } => self.forget(runs, context),
             PlanCommand::Vacate { node } => self.vacate(*node, context).is_some(),
+            PlanCommand::Displace { by, victims, cause } => {
+                self.displace(*by, victims, *cause, context).is_some()
+            }
+            PlanCommand::AssignBooking { pool, name, revision, gpus } => {
+                self.assign_booking(*pool, name, *revision, gpus, context).is_some()
+            }
+            PlanCommand::Begin { runs } => self.begin_runs(runs, context),
             PlanCommand::StopStalled { fence } => self.stop_stalled(*fence, context).is_some(),
         }
     }
@@ -66,10 +73,11 @@ impl State {
         Some(())
     }
 
-    /// Returns whether the quota on what runs hold allows a start in these places.
+    /// Returns whether the quota on what runs hold allows a start in these places. A booking needs none.
     pub(super) fn has_quota_for(&self, id: RunId, places: &[Place]) -> bool {
         let skips_check = mutants::is(Mutant::SkipRunQuotaCheck) || mutants::is(Mutant::IgnoreRunQuota);
-        if self.run_quota.is_empty() || skips_check {
+        let is_booked = |place: &Place| self.is_within_booking(id, place.node, place.devices, self.wall);
+        if self.run_quota.is_empty() || skips_check || places.iter().all(is_booked) {
             return true;
         }
         let nodes: Vec<(NodeId, u32)> = places.iter().map(|place| (place.node, 1)).collect();
@@ -90,6 +98,14 @@ impl State {
             return None;
         }
         if !node.is_ready() && !mutants::is(Mutant::StartAnywhere) {
+            return None;
+        }
+        let is_closed =
+            self.is_in_maintenance(place.node, self.wall) && !mutants::is(Mutant::IgnoreMaintenance);
+        if is_closed
+            || (self.gpus.contains(&place.node)
+                && !place.devices.is_subset(self.find_usable_gpus(place.node, id)))
+        {
             return None;
         }
         let (free, gpus) = before.unwrap_or((node.free, node.gpus));
@@ -128,7 +144,8 @@ impl State {
         self.bill(place.node);
         let run = self.runs.get(slot.run)?;
         let pool = run.pool;
-        let until = self.now.after(run.expected_time());
+        let until = self.now.after(run.planned_time());
+        let stated_until = Some(self.now.after(run.expected_time())).filter(|stated| *stated != until);
         let fence = context.fence()?;
         debug_assert!(self.attempts.last().is_none_or(|(last, _)| last < fence), "fences must increase");
         debug_assert!(
@@ -150,21 +167,25 @@ impl State {
         node.clears = node.clears.max(until);
         let run = self.runs.get_mut(slot.run)?;
         run.waits_since = self.now;
+        if let Some(service) = run.terms.as_mut().map(|extras| &mut extras.service)
+            && let Some(yielded_at) = service.yielded_at.take()
+        {
+            service.setback = service.setback.after(self.now.since(yielded_at));
+        }
         let tries = run.elements.place(slot.element, fence)?;
         let Place { node, devices } = place;
-        let placed = self.now;
-        let saved = self.now;
         let attempt = Attempt {
             slot,
             node,
             resources,
             devices,
             tries,
-            placed,
+            placed: self.now,
             until,
-            saved,
+            saved: self.now,
             stopping: None,
             loan: None,
+            stated_until,
         };
         self.add_use(&attempt);
         self.attempts.insert(fence, attempt);
@@ -202,6 +223,7 @@ impl State {
             is_leased: is_on_machine && !survives,
             unix_user: self.users.unix_user(self.owner(attempt.slot.run)).map(Into::into),
             settings: self.attempt_settings(attempt.slot.run),
+            gpu_policy: self.find_gpu_policy(run.pool).cloned().unwrap_or_default(),
         })
     }
 
@@ -343,9 +365,9 @@ impl State {
 
     /// Drops ended runs with all below them; returns whether there was any.
     pub(super) fn forget_runs(&mut self, due: Vec<RunId>, context: &mut ApplyContext<'_>) -> bool {
-        let mut runs: Vec<RunId> = due.into_iter().filter(|run| self.runs.forget(*run).is_some()).collect();
+        let mut runs: Vec<RunId> = due.into_iter().filter(|run| self.forget_run(*run)).collect();
         let below: Vec<RunId> = runs.iter().flat_map(|run| self.descendants(*run)).collect();
-        runs.extend(below.into_iter().filter(|run| self.runs.forget(*run).is_some()));
+        runs.extend(below.into_iter().filter(|run| self.forget_run(*run)));
         let any = !runs.is_empty();
         if any {
             let first = self.runs.iter().next().map_or(RunId(u64::MAX), |(run, _)| run);

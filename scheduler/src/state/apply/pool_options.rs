@@ -32,6 +32,7 @@ impl State {
         } else {
             self.pool_options.insert(id, options.clone());
         }
+        self.touch_gpu_nodes(id, context);
         context.touch(IndexUpdate::Pool(id));
         Ok(Outcome::Done)
     }
@@ -231,6 +232,11 @@ impl PoolOptions {
     pub fn check(&self, pool: &str) -> Result<(), Refusal> {
         check_limit("the number of classes", self.classes.len() as u64, agreed::CLASSES)?;
         self.classes.keys().try_for_each(|class| check_name("class", class))?;
+        self.gpus.variable.iter().try_for_each(|variable| check_name("name of a variable", variable))?;
+        if self.yield_after == Some(Millis(0)) {
+            let reason = "`yield_after` is 0; give a longer time, or leave it out".to_owned();
+            return Err(Refusal::BadPool { pool: pool.to_owned(), reason });
+        }
         let classes = self.classes.iter().map(|(name, rules)| (format!("class {name}"), rules));
         for (place, RunRules { defaults, limits }) in
             [("the pool".to_owned(), &self.rules)].into_iter().chain(classes)

@@ -237,6 +237,7 @@ impl State {
             | ClientCommand::DrainPool { workspace, .. }
             | ClientCommand::ResumePool { workspace, .. } => within(AccessRole::Operator, workspace),
             ClientCommand::ChangeTeam(change) => within(AccessRole::Operator, &change.workspace),
+            ClientCommand::Booking(command) => within(AccessRole::Operator, command.key().0),
             ClientCommand::SetRunQuota(change) => operator(find_managing_workspace(&change.key)),
             ClientCommand::SetSecret { workspace, .. }
             | ClientCommand::DeleteSecret { workspace, .. }
@@ -249,6 +250,7 @@ impl State {
             ClientCommand::EvictNode { node, .. }
             | ClientCommand::DrainNode { node, .. }
             | ClientCommand::DrainNodeWithin { node, .. }
+            | ClientCommand::SetGpuDrain { node, .. }
             | ClientCommand::ResumeNode { node }
             | ClientCommand::MachineStopped { node }
             | ClientCommand::RevokeMachine { node } => on_node(node),
@@ -270,6 +272,7 @@ impl State {
             | ClientCommand::Track(_)
             | ClientCommand::Tree(_)
             | ClientCommand::Lend(_)
+            | ClientCommand::ConfirmProgress { .. }
             | ClientCommand::RenewAuthority(_)
             | ClientCommand::EndAuthorityRenewal { .. }
             | ClientCommand::Act(Act::TransferLeadership { .. } | Act::DeleteVms { .. })

@@ -119,6 +119,7 @@ impl State {
         if settings.tree.has_steps {
             self.trees.revisions.insert(run, self.applied);
         }
+        self.set_planning_inputs(run, settings);
         self.wait_for_prerequisites(run);
         self.count_open_run(workspace, pool_id);
         self.count_need(pool_id, submit, context);
@@ -129,6 +130,18 @@ impl State {
             self.hold(&submit.workspace, &submit.name, true, context)?;
         }
         Ok(Outcome::Submitted { run, known: false })
+    }
+
+    /// Gives a new run its earliest start, its predicted time, and its choice about bookings.
+    fn set_planning_inputs(&mut self, id: RunId, settings: &JobSettings) {
+        settings.begin.into_iter().for_each(|begin| self.defer_run(id, begin));
+        let (predicted_time, may_cross) =
+            (self.predict_run_time(id), settings.crosses_bookings == Some(true));
+        if let Some(run) = self.runs.get_mut(id).filter(|_| predicted_time.is_some() || may_cross) {
+            let extras = run.terms.get_or_insert_default();
+            extras.predicted_time = predicted_time;
+            extras.may_cross_bookings = may_cross;
+        }
     }
 
     /// Returns the pool of a run, and the serverless pools to which it may move.

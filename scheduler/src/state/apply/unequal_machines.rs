@@ -46,11 +46,7 @@ impl State {
             *sizes.entry(added).or_default() += 1;
         }
         sizes.retain(|_, count| *count > 0);
-        let max = sizes.keys().fold(NO_MACHINE, |max, size| Resources {
-            vcpu: max.vcpu.max(size.vcpu),
-            memory_mib: max.memory_mib.max(size.memory_mib),
-            gpu_milli: max.gpu_milli.max(size.gpu_milli),
-        });
+        let max = sizes.keys().fold(NO_MACHINE, |max, size| max.max_of_each(size));
         let before = std::mem::replace(&mut pool.settings.size.capacity, max);
         if before == max {
             return;
@@ -91,7 +87,10 @@ impl State {
             let Node { pool, free, gpus, .. } = Node::requested(node.pool, size, self.now);
             node.size = Some(size);
             node.free = free;
-            node.gpus = gpus;
+            // The devices may have new numbers, so what is known about them no longer holds.
+            if std::mem::replace(&mut node.gpus, gpus) != gpus {
+                self.gpus.remove(&id);
+            }
             self.count_size(pool, Some(before), Some(size), context);
             context.touch(IndexUpdate::Node(id));
         }

@@ -28,6 +28,7 @@ impl State {
         }
         if matches!(change, UserChange::Remove { .. }) {
             self.remove_from_teams(name);
+            self.remove_from_bookings(name);
         }
         let is_new = before.get(name).is_none() && self.users.get(name).is_some();
         if is_new && self.version >= version::OWNERS {

@@ -3,10 +3,11 @@
 use super::{QueuedCharge, QuotaObstacle, RunQuotas};
 use crate::access::{SERVER_USER, principal};
 use crate::command::PoolSettings;
+use crate::gpus::Devices;
 use crate::ids::{Fence, NodeId, RunId};
-use crate::machine::GPU_LABEL;
 use crate::resources::{Need, Resources};
 use crate::state::State;
+use crate::state::gpus::GpuNames;
 use crate::state::pools::Pool;
 use crate::state::quota::Now;
 use crate::state::runs::{Attempt, Run};
@@ -30,8 +31,11 @@ pub(crate) struct Holding<'a> {
     /// The resources of each element.
     pub(crate) resources: Resources,
     pub(crate) elements: u64,
-    /// The GPU model that the node's machine reports, or `None` if it is unknown.
-    pub(crate) model: Option<&'a str>,
+    /// The models of the node's GPUs.
+    pub(crate) names: GpuNames<'a>,
+    /// The devices that each element has. Before it is placed, these are all that it could get, so on a node with several
+    /// models it needs quota for each model that it does not rule out.
+    pub(crate) devices: Devices,
     /// How many running runs this counts as.
     pub(crate) running: u64,
     /// How many queued runs this counts as.
@@ -42,11 +46,6 @@ impl State {
     /// Returns the ledger of quota on what runs hold.
     pub fn run_quota(&self) -> &RunQuotas {
         &self.run_quota
-    }
-
-    /// Returns the GPU model that the machine of a node reports.
-    pub fn gpu_model(&self, node: NodeId) -> Option<&str> {
-        self.machines.node(node)?.labels.get(GPU_LABEL).map(String::as_str)
     }
 
     /// Returns the accounts that a run would be charged to in `pool`.
@@ -63,9 +62,25 @@ impl State {
         }
     }
 
-    /// Returns what one run holds that starts `members` elements on a node. Without a node, returns the least that it
-    /// holds on any node of the pool.
+    /// Returns what a run holds that starts `members` elements on a node. Without a node, returns the least that it holds
+    /// on any node of the pool.
     pub(crate) fn find_holding(
+        &self,
+        run: RunId,
+        pool: &Pool,
+        need: Need,
+        members: u32,
+        node: Option<NodeId>,
+    ) -> Holding<'_> {
+        let holding = self.find_unrestricted_holding(pool, need, members, node);
+        match node.filter(|_| holding.names.is_mixed()) {
+            Some(node) => Holding { devices: self.find_matching_gpus(node, run), ..holding },
+            None => holding,
+        }
+    }
+
+    /// Like [`State::find_holding`], for a run that can use any GPU.
+    fn find_unrestricted_holding(
         &self,
         pool: &Pool,
         need: Need,
@@ -77,15 +92,22 @@ impl State {
             None if pool.is_unequal() => Resources::default(),
             None => *pool.capacity(),
         };
-        let model = node.and_then(|node| self.gpu_model(node));
-        Holding { resources: need.on(&size), elements: members.into(), model, running: 1, queued: 0 }
+        let names = node.map(|node| self.find_gpu_names(node)).unwrap_or_default();
+        let (resources, elements) = (need.on(&size), members.into());
+        Holding { resources, elements, names, devices: Devices::ALL, running: 1, queued: 0 }
     }
 
-    /// Returns what one run holds that starts the given number of elements on each of these nodes.
-    pub(crate) fn list_holdings(&self, pool: &Pool, need: Need, nodes: &[(NodeId, u32)]) -> Vec<Holding<'_>> {
+    /// Returns what a run holds that starts the given number of elements on each of these nodes.
+    pub(crate) fn list_holdings(
+        &self,
+        run: RunId,
+        pool: &Pool,
+        need: Need,
+        nodes: &[(NodeId, u32)],
+    ) -> Vec<Holding<'_>> {
         let find = |(at, &(node, members)): (usize, &(NodeId, u32))| Holding {
             running: u64::from(at == 0),
-            ..self.find_holding(pool, need, members, Some(node))
+            ..self.find_holding(run, pool, need, members, Some(node))
         };
         nodes.iter().enumerate().map(find).collect()
     }
@@ -94,10 +116,13 @@ impl State {
     pub(crate) fn find_charge(&self, attempt: &Attempt) -> Option<(QuotaSubject<'_>, Holding<'_>)> {
         let run = self.run(attempt.slot.run)?;
         let first = run.elements.placed().next().map(|(element, _)| element);
+        let names = self.find_gpu_names(attempt.node);
         let holding = Holding {
             resources: attempt.resources,
             elements: 1,
-            model: self.gpu_model(attempt.node),
+            names,
+            // An attempt without GPUs belongs to the same owners as its node.
+            devices: if attempt.devices.is_empty() { Devices::ALL } else { attempt.devices },
             running: u64::from(run.gang().is_none() || first == Some(attempt.slot.element)),
             queued: 0,
         };
@@ -107,7 +132,7 @@ impl State {
     /// Returns whether an attempt holds GPUs of a node that has owners, while its team holds more than it owns.
     pub(crate) fn borrows_gpus(&self, attempt: &Attempt) -> bool {
         self.find_charge(attempt).is_some_and(|(subject, holding)| {
-            self.run_quota.find_owning_meter(subject.pool, holding.model).is_some_and(|meter| {
+            self.run_quota.find_owning_meter(subject.pool, &holding).is_some_and(|meter| {
                 meter.scope().unit.is_gpus()
                     && meter.measure(&subject, &[holding]) > 0
                     && meter.used_by_team(subject.team) > meter.nominal(subject.team)
@@ -132,7 +157,7 @@ impl State {
         for (subject, holding) in ending.filter_map(|(_, attempt)| self.find_charge(attempt)) {
             quota.refund(&subject, &[holding], now);
         }
-        let holding = self.find_holding(pool, run.need, run.members(), node);
+        let holding = self.find_holding(id, pool, run.need, run.members(), node);
         quota.count_allowed(&self.find_subject(id, pool), &[holding], now) > 0
     }
 
@@ -149,8 +174,8 @@ impl State {
             return Vec::new();
         };
         let holdings = match nodes {
-            [] => vec![self.find_holding(pool, run.need, run.members(), None)],
-            nodes => self.list_holdings(pool, run.need, nodes),
+            [] => vec![self.find_holding(id, pool, run.need, run.members(), None)],
+            nodes => self.list_holdings(id, pool, run.need, nodes),
         };
         quota.list_obstacles(&self.find_subject(id, pool), &holdings, now)
     }
@@ -169,7 +194,7 @@ impl State {
             if let Some((run, pool)) = run.zip(self.pool(claim.pool)) {
                 quota.charge(
                     &self.find_subject(id, pool),
-                    &self.list_holdings(pool, run.need, &claim.nodes),
+                    &self.list_holdings(id, pool, run.need, &claim.nodes),
                     now,
                 );
             }
@@ -178,7 +203,7 @@ impl State {
             let measure = |pool: &Pool, nodes, node| {
                 let subject =
                     QuotaSubject { pool: &pool.settings, team: "", user: "", class: "", is_session: false };
-                meter.measure(&subject, &[self.find_holding(pool, Need::WholeNode, nodes, node)])
+                meter.measure(&subject, &[self.find_unrestricted_holding(pool, Need::WholeNode, nodes, node)])
             };
             let of_vms = self.pools().filter(|(id, _)| !self.machines.has_pool(*id));
             let of_vms =

@@ -3,7 +3,7 @@
 use super::{Holding, QuotaCause, QuotaSubject, RunQuotaAccount};
 use crate::allowance::{Allowance, Budget};
 use crate::command::PoolSettings;
-use crate::machine::matches_gpu_model;
+use crate::gpus::Gpus;
 use crate::run_quota::{PoolSelector, QuotaHolder, QuotaScope, QuotaUnit, RunQuotaChange, RunQuotaKey};
 use crate::state::machines::MACHINES_REGION;
 use crate::state::quota::{BudgetUse, Now, Spending};
@@ -99,13 +99,14 @@ impl Meter {
         (matches!(unit, QuotaUnit::GpusOfModel(_)), unit.is_gpus(), *pools != PoolSelector::All)
     }
 
-    /// Returns whether the meter counts a node of `pool` whose machine reports this GPU model.
-    pub(crate) fn counts_model(&self, pool: &PoolSettings, model: Option<&str>) -> bool {
-        let QuotaUnit::GpusOfModel(wanted) = &self.scope.unit else { return true };
+    /// Returns how many GPUs of each element the meter counts at most. That is all, unless the meter is for one model.
+    pub(crate) fn count_devices(&self, pool: &PoolSettings, holding: &Holding<'_>) -> u32 {
+        let all = Gpus::COUNT as u32;
+        let QuotaUnit::GpusOfModel(wanted) = &self.scope.unit else { return all };
         if pool.region == MACHINES_REGION {
-            model.is_some_and(|model| matches_gpu_model(model, wanted))
+            holding.names.select(Some(wanted), 0).intersection(holding.devices).count() as u32
         } else {
-            self.vm_sizes.contains(&pool.size.name)
+            all * u32::from(self.vm_sizes.contains(&pool.size.name))
         }
     }
 
@@ -117,9 +118,9 @@ impl Meter {
             return 0;
         }
         let measure = |holding: &Holding<'_>| match self.scope.unit {
-            QuotaUnit::GpusOfModel(_) if !self.counts_model(subject.pool, holding.model) => 0,
             QuotaUnit::Gpus | QuotaUnit::GpusOfModel(_) => {
-                u64::from(holding.resources.gpu_milli) * holding.elements
+                let max = self.count_devices(subject.pool, holding) * 1000;
+                u64::from(holding.resources.gpu_milli.min(max)) * holding.elements
             }
             QuotaUnit::Vcpus => u64::from(holding.resources.vcpu) * holding.elements,
             QuotaUnit::RunningRuns => holding.running,

@@ -6,7 +6,7 @@ use crate::ids::{NodeId, RunId};
 use crate::index::{PoolNodes, Rank};
 use crate::plan::pass::{Plan, ReservedNodes};
 use crate::plan::placement::gang;
-use crate::plan::placement::reservation::{ReservationRequest, StartSearch};
+use crate::plan::placement::reservation::{PlannedStart, ReservationRequest, StartSearch};
 use crate::plan::placement::timeline::PoolInPass;
 use crate::plan::placement::unplaced::{BlockedGangs, EqualGangs, ScatteredGang};
 use crate::plan::scaling::node_count::elements_per_node;
@@ -15,12 +15,22 @@ use crate::plan::stopping::ranking::{Stake, rank};
 use crate::policy::{Backfill, Preemption, Topology};
 use crate::time::Millis;
 use std::collections::BTreeSet;
+use std::ops::RangeInclusive;
+
+/// The first run waits on predictions for this many times the longest expected time of the runs in its way.
+const TRUSTED_RUN_TIMES: u64 = 24;
+/// The bounds of that wait.
+const TRUSTED_WAIT: RangeInclusive<Millis> = Millis::seconds(24 * 3600)..=Millis::seconds(7 * 24 * 3600);
 
 impl<'q> PoolPlacement<'_, 'q> {
     /// Records a run that does not fit, and reserves resources for it if the backfill policy allows. Returns whether the
     /// next run of its group is to be checked too.
     pub(super) fn record_blocked(&mut self, rank: Rank, group: &RunGroup<'q>, plan: &mut Plan) -> bool {
         let (run, Demand { need, members, .. }) = (rank.run(), group.demand);
+        if let Some(turn) = self.holder_turn {
+            self.recall_loans(turn, run, group);
+            return false;
+        }
         self.unplaced.has_blocked = true;
         self.add_candidate(rank, group);
         let mut without = self.without_labels(run, &group.demand);
@@ -69,7 +79,9 @@ impl<'q> PoolPlacement<'_, 'q> {
         let has_no_claim = |run: &RunId| state.claim(*run).is_none();
         let found = match policy.backfill {
             Backfill::None => Some(first.run()).filter(has_no_claim),
-            Backfill::Easy | Backfill::Conservative => shape.list_by_priority(first).find(has_no_claim),
+            Backfill::Easy | Backfill::Conservative | Backfill::Predicted => {
+                shape.list_by_priority(first).find(has_no_claim)
+            }
         };
         let Some(run) = found else { return };
         if let Some(waiting) = state.run(run).filter(|_| group.demand.members <= self.limit.of(state, run)) {
@@ -100,10 +112,13 @@ impl<'q> PoolPlacement<'_, 'q> {
             vec![growth]
         };
         let view = PoolInPass { input: self.input, id: self.id, pool: self.pool, nodes: self.nodes };
+        let who = self.find_eligibility(run, demand);
         let start = offers.into_iter().find_map(|growth| {
             let search =
-                StartSearch::new(&self.timeline, view, ReservationRequest { demand, without, growth });
-            search.find_start(self.is_overdue(reserve_at))
+                StartSearch::new(&self.timeline, view, ReservationRequest { demand, who, without, growth });
+            let start = search.find_start(self.is_overdue(reserve_at))?;
+            let is_misled = self.has_lost_trust(waits, &start);
+            is_misled.then(|| search.find_start_without_ends()).flatten().or(Some(start))
         });
         let Some(start) = start else {
             if reserve_at > self.input.now {
@@ -130,6 +145,21 @@ impl<'q> PoolPlacement<'_, 'q> {
         plan.kept.push(ReservedNodes { pool: self.id, run, from: start.at, nodes });
         // Conservative backfill goes on until a reservation fails.
         self.timeline.takes_reservations(self.pool.settings.policy.backfill)
+    }
+
+    /// Returns whether a run has waited so long that predictions are no longer trusted with its start.
+    ///
+    /// Each run that is backfilled by a wrong prediction can delay it again. Holding resources from now on ends that, but
+    /// leaves them idle, so it begins only when the wait is far longer than the runs that are in the way.
+    fn has_lost_trust(&self, queued: Millis, start: &PlannedStart) -> bool {
+        let (state, waited) = (self.input.state, self.input.now.since(queued));
+        if self.pool.settings.policy.backfill != Backfill::Predicted || waited < *TRUSTED_WAIT.start() {
+            return false;
+        }
+        let attempts = start.nodes.iter().flat_map(|(node, _)| state.attempts_on(*node));
+        let times = attempts.filter_map(|(_, attempt)| Some(state.run(attempt.slot.run)?.expected_time()));
+        let longest = times.filter(|time| *time != Millis::NEVER).max().unwrap_or_default();
+        waited >= Millis(longest.0.saturating_mul(TRUSTED_RUN_TIMES)).min(*TRUSTED_WAIT.end())
     }
 
     /// Returns whether a run gets a reservation even if its start is unknown. An owner gets one at once, because borrowers

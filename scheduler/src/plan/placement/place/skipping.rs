@@ -49,6 +49,7 @@ fn is_at_least(demand: &Demand, other: &Demand) -> bool {
     let part = |demand: &Demand| demand.need.on(&Resources::default());
     part(demand).fits(&part(other))
         && demand.time >= other.time
+        && demand.lead >= other.lead
         && demand.members >= other.members
         && DemandClass::of(demand) == DemandClass::of(other)
 }
@@ -65,6 +66,9 @@ impl PoolPlacement<'_, '_> {
 
     /// Whether any of these demands may change the plan.
     pub(super) fn may_matter(&mut self, demands: &DemandBounds, plan: &mut Plan) -> bool {
+        if let Some(turn) = self.holder_turn {
+            return turn.may_go_on();
+        }
         let run = demands.first.run();
         let min = &demands.min;
         let rank = ClaimRank::from_priority(demands.priority_band, self.is_owners_round);
@@ -77,12 +81,22 @@ impl PoolPlacement<'_, '_> {
             || self.may_reserve(demands, plan)
     }
 
+    /// Returns the demand under which a result is cached for the runs of all lanes, or `None` if the run holds a booking and
+    /// so sees more of the pool than others.
+    fn generalize(&self, run: RunId, demand: &Demand) -> Option<Demand> {
+        let (state, bookings) = (self.input.state, &self.timeline.bookings);
+        let is_holder = bookings.iter().any(|booking| state.is_booking_holder(run, &booking.stored.booking));
+        (!is_holder)
+            .then_some(Demand { lead: if bookings.is_empty() { Millis(0) } else { demand.lead }, ..*demand })
+    }
+
     /// Whether there is room for all members, near each other or not, without a delay for a reservation.
     fn may_fit(&mut self, run: RunId, demand: &Demand) -> bool {
-        if self.known.too_large.covers(demand) {
+        let shared = self.generalize(run, demand);
+        if shared.is_some_and(|shared| self.known.too_large.covers(&shared)) {
             return false;
         }
-        let key = self.load_openings(run, demand);
+        let key = self.load_openings(&self.find_eligibility(run, demand), demand);
         let Some(nodes) = self.nodes.pool(self.id) else { return false };
         let openings = &self.openings[&key];
         let has_capacity =
@@ -94,8 +108,8 @@ impl PoolPlacement<'_, '_> {
         let missing @ 1.. = u64::from(demand.members).saturating_sub(limited) else { return true };
         let host = nodes.last_host(&demand.need, missing, &openings.barred);
         self.known.host = host.or(self.known.host);
-        if host.is_none() {
-            self.known.too_large.add(Demand { time: key.0, ..*demand });
+        if let Some(shared) = shared.filter(|_| host.is_none()) {
+            self.known.too_large.add(Demand { time: key.time, ..shared });
         }
         host.is_some()
     }
@@ -120,10 +134,12 @@ impl PoolPlacement<'_, '_> {
         let demand = Demand { topology: Topology::Any, ..demands.min };
         let reserve_at = demands.queued.after(self.input.limits.patience);
         let is_overdue = self.is_overdue(reserve_at);
-        let has_no_start = self.known.without_start.covers(&demand);
+        let (run, shared) = (demands.first.run(), self.generalize(demands.first.run(), &demand));
+        let has_no_start = shared.is_some_and(|shared| self.known.without_start.covers(&shared));
         if is_overdue || !has_no_start {
-            let without = &self.without_labels(demands.first.run(), &demands.min);
-            let request = ReservationRequest { demand: &demand, without, growth: Some(self.growth) };
+            let (who, without) =
+                (self.find_eligibility(run, &demand), &self.without_labels(run, &demands.min));
+            let request = ReservationRequest { demand: &demand, who, without, growth: Some(self.growth) };
             let search = StartSearch::new(&self.timeline, self.view(), request);
             if is_overdue {
                 return search.has_enough_nodes();
@@ -133,7 +149,7 @@ impl PoolPlacement<'_, '_> {
             }
             // The length of a run matters only for gaps between reservations.
             let time = if self.timeline.reservations().is_empty() { Millis(0) } else { demand.time };
-            self.known.without_start.add(Demand { time, ..demand });
+            shared.into_iter().for_each(|shared| self.known.without_start.add(Demand { time, ..shared }));
         }
         plan.look_again_at(reserve_at);
         false

@@ -13,12 +13,22 @@ use crate::plan::queue::queue_walk::QueueWalk;
 use crate::policy::Backfill;
 use crate::state::State;
 use crate::state::elements::Waiting;
+use crate::time::Millis;
 use std::ops::ControlFlow;
 
 /// A part of the queue that waits for its turn.
 enum WaitingPart<'q> {
     Demands(&'q Demands),
     Group(Box<RunGroup<'q>>),
+}
+
+impl WaitingPart<'_> {
+    fn find_min_time(&self) -> Millis {
+        match self {
+            WaitingPart::Demands(demands) => demands.bounds.min.time,
+            WaitingPart::Group(group) => group.demand.time,
+        }
+    }
 }
 
 type PlacementWalk<'q> = QueueWalk<'q, WaitingPart<'q>>;
@@ -37,9 +47,10 @@ pub(super) struct RunGroup<'q> {
 }
 
 impl<'q> PoolPlacement<'_, 'q> {
-    pub(super) fn walk_queue(&mut self, plan: &mut Plan) {
-        let roots =
-            self.queue.demands().map(|(lane, root)| (lane, root.bounds.first, WaitingPart::Demands(root)));
+    /// Serves the lanes whose first run `is_served` selects.
+    pub(super) fn walk_queue(&mut self, is_served: &dyn Fn(RunId) -> bool, plan: &mut Plan) {
+        let roots = self.queue.demands().filter(|(_, root)| is_served(root.bounds.first.run()));
+        let roots = roots.map(|(lane, root)| (lane, root.bounds.first, WaitingPart::Demands(root)));
         let mut walk = QueueWalk::new(self.input, self.pool, roots);
         self.is_owners_round = self.constraints().is_some_and(|constraints| constraints.has_owners());
         let flow = self.walk_round(&mut walk, plan);
@@ -78,6 +89,14 @@ impl<'q> PoolPlacement<'_, 'q> {
             if let Some(group) = group {
                 self.take_turn(rank, group, walk, plan)?;
             }
+            let backfill = self.pool.settings.policy.backfill;
+            if backfill == Backfill::Predicted
+                && !walk.is_sorted()
+                && !self.timeline.takes_reservations(backfill)
+            {
+                // The first run has its reservation, so the others are backfilled, the shortest first.
+                walk.sort_by(|part| part.find_min_time().0);
+            }
         }
         ControlFlow::Continue(())
     }
@@ -114,6 +133,11 @@ impl<'q> PoolPlacement<'_, 'q> {
             }
             let Some([first, later]) = demands.in_order() else { break };
             walk.push(lane, later.bounds.first, WaitingPart::Demands(later));
+            if walk.is_sorted() {
+                // The branch with the first run need not have the shortest.
+                walk.push(lane, first.bounds.first, WaitingPart::Demands(first));
+                return None;
+            }
             demands = first;
         }
         let demand = demands.bounds.min;

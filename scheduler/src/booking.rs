@@ -1,0 +1,128 @@
+//! Bookings: machines or GPUs that are kept for a team or some users during windows of time.
+//!
+//! Maintenance is a booking for nobody. The core knows no time zones, so a driver expands a recurring booking into
+//! windows, and [extends](BookingCommand::Extend) them as time passes.
+
+use crate::ids::NodeId;
+use crate::time::WallMicros;
+use serde::{Deserialize, Serialize};
+use std::collections::BTreeSet;
+
+/// A booking, as a client submits it.
+#[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
+#[non_exhaustive]
+pub struct Booking {
+    pub workspace: String,
+    /// The name, which is unique in the workspace.
+    pub name: String,
+    pub pool: String,
+    pub holder: BookingHolder,
+    pub resources: BookedResources,
+    /// The periods in which the booking holds, in ascending order and without overlap.
+    pub windows: Vec<BookingWindow>,
+    /// What the driver needs to show the booking and to compute later windows. The core does not read it.
+    #[serde(with = "serde_bytes")]
+    pub definition: Vec<u8>,
+}
+
+impl Booking {
+    /// Creates a booking without windows and without a definition.
+    pub fn new(
+        workspace: &str,
+        name: &str,
+        pool: &str,
+        holder: BookingHolder,
+        resources: BookedResources,
+    ) -> Booking {
+        let (workspace, name, pool) = (workspace.to_owned(), name.to_owned(), pool.to_owned());
+        Booking { workspace, name, pool, holder, resources, windows: Vec::new(), definition: Vec::new() }
+    }
+
+    /// Returns the windows that have not ended at `wall`.
+    pub fn list_windows_from(&self, wall: WallMicros) -> &[BookingWindow] {
+        &self.windows[self.windows.partition_point(|window| window.until <= wall)..]
+    }
+
+    /// Returns whether `wall` lies in one of the windows.
+    pub fn is_active(&self, wall: WallMicros) -> bool {
+        self.list_windows_from(wall).first().is_some_and(|window| window.from <= wall)
+    }
+
+    /// Returns whether any window overlaps this one.
+    pub fn overlaps(&self, other: BookingWindow) -> bool {
+        self.list_windows_from(other.from).first().is_some_and(|window| window.from < other.until)
+    }
+
+    /// Returns whether no run may use the resources.
+    pub fn is_maintenance(&self) -> bool {
+        self.holder == BookingHolder::Nobody
+    }
+}
+
+/// A period of wall time, which includes `from` and excludes `until`.
+#[derive(Clone, Copy, Debug, PartialEq, Eq, Serialize, Deserialize)]
+pub struct BookingWindow {
+    pub from: WallMicros,
+    pub until: WallMicros,
+}
+
+/// Whose runs may use a booking.
+#[derive(Clone, Debug, PartialEq, Eq, PartialOrd, Ord, Serialize, Deserialize)]
+#[non_exhaustive]
+pub enum BookingHolder {
+    /// The booking is for maintenance, and nothing is lent.
+    Nobody,
+    /// The runs that are [charged](crate::State::charged_team) to this team.
+    Team(String),
+    /// The runs of these users.
+    Users(BTreeSet<String>),
+}
+
+/// What a booking holds of its pool.
+#[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
+#[non_exhaustive]
+pub enum BookedResources {
+    /// All nodes of the machines with these names, also after a machine has joined again.
+    Machines(BTreeSet<String>),
+    /// These nodes, for as long as they exist. VMs have no names, so this is how they get maintenance.
+    Nodes(BTreeSet<NodeId>),
+    /// Every node that the pool has during a window. A pool that rents VMs cannot be booked in this way.
+    WholePool,
+    /// This many GPUs, each with its share of its node's CPUs and memory. The planner chooses them, and replaces those
+    /// that fail.
+    Gpus {
+        count: u32,
+        /// The model that the GPUs must [match](crate::gpu_model::matches), or `None` if any will do.
+        model: Option<String>,
+    },
+}
+
+/// A change of the bookings of a workspace.
+#[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
+#[non_exhaustive]
+pub enum BookingCommand {
+    /// Creates a booking, or replaces the one of the same name. Repeating an unchanged booking always succeeds.
+    Put(Booking),
+    Delete {
+        workspace: String,
+        name: String,
+    },
+    /// Replaces the windows of a booking. It does nothing if the booking has changed since it had this revision.
+    Extend {
+        workspace: String,
+        name: String,
+        revision: u64,
+        windows: Vec<BookingWindow>,
+    },
+}
+
+impl BookingCommand {
+    /// Returns the workspace and the name of the booking.
+    pub fn key(&self) -> (&str, &str) {
+        match self {
+            BookingCommand::Put(Booking { workspace, name, .. })
+            | BookingCommand::Delete { workspace, name }
+            | BookingCommand::Extend { workspace, name, .. } => (workspace, name),
+        }
+    }
+}

@@ -1,0 +1,35 @@
+//! Logs what agents report about their GPUs, as far as it has changed.
+
+use super::Core;
+use crate::command::{Command, Observation};
+use crate::gpu_record::{GpuHealth, GpuRecord};
+use crate::gpus::Devices;
+use crate::ids::NodeId;
+use crate::limits::agreed;
+use crate::version;
+
+impl Core {
+    /// Agents repeat their report after each check. So a report that is dropped because an earlier one has not been applied
+    /// yet is only late.
+    pub(super) fn on_gpus(&mut self, node: NodeId, mut records: Vec<GpuRecord>) {
+        let Some(known) = self.state.node(node).filter(|_| self.state.version() >= version::GPU_RECORDS)
+        else {
+            return;
+        };
+        let count = known.gpus.free().len();
+        records.truncate(count);
+        for record in &mut records {
+            record.links = record.links.intersection(Devices::first(count));
+            let reason =
+                if let GpuHealth::Unhealthy(reason) = &mut record.health { Some(reason) } else { None };
+            for text in
+                [&mut record.uuid, &mut record.model].into_iter().chain(reason).chain(&mut record.foreign_use)
+            {
+                *text = text.chars().filter(|c| !c.is_control()).take(agreed::LABEL_BYTES).collect();
+            }
+        }
+        if records != self.state.gpu_records(node) {
+            self.enqueue_once(Command::Observed(Observation::GpusReported { node, records }));
+        }
+    }
+}

@@ -1,0 +1,125 @@
+//! Chooses the GPUs of the bookings by number.
+//!
+//! The choice is stored and changes only when a GPU can no longer serve, because runs have been kept off it in the meantime.
+
+use super::PlannedBooking;
+use crate::booking::{BookedResources, BookingWindow};
+use crate::gpus::Devices;
+use crate::ids::NodeId;
+use crate::mutants::{self, Mutant};
+use crate::plan::pass::PlanInput;
+use crate::state::bookings::StoredBooking;
+use crate::state::nodes::Node;
+use std::cmp::Reverse;
+use std::collections::{BTreeMap, BTreeSet};
+use std::sync::Arc;
+
+/// What it costs to book a GPU. The least is best.
+#[derive(Clone, Copy, PartialEq, Eq, PartialOrd, Ord)]
+enum Disturbance {
+    None,
+    /// A run that may cross the booking is stopped.
+    Stops,
+    /// A run is stopped that never agreed to that, and may lose all its work.
+    LosesWork,
+    /// A process outside Tidegate uses the GPU, and no notice ends that.
+    Foreign,
+}
+
+/// Gives each booking by number enough working GPUs for its next window. `bookings` are sorted by the start of that window.
+///
+/// Named nodes come first, and then the earlier window. In that order a greedy choice succeeds whenever the GPUs suffice at
+/// every moment.
+pub(super) fn assign_gpus(input: &PlanInput<'_>, bookings: &mut [PlannedBooking]) {
+    for at in 0..bookings.len() {
+        let stored = &bookings[at].stored;
+        let BookedResources::Gpus { count, model } = &stored.booking.resources else { continue };
+        let taken = list_taken(input, bookings, at);
+        let find_available = |node: NodeId| {
+            let is_ready = input.state.node(node).is_some_and(Node::is_ready);
+            let working =
+                if is_ready { input.state.select_gpus(node, model.as_deref(), 0) } else { Devices::NONE };
+            let working = working.difference(input.state.find_blocked_gpus(node));
+            working.difference(taken.get(&node).copied().unwrap_or_default())
+        };
+        let keeps_failed = mutants::is(Mutant::KeepFailedBookedGpus);
+        let kept = stored.gpus.iter().flat_map(|(node, devices)| {
+            let devices = if keeps_failed { *devices } else { devices.intersection(find_available(*node)) };
+            devices.iter().map(|device| (*node, device))
+        });
+        let mut chosen: Vec<(NodeId, usize)> = kept.take(*count as usize).collect();
+        if chosen.len() < *count as usize {
+            let candidates = rank_candidates(input, &bookings[at], &chosen, &find_available);
+            chosen.extend(candidates.into_iter().take(*count as usize - chosen.len()));
+        }
+        let mut gpus: BTreeMap<NodeId, Devices> = BTreeMap::new();
+        for (node, device) in chosen {
+            let devices = gpus.entry(node).or_default();
+            *devices = devices.union(Devices::one(device).unwrap_or_default());
+        }
+        if gpus != stored.gpus {
+            let stored = Arc::new(StoredBooking { gpus, ..StoredBooking::clone(stored) });
+            let parts = input.state.list_booked_parts(&stored);
+            bookings[at] = PlannedBooking { stored, parts, is_reassigned: true, ..bookings[at].clone() };
+        }
+    }
+}
+
+/// Lists the GPUs that other bookings hold during the next window of the booking at `at`, as far as those come first.
+fn list_taken(input: &PlanInput<'_>, bookings: &[PlannedBooking], at: usize) -> BTreeMap<NodeId, Devices> {
+    let window = bookings[at].stored.booking.list_windows_from(input.wall)[0];
+    let mut taken: BTreeMap<NodeId, Devices> = BTreeMap::new();
+    for (position, other) in bookings.iter().enumerate() {
+        let booking = &other.stored.booking;
+        let is_named = !matches!(booking.resources, BookedResources::Gpus { .. });
+        // A window that has ended may overlap the part of this one that has passed.
+        let is_in_the_way = booking.overlaps(BookingWindow { from: window.from.max(input.wall), ..window });
+        for (node, part) in other.parts.iter().filter(|_| (is_named || position < at) && is_in_the_way) {
+            let devices = taken.entry(*node).or_default();
+            *devices = devices.union(part.devices);
+        }
+    }
+    taken
+}
+
+/// Lists the available GPUs that are not chosen yet, the best first: those that disturb the least, on as few nodes as possible.
+fn rank_candidates(
+    input: &PlanInput<'_>,
+    booking: &PlannedBooking,
+    chosen: &[(NodeId, usize)],
+    find_available: &dyn Fn(NodeId) -> Devices,
+) -> Vec<(NodeId, usize)> {
+    let mut ranked = BTreeSet::new();
+    for (node, _) in input.state.nodes().filter(|(_, node)| node.pool == booking.stored.pool) {
+        let own: Devices =
+            chosen.iter().filter(|(other, _)| *other == node).map(|(_, device)| *device).collect();
+        let available = find_available(node).difference(own).iter();
+        let rated: Vec<_> =
+            available.map(|device| (rate_device(input, booking, node, device), device)).collect();
+        let undisturbed = rated.iter().filter(|(cost, _)| *cost == Disturbance::None).count();
+        ranked.extend(
+            rated
+                .into_iter()
+                .map(|(cost, device)| (cost, own.is_empty(), Reverse(undisturbed), node, device)),
+        );
+    }
+    ranked.into_iter().map(|(.., node, device)| (node, device)).collect()
+}
+
+fn rate_device(input: &PlanInput<'_>, booking: &PlannedBooking, node: NodeId, device: usize) -> Disturbance {
+    let state = input.state;
+    if state.find_foreign_gpus(node).contains(device) {
+        return Disturbance::Foreign;
+    }
+    let start = booking.periods[0].start.max(input.now);
+    let users = state.attempts_on(node).map(|(_, attempt)| attempt).filter(|attempt| {
+        attempt.devices.contains(device)
+            && attempt.stopping.is_none()
+            && (start == input.now || attempt.stated_end() > start)
+            && !state.is_booking_holder(attempt.slot.run, &booking.stored.booking)
+    });
+    let runs = users.filter_map(|attempt| state.run(attempt.slot.run));
+    let costs =
+        runs.map(|run| if run.may_cross_bookings() { Disturbance::Stops } else { Disturbance::LosesWork });
+    costs.max().unwrap_or(Disturbance::None)
+}

@@ -1,0 +1,160 @@
+//! Narrows what is free on a node to what one run may use: GPUs that work and suit it, and that no booking keeps from it.
+//!
+//! Placement, reservations, claims and every search for victims see a node through [`PoolTimeline::restrict`], so they agree
+//! on where a run fits.
+
+use super::node_timeline::Window;
+use super::timeline::{PoolInPass, PoolTimeline};
+use crate::demand::Demand;
+use crate::gpus::Devices;
+use crate::ids::{FNV_OFFSET, NodeId, RunId, fnv1a};
+use crate::index::PoolNodes;
+use crate::mutants::{self, Mutant};
+use crate::resources::{Need, Resources};
+use crate::state::State;
+use crate::state::bookings::BookedPart;
+use crate::time::Millis;
+use std::collections::BTreeSet;
+
+/// The attributes of a run that decide which of a pool's free resources it may use.
+#[derive(Clone, Copy, Debug)]
+pub(crate) struct Eligibility {
+    /// The run, or the first of several runs of one lane with the same requirements.
+    pub(crate) run: RunId,
+    pub(crate) has_requirement: bool,
+    needs_gpus: bool,
+    /// See [`Demand::lead`].
+    pub(crate) lead: Millis,
+    /// See [`Demand::may_cross`].
+    pub(crate) may_cross: bool,
+    /// A hash of the only GPU model that may be used, if the search is for GPUs of one model.
+    model: Option<u64>,
+    /// Whether GPUs with foreign use are left out.
+    pub(crate) avoids_foreign: bool,
+    /// The position of the booking within which the run must stay, while that booking's holder is served.
+    pub(crate) within: Option<usize>,
+}
+
+fn hash_model(state: &State, node: NodeId, device: usize) -> u64 {
+    fnv1a(FNV_OFFSET, state.find_device_model(node, device).unwrap_or_default().as_bytes())
+}
+
+impl Eligibility {
+    pub(crate) fn new(run: RunId, demand: &Demand) -> Eligibility {
+        Eligibility {
+            run,
+            has_requirement: demand.require != 0,
+            needs_gpus: !matches!(demand.need, Need::Part(Resources { gpu_milli: 0, .. })),
+            lead: demand.lead,
+            may_cross: demand.may_cross,
+            model: None,
+            avoids_foreign: false,
+            within: None,
+        }
+    }
+
+    /// Returns whether all GPUs of the run must be of one model.
+    pub(crate) fn is_uniform(&self, state: &State) -> bool {
+        self.has_requirement
+            && self.needs_gpus
+            && state.settings(self.run).is_some_and(|settings| settings.gpus.is_uniform)
+            && !mutants::is(Mutant::MixGpuModels)
+    }
+
+    /// Lists the ways in which the run can be placed: one for each GPU model of the pool if it must keep to one.
+    pub(crate) fn list_alternatives(self, view: PoolInPass<'_>) -> Vec<Eligibility> {
+        let nodes = view.nodes.pool(view.id).into_iter().flat_map(PoolNodes::free).map(|(_, node)| node);
+        let by_model =
+            self.is_uniform(view.input.state).then(|| self.split_by_model(view.input.state, nodes));
+        by_model.filter(|by_model| by_model.len() > 1).unwrap_or_else(|| vec![self])
+    }
+
+    /// Returns a copy for each GPU model on these nodes, which may use only that model.
+    pub(crate) fn split_by_model(
+        self,
+        state: &State,
+        nodes: impl Iterator<Item = NodeId>,
+    ) -> Vec<Eligibility> {
+        let mut models = BTreeSet::new();
+        for node in nodes.filter(|_| self.needs_gpus) {
+            let count = if state.find_gpu_names(node).is_mixed() { state.gpu_records(node).len() } else { 1 };
+            models.extend((0..count).map(|device| hash_model(state, node, device)));
+        }
+        models.into_iter().map(|model| Eligibility { model: Some(model), ..self }).collect()
+    }
+
+    fn select_gpus(&self, state: &State, node: NodeId, present: Devices) -> Devices {
+        let mut devices = present.difference(state.find_blocked_gpus(node));
+        if self.has_requirement {
+            devices = devices.intersection(state.find_matching_gpus(node, self.run));
+        }
+        if self.avoids_foreign {
+            devices = devices.difference(state.find_foreign_gpus(node));
+        }
+        match self.model {
+            Some(model) => {
+                devices.iter().filter(|device| hash_model(state, node, *device) == model).collect()
+            }
+            None => devices,
+        }
+    }
+}
+
+impl PoolTimeline {
+    /// Returns what a run that starts at `start` may use of a window on a node.
+    pub(crate) fn restrict(
+        &self,
+        view: PoolInPass<'_>,
+        node: NodeId,
+        window: Window,
+        who: &Eligibility,
+        start: Millis,
+    ) -> Window {
+        let state = view.input.state;
+        let mut window = window.keep_gpus(who.select_gpus(state, node, window.gpus()));
+        for (at, booking) in self.bookings.iter().enumerate() {
+            let is_own = who.within == Some(at);
+            window = match booking.parts.get(&node) {
+                Some(part) if is_own && part.is_whole => window,
+                Some(part) if is_own && who.needs_gpus => window.keep_gpus(part.devices),
+                _ if is_own => window.close(),
+                Some(part) if booking.excludes(state, who, start) => withhold(state, node, window, part),
+                _ => window,
+            };
+        }
+        window
+    }
+
+    /// Returns the booked GPUs of a node from which a run that starts now would have to be stopped.
+    pub(crate) fn find_borrowed_gpus(
+        &self,
+        view: PoolInPass<'_>,
+        node: NodeId,
+        who: &Eligibility,
+    ) -> Devices {
+        let state = view.input.state;
+        let Some(run) = state.run(who.run).filter(|_| who.may_cross && !self.bookings.is_empty()) else {
+            return Devices::NONE;
+        };
+        let unwilling = Eligibility { lead: run.assumed_time(), may_cross: false, ..*who };
+        let crossed =
+            self.bookings.iter().filter(|booking| booking.excludes(state, &unwilling, view.input.now));
+        let parts = crossed.filter_map(|booking| booking.parts.get(&node));
+        parts
+            .map(|part| if part.is_whole { Devices::ALL } else { part.devices })
+            .fold(Devices::NONE, Devices::union)
+    }
+}
+
+/// Takes a booked part out of a window. Attempts on the booked GPUs already hold some of its CPUs and memory.
+fn withhold(state: &State, node: NodeId, window: Window, part: &BookedPart) -> Window {
+    if part.is_whole {
+        return window.close();
+    }
+    let mut kept = Resources { gpu_milli: 0, ..part.resources };
+    for (_, attempt) in state.attempts_on(node).filter(|(_, attempt)| part.overlaps(attempt.devices)) {
+        kept.vcpu = kept.vcpu.saturating_sub(attempt.resources.vcpu);
+        kept.memory_mib = kept.memory_mib.saturating_sub(attempt.resources.memory_mib);
+    }
+    window.keep_gpus(Devices::ALL.difference(part.devices)).subtract(&kept, Devices::NONE)
+}

@@ -1,0 +1,108 @@
+//! Chooses among the free GPUs of a node: those that nobody else uses, of one model, and linked to each other.
+
+use crate::gpu_record::GpuRecord;
+use crate::gpus::Devices;
+use crate::mutants::{self, Mutant};
+use std::cmp::Reverse;
+
+/// What speaks against a set of GPUs, the worst first. The default is a set without any drawback.
+#[derive(Clone, Copy, Debug, Default, PartialEq, Eq, PartialOrd, Ord)]
+pub(crate) struct Drawbacks {
+    /// How many of the GPUs a process outside Tidegate uses.
+    foreign: usize,
+    /// Whether a booking will stop the run.
+    is_borrowed: bool,
+    has_several_models: bool,
+    /// How many of the GPUs have no link to another one in the set, on a node that has links.
+    unlinked: usize,
+}
+
+/// Rates sets of GPUs on one node.
+pub(crate) struct GpuRater<'a> {
+    pub(crate) records: &'a [GpuRecord],
+    /// The GPUs that the run could only borrow from a booking, or [`Devices::ALL`] if the whole node is booked.
+    pub(crate) borrowed: Devices,
+}
+
+impl GpuRater<'_> {
+    fn list_records(&self, devices: Devices) -> impl Iterator<Item = &GpuRecord> + Clone {
+        self.records.iter().enumerate().filter(move |(at, _)| devices.contains(*at)).map(|(_, record)| record)
+    }
+
+    pub(crate) fn rate(&self, devices: Devices) -> Drawbacks {
+        let records = self.list_records(devices);
+        let first = records.clone().next().map(|record| &record.model);
+        let wants_links = devices.count() > 1 && self.records.iter().any(|record| !record.links.is_empty());
+        let is_foreign =
+            |record: &&GpuRecord| record.foreign_use.is_some() && !mutants::is(Mutant::TakeForeignGpuFirst);
+        Drawbacks {
+            foreign: records.clone().filter(is_foreign).count(),
+            is_borrowed: self.borrowed == Devices::ALL || !self.borrowed.intersection(devices).is_empty(),
+            has_several_models: records.clone().any(|record| Some(&record.model) != first),
+            unlinked: records
+                .filter(|record| wants_links && record.links.intersection(devices).is_empty())
+                .count(),
+        }
+    }
+
+    /// Counts the links from the GPUs in `from` to those in `to`.
+    fn count_links(&self, from: Devices, to: Devices) -> usize {
+        self.list_records(from).map(|record| record.links.intersection(to).count()).sum()
+    }
+
+    /// Returns the best set that is as large as `preferred`, out of the `free` GPUs. `preferred` wins a tie.
+    ///
+    /// Sets with equal drawbacks are compared by their own links, and then by how few links to other free GPUs they cut, which
+    /// keeps pairs whole for later runs. A set is grown greedily from each GPU, since 16 GPUs have too many subsets.
+    pub(crate) fn choose(&self, free: Devices, preferred: Devices) -> Devices {
+        let count = preferred.count();
+        let measure_cost = |devices: Devices| {
+            let (inside, cut) =
+                (self.count_links(devices, devices), self.count_links(devices, free.difference(devices)));
+            (self.rate(devices), Reverse(inside), cut)
+        };
+        if count == 0 || measure_cost(preferred) == (Drawbacks::default(), Reverse(0), 0) {
+            return preferred;
+        }
+        let grow = |mut devices: Devices| {
+            while devices.count() < count {
+                let larger =
+                    free.difference(devices).iter().filter_map(Devices::one).map(|next| devices.union(next));
+                devices = larger.min_by_key(|larger| measure_cost(*larger))?;
+            }
+            Some(devices)
+        };
+        let grown = free.iter().filter_map(Devices::one).filter_map(grow);
+        [preferred].into_iter().chain(grown).min_by_key(|devices| measure_cost(*devices)).unwrap_or(preferred)
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+    use proptest::prelude::*;
+
+    proptest! {
+        /// The oracle tries every subset. GPUs are linked in pairs, as bridges link PCIe cards.
+        #[test]
+        fn no_subset_has_fewer_foreign_gpus_and_a_linked_pair_is_found(
+            gpus in prop::collection::vec((any::<bool>(), any::<bool>()), 8),
+            count in 1usize..5,
+        ) {
+            let records: Vec<GpuRecord> = (0..8).map(|device: usize| GpuRecord {
+                links: [device ^ 1].into_iter().collect(),
+                foreign_use: gpus[device].1.then(String::new),
+                ..GpuRecord::default()
+            }).collect();
+            let free: Devices = (0..8).filter(|device| gpus[*device].0).collect();
+            prop_assume!(free.count() >= count);
+            let rater = GpuRater { records: &records, borrowed: Devices::NONE };
+            let chosen = rater.choose(free, free.iter().take(count).collect());
+            let subsets = (0..256_usize).map(|bits| (0..8).filter(|device| bits >> device & 1 == 1).collect::<Devices>());
+            let best = subsets.filter(|set| set.count() == count && set.is_subset(free)).map(|set| rater.rate(set)).min().unwrap();
+            prop_assert!(chosen.count() == count && chosen.is_subset(free));
+            prop_assert_eq!(rater.rate(chosen).foreign, best.foreign);
+            prop_assert!(count > 2 || rater.rate(chosen) == best);
+        }
+    }
+}

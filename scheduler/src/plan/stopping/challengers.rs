@@ -1,0 +1,93 @@
+//! Finds the waiting runs for which others may yield or move, and searches their victims.
+
+use super::victim_search::{VictimChoice, VictimLimit, VictimSearch};
+use super::victims::{NODES_CONSIDERED, Victim};
+use crate::demand::Demand;
+use crate::ids::{NodeId, RunId};
+use crate::index::Demands;
+use crate::plan::pass::Plan;
+use crate::plan::placement::eligibility::Eligibility;
+use crate::plan::placement::timeline::PoolInPass;
+use crate::plan::placement::unplaced::Unplaced;
+use crate::plan::queue::queue_walk::QueueWalk;
+use crate::resources::Resources;
+use crate::state::runs::Run;
+use std::collections::BTreeSet;
+
+/// How many branches of the queue one search looks at.
+const MAX_STEPS: usize = 1024;
+
+/// Selects waiting runs for which it is worth searching victims.
+pub(super) struct ChallengerQuery {
+    /// No element that needs more than this can be helped.
+    pub(super) max_need: Resources,
+    /// Orders the demands of one band and share, or `None` for the order of the queue.
+    pub(super) sort_key: Option<fn(&&Demands) -> u64>,
+    pub(super) max_runs: usize,
+}
+
+impl ChallengerQuery {
+    /// Lists the first run of each person and size that may start and has no claim, in the order of bands and shares.
+    pub(super) fn list_runs<'a>(
+        &self,
+        view: PoolInPass<'a>,
+        unplaced: &Unplaced<'_>,
+        plan: &mut Plan,
+    ) -> Vec<(RunId, &'a Run)> {
+        let (state, decided) = (view.input.state, plan.decided_runs());
+        let roots = unplaced.queue.into_iter().flat_map(|queue| queue.demands());
+        let mut walk =
+            QueueWalk::new(view.input, view.pool, roots.map(|(lane, root)| (lane, root.bounds.first, root)));
+        self.sort_key.into_iter().for_each(|key| walk.sort_by(key));
+        let (mut runs, mut seen) = (Vec::new(), BTreeSet::new());
+        for _ in 0..MAX_STEPS {
+            let Some((lane, first, demands)) = walk.next().filter(|_| runs.len() < self.max_runs) else {
+                break;
+            };
+            plan.steps += 1;
+            let min @ Demand { need, members, require, service_level, .. } = demands.bounds.min;
+            let is_limited =
+                unplaced.constraints.as_ref().is_some_and(|pool| pool.count_allowed(first.run(), &min) == 0);
+            if is_limited || !self.max_need.fits(&need.on(&Resources::default())) {
+                continue;
+            }
+            if let Some(sides) = demands.sides() {
+                sides.iter().for_each(|side| walk.push(lane, side.bounds.first, side));
+                continue;
+            }
+            let is_open = |run: &RunId| state.claim(*run).is_none() && !decided.contains(run);
+            let found = lane.shape(&min).and_then(|shape| shape.list_by_priority(first).find(is_open));
+            if let Some(id) = found.filter(|id| members <= unplaced.limit.of(state, *id))
+                && seen.insert((lane.team(), lane.user(), need, members, require, service_level))
+            {
+                runs.extend(state.run(id).map(|run| (id, run)));
+            }
+        }
+        runs
+    }
+}
+
+/// Chooses victims for a waiting run on some of these nodes, and leaves the reservations of all other runs intact. Returns
+/// `None` if that does not help, or if nothing needs to stop.
+pub(super) fn search_victims(
+    view: PoolInPass<'_>,
+    unplaced: &Unplaced<'_>,
+    id: RunId,
+    nodes: &mut dyn Iterator<Item = NodeId>,
+    list_victims: &dyn Fn(NodeId) -> Vec<Victim>,
+    limit: Option<VictimLimit<'_>>,
+) -> Option<VictimChoice> {
+    let (state, timeline, constraints) =
+        (view.input.state, &unplaced.timeline, unplaced.constraints.as_ref());
+    let demand = state.run(id)?.demand();
+    let honoured: Vec<bool> = timeline.reservations().iter().map(|other| other.run != id).collect();
+    let forbidden = constraints.map(|pool| pool.find_forbidden(id, demand.need)).unwrap_or_default();
+    let is_usable = |node: &NodeId| {
+        !unplaced.excluded.contains(node) && !forbidden.contains(node) && state.fulfils(*node, id)
+    };
+    let nodes: Vec<NodeId> = nodes.filter(is_usable).take(NODES_CONSIDERED).collect();
+    let who = Eligibility::new(id, &demand);
+    let search = VictimSearch { view, timeline, who, demand, honoured: &honoured, list_victims, limit };
+    let choice = search.choose(&nodes).filter(|choice| !choice.victims.is_empty())?;
+    constraints.is_none_or(|pool| pool.admits(id, demand.need, &choice.nodes)).then_some(choice)
+}

@@ -1,0 +1,113 @@
+//! Refuses a booking that overlaps another one, or that together with others exceeds its pool.
+
+use crate::booking::BookedResources;
+use crate::ids::{NodeId, PoolId};
+use crate::mutants::{self, Mutant};
+use crate::refusal::Refusal;
+use crate::state::State;
+use crate::state::bookings::StoredBooking;
+use crate::time::WallMicros;
+use std::collections::BTreeSet;
+
+/// Returns the number and the model of the GPUs of a booking that names no nodes.
+fn find_gpu_count(stored: &StoredBooking) -> Option<(u32, Option<&str>)> {
+    match &stored.booking.resources {
+        BookedResources::Gpus { count, model } => Some((*count, model.as_deref())),
+        BookedResources::Machines(_) | BookedResources::Nodes(_) | BookedResources::WholePool => None,
+    }
+}
+
+impl State {
+    pub(super) fn check_booking_conflicts(&self, new: &StoredBooking) -> Result<(), Refusal> {
+        let others = self.list_pool_bookings(new.pool).filter(|other| other.booking.name != new.booking.name);
+        let others: Vec<&StoredBooking> =
+            others.map(|other| &**other).filter(|_| !mutants::is(Mutant::AcceptOverlap)).collect();
+        // What is booked grows only when a window begins, so no other moment needs a check.
+        let windows =
+            others.iter().chain([&new]).flat_map(|stored| stored.booking.list_windows_from(self.wall));
+        let moments: BTreeSet<WallMicros> = windows.map(|window| window.from.max(self.wall)).collect();
+        let mut checked = BTreeSet::new();
+        for at in moments.into_iter().filter(|at| new.booking.is_active(*at)) {
+            let active: Vec<&StoredBooking> =
+                others.iter().copied().filter(|other| other.booking.is_active(at)).collect();
+            if checked.insert(active.iter().map(|other| other.booking.name.as_str()).collect::<Vec<_>>())
+                && let Some((others, reason)) =
+                    self.find_overlap(new, &active).or_else(|| self.find_excess(new, &active))
+            {
+                return Err(Refusal::BookingConflict {
+                    booking: new.booking.name.clone(),
+                    others,
+                    at,
+                    reason,
+                });
+            }
+        }
+        Ok(())
+    }
+
+    /// Returns the nodes that a booking names.
+    fn list_named_nodes(&self, stored: &StoredBooking) -> BTreeSet<NodeId> {
+        let named = find_gpu_count(stored).is_none().then(|| self.list_booked_parts(stored));
+        named.unwrap_or_default().into_keys().collect()
+    }
+
+    /// Returns a booking that names one of the same nodes, and describes the overlap.
+    fn find_overlap(&self, new: &StoredBooking, others: &[&StoredBooking]) -> Option<(Vec<String>, String)> {
+        let own = self.list_named_nodes(new);
+        others.iter().find_map(|other| {
+            let is_whole_pool =
+                |stored: &StoredBooking| stored.booking.resources == BookedResources::WholePool;
+            let shared = if is_whole_pool(new) || is_whole_pool(other) {
+                format!("pool {}", new.booking.pool)
+            } else {
+                let node = *self.list_named_nodes(other).intersection(&own).next()?;
+                self.machines.node(node).map_or_else(|| node.to_string(), |machine| machine.name.to_string())
+            };
+            let name = &other.booking.name;
+            Some((vec![name.clone()], format!("booking {name} holds {shared} at the same time")))
+        })
+    }
+
+    /// Returns the other bookings and describes the shortage, if the GPUs that no booking names are too few for those that
+    /// are booked by number.
+    fn find_excess(&self, new: &StoredBooking, others: &[&StoredBooking]) -> Option<(Vec<String>, String)> {
+        let all = || others.iter().copied().chain([new]);
+        let named: BTreeSet<NodeId> = all().flat_map(|stored| self.list_named_nodes(stored)).collect();
+        let counts = || all().filter_map(find_gpu_count);
+        let (model, wanted, available) =
+            [None].into_iter().chain(counts().map(|(_, model)| model)).find_map(|model| {
+                let of_model = counts().filter(|(_, other)| model.is_none() || *other == model);
+                let wanted: u64 = of_model.map(|(count, _)| u64::from(count)).sum();
+                let available = self.count_bookable_gpus(new.pool, model, &named);
+                (wanted > available).then_some((model, wanted, available))
+            })?;
+        let names: Vec<String> = others.iter().map(|other| other.booking.name.clone()).collect();
+        let kind = model.map_or("GPUs".to_owned(), |model| format!("GPUs of the model {model}"));
+        let mut reason =
+            format!("{wanted} {kind} would be booked, and pool {} has {available}", new.booking.pool);
+        if !named.is_empty() {
+            reason.push_str(" beside the machines that are booked by name");
+        }
+        if !self.machines.has_pool(new.pool) {
+            reason.push_str(" on the nodes that `min_instances` keeps");
+        }
+        if !names.is_empty() {
+            reason.push_str(&format!("; booked at the same time: {}", names.join(", ")));
+        }
+        Some((names, reason))
+    }
+
+    /// Counts the GPUs of a model that a pool is sure to have outside the nodes in `without`.
+    fn count_bookable_gpus(&self, id: PoolId, model: Option<&str>, without: &BTreeSet<NodeId>) -> u64 {
+        let Some(pool) = self.pool(id) else { return 0 };
+        let nodes = self.nodes().filter(|(node_id, node)| node.pool == id && !without.contains(node_id));
+        let existing = nodes.map(|(node, _)| self.select_gpus(node, model, 0).count() as u64).sum();
+        if self.machines.has_pool(id) {
+            return existing;
+        }
+        let kept = u64::from(pool.settings.min_instances.max(pool.is_this_machine().into()));
+        let kept = kept.saturating_sub(without.len() as u64) * u64::from(pool.capacity().gpu_milli / 1000);
+        // Only an agent can tell the model of a VM's GPUs.
+        if model.is_some() { kept.min(existing) } else { kept }
+    }
+}

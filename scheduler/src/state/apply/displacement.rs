@@ -1,0 +1,140 @@
+//! Applies the stops of runs that give way to a booking or to another run, and keeps what later decisions need to know about
+//! a run: whether it has a checkpoint, how long it has run, and how long it may still run.
+
+use super::client::CommandReply;
+use super::{ApplyContext, IndexUpdate, State};
+use crate::command::Outcome;
+use crate::event::What;
+use crate::ids::{Fence, PoolId, RunId};
+use crate::message::{End, StopCause};
+use crate::state::runs::{Attempt, RunExtras, find_service_level};
+use crate::time::Millis;
+use crate::version;
+use std::collections::BTreeSet;
+
+impl State {
+    /// Stops attempts together with the other members of their gangs. `by` is the run that gets their resources.
+    pub(super) fn displace(
+        &mut self,
+        by: Option<RunId>,
+        victims: &[Fence],
+        cause: StopCause,
+        context: &mut ApplyContext<'_>,
+    ) -> Option<()> {
+        let find_running = |fence: &Fence| self.attempt(*fence).filter(|attempt| attempt.stopping.is_none());
+        let runs =
+            || victims.iter().filter_map(find_running).filter_map(|attempt| self.run(attempt.slot.run));
+        let pool = runs().next()?.pool;
+        let is_valid = match by {
+            // A client may have deleted the booking since the plan.
+            None => self.list_pool_bookings(pool).next().is_some(),
+            Some(by) => {
+                self.run(by)?.startable() > 0
+                    && runs().filter(|run| !run.is_protected()).count() == victims.len()
+            }
+        };
+        let members = runs().filter(|run| run.gang().is_some()).flat_map(|run| run.elements.placed());
+        let fences = victims.iter().copied().chain(members.map(|(_, fence)| fence));
+        let stopped: BTreeSet<_> =
+            fences.filter_map(|fence| Some((fence, find_running(&fence)?.slot))).collect();
+        if !is_valid || self.version < version::BOOKINGS {
+            return None;
+        }
+        for (fence, slot) in stopped {
+            if let Some(by) = by {
+                context.event(What::Preempted { slot, fence, by });
+            }
+            self.request_stop(fence, cause, context);
+        }
+        if cause == StopCause::Relocated {
+            self.pools.get_mut(&pool)?.preempted = self.now;
+        }
+        Some(())
+    }
+
+    /// Takes an element's yields and moves off its count of preemptions, because it has shown that it loads its checkpoint.
+    pub(super) fn confirm_progress(&mut self, fence: Fence) -> CommandReply {
+        let gang = self
+            .attempt(fence)
+            .and_then(|attempt| self.run(attempt.slot.run))
+            .filter(|run| run.gang().is_some());
+        let members = gang.into_iter().flat_map(|run| run.elements.placed()).map(|(_, fence)| fence);
+        for fence in members.chain([fence]).collect::<Vec<_>>() {
+            if let Some(tries) = self.attempts.get_mut(&fence).map(|attempt| &mut attempt.tries) {
+                tries.earlier = tries.earlier.saturating_add(std::mem::take(&mut tries.yielded).into());
+            }
+        }
+        Ok(Outcome::Done)
+    }
+
+    /// Changes settings of a run on which its demand may depend.
+    pub(super) fn change_extras(
+        &mut self,
+        id: RunId,
+        change: &dyn Fn(&mut RunExtras),
+        context: &mut ApplyContext<'_>,
+    ) {
+        let Some(run) = self.runs.get_mut(id) else { return };
+        let before = run.demand();
+        change(run.terms.get_or_insert_default());
+        if run.demand() != before {
+            context.touch(IndexUpdate::Settings(id, before));
+        }
+    }
+
+    /// Notes that a run has stored a checkpoint, so that it may now cross a booking, yield or move.
+    pub(super) fn on_checkpoint_stored(&mut self, id: RunId, context: &mut ApplyContext<'_>) {
+        let Some(run) = self.run(id).filter(|_| self.version >= version::BOOKINGS) else { return };
+        let options = self.pool_options.get(&run.pool);
+        if options.is_some_and(|options| options.yield_after.is_some() || options.defragments) {
+            context.touch(IndexUpdate::Pool(run.pool));
+        }
+        let choice = self.settings(id).and_then(|settings| settings.crosses_bookings);
+        if choice.is_none() && !run.is_protected() && !run.may_cross_bookings() {
+            self.change_extras(id, &|extras| extras.may_cross_bookings = true, context);
+        }
+    }
+
+    /// Counts the time of an attempt that has ended, for the order of yields and for predictions.
+    pub(super) fn count_service(&mut self, attempt: &Attempt, end: &End, context: &mut ApplyContext<'_>) {
+        let (id, now) = (attempt.slot.run, self.now);
+        let Some(run) = self.run(id).filter(|run| run.gang().is_none() || attempt.slot.element == 0) else {
+            return;
+        };
+        let share = self.pool_options.get(&run.pool).and_then(|options| options.yield_after);
+        if share.is_none() && !self.predicts_run_times(run.pool) {
+            return;
+        }
+        let (ran, before) = (now.since(attempt.placed), run.service());
+        if attempt.stopping.is_none() && matches!(end, End::Succeeded | End::Exited { .. } | End::TimedOut) {
+            return self.learn_run_time(id, before.served.after(ran));
+        }
+        // The elements of an array are interrupted one by one, so the run keeps their mean.
+        let served = before.served.after(Millis(ran.0 / u64::from(run.elements.count() / run.members())));
+        let change = |extras: &mut RunExtras| {
+            extras.service.served = served;
+            extras.service.level = share.map_or(0, |share| find_service_level(served, share));
+            if attempt.stopping == Some(StopCause::Yielded) {
+                extras.service.yielded_at.get_or_insert(now);
+            }
+            extras.predicted_time = extras.predicted_time.map(|predicted| predicted.max(served));
+        };
+        self.change_extras(id, &change, context);
+    }
+
+    /// Drops the predictions of a pool's runs, because the pool no longer backfills by them.
+    pub(super) fn drop_predictions(&mut self, pool: PoolId, context: &mut ApplyContext<'_>) {
+        let is_predicted = |extras: &RunExtras| extras.predicted_time.is_some();
+        let runs = self
+            .runs
+            .iter()
+            .filter(|(_, run)| run.pool == pool && run.terms.as_deref().is_some_and(is_predicted));
+        let runs: Vec<RunId> = runs.map(|(id, _)| id).collect();
+        for id in &runs {
+            if let Some(extras) = self.runs.get_mut(*id).and_then(|run| run.terms.as_mut()) {
+                extras.predicted_time = None;
+            }
+        }
+        context.touch(IndexUpdate::Order(pool));
+    }
+}

@@ -1,0 +1,196 @@
+//! The stored [bookings](crate::booking), and what each holds of a node.
+
+mod usage;
+
+pub use usage::{BookingUsage, BookingUsageKey, BookingUse};
+
+use super::State;
+use super::runs::Attempt;
+use crate::access::principal;
+use crate::booking::{BookedResources, Booking, BookingHolder};
+use crate::gpus::Devices;
+use crate::ids::{NodeId, PoolId, RunId};
+use crate::resources::Resources;
+use crate::time::WallMicros;
+use serde::{Deserialize, Serialize};
+use std::collections::BTreeMap;
+use std::sync::Arc;
+
+/// A booking in the state. It stays after its last window, until a client deletes it or its place is needed.
+#[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
+#[non_exhaustive]
+pub struct StoredBooking {
+    pub booking: Booking,
+    pub pool: PoolId,
+    /// The index of the log entry with which a client last changed the booking.
+    pub revision: u64,
+    /// For a booking of a number of GPUs, those that the planner has chosen. There may be too few after a failure.
+    pub gpus: BTreeMap<NodeId, Devices>,
+}
+
+/// All bookings. Forks share them, because they seldom change.
+#[derive(Clone, Debug, Default, PartialEq, Serialize, Deserialize)]
+pub(crate) struct Bookings {
+    /// The bookings by pool and name. No inner map is empty.
+    pub(super) by_pool: Arc<BTreeMap<PoolId, BTreeMap<String, Arc<StoredBooking>>>>,
+    usage: Arc<BookingUsage>,
+}
+
+impl Bookings {
+    pub(crate) fn is_empty(&self) -> bool {
+        self.by_pool.is_empty() && self.usage.is_empty()
+    }
+
+    pub(super) fn insert(&mut self, stored: StoredBooking) {
+        let of_pool = Arc::make_mut(&mut self.by_pool).entry(stored.pool).or_default();
+        of_pool.insert(stored.booking.name.clone(), Arc::new(stored));
+    }
+
+    /// Removes the bookings that `is_removed` selects.
+    pub(super) fn remove(&mut self, is_removed: &dyn Fn(&StoredBooking) -> bool) {
+        Arc::make_mut(&mut self.by_pool).retain(|_, of_pool| {
+            of_pool.retain(|_, stored| !is_removed(stored));
+            !of_pool.is_empty()
+        });
+    }
+}
+
+/// What a booking holds of one node.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+#[non_exhaustive]
+pub struct BookedPart {
+    pub devices: Devices,
+    /// The booked GPUs with their share of the node's CPUs and memory.
+    pub resources: Resources,
+    /// Whether the whole node is booked, so that it concerns runs without GPUs too.
+    pub is_whole: bool,
+}
+
+impl BookedPart {
+    /// Returns the part of a node of this size that has these devices.
+    pub(crate) fn from_devices(size: &Resources, devices: Devices) -> BookedPart {
+        let (all, booked) = (size.gpu_milli / 1000, devices.count() as u32);
+        if booked >= all {
+            return BookedPart { devices: Devices::first(all as usize), resources: *size, is_whole: true };
+        }
+        let resources = Resources {
+            vcpu: size.vcpu * booked / all,
+            memory_mib: size.memory_mib * u64::from(booked) / u64::from(all),
+            gpu_milli: booked * 1000,
+        };
+        BookedPart { devices, resources, is_whole: false }
+    }
+
+    /// Returns whether an element on these devices lies entirely within the part.
+    pub fn covers(&self, devices: Devices) -> bool {
+        self.is_whole || (!devices.is_empty() && devices.is_subset(self.devices))
+    }
+
+    /// Returns whether an element on these devices uses any of the part.
+    pub fn overlaps(&self, devices: Devices) -> bool {
+        self.is_whole || !devices.intersection(self.devices).is_empty()
+    }
+}
+
+impl State {
+    /// Lists all bookings, ordered by pool and name. That includes those whose windows have passed.
+    pub fn bookings(&self) -> impl Iterator<Item = &StoredBooking> {
+        self.bookings.by_pool.values().flat_map(BTreeMap::values).map(|stored| &**stored)
+    }
+
+    /// Lists the bookings of a pool, ordered by name.
+    pub(crate) fn list_pool_bookings(&self, pool: PoolId) -> impl Iterator<Item = &Arc<StoredBooking>> {
+        self.bookings.by_pool.get(&pool).into_iter().flat_map(BTreeMap::values)
+    }
+
+    /// Returns the booking with this name in a workspace.
+    pub fn find_booking(&self, workspace: &str, name: &str) -> Option<&StoredBooking> {
+        let named = self.bookings.by_pool.values().filter_map(|of_pool| of_pool.get(name));
+        named.map(|stored| &**stored).find(|stored| stored.booking.workspace == workspace)
+    }
+
+    /// Returns whether any booking has a window that has not ended at `wall`.
+    pub(crate) fn has_upcoming_bookings(&self, wall: WallMicros) -> bool {
+        self.bookings().any(|stored| !stored.booking.list_windows_from(wall).is_empty())
+    }
+
+    /// Returns whether a booking is for the team or the owner of a run.
+    pub fn is_booking_holder(&self, run: RunId, booking: &Booking) -> bool {
+        match &booking.holder {
+            BookingHolder::Nobody => false,
+            BookingHolder::Team(team) => self.charged_team(run) == team,
+            BookingHolder::Users(users) => users.contains(principal::user_of(self.owner(run))),
+        }
+    }
+
+    /// Returns what a booking holds of a node during its windows, if anything.
+    pub fn find_booked_part(&self, stored: &StoredBooking, id: NodeId) -> Option<BookedPart> {
+        let node = self.node(id).filter(|node| node.pool == stored.pool)?;
+        let devices = match &stored.booking.resources {
+            BookedResources::Machines(names) => {
+                names.contains(&*self.machines.node(id)?.name).then_some(Devices::ALL)?
+            }
+            BookedResources::Nodes(nodes) => nodes.contains(&id).then_some(Devices::ALL)?,
+            BookedResources::WholePool => Devices::ALL,
+            BookedResources::Gpus { .. } => *stored.gpus.get(&id)?,
+        };
+        Some(BookedPart::from_devices(node.capacity(self.pool(node.pool)?), devices))
+    }
+
+    /// Lists the nodes of which a booking holds anything, each with that part.
+    pub fn list_booked_parts(&self, stored: &StoredBooking) -> BTreeMap<NodeId, BookedPart> {
+        let find = |node: NodeId| Some((node, self.find_booked_part(stored, node)?));
+        match &stored.booking.resources {
+            BookedResources::Gpus { .. } => stored.gpus.keys().copied().filter_map(find).collect(),
+            BookedResources::Nodes(nodes) => nodes.iter().copied().filter_map(find).collect(),
+            BookedResources::Machines(_) | BookedResources::WholePool => {
+                self.nodes().filter_map(|(node, _)| find(node)).collect()
+            }
+        }
+    }
+
+    /// Lists the bookings that hold a part of a node at `wall`, each with that part.
+    pub fn list_active_bookings(
+        &self,
+        node: NodeId,
+        wall: WallMicros,
+    ) -> impl Iterator<Item = (&StoredBooking, BookedPart)> {
+        let pool = self.node(node).filter(|_| !self.bookings.by_pool.is_empty()).map(|node| node.pool);
+        let of_pool = pool.into_iter().flat_map(|pool| self.list_pool_bookings(pool));
+        let active = of_pool.filter(move |stored| stored.booking.is_active(wall));
+        active.filter_map(move |stored| Some((&**stored, self.find_booked_part(stored, node)?)))
+    }
+
+    /// Returns whether an element of a run on these devices lies within a booking that the run holds at `wall`.
+    pub fn is_within_booking(&self, run: RunId, node: NodeId, devices: Devices, wall: WallMicros) -> bool {
+        self.list_active_bookings(node, wall)
+            .any(|(stored, part)| part.covers(devices) && self.is_booking_holder(run, &stored.booking))
+    }
+
+    /// Returns whether a node is booked for nobody at `wall`.
+    pub fn is_in_maintenance(&self, node: NodeId, wall: WallMicros) -> bool {
+        self.list_active_bookings(node, wall)
+            .any(|(stored, part)| part.is_whole && stored.booking.is_maintenance())
+    }
+
+    /// Returns the GPUs of a node that are booked for others than a run, now or later, unless `lender` has them.
+    pub(super) fn find_gpus_booked_for_others(&self, run: RunId, lender: &Attempt) -> Devices {
+        let of_pool = self.node(lender.node).into_iter().flat_map(|node| self.list_pool_bookings(node.pool));
+        let of_others = of_pool.filter(|stored| {
+            !stored.booking.list_windows_from(self.wall).is_empty()
+                && !self.is_booking_holder(run, &stored.booking)
+        });
+        let parts = of_others.filter_map(|stored| self.find_booked_part(stored, lender.node));
+        let booked = parts.filter(|part| !part.is_whole).map(|part| part.devices);
+        booked.fold(Devices::NONE, Devices::union).difference(lender.granted_devices())
+    }
+
+    /// Removes a deleted user from all bookings, so that a later user of the same name inherits none.
+    pub(super) fn remove_from_bookings(&mut self, user: &str) {
+        for stored in Arc::make_mut(&mut self.bookings.by_pool).values_mut().flat_map(BTreeMap::values_mut) {
+            if let BookingHolder::Users(users) = &mut Arc::make_mut(stored).booking.holder {
+                users.remove(user);
+            }
+        }
+    }
+}

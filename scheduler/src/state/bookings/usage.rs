@@ -1,0 +1,108 @@
+//! Counts what each booking has held and what its holder has used of that, by calendar month.
+
+use super::StoredBooking;
+use crate::allowance::Period;
+use crate::booking::BookingHolder;
+use crate::limits::agreed;
+use crate::state::State;
+use crate::time::WallMicros;
+use serde::{Deserialize, Serialize};
+use std::collections::BTreeMap;
+use std::sync::Arc;
+
+/// The use of all bookings but those for maintenance. It outlasts the bookings.
+pub type BookingUsage = BTreeMap<BookingUsageKey, BookingUse>;
+
+/// One booking in one month.
+#[derive(Clone, Debug, PartialEq, Eq, PartialOrd, Ord, Serialize, Deserialize)]
+#[non_exhaustive]
+pub struct BookingUsageKey {
+    /// When the month begins, in UTC.
+    pub month: WallMicros,
+    pub workspace: String,
+    pub booking: String,
+    pub holder: BookingHolder,
+}
+
+/// Amounts times milliseconds. GPUs count in thousandths.
+#[derive(Clone, Copy, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
+#[non_exhaustive]
+pub struct BookingUse {
+    pub booked_gpu: u64,
+    /// What the holder's runs have held of the booked GPUs. What was lent to others does not count.
+    pub used_gpu: u64,
+    pub booked_vcpu: u64,
+    pub used_vcpu: u64,
+}
+
+impl BookingUse {
+    fn add(&mut self, rate: BookingUse, millis: u64) {
+        let add = |sum: &mut u64, rate: u64| *sum = sum.saturating_add(rate.saturating_mul(millis));
+        add(&mut self.booked_gpu, rate.booked_gpu);
+        add(&mut self.used_gpu, rate.used_gpu);
+        add(&mut self.booked_vcpu, rate.booked_vcpu);
+        add(&mut self.used_vcpu, rate.used_vcpu);
+    }
+}
+
+impl State {
+    /// Returns the use of bookings up to `wall`, which may be after the last entry.
+    pub fn booking_usage_at(&self, wall: WallMicros) -> BookingUsage {
+        let mut state = self.fork();
+        state.count_booking_use(wall);
+        Arc::unwrap_or_clone(state.bookings.usage)
+    }
+
+    /// Counts the time from the last entry until `wall`. Only entries start and end attempts, so the use was constant.
+    pub(in crate::state) fn count_booking_use(&mut self, wall: WallMicros) {
+        if self.bookings.by_pool.is_empty() {
+            return;
+        }
+        let by_pool = Arc::clone(&self.bookings.by_pool);
+        for stored in
+            by_pool.values().flat_map(BTreeMap::values).filter(|stored| !stored.booking.is_maintenance())
+        {
+            let windows = stored.booking.list_windows_from(self.wall).iter();
+            for window in windows.take_while(|window| window.from < wall) {
+                self.add_booking_use(stored, window.from.max(self.wall), window.until.min(wall));
+            }
+        }
+    }
+
+    fn add_booking_use(&mut self, stored: &StoredBooking, mut from: WallMicros, until: WallMicros) {
+        let (rate, booking) = (self.measure_booking(stored), &stored.booking);
+        let usage = Arc::make_mut(&mut self.bookings.usage);
+        while from < until {
+            let (month, next) = Period::Month.around(from);
+            let (workspace, name) = (booking.workspace.clone(), booking.name.clone());
+            let key = BookingUsageKey { month, workspace, booking: name, holder: booking.holder.clone() };
+            usage.entry(key).or_default().add(rate, until.min(next).0 / 1000 - from.0 / 1000);
+            from = next;
+        }
+        let oldest = until.before(agreed::USAGE_KEPT);
+        while let Some(first) = usage.first_entry().filter(|first| first.key().month < oldest) {
+            first.remove();
+        }
+    }
+
+    /// Returns what a booking holds now, and what its holder uses of that.
+    fn measure_booking(&self, stored: &StoredBooking) -> BookingUse {
+        let mut rate = BookingUse::default();
+        for (node, part) in self.list_booked_parts(stored) {
+            rate.booked_gpu += u64::from(part.resources.gpu_milli);
+            rate.booked_vcpu += u64::from(part.resources.vcpu);
+            let mut vcpu = 0;
+            for (_, attempt) in self.attempts_on(node) {
+                if part.overlaps(attempt.devices) && self.is_booking_holder(attempt.slot.run, &stored.booking)
+                {
+                    let each = attempt.resources.gpus().map_or(0, |need| need.parts().1);
+                    rate.used_gpu +=
+                        u64::from(each) * attempt.devices.intersection(part.devices).count() as u64;
+                    vcpu += attempt.resources.vcpu;
+                }
+            }
+            rate.used_vcpu += u64::from(vcpu.min(part.resources.vcpu));
+        }
+        rate
+    }
+}

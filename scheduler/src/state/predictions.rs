@@ -1,0 +1,86 @@
+//! Predicts how long a run takes from its owner's recent runs.
+//!
+//! The mean of an owner's last two runs is nearly as good as a learned model (Tsafrir et al., "Backfilling Using
+//! System-Generated Predictions Rather than User Runtime Estimates", TPDS 2007). Runs that ask for the same are better still.
+
+use super::State;
+use super::runs::Run;
+use crate::access::principal;
+use crate::ids::{FNV_OFFSET, PoolId, RunId, fnv1a};
+use crate::page_map::PageMap;
+use crate::policy::Backfill;
+use crate::resources::Resources;
+use crate::time::Millis;
+use serde::{Deserialize, Serialize};
+
+/// How many run times are kept for one owner in one pool.
+const RUNS_KEPT: usize = 16;
+/// For how many pairs of a pool and an owner run times are kept. A new pair replaces the one that was quiet the longest.
+const OWNERS_KEPT: usize = 4096;
+/// How many run times a prediction averages.
+const RUNS_AVERAGED: usize = 2;
+
+/// The recent run times by pool and by a hash of the owner's name.
+pub(crate) type RunTimesByOwner = PageMap<(PoolId, u64), RecentRunTimes>;
+
+/// The recent run times of one owner in one pool.
+#[derive(Clone, Debug, Default, PartialEq, Serialize, Deserialize)]
+pub(crate) struct RecentRunTimes {
+    updated: Millis,
+    /// A hash of what each run asked for, and how long it took. The newest is last.
+    runs: Vec<(u64, Millis)>,
+}
+
+impl RecentRunTimes {
+    fn average(&self, is_wanted: &dyn Fn(u64) -> bool) -> Option<Millis> {
+        let newest = self.runs.iter().rev().filter(|(request, _)| is_wanted(*request)).take(RUNS_AVERAGED);
+        let (count, sum) =
+            newest.fold((0, 0), |(count, sum), (_, time)| (count + 1, time.0.saturating_add(sum)));
+        sum.checked_div(count).map(Millis)
+    }
+}
+
+fn hash_request(run: &Run) -> u64 {
+    let Resources { vcpu, memory_mib, gpu_milli } = run.need.on(&Resources::default());
+    let parts = [vcpu.into(), memory_mib, gpu_milli.into(), run.members().into(), run.expected_time().0];
+    fnv1a(FNV_OFFSET, parts.map(u64::to_le_bytes).as_flattened())
+}
+
+impl State {
+    /// Returns whether a pool backfills by predicted run times.
+    pub(crate) fn predicts_run_times(&self, pool: PoolId) -> bool {
+        self.pool(pool).is_some_and(|pool| pool.settings.policy.backfill == Backfill::Predicted)
+    }
+
+    /// Returns a run with the key of its owner's run times, or `None` if its pool makes no predictions.
+    fn find_predicted_run(&self, id: RunId) -> Option<(&Run, (PoolId, u64))> {
+        let run = self.run(id).filter(|run| self.predicts_run_times(run.pool))?;
+        Some((run, (run.pool, fnv1a(FNV_OFFSET, principal::user_of(self.owner(id)).as_bytes()))))
+    }
+
+    /// Predicts how long an element of a run takes. Returns `None` if no run of its owner has ended in its pool.
+    pub(super) fn predict_run_time(&self, id: RunId) -> Option<Millis> {
+        let (run, key) = self.find_predicted_run(id)?;
+        let (recent, request) = (self.run_times.get(&key)?, hash_request(run));
+        let mean = recent.average(&|other| other == request).or_else(|| recent.average(&|_| true))?;
+        Some(mean.max(Millis::seconds(1)))
+    }
+
+    /// Remembers how long an element of a run has taken.
+    pub(super) fn learn_run_time(&mut self, id: RunId, time: Millis) {
+        let Some((request, key)) = self.find_predicted_run(id).map(|(run, key)| (hash_request(run), key))
+        else {
+            return;
+        };
+        if self.run_times.len() >= OWNERS_KEPT
+            && !self.run_times.contains(&key)
+            && let Some((quietest, _)) = self.run_times.iter().min_by_key(|(_, recent)| recent.updated)
+        {
+            self.run_times.remove(&quietest);
+        }
+        let mut runs = self.run_times.get(&key).map(|recent| recent.runs.clone()).unwrap_or_default();
+        runs.drain(..runs.len().saturating_sub(RUNS_KEPT - 1));
+        runs.push((request, time));
+        self.run_times.insert(key, RecentRunTimes { updated: self.now, runs });
+    }
+}
