@@ -158,6 +158,7 @@ fn assignment(fence: u64, on_disconnect: OnDisconnect) -> Assignment {
         devices: Devices::default(),
         checkpoint: None,
         resume: Default::default(),
+        gpu_policy: Default::default(),
         gang: None,
         fence: Fence(fence),
         slot: Slot { run: RunId(fence), element: 0 },

@@ -71,7 +71,11 @@ impl From<StopCause> for NoticeReason {
             StopCause::Superseded => NoticeReason::Superseded,
             StopCause::NodeLeaving | StopCause::Drained | StopCause::Capped => NoticeReason::Leaving,
             StopCause::Evicted => NoticeReason::Evicted,
-            StopCause::Preempted | StopCause::Postponed => NoticeReason::Preempted,
+            StopCause::Preempted
+            | StopCause::Postponed
+            | StopCause::Booked
+            | StopCause::Yielded
+            | StopCause::Relocated => NoticeReason::Preempted,
             StopCause::GangBroken => NoticeReason::Gang,
             StopCause::Stalled => NoticeReason::Stalled,
         }

@@ -17,6 +17,7 @@ pub(crate) fn assignment(fence: u64) -> Assignment {
         devices: Devices::default(),
         checkpoint: None,
         resume: Default::default(),
+        gpu_policy: Default::default(),
         gang: None,
         fence: Fence(fence),
         slot: Slot { run: RunId(1), element: 0 },

@@ -208,6 +208,7 @@ pub(crate) fn assignment(fence: u64, body: &str) -> Assignment {
         devices: Devices::default(),
         checkpoint: None,
         resume: Default::default(),
+        gpu_policy: Default::default(),
         gang: None,
         fence: Fence(fence),
         slot: Slot { run: RunId(fence), element: 0 },
