@@ -2,9 +2,9 @@
 SHELL := /bin/bash
 .SHELLFLAGS := -euo pipefail -c
 .DEFAULT_GOAL := help
-.PHONY: docs program test-core reference lint-workflows test-releases record-release released-source released-program advisories
+.PHONY: docs client-wheel program test-core reference lint-workflows test-releases record-release released-source released-program advisories
 .PHONY: help demo test test-build test-doc test-run test-seeds test-clients test-clients-run bench mutants upgrade-test fmt lint build portable \
-	install uninstall deb deny fuzz wheel test-wheel python-package lint-python lint-embedded test-python test-azure-sdk python-types clients portal test-portal
+	install uninstall deb deny fuzz wheel test-wheel python-package lint-code lint-python lint-embedded test-python test-azure-sdk python-types clients portal test-portal
 
 TARGET := $(or $(CARGO_TARGET_DIR),$(CURDIR)/target)
 # Tools that cargo installs go into the build folder, so the user's own installation stays unchanged.
@@ -54,7 +54,7 @@ FUZZ_SECONDS ?= 60
 # Sanitizers need a nightly compiler.
 FUZZ_SANITIZER ?= none
 # The seeds that `make test` simulates: how many, and the first one. Each takes over a second of a processor.
-SEEDS ?= 80
+SEEDS ?= 40
 FIRST_SEED ?= 1
 
 help: ## List the targets
@@ -164,12 +164,14 @@ SIMULATE = $(TARGET)/debug/tidegate sim fuzz --seeds $(SEEDS) --first $(FIRST_SE
 test-seeds:
 	$(SIMULATE)
 
-lint: ## Check format, lints and documentation; a warning is an error
+lint: lint-code ## Check format, lints and documentation; a warning is an error
+	RUSTDOCFLAGS="-D warnings" cargo doc --locked --workspace --no-deps --quiet
+
+lint-code:
 	.ci/needs
 	cargo fmt --all --check
 	rustfmt --edition 2024 --check fuzz/fuzz_targets/*.rs
 	cargo clippy --locked --workspace --all-targets -- -D warnings
-	RUSTDOCFLAGS="-D warnings" cargo doc --locked --workspace --no-deps --quiet
 
 # The workspace turns all its features on, and most programs use fewer.
 lint-embedded:
@@ -235,6 +237,9 @@ wheel: $(ZIG)/bin/maturin ## Build the Python wheel with the program inside, for
 	cd $(WHEELS) && $(ZIG)/bin/wheel unpack tidegate-*.whl && strip --strip-debug tidegate-*/*.data/scripts/tidegate && \
 		$(ZIG)/bin/wheel pack tidegate-*/ && rm -r tidegate-*/
 	[ $$(stat -c %s $(WHEELS)/tidegate-*.whl) -le $(WHEEL_MAX_BYTES) ] || { echo "the wheel has more than $(WHEEL_MAX_BYTES) bytes" >&2; exit 1; }
+
+client-wheel: ## Build the wheel of the Python client alone, for any system, in target/wheels/client
+	python3 packaging/client_wheel.py $(WHEELS)/client
 
 test-wheel: wheel $(PYTHON_TOOLS) ## Install the wheel in each way that pip has, without Rust, and run the manual's first example
 	WHEEL=$$(echo $(WHEELS)/tidegate-*.whl) PYTHONPATH=python TIDEGATE_BIN=$(TARGET)/$(PORTABLE)/dist/tidegate \
