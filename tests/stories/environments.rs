@@ -3,6 +3,7 @@
 mod accelerators;
 mod admission;
 mod clients;
+mod gpu_health;
 mod gpus;
 mod messages;
 mod registered;

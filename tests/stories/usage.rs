@@ -8,13 +8,14 @@ use tempfile::TempDir;
 use tidegate_tests::{Replicas, TestCluster, wait};
 use tidegate_wire::{artifacts::Artifacts, usage::AttemptUsage};
 
-/// Three GPUs: a busy one, an idle one, and one that reports no load. The file `pid` names a process on the last.
+/// Three GPUs: a busy one, an idle one, and one that reports no load. The file `pid` names a process on the last, and
+/// `used` has the memory of the first, which would make it foreign while no run holds it.
 const NVIDIA_SMI: &str = r#"#!/bin/sh
 here=$(dirname "$0")
 case $1 in
   --query-gpu=index,uuid,utilization*)
     [ ! -e "$here/broken" ] || { echo 'Driver/library version mismatch'; exit 18; }
-    printf '0, GPU-0, 90, 8192, 40960\n1, GPU-1, 2, 512, 40960\n2, GPU-2, [N/A], 3000, 40960\n' ;;
+    printf '0, GPU-0, 90, %s, 40960\n1, GPU-1, 2, 512, 40960\n2, GPU-2, [N/A], 3000, 40960\n' "$(cat "$here/used" || echo 0)" ;;
   --query-compute-apps=*) echo "GPU-2, $(cat "$here/pid"), 700"; echo 'GPU-2, 1, 2300' ;;
   *) for n in 0 1 2; do echo "GPU $n: Stand-in (UUID: GPU-$n)"; done ;;
 esac
@@ -58,7 +59,9 @@ fn runs_show_what_they_use_and_are_told_what_they_did_not_need() -> Result<()> {
     assert_eq!(cluster.wait_for_end_of("short")?, "Completed");
     submit(
         "train",
-        &format!("python3 -c 'import os; kept = b\"x\" * (64 << 20); os.system(\"{hold}\")'"),
+        &format!(
+            "echo 8192 > {here}/used; python3 -c 'import os; kept = b\"x\" * (64 << 20); os.system(\"{hold}\")'"
+        ),
         large,
     )?;
     submit("plain", &format!("echo $$ > {here}/pid; {hold}"), "")?;

@@ -17,6 +17,7 @@ use super::{
     spawn::SpawnCommand,
 };
 
+mod devices;
 mod freezer;
 mod mounts;
 mod none;
@@ -147,6 +148,15 @@ impl Cgroup {
             Self::V1(group) => group.limit(limits),
             Self::V2(group) => group.limit(limits),
             Self::None(_) => Ok(()),
+        }
+    }
+
+    /// Denies these character devices to the commands that start from now on. Call this from the slot's own thread.
+    pub(super) fn deny_devices(&self, files: &[PathBuf]) -> io::Result<()> {
+        match self {
+            Self::V1(group) => group.deny_devices(files),
+            Self::V2(group) => group.deny_devices(files),
+            Self::None(_) => Err(io::Error::other("its runs have no cgroups")),
         }
     }
 

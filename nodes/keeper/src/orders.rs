@@ -2,6 +2,7 @@
 
 use std::{
     io,
+    path::PathBuf,
     sync::{Arc, atomic::Ordering},
 };
 
@@ -20,8 +21,11 @@ use super::{
 pub(super) fn execute(keeper: &Arc<KeeperState>, order: ToKeeper) {
     match order {
         ToKeeper::Hello { .. } => tracing::debug!("ignoring a second hello from the agent"),
-        ToKeeper::Start(request) => start(keeper, request, None),
-        ToKeeper::StartAs(user, request) => start(keeper, request, Some(user)),
+        ToKeeper::Start(request) => start(keeper, request, None, Vec::new()),
+        ToKeeper::StartAs(user, request) => start(keeper, request, Some(user), Vec::new()),
+        ToKeeper::StartIsolated { user, request, denied_devices } => {
+            start(keeper, request, user, denied_devices)
+        }
         ToKeeper::Stop { fence, grace_ms, cause } => order_stop(keeper, fence, grace_ms, cause),
         ToKeeper::Forget { fences } => forget(keeper, fences),
         ToKeeper::List => list(keeper),
@@ -38,7 +42,12 @@ pub(super) fn execute(keeper: &Arc<KeeperState>, order: ToKeeper) {
     }
 }
 
-fn start(keeper: &Arc<KeeperState>, request: StartRequest, user: Option<RunUser>) {
+fn start(
+    keeper: &Arc<KeeperState>,
+    request: StartRequest,
+    user: Option<RunUser>,
+    denied_devices: Vec<PathBuf>,
+) {
     let fence = request.fence;
     let mut ledger = keeper.ledger();
     if let Some(known) = ledger.status(fence) {
@@ -59,7 +68,7 @@ fn start(keeper: &Arc<KeeperState>, request: StartRequest, user: Option<RunUser>
         keeper.link.send([FromKeeper::StartFailed { fence, error }]);
         return;
     }
-    let run = Arc::new(RunProcess::new(request, user));
+    let run = Arc::new(RunProcess::new(request, user, denied_devices));
     keeper.live().insert(fence, run.clone());
     drop(ledger);
     if run.request.is_leased {

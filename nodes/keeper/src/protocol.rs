@@ -12,7 +12,7 @@ use crate::variables::CommandVariables;
 
 /// The version of this protocol. Raise it with each change that an older keeper would misread. A keeper answers an older agent in
 /// that agent's version, and an agent sends an older keeper nothing that it does not know.
-pub const VERSION: u32 = 4;
+pub const VERSION: u32 = 5;
 
 /// From this version on keepers know [`ToKeeper::StartAs`].
 pub const START_AS: u32 = 2;
@@ -21,6 +21,8 @@ pub const START_AS: u32 = 2;
 pub const TIMEOUT_ORDER: u32 = 3;
 /// From this version on agents read [`Confinement::freezer`].
 pub const FREEZER: u32 = 4;
+/// From this version on keepers know [`ToKeeper::StartIsolated`].
+pub const START_ISOLATED: u32 = 5;
 
 /// The largest frame that either side accepts.
 pub const FRAME_MAX_BYTES: usize = 4 << 20;
@@ -62,6 +64,31 @@ pub enum ToKeeper {
     /// A lease that names the attempts that are valid under it. Those are frozen at its end, and thawed if they are frozen. A
     /// lease of either kind kills the frozen attempts that it does not name. Only for a keeper with [`Confinement::freezer`].
     NamingLease { lease: Lease, fences: Vec<u64> },
+    /// Start an attempt that cannot open these character devices. If that cannot be enforced, the start fails.
+    StartIsolated { user: Option<RunUser>, request: StartRequest, denied_devices: Vec<PathBuf> },
+}
+
+impl ToKeeper {
+    /// Returns the request, if the order starts an attempt.
+    pub fn as_start(&self) -> Option<&StartRequest> {
+        match self {
+            Self::Start(request) | Self::StartAs(_, request) | Self::StartIsolated { request, .. } => {
+                Some(request)
+            }
+            _ => None,
+        }
+    }
+
+    /// Makes an order that starts an attempt deny these devices to it.
+    #[must_use]
+    pub fn deny_devices(self, denied_devices: Vec<PathBuf>) -> Self {
+        match self {
+            order if denied_devices.is_empty() => order,
+            Self::Start(request) => Self::StartIsolated { user: None, request, denied_devices },
+            Self::StartAs(user, request) => Self::StartIsolated { user: Some(user), request, denied_devices },
+            order => order,
+        }
+    }
 }
 
 /// Until when attempts with [`StartRequest::is_leased`] may run.

@@ -2,6 +2,7 @@
 
 use std::{
     io,
+    path::PathBuf,
     sync::{
         Arc, Mutex, MutexGuard, PoisonError,
         atomic::{AtomicI32, AtomicU64, Ordering},
@@ -27,6 +28,8 @@ pub(super) struct RunProcess {
     pub(super) request: StartRequest,
     /// The user to run as; `None` for the keeper's own.
     pub(super) user: Option<RunUser>,
+    /// The character devices that its processes cannot open.
+    pub(super) denied_devices: Vec<PathBuf>,
     pub(super) logs: LogLimit,
     control: Mutex<RunControl>,
     /// Boot clock just before the spawn, in microseconds; 0 if not spawned yet.
@@ -62,10 +65,18 @@ pub(super) struct PendingStop {
 }
 
 impl RunProcess {
-    pub(super) fn new(request: StartRequest, user: Option<RunUser>) -> Self {
+    pub(super) fn new(request: StartRequest, user: Option<RunUser>, denied_devices: Vec<PathBuf>) -> Self {
         let logs = LogLimit::new(&request);
         let control = Mutex::new(RunControl { timeout_ms: request.timeout_ms, ..RunControl::default() });
-        Self { request, user, logs, control, started_boot_us: AtomicU64::new(0), session: AtomicI32::new(0) }
+        Self {
+            request,
+            user,
+            denied_devices,
+            logs,
+            control,
+            started_boot_us: AtomicU64::new(0),
+            session: AtomicI32::new(0),
+        }
     }
 
     pub(super) fn control(&self) -> MutexGuard<'_, RunControl> {

@@ -58,7 +58,8 @@ pub(super) fn run_slot(keeper: &Arc<KeeperState>, slot: &Arc<KeeperSlot>) {
 
 /// Takes one run from spawn to end. Returns false if the slot must not be used again.
 fn execute_run(keeper: &Arc<KeeperState>, slot: &Arc<KeeperSlot>, run: &Arc<RunProcess>) -> bool {
-    let mut usable = true;
+    // A denial lasts as long as its cgroup, so the next run needs another slot.
+    let mut usable = run.denied_devices.is_empty();
     let end = match start(keeper, slot, run) {
         Ok(started) => {
             if let Some(first_ms) = run.first_limit_ms() {
@@ -82,6 +83,9 @@ fn start(
     slot.group
         .limit(&request.limits)
         .map_err(|error| CommandStartError::Step("set a resource limit", error))?;
+    if !run.denied_devices.is_empty() {
+        slot.group.deny_devices(&run.denied_devices).map_err(CommandStartError::Isolation)?;
+    }
     let marker =
         (!keeper.root.contains_processes()).then(|| orphans::format_marker(&keeper.id, request.fence));
     let command =

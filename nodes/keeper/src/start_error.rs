@@ -27,6 +27,11 @@ pub(crate) enum CommandStartError {
     Exhausted { program: String, error: io::Error },
     #[error("cannot start {program}: {error}")]
     Refused { program: String, error: io::Error },
+    #[error(
+        "the pool has `isolate_gpus`, but this node cannot deny devices to a run: {0}; that needs cgroups and an agent \
+         that runs as root"
+    )]
+    Isolation(io::Error),
     #[error("the system gave no process id")]
     NoProcessId,
     #[error("cannot {0}: {1}")]

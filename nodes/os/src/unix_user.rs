@@ -8,6 +8,6 @@ mod account;
 mod file_user;
 mod run_user;
 
-pub use account::{AccountError, Accounts, UnixAccount};
+pub use account::{AccountError, Accounts, UnixAccount, find_user_name};
 pub use file_user::{ActingThread, FileUser};
 pub use run_user::RunUser;

@@ -19,6 +19,7 @@ pub mod bulk;
 mod content_address;
 mod digest;
 pub mod enter;
+pub mod gpu_faults;
 pub mod history;
 pub mod log_copy;
 pub mod node;

@@ -66,6 +66,10 @@ pub const CHECKPOINTS_PROTOCOL: u32 = 7;
 /// From this protocol version of a link on, both ends read the messages about stalls.
 pub const STALLS_PROTOCOL: u32 = 7;
 
+/// From this protocol version of a link on, both ends read `FromWorker::Gpus`, `Assignment::gpu_policy` and
+/// `GpuReading::device`.
+pub const GPU_RECORDS_PROTOCOL: u32 = 8;
+
 /// Precedes a URL in [`ToNode::Controllers`]. Agents of earlier releases would refuse another field, but take this for a comment.
 pub const CONTROLLER_URL: &str = "# url ";
 

@@ -19,6 +19,8 @@ pub enum NoteKind {
     PreparationTimeout,
     /// It names the process that failed first in a distributed run. Every instance has the same note.
     FirstFailure,
+    /// A process outside Tidegate was using a GPU of the attempt, or the attempt used a GPU that it was not given.
+    GpuConflict,
 }
 
 /// The text rule for notes of releases up to 0.3.0, which stored no kinds. The first match applies.
@@ -45,7 +47,8 @@ impl NoteKind {
     /// Returns strings of which an encoded report contains at least one if it has a note that concerns the whole run.
     /// They let a search skip the other reports without decoding them.
     pub fn search_patterns() -> impl Iterator<Item = &'static str> {
-        let names = ["IncompleteResults", "ChangedInput", "PreparationTimeout", "FirstFailure"];
+        let names =
+            ["IncompleteResults", "ChangedInput", "PreparationTimeout", "FirstFailure", "GpuConflict"];
         names.into_iter().chain(LEGACY_KEYWORDS.map(|(keyword, _)| keyword))
     }
 }
@@ -134,8 +137,10 @@ mod tests {
 
     #[test]
     fn search_patterns_match_exactly_the_kinds_that_concern_a_run() {
-        use NoteKind::{ChangedInput, Detail, FirstFailure, IncompleteResults, PreparationTimeout};
-        for kind in [Detail, IncompleteResults, ChangedInput, PreparationTimeout, FirstFailure] {
+        use NoteKind::{
+            ChangedInput, Detail, FirstFailure, GpuConflict, IncompleteResults, PreparationTimeout,
+        };
+        for kind in [Detail, IncompleteResults, ChangedInput, PreparationTimeout, FirstFailure, GpuConflict] {
             let mut artifacts = Artifacts::default();
             artifacts.note_kinds.record(Note::new(kind, "text"));
             let encoded = String::from_utf8_lossy(&artifacts.encode()).into_owned();

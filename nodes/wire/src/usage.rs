@@ -65,6 +65,18 @@ pub struct GpuReading {
     pub load_percent: Option<u64>,
     pub memory_mib: Option<u64>,
     pub total_memory_mib: Option<u64>,
+    /// The GPU's number within its node, which is the position of its record. Earlier releases cannot decode it.
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    pub device: Option<u8>,
+}
+
+impl NodeSample {
+    /// Returns the reading of the GPU with this number within the node.
+    pub fn find_gpu(&self, device: usize) -> Option<&GpuReading> {
+        // Agents of 0.3.0 send no numbers, so the order of their readings must do.
+        let by_position = self.gpus.get(device).filter(|gpu| gpu.device.is_none());
+        by_position.or_else(|| self.gpus.iter().find(|gpu| gpu.device.map(usize::from) == Some(device)))
+    }
 }
 
 /// What an attempt has used so far. The last one is stored with its report.

@@ -5,12 +5,24 @@
 //! numbers to its runs. A claim ends when the node's folder is deleted. In the same way a run's GPUs are noted in a
 //! register, for runs that name none and get those that are free.
 
+mod check;
+mod cuda;
+mod foreign;
+mod identities;
+mod inventory;
+mod isolation;
+#[cfg(test)]
+mod mock_tests;
+mod probe;
+mod readings;
+pub(crate) mod smi_output;
+
 use std::{
     fs::{File, OpenOptions},
     io::{self, Read, Seek, SeekFrom, Write},
     os::unix::fs::{MetadataExt, OpenOptionsExt},
     path::{Path, PathBuf},
-    sync::{Arc, OnceLock},
+    sync::{Arc, Mutex},
 };
 
 use rustix::{
@@ -26,6 +38,11 @@ use crate::{
     config::{MachineGpus, WorkerConfig},
     machine::{GpuList, LIMITING, gpu_devices, nvidia_listing},
 };
+pub(crate) use check::{GpuCheck, GpuCheckScope};
+pub use cuda::CudaStart;
+use inventory::NodeGpuInventory;
+pub(crate) use probe::{GpuProbe, GpuProbeError};
+pub(crate) use readings::QueriedGpu;
 
 /// Largest part of a register that is read.
 const REGISTER_MAX_BYTES: u64 = 1 << 20;
@@ -43,8 +60,20 @@ pub(crate) struct NodeGpus {
     /// Whether runs that name no GPUs see those that no run has.
     lends_free: bool,
     limits: GpuLimits,
-    /// The GPUs that the numbers stand for. They are listed for the first run, when the driver has passed the health check.
-    listed: Arc<OnceLock<GpuList>>,
+    /// The node's folder.
+    folder: Option<PathBuf>,
+    probe: GpuProbe,
+    /// All clones share it.
+    inventory: Arc<Mutex<NodeGpuInventory>>,
+}
+
+/// How a run's variables name its GPUs.
+#[derive(Debug, Clone, Copy, Default)]
+pub(crate) struct GpuNaming<'a> {
+    /// Whether the run can open no other GPUs.
+    pub(crate) is_isolated: bool,
+    /// The setting `gpu_variable` of the job or its pool.
+    pub(crate) only_variable: Option<&'a str>,
 }
 
 /// The settings that restrict a node to some of the machine's devices.
@@ -52,7 +81,7 @@ pub(crate) struct NodeGpus {
 pub(crate) struct GpuLimits {
     /// Variables such as `CUDA_VISIBLE_DEVICES`, with their values.
     variables: Vec<(&'static str, String)>,
-    pub(crate) accelerator: Option<Accelerator>,
+    accelerator: Option<Accelerator>,
     devices: Vec<String>,
 }
 
@@ -71,7 +100,7 @@ impl GpuLimits {
     }
 
     /// The devices within these limits. `listing` is what `nvidia-smi -L` prints, if that works.
-    pub(crate) fn list(&self, listing: Option<&str>, root: &Path) -> GpuList {
+    fn list(&self, listing: Option<&str>, root: &Path) -> GpuList {
         let all = GpuList::detect_kind(self.accelerator.as_ref(), listing, root);
         let all = all.filter_visible(|name| {
             self.variables.iter().find(|(known, _)| *known == name).map(|(_, value)| value.clone())
@@ -85,7 +114,7 @@ impl WorkerConfig {
     pub fn pin_devices(&mut self) {
         self.devices.clear();
         if self.accelerator.is_some() {
-            let listing = nvidia_listing(self.accelerator.as_ref());
+            let listing = nvidia_listing(&GpuProbe::default(), self.accelerator.as_ref());
             self.devices = GpuLimits::from_config(self).list(listing.as_deref(), Path::new("/")).identities();
         }
     }
@@ -122,33 +151,21 @@ impl NodeGpus {
         };
         let in_use = machine.map(|machine| machine.register.clone());
         let lends_free = machine.is_some_and(|machine| machine.lend_free);
-        let gpus = NodeGpus { offered, present, numbers, in_use, lends_free, limits, ..NodeGpus::default() };
+        let gpus = NodeGpus {
+            offered,
+            present,
+            numbers,
+            in_use,
+            lends_free,
+            limits,
+            folder: Some(folder.to_owned()),
+            probe: GpuProbe::default(),
+            inventory: Arc::new(Mutex::new(NodeGpuInventory::new(offered))),
+        };
         if let Some(warning) = gpus.warning() {
             tracing::warn!("{warning}");
         }
         gpus
-    }
-
-    /// The devices that the machine's numbers stand for. May block.
-    fn list(&self) -> GpuList {
-        if let Some(known) = self.listed.get() {
-            return known.clone();
-        }
-        let found =
-            self.limits.list(nvidia_listing(self.limits.accelerator.as_ref()).as_deref(), Path::new("/"));
-        // A list that lacks a device is not kept: its numbers would be wrong once that is back.
-        if found.first_missing().is_some() || found.count() < self.present && !found.is_nvidia() {
-            found
-        } else {
-            self.listed.get_or_init(|| found).clone()
-        }
-    }
-
-    /// The devices, unless they are NVIDIA's. May block.
-    pub(crate) fn list_non_nvidia(&self) -> Option<GpuList> {
-        (!self.limits.list(None, Path::new("/")).is_nvidia())
-            .then(|| self.list())
-            .filter(|list| !list.is_nvidia())
     }
 
     /// The variables that make these GPUs visible to a run. `of_job` looks up the job's own variables, whose device numbers
@@ -156,10 +173,14 @@ impl NodeGpus {
     pub(crate) fn variables(
         &self,
         visible: VisibleGpus,
+        naming: GpuNaming<'_>,
         of_job: impl Fn(&str) -> Option<String>,
     ) -> Vec<(&str, String)> {
         let seen = match visible {
             VisibleGpus::All if self.limits.variables.is_empty() && self.limits.accelerator.is_none() => None,
+            VisibleGpus::Own(numbers) if naming.is_isolated => {
+                Some(self.list().at(&numbers).with_isolated_names())
+            }
             VisibleGpus::All => Some(self.list()),
             VisibleGpus::Own(numbers) | VisibleGpus::Free(numbers) => Some(self.list().at(&numbers)),
         };
@@ -169,7 +190,8 @@ impl NodeGpus {
         let Some(seen) = seen.map(|seen| seen.filter_visible(&of_job)) else {
             return order.into_iter().collect();
         };
-        let mut all: Vec<(&str, String)> = seen.variables().into_iter().chain(order).collect();
+        let mut all: Vec<(&str, String)> =
+            seen.variables(naming.only_variable).into_iter().chain(order).collect();
         let of_pool = self.limits.accelerator.iter().flat_map(|accelerator| &accelerator.variables);
         all.extend(of_pool.map(|(name, text)| (name.as_str(), seen.format_each(text))));
         all
@@ -178,6 +200,7 @@ impl NodeGpus {
     /// The GPUs that a run sees. `names_gpus` tells whether its job has the key `gpus`, which may be 0; `attempt` is the
     /// run's folder, which exists.
     pub(crate) fn visible(&self, devices: Devices, names_gpus: bool, attempt: &Path) -> VisibleGpus {
+        self.mark_held(devices);
         let own: Vec<usize> = devices.iter().map(|number| self.on_machine(number)).collect();
         let sees_free = own.is_empty() && !names_gpus && self.lends_free;
         if own.is_empty() && !sees_free {
@@ -203,12 +226,6 @@ impl NodeGpus {
     /// The machine's number for one of the node's GPUs.
     fn on_machine(&self, number: usize) -> usize {
         self.numbers.get(number).copied().unwrap_or(number)
-    }
-
-    /// The index or UUID by which `nvidia-smi` knows one of the node's GPUs. May block.
-    pub(crate) fn name(&self, number: usize) -> String {
-        let shown = self.variables(VisibleGpus::Own(vec![self.on_machine(number)]), |_| None);
-        shown.into_iter().next().map(|(_, name)| name).unwrap_or_default()
     }
 
     /// A warning if the machine has fewer GPUs than the node offers.

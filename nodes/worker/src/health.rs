@@ -2,7 +2,6 @@
 //! always be free for the next one.
 
 mod disk;
-mod gpu;
 mod operator;
 
 use std::{
@@ -12,9 +11,14 @@ use std::{
 
 use tidegate_scheduler::ids::NodeId;
 
-use crate::{folder::ResultsReserve, gpus::GpuLimits, link::Cache, prepare::Preparer, threads::run_detached};
+use crate::{
+    folder::ResultsReserve,
+    gpus::{GpuCheck, GpuCheckScope},
+    link::Cache,
+    prepare::Preparer,
+    threads::run_detached,
+};
 use disk::DiskCheck;
-use gpu::GpuCheck;
 pub use operator::HealthCheckSettings;
 pub(crate) use operator::{CheckOccasion, OperatorCheck};
 
@@ -25,12 +29,12 @@ const GPU_RESULT_LASTS: Duration = Duration::from_secs(5);
 #[derive(Debug)]
 pub(crate) struct HealthChecks {
     disk: DiskCheck,
-    gpu: GpuCheck,
+    pub(crate) gpu: GpuCheck,
     gpu_result: Option<(Instant, Option<String>)>,
     /// Emptied before the disk counts as full.
     cache: Cache,
     reserve: Option<ResultsReserve>,
-    /// Whether the node stands for a machine of its own. A local node shares its disk and has no GPUs to check.
+    /// Whether the node stands for a machine of its own. A local node shares its disk and its GPUs.
     pub(crate) is_machine: bool,
     /// The operator's check, which runs before and after each attempt instead of at intervals.
     pub(crate) operator: Option<Arc<OperatorCheck>>,
@@ -39,20 +43,25 @@ pub(crate) struct HealthChecks {
 }
 
 impl HealthChecks {
-    pub(crate) fn new(preparer: &Preparer) -> Self {
+    pub(crate) fn new(preparer: &Preparer, is_vm: bool) -> Self {
         let config = &preparer.config;
         let is_machine = config.joined || config.health_check.is_some();
-        let offered = config.capacity.gpu_milli.div_ceil(1000) as usize;
-        // A machine can be several nodes, which share its GPUs.
-        let all = config.machine_gpus.as_ref().map_or(offered, |gpus| gpus.count.max(offered));
-        let gpus = if is_machine && offered > 0 { all } else { 0 };
+        let scope = match (is_vm, is_machine) {
+            (true, _) => GpuCheckScope::RentedVm,
+            (false, true) => GpuCheckScope::Machine,
+            (false, false) => GpuCheckScope::LocalNode,
+        };
         let folder = preparer.node.root().to_owned();
         let operator = config.health_check.clone();
         let operator = operator.map(|check| OperatorCheck::new(check, NodeId(config.node), folder.clone()));
         let disk = DiskCheck::new(folder, config.keep_free_mib << 20);
         Self {
             disk: if is_machine { disk } else { disk.without_share() },
-            gpu: GpuCheck::new(gpus, GpuLimits::from_config(config)),
+            gpu: GpuCheck {
+                gpus: preparer.base.gpus().clone(),
+                scope,
+                program: preparer.node.programs().join("tidegate"),
+            },
             gpu_result: None,
             cache: preparer.cache.clone(),
             reserve: ResultsReserve::of(config),

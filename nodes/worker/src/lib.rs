@@ -10,6 +10,7 @@
 //!                           │ containers fetches, builds and unpacks images
 //!                           │ data       fetches, mounts and sends what is in datastores
 //!                           │ finish     stores logs and outputs, and makes the report
+//!                           │ gpus       lists and checks GPUs, and finds their foreign use
 //!                           │ usage      measures CPU, memory and GPUs
 //!                           │ stalls     notices commands that stop advancing, and reads their stacks
 //!                           │ enter      starts commands of people inside attempts
@@ -60,6 +61,7 @@ pub use contract::progress;
 pub use data::run_transfers;
 pub use environments::HOST_PROGRAMS;
 pub use error::WorkerError;
+pub use gpus::CudaStart;
 pub use health::HealthCheckSettings;
 pub use host::boot;
 pub use link::{controller_urls, own_address};

@@ -1,6 +1,4 @@
 //! Finds out what this machine offers to runs: CPU cores, memory and GPUs.
-//!
-//! Each answer is limited in size, and `nvidia-smi` in time, since a broken driver can make it hang.
 
 mod gpu_list;
 
@@ -8,21 +6,17 @@ use std::{
     fs::{self, File},
     io::{self, Read},
     path::{Path, PathBuf},
-    process::Command,
     thread,
-    time::Duration,
 };
 
-use tidegate_os::command::{CommandResponseBody, run_with_timeout};
 use tidegate_scheduler::gpus::Gpus;
 use tidegate_spec::Accelerator;
 
-pub(crate) use gpu_list::{GpuList, LIMITING};
+use crate::gpus::{GpuProbe, GpuProbeError, smi_output::parse_listing};
+pub(crate) use gpu_list::{GpuList, KnownGpu, LIMITING, ListedGpu};
 
 /// Largest part of a system file that is read.
 const FILE_MAX_BYTES: u64 = 64 << 10;
-/// Time limit for `nvidia-smi`. Without a persistent driver it initialises every GPU first, which takes seconds.
-const NVIDIA_SMI: Duration = Duration::from_secs(15);
 
 /// What a machine offers to runs.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
@@ -38,18 +32,13 @@ pub struct Machine {
 impl Machine {
     /// Asks the system. Blocks until `nvidia-smi` has answered, if it is installed.
     pub fn find() -> Machine {
-        Machine::find_with_gpu_model().0
+        Machine::find_with(None).0
     }
 
-    /// As [`Machine::find`], with the model of the GPUs, if all are of one.
-    pub fn find_with_gpu_model() -> (Machine, Option<String>) {
-        Machine::find_with(None)
-    }
-
-    /// As [`Machine::find_with_gpu_model`], where the devices of a pool's accelerator count as GPUs.
+    /// As [`Machine::find`], with the model of the GPUs if all are of one. The devices of a pool's accelerator count as GPUs.
     pub fn find_with(accelerator: Option<&Accelerator>) -> (Machine, Option<String>) {
         let cores = thread::available_parallelism().map_or(1, |cores| cores.get());
-        let listed = nvidia_listing(accelerator);
+        let listed = nvidia_listing(&GpuProbe::default(), accelerator);
         let all = GpuList::detect_kind(accelerator, listed.as_deref(), Path::new("/"));
         let model = listed
             .as_deref()
@@ -91,16 +80,15 @@ impl Machine {
 }
 
 /// What `nvidia-smi -L` prints, if it works and the pool may want such GPUs. Blocks.
-pub(crate) fn nvidia_listing(accelerator: Option<&Accelerator>) -> Option<String> {
+pub(crate) fn nvidia_listing(probe: &GpuProbe, accelerator: Option<&Accelerator>) -> Option<String> {
     if !accelerator.is_none_or(Accelerator::is_nvidia) {
         return None;
     }
-    capture_stdout(Command::new("nvidia-smi").arg("-L"), NVIDIA_SMI).unwrap_or_else(|error| {
-        if error.kind() != io::ErrorKind::NotFound {
-            tracing::warn!("no answer from `nvidia-smi -L`: {error}; counting GPUs by their device files");
-        }
-        None
-    })
+    let listing = probe.list();
+    if let Err(error @ GpuProbeError::Io(_)) = &listing {
+        tracing::warn!("{error}; counting GPUs by their device files");
+    }
+    listing.ok()
 }
 
 /// The machine's memory, or the limit of a control group around this process if that is less.
@@ -132,12 +120,9 @@ fn memory_bytes(root: &Path) -> u64 {
 
 /// The model in lines such as `GPU 0: NVIDIA A100-SXM4-40GB (UUID: GPU-...)`; `None` if there are several.
 fn gpu_model(text: &str) -> Option<String> {
-    let mut models = text.lines().filter(|line| line.starts_with("GPU ")).map(|line| {
-        let (_, rest) = line.split_once(": ")?;
-        Some(rest.split(" (UUID").next().unwrap_or(rest).trim())
-    });
-    let first = models.next()??;
-    models.all(|model| model == Some(first)).then(|| first.to_owned())
+    let mut models = parse_listing(text).into_iter().filter(|gpu| !gpu.is_lost).map(|gpu| gpu.model);
+    let first = models.next()?;
+    models.all(|model| model == first).then_some(first)
 }
 
 /// Number of NVIDIA GPUs that have a driver and a device file. In a container, sysfs also shows GPUs that it may not use.
@@ -170,12 +155,6 @@ fn read_start(path: &Path) -> io::Result<String> {
     let mut text = String::new();
     File::open(path)?.take(FILE_MAX_BYTES).read_to_string(&mut text)?;
     Ok(text)
-}
-
-/// The standard output of a command that succeeds within the time limit; `None` if it fails.
-fn capture_stdout(command: &mut Command, limit: Duration) -> io::Result<Option<String>> {
-    let CommandResponseBody { succeeded, text } = run_with_timeout(command, limit)?;
-    Ok(text.filter(|_| succeeded))
 }
 
 #[cfg(test)]
@@ -241,17 +220,5 @@ mod tests {
         assert_eq!(gpu_devices(root_with(&files).path()), 0);
         files.extend([("dev/nvidia0", ""), ("dev/nvidiactl", ""), ("dev/nvidia-uvm", "")]);
         assert_eq!(gpu_devices(root_with(&files).path()), 1);
-    }
-
-    #[test]
-    fn a_command_has_limited_time_and_a_limited_answer() {
-        let shell = |script: &str, limit| capture_stdout(Command::new("sh").args(["-c", script]), limit);
-        let long = Duration::from_secs(60);
-        assert_eq!(shell("echo GPU 0", long).unwrap().as_deref(), Some("GPU 0\n"));
-        assert_eq!(shell("echo GPU 0; exit 9", long).unwrap(), None);
-        assert_eq!(shell("exec yes GPU", long).unwrap(), None, "`yes` ends when its output is closed");
-        let late = shell("sleep 600", Duration::from_millis(50)).unwrap_err();
-        assert_eq!(late.kind(), io::ErrorKind::TimedOut);
-        assert!(capture_stdout(&mut Command::new("/nonexistent"), long).is_err());
     }
 }

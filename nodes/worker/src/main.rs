@@ -7,7 +7,7 @@ use std::{fmt::Display, path::Path, process::ExitCode, time::Duration};
 
 use tidegate_keeper::KeeperConfig;
 use tidegate_launch::container::run_contained;
-use tidegate_worker::{WorkerConfig, run, run_transfers};
+use tidegate_worker::{CudaStart, WorkerConfig, run, run_transfers};
 
 fn main() -> ExitCode {
     let level = tracing_subscriber::EnvFilter::try_from_default_env().unwrap_or_else(|_| "info".into());
@@ -17,6 +17,11 @@ fn main() -> ExitCode {
     let arguments: Vec<String> = std::env::args().skip(1).collect();
     match arguments.iter().map(String::as_str).collect::<Vec<_>>().as_slice() {
         ["agent", config] => end(WorkerConfig::load(Path::new(config)).and_then(run)),
+        ["check-cuda"] => {
+            let result = CudaStart::try_in_process();
+            println!("{result}");
+            std::process::exit(result.to_exit_code())
+        }
         ["contained", plan] => end(run_contained(Path::new(plan)).map(|code| std::process::exit(code))),
         ["transfer", released @ .., folder] => end(run_transfers(Path::new(folder), !released.is_empty())),
         ["keeper", "--folder", folder, "--node", node, options @ ..] => {

@@ -1,6 +1,5 @@
 //! Measures what the node and its attempts use, and keeps the peak and mean of each attempt.
 
-mod gpu_query;
 mod machine_load;
 
 use std::{
@@ -14,7 +13,7 @@ use tidegate_os::atomic_file::{self, Durability, PRIVATE};
 use tidegate_scheduler::stored;
 use tidegate_wire::usage::{AttemptUsage, GpuUsage, MAX_ATTEMPTS, MAX_GPUS, NodeSample};
 
-pub(crate) use gpu_query::{GpuQueryError, QueriedGpu, query_gpus};
+use crate::gpus::{GpuProbeError, QueriedGpu};
 use machine_load::MachineLoad;
 
 /// The longest time that one reading counts for in a mean, since the usage while no agent ran is unknown.
@@ -100,14 +99,14 @@ impl NodeMeter {
     }
 
     /// Adds an answer of `nvidia-smi` to the attempts that ran when it was asked.
-    pub(crate) fn add_gpus(&mut self, result: Result<Vec<QueriedGpu>, GpuQueryError>, fences: &[u64]) {
-        let problem = result.as_ref().err().map(ToString::to_string);
+    pub(crate) fn add_gpus(&mut self, result: Result<Vec<QueriedGpu>, GpuProbeError>, fences: &[u64]) {
+        let problem = result.as_ref().err().map(|error| format!("GPUs are not measured: {error}"));
         if let Some(problem) = problem.as_ref().filter(|_| problem != self.sample.gpu_problem) {
             tracing::info!("{problem}");
         }
         self.sample.gpu_problem = problem;
         let gpus = result.unwrap_or_default();
-        let offered = gpus.iter().filter(|gpu| gpu.number.is_some());
+        let offered = gpus.iter().filter(|gpu| gpu.reading.device.is_some());
         self.sample.gpus = offered.map(|gpu| gpu.reading.clone()).collect();
         for fence in fences {
             if let (Some(meter), Some(usage)) =
@@ -129,18 +128,20 @@ impl AttemptMeter {
         }
         for gpu in gpus {
             let index = gpu.reading.index;
-            let is_held = gpu.number.is_some_and(|number| self.command.gpus.contains(&number));
+            let is_held = gpu.reading.device.is_some_and(|device| self.command.gpus.contains(&device.into()));
             let own_mib = gpu.sum_memory(&self.pids);
             if !is_held && own_mib.is_none() {
                 continue;
             }
-            let is_shared = !(is_held && self.command.has_whole_gpus);
+            let is_shared = gpu.is_foreign || !(is_held && self.command.has_whole_gpus);
             if all.len() < MAX_GPUS && all.iter().all(|usage| usage.index != index) {
                 let total_memory_mib = gpu.reading.total_memory_mib;
                 all.push(GpuUsage { index, is_held, is_shared, total_memory_mib, ..GpuUsage::default() });
             }
             let Some(usage) = all.iter_mut().find(|usage| usage.index == index) else { continue };
-            usage.load_percent.add(gpu.reading.load_percent, millis);
+            usage.is_shared |= is_shared;
+            // The driver does not say whose load it is.
+            usage.load_percent.add(gpu.reading.load_percent.filter(|_| !gpu.is_foreign), millis);
             usage.memory_mib.add(if is_shared { own_mib } else { gpu.reading.memory_mib }, millis);
         }
     }

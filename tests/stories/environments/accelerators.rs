@@ -10,7 +10,9 @@ use tidegate_tests::{
 
 use super::gpus::{LISTING, with_programs};
 
-const DEVICES: &str = "cd /dev; mkdir dri; for file in kfd dri/renderD128 dri/renderD136 fpga2 fpga10 fpga_control; do cp -a zero $file; done";
+/// The GPUs of one vendor have different device numbers, so that a cgroup can tell them apart.
+const DEVICES: &str = "cd /dev; mkdir dri; for file in kfd nvidia1 fpga2 fpga10 fpga_control; do cp -a zero $file; done
+    for file in nvidia0 dri/renderD128; do cp -a full $file; done; for file in nvidia2 dri/renderD136; do cp -a random $file; done";
 
 /// A machine in the pool `lab`. It has GPUs of NVIDIA, two of AMD, and two FPGAs.
 pub(super) struct MachineWithDevices {
@@ -21,6 +23,16 @@ pub(super) struct MachineWithDevices {
 
 impl MachineWithDevices {
     pub(super) fn join(options: ServerOptions, accelerator: &str) -> Result<Option<MachineWithDevices>> {
+        let smi = format!("printf '{LISTING}  MIG 1g.5gb Device 2: (UUID: MIG-c2)'");
+        MachineWithDevices::join_with_driver(options, accelerator, &smi)
+    }
+
+    /// `smi` is the script of `nvidia-smi`. More settings of the pool may follow the name of the accelerator.
+    pub(super) fn join_with_driver(
+        options: ServerOptions,
+        accelerator: &str,
+        smi: &str,
+    ) -> Result<Option<MachineWithDevices>> {
         if !has_programs("accelerators", &["unshare", "nsenter", "mount"], "util-linux and mount")? {
             return Ok(None);
         }
@@ -31,9 +43,8 @@ impl MachineWithDevices {
         }
         folder.write("class/drm/renderD136/device/mem_info_vram_total", format!("{}\n", 65_521_u64 << 20))?;
         let mounts = format!("mount --bind {}/class /sys/class; {DEVICES}", folder.path().display());
-        let smi = format!("printf '{LISTING}  MIG 1g.5gb Device 2: (UUID: MIG-c2)'");
         let cluster =
-            with_programs(options.with_own_devices(&mounts), &folder, &[("nvidia-smi", &smi)])?.up()?;
+            with_programs(options.with_own_devices(&mounts), &folder, &[("nvidia-smi", smi)])?.up()?;
         let mut machine = MachineWithDevices { agents: None, cluster, folder };
         machine.apply(accelerator)?;
         let token = machine.cluster.json(["token", "create", "--for", "worker", "--pool", "lab"])?;
@@ -106,7 +117,7 @@ impl MachineWithDevices {
         Ok(output)
     }
 
-    fn wait_until_shown(&self, text: &str) -> Result<()> {
+    pub(super) fn wait_until_shown(&self, text: &str) -> Result<()> {
         let shown = || Ok(self.cluster.json(["node", "show", "m"])?.to_string());
         wait::until_value(text, shown, |shown| shown.contains(text)).map(drop)
     }

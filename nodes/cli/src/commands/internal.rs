@@ -1,5 +1,6 @@
 //! Hidden commands, which nodes start.
 
+pub(crate) mod check_cuda;
 pub(crate) mod contained;
 pub(crate) mod find_credentials;
 pub(crate) mod inside;

@@ -7,18 +7,21 @@ use crate::messages::{SendToNode, SettleHistory};
 use actix::{Actor, ActorContext, ActorFutureExt, AsyncContext, Context, Handler, WrapFuture};
 use std::collections::HashSet;
 use std::sync::Arc;
-use tidegate_scheduler::Input;
+use tidegate_scheduler::gpu_record::GpuPolicy;
 use tidegate_scheduler::ids::{ContentId, Fence, NodeId};
 use tidegate_scheduler::job::AttemptSettings;
 use tidegate_scheduler::message::{End, FromWorker, Report, ResumeOrder, StopCause, ToWorker};
 use tidegate_scheduler::time::WallMicros;
+use tidegate_scheduler::{Core, Input, version};
 use tidegate_spec::CommandJob;
 use tidegate_transport::close::CloseCode;
 use tidegate_transport::error::LinkSendError;
 use tidegate_transport::link::{Link, MessageClass};
 use tidegate_wire::Digest;
+use tidegate_wire::gpu_faults::GpuFaultFallback;
 use tidegate_wire::node::{
-    ATTEMPT_SETTINGS_PROTOCOL, CHECKPOINTS_PROTOCOL, DATASTORES_PROTOCOL, FromNode, STALLS_PROTOCOL, ToNode,
+    ATTEMPT_SETTINGS_PROTOCOL, CHECKPOINTS_PROTOCOL, DATASTORES_PROTOCOL, FromNode, GPU_RECORDS_PROTOCOL,
+    STALLS_PROTOCOL, ToNode,
 };
 use tokio::sync::oneshot;
 
@@ -79,11 +82,22 @@ impl Actor for NodeLinkActor {
 /// Reads the node's messages until the link closes.
 async fn read(node: NodeId, link: Link, handles: Arc<Handles>) {
     let mut messages = Vec::new();
+    let mut keeps_gpu_records = false;
+    let mut fallback = GpuFaultFallback::default();
     loop {
         let received = link.recv_many::<FromNode>(MessageClass::Control, &mut messages, MAX_BATCH).await;
         for message in messages.drain(..) {
+            if !keeps_gpu_records && matches!(message, FromNode::Say(FromWorker::Gpus(_))) {
+                let is_supported = |core: &Core| core.state().version() >= version::GPU_RECORDS;
+                keeps_gpu_records = handles.core.read(is_supported).await.unwrap_or(false);
+            }
             match message {
-                FromNode::Say(message) => handles.core.input(Input::Worker { node, message }),
+                FromNode::Say(message) => {
+                    let message = if keeps_gpu_records { Some(message) } else { fallback.translate(message) };
+                    if let Some(message) = message {
+                        handles.core.input(Input::Worker { node, message });
+                    }
+                }
                 FromNode::Ended { report, blobs } => {
                     let blobs = blobs.into_iter().map(|blob| blob.into_vec()).collect();
                     run_results::store(node, report, blobs, link.clone(), handles.clone());
@@ -128,6 +142,17 @@ impl Handler<SendToNode> for NodeLinkActor {
                 return self.fail_for_old_agent(assignment.fence, "the choice of a checkpoint");
             }
             assignment.resume = ResumeOrder::default();
+        }
+        if let ToWorker::Start(assignment) = &mut message
+            && self.link.protocol() < GPU_RECORDS_PROTOCOL
+        {
+            if assignment.gpu_policy.is_isolated {
+                return self.fail_for_old_agent(assignment.fence, "the pool's `isolate_gpus`");
+            }
+            if assignment.gpu_policy.variable.is_some() && !assignment.devices.is_empty() {
+                return self.fail_for_old_agent(assignment.fence, "the pool's `gpu_variable`");
+            }
+            assignment.gpu_policy = GpuPolicy::default();
         }
         if let ToWorker::Start(assignment) = &message
             && !self.sent.contains(&assignment.body)

@@ -1,4 +1,4 @@
-//! cgroup v1: memory, cpu and pids, each in a hierarchy of its own.
+//! cgroup v1: memory, cpu, pids and devices, each in a hierarchy of its own.
 //!
 //! A v1 cgroup holds single threads. The slot's thread is in it, so what the thread spawns starts there.
 
@@ -15,7 +15,8 @@ use std::{
 
 use super::oom_kills::OomKills;
 use super::{
-    CgroupLimits, Confinement, freezer::Freezer, kill_members, mounts::Mounts, read_members, remove_tree, set,
+    CgroupLimits, Confinement, devices, freezer::Freezer, kill_members, mounts::Mounts, read_members,
+    remove_tree, set,
 };
 
 /// One period of the CPU limit, in microseconds: the kernel's default.
@@ -28,6 +29,8 @@ const CPU_QUOTA_MIN_US: u64 = 1_000;
 pub(in super::super) struct CgroupRoot {
     folders: ControllerFolders,
     freezer: Option<Freezer>,
+    /// The parent in the hierarchy of the devices controller. It is only made for the first run that is denied a device.
+    devices: Option<PathBuf>,
 }
 
 /// A folder for each controller.
@@ -43,6 +46,8 @@ struct ControllerFolders {
 pub(in super::super) struct Cgroup {
     folders: ControllerFolders,
     freezer: Option<Freezer>,
+    /// The cgroup of the devices controller, which exists only if the run is denied a device.
+    devices: Option<PathBuf>,
     /// The limits in force.
     limits: Mutex<CgroupLimits>,
     /// `pids.max` is 0 since the processes inside were killed, whatever `limits` says.
@@ -92,12 +97,14 @@ impl CgroupRoot {
             pids: folders.pids.is_some(),
             notes: Vec::new(),
         };
-        Some((Self { folders, freezer }, confinement))
+        let devices = mounts.v1("devices").map(|current| current.join(name));
+        Some((Self { folders, freezer, devices }, confinement))
     }
 
     pub(super) fn folders(&self) -> Vec<PathBuf> {
         // The freezer comes first: frozen processes would keep the others from being removed.
-        self.freezer.iter().map(Freezer::folder).chain(self.folders.all()).map(Path::to_owned).collect()
+        let folders = self.freezer.iter().map(Freezer::folder).chain(self.folders.all());
+        folders.chain(self.devices.as_deref()).map(Path::to_owned).collect()
     }
 
     pub(super) fn group(&self, number: u64) -> io::Result<Cgroup> {
@@ -123,6 +130,7 @@ impl CgroupRoot {
                 folders.memory.as_ref().map(|folder| folder.join("memory.oom_control")),
             )?,
             freezer: self.freezer.as_ref().map(|root| root.below(&format!("slot-{number}"))),
+            devices: self.devices.as_ref().map(|root| root.join(format!("slot-{number}"))),
             folders,
             limits: Mutex::default(),
             sealed: AtomicBool::new(false),
@@ -155,7 +163,12 @@ impl Cgroup {
     }
 
     pub(super) fn folders(&self) -> impl Iterator<Item = &Path> {
-        self.folders.all().chain(self.freezer.iter().map(Freezer::folder))
+        self.folders.all().chain(self.freezer.iter().map(Freezer::folder)).chain(self.devices.as_deref())
+    }
+
+    pub(super) fn deny_devices(&self, files: &[PathBuf]) -> io::Result<()> {
+        let missing = || io::Error::other("the devices controller of cgroup v1 is not mounted");
+        devices::deny_in_v1(self.devices.as_deref().ok_or_else(missing)?, files)
     }
 
     pub(super) fn set_frozen(&self, is_frozen: bool) -> io::Result<()> {

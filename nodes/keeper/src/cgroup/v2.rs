@@ -12,7 +12,7 @@ use std::{
 };
 
 use super::oom_kills::OomKills;
-use super::{super::spawn::SpawnCommand, CgroupLimits, Confinement, remove_tree, set};
+use super::{super::spawn::SpawnCommand, CgroupLimits, Confinement, devices, remove_tree, set};
 
 /// The controllers that we use where they are available.
 pub(super) const CONTROLLERS: [&str; 3] = ["memory", "cpu", "pids"];
@@ -226,6 +226,10 @@ impl Cgroup {
         Ok(())
     }
 
+    pub(super) fn deny_devices(&self, files: &[PathBuf]) -> io::Result<()> {
+        devices::deny_in_v2(self.directory.as_fd(), files)
+    }
+
     pub(super) fn spawn(&self, command: &SpawnCommand) -> io::Result<i32> {
         command.spawn(Some(self.directory.as_fd()))
     }
@@ -320,6 +324,23 @@ mod tests {
                 std::thread::sleep(std::time::Duration::from_millis(1));
             }
         }
+    }
+
+    #[test]
+    fn a_denied_device_cannot_be_opened_and_others_can() {
+        let Some(root) = root("devices") else {
+            return;
+        };
+        if !rustix::process::geteuid().is_root() {
+            return tidegate_skip::report_skipped("devices", "only root may load a device filter");
+        }
+        let isolated = root.0.group(1).unwrap();
+        isolated.deny_devices(&["/dev/zero".into(), "/dev/full".into()]).unwrap();
+        let opens = |group: &Cgroup| {
+            ["zero", "full", "random"].map(|name| run(group, &format!("true < /dev/{name}")) == 0)
+        };
+        assert_eq!(opens(&isolated), [false, false, true]);
+        assert_eq!(opens(&root.0.group(2).unwrap()), [true; 3]);
     }
 
     #[test]

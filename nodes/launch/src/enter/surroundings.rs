@@ -1,5 +1,5 @@
 //! The surroundings of a running attempt: its limits, user, environment variables, working folder and container, as its command
-//! has them. (GPUs are given to a run by variables.)
+//! has them. Its cgroups include the one that denies it other GPUs.
 
 use std::{
     ffi::OsString,

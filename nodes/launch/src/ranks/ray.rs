@@ -86,7 +86,9 @@ impl RayInstance {
             let cores = std::thread::available_parallelism().map_or(usize::MAX, usize::from);
             arguments.push(format!("--num-cpus={}", cores.min(vcpu as usize)));
         }
-        if let Ok(gpus) = env::var(env_vars::CUDA_VISIBLE_DEVICES) {
+        let names =
+            [env_vars::CUDA_VISIBLE_DEVICES, env_vars::HIP_VISIBLE_DEVICES, env_vars::ROCR_VISIBLE_DEVICES];
+        if let Some(gpus) = names.into_iter().find_map(|name| env::var(name).ok()) {
             arguments.push(format!("--num-gpus={}", gpus.split(',').filter(|gpu| !gpu.is_empty()).count()));
         }
         if memory_mib > 0 {

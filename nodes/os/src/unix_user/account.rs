@@ -9,7 +9,7 @@ use std::{
     time::{Duration, Instant},
 };
 
-use nix::unistd::{Gid, User, getgrouplist};
+use nix::unistd::{Gid, Uid, User, getgrouplist};
 
 use super::{
     file_user::FileUser,
@@ -121,6 +121,14 @@ impl UnixAccount {
         let RunUser { user, group, groups, .. } = &self.rights;
         FileUser { user: *user, group: *group, groups: groups.clone() }
     }
+}
+
+/// Returns the name of a Unix user, or its number if the name cannot be found. Blocks.
+pub fn find_user_name(user: u32) -> String {
+    User::from_uid(Uid::from_raw(user))
+        .ok()
+        .flatten()
+        .map_or_else(|| format!("user {user}"), |user| user.name)
 }
 
 /// The limits of a process that the user starts after a login, as the machine's PAM configuration sets them.

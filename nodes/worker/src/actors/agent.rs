@@ -129,7 +129,7 @@ impl Actor for AgentActor {
 impl AgentActor {
     pub(crate) fn new(parts: AgentParts) -> Self {
         let AgentParts { attempts, clock, preparer, threads, keeper, link, is_vm, renew, exit } = parts;
-        let checks = HealthChecks::new(&preparer);
+        let checks = HealthChecks::new(&preparer, is_vm);
         Self {
             health: MachineHealth::Unknown,
             operator_check: checks.operator.clone(),
@@ -281,6 +281,8 @@ pub(super) enum AgentEvent {
         /// Why no run can start here.
         problem: Option<String>,
     },
+    /// The GPUs have been measured, so their foreign use may have changed.
+    GpusMeasured,
     /// The result of the operator's health check may have changed.
     OperatorChecked,
     /// An attempt does not start because a health check fails.
@@ -335,6 +337,7 @@ impl Handler<AgentEvent> for AgentActor {
                 self.forget_refusals(&fences, now.wall);
                 self.attempts.on_removed(now, &fences);
             }
+            AgentEvent::GpusMeasured => self.report_gpus(),
             AgentEvent::OperatorChecked => self.report_health(now.wall),
             AgentEvent::Rejected { fence, problem } => {
                 self.refused.push((fence, problem));

@@ -23,7 +23,7 @@ use crate::{
 
 /// How often a node is checked.
 const INTERVAL: Duration = Duration::from_secs(60);
-/// How often a machine is checked while something is wrong.
+/// How often a machine is checked while something is wrong, or while runs with GPUs fail.
 const RECHECK: Duration = Duration::from_secs(10);
 /// The same for a local node, whose checks cost next to nothing.
 const LOCAL_RECHECK: Duration = Duration::from_secs(2);
@@ -54,7 +54,8 @@ impl AgentActor {
             }
             while agent.connected() {
                 let mut checks = checks.lock().await;
-                if checks.last.is_none_or(|(at, has_failed)| has_failed || at.elapsed() >= INTERVAL) {
+                let interval = if checks.gpu.is_suspect() { RECHECK } else { INTERVAL };
+                if checks.last.is_none_or(|(at, has_failed)| has_failed || at.elapsed() >= interval) {
                     agent.do_send(AgentEvent::Checked { problem: checks.run(None).await });
                 }
                 drop(checks);
@@ -134,8 +135,16 @@ impl AgentActor {
         }
     }
 
-    /// Reports the node's health to the leader, with the wall clock, from which the leader detects clock skew.
+    /// Sends the records of the node's GPUs. The leader logs them only if they have changed.
+    pub(super) fn report_gpus(&self) {
+        if let Some(records) = self.preparer.base.gpus().collect_records() {
+            self.send_to_leader(FromNode::Say(FromWorker::Gpus(records)));
+        }
+    }
+
+    /// Reports the node's GPUs and health to the leader, with the wall clock, from which the leader detects clock skew.
     pub(super) fn report_health(&self, clock: WallMicros) {
+        self.report_gpus();
         // A refused attempt costs no retry, provided that the leader knows of the problem when it gets the attempt's end.
         let refusal = || self.refused.first().map(|(_, problem)| problem.clone());
         let operator_problem =

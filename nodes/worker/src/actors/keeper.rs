@@ -5,7 +5,9 @@ use std::{cell::Cell, path::PathBuf, rc::Rc, sync::Arc, time::Duration};
 use actix::Addr;
 use tidegate_keeper::{
     Confinement,
-    protocol::{AttemptStatus, FromKeeper, START_AS, StartRequest, TIMEOUT_ORDER, ToKeeper, VERSION},
+    protocol::{
+        AttemptStatus, FromKeeper, START_AS, START_ISOLATED, StartRequest, TIMEOUT_ORDER, ToKeeper, VERSION,
+    },
 };
 use tokio::{sync::mpsc, time};
 
@@ -132,6 +134,13 @@ async fn forward(
             .do_send(AgentEvent::KeeperMessages(vec![FromKeeper::StartFailed { fence: start.fence, error }]));
     };
     while let Some(order) = waiting.recv().await {
+        if let ToKeeper::StartIsolated { request, .. } = &*order
+            && (version < START_ISOLATED || !can_switch_user)
+        {
+            let why = "it is older than the agent, and cannot isolate GPUs; when its runs have ended, it is replaced";
+            refuse(request, why.to_owned());
+            continue;
+        }
         if let ToKeeper::StartAs(_, start) = &*order
             && !can_switch_user
         {
@@ -145,14 +154,11 @@ async fn forward(
             tracing::warn!(fence, "the keeper is too old to change the time limit of an attempt that runs");
             continue;
         }
-        match (orders.send(&order).await, &*order) {
+        match (orders.send(&order).await, order.as_start()) {
             (Ok(()), _) => {}
             (Err(KeeperSendError::Gone), _) => return,
-            (
-                Err(KeeperSendError::Unsendable(error)),
-                ToKeeper::Start(start) | ToKeeper::StartAs(_, start),
-            ) => refuse(start, error.to_string()),
-            (Err(KeeperSendError::Unsendable(error)), _) => {
+            (Err(KeeperSendError::Unsendable(error)), Some(start)) => refuse(start, error.to_string()),
+            (Err(KeeperSendError::Unsendable(error)), None) => {
                 tracing::error!(%error, "cannot send an order to the keeper")
             }
         }

@@ -6,7 +6,8 @@ use std::{collections::BTreeMap, net::SocketAddr, path::PathBuf, time::Duration}
 use actix::{Actor, Addr, AsyncContext, Context, Handler, Message, MessageResult};
 use tidegate_scheduler::message::FromWorker;
 use tidegate_transport::{close::CloseCode, endpoint::Endpoint, link::Link};
-use tidegate_wire::node::{CONFIGURE_PROTOCOL, FromNode, STALLS_PROTOCOL};
+use tidegate_wire::gpu_faults::GpuFaultFallback;
+use tidegate_wire::node::{CONFIGURE_PROTOCOL, FromNode, GPU_RECORDS_PROTOCOL, STALLS_PROTOCOL};
 use tokio::sync::watch;
 
 use super::{agent::AgentActor, dial::ControllerDialer, leader_sender::LeaderSender};
@@ -61,6 +62,8 @@ pub(crate) struct ControllerLinksActor {
     file_error: Option<String>,
     /// The address that the leader was told last.
     reported: Option<String>,
+    /// Stands in for GPU records while the leader is of an earlier release.
+    gpu_fallback: GpuFaultFallback,
 }
 
 /// Whether the actor connects to controllers.
@@ -86,6 +89,7 @@ impl ControllerLinksActor {
             sender: None,
             file_error: None,
             reported: None,
+            gpu_fallback: GpuFaultFallback::default(),
         }
     }
 
@@ -311,13 +315,21 @@ impl Handler<SendToLeader> for ControllerLinksActor {
         SendToLeader { link, message }: SendToLeader,
         _: &mut Context<ControllerLinksActor>,
     ) {
+        let Some(protocol) = self.open.get(&link).map(|(_, open)| open.protocol()) else { return };
+        let message = match message {
+            FromNode::Say(message) if protocol < GPU_RECORDS_PROTOCOL => {
+                let Some(message) = self.gpu_fallback.translate(message) else { return };
+                FromNode::Say(message)
+            }
+            message => message,
+        };
         let min_protocol = match message {
             FromNode::Say(FromWorker::Stalls(_)) => STALLS_PROTOCOL,
             // The first release does not know this message, and no machine joins it.
             FromNode::Say(FromWorker::Health { .. }) if !self.dialing.has_joined => CONFIGURE_PROTOCOL,
             _ => 0,
         };
-        if self.open.get(&link).is_some_and(|(_, open)| open.protocol() < min_protocol) {
+        if protocol < min_protocol {
             return;
         }
         if let Some(sender) = self.sender.as_ref().filter(|sender| sender.id() == link) {

@@ -12,7 +12,7 @@ use std::{
 use actix::{Addr, Context, Handler, Message, MessageResult};
 use tidegate_scheduler::message::Assignment;
 use tidegate_transport::{bulk::BulkStream, error::BulkError, link::Link, tls::Identity};
-use tidegate_wire::node::STALLS_PROTOCOL;
+use tidegate_wire::node::{GPU_RECORDS_PROTOCOL, STALLS_PROTOCOL};
 use tidegate_wire::usage::{AttemptUsage, NodeSample, NodeVitals, unix_seconds};
 use tokio::{sync::watch, task::JoinHandle, time::sleep};
 
@@ -21,19 +21,21 @@ use crate::{
     attempts::Finish,
     clock::AgentClock,
     folder::DiskSpace,
-    gpus::NodeGpus,
+    gpus::{GpuProbeError, NodeGpus, QueriedGpu},
     stalls::{StallWatch, WatchedCommand},
     threads::run_detached,
-    usage::{GpuQueryError, MeasuredCommand, NodeMeter, QueriedGpu, query_gpus},
+    usage::{MeasuredCommand, NodeMeter},
 };
 
 const INTERVAL: Duration = Duration::from_secs(1);
 const FIRST_READING_MICROS: u64 = 1_000_000;
 /// The interval without a command to measure.
 const IDLE_INTERVAL: Duration = Duration::from_secs(5);
-/// The intervals of `nvidia-smi`, while a run holds a GPU and while none does.
+/// The intervals of `nvidia-smi`, while the GPUs are in use and while they are idle.
 const GPU_INTERVAL: Duration = Duration::from_secs(2);
 const IDLE_GPU_INTERVAL: Duration = Duration::from_secs(10);
+/// How long the GPUs count as in use after any program has opened or closed their driver. It takes its memory only later.
+const GPU_ACTIVITY_LASTS: Duration = Duration::from_secs(30);
 const VITALS_INTERVAL: Duration = Duration::from_secs(10);
 const SAVE_INTERVAL: Duration = Duration::from_secs(10);
 /// The pause after a reading is this many times as long as the reading took, up to `LONGEST_PAUSE`.
@@ -44,7 +46,7 @@ const LONGEST_PAUSE: Duration = Duration::from_secs(15);
 pub(super) type LatestSample = watch::Receiver<Arc<NodeSample>>;
 
 /// How long a call of `nvidia-smi` took, and its answer.
-type TimedGpuResult = (Duration, Result<Vec<QueriedGpu>, GpuQueryError>);
+type TimedGpuResult = (Duration, Result<Vec<QueriedGpu>, GpuProbeError>);
 
 /// The paths from which the node's vitals are read.
 #[derive(Clone)]
@@ -72,32 +74,40 @@ struct GpuPoller {
     call: Option<(Vec<u64>, JoinHandle<TimedGpuResult>)>,
     /// When the last call began, and how long it took.
     last: Option<(Instant, Duration)>,
+    /// How many programs had the driver open at the last look.
+    driver_users: u64,
+    active_until: Instant,
 }
 
 impl GpuPoller {
     /// Gives the meter an answer if there is one, and begins the next call if it is due.
-    async fn poll(&mut self, meter: &mut NodeMeter, commands: &[MeasuredCommand]) {
+    async fn poll(&mut self, meter: &mut NodeMeter, commands: &[MeasuredCommand], agent: &Addr<AgentActor>) {
         if let Some((fences, call)) = self.call.take_if(|(_, call)| call.is_finished())
             && let Ok((took, result)) = call.await
         {
             self.last = self.last.map(|(started, _)| (started, took));
             meter.add_gpus(result, &fences);
+            agent.do_send(AgentEvent::GpusMeasured);
         }
-        let is_held = commands.iter().any(|command| !command.gpus.is_empty());
-        let interval = if is_held { GPU_INTERVAL } else { IDLE_GPU_INTERVAL };
         let is_wanted = self.offered > 0 || (self.sees_gpus && !commands.is_empty());
-        if !is_wanted
-            || self.call.is_some()
-            || self.last.is_some_and(|(started, took)| started.elapsed() < pause(interval, took))
-        {
+        if !is_wanted || self.call.is_some() {
             return;
         }
         let started = Instant::now();
-        let with_processes = commands.iter().any(|command| !command.has_whole_gpus);
+        let driver_users = self.node.count_driver_users();
+        if std::mem::replace(&mut self.driver_users, driver_users) != driver_users {
+            self.active_until = started + GPU_ACTIVITY_LASTS;
+        }
+        let is_held = commands.iter().any(|command| !command.gpus.is_empty());
+        let is_active = is_held || started < self.active_until || self.node.is_use_changing();
+        let interval = if is_active { GPU_INTERVAL } else { IDLE_GPU_INTERVAL };
+        if self.last.is_some_and(|(started, took)| started.elapsed() < pause(interval, took)) {
+            return;
+        }
+        let has_commands = !commands.is_empty();
         let node = self.node.clone();
-        let offered = self.offered;
         let call = actix::spawn(async move {
-            let result = run_detached(move || query_gpus(&node, offered, with_processes)).await;
+            let result = run_detached(move || node.read_usage(has_commands)).await;
             (started.elapsed(), result.unwrap_or_else(|error| Err(error.into())))
         });
         self.call = Some((commands.iter().map(|command| command.fence).collect(), call));
@@ -119,6 +129,8 @@ impl AgentActor {
             sees_gpus: config.machine_gpus.is_some(),
             call: None,
             last: None,
+            driver_users: 0,
+            active_until: Instant::now(),
         };
         let meter = NodeMeter::open(self.preparer.node.usage());
         let stall_watch = StallWatch::open(self.preparer.clone());
@@ -192,7 +204,7 @@ async fn sample(
             meter.sample.vitals = Some(run_detached(move || read_vitals(&files, unlimited)).await?);
             next_vitals = started + VITALS_INTERVAL;
         }
-        gpus.poll(&mut meter, &commands).await;
+        gpus.poll(&mut meter, &commands, &agent).await;
         if **samples.borrow() != meter.sample {
             samples.send_replace(Arc::new(meter.sample.clone()));
         }
@@ -225,6 +237,9 @@ pub(super) async fn send_samples(
         if link.protocol() < STALLS_PROTOCOL {
             sample.attempts.values_mut().for_each(|usage| usage.saves = None);
         }
+        if link.protocol() < GPU_RECORDS_PROTOCOL {
+            sample.gpus.iter_mut().for_each(|gpu| gpu.device = None);
+        }
         stream.send.send_message(&sample).await?;
         tokio::select! {
             Ok(()) = latest.changed() => {}
@@ -243,6 +258,7 @@ impl Handler<ListMeasured> for AgentActor {
 
     fn handle(&mut self, _: ListMeasured, _: &mut Context<AgentActor>) -> Self::Result {
         let Some(keeper) = self.keeper_pid else { return MessageResult(None) };
+        self.preparer.base.gpus().mark_held(self.attempts.find_held_gpus());
         let now = AgentClock.now().wall;
         // The clock may have been set back.
         let old_enough =

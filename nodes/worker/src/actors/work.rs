@@ -140,11 +140,19 @@ impl AgentActor {
         self.watched.remove(&finish.assignment.fence);
         let check = self.operator_check.clone().filter(|_| finish.ending.has_started());
         let review = self.begin_review(&finish, &agent);
+        let usage = self.final_usage(&finish);
+        let gpus = self.preparer.base.gpus();
+        finish
+            .notes
+            .extend(usage.as_ref().and_then(|usage| gpus.describe_trespass(&finish.assignment, usage)));
+        if matches!(finish.ending.end, End::Exited { .. }) && !finish.assignment.devices.is_empty() {
+            gpus.mark_suspect();
+        }
         let finisher = AttemptFinisher {
             check: check.map(|check| (check, tokio::runtime::Handle::current())),
             preparer: self.preparer.clone(),
             confinement: self.confinement.clone(),
-            usage: self.final_usage(&finish),
+            usage,
             threads: self.threads.clone(),
             agent,
         };

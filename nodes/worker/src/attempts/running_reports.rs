@@ -1,6 +1,7 @@
 //! What running attempts report: progress and checkpoints. The leader is told at once, and each new leader again.
 
 use tidegate_scheduler::{
+    gpus::Devices,
     ids::ContentId,
     message::{Assignment, Progress},
     time::WallMicros,
@@ -19,6 +20,12 @@ impl Attempts {
     pub(crate) fn commands(&self) -> impl Iterator<Item = (&Assignment, u32, WallMicros)> {
         let running = self.known.values().filter(|attempt| matches!(attempt.stage, AttemptStage::Running));
         running.filter_map(|attempt| Some((&*attempt.assignment, attempt.pid?, attempt.since)))
+    }
+
+    /// Returns the GPUs of the attempts that run, or are still to run.
+    pub(crate) fn find_held_gpus(&self) -> Devices {
+        let live = self.known.values().filter(|attempt| attempt.stage.is_live());
+        live.fold(Devices::NONE, |held, attempt| held.union(attempt.assignment.devices))
     }
 
     /// A command has reported its progress.

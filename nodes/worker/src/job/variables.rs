@@ -7,7 +7,13 @@ use tidegate_scheduler::message::Assignment;
 use tidegate_spec::Distribution;
 
 use super::{JobPlan, defaults, gang, ranks};
-use crate::{checkpoint::CHECKPOINT_PATH, data::MOUNTS, folder::AttemptFolder, gpus::NodeGpus};
+use crate::{
+    checkpoint::CHECKPOINT_PATH,
+    data::MOUNTS,
+    folder::AttemptFolder,
+    gpus::{GpuNaming, NodeGpus},
+    machine::LIMITING,
+};
 
 /// The agent's variables that commands get. Tokens and the like stay with the agent.
 const PASSED: [&str; 7] = [
@@ -19,12 +25,16 @@ const PASSED: [&str; 7] = [
     env_vars::SHELL,
     env_vars::TZ,
 ];
+/// The agent's variables that name the CAs which its machine trusts.
+const CERTIFICATES: [&str; 4] =
+    [env_vars::SSL_CERT_FILE, env_vars::SSL_CERT_DIR, env_vars::REQUESTS_CA_BUNDLE, env_vars::CURL_CA_BUNDLE];
 const DEFAULT_PATH: &str = "/usr/local/sbin:/usr/local/bin:/usr/sbin:/usr/bin:/sbin:/bin";
 
 /// The variables that are the same for all commands of the node.
 #[derive(Debug, Clone)]
 pub(crate) struct NodeVariables {
     variables: CommandVariables,
+    certificates: Vec<(String, String)>,
     /// Number of processors of the machine.
     cores: u32,
     gpus: NodeGpus,
@@ -52,7 +62,10 @@ impl NodeVariables {
         let path = format!("{}:{}", all.get(env_vars::PATH).unwrap_or(DEFAULT_PATH), programs.display());
         all.set(env_vars::PATH, path);
         let cores = std::thread::available_parallelism().map_or(1, |cores| cores.get());
-        Self { variables: all, cores: u32::try_from(cores).unwrap_or(u32::MAX), gpus }
+        let certificates = CERTIFICATES.into_iter().filter(|name| all.get(name).is_none());
+        let certificates =
+            certificates.filter_map(|name| Some((name.to_owned(), std::env::var(name).ok()?))).collect();
+        Self { variables: all, certificates, cores: u32::try_from(cores).unwrap_or(u32::MAX), gpus }
     }
 
     /// A warning about the node's GPUs, for a run that uses some.
@@ -62,6 +75,11 @@ impl NodeVariables {
 
     pub(crate) fn gpus(&self) -> &NodeGpus {
         &self.gpus
+    }
+
+    /// The certificate variables of the agent, unless all commands get them anyway.
+    pub(crate) fn certificates(&self) -> &[(String, String)] {
+        &self.certificates
     }
 
     pub(crate) fn home(&self) -> Option<&str> {
@@ -106,9 +124,6 @@ pub(crate) fn variables(
         all.set(env_vars::TIDEGATE_ARRAY_VALUE, value);
         all.set(env_vars::TIDEGATE_ARRAY_COUNT, assignment.count.to_string());
     }
-    let names_gpus = job.spec.resources.as_ref().is_some_and(|resources| resources.gpus.is_some());
-    let visible = base.gpus.visible(assignment.devices, names_gpus, folder.root());
-    tracing::debug!(?visible, "chose the GPUs that the command sees");
     let distribution = job.spec.distribution.as_ref();
     if let Some(gang) = &assignment.gang {
         for (name, value) in gang::variables(gang, assignment.slot.element, distribution) {
@@ -127,16 +142,40 @@ pub(crate) fn variables(
     for (name, value) in job_variables {
         set_with_previous(&mut all, name, value);
     }
-    let of_job =
-        |name: &str| job_variables.iter().find(|(known, _)| known == name).map(|(_, value)| value.clone());
-    for (name, value) in base.gpus.variables(visible, of_job) {
-        all.set(name, value);
-    }
+    set_gpus(&mut all, &base.gpus, assignment, job, folder, job_variables);
     let tasks =
         job.spec.tidegate.slurm.as_ref().map_or(1, |slurm| slurm.tasks_on(0, job.spec.instance_count()));
     let processes = distribution.map_or(tasks, Distribution::processes_per_instance);
     set_defaults(&mut all, defaults::variables(assignment.resources.vcpu, base.cores, processes));
     all
+}
+
+/// Sets the variables that show a command its GPUs. Those of the job choose among them.
+fn set_gpus(
+    all: &mut CommandVariables,
+    gpus: &NodeGpus,
+    assignment: &Assignment,
+    job: &JobPlan,
+    folder: &AttemptFolder,
+    job_variables: &[(String, String)],
+) {
+    let policy = &assignment.gpu_policy;
+    let names_gpus = job.spec.resources.as_ref().is_some_and(|resources| resources.gpus.is_some());
+    // An isolated run could not open a GPU that is only lent to it.
+    let visible = gpus.visible(assignment.devices, names_gpus || policy.is_isolated, folder.root());
+    tracing::debug!(?visible, "chose the GPUs that the command sees");
+    let only_variable = job.spec.tidegate.gpu_variable.as_deref().or(policy.variable.as_deref());
+    let of_job =
+        |name: &str| job_variables.iter().find(|(known, _)| known == name).map(|(_, value)| value.clone());
+    let chosen =
+        gpus.variables(visible, GpuNaming { is_isolated: policy.is_isolated, only_variable }, of_job);
+    // The node's and the job's own values of the other variables would narrow the choice once more.
+    if chosen.iter().any(|(name, _)| Some(*name) == only_variable) {
+        *all = all.iter().filter(|(name, _)| !LIMITING.contains(name)).collect();
+    }
+    for (name, value) in chosen {
+        all.set(name, value);
+    }
 }
 
 fn set_defaults(all: &mut CommandVariables, others: impl Iterator<Item = (&'static str, String)>) {

@@ -5,10 +5,12 @@ use std::{
     path::{Path, PathBuf},
 };
 
+use serde::{Deserialize, Serialize};
 use tidegate_os::env_vars;
 use tidegate_spec::Accelerator;
 
 use super::gpu_devices;
+use crate::gpus::smi_output::{SmiDevice, parse_listing};
 
 /// The variables by which people give a program some of the GPUs.
 pub(crate) const LIMITING: [&str; 3] =
@@ -16,25 +18,40 @@ pub(crate) const LIMITING: [&str; 3] =
 
 /// A whole GPU, a MIG slice, or another device.
 #[derive(Debug, Clone, Default)]
-struct ListedGpu {
+pub(crate) struct ListedGpu {
     /// Its number in variables such as `CUDA_VISIBLE_DEVICES`. The MIG slices of a GPU share one.
     number: usize,
     /// The UUID of the GPU, then that of the slice.
-    uuids: Vec<String>,
+    pub(crate) uuids: Vec<String>,
+    /// The index of a whole GPU in the output of `nvidia-smi`.
+    pub(crate) index: Option<usize>,
+    pub(crate) model: String,
     /// The index or UUID that programs get in their variables.
-    name: String,
+    pub(crate) name: String,
     /// The profile of a MIG slice, such as `3g.20gb`.
-    profile: Option<String>,
+    pub(crate) profile: Option<String>,
     /// Its device file. NVIDIA's driver does not tell it.
-    file: Option<PathBuf>,
+    pub(crate) file: Option<PathBuf>,
     /// It is gone, and only holds its position.
-    is_missing: bool,
+    pub(crate) is_missing: bool,
 }
 
 impl ListedGpu {
     fn identity(&self) -> String {
         self.file.as_ref().map_or_else(|| self.name.clone(), |file| file.display().to_string())
     }
+
+    /// Returns the UUID or the device file, which stay the same when another device vanishes.
+    fn find_stable_id(&self) -> Option<String> {
+        self.uuids.last().cloned().or_else(|| Some(self.file.as_ref()?.display().to_string()))
+    }
+}
+
+/// A device as it was when the machine still had all of them.
+#[derive(Debug, PartialEq, Eq, Serialize, Deserialize)]
+pub(crate) struct KnownGpu {
+    id: String,
+    model: String,
 }
 
 /// Whose conventions programs follow to choose among the devices.
@@ -112,6 +129,58 @@ impl GpuList {
         Self { gpus: identities.iter().enumerate().map(find).collect(), ..*self }
     }
 
+    /// Returns what [`GpuList::align_with`] needs later, or `None` if the devices cannot be told apart.
+    pub(crate) fn to_known(&self) -> Option<Vec<KnownGpu>> {
+        self.iter()
+            .map(|gpu| Some(KnownGpu { id: gpu.find_stable_id()?, model: gpu.model.clone() }))
+            .collect()
+    }
+
+    /// Puts the devices back into their known positions, with placeholders for the vanished ones. The list stays as it is
+    /// unless it is a part of the known one.
+    pub(crate) fn align_with(self, known: &[KnownGpu]) -> Self {
+        let find =
+            |known: &KnownGpu| self.iter().find(|gpu| gpu.find_stable_id().as_ref() == Some(&known.id));
+        let found_count = known.iter().filter_map(find).count();
+        if found_count == 0 || found_count != self.iter().filter(|gpu| !gpu.is_missing).count() {
+            return self;
+        }
+        let place = |(number, known): (usize, &KnownGpu)| match find(known) {
+            Some(found) => ListedGpu { number, ..found.clone() },
+            None => ListedGpu {
+                name: known.id.clone(),
+                uuids: self.is_nvidia().then(|| known.id.clone()).into_iter().collect(),
+                model: known.model.clone(),
+                is_missing: true,
+                ..numbered(number)
+            },
+        };
+        Self { gpus: known.iter().enumerate().map(place).collect(), ..self }
+    }
+
+    /// Names each device by its UUID, if it has one.
+    pub(crate) fn with_uuids(mut self) -> Self {
+        for gpu in &mut self.gpus {
+            gpu.name = gpu.uuids.last().unwrap_or(&gpu.name).clone();
+        }
+        self
+    }
+
+    /// Names the devices for a program that can open no others. Drivers then count only these, from 0.
+    pub(crate) fn with_isolated_names(mut self) -> Self {
+        if self.is_amd() {
+            let indices: Vec<Option<usize>> = self.iter().map(|gpu| gpu.name.parse().ok()).collect();
+            for (gpu, own) in self.gpus.iter_mut().zip(&indices) {
+                gpu.name = indices.iter().filter(|other| *other < own).count().to_string();
+            }
+        }
+        self.with_uuids()
+    }
+
+    pub(crate) fn iter(&self) -> impl Iterator<Item = &ListedGpu> {
+        self.gpus.iter()
+    }
+
     pub(crate) fn first_missing(&self) -> Option<&str> {
         self.gpus.iter().find(|gpu| gpu.is_missing).map(|gpu| gpu.name.as_str())
     }
@@ -122,11 +191,6 @@ impl GpuList {
 
     pub(crate) fn is_nvidia(&self) -> bool {
         self.vendor == DeviceVendor::Nvidia
-    }
-
-    /// The name and the file of each device that has one.
-    pub(crate) fn files(&self) -> impl Iterator<Item = (&str, &Path)> {
-        self.gpus.iter().filter_map(|gpu| Some((gpu.name.as_str(), gpu.file.as_deref()?)))
     }
 
     /// The text for each device, with `{id}` and `{path}` filled in, joined by commas.
@@ -181,14 +245,18 @@ impl GpuList {
         self.at(&positions)
     }
 
-    /// The variables with which a program sees these GPUs and no others.
-    pub(crate) fn variables(&self) -> Vec<(&'static str, String)> {
+    /// The variables with which a program sees these GPUs and no others. For AMD's, `only` chooses one of the three.
+    pub(crate) fn variables(&self, only: Option<&str>) -> Vec<(&'static str, String)> {
         let names = self.format_each("{id}");
         let files = (env_vars::TIDEGATE_DEVICES, self.format_each("{path}"));
         if self.vendor == DeviceVendor::Other {
             return vec![files];
         }
         if self.is_amd() {
+            // HIP takes an empty variable for one that is not set, so only all three hide every GPU.
+            if let Some(only) = LIMITING.into_iter().find(|name| only == Some(*name) && self.count() > 0) {
+                return vec![(only, names), files];
+            }
             let from_zero = (0..self.count()).map(|number| number.to_string()).collect::<Vec<_>>().join(",");
             return vec![
                 (env_vars::ROCR_VISIBLE_DEVICES, names),
@@ -207,33 +275,18 @@ fn numbered(number: usize) -> ListedGpu {
 }
 
 fn nvidia_gpus(listing: Option<&str>, root: &Path) -> Vec<ListedGpu> {
-    listing.map_or_else(|| (0..gpu_devices(root) as usize).map(numbered).collect(), parse_listing)
-}
-
-/// Reads lines such as `GPU 0: NVIDIA A100 (UUID: GPU-...)`. The slices of a GPU follow it, indented, and take its place.
-fn parse_listing(text: &str) -> Vec<ListedGpu> {
-    let (mut gpus, mut whole): (Vec<ListedGpu>, Option<ListedGpu>) = (Vec::new(), None);
-    for line in text.lines() {
-        let uuid =
-            line.split_once("(UUID: ").map(|(_, rest)| rest.trim_end().trim_end_matches(')').to_owned());
-        if line.starts_with("GPU ") {
-            let number = whole.map_or(0, |before| before.number + 1);
-            whole = Some(ListedGpu { uuids: uuid.into_iter().collect(), ..numbered(number) });
-            gpus.extend(whole.clone());
-        } else if let Some(mut slice) = whole.clone().filter(|_| line.trim_start().starts_with("MIG ")) {
-            gpus.pop_if(|last| last.uuids == slice.uuids);
-            slice.uuids.extend(uuid);
-            slice.profile = line.split_whitespace().nth(1).map(str::to_owned);
-            gpus.push(slice);
-        }
-    }
+    let Some(listing) = listing else { return (0..gpu_devices(root) as usize).map(numbered).collect() };
+    let convert = |SmiDevice { index, model, uuids, profile, is_lost }| ListedGpu {
+        index: profile.is_none().then_some(index),
+        model,
+        uuids,
+        profile,
+        is_missing: is_lost,
+        ..numbered(index)
+    };
+    let list = GpuList::new(parse_listing(listing).into_iter().map(convert).collect(), DeviceVendor::Nvidia);
     // CUDA's numbers differ from those of `nvidia-smi` once there are slices.
-    if gpus.iter().any(|gpu| gpu.uuids.len() > 1) {
-        for gpu in &mut gpus {
-            gpu.name = gpu.uuids.last().unwrap_or(&gpu.name).clone();
-        }
-    }
-    gpus
+    if list.iter().any(|gpu| gpu.uuids.len() > 1) { list.with_uuids().gpus } else { list.gpus }
 }
 
 /// The AMD GPUs that ROCm can use, in its order. Its driver also lists processors, and GPUs whose device file a container lacks.

@@ -14,7 +14,7 @@ use tidegate_scheduler::{
     resources::Resources,
     state::pools::plain_share,
 };
-use tidegate_spec::{ContainerOptions, UnknownContainerOption};
+use tidegate_spec::{ContainerOptions, UnknownContainerOption, recorded};
 use tidegate_wire::bulk::SecretText;
 use tidegate_wire::note::Note;
 
@@ -65,7 +65,8 @@ impl Preparer {
             None => self.node.make(&folder).map_err(in_folder)?,
             Some(code) => {
                 folder.make().map_err(in_folder)?;
-                contents.write_code(code, assignment.settings.code_times.map(Into::into), &folder)?;
+                let times = assignment.settings.code_times.map(Into::into);
+                contents.write_code(code, times, job.spec.property(recorded::GIT_VERSION), &folder)?;
                 folder.make_kept().map_err(in_folder)?;
             }
         }
@@ -92,6 +93,7 @@ impl Preparer {
             start.argv = self.prepare_launcher(&folder, &plan, has_image).map_err(in_folder)?;
         }
         add_preparation(&mut start, sources)?;
+        start.argv.splice(..0, chosen.build_activation());
         let not_installed = add_own_package(&mut start, chosen, &folder)?;
         let start = match (&chosen.image, account.clone()) {
             (Some(image), account) => {
@@ -102,6 +104,7 @@ impl Preparer {
         };
         let mut start = self.with_mounts(start, chosen, &folder, account.as_deref(), &place)?;
         secrets.mask_in_logs(&mut start, &paths);
+        let start = self.isolate(start, assignment)?;
         let mut record = record(assignment, &job.outputs, chosen);
         let details = [
             chosen.note.clone(),
@@ -109,6 +112,7 @@ impl Preparer {
             self.base.warning(assignment),
         ];
         record.add_notes(details.into_iter().flatten().map(Note::detail).chain(checkpoint.notes().to_vec()));
+        record.add_notes(self.base.gpus().describe_foreign_use(assignment.devices));
         record.checkpoint_caveat = place.caveat;
         record.has_lent_directory = place.is_lent;
         record.stall_ignores_output = job.spec.tidegate.stall_ignores_output == Some(true);
@@ -116,6 +120,17 @@ impl Preparer {
         folder.write_record(&record).map_err(in_folder)?;
         tracing::debug!(directory = %folder.root().display(), environment = %chosen.name, "the attempt is prepared");
         Ok(Prepared { start: Arc::new(start), record: Arc::new(record) })
+    }
+
+    /// Denies an attempt the GPUs that it was not given, if its pool says so.
+    fn isolate(&self, start: ToKeeper, assignment: &Assignment) -> Result<ToKeeper, End> {
+        if !assignment.gpu_policy.is_isolated {
+            return Ok(start);
+        }
+        let denied = self.base.gpus().list_denied_files(assignment.devices).map_err(|error| End::System {
+            reason: format!("the pool has `isolate_gpus`, but this node cannot isolate the run: {error}"),
+        })?;
+        Ok(start.deny_devices(denied))
     }
 
     /// Widens the assignment to all cores and memory, if the run names no amounts and shares the server's machine.
@@ -180,7 +195,10 @@ impl Preparer {
         let of_account: Vec<(String, String)> =
             account.into_iter().flat_map(UnixAccount::variables).collect();
         let home = of_account.iter().find(|(name, _)| name == env_vars::HOME).map(|(_, home)| home.as_str());
-        let mut environment = shell.variables(&path, home.or(self.base.home()));
+        // An image or another Unix user may not have the agent's certificate files, and would then trust no server.
+        let shares_files = chosen.image.is_none() && account.is_none();
+        let mut environment = if shares_files { self.base.certificates().to_vec() } else { Vec::new() };
+        environment.extend(shell.variables(&path, home.or(self.base.home())));
         match &chosen.image {
             None => environment.extend(chosen.variables(&path).into_iter().chain(of_account)),
             Some(image) => environment.extend(image.variables(|path| chosen.variables(path), account)),

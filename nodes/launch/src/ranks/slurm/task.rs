@@ -5,7 +5,7 @@ use std::{fs, io, path::Path, process::Stdio, time::Duration};
 use futures_util::FutureExt;
 use rustix::process::{Signal, kill_current_process_group};
 use serde::{Deserialize, Serialize};
-use tidegate_os::env_vars::{CUDA_VISIBLE_DEVICES, PWD};
+use tidegate_os::env_vars::{CUDA_VISIBLE_DEVICES, HIP_VISIBLE_DEVICES, PWD, ROCR_VISIBLE_DEVICES};
 use tokio::{
     io::{AsyncRead, AsyncReadExt, AsyncWriteExt},
     net::TcpStream,
@@ -140,10 +140,14 @@ fn start(job: &SlurmAllocation, task: &StepTask) -> io::Result<Child> {
     if task.is_mpi {
         variables.extend(mpi::rank_variables(own_variables(), &job.plan));
     }
-    if let Some(all) = here.variables.get(CUDA_VISIBLE_DEVICES).filter(|_| !task.gpus.is_empty()) {
+    // The other two variables choose among the GPUs that ROCr shows, so its own is narrowed only if it is the only one.
+    let inner = [CUDA_VISIBLE_DEVICES, HIP_VISIBLE_DEVICES];
+    let has_inner = inner.iter().any(|name| here.variables.contains_key(*name));
+    for name in inner.into_iter().chain((!has_inner).then_some(ROCR_VISIBLE_DEVICES)) {
+        let Some(all) = here.variables.get(name).filter(|_| !task.gpus.is_empty()) else { continue };
         let own: Vec<&str> =
             task.gpus.iter().filter_map(|number| all.split(',').nth(*number as usize)).collect();
-        variables.insert(CUDA_VISIBLE_DEVICES.to_owned(), own.join(","));
+        variables.insert(name.to_owned(), own.join(","));
     }
     command.args(args).env_clear().envs(variables).env(PWD, &folder).current_dir(&folder);
     command.stdin(Stdio::piped()).stdout(Stdio::piped()).stderr(Stdio::piped()).spawn()

@@ -1,18 +1,17 @@
 //! `provider check --all-reduce` measures the network between two VMs with PyTorch.
 
-use super::trial_vm::{finding, run_on};
+use super::trial_vm::{finding, read_output, run_on};
 use crate::error::CliError;
 use serde::Deserialize;
 use serde_json::json;
 use tidegate_api::{PoolView, ProviderFinding};
-use tidegate_client::{Client, LogAttempts, RunLogReader, RunOutputStream};
+use tidegate_client::Client;
 use tidegate_spec::shell::quoted;
 
 const PROGRAM: &str = include_str!("all_reduce.py");
 /// Precedes the program's result in its output.
 const RESULT_PREFIX: &str = "all-reduce: ";
 const RUN_SECONDS: u32 = 1800;
-const LOG_LINES: usize = 200;
 
 #[derive(Deserialize)]
 struct AllReduceResult {
@@ -48,13 +47,7 @@ pub(super) fn measure(
     if let Some(failure) = failure {
         return Ok(vec![finding("VMs", "failed", failure)]);
     }
-    let mut log = Vec::new();
-    let mut reader = RunLogReader::new(client, (&run, None), LogAttempts::Latest, RunOutputStream::Stdout);
-    reader.read_present(Some(LOG_LINES), |_, chunk| {
-        log.extend(chunk);
-        Ok::<_, CliError>(())
-    })?;
-    let log = String::from_utf8_lossy(&log);
+    let log = read_output(client, &run)?;
     let result = log.lines().find_map(|line| serde_json::from_str(line.split_once(RESULT_PREFIX)?.1).ok());
     let measured = match result {
         Some(result) => judge(&result, has_gpus && pool.tidegate["fast_network"] == true, &run),

@@ -9,13 +9,16 @@ use serde_json::{Value, json};
 use std::thread;
 use std::time::{Duration, Instant};
 use tidegate_api::{PoolView, ProviderFinding, RunState, SubmitRequest};
-use tidegate_client::Client;
+use tidegate_client::{Client, LogAttempts, RunLogReader, RunOutputStream};
 use tidegate_scheduler::state::DEFAULT_WORKSPACE;
 use tidegate_spec::Accelerator;
+use tidegate_worker::CudaStart;
 
 const POLL: Duration = Duration::from_millis(500);
 /// A download that hangs must not keep the VM for ever.
 const RUN_SECONDS: u32 = 900;
+/// How many of the last lines of a run's output are read.
+const LOG_LINES: usize = 200;
 /// A small package that every mirror has.
 const PACKAGE: &str = "packaging";
 /// Fails if the package is that of the image.
@@ -108,14 +111,38 @@ fn try_pool(client: &Client, pool: &PoolView, with_package: bool) -> Result<Vec<
         script.push(format!("[ \"$({})\" -ge {} ]", count_devices(pool), pool.gpus));
         passed.push(finding("GPUs", "ok", format!("the run saw {0} of {0}", pool.gpus)));
     }
+    let kind = pool.tidegate["accelerator"]["kind"].as_str();
+    let tries_cuda = pool.gpus > 0.0 && matches!(kind, None | Some(Accelerator::NVIDIA | Accelerator::MIG));
+    if tries_cuda {
+        script.push(format!("tidegate check-cuda || [ $? != {} ]", CudaStart::FAILED_CODE));
+    }
     job["command"] = script.join("\n").into();
     let started = Instant::now();
-    if let (_, Some(failure)) = run_on(client, &pool.name, job)? {
+    let (run, failure) = run_on(client, &pool.name, job)?;
+    if let Some(failure) = failure {
         return Ok(vec![finding("VM", "failed", failure)]);
+    }
+    if tries_cuda {
+        passed.push(if read_output(client, &run)?.lines().any(|line| line == CudaStart::Works.to_string()) {
+            finding("CUDA", "ok", "the run called cuInit".into())
+        } else {
+            finding("CUDA", "warning", format!("it was not tried; see `tidegate run logs {run}`"))
+        });
     }
     let took = span(started.elapsed().as_secs_f64());
     passed.insert(0, finding("VM", "ok", format!("it joined and ran a command within {took}")));
     Ok(passed)
+}
+
+/// Returns the end of what a run has printed.
+pub(super) fn read_output(client: &Client, run: &str) -> Result<String, CliError> {
+    let mut log = Vec::new();
+    let mut reader = RunLogReader::new(client, (run, None), LogAttempts::Latest, RunOutputStream::Stdout);
+    reader.read_present(Some(LOG_LINES), |_, chunk| {
+        log.extend(chunk);
+        Ok::<_, CliError>(())
+    })?;
+    Ok(String::from_utf8_lossy(&log).into_owned())
 }
 
 /// A command that prints how many devices a run sees.

@@ -8,10 +8,12 @@ use crate::output::{OutputFormat, note};
 use crate::table::count;
 use anyhow::Context as _;
 use clap::Args;
+use clap::builder::NonEmptyStringValueParser;
 use std::collections::BTreeMap;
 use std::process::Command;
 use tidegate_machine::{self as machine, JoinOptions, MachineFolder, SystemdUnit};
 use tidegate_os::program::current_program;
+use tidegate_scheduler::machine::DOMAIN_LABEL;
 
 #[derive(Debug, Args)]
 pub(crate) struct WorkerJoinArgs {
@@ -24,6 +26,9 @@ pub(crate) struct WorkerJoinArgs {
     /// Label that runs can require, such as `disk=fast`; can be repeated
     #[arg(long, value_name = "KEY=VALUE", value_parser = label)]
     label: Vec<(String, String)>,
+    /// Rack or switch of this machine; a job's `topology` keeps its instances within one [default: none]
+    #[arg(long, value_name = "NAME", value_parser = NonEmptyStringValueParser::new())]
+    domain: Option<String>,
     /// Address that other nodes of a distributed run use to reach this machine [default: the one that the controllers see]
     #[arg(long, value_name = "HOST")]
     address: Option<String>,
@@ -49,7 +54,8 @@ impl WorkerJoinArgs {
         }
         let folder = self.data.open_folder()?;
         let token = join_token::read(&self.join_token)?;
-        let labels: BTreeMap<String, String> = self.label.into_iter().collect();
+        let domain = self.domain.map(|name| (DOMAIN_LABEL.to_owned(), name));
+        let labels: BTreeMap<String, String> = self.label.into_iter().chain(domain).collect();
         let member = machine::join(
             &folder,
             &token,

@@ -1,0 +1,10 @@
+//! `tidegate check-cuda` calls `cuInit`, and prints the result. Nodes and `provider check --vm` start it.
+
+use tidegate_worker::CudaStart;
+
+/// Exits with the code that stands for the result.
+pub(crate) fn run() -> ! {
+    let result = CudaStart::try_in_process();
+    println!("{result}");
+    std::process::exit(result.to_exit_code())
+}

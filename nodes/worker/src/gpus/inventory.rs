@@ -1,0 +1,165 @@
+//! What the agent knows about each GPU of its node. The health check and the sampler fill it in.
+
+use std::{collections::BTreeMap, fs, io, path::Path, sync::MutexGuard, time::Instant};
+
+use tidegate_os::atomic_file::{self, Durability, PRIVATE};
+use tidegate_scheduler::{gpu_record::GpuRecord, gpus::Devices, message::Assignment};
+use tidegate_wire::{
+    note::{Note, NoteKind},
+    usage::AttemptUsage,
+};
+
+use super::{NodeGpus, cuda::CudaStart, foreign::ForeignUse};
+use crate::machine::{GpuList, KnownGpu, nvidia_listing};
+
+/// The file in the node's folder with the last complete list of the machine's GPUs.
+const KNOWN_GPUS: &str = "gpus.json";
+
+#[derive(Debug, Default)]
+pub(super) struct NodeGpuInventory {
+    /// The devices that the machine's numbers stand for, once they have been listed.
+    list: Option<GpuList>,
+    /// The node's GPUs by device number.
+    pub(super) devices: Vec<GpuDeviceState>,
+    /// The number of the device file of each NVIDIA GPU, by UUID.
+    pub(super) minors: BTreeMap<String, u32>,
+    /// Whether a health check has filled in the records.
+    pub(super) is_inspected: bool,
+    /// Whether a run with GPUs has failed since the last health check.
+    pub(super) is_suspect: bool,
+}
+
+#[derive(Debug, Default)]
+pub(super) struct GpuDeviceState {
+    /// The record without its foreign use.
+    pub(super) record: GpuRecord,
+    pub(super) foreign: ForeignUse,
+    pub(super) cuda: CudaStart,
+}
+
+impl NodeGpuInventory {
+    pub(super) fn new(count: usize) -> Self {
+        Self { devices: (0..count).map(|_| GpuDeviceState::default()).collect(), ..Self::default() }
+    }
+}
+
+impl NodeGpus {
+    /// No program may be called while this lock is held, because the agent's main thread takes it too.
+    pub(super) fn lock_inventory(&self) -> MutexGuard<'_, NodeGpuInventory> {
+        tidegate_os::locked(&self.inventory)
+    }
+
+    /// Returns the devices that the machine's numbers stand for. May block.
+    pub(super) fn list(&self) -> GpuList {
+        let known = self.lock_inventory().list.clone();
+        known.unwrap_or_else(|| {
+            self.update_list(nvidia_listing(&self.probe, self.limits.accelerator.as_ref()).as_deref())
+        })
+    }
+
+    /// Lists the devices anew. `listing` is what `nvidia-smi -L` prints, if that works. A device that has vanished keeps its
+    /// number, because otherwise two runs could get the same GPU.
+    pub(super) fn update_list(&self, listing: Option<&str>) -> GpuList {
+        let found = self.limits.list(listing, &self.probe.root);
+        let file = self.folder.as_ref().map(|folder| folder.join(KNOWN_GPUS));
+        let known = file.as_deref().map(load_known_gpus).unwrap_or_default();
+        let is_complete = found.first_missing().is_none() && found.count() >= self.present;
+        // CUDA does not count a lost GPU, so its indices can no longer be trusted.
+        let list = if is_complete { found } else { found.align_with(&known).with_uuids() };
+        if let Some((file, now)) = file.zip(list.to_known()).filter(|(_, now)| is_complete && *now != known)
+            && let Err(error) = save_known_gpus(&file, &now)
+        {
+            tracing::warn!(%error, file = %file.display(), "cannot remember the GPUs: the loss of one would stop all");
+        }
+        self.lock_inventory().list = Some(list.clone());
+        list
+    }
+
+    /// Selects the node's GPUs among those of the machine, in the order of their device numbers.
+    pub(super) fn select_own(&self, list: &GpuList) -> GpuList {
+        self.select_devices(list, Devices::first(self.offered))
+    }
+
+    /// Selects some of the node's GPUs among those of the machine.
+    pub(super) fn select_devices(&self, list: &GpuList, devices: Devices) -> GpuList {
+        list.at(&devices.iter().map(|device| self.on_machine(device)).collect::<Vec<_>>())
+    }
+
+    /// Returns the records for the leader, or `None` if no check has found a GPU yet.
+    pub(crate) fn collect_records(&self) -> Option<Vec<GpuRecord>> {
+        let inventory = self.lock_inventory();
+        let complete = |state: &GpuDeviceState| {
+            let mut record = state.record.clone();
+            record.foreign_use = state.foreign.process().map(str::to_owned);
+            record
+        };
+        inventory.is_inspected.then(|| inventory.devices.iter().map(complete).collect())
+    }
+
+    /// Records that attempts hold these GPUs now, so that their memory is not taken for a stranger's.
+    pub(crate) fn mark_held(&self, devices: Devices) {
+        for device in devices.iter() {
+            if let Some(state) = self.lock_inventory().devices.get_mut(device) {
+                state.foreign.mark_held(Instant::now());
+            }
+        }
+    }
+
+    /// Returns whether a change in foreign use is waiting for another reading to confirm it.
+    pub(crate) fn is_use_changing(&self) -> bool {
+        self.lock_inventory().devices.iter().any(|state| state.foreign.is_changing())
+    }
+
+    /// Asks for an early and thorough health check.
+    pub(crate) fn mark_suspect(&self) {
+        self.lock_inventory().is_suspect = true;
+    }
+
+    /// Returns a note for each of these GPUs that a process outside Tidegate uses.
+    pub(crate) fn describe_foreign_use(&self, devices: Devices) -> Vec<Note> {
+        let describe = |device: usize| {
+            let process = self.lock_inventory().devices.get(device)?.foreign.process()?.to_owned();
+            let text = format!(
+                "GPU {device} of the node was in use by {process}, outside Tidegate, when the command started; a pool with \
+                 `foreign_gpus: exclude` lets runs wait instead"
+            );
+            Some(Note::new(NoteKind::GpuConflict, text))
+        };
+        devices.iter().filter_map(describe).collect()
+    }
+
+    /// Returns a note if an attempt's processes were seen on GPUs that it was neither given nor lent.
+    pub(crate) fn describe_trespass(&self, assignment: &Assignment, usage: &AttemptUsage) -> Option<Note> {
+        let others: Vec<String> =
+            usage.gpus.iter().filter(|gpu| !gpu.is_held).map(|gpu| gpu.index.to_string()).collect();
+        let may_borrow = assignment.devices.is_empty() && (self.lends_free || self.offered == 0);
+        if others.is_empty() || may_borrow {
+            return None;
+        }
+        // The processes on a MIG slice are listed under its GPU, which no run holds.
+        let list = self.lock_inventory().list.clone()?;
+        if self.select_devices(&list, assignment.devices).iter().any(|gpu| gpu.profile.is_some()) {
+            return None;
+        }
+        let text = format!(
+            "the run used GPU {} of its machine, which it was not given; its program must keep to CUDA_VISIBLE_DEVICES, \
+             and a pool with `isolate_gpus: true` enforces that",
+            others.join(" and ")
+        );
+        Some(Note::new(NoteKind::GpuConflict, text))
+    }
+}
+
+fn load_known_gpus(file: &Path) -> Vec<KnownGpu> {
+    let loaded = fs::read(file).and_then(|bytes| Ok(serde_json::from_slice(&bytes)?));
+    loaded.unwrap_or_else(|error| {
+        if error.kind() != io::ErrorKind::NotFound {
+            tracing::warn!(%error, file = %file.display(), "cannot read which GPUs the machine had");
+        }
+        Vec::new()
+    })
+}
+
+fn save_known_gpus(file: &Path, gpus: &[KnownGpu]) -> io::Result<()> {
+    atomic_file::write(file, serde_json::to_vec(gpus)?, PRIVATE, Durability::Synced)
+}

@@ -1,0 +1,85 @@
+//! Calls `nvidia-smi`, with limits of time and size, since a broken driver can make it hang.
+
+use std::{io, path::PathBuf, process::Command, time::Duration};
+
+use tidegate_os::command::exchange_up_to;
+
+use super::smi_output::{clean_text, parse_listing};
+
+/// `nvidia-smi -q` prints about 10 KiB for each GPU.
+const OUTPUT_MAX_BYTES: u64 = 1 << 20;
+
+/// The way to a machine's GPU driver.
+#[derive(Debug, Clone)]
+pub(crate) struct GpuProbe {
+    /// The program and its first arguments.
+    pub(super) command: Vec<String>,
+    pub(super) time_limit: Duration,
+    /// The directory that holds `dev` and `sys`.
+    pub(super) root: PathBuf,
+}
+
+impl Default for GpuProbe {
+    fn default() -> Self {
+        // Without a persistent driver, `nvidia-smi` initialises every GPU first, which takes seconds.
+        Self { command: vec!["nvidia-smi".to_owned()], time_limit: Duration::from_secs(15), root: "/".into() }
+    }
+}
+
+#[derive(Debug, thiserror::Error)]
+pub(crate) enum GpuProbeError {
+    #[error("`nvidia-smi` is not installed")]
+    NotInstalled,
+    #[error("the GPU driver does not answer: `nvidia-smi` failed: {0}")]
+    Io(#[from] io::Error),
+    #[error("`nvidia-smi` fails ({0})")]
+    Failed(String),
+}
+
+/// What a call has printed. If one GPU is lost, the call fails but may still describe the others.
+#[derive(Debug)]
+pub(super) struct GpuProbeOutput {
+    pub(super) text: String,
+    succeeded: bool,
+}
+
+impl GpuProbeOutput {
+    pub(super) fn into_error(self) -> GpuProbeError {
+        GpuProbeError::Failed(clean_text(self.text.trim().lines().next().unwrap_or("no message")))
+    }
+}
+
+impl GpuProbe {
+    /// Calls `nvidia-smi` with these arguments. Blocks.
+    pub(super) fn run(&self, args: &[&str]) -> Result<GpuProbeOutput, GpuProbeError> {
+        let (program, first_args) = self.command.split_first().ok_or(GpuProbeError::NotInstalled)?;
+        let mut command = Command::new(program);
+        command.args(first_args).args(args);
+        match exchange_up_to(&mut command, Vec::new(), self.time_limit, OUTPUT_MAX_BYTES) {
+            Ok(output) => {
+                let text = String::from_utf8_lossy(&[output.stdout, output.stderr].join(&b'\n')).into_owned();
+                Ok(GpuProbeOutput { text, succeeded: output.status.success() })
+            }
+            Err(error) if error.kind() == io::ErrorKind::NotFound => Err(GpuProbeError::NotInstalled),
+            Err(error) => Err(error.into()),
+        }
+    }
+
+    /// Returns the output of a call that is not essential, or an empty text if there is none. Blocks.
+    pub(super) fn run_optional(&self, args: &[&str]) -> String {
+        self.run(args).map(|output| output.text).unwrap_or_else(|error| {
+            tracing::debug!(%error, ?args, "a detail of the GPUs stays unknown");
+            String::new()
+        })
+    }
+
+    /// Returns what `nvidia-smi -L` prints, unless it fails without naming a GPU that works. Blocks.
+    pub(crate) fn list(&self) -> Result<String, GpuProbeError> {
+        let output = self.run(&["-L"])?;
+        if output.succeeded || parse_listing(&output.text).iter().any(|device| !device.is_lost) {
+            Ok(output.text)
+        } else {
+            Err(output.into_error())
+        }
+    }
+}

@@ -1,0 +1,114 @@
+//! Single GPUs that are sick, used by a stranger or denied to a run. A script and character devices stand in for the driver.
+
+use std::fs;
+
+use anyhow::{Result, ensure};
+use tidegate_tests::{CommandResult, TestCluster, TestHome, wait};
+
+use super::accelerators::MachineWithDevices;
+
+/// Two GPUs, whose files are `nvidia2` and `nvidia0`. Files in `$GPU_MOCK` change what the driver reports.
+const NVIDIA_SMI: &str = r#"cd "$GPU_MOCK"
+case $1 in
+  -L) printf 'GPU 0: A100 (UUID: GPU-a)\nGPU 1: A100 (UUID: GPU-b)\n' ;;
+  -q) printf 'GPU 0:1:0\n  GPU UUID : GPU-a\n  Minor Number : 2\nGPU 0:2:0\n  GPU UUID : GPU-b\n  Minor Number : 0\n'
+      [ ! -e sick ] || printf '  Remapped Rows\n    Pending : Yes\n' ;;
+  --query-gpu=*) printf '0, GPU-a, 100, %s, 81920\n1, GPU-b, 0, 0, 81920\n' "$(cat used || echo 0)" ;;
+  --query-compute-apps=*) cat processes ;;
+esac"#;
+
+fn join(mock: &TestHome, settings: &str) -> Result<Option<MachineWithDevices>> {
+    let options = TestCluster::options().variable("GPU_MOCK", mock.path().display().to_string());
+    MachineWithDevices::join_with_driver(options, settings, NVIDIA_SMI)
+}
+
+fn submit(cluster: &TestCluster, name: &str, options: &[&str], script: &str) -> Result<CommandResult> {
+    let start = ["submit", "--pool", "lab", "--cpus", "1", "--name", name];
+    cluster.tidegate([&start, options, &["--", "sh", "-c", script]].concat())?.succeeded()
+}
+
+#[test]
+fn an_isolated_run_opens_only_its_own_gpu_also_through_exec_and_srun() -> Result<()> {
+    let mock = TestHome::new()?;
+    let Some(machine) = join(&mock, "nvidia, isolate_gpus: true")? else { return Ok(()) };
+    let cluster = &machine.cluster;
+    let opens =
+        "echo $CUDA_VISIBLE_DEVICES $(for n in 0 1 2; do (: < /dev/nvidia$n) 2>/dev/null && echo $n; done)";
+    let end = mock.path().join("end");
+    submit(
+        cluster,
+        "first",
+        &["--gpus", "1"],
+        &format!("{opens}; until [ -e {} ]; do sleep 0.05; done", end.display()),
+    )?;
+    let log = || Ok(cluster.tidegate(["run", "logs", "first"])?.stdout);
+    assert_eq!(wait::until_value("the output of first", log, |log| !log.is_empty())?, "GPU-a 2\n");
+    let entered = cluster.tidegate(["run", "exec", "first", "--", "sh", "-c", opens])?.succeeded()?;
+    assert_eq!(entered.stdout, "GPU-a 2\n");
+
+    let step = format!("srun sh -c '{opens}'");
+    cluster
+        .tidegate([
+            "sbatch",
+            "--wait",
+            "-p",
+            "lab",
+            "--gres=gpu:1",
+            "-o",
+            &format!("{}/step", mock.path().display()),
+            "--wrap",
+            &step,
+        ])?
+        .succeeded()?;
+    assert_eq!(fs::read_to_string(mock.path().join("step"))?, "GPU-b 0\n");
+    assert_eq!(submit(cluster, "none", &["--stream"], opens)?.stdout, "\n");
+    fs::write(end, "")?;
+    assert_eq!(submit(cluster, "both", &["--gpus", "2", "--stream"], opens)?.stdout, "GPU-a,GPU-b 0 2\n");
+    Ok(())
+}
+
+#[test]
+fn isolated_gpus_of_amd_count_from_zero_in_the_chosen_variable() -> Result<()> {
+    let mock = TestHome::new()?;
+    let settings = "amd, isolate_gpus: true, gpu_variable: HIP_VISIBLE_DEVICES";
+    let Some(machine) = join(&mock, settings)? else { return Ok(()) };
+    let cluster = &machine.cluster;
+    submit(cluster, "first", &["--gpus", "1"], "exec sleep 600")?;
+    let script = "env | grep _VISIBLE_; for file in /dev/dri/* /dev/kfd; do (: < $file) 2>/dev/null && echo $file; done";
+    let second = submit(cluster, "second", &["--gpus", "1", "--stream"], script)?;
+    assert_eq!(second.stdout, "HIP_VISIBLE_DEVICES=0\n/dev/dri/renderD128\n/dev/kfd\n");
+    let options = ["--gpus", "1", "--stream", "--set", "tidegate.gpu_variable=ROCR_VISIBLE_DEVICES"];
+    assert_eq!(
+        submit(cluster, "third", &options, "env | grep _VISIBLE_")?.stdout,
+        "ROCR_VISIBLE_DEVICES=0\n"
+    );
+    Ok(())
+}
+
+#[test]
+fn a_sick_gpu_gets_no_run_and_a_run_on_a_foreign_one_is_told() -> Result<()> {
+    let mock = TestHome::new()?;
+    let stranger = std::process::id();
+    mock.write("sick", "")?;
+    mock.write("used", "79000")?;
+    let processes = mock.write("processes", format!("GPU-a, {stranger}, 79000\n"))?;
+    let Some(machine) = join(&mock, "nvidia")? else { return Ok(()) };
+    let cluster = &machine.cluster;
+    let (processes, end) = (processes.display(), mock.path().join("end"));
+    let script = format!(
+        "echo $CUDA_VISIBLE_DEVICES; printf 'GPU-a, %s, 700\\nGPU-b, %s, 500\\n' $$ $$ >> {processes}; \
+         until [ -e {} ]; do sleep 0.05; done",
+        end.display()
+    );
+    submit(cluster, "train", &["--gpus", "1"], &script)?;
+    let gpus = || Ok(cluster.run("train")?["attempts"][0]["usage"]["gpus"].clone());
+    let own = wait::until_value("the run on both GPUs", gpus, |gpus| gpus[1].is_object())?[0].clone();
+    ensure!(own["memory_mib"]["peak"] == 700.0 && own["load_percent"].is_null(), "{own}");
+    machine.wait_until_shown("waiting to be remapped")?;
+    fs::write(end, "")?;
+    let notes = cluster.tidegate(["run", "wait", "train"])?.succeeded()?.to_string();
+    ensure!(notes.contains(&format!("GPU 0 of the node was in use by process {stranger} (")), "{notes}");
+    ensure!(notes.contains("used GPU 1 of its machine, which it was not given"), "{notes}");
+    assert_eq!(cluster.tidegate(["run", "logs", "train"])?.stdout, "0\n");
+    Ok(())
+}
