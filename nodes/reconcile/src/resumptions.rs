@@ -1,0 +1,81 @@
+//! Confirms that runs which have yielded or moved went on from their checkpoints.
+//!
+//! A program may save and never load, so the core counts such stops as preemptions until this loop has seen the steps of
+//! the next attempt.
+
+use crate::error::ReconcileResult;
+use crate::runs::history;
+use crate::services::Services;
+use crate::supervision::health::LoopMonitor;
+use crate::supervision::reconciliation::Reconciliation;
+use std::sync::Arc;
+use std::time::{Duration, Instant};
+use tidegate_scheduler::State;
+use tidegate_scheduler::command::ClientCommand;
+use tidegate_scheduler::event::{Event, What};
+use tidegate_scheduler::ids::Fence;
+use tokio::sync::broadcast::{Receiver, error::RecvError};
+
+const SHORTEST_PAUSE: Duration = Duration::from_secs(1);
+const LONGEST_PAUSE: Duration = Duration::from_mins(5);
+/// A pause is this many times as long as the round before it. That bounds the cost of runs that never confirm anything.
+const PAUSE_FACTOR: u32 = 50;
+
+/// Runs on the leader, and returns when the controller stops.
+pub(crate) async fn lead(app: &Services, monitor: &LoopMonitor) {
+    let mut reconciliation = Reconciliation::new(monitor, None);
+    loop {
+        let (mut events, started) = (app.controller.watch_events(), Instant::now());
+        let unconfirmed = reconciliation.attempt(Box::pin(confirm_all(app))).await;
+        let pause = (started.elapsed() * PAUSE_FACTOR).clamp(SHORTEST_PAUSE, LONGEST_PAUSE);
+        if unconfirmed == Some(0) && !wait_for_restart(&mut events).await {
+            return;
+        }
+        drop(events);
+        tokio::time::sleep(if unconfirmed == Some(0) { SHORTEST_PAUSE } else { pause }).await;
+    }
+}
+
+/// Waits until an element may have started again. Returns `false` if the controller stops instead.
+async fn wait_for_restart(events: &mut Receiver<Arc<Event>>) -> bool {
+    loop {
+        match events.recv().await {
+            Ok(event) if !matches!(event.what, What::Started { attempt: 2.., .. }) => {}
+            Ok(_) | Err(RecvError::Lagged(_)) => return true,
+            Err(RecvError::Closed) => return false,
+        }
+    }
+}
+
+/// Confirms the attempts whose steps go on, and returns how many others are left.
+async fn confirm_all(app: &Services) -> ReconcileResult<usize> {
+    let attempts = list_unconfirmed(&app.read(|core| core.state().fork()).await?);
+    let count = attempts.len();
+    if count == 0 {
+        return Ok(0);
+    }
+    let continued = history::query(app, move |history| {
+        let mut continued = Vec::new();
+        for (workspace, fence) in attempts {
+            continued.extend(history.has_continued_steps(&workspace, fence)?.then_some(fence));
+        }
+        Ok(continued)
+    })
+    .await?;
+    for &fence in &continued {
+        tracing::debug!(%fence, "an attempt has kept its progress");
+        app.controller.execute_on_leader(None, ClientCommand::ConfirmProgress { fence }).await?;
+    }
+    Ok(count - continued.len())
+}
+
+/// Lists the attempts whose elements have unconfirmed yields, each with its workspace. The first member stands for a gang.
+fn list_unconfirmed(state: &State) -> Vec<(String, Fence)> {
+    let yielded = state.attempts().filter(|(_, attempt)| attempt.tries.yielded > 0);
+    let found = yielded.filter_map(|(fence, attempt)| {
+        let run =
+            state.run(attempt.slot.run).filter(|run| run.gang().is_none() || attempt.slot.element == 0)?;
+        Some((state.workspace_name(run.workspace).to_owned(), fence))
+    });
+    found.collect()
+}

@@ -1,0 +1,47 @@
+//! Tells from the steps of its metrics whether an attempt went on from where the one before it had stopped.
+
+use std::ops::RangeInclusive;
+
+use tidegate_scheduler::ids::Fence;
+
+use super::write::find_attempt;
+use crate::history::{HistoryError, RunHistory};
+
+/// Lists the first and last step of each metric and attempt, over all runs that an element has logged to.
+///
+/// MLflow continues the steps of its system metrics by itself, so they say nothing about the program.
+const STEP_RANGES: &str = "
+    SELECT v.key, p.attempt, min(p.first_step), max(p.last_step) FROM tracked t
+    JOIN tracked_points p ON p.item = t.id JOIN tracked_values v ON v.id = p.metric
+    WHERE t.job = ?1 AND t.element IS ?2 AND t.kind = 1 AND p.attempt BETWEEN 1 AND ?3 AND v.key NOT GLOB 'system/*'
+    GROUP BY v.key, p.attempt ORDER BY v.key, p.attempt";
+
+impl RunHistory {
+    /// Returns whether more of an attempt's metrics go on from an earlier attempt than begin again. It is `false` until the
+    /// attempt has logged a step.
+    ///
+    /// # Errors
+    /// When the database cannot be read.
+    pub fn has_continued_steps(&self, workspace: &str, fence: Fence) -> Result<bool, HistoryError> {
+        self.read_at_once(|db| {
+            let Some((job, number)) = find_attempt(db, workspace, fence)? else { return Ok(false) };
+            let ranges: Vec<(String, u32, i64, i64)> = db
+                .prepare_cached(STEP_RANGES)?
+                .query_map((job.run.0, job.element, number), |row| row.try_into())?
+                .collect::<Result<_, _>>()?;
+            let verdicts = ranges.windows(2).filter_map(|pair| {
+                let [(key, _, first, last), (next_key, attempt, next_first, _)] = pair else { return None };
+                let has_steps = (*first, *last, *next_first) != (0, 0, 0);
+                (key == next_key && *attempt == number && has_steps)
+                    .then(|| is_continuation(*first..=*last, *next_first))
+            });
+            Ok(verdicts.map(|continues| if continues { 1 } else { -1 }).sum::<i64>() > 0)
+        })
+    }
+}
+
+/// Returns whether `next` lies beyond the middle of the `previous` steps. Being later than the first is not enough, because a
+/// program that starts over and logs by the clock begins at a slightly different step each time.
+fn is_continuation(previous: RangeInclusive<i64>, next: i64) -> bool {
+    next > previous.start().midpoint(*previous.end())
+}

@@ -1,0 +1,41 @@
+//! Long runs that yield at a checkpoint.
+
+use anyhow::Result;
+use serde_json::json;
+use tidegate_tests::{TestCluster, wait};
+
+use crate::usage::prints;
+
+/// Counts steps, and logs and saves each. `FIRST` is replaced by the step at which it begins.
+const TRAINING: &str = r#"cd "$TIDEGATE_CHECKPOINT_DIR"; step=FIRST
+while true; do
+  step=$((step + 1)); tidegate metric --step $step loss 1
+  echo $step > .step && mv .step step; sleep 1
+done"#;
+
+/// Starts a training in a pool of its own, and lets it yield once. Returns when its second attempt has logged a step.
+fn yield_once(cluster: &TestCluster, name: &str, first: &str) -> Result<()> {
+    let pool = json!({"type": "amlcompute", "name": name, "size": "Standard_F2s_v2", "max_instances": 1,
+        "tidegate": {"yield_after": "2s"}});
+    cluster.apply(&pool.to_string())?;
+    let job = json!({"command": TRAINING.replace("FIRST", first), "compute": name});
+    cluster.tidegate(["submit", &cluster.job(&job.to_string())?, "--name", name])?.succeeded()?;
+    let short = format!("before-{name}");
+    cluster.tidegate(["submit", "--pool", name, "--name", &short, "--wait", "--", "true"])?.succeeded()?;
+    let has_logged = |points: &String| points.lines().any(|point| point.ends_with(",2"));
+    let fetch_points = || Ok(cluster.tidegate(["run", "metrics", name, "--csv"])?.succeeded()?.stdout);
+    wait::until_value("a step of the second attempt", fetch_points, has_logged).map(drop)
+}
+
+#[test]
+fn a_yield_is_explained_and_stops_counting_once_the_steps_go_on() -> Result<()> {
+    let cluster = TestCluster::up()?;
+    yield_once(&cluster, "forgets", "0")?;
+    yield_once(&cluster, "loads", "$(cat step || echo 0)")?;
+    let fetch_count = |name| Ok(cluster.run(name)?["unconfirmed_yields"].as_u64().unwrap_or(0));
+    wait::until_value("the confirmation", || fetch_count("loads"), |count| *count == 0)?;
+    // The round that confirmed one run has read the steps of the other.
+    assert_eq!(fetch_count("forgets")?, 1);
+    let note = "the run yielded at a checkpoint to run before-forgets, which had run for less time";
+    prints(&cluster, &["run", "show", "forgets"], &[note, "once by a yield or move"])
+}

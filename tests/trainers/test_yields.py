@@ -1,0 +1,35 @@
+"""A real training yields to two short runs, and ends as if it had not."""
+
+from pathlib import Path
+
+import torch
+import yaml
+from cluster import Training, load_example, started
+from test_evictions import weights
+
+POOL = {"type": "amlcompute", "name": "turns", "size": "Standard_F2s_v2", "max_instances": 1, "tidegate": {"yield_after": "1s"}}
+#: Each of the first two attempts saves once, and then pauses three steps later until it is asked to stop.
+PLANS = [{"saved": saved, "paused": saved + 3, "in_save": False} for saved in (10, 20)]
+
+
+def test_a_training_that_has_yielded_twice_ends_as_an_undisturbed_one(tmp_path: Path) -> None:
+    job = {**load_example("torchrun"), "compute": "turns"}
+    with started(tmp_path) as cluster:
+        (tmp_path / "pool.yml").write_text(yaml.safe_dump(POOL))
+        cluster.cli("pool", "apply", "pool.yml")
+        training = Training(cluster, "yielding", job, 1, PLANS)
+        # The training keeps its place in the queue, so it runs again between the two.
+        for short in ("first", "second"):
+            cluster.cli("submit", "--pool", "turns", "--name", short, "--", "true")
+        for attempt, plan in enumerate(PLANS, 2):
+            # A start from step 0 would give the same weights.
+            assert plan["saved"] <= training.read_report(attempt, "resumed", 0) <= plan["paused"], training.describe()
+        found = weights(training, "torchrun")
+        notes = cluster.request("runs/yielding")["notes"]
+        assert [note.split(",")[0] for note in notes if "yielded" in note] == [
+            f"the run yielded at a checkpoint to run {short}" for short in ("first", "second")
+        ]
+
+        undisturbed = Training(cluster, "undisturbed", job, 1, [])
+        torch.testing.assert_close(found, weights(undisturbed, "torchrun"), rtol=0, atol=0)
+        assert training.best() == undisturbed.best()
