@@ -1,0 +1,170 @@
+//! Short waits: backfill by predictions, runs that yield at a checkpoint, and runs that move.
+
+use super::support::{list_places, save, set_options, with_time};
+use super::{A100, build_array, build_job, complete, create_lab, list_attempts, submit};
+use crate::manual_cluster::ManualCluster;
+use tidegate_scheduler::command::ClientCommand;
+use tidegate_scheduler::job::Job;
+use tidegate_scheduler::policy::Backfill;
+use tidegate_scheduler::resources::Resources;
+use tidegate_scheduler::time::Millis;
+
+const TURN: Millis = Millis::seconds(20);
+
+fn create_yielding_lab(gpus: u32) -> ManualCluster {
+    let mut cluster = create_lab(&[(gpus, A100)]);
+    set_options(&mut cluster, |options| options.yield_after = Some(TURN));
+    cluster
+}
+
+/// Lets a run have its turn and save, and returns whether it then yields.
+fn yields_after_its_turn(cluster: &mut ManualCluster, name: &str) -> bool {
+    cluster.advance(TURN);
+    save(cluster, name);
+    let has_yielded = list_attempts(cluster, true) == [name];
+    cluster.end_stopped();
+    has_yielded
+}
+
+#[test]
+fn predictions_backfill_the_shortest_first_and_stop_nothing() {
+    let mut cluster = create_lab(&[(2, A100)]);
+    let mut settings = cluster.core.state().pools().next().unwrap().1.settings.clone();
+    settings.policy.backfill = Backfill::Predicted;
+    settings.size.capacity = Resources::default();
+    cluster.execute(ClientCommand::ApplyMachinePool(Box::new(settings))).unwrap();
+    for (name, owner, seconds) in
+        [("earlier-1", "ann", 20), ("earlier-2", "ben", 5), ("earlier-3", "cem", 60)]
+    {
+        submit(&mut cluster, build_job(name, owner, 1));
+        cluster.advance(Millis::seconds(seconds));
+        complete(&mut cluster, name);
+    }
+    submit(&mut cluster, with_time(build_job("running", "admin", 1), 50));
+    submit(&mut cluster, with_time(build_job("ending", "admin", 1), 1));
+    for (name, owner, gpus) in
+        [("first", "admin", 2), ("too-long", "cem", 1), ("medium", "ann", 1), ("short", "ben", 1)]
+    {
+        let mut job = build_job(name, owner, gpus);
+        job.submit.priority = if name == "first" { 100 } else { 50 };
+        submit(&mut cluster, job);
+    }
+    for (ended, started) in [("ending", "short"), ("short", "medium")] {
+        complete(&mut cluster, ended);
+        assert!(list_attempts(&cluster, false).contains(&started.to_owned()), "{started}");
+    }
+    cluster.advance(Millis::seconds(25));
+    assert_eq!(list_attempts(&cluster, false), ["medium", "running"], "it has outlived its prediction");
+    complete(&mut cluster, "medium");
+    assert_eq!(list_attempts(&cluster, false), ["running"]);
+}
+
+#[test]
+fn a_long_run_yields_only_just_after_a_checkpoint_and_then_goes_on() {
+    let mut cluster = create_yielding_lab(1);
+    submit(&mut cluster, build_job("long", "ann", 1));
+    submit(&mut cluster, build_job("short", "ben", 1));
+    cluster.advance(Millis::seconds(10));
+    save(&mut cluster, "long");
+    cluster.advance(TURN);
+    assert!(list_attempts(&cluster, true).is_empty(), "its checkpoint came before its turn was over");
+    assert!(yields_after_its_turn(&mut cluster, "long"));
+    assert_eq!(list_attempts(&cluster, false), ["short"]);
+    complete(&mut cluster, "short");
+    assert_eq!(list_attempts(&cluster, false), ["long"]);
+}
+
+#[test]
+fn some_runs_never_yield() {
+    let exemptions: [fn(&mut Job); 4] = [
+        |job| job.submit.scheduling.protected = true,
+        |job| job.settings.is_session = true,
+        |job| job.settings.is_service = true,
+        |job| job.submit.priority = 51,
+    ];
+    for exempt in exemptions {
+        let mut cluster = create_yielding_lab(1);
+        let mut job = build_job("long", "ann", 1);
+        exempt(&mut job);
+        submit(&mut cluster, job);
+        submit(&mut cluster, build_job("short", "ben", 1));
+        assert!(!yields_after_its_turn(&mut cluster, "long"));
+    }
+}
+
+#[test]
+fn short_runs_gain_no_share_over_a_colleague_with_a_long_one() {
+    let mut cluster = create_yielding_lab(2);
+    submit(&mut cluster, build_job("long", "ann", 1));
+    submit(&mut cluster, build_array("split", "ben", 50));
+    assert!(!yields_after_its_turn(&mut cluster, "long"));
+    submit(&mut cluster, build_job("newcomer", "cem", 1));
+    cluster.end_stopped();
+    assert_eq!(list_attempts(&cluster, false), ["newcomer", "split"]);
+}
+
+#[test]
+fn two_long_runs_change_places_ever_more_rarely() {
+    let mut cluster = create_yielding_lab(1);
+    submit(&mut cluster, build_job("one", "ann", 1));
+    submit(&mut cluster, build_job("other", "ann", 1));
+    let mut turns = Vec::new();
+    for turn in 0..16 {
+        let running = list_attempts(&cluster, false).remove(0);
+        if yields_after_its_turn(&mut cluster, &running) {
+            turns.push(turn);
+        }
+    }
+    assert_eq!(turns, [0, 2, 5, 11]);
+}
+
+#[test]
+fn yields_count_as_preemptions_until_progress_is_confirmed() {
+    for (confirms, expected) in [(false, 10), (true, 12)] {
+        let mut cluster = create_yielding_lab(1);
+        submit(&mut cluster, build_job("long", "ann", 1));
+        let mut yields = 0;
+        for number in 0..12 {
+            let short = format!("short-{number}");
+            submit(&mut cluster, build_job(&short, "ann", 1));
+            if yields_after_its_turn(&mut cluster, "long") {
+                yields += 1;
+                complete(&mut cluster, &short);
+            }
+            if confirms {
+                cluster
+                    .execute(ClientCommand::ConfirmProgress { fence: cluster.attempt_of("long").1 })
+                    .unwrap();
+            }
+        }
+        assert_eq!(yields, expected);
+    }
+}
+
+/// Three servers have 7, 6 and 7 of their 8 GPUs in use, as in issue 3948 of Volcano.
+#[test]
+fn moves_alone_make_room_if_they_lose_less_than_they_gain() {
+    for (has_fresh_checkpoints, expected) in [(true, 1), (false, 0)] {
+        let mut cluster = create_lab(&[(8, A100), (8, A100), (8, A100)]);
+        let names = ["a", "b", "c", "d", "e", "gap-1", "gap-2", "gap-3"];
+        for (name, gpus) in
+            [("a", 7), ("gap-1", 1), ("b", 4), ("c", 1), ("d", 1), ("gap-2", 2), ("e", 7), ("gap-3", 1)]
+        {
+            submit(
+                &mut cluster,
+                with_time(build_job(name, "ann", gpus), if name == "b" { 180 } else { 100_000 }),
+            );
+        }
+        cluster.advance(Millis::seconds(1));
+        names[..5].iter().for_each(|name| save(&mut cluster, name));
+        cluster.advance(Millis::seconds(120));
+        names[5..].iter().for_each(|name| complete(&mut cluster, name));
+        names[..5].iter().filter(|_| has_fresh_checkpoints).for_each(|name| save(&mut cluster, name));
+        set_options(&mut cluster, |options| options.defragments = true);
+        submit(&mut cluster, build_job("large", "ben", 4));
+        cluster.end_stopped();
+        cluster.check();
+        assert_eq!(list_places(&cluster, "large").len(), expected);
+        assert_eq!(list_attempts(&cluster, false).len(), 5 + expected, "every moved run has started again");
+    }
+}
