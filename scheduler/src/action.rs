@@ -14,7 +14,7 @@ use std::fmt;
 pub const SUBMIT: &str = "tidegate submit FILE";
 
 /// Prefixes of the commands that act within one workspace.
-const SCOPED: [&str; 8] = [
+const SCOPED: [&str; 9] = [
     "run ",
     "pool ",
     "secret ",
@@ -22,6 +22,7 @@ const SCOPED: [&str; 8] = [
     "submit ",
     "share ",
     "node list",
+    "gpu list",
     "token create --for worker",
 ];
 
@@ -133,6 +134,16 @@ pub enum UserAction {
     },
     /// Shows who holds how much of each pool.
     ShowShares,
+    /// Puts a drained GPU back into service.
+    ResumeGpu {
+        node: String,
+        device: u8,
+    },
+    /// States how long a run should take. `time` is a duration such as `1h30m`.
+    SetExpectedTime {
+        run: String,
+        time: String,
+    },
 }
 
 /// An allowance, with the fields of the key that it applies to.
@@ -166,6 +177,7 @@ impl UserAction {
             Self::SetMaxInstances { .. }
                 | Self::CancelRun { .. }
                 | Self::SetPriority { .. }
+                | Self::SetExpectedTime { .. }
                 | Self::SubmitLike { .. }
         );
         let workspace = Some(workspace).filter(|workspace| is_scoped && *workspace != DEFAULT_WORKSPACE);
@@ -218,6 +230,8 @@ impl fmt::Display for UserAction {
             Self::SetQuota(quota) => format_quota(quota),
             Self::SetRunQuota { key, allowance } => format_run_quota(key, allowance),
             Self::ShowShares => "share".to_owned(),
+            Self::ResumeGpu { node, device } => format!("node resume {node} --gpu {device}"),
+            Self::SetExpectedTime { run, time } => format!("run set {run} expected_time={time}"),
         };
         write!(f, "tidegate {text}")
     }

@@ -31,10 +31,11 @@ pub(crate) use moves::run_moves::find_dedicated_pools;
 pub use pass::PlanInput as Situation;
 pub use pass::{DrainMode, Plan, PlanInput, REPLAN_INTERVAL, ReservedNodes};
 pub(crate) use placement::constraints::PoolConstraints;
+pub(crate) use placement::eligibility::Eligibility;
 use placement::place::{PoolPlacement, QueuedPool};
 use placement::running_limit::RunningLimits;
 pub(crate) use placement::running_limit::find_reserved_gang;
-use placement::timeline::PoolInPass;
+pub(crate) use placement::timeline::{PoolInPass, PoolTimeline};
 use placement::unplaced::Unplaced;
 pub(crate) use queue::queue_walk::QueueWalk;
 pub(crate) use queue::shares::PoolShares;
@@ -47,6 +48,7 @@ pub(crate) use stopping::stalls;
 pub(crate) use stopping::tenure::{Tenure, Tenures};
 pub(crate) use stopping::victims::{Protection, list_victims};
 pub use stopping::yielding::find_fresh_time;
+pub(crate) use stopping::yielding::find_yielding_level;
 
 /// Plans one pass over the pools in `dirty`, and leaves the index as it was.
 pub fn plan(input: &PlanInput<'_>, index: &mut Index, dirty: &BTreeSet<PoolId>) -> Plan {

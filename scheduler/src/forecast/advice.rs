@@ -4,6 +4,7 @@ use super::blocker::Blocker;
 use super::estimate::{Estimate, EstimateEffort};
 use super::find_blockers::reasons;
 use super::fork::{Fork, IndexedFork};
+use super::overtaking::allow_for_overtaking;
 use super::queue_position::QueuePosition;
 use super::quota_blockers::find_quota_blockers;
 use super::start_range::{StartRange, estimate_range};
@@ -63,10 +64,12 @@ pub(super) fn advise(mut present: IndexedFork, run: RunId, submitted: bool) -> A
         // No simulation would show a start: a parent is never placed, and only a client can end a hold or a drain.
         return Advice { reasons, ..Advice::default() };
     }
-    let (estimate, range) = estimate_range(&present, run, EstimateEffort::for_people(&present));
-    let mut suggestions =
-        SuggestionSearch::new(&present, run, submitted).map(|mut search| search.all()).unwrap_or_default();
+    let (mut estimate, mut range) = estimate_range(&present, run, EstimateEffort::for_people(&present));
+    let mut suggestions = SuggestionSearch::new(&present, run, submitted)
+        .map(|mut search| search.all(&reasons))
+        .unwrap_or_default();
     let is_open = range.as_ref().is_some_and(StartRange::is_open);
+    allow_for_overtaking(&present, run, &mut estimate, &mut range);
     if let Some(median_ms) = estimate.p50_ms.filter(|_| !is_open) {
         // A change after which the run starts no sooner does not help.
         suggestions.retain(|suggestion| suggestion.starts_in_ms < median_ms);

@@ -22,8 +22,13 @@ impl Permission {
     fn for_change(change: &Change) -> Permission {
         match change {
             Change::Wait { .. } => Permission::Read,
-            Change::Instead(_) => Permission::ChangeRun,
-            Change::MaxInstances { .. } | Change::Resume { .. } => Permission::OperateWorkspace,
+            Change::Instead(_)
+            | Change::ExpectedTime { .. }
+            | Change::CrossBookings
+            | Change::MixGpuModels => Permission::ChangeRun,
+            Change::MaxInstances { .. } | Change::Resume { .. } | Change::ResumeGpus { .. } => {
+                Permission::OperateWorkspace
+            }
             Change::Quota { .. } | Change::MaxRunning { .. } => Permission::OperateCluster,
         }
     }
@@ -37,7 +42,7 @@ impl Permission {
             UserAction::SetRunQuota { .. } => (Permission::OperateWorkspace, "raise it"),
             UserAction::SetQuota(_) => (Permission::OperateCluster, "raise it"),
             UserAction::ReleaseRun { .. } => (Permission::ChangeRun, "release it"),
-            UserAction::ResumeNode { .. } | UserAction::ResumePool { .. } => {
+            UserAction::ResumeNode { .. } | UserAction::ResumeGpu { .. } | UserAction::ResumePool { .. } => {
                 (Permission::OperateWorkspace, "let runs start there again")
             }
             UserAction::CreateJoinToken { .. } => (Permission::OperateWorkspace, "let machines join"),

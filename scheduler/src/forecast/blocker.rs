@@ -5,6 +5,7 @@ use crate::command::After;
 use crate::plan::MoveObstacle;
 use crate::run_quota::{QuotaUnit, RunQuotaKey};
 use crate::state::rentals::SpendingKind;
+use crate::time::WallMicros;
 use serde::{Deserialize, Serialize};
 
 fn one() -> u32 {
@@ -46,6 +47,38 @@ pub struct MissingResource {
     pub needed: u64,
     /// Only what the element could use: unused GPUs if it needs whole ones, and the largest part of one otherwise.
     pub free: u64,
+}
+
+/// A number of GPUs of one kind.
+#[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
+#[non_exhaustive]
+pub struct GpuStock {
+    /// The model, or an empty string if it is unknown.
+    pub model: String,
+    /// The memory of each GPU, or 0 if it is unknown.
+    pub memory_mib: u64,
+    pub count: u32,
+}
+
+/// The kind of a [`GpuOutage`](crate::gpu_record::GpuOutage).
+#[derive(Clone, Copy, Debug, PartialEq, Eq, Serialize, Deserialize)]
+#[serde(rename_all = "snake_case")]
+#[non_exhaustive]
+pub enum GpuOutageCause {
+    Unhealthy,
+    Drained,
+    Foreign,
+}
+
+/// The present or next window of a booking.
+#[derive(Clone, Copy, Debug, PartialEq, Eq, Serialize, Deserialize)]
+#[non_exhaustive]
+pub struct BookedPeriod {
+    pub from: WallMicros,
+    pub until: WallMicros,
+    /// This is 0 while the booking is in force.
+    pub starts_in_ms: u64,
+    pub ends_in_ms: u64,
 }
 
 /// One reason why elements of a run wait.
@@ -407,5 +440,84 @@ pub enum Blocker {
         nodes: u64,
         /// The most that one of the nodes leaves to the run.
         best_spare: String,
+    },
+    /// A GPU that would suit the run gets no new run.
+    #[non_exhaustive]
+    GpuOutOfService {
+        pool: String,
+        node: String,
+        /// The name of the machine, if the node is one that joined.
+        machine: Option<String>,
+        device: u8,
+        cause: GpuOutageCause,
+        /// The failed check, the operator's reason or the foreign process. It may be empty.
+        why: String,
+        /// How many further GPUs are not named. Only the last of these reasons counts them.
+        others: u64,
+    },
+    /// No node of the pool has enough GPUs of the model and the memory that the run requires.
+    #[non_exhaustive]
+    NoSuchGpus {
+        pool: String,
+        /// How many GPUs an element needs, or `None` if it takes all those of its node.
+        needed: Option<u32>,
+        model: Option<String>,
+        min_memory_mib: u64,
+        is_uniform: bool,
+        /// All GPUs of the pool.
+        present: Vec<GpuStock>,
+    },
+    /// Enough GPUs are free, but the run requires one model, and they are of several.
+    #[non_exhaustive]
+    MixedGpuModels {
+        pool: String,
+        free: Vec<GpuStock>,
+    },
+    /// A booking for others, or maintenance, is in force or would begin before the run ends.
+    #[non_exhaustive]
+    Booked {
+        pool: String,
+        booking: String,
+        /// Such as `team nlp`, or `None` for maintenance.
+        holder: Option<String>,
+        period: BookedPeriod,
+        /// How many of the nodes that could hold the run it concerns.
+        nodes: u64,
+        /// How many of their GPUs it holds, or `None` if it holds these nodes as a whole.
+        gpus: Option<u64>,
+        /// The run's expected time. Without one, it is assumed to take a day.
+        expected_ms: Option<u64>,
+        /// Whether the run may be stopped for a booking.
+        may_cross: bool,
+    },
+    /// The run holds a booking, which has not begun, is being cleared, or has too little free.
+    #[non_exhaustive]
+    OwnBooking {
+        pool: String,
+        booking: String,
+        period: BookedPeriod,
+        /// Some of the runs that are being stopped for the booking.
+        leaving: Vec<String>,
+    },
+    /// The run's earliest start has not come.
+    #[non_exhaustive]
+    Deferred {
+        begin: WallMicros,
+        left_ms: u64,
+    },
+    /// The run has given way at a checkpoint, and has not started since.
+    #[non_exhaustive]
+    Yielded {
+        for_ms: u64,
+    },
+    /// The run would fit if these long runs gave way to it, which each may do just after a checkpoint.
+    #[non_exhaustive]
+    AwaitsYield {
+        pool: String,
+        runs: Vec<String>,
+        /// How many further runs are not named.
+        others: u64,
+        /// Milliseconds until the first of them has had its pool's `yield_after`.
+        left_ms: u64,
     },
 }

@@ -6,15 +6,16 @@ use crate::action::{NewQuota, UserAction};
 use crate::command::{
     After, ClientCommand, PoolSettings, QuotaKey, RunLimits, RunSelector, Scheduling, Submit,
 };
-use crate::duration::format_span;
+use crate::duration::{format_exact, format_span};
 use crate::ids::{NodeId, RunId};
-use crate::job::{Job, RunSetting};
+use crate::job::{Job, JobSettings, RunSetting};
 use crate::policy::{Gang, Topology};
 use crate::resources::{Need, Resources};
 use crate::state::State;
 use crate::state::pools::Pool;
 use crate::state::quota::Allowance;
 use crate::state::runs::{Band, Run};
+use crate::time::Millis;
 use serde::{Deserialize, Serialize};
 use std::fmt;
 
@@ -48,6 +49,18 @@ pub enum Change {
         /// After about this many milliseconds.
         ms: u64,
     },
+    /// Drained GPUs, each given by its node and its device number, take runs again.
+    ResumeGpus {
+        gpus: Vec<(NodeId, u8)>,
+    },
+    /// The run states this expected time, with which it ends before a booking.
+    ExpectedTime {
+        ms: u64,
+    },
+    /// The run is submitted again, and may be stopped for a booking.
+    CrossBookings,
+    /// The run is submitted again, and may get GPUs of several models.
+    MixGpuModels,
 }
 
 /// The part of an allowance that is raised, and its new amount.
@@ -94,6 +107,14 @@ fn free_name(state: &State, run: &Run) -> String {
 }
 
 impl Change {
+    /// Returns whether the change is one of the run, and not of the cluster.
+    pub(super) fn is_of_run(&self) -> bool {
+        matches!(
+            self,
+            Change::Instead(_) | Change::ExpectedTime { .. } | Change::CrossBookings | Change::MixGpuModels
+        )
+    }
+
     /// The requests that make this change, in order; none for a change that only takes time.
     pub fn requests(&self, state: &State, run: RunId) -> Vec<ClientCommand> {
         let Some(found) = state.run(run) else { return Vec::new() };
@@ -120,27 +141,25 @@ impl Change {
                 let run = found.name.to_string();
                 vec![ClientCommand::SetRun { workspace, run, settings: vec![RunSetting::Priority(priority)] }]
             }
-            Change::Instead(instead) => {
-                let submit = instead.submit(state, found);
-                let cancel = RunSelector {
-                    workspace: submit.workspace.clone(),
-                    run: found.name.to_string(),
-                    element: None,
+            Change::Instead(instead) => instead.list_requests(state, (run, found), &|_| {}),
+            Change::ResumeGpus { gpus } => {
+                let resume = |&(node, device): &(NodeId, u8)| ClientCommand::SetGpuDrain {
+                    node,
+                    device,
+                    reason: None,
                 };
-                // Keep the run's optional settings, such as its owner, its class and its required labels.
-                let mut settings = state.settings(run).cloned();
-                let pool = submit.pool.as_ref().and_then(|pool| state.find_pool(found.workspace, pool));
-                let class = settings.as_ref().and_then(|settings| settings.class.as_deref());
-                if pool.is_some_and(|(pool, _)| !state.find_run_rules(pool, class).is_empty()) {
-                    // The job may state these values, so no default may replace one that a limit would refuse.
-                    let stated = &mut settings.get_or_insert_default().stated;
-                    (stated.priority, stated.preemptible) = (true, true);
-                }
-                let again = match settings {
-                    Some(settings) => ClientCommand::SubmitJob(Box::new(Job::new(submit, settings))),
-                    None => ClientCommand::Submit(Box::new(submit)),
-                };
-                vec![ClientCommand::Cancel(cancel), again]
+                gpus.iter().map(resume).collect()
+            }
+            Change::ExpectedTime { ms } => {
+                let (workspace, run) =
+                    (state.workspace_name(found.workspace).to_owned(), found.name.to_string());
+                let settings = vec![RunSetting::ExpectedTime(Some(Millis(*ms)))];
+                vec![ClientCommand::SetRun { workspace, run, settings }]
+            }
+            Change::CrossBookings => Resubmission::default()
+                .list_requests(state, (run, found), &|job| job.crosses_bookings = Some(true)),
+            Change::MixGpuModels => {
+                Resubmission::default().list_requests(state, (run, found), &|job| job.gpus.is_uniform = false)
             }
             Change::Wait { .. } => Vec::new(),
         }
@@ -148,6 +167,14 @@ impl Change {
 
     /// The steps that a user takes for it; `submitted` tells whether the run is in the queue already.
     pub fn actions(&self, state: &State, run: &Run, submitted: bool) -> Vec<UserAction> {
+        let submit_with = |set| {
+            if !submitted {
+                return vec![UserAction::Submit { set }];
+            }
+            let (like, name) = (run.name.to_string(), free_name(state, run));
+            vec![UserAction::CancelRun { run: like.clone() }, UserAction::SubmitLike { like, name, set }]
+        };
+        let set_key = |key: &str, value: &str| submit_with(vec![(key.to_owned(), value.to_owned())]);
         match self.clone() {
             Change::Quota { key, allowance, .. } => vec![set_quota(key, allowance)],
             Change::MaxInstances { pool, max_instances } => {
@@ -162,13 +189,18 @@ impl Change {
             Change::Instead(instead) if submitted && let Some(priority) = instead.priority_alone() => {
                 vec![UserAction::SetPriority { run: run.name.to_string(), priority }]
             }
-            Change::Instead(instead) if submitted => {
-                let like = run.name.to_string();
-                let name = free_name(state, run);
-                let set = instead.settings(state, run);
-                vec![UserAction::CancelRun { run: like.clone() }, UserAction::SubmitLike { like, name, set }]
+            Change::Instead(instead) => submit_with(instead.settings(state, run)),
+            Change::ResumeGpus { gpus } => {
+                let resume =
+                    |(node, device): (NodeId, u8)| UserAction::ResumeGpu { node: node.to_string(), device };
+                gpus.into_iter().map(resume).collect()
             }
-            Change::Instead(instead) => vec![UserAction::Submit { set: instead.settings(state, run) }],
+            Change::ExpectedTime { ms } if submitted => {
+                vec![UserAction::SetExpectedTime { run: run.name.to_string(), time: format_exact(ms) }]
+            }
+            Change::ExpectedTime { ms } => set_key("tidegate.expected_time", &format_exact(ms)),
+            Change::CrossBookings => set_key("tidegate.cross_bookings", "true"),
+            Change::MixGpuModels => set_key("tidegate.same_gpu_model", "false"),
             Change::Wait { .. } => Vec::new(),
         }
     }
@@ -183,6 +215,34 @@ impl Change {
 impl Resubmission {
     fn priority_alone(&self) -> Option<u8> {
         self.priority.filter(|_| *self == Resubmission { priority: self.priority, ..Resubmission::default() })
+    }
+
+    /// Returns the requests that cancel a run and submit it again. `change` adjusts its optional settings.
+    fn list_requests(
+        &self,
+        state: &State,
+        (id, run): (RunId, &Run),
+        change: &dyn Fn(&mut JobSettings),
+    ) -> Vec<ClientCommand> {
+        let submit = self.submit(state, run);
+        let cancel =
+            RunSelector { workspace: submit.workspace.clone(), run: run.name.to_string(), element: None };
+        // Keep the run's optional settings, such as its owner, its class and its required labels.
+        let mut settings = state.settings(id).cloned().unwrap_or_default();
+        change(&mut settings);
+        let pool = submit.pool.as_ref().and_then(|pool| state.find_pool(run.workspace, pool));
+        let class = settings.class.as_deref();
+        if pool.is_some_and(|(pool, _)| !state.find_run_rules(pool, class).is_empty()) {
+            // The job may state these values, so no default may replace one that a limit would refuse.
+
+            (settings.stated.priority, settings.stated.preemptible) = (true, true);
+        }
+        let again = if settings == JobSettings::default() {
+            ClientCommand::Submit(Box::new(submit))
+        } else {
+            ClientCommand::SubmitJob(Box::new(Job::new(submit, settings)))
+        };
+        vec![ClientCommand::Cancel(cancel), again]
     }
 
     /// The run as it would be submitted. Only the store knows its body, and finds it by its digest.
@@ -298,6 +358,16 @@ impl fmt::Display for Change {
             }
             Change::Instead(instead) => write!(f, "{instead}"),
             Change::Resume { nodes } => write!(f, "resume {}", count(nodes.len() as u64, "drained node")),
+            Change::ResumeGpus { gpus } => write!(f, "resume {}", count(gpus.len() as u64, "drained GPU")),
+            Change::ExpectedTime { ms } => {
+                write!(
+                    f,
+                    "state an expected time of {} or less, so that it ends before the booking",
+                    format_exact(*ms)
+                )
+            }
+            Change::CrossBookings => f.write_str("let it run until the booking needs its resources"),
+            Change::MixGpuModels => f.write_str("let it use GPUs of several models"),
             Change::Wait { ms } => {
                 write!(f, "wait: it should start by itself in about {}", format_span(*ms))
             }

@@ -5,6 +5,7 @@ use super::duration_model::DurationModel;
 use super::expected_durations::{AllEnds, LikelyDurations};
 use super::fork::IndexedFork;
 use super::simulation::{HORIZON, Simulation};
+use crate::booking::BookingWindow;
 use crate::duration::format_span;
 use crate::event::{Event, What};
 use crate::ids::RunId;
@@ -110,7 +111,11 @@ pub(super) fn estimate_with(
     }
     // The events until the end of a forecast may have nothing to do with this run.
     let doubtful = matches!(unsure, Some(UnknownStart::Ends | UnknownStart::Far { .. }));
-    if started.is_empty() && doubtful && !could_start(present, run, effort.steps / 4) {
+    if started.is_empty()
+        && doubtful
+        && !waits_beyond_horizon(present, run)
+        && !could_start(present, run, effort.steps / 4)
+    {
         unsure = Some(UnknownStart::Never);
     }
     started.sort_unstable();
@@ -135,6 +140,19 @@ fn follow(simulation: &mut Simulation<LikelyDurations>, run: RunId, steps: u64) 
         _ if durations.endless > 0 => UnknownStart::Ends,
         None => UnknownStart::Far { not_before_ms: simulation.elapsed().0 },
         Some(false) => UnknownStart::Never,
+    })
+}
+
+/// Returns whether the run's earliest start, or the end of a window of a booking, is later than any simulation goes.
+fn waits_beyond_horizon(present: &IndexedFork, run: RunId) -> bool {
+    let (state, horizon) = (present.state(), present.fork.wall.after(HORIZON));
+    state.run(run).is_some_and(|run| {
+        // A booking that recurs is no such reason, since a run that fits between its windows does so in the first week.
+        let outlasts = |window: &BookingWindow| (window.from..window.until).contains(&horizon);
+        let mut bookings = state.list_pool_bookings(run.pool).map(|stored| &stored.booking);
+        run.begin().is_some_and(|begin| begin > horizon)
+            || bookings
+                .any(|booking| booking.list_windows_from(present.fork.wall).first().is_some_and(outlasts))
     })
 }
 

@@ -1,11 +1,17 @@
 //! Finds every reason why a run waits.
 
 use super::blocker::{Blocker, TeamShare};
+use super::booking_blockers::{find_bookings_in_the_way, find_deferral, find_own_booking};
 use super::change::quota_command;
 use super::fork::IndexedFork;
-use super::quota_blockers::find_quota_blockers;
-use super::sharing_blockers::{find_gpu_reserve, find_order_blockers, find_preemption_blocker};
-use super::shortage::{ClosestNode, count_missing_machines};
+use super::gpu_blockers::{describe_mixed_models, find_gpu_outages};
+use super::misfits::{find_misfits, list_required_labels};
+use super::quota_blockers::{find_quota_blockers, list_suitable_nodes};
+use super::sharing_blockers::{
+    find_gpu_reserve, find_order_blockers, find_preemption_blocker, find_yield_blocker,
+};
+use super::shortage::{ClosestNode, count_missing_machines, to_resources};
+use super::usable_capacity::{UsableCapacity, count_places};
 use super::wording::{amount, format_free};
 use super::workspace_view::pool_name;
 use crate::command::{After, DependsOn, PoolSettings, QuotaKey};
@@ -43,12 +49,20 @@ pub fn reasons(present: &mut IndexedFork, run: RunId) -> Vec<Blocker> {
     let mut reasons = Vec::new();
     run_limits(&state, found, &mut reasons);
     let limited = !reasons.is_empty();
-    let misfit =
-        too_large(&state, run, found, pool).or_else(|| find_missing_labels(&state, run, found, pool));
+    let misfits = find_misfits(&state, run, found, pool);
+    if let Some(deferral) = find_deferral(&present.fork.plan_input(), found) {
+        // The run is in no queue yet, and nobody knows what will be free then.
+        reasons.extend([deferral].into_iter().chain(misfits));
+        return reasons;
+    }
     let mut quota = find_quota_blockers(present, run);
     if quota.holds_run {
         // The planner skips such a run, so neither free capacity nor its place in the queue matters.
-        reasons.extend(quota.blockers.into_iter().chain(misfit));
+        reasons.extend(quota.blockers.into_iter().chain(misfits));
+        // Quota does not apply within a booking.
+        let input = present.fork.plan_input();
+        let capacity = UsableCapacity::new(&input, &present.index, (run, found), pool);
+        reasons.extend(find_own_booking(&capacity, &list_suitable_nodes(&state, run, found, pool)));
         return reasons;
     }
     add_earlier_moves(&state, present.now(), found, pool, &mut reasons);
@@ -68,8 +82,8 @@ pub fn reasons(present: &mut IndexedFork, run: RunId) -> Vec<Blocker> {
     }
     reasons.extend(find_order_blockers(present, (run, found), pool, position));
     let may_not_start = limited || found.pending > 0;
-    if let Some(misfit) = misfit {
-        reasons.push(misfit);
+    if !misfits.is_empty() {
+        reasons.extend(misfits);
         reasons.extend(super::fallbacks::find_reasons(present, run));
         return reasons;
     }
@@ -105,8 +119,9 @@ fn add_capacity_reasons(
         // The VM that is booting takes minutes, and will probably fail as the last one did.
         of_growth.extend(boot_failure_blocker(pool, present.now()));
     }
-    let is_full =
-        of_nodes.iter().any(|reason| matches!(reason, Blocker::Capacity { .. } | Blocker::Gang { .. }));
+    let is_full = of_nodes.iter().any(|reason| {
+        matches!(reason, Blocker::Capacity { .. } | Blocker::Gang { .. } | Blocker::MixedGpuModels { .. })
+    });
     let would_preempt = is_full && !may_not_start && !of_growth.is_empty() && state.claim(run).is_none();
     // A run that may not start yet gets its nodes later, unless the pool cannot grow.
     if !may_not_start || !of_growth.is_empty() {
@@ -121,6 +136,7 @@ fn add_capacity_reasons(
     }
     if would_preempt {
         reasons.extend(find_preemption_blocker(present, run, found, pool));
+        reasons.extend(find_yield_blocker(present, run, found, pool));
     }
 }
 
@@ -237,6 +253,7 @@ fn add_earlier_moves(state: &State, now: Millis, run: &Run, pool: &Pool, reasons
     {
         reasons.push(Blocker::Interrupted { preempted, evicted });
     }
+    reasons.extend(run.service().yielded_at.map(|at| Blocker::Yielded { for_ms: now.since(at).0 }));
     if pool.settings.tier == Tier::LowPriority
         && run.pending == 0
         && let Some(until) = behind_at(run, &find_dedicated_pools(state, pool))
@@ -267,7 +284,7 @@ fn runs_on_nodes(state: &State, nodes: impl Iterator<Item = NodeId>) -> (Vec<Str
     (runs.iter().take(NAMED).filter_map(name).collect(), runs.len().saturating_sub(NAMED) as u64)
 }
 
-/// Reasons why the free capacity of nodes is not enough; returns how many nodes are missing.
+/// Adds why the free capacity of nodes is not enough, and returns how many nodes are missing.
 fn explain_missing_nodes(
     present: &mut IndexedFork,
     state: &State,
@@ -276,51 +293,68 @@ fn explain_missing_nodes(
     pool: &Pool,
     reasons: &mut Vec<Blocker>,
 ) -> u64 {
-    let name = &pool.settings.name;
-    let demand = run.demand();
-    let none = PoolNodes::default();
-    let nodes = present.index.pool_nodes(run.pool).unwrap_or(&none);
-    let mut hosts = nodes.hosts(&demand.need);
-    hosts.retain(|(node, _)| !present.fork.silent.contains(node) && state.fulfils(*node, id));
-    let there: u64 = hosts.iter().map(|(_, times)| u64::from(*times)).sum();
-    let holds = |size: &Resources| size.fits(&demand.need.on(size));
-    let is_large = |node: &NodeId| state.node(*node).and_then(|node| node.size.as_ref()).is_none_or(holds);
-    let is_usable =
-        |node: &NodeId| !present.fork.silent.contains(node) && state.fulfils(*node, id) && is_large(node);
-    let usable = || nodes.free().filter(|(_, node)| is_usable(node));
-    let members = demand.members;
-    let ready = usable().count() as u64;
-    if there < members.into() {
-        let (need, closest) = match &demand.need {
-            Need::WholeNode => (demand.need.to_string(), None),
-            Need::Part(part) => {
-                (amount(part), ClosestNode::find(state, usable().map(|(_, node)| node), part))
-            }
-        };
-        reasons.push(if members > 1 {
-            let is_idle = |(node, _): &&(NodeId, u32)| state.node(*node).is_some_and(|node| node.is_idle());
-            let idle = hosts.iter().filter(is_idle).count() as u64;
-            let hour_micros = pool.settings.size.hourly_price_micros.saturating_mul(idle);
-            Blocker::Gang { pool: name.clone(), members, need, room: there, idle, hour_micros }
+    let (name, members, input) = (&pool.settings.name, run.members(), present.fork.plan_input());
+    let capacity = UsableCapacity::new(&input, &present.index, (id, run), pool);
+    let mixed = capacity.list_hosts();
+    let hosts = capacity.keep_to_one_model(&mixed);
+    let missing = u64::from(members).saturating_sub(count_places(&hosts));
+    if missing > 0 {
+        let mut suitable = list_suitable_nodes(state, id, run, pool);
+        suitable.retain(|node| !input.silent.contains(node));
+        if count_places(&mixed) >= members.into() {
+            reasons.push(describe_mixed_models(&capacity, &mixed));
         } else {
-            let emptiest = || usable().map(|(free, _)| free).max_by_key(|free| (free.vcpu, free.memory_mib));
-            let best = closest.as_ref().map(|node| node.free).or_else(emptiest);
-            let (runs, others) = runs_on_nodes(state, usable().map(|(_, node)| node));
-            let best_free = best.map(|free| format_free(&free, &demand.need.on(&free)));
-            let labels = required_labels(state, id);
-            let large_only = pool.sizes.as_ref().is_some_and(|sizes| !sizes.keys().all(holds));
-            Blocker::Capacity { pool: name.clone(), need, ready, best_free, runs, others, labels, large_only }
-        });
-        reasons.extend(closest.and_then(|node| node.into_blocker(state, name, members > 1)));
-    } else if demand.topology == Topology::Required && members > 1 {
+            add_shortage(&capacity, &suitable, &hosts, reasons);
+        }
+        reasons.extend(find_gpu_outages(&capacity, &suitable));
+        reasons.extend(find_bookings_in_the_way(&capacity, run, &suitable));
+        reasons.extend(find_own_booking(&capacity, &suitable));
+    } else if capacity.demand.topology == Topology::Required && members > 1 {
         reasons.extend(domain(state, name, members, &hosts));
     }
-    unavailable_nodes(present, name, nodes, reasons);
+    let none = PoolNodes::default();
+    unavailable_nodes(present, name, present.index.pool_nodes(run.pool).unwrap_or(&none), reasons);
     reasons.extend(provider_problem(state, run.pool, pool));
     let hosts: BTreeSet<NodeId> = hosts.into_iter().map(|(node, _)| node).collect();
     add_reservations(present, state, id, run, &hosts, reasons);
-    let missing = u64::from(members).saturating_sub(there);
-    missing.div_ceil(elements_per_node(pool.capacity(), &demand.need).into()).max(1)
+    missing.div_ceil(elements_per_node(pool.capacity(), &run.need).into()).max(1)
+}
+
+/// Adds what the `suitable` nodes have free for a run, of which too few elements fit on `hosts`.
+fn add_shortage(
+    capacity: &UsableCapacity<'_>,
+    suitable: &[NodeId],
+    hosts: &[(NodeId, u32)],
+    reasons: &mut Vec<Blocker>,
+) {
+    let (state, pool, demand) = (capacity.view.input.state, capacity.view.pool, &capacity.demand);
+    let (name, members) = (&pool.settings.name, demand.members);
+    let open: Vec<_> = suitable.iter().filter_map(|node| Some((*node, capacity.find_free(*node)?))).collect();
+    if open.is_empty() && !suitable.is_empty() {
+        // Bookings close all nodes, and their own reasons say so.
+        return;
+    }
+    let (need, closest) = match &demand.need {
+        Need::WholeNode => (demand.need.to_string(), None),
+        Need::Part(part) => (amount(part), ClosestNode::find(&open, part)),
+    };
+    reasons.push(if members > 1 {
+        let is_idle = |(node, _): &&(NodeId, u32)| state.node(*node).is_some_and(|node| node.is_idle());
+        let idle = hosts.iter().filter(is_idle).count() as u64;
+        let hour_micros = pool.settings.size.hourly_price_micros.saturating_mul(idle);
+        Blocker::Gang { pool: name.clone(), members, need, room: count_places(hosts), idle, hour_micros }
+    } else {
+        let amounts = open.iter().map(|(_, free)| to_resources(free));
+        let emptiest = || amounts.max_by_key(|free| (free.vcpu, free.memory_mib));
+        let best = closest.as_ref().map(|node| node.free).or_else(emptiest);
+        let (runs, others) = runs_on_nodes(state, open.iter().map(|(node, _)| *node));
+        let best_free = best.map(|free| format_free(&free, &demand.need.on(&free)));
+        let (ready, labels) = (open.len() as u64, list_required_labels(state, capacity.who.run));
+        let holds = |size: &Resources| size.fits(&demand.need.on(size));
+        let large_only = pool.sizes.as_ref().is_some_and(|sizes| !sizes.keys().all(holds));
+        Blocker::Capacity { pool: name.clone(), need, ready, best_free, runs, others, labels, large_only }
+    });
+    reasons.extend(closest.and_then(|node| node.into_blocker(state, name, members > 1)));
 }
 
 /// Adds the nodes of the pool `name` that take no runs now: silent, drained, unhealthy or booting ones.
@@ -369,34 +403,6 @@ fn unfit_machines<'a>(state: &'a State, nodes: &PoolNodes) -> Vec<(NodeId, &'a s
         Some((id, &*machine.name, why.as_str()))
     });
     unfit.collect()
-}
-
-/// Reports a run that no machine of its pool can hold. That happens if it was submitted before any joined, or the large
-/// ones have left.
-fn too_large(state: &State, id: RunId, run: &Run, pool: &Pool) -> Option<Blocker> {
-    let part = match &run.need {
-        Need::Part(part) => part,
-        Need::WholeNode => state.settings(id)?.least_machine.as_deref()?,
-    };
-    (!pool.can_hold(&Need::Part(*part))).then(|| Blocker::TooLarge {
-        pool: pool.settings.name.clone(),
-        need: amount(part),
-        largest: state.largest_machines(run.pool),
-    })
-}
-
-/// The labels that a run requires.
-fn required_labels(state: &State, id: RunId) -> Vec<String> {
-    let required = state.settings(id).map(|settings| &settings.require);
-    required.into_iter().flatten().map(|(name, value)| format!("{name}: {value}")).collect()
-}
-
-/// The labels that a run requires, if no node of its pool has them all.
-fn find_missing_labels(state: &State, id: RunId, run: &Run, pool: &Pool) -> Option<Blocker> {
-    let labels = Some(required_labels(state, id)).filter(|labels| !labels.is_empty())?;
-    let mut nodes = state.nodes().filter(|(_, node)| node.pool == run.pool);
-    let missing = Blocker::Labels { pool: pool.settings.name.clone(), labels };
-    (!state.matches_vms(run.pool, id) && !nodes.any(|(node, _)| state.fulfils(node, id))).then_some(missing)
 }
 
 /// The domain with the most free capacity, if not even that one is enough for all.
@@ -509,6 +515,8 @@ fn is_node_shortage(reason: &Blocker) -> bool {
             | Blocker::Domain { .. }
             | Blocker::Kept { .. }
             | Blocker::KeptForGpus { .. }
+            | Blocker::MixedGpuModels { .. }
+            | Blocker::Booked { .. }
     )
 }
 

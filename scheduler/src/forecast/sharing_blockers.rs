@@ -1,21 +1,23 @@
 //! Finds and words the reasons that come from sharing a pool: the shares of people, owners and borrowers, protected runs,
-//! and the CPUs and memory that GPUs need.
+//! yields, and the CPUs and memory that GPUs need.
 
 use super::blocker::{Blocker, PersonShare};
 use super::fork::IndexedFork;
 use super::queue_position::QueuePosition;
 use super::quota_blockers::{copy_ledger, list_suitable_nodes};
+use super::usable_capacity::UsableCapacity;
 use super::wording::{amount, count, format_free, list_runs};
 use crate::access::principal;
 use crate::duration::format_span;
-use crate::ids::{Fence, NodeId, RunId};
+use crate::ids::{NodeId, RunId};
 use crate::index::{Queue, Rank};
-use crate::plan::{Challenger, PoolConstraints, PoolShares, Protection, Tenure, Tenures, list_victims};
-use crate::resources::{Need, Resources};
+use crate::plan::{
+    Challenger, PoolConstraints, PoolShares, Protection, Tenure, Tenures, find_yielding_level, list_victims,
+};
+use crate::resources::Need;
 use crate::sorting::CompactSort;
-use crate::state::State;
 use crate::state::pools::Pool;
-use crate::state::runs::{Attempt, Run};
+use crate::state::runs::Run;
 use std::collections::{BTreeMap, BTreeSet};
 use std::fmt;
 
@@ -95,9 +97,7 @@ pub(super) fn find_preemption_blocker(
 ) -> Option<Blocker> {
     let (state, input, demand) = (present.state(), present.fork.plan_input(), run.demand());
     let constraints = PoolConstraints::find(&input, run.pool, &copy_ledger(present, id, run, pool));
-    let forbidden = constraints.as_ref().map(|pool| pool.find_forbidden(id, run.need)).unwrap_or_default();
-    let mut nodes = list_suitable_nodes(state, id, run, pool);
-    nodes.retain(|node| !forbidden.contains(node) && !present.fork.silent.contains(node));
+    let nodes = list_open_nodes(present, (id, run), pool, constraints.as_ref());
     let (challenger, tenures) = (Challenger::new(&input, pool, id, run), Tenures::new(state, pool));
     // An attempt within its `min_run_time` is only spared for a while, so it counts as a victim.
     let min_run_time = pool.settings.policy.min_run_time;
@@ -121,12 +121,9 @@ pub(super) fn find_preemption_blocker(
             }
         }
     }
-    let fits = |is_gone: &dyn Fn(Fence) -> bool| {
-        let fitting = nodes.iter().map(|node| count_fitting(state, pool, *node, run.need, is_gone));
-        fitting.fold(0, u64::saturating_add) >= run.members().into()
-    };
+    let capacity = UsableCapacity::new(&input, &present.index, (id, run), pool);
     let pool_name = pool.settings.name.clone();
-    if fits(&|fence| exposed.contains(&fence)) {
+    if capacity.fits_without(&nodes, &|fence| exposed.contains(&fence)) {
         let left = borrowers.iter().map(|attempt| attempt.placed.after(min_run_time)).min()?;
         let teams: BTreeSet<&str> =
             borrowers.iter().map(|other| state.charged_team(other.slot.run)).collect();
@@ -137,21 +134,77 @@ pub(super) fn find_preemption_blocker(
             left_ms: left.since(present.now()).0,
         });
     }
-    fits(&|fence| exposed.contains(&fence) || protected.contains(&fence)).then(|| {
-        let runs: BTreeSet<RunId> =
-            protected.iter().filter_map(|fence| Some(state.attempt(*fence)?.slot.run)).collect();
+    capacity.fits_without(&nodes, &|fence| exposed.contains(&fence) || protected.contains(&fence)).then(
+        || {
+            let runs: BTreeSet<RunId> =
+                protected.iter().filter_map(|fence| Some(state.attempt(*fence)?.slot.run)).collect();
+            let names = runs.iter().take(NAMED).filter_map(|run| Some(state.run(*run)?.name.to_string()));
+            let others = runs.len().saturating_sub(NAMED) as u64;
+            Blocker::Protected { pool: pool_name, runs: names.collect(), others }
+        },
+    )
+}
+
+/// For a run that does not fit in a pool that cannot grow, reports the long runs that may yield to it.
+pub(super) fn find_yield_blocker(
+    present: &IndexedFork,
+    id: RunId,
+    run: &Run,
+    pool: &Pool,
+) -> Option<Blocker> {
+    let (state, input, now) = (present.state(), present.fork.plan_input(), present.now());
+    let share = state.pool_options.get(&run.pool)?.yield_after?;
+    let constraints = PoolConstraints::find(&input, run.pool, &copy_ledger(present, id, run, pool));
+    let nodes = list_open_nodes(present, (id, run), pool, constraints.as_ref());
+    let (challenger, tenures) = (Challenger::new(&input, pool, id, run), Tenures::new(state, pool));
+    let (own_level, min_run_time) =
+        (run.service().find_waiting_level(now), pool.settings.policy.min_run_time);
+    let victims =
+        nodes.iter().filter_map(|node| list_victims(state, *node, now.after(min_run_time))).flatten();
+    let mut yielding = BTreeMap::new();
+    for victim in victims.filter(|victim| victim.protection == Protection::None) {
+        let attempt = state.attempt(victim.fence)?;
+        let (slot, due) = (attempt.slot, attempt.placed.after(share.max(min_run_time)).max(now));
+        // Only a run that has saved before is known to save, and one that ends within its turn never yields.
+        let may_yield = state.run(slot.run)?.checkpoint(slot.element).is_some()
+            && !(now..=due).contains(&attempt.stated_end())
+            && find_yielding_level(state, attempt, share, due).is_some_and(|level| level > own_level)
+            && challenger.may_take_turn_from(attempt, tenures.find(attempt));
+        yielding.extend(may_yield.then_some((victim.fence, (due, slot.run))));
+    }
+    let (first, _) = *yielding.values().min()?;
+    let capacity = UsableCapacity::new(&input, &present.index, (id, run), pool);
+    capacity.fits_without(&nodes, &|fence| yielding.contains_key(&fence)).then(|| {
+        let runs: BTreeSet<RunId> = yielding.values().map(|(_, run)| *run).collect();
         let names = runs.iter().take(NAMED).filter_map(|run| Some(state.run(*run)?.name.to_string()));
-        let others = runs.len().saturating_sub(NAMED) as u64;
-        Blocker::Protected { pool: pool_name, runs: names.collect(), others }
+        Blocker::AwaitsYield {
+            pool: pool.settings.name.clone(),
+            runs: names.collect(),
+            others: runs.len().saturating_sub(NAMED) as u64,
+            left_ms: first.since(now).0,
+        }
     })
 }
 
-/// Counts the elements that fit on a node without the attempts that are stopping and those that `is_gone` selects.
-fn count_fitting(state: &State, pool: &Pool, id: NodeId, need: Need, is_gone: &dyn Fn(Fence) -> bool) -> u64 {
-    let Some(node) = state.node(id) else { return 0 };
-    let leaves = |(fence, attempt): &(Fence, &Attempt)| attempt.stopping.is_some() || is_gone(*fence);
-    let add = |free: Resources, (_, attempt): (Fence, &Attempt)| free.plus(&attempt.resources);
-    state.attempts_on(id).filter(leaves).fold(node.free, add).times(&need.on(node.capacity(pool)))
+/// Lists the nodes on which a run could start if they were empty.
+fn list_open_nodes(
+    present: &IndexedFork,
+    (id, run): (RunId, &Run),
+    pool: &Pool,
+    constraints: Option<&PoolConstraints<'_>>,
+) -> Vec<NodeId> {
+    let forbidden = constraints.map(|pool| pool.find_forbidden(id, run.need)).unwrap_or_default();
+    let mut nodes = list_suitable_nodes(present.state(), id, run, pool);
+    nodes.retain(|node| !forbidden.contains(node) && !present.fork.silent.contains(node));
+    nodes
+}
+
+/// Formats the names of some runs, and how many more there are.
+fn format_runs(runs: &[String], others: u64) -> String {
+    match others {
+        0 => list_runs(&runs.iter().map(String::as_str).collect::<Vec<_>>()),
+        others => format!("runs {} and {}", runs.join(", "), count(others, "other")),
+    }
 }
 
 /// Writes one of the blockers that this module finds.
@@ -187,13 +240,23 @@ pub(super) fn write_sharing_reason(f: &mut fmt::Formatter<'_>, blocker: &Blocker
             }
         }
         Blocker::Protected { runs, others, .. } => {
-            let (names, more) = (runs.iter().map(String::as_str).collect::<Vec<_>>(), *others);
-            let verb = if names.len() == 1 { "has" } else { "have" };
-            let runs = match more {
-                0 => list_runs(&names),
-                more => format!("runs {} and {}", names.join(", "), count(more, "other")),
-            };
-            write!(f, "it cannot preempt {runs}, which {verb} `preemptible: false`")
+            let verb = if runs.len() == 1 { "has" } else { "have" };
+            write!(f, "it cannot preempt {}, which {verb} `preemptible: false`", format_runs(runs, *others))
+        }
+        Blocker::Preempting { runs } => {
+            write!(f, "it waits for {} to stop; what that frees is kept for it", format_runs(runs, 0))
+        }
+        Blocker::Yielded { for_ms } => write!(
+            f,
+            "it yielded at a checkpoint {} ago to a run that has had less time, and keeps its place in the queue",
+            format_span(*for_ms)
+        ),
+        Blocker::AwaitsYield { runs, others, left_ms, .. } => {
+            write!(f, "{} may yield to it at ", format_runs(runs, *others))?;
+            match left_ms {
+                0 => write!(f, "the next checkpoint"),
+                left => write!(f, "a checkpoint, in {} at the earliest (`yield_after`)", format_span(*left)),
+            }
         }
         Blocker::KeptForGpus { pool, need, per_gpu, nodes, best_spare } => write!(
             f,

@@ -3,6 +3,7 @@
 use super::blocker::{Blocker, MissingResource, ResourceKind};
 use crate::gpus::{GpuNeed, Gpus};
 use crate::ids::{NodeId, RunId};
+use crate::packing::FreeCapacity;
 use crate::plan::{elements_on, elements_per_node};
 use crate::resources::Resources;
 use crate::state::State;
@@ -19,15 +20,12 @@ pub(super) struct ClosestNode {
 }
 
 impl ClosestNode {
-    /// Chooses among `nodes`. Each missing resource counts by the fraction of the need that is not free.
-    pub(super) fn find(
-        state: &State,
-        nodes: impl Iterator<Item = NodeId>,
-        need: &Resources,
-    ) -> Option<ClosestNode> {
-        let candidates = nodes.filter_map(|id| {
-            let node = state.node(id)?;
-            Some(ClosestNode { id, free: node.free, missing: find_missing_resources(node, need) })
+    /// Chooses among `nodes`, each with what the run may use of it. Each missing resource counts by the fraction of the need
+    /// that is not free.
+    pub(super) fn find(nodes: &[(NodeId, FreeCapacity)], need: &Resources) -> Option<ClosestNode> {
+        let candidates = nodes.iter().map(|(id, usable)| {
+            let free = to_resources(usable);
+            ClosestNode { id: *id, free, missing: find_missing_resources(&free, &usable.gpus, need) }
         });
         let millionths = |missing: &MissingResource| {
             u128::from(missing.needed - missing.free) * 1_000_000 / u128::from(missing.needed)
@@ -48,12 +46,16 @@ impl ClosestNode {
     }
 }
 
-/// Returns what `node` lacks for one more element, after it has taken all that fit. Only a gang has elements that fit
+pub(super) fn to_resources(free: &FreeCapacity) -> Resources {
+    Resources { vcpu: free.cpu as u32, memory_mib: free.memory_mib, gpu_milli: free.gpus.milli() }
+}
+
+/// Returns what a node lacks for one more element, after it has taken all that fit. Only a gang has elements that fit
 /// and still wait.
-fn find_missing_resources(node: &Node, need: &Resources) -> Vec<MissingResource> {
+fn find_missing_resources(free: &Resources, devices: &Gpus, need: &Resources) -> Vec<MissingResource> {
     let gpus = need.gpus().unwrap_or(GpuNeed::None);
-    let without_gpus = node.free.times(&Resources { gpu_milli: 0, ..*need });
-    let fitting = without_gpus.min(count_gpu_fits(&node.gpus, gpus));
+    let without_gpus = free.times(&Resources { gpu_milli: 0, ..*need });
+    let fitting = without_gpus.min(count_gpu_fits(devices, gpus));
     let check = |resource, needed: u64, free: u64| {
         let free = free.saturating_sub(needed.saturating_mul(fitting));
         (free < needed).then_some(MissingResource { resource, needed, free })
@@ -61,17 +63,17 @@ fn find_missing_resources(node: &Node, need: &Resources) -> Vec<MissingResource>
     let missing_gpus = match gpus {
         GpuNeed::None => None,
         GpuNeed::Whole(_) => {
-            check(ResourceKind::GpuMilli, gpus.milli().into(), node.gpus.with(Gpus::WHOLE).1.into())
+            check(ResourceKind::GpuMilli, gpus.milli().into(), devices.with(Gpus::WHOLE).1.into())
         }
         // A share cannot span two GPUs, so only the largest remainder counts.
-        GpuNeed::Share(share) => (count_gpu_fits(&node.gpus, gpus) == fitting).then(|| MissingResource {
+        GpuNeed::Share(share) => (count_gpu_fits(devices, gpus) == fitting).then(|| MissingResource {
             resource: ResourceKind::GpuMilli,
             needed: share.into(),
-            free: node.gpus.free().iter().map(|free| free % share).max().unwrap_or(0).into(),
+            free: devices.free().iter().map(|free| free % share).max().unwrap_or(0).into(),
         }),
     };
-    let missing_vcpu = check(ResourceKind::Vcpu, need.vcpu.into(), node.free.vcpu.into());
-    let missing_memory = check(ResourceKind::MemoryMib, need.memory_mib, node.free.memory_mib);
+    let missing_vcpu = check(ResourceKind::Vcpu, need.vcpu.into(), free.vcpu.into());
+    let missing_memory = check(ResourceKind::MemoryMib, need.memory_mib, free.memory_mib);
     [missing_gpus, missing_vcpu, missing_memory].into_iter().flatten().collect()
 }
 

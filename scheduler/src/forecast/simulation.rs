@@ -154,8 +154,10 @@ impl<O: DurationModel> Simulation<O> {
     pub fn ask_at(&mut self, at: Millis, requests: Vec<ClientCommand>) -> Vec<Result<Outcome, Refusal>> {
         self.present.fork.now = self.now().max(at);
         let mut commands = self.due_reports();
+        // A report may come with a request of the server's own, whose reply is not the caller's.
+        let own = commands.iter().filter(|command| matches!(command, Command::Client { .. })).count();
         commands.extend(requests.into_iter().map(|command| Command::Client { key: None, command }));
-        self.apply(commands).replies.into_iter().map(|(_, reply)| reply).collect()
+        self.apply(commands).replies.into_iter().skip(own).map(|(_, reply)| reply).collect()
     }
 
     /// Drops the runs that have ended from the state. Long simulations would keep more and more of them.

@@ -37,6 +37,9 @@ pub struct StartRange {
     /// Whether `latest_ms` is notably later because runs that are stopped may use their whole grace period.
     #[serde(default)]
     pub depends_on_grace: bool,
+    /// Whether `latest_ms` is absent only because a yield, a move, a wrong prediction or a booking may let another run go first.
+    #[serde(default)]
+    pub may_be_overtaken: bool,
 }
 
 impl StartRange {
@@ -54,6 +57,8 @@ impl StartRange {
                 format!(
                     "{estimate}, or in {latest} if the runs that are stopped use their whole grace period"
                 )
+            } else if self.may_be_overtaken {
+                format!("{estimate}, unless other runs go first")
             } else if self.is_open() && self.depends_on_domains {
                 format!("{estimate}: the provider decides whether its nodes are near each other")
             } else if estimate.futures > 1 && estimate.p90_ms.is_some() && !self.depends_on_domains {
@@ -177,6 +182,7 @@ impl RangeSearch<'_> {
             unknown: causes.first().map(|(_, why)| *why),
             depends_on_domains: self.durations.guessed_domain,
             depends_on_grace: false,
+            may_be_overtaken: false,
         })
     }
 

@@ -1,6 +1,7 @@
 //! Finds the smallest changes that would start a run. Each suggestion was tried on a fork: the run must start there
 //! although no running attempt ends.
 
+use super::blocker::{Blocker, GpuOutageCause};
 use super::change::{Change, Resubmission};
 use super::cost_to_others::{CostToOthers, cost_to_others};
 use super::estimate::starts;
@@ -72,12 +73,14 @@ impl<'a> SuggestionSearch<'a> {
     }
 
     /// One suggestion of each kind, with the smallest changes that start the run; none if it starts without any.
-    pub(super) fn all(&mut self) -> Vec<Suggestion> {
+    pub(super) fn all(&mut self, reasons: &[Blocker]) -> Vec<Suggestion> {
         if self.start_after(&[]).is_some() {
             return Vec::new();
         }
         let mut found = Vec::new();
         found.extend(self.suggest_resuming_nodes());
+        found.extend(self.suggest_resuming_gpus(reasons));
+        found.extend(self.suggest_expected_time(reasons));
         found.extend(self.suggest_raising_limits());
         let counts = self.run.elements.counts();
         let behind = (self.id, RunId(0))..=(self.id, RunId(u64::MAX));
@@ -87,6 +90,12 @@ impl<'a> SuggestionSearch<'a> {
             // that wait for it.
             found.extend(self.suggest_higher_priority());
             return found;
+        }
+        if reasons.iter().any(|reason| matches!(reason, Blocker::Booked { may_cross: false, .. })) {
+            found.extend(self.try_one(Change::CrossBookings));
+        }
+        if self.present.state().settings(self.id).is_some_and(|settings| settings.gpus.is_uniform) {
+            found.extend(self.try_one(Change::MixGpuModels));
         }
         found.extend(self.suggest_other_pools());
         found.extend(self.any_domain());
@@ -127,12 +136,12 @@ impl<'a> SuggestionSearch<'a> {
         let text: Vec<String> = changes.iter().map(ToString::to_string).collect();
         let commands = changes.iter().flat_map(|change| change.commands(state, self.run, self.submitted));
         let mut commands: Vec<String> = commands.collect();
-        let is_resubmitted = changes.iter().any(|change| matches!(change, Change::Instead(_)));
-        if !self.submitted && !is_resubmitted {
+        let changes_run = changes.iter().any(Change::is_of_run);
+        if !self.submitted && !changes_run {
             commands.push(SUBMIT.to_owned());
         }
         // More nodes or quota take nothing from others.
-        let cost = if is_resubmitted {
+        let cost = if changes_run {
             cost_to_others(self.present, self.id, &changes)
         } else {
             CostToOthers::default()
@@ -156,6 +165,31 @@ impl<'a> SuggestionSearch<'a> {
             drained.filter(|node| state.fulfils(*node, self.id)).take(RESUMED).collect();
         (1..=drained.len())
             .find_map(|count| self.try_one(Change::Resume { nodes: drained[..count].to_vec() }))
+    }
+
+    /// Resumes the drained GPUs that the reasons name, or as few of them as start the run.
+    fn suggest_resuming_gpus(&mut self, reasons: &[Blocker]) -> Option<Suggestion> {
+        let state = self.present.state();
+        let find_drained = |reason: &Blocker| match reason {
+            Blocker::GpuOutOfService { node, device, cause: GpuOutageCause::Drained, .. } => {
+                state.nodes().find(|(id, _)| id.to_string() == *node).map(|(id, _)| (id, *device))
+            }
+            _ => None,
+        };
+        let drained: Vec<(NodeId, u8)> = reasons.iter().filter_map(find_drained).collect();
+        let mut choices = drained.chunks(1).chain((2..=drained.len()).map(|count| &drained[..count]));
+        choices.find_map(|gpus| self.try_one(Change::ResumeGpus { gpus: gpus.to_vec() }))
+    }
+
+    /// Finds the longest time with which a run that states none would end before a booking.
+    fn suggest_expected_time(&mut self, reasons: &[Blocker]) -> Option<Suggestion> {
+        const MINUTE: u64 = 60_000;
+        reasons.iter().rev().find_map(|reason| {
+            let Blocker::Booked { period, expected_ms: None, .. } = reason else { return None };
+            // The planner rounds a time up by an eighth at most, and the user needs a moment to act.
+            let ms = period.starts_in_ms / 6 * 5 / MINUTE * MINUTE;
+            (ms > 0).then(|| self.try_one(Change::ExpectedTime { ms }))?
+        })
     }
 
     /// Raises the limits that keep the pool from growing, by as few nodes as possible.

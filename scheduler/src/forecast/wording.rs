@@ -1,6 +1,8 @@
 //! Writes the reasons why a run waits as sentences.
 
 use super::blocker::{Blocker, TeamShare};
+use super::booking_blockers::{build_booking_hint, write_booking_reason};
+use super::gpu_blockers::{build_gpu_hint, write_gpu_reason};
 use super::quota_blockers::{build_raise_hint, write_quota_reason};
 use super::sharing_blockers::write_sharing_reason;
 use super::shortage::format_shortage;
@@ -97,9 +99,10 @@ impl Blocker {
             | Blocker::Queue { .. }
             | Blocker::Share { .. }
             | Blocker::Held { .. } => self.write_run_reason(f),
-            Blocker::Capacity { .. } | Blocker::Gang { .. } | Blocker::Domain { .. } => {
-                self.write_capacity_reason(f)
-            }
+            Blocker::Capacity { .. }
+            | Blocker::Gang { .. }
+            | Blocker::Domain { .. }
+            | Blocker::TooLarge { .. } => self.write_capacity_reason(f),
             Blocker::Kept { .. }
             | Blocker::Grows { .. }
             | Blocker::Booting { .. }
@@ -126,20 +129,18 @@ impl Blocker {
             | Blocker::OwnerFirst { .. }
             | Blocker::Reclaims { .. }
             | Blocker::Protected { .. }
+            | Blocker::Preempting { .. }
+            | Blocker::Yielded { .. }
+            | Blocker::AwaitsYield { .. }
             | Blocker::KeptForGpus { .. } => write_sharing_reason(f, self),
-            Blocker::TooLarge { pool, need, largest } => {
-                write!(
-                    f,
-                    "it needs {need}, and no machine of pool {pool} has that; the largest: {}",
-                    largest.join(", ")
-                )
+            Blocker::GpuOutOfService { .. } | Blocker::NoSuchGpus { .. } | Blocker::MixedGpuModels { .. } => {
+                write_gpu_reason(f, self)
+            }
+            Blocker::Booked { .. } | Blocker::OwnBooking { .. } | Blocker::Deferred { .. } => {
+                write_booking_reason(f, self)
             }
             Blocker::Shortage { node, machine, gang, missing, .. } => {
                 f.write_str(&format_shortage(node, machine.as_deref(), *gang, missing))
-            }
-            Blocker::Preempting { runs } => {
-                let runs = list_runs(&runs.iter().map(String::as_str).collect::<Vec<_>>());
-                write!(f, "it waits for {runs} to stop; what that frees is kept for it")
             }
             Blocker::FallbackNotDue { pools, left_ms } => super::fallbacks::write_delay(f, pools, *left_ms),
             Blocker::CannotMove { pools, obstacle } => super::fallbacks::write_obstacle(f, pools, *obstacle),
@@ -182,7 +183,7 @@ impl Blocker {
             Blocker::Stopping => {
                 Hint::around("unless it is being stopped, ", UserAction::ResumeCluster, " ends that")
             }
-            _ => return None,
+            _ => return build_gpu_hint(self).or_else(|| build_booking_hint(self)),
         })
     }
 
@@ -302,6 +303,11 @@ impl Blocker {
                 "its {members} instances must run in one domain; in pool {pool}, {} has the most free capacity, for \
                  {capacity} of them",
                 if domain.is_empty() { "the unnamed domain" } else { domain }
+            ),
+            Blocker::TooLarge { pool, need, largest } => write!(
+                f,
+                "it needs {need}, and no machine of pool {pool} has that; the largest: {}",
+                largest.join(", ")
             ),
             _ => Ok(()),
         }

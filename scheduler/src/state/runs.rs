@@ -126,6 +126,11 @@ pub struct RunService {
 }
 
 impl RunService {
+    /// Returns the level that counts while the run waits. Any long run yields to one that is set back.
+    pub(crate) fn find_waiting_level(&self, now: Millis) -> u8 {
+        if self.is_set_back(now) { 0 } else { self.level }
+    }
+
     /// Returns whether yielding has set the run back as far as any run may be.
     pub fn is_set_back(&self, now: Millis) -> bool {
         self.setback.after(now.since(self.yielded_at.unwrap_or(now))) >= agreed::MAX_SETBACK

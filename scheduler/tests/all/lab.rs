@@ -1,10 +1,15 @@
 //! A lab that shares its own GPU servers between teams and people.
 
+mod bookings;
+mod devices;
 mod explanations;
+mod explained_resources;
 mod guarantees;
 mod limits;
 mod pool_rules;
 mod shares;
+mod support;
+mod waits;
 
 use crate::manual_cluster::{ManualCluster, run};
 use tidegate_scheduler::access::{AccessRole, Requester, Roles, UserChange};

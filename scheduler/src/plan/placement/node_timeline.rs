@@ -106,6 +106,11 @@ impl Window {
         self.gpus
     }
 
+    /// Returns what is free, or `None` if the window is closed. A GPU that the run may not use counts as full.
+    pub(crate) fn to_free(self) -> Option<FreeCapacity> {
+        self.free.map(NodeAmount::to_free)
+    }
+
     /// Returns the GPUs of which at least `each` thousandths are free.
     pub(crate) fn list_gpus_with(&self, each: u16) -> Devices {
         self.gpus.iter().filter(|device| self.free.is_some_and(|free| free.gpus[*device] >= each)).collect()

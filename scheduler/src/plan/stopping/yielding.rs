@@ -110,7 +110,7 @@ pub(super) fn yield_at_checkpoints(
     };
     let tenures = Tenures::new(state, view.pool);
     for (id, run) in query.list_runs(view, unplaced, plan) {
-        let own_level = if run.service().is_set_back(now) { 0 } else { run.service().level };
+        let own_level = run.service().find_waiting_level(now);
         let challenger = Challenger::new(view.input, view.pool, id, run);
         let list_victims = |node| {
             let yielding = state.attempts_on(node).filter(|(fence, attempt)| {

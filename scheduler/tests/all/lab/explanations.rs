@@ -16,19 +16,19 @@ use tidegate_scheduler::run_quota::{QuotaHolder, QuotaUnit, RunQuotaChange};
 use tidegate_scheduler::run_rules::RunRules;
 use tidegate_scheduler::time::Millis;
 
-fn explain(cluster: &ManualCluster, name: &str) -> Advice {
+pub(super) fn explain(cluster: &ManualCluster, name: &str) -> Advice {
     let (id, _) = cluster.core.state().find_run("default", name).unwrap();
     forecast::explain(Fork::of(&cluster.core), id)
 }
 
 /// Returns the reasons as `user` reads them.
-fn list_reasons(cluster: &ManualCluster, name: &str, user: &str) -> Vec<String> {
+pub(super) fn list_reasons(cluster: &ManualCluster, name: &str, user: &str) -> Vec<String> {
     let audience = Audience::new(cluster.core.state(), user, "default", user);
     explain(cluster, name).reasons.iter().map(|reason| audience.describe(reason)).collect()
 }
 
 #[track_caller]
-fn assert_reason(cluster: &ManualCluster, name: &str, expected: &str) {
+pub(super) fn assert_reason(cluster: &ManualCluster, name: &str, expected: &str) {
     let reasons = list_reasons(cluster, name, "ann");
     assert!(reasons.iter().any(|reason| reason.starts_with(expected)), "{reasons:#?}");
 }
@@ -45,7 +45,7 @@ fn follow_hints(cluster: &mut ManualCluster, name: &str) {
     assert!(count_running(cluster, name) > 0);
 }
 
-fn set_options(cluster: &mut ManualCluster, pool: &str, options: PoolOptions) {
+pub(super) fn set_options(cluster: &mut ManualCluster, pool: &str, options: PoolOptions) {
     let (workspace, pool, options) = ("default".into(), pool.into(), Box::new(options));
     cluster.execute(ClientCommand::SetPoolOptions { workspace, pool, options }).unwrap();
 }

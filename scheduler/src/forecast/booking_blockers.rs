@@ -1,0 +1,155 @@
+//! Finds and words the reasons that lie in the calendar: bookings, maintenance and a run's earliest start.
+//!
+//! The core knows no time zones, so the sentences are relative, and the blockers carry the wall times for clients.
+
+use super::blocker::{Blocker, BookedPeriod};
+use super::usable_capacity::UsableCapacity;
+use super::wording::{count, list_runs};
+use crate::action::Hint;
+use crate::booking::BookingHolder;
+use crate::duration::format_span;
+use crate::ids::{NodeId, RunId};
+use crate::limits::agreed;
+use crate::message::StopCause;
+use crate::plan::PlanInput;
+use crate::plan::bookings::PlannedBooking;
+use crate::resources::Need;
+use crate::state::runs::Run;
+use crate::time::Millis;
+use std::collections::BTreeSet;
+use std::fmt;
+
+/// How many bookings, users or runs are named.
+const NAMED: usize = 3;
+
+/// Reports a run whose earliest start has not come.
+pub(super) fn find_deferral(input: &PlanInput<'_>, run: &Run) -> Option<Blocker> {
+    let begin = run.begin()?;
+    Some(Blocker::Deferred { begin, left_ms: input.to_cluster_time(begin).since(input.now).0 })
+}
+
+/// Reports the first bookings that keep a run from any of these nodes now.
+pub(super) fn find_bookings_in_the_way(
+    capacity: &UsableCapacity<'_>,
+    run: &Run,
+    nodes: &[NodeId],
+) -> Vec<Blocker> {
+    let input = capacity.view.input;
+    let needs_gpus = !matches!(run.need, Need::Part(part) if part.gpu_milli == 0);
+    let describe = |booking: &PlannedBooking| {
+        // A run without GPUs misses a booked GPU's share of the CPUs and memory, whatever its model.
+        let held =
+            nodes.iter().filter_map(|node| Some((*node, booking.parts.get(node)?))).filter(|(node, part)| {
+                !needs_gpus || part.overlaps(input.state.find_matching_gpus(*node, capacity.who.run))
+            });
+        let parts: Vec<_> = held.map(|(_, part)| part).collect();
+        let is_partial = parts.iter().any(|part| !part.is_whole);
+        Some(Blocker::Booked {
+            pool: capacity.view.pool.settings.name.clone(),
+            booking: booking.stored.booking.name.clone(),
+            holder: describe_holder(&booking.stored.booking.holder),
+            period: find_period(input, booking)?,
+            nodes: Some(parts.len() as u64).filter(|nodes| *nodes > 0)?,
+            gpus: is_partial.then(|| parts.iter().map(|part| part.devices.count() as u64).sum()),
+            expected_ms: Some(run.expected_time()).filter(|time| *time != Millis::NEVER).map(|time| time.0),
+            may_cross: run.may_cross_bookings(),
+        })
+    };
+    let bookings = capacity.list_bookings().iter();
+    let excluding = bookings.filter(|booking| booking.excludes(input.state, &capacity.who, input.now));
+    excluding.filter_map(describe).take(NAMED).collect()
+}
+
+/// Reports the next booking that a run holds on any of these nodes.
+pub(super) fn find_own_booking(capacity: &UsableCapacity<'_>, nodes: &[NodeId]) -> Option<Blocker> {
+    let (input, state) = (capacity.view.input, capacity.view.input.state);
+    let booking = capacity.list_bookings().iter().find(|booking| {
+        state.is_booking_holder(capacity.who.run, &booking.stored.booking)
+            && nodes.iter().any(|node| booking.parts.contains_key(node))
+    })?;
+    let attempts = booking.parts.keys().flat_map(|node| state.attempts_on(*node));
+    let leaving = attempts.filter(|(_, attempt)| attempt.stopping == Some(StopCause::Booked));
+    let leaving: BTreeSet<RunId> = leaving.map(|(_, attempt)| attempt.slot.run).collect();
+    let names = leaving.iter().take(NAMED).filter_map(|run| Some(state.run(*run)?.name.to_string()));
+    Some(Blocker::OwnBooking {
+        pool: capacity.view.pool.settings.name.clone(),
+        booking: booking.stored.booking.name.clone(),
+        period: find_period(input, booking)?,
+        leaving: names.collect(),
+    })
+}
+
+fn find_period(input: &PlanInput<'_>, booking: &PlannedBooking) -> Option<BookedPeriod> {
+    let window = booking.stored.booking.list_windows_from(input.wall).first()?;
+    let [starts_in_ms, ends_in_ms] =
+        [window.from, window.until].map(|wall| input.to_cluster_time(wall).since(input.now).0);
+    Some(BookedPeriod { from: window.from, until: window.until, starts_in_ms, ends_in_ms })
+}
+
+fn describe_holder(holder: &BookingHolder) -> Option<String> {
+    match holder {
+        BookingHolder::Nobody => None,
+        BookingHolder::Team(team) => Some(format!("team {team}")),
+        BookingHolder::Users(users) if (1..=NAMED).contains(&users.len()) => {
+            Some(users.iter().map(String::as_str).collect::<Vec<_>>().join(", "))
+        }
+        BookingHolder::Users(users) => Some(count(users.len() as u64, "user")),
+    }
+}
+
+/// Returns the hint for a blocker of this module, or `None` for any other.
+pub(super) fn build_booking_hint(blocker: &Blocker) -> Option<Hint> {
+    let Blocker::Booked { holder, period, may_cross: false, .. } = blocker else { return None };
+    match (period.starts_in_ms, holder) {
+        (1.., _) => Some(Hint::plain(
+            "with a `--time` that ends before then it may start, and with `--cross-bookings` it runs until then",
+        )),
+        (0, Some(_)) => Some(Hint::plain("with `--cross-bookings` it may borrow what is idle there")),
+        (0, None) => None,
+    }
+}
+
+/// Writes one of the blockers that this module finds.
+pub(super) fn write_booking_reason(f: &mut fmt::Formatter<'_>, blocker: &Blocker) -> fmt::Result {
+    match blocker {
+        Blocker::Deferred { left_ms, .. } => {
+            write!(f, "it waits for its earliest start, in {} (`begin`)", format_span(*left_ms))
+        }
+        Blocker::Booked { pool, booking, holder, period, nodes, gpus, expected_ms, may_cross } => {
+            let held = gpus.map_or_else(|| count(*nodes, "node"), |gpus| count(gpus, "GPU"));
+            match holder {
+                Some(holder) => write!(f, "booking {booking} holds {held} of pool {pool} for {holder}")?,
+                None => write!(f, "maintenance {booking} closes {held} of pool {pool}")?,
+            }
+            let BookedPeriod { starts_in_ms, ends_in_ms, .. } = *period;
+            if starts_in_ms == 0 {
+                return write!(f, ", and ends in {}", format_span(ends_in_ms));
+            }
+            write!(f, " in {}, for {}; ", format_span(starts_in_ms), format_span(ends_in_ms - starts_in_ms))?;
+            match (may_cross, expected_ms) {
+                (true, _) => write!(f, "that leaves the run no time beside its grace period"),
+                (false, Some(time)) => {
+                    write!(f, "the run is expected to take {}, and may not end in time", format_span(*time))
+                }
+                (false, None) => write!(
+                    f,
+                    "the run states no time, so it is assumed to take {}",
+                    format_span(agreed::ASSUMED_RUN_TIME.0)
+                ),
+            }
+        }
+        Blocker::OwnBooking { booking, period, leaving, .. } => {
+            match (period.starts_in_ms, leaving.is_empty()) {
+                (starts_in @ 1.., _) => {
+                    write!(f, "its booking {booking} begins in {}", format_span(starts_in))
+                }
+                (0, true) => write!(f, "its booking {booking} has too little free for it"),
+                (0, false) => {
+                    let runs = list_runs(&leaving.iter().map(String::as_str).collect::<Vec<_>>());
+                    write!(f, "it waits for {runs} to leave its booking {booking}")
+                }
+            }
+        }
+        _ => Ok(()),
+    }
+}

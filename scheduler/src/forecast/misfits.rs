@@ -1,0 +1,95 @@
+//! Finds why no node of a pool could hold a run even if all were empty: their sizes, their labels or their GPUs.
+
+use super::blocker::{Blocker, GpuStock};
+use super::gpu_blockers::count_gpu_stock;
+use super::wording::amount;
+use crate::gpus::Devices;
+use crate::ids::{NodeId, RunId};
+use crate::machine::GPU_LABEL;
+use crate::resources::Need;
+use crate::state::State;
+use crate::state::pools::Pool;
+use crate::state::runs::Run;
+
+/// Returns the reasons for which a run fits no node of its pool, or none if it only has to wait for one.
+pub(super) fn find_misfits(state: &State, id: RunId, run: &Run, pool: &Pool) -> Vec<Blocker> {
+    if let Some(too_large) = find_size_misfit(state, id, run, pool) {
+        return vec![too_large];
+    }
+    if run.demand().require == 0 || (state.matches_vms(run.pool, id) && !pool.is_this_machine()) {
+        return Vec::new();
+    }
+    let nodes: Vec<NodeId> =
+        state.nodes().filter(|(_, node)| node.pool == run.pool).map(|(node, _)| node).collect();
+    let of_gpus = find_gpu_misfit(state, (id, run), pool, &nodes);
+    // A GPU of the right model with too little memory has the label.
+    let has_model = matches!(&of_gpus, Some(Blocker::NoSuchGpus { model, .. })
+        if nodes.iter().any(|node| !state.select_gpus(*node, model.as_deref(), 0).is_empty()));
+    let labels = list_required_labels(state, id);
+    let lacks_labels = !labels.is_empty()
+        && !has_model
+        && !state.matches_vms(run.pool, id)
+        && !nodes.iter().any(|node| state.fulfils(*node, id));
+    let of_labels = lacks_labels.then(|| Blocker::Labels { pool: pool.settings.name.clone(), labels });
+    of_labels.into_iter().chain(of_gpus).collect()
+}
+
+/// Lists the labels that a run requires.
+pub(super) fn list_required_labels(state: &State, id: RunId) -> Vec<String> {
+    let required = state.settings(id).map(|settings| &settings.require);
+    required.into_iter().flatten().map(|(name, value)| format!("{name}: {value}")).collect()
+}
+
+/// Reports a run that no machine of its pool can hold. That happens if it was submitted before any joined, or the large
+/// ones have left.
+fn find_size_misfit(state: &State, id: RunId, run: &Run, pool: &Pool) -> Option<Blocker> {
+    let part = match &run.need {
+        Need::Part(part) => part,
+        Need::WholeNode => state.settings(id)?.least_machine.as_deref()?,
+    };
+    (!pool.can_hold(&Need::Part(*part))).then(|| Blocker::TooLarge {
+        pool: pool.settings.name.clone(),
+        need: amount(part),
+        largest: state.largest_machines(run.pool),
+    })
+}
+
+/// Reports a run for which no node has enough GPUs of the required model and memory, whether or not they are in service.
+fn find_gpu_misfit(
+    state: &State,
+    (id, run): (RunId, &Run),
+    pool: &Pool,
+    nodes: &[NodeId],
+) -> Option<Blocker> {
+    let settings = state.settings(id)?;
+    let (model, requirement) = (settings.require.get(GPU_LABEL), settings.gpus);
+    let needed = match run.need {
+        Need::Part(part) => Some(part.gpu_milli.div_ceil(1000)),
+        Need::WholeNode => None,
+    };
+    let list_gpus = |node: NodeId| Devices::first(state.node(node).map_or(0, |node| node.gpus.free().len()));
+    let has_enough = |&node: &NodeId| {
+        let matching = state.find_matching_gpus(node, id);
+        let stock = count_gpu_stock(state, [(node, matching.intersection(list_gpus(node)))].into_iter());
+        let count_model = |kind: &GpuStock| -> u32 {
+            let equal = stock.iter().filter(|other| !requirement.is_uniform || other.model == kind.model);
+            equal.map(|other| other.count).sum()
+        };
+        let count = stock.iter().map(count_model).max().unwrap_or(0);
+        !matching.is_empty() && count >= needed.unwrap_or(list_gpus(node).count() as u32)
+    };
+    // Without records, the label is all that is known of a model, and `Labels` reports it.
+    let is_only_label =
+        requirement.is_empty() && nodes.iter().all(|node| state.gpu_records(*node).is_empty());
+    let has_requirement = model.is_some() || !requirement.is_empty();
+    (has_requirement && !is_only_label && !nodes.is_empty() && !nodes.iter().any(has_enough)).then(|| {
+        Blocker::NoSuchGpus {
+            pool: pool.settings.name.clone(),
+            needed,
+            model: model.cloned(),
+            min_memory_mib: requirement.min_memory_mib,
+            is_uniform: requirement.is_uniform,
+            present: count_gpu_stock(state, nodes.iter().map(|node| (*node, list_gpus(*node)))),
+        }
+    })
+}

@@ -1,0 +1,64 @@
+//! Widens the range of a start where runs change places in ways that no simulation foresees.
+//!
+//! A forecast knows neither when a program saves its next checkpoint, nor which predictions are wrong, nor what the holder of
+//! a booking will submit.
+
+use super::estimate::{Estimate, UnknownStart};
+use super::fork::IndexedFork;
+use super::start_range::StartRange;
+use crate::booking::BookingWindow;
+use crate::ids::RunId;
+use crate::index::Queue;
+use crate::state::runs::Run;
+use crate::time::{Millis, WallMicros};
+
+/// Takes back the bounds of an estimate that yields, moves, predictions or bookings can break.
+pub(super) fn allow_for_overtaking(
+    present: &IndexedFork,
+    id: RunId,
+    estimate: &mut Estimate,
+    range: &mut Option<StartRange>,
+) {
+    let state = present.state();
+    // What a run has claimed is kept for it, whatever else happens.
+    let Some(run) = state.run(id).filter(|_| state.claim(id).is_none()) else { return };
+    let first_chance = find_first_chance(present, run).0;
+    if let Some(UnknownStart::Far { not_before_ms }) = &mut estimate.unsure {
+        *not_before_ms = first_chance.min(*not_before_ms);
+    }
+    let Some(range) = range else { return };
+    range.earliest_ms = range.earliest_ms.min(first_chance);
+    if range.latest_ms.is_some_and(|latest| latest > 0 && may_be_overtaken(present, id, run, Millis(latest)))
+    {
+        (range.latest_ms, range.may_be_overtaken) = (None, true);
+    }
+}
+
+/// Returns how soon another run could yield or move for this one, which is `NEVER` in a pool that does neither.
+fn find_first_chance(present: &IndexedFork, run: &Run) -> Millis {
+    let (state, now) = (present.state(), present.now());
+    let Some(options) = state.pool_options.get(&run.pool) else { return Millis::NEVER };
+    let Some(share) = options.defragments.then_some(Millis(0)).or(options.yield_after) else {
+        return Millis::NEVER;
+    };
+    let nodes = state.nodes().filter(|(_, node)| node.pool == run.pool);
+    let placed = nodes.flat_map(|(node, _)| state.attempts_on(node)).map(|(_, attempt)| attempt.placed);
+    let begin = run.begin().map_or(now, |begin| present.fork.plan_input().to_cluster_time(begin));
+    placed.min().unwrap_or(now).after(share).max(begin).since(now)
+}
+
+/// Returns whether a run that would start after `wait` can lose its resources to another run before then.
+fn may_be_overtaken(present: &IndexedFork, id: RunId, run: &Run, wait: Millis) -> bool {
+    let (state, wall) = (present.state(), present.fork.wall);
+    let options = state.pool_options.get(&run.pool);
+    let reorders = state.predicts_run_times(run.pool)
+        || options.is_some_and(|options| options.yield_after.is_some() || options.defragments);
+    let has_rivals = present.index.queue(run.pool).map_or(0, Queue::runs) > u64::from(run.startable() > 0);
+    // Runs of a holder and borrowers stay when a window ends. Nothing outlasts maintenance.
+    let span = BookingWindow { from: wall, until: WallMicros(wall.after(wait).0.saturating_add(1)) };
+    let mut bookings = state.list_pool_bookings(run.pool).map(|stored| &stored.booking);
+    (reorders && has_rivals)
+        || bookings.any(|booking| {
+            !booking.is_maintenance() && !state.is_booking_holder(id, booking) && booking.overlaps(span)
+        })
+}

@@ -1,0 +1,85 @@
+//! Tells what one run may use of the nodes of its pool. It asks the planner's timeline, so that an explanation counts as
+//! free exactly what placement does.
+
+use crate::demand::Demand;
+use crate::ids::{Fence, NodeId, RunId};
+use crate::index::Index;
+use crate::message::StopCause;
+use crate::packing::FreeCapacity;
+use crate::plan::bookings::{self, PlannedBooking};
+use crate::plan::{Eligibility, PlanInput, PoolInPass, PoolTimeline};
+use crate::state::pools::Pool;
+use crate::state::runs::{Attempt, Run};
+
+/// A pool as one run sees it, without the reservations of other runs.
+pub(super) struct UsableCapacity<'a> {
+    pub(super) view: PoolInPass<'a>,
+    pub(super) who: Eligibility,
+    pub(super) demand: Demand,
+    timeline: PoolTimeline,
+}
+
+/// Adds up how many elements fit on all hosts.
+pub(super) fn count_places(hosts: &[(NodeId, u32)]) -> u64 {
+    hosts.iter().map(|(_, count)| u64::from(*count)).sum()
+}
+
+impl<'a> UsableCapacity<'a> {
+    pub(super) fn new(
+        input: &'a PlanInput<'a>,
+        index: &'a Index,
+        (id, run): (RunId, &Run),
+        pool: &'a Pool,
+    ) -> UsableCapacity<'a> {
+        let mut timeline = PoolTimeline::new(bookings::list_planned(input, run.pool));
+        for booking in &mut timeline.bookings {
+            // Only a pass knows whether a holder waits, but the borrowers that it has stopped show that one does.
+            let mut attempts = booking.parts.keys().flat_map(|node| input.state.attempts_on(*node));
+            booking.is_recalled = attempts.any(|(_, attempt)| attempt.stopping == Some(StopCause::Booked));
+        }
+        let (view, demand) = (PoolInPass { input, id: run.pool, pool, nodes: index.nodes() }, run.demand());
+        UsableCapacity { view, who: Eligibility::new(id, &demand), demand, timeline }
+    }
+
+    /// Lists the bookings of the pool that have windows to come, by the start of the next one.
+    pub(super) fn list_bookings(&self) -> &[PlannedBooking] {
+        &self.timeline.bookings
+    }
+
+    /// Returns what the run may use of a node now, or `None` if the node is not ready or is booked as a whole.
+    pub(super) fn find_free(&self, node: NodeId) -> Option<FreeCapacity> {
+        self.timeline.find_opening(self.view, node, self.demand.time, &self.who)?.to_free()
+    }
+
+    /// Lists the nodes on which elements fit now, each with their number. The GPUs may be of several models.
+    pub(super) fn list_hosts(&self) -> Vec<(NodeId, u32)> {
+        let PoolInPass { input, id, nodes, .. } = self.view;
+        let mut hosts = nodes.pool(id).map(|nodes| nodes.hosts(&self.demand.need)).unwrap_or_default();
+        hosts.retain(|(node, _)| !input.silent.contains(node) && input.state.fulfils(*node, self.who.run));
+        self.timeline.narrow_hosts(self.view, &self.who, &self.demand, &hosts)
+    }
+
+    /// Narrows hosts to the GPU model with the most places, if the run must keep to one model.
+    pub(super) fn keep_to_one_model(&self, hosts: &[(NodeId, u32)]) -> Vec<(NodeId, u32)> {
+        let narrow = |who: Eligibility| self.timeline.narrow_hosts(self.view, &who, &self.demand, hosts);
+        let alternatives = self.who.list_alternatives(self.view).into_iter();
+        alternatives.map(narrow).max_by_key(|hosts| count_places(hosts)).unwrap_or_default()
+    }
+
+    /// Returns whether the run fits on these nodes without the attempts that are stopping and those that `is_gone` selects.
+    pub(super) fn fits_without(&self, nodes: &[NodeId], is_gone: &dyn Fn(Fence) -> bool) -> bool {
+        let now = self.view.input.now;
+        let leaves = |fence: Fence, attempt: &Attempt| attempt.stopping.is_some() || is_gone(fence);
+        let find_window = |node: &NodeId| {
+            Some((*node, self.timeline.build_node(self.view, *node, &leaves)?.find_window(&[], now, now)))
+        };
+        let windows: Vec<_> = nodes.iter().filter_map(find_window).collect();
+        self.who.list_alternatives(self.view).iter().any(|who| {
+            let usable = windows
+                .iter()
+                .map(|(node, window)| self.timeline.restrict(self.view, *node, *window, who, now));
+            let places: u64 = usable.map(|window| u64::from(window.count_fitting(&self.demand.need))).sum();
+            places >= self.demand.members.into()
+        })
+    }
+}
