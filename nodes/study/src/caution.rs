@@ -1,8 +1,7 @@
 //! What a reader must know of a replay, because its jobs were recorded elsewhere.
 
 use std::collections::{BTreeMap, BTreeSet};
-use tidegate_planner::cluster::{CostWindow, Misfit, misfits, sizes_of_jobs};
-use tidegate_planner::gpu_model::GpuMatch;
+use tidegate_planner::cluster::{CostWindow, Misfit, list_replaced_gpus, misfits};
 use tidegate_planner::report::{
     PlanPart,
     text::{number, span},
@@ -62,18 +61,10 @@ pub(crate) fn runs(count: usize) -> String {
 
 /// Says so if jobs get other GPUs, fewer CPUs or less memory than they had.
 pub(crate) fn other_hardware(scenario: &Scenario, workload: &Workload) -> Vec<String> {
-    let mut count = 0;
-    let mut had = BTreeSet::new();
-    let mut get = BTreeSet::new();
-    for (job, size) in sizes_of_jobs(scenario, &workload.jobs) {
-        if let Some(model) =
-            job.gpu_model.as_deref().filter(|model| size.matches(Some(model)) < GpuMatch::Same)
-        {
-            count += 1;
-            had.insert(model);
-            get.insert(size.gpu_model.as_deref().unwrap_or(&size.name));
-        }
-    }
+    let replaced = list_replaced_gpus(scenario, &workload.jobs);
+    let count = replaced.len();
+    let had = replaced.iter().map(|(model, _)| *model).collect();
+    let get = replaced.iter().map(|(_, size)| size.gpu_model.as_deref().unwrap_or(&size.name)).collect();
     let list = |models: BTreeSet<&str>| {
         let more = (models.len() > MAX_MODELS).then_some("others");
         models.into_iter().take(MAX_MODELS).chain(more).collect::<Vec<_>>().join(" or ")

@@ -3,11 +3,11 @@
 use crate::error::PlanError;
 use crate::sizes::{Sizes, own};
 use std::cmp::Reverse;
-use tidegate_planner::gpu_model::GpuMatch;
 use tidegate_planner::question::{Question, QuestionKind};
 use tidegate_planner::scenario::{Commitment, CommitmentKind, PlannedPool, PricedSize, Scenario, Spread};
 use tidegate_planner::workload::cutting::CutTo;
 use tidegate_planner::workload::{Workload, WorkloadJob};
+use tidegate_scheduler::gpu_model::GpuMatch;
 use tidegate_scheduler::resources::Tier;
 use tidegate_scheduler::time::Millis;
 

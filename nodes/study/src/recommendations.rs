@@ -43,6 +43,7 @@ impl Study {
             scenario: &scenario,
             jobs: &self.cases[0].jobs,
             offers: &offers,
+            new_server: None,
             is_new: !matches!(self.origin, StudyOrigin::Cluster { .. }),
             is_size_open,
             has_today,

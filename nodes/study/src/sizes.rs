@@ -5,10 +5,10 @@ pub(crate) mod own;
 
 use crate::error::PlanError;
 use std::path::Path;
-use tidegate_planner::gpu_model::canonical;
 use tidegate_planner::scenario::PricedSize;
 use tidegate_planner::study::Case;
 use tidegate_provider::{Catalogue, UnknownVmSize};
+use tidegate_scheduler::gpu_model::canonical;
 use tidegate_scheduler::resources::{Resources, VmSize};
 use tidegate_spec::{PlanPrice, PlanSpec, SpecError, read_prices};
 

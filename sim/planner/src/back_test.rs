@@ -7,6 +7,7 @@ use serde::Serialize;
 
 use super::cluster::ClusterOutcome;
 use super::percentile::percentile;
+use super::summary::text::span;
 use super::workload::{Workload, WorkloadJob};
 
 mod nodes;
@@ -15,6 +16,10 @@ pub use nodes::{ComparedAmount, ComparedNodes, RecordedNodes};
 
 /// Predicted starts are right if they are this near, in seconds.
 const NEAR: f64 = 2.0;
+/// A predicted wait is wrong if it is off by more than this part of the longer of the two waits.
+const WAIT_TOLERANCE: f64 = 0.25;
+/// A difference of fewer seconds is never wrong, because real starts take a moment.
+const MIN_WAIT_ERROR: f64 = 10.0;
 
 /// Waits that were recorded, and what a simulation made of the same jobs.
 #[derive(Clone, Debug, PartialEq, Serialize)]
@@ -41,6 +46,8 @@ pub struct ComparedWaits {
     pub jobs: usize,
     pub happened: WaitFigures,
     pub predicted: WaitFigures,
+    /// Whether the mean and the 90th percentile are both predicted within a quarter, or within ten seconds.
+    pub holds: bool,
 }
 
 #[derive(Clone, Copy, Debug, Default, PartialEq, Serialize)]
@@ -48,6 +55,32 @@ pub struct WaitFigures {
     pub mean: f64,
     pub p50: f64,
     pub p90: f64,
+}
+
+impl BackTest {
+    /// Lists what the simulation got wrong, as sentences. Every report of a plan shows them.
+    pub fn list_failures(&self) -> Vec<String> {
+        let failed = || self.pools.iter().filter(|waits| !waits.holds);
+        // All pools together say nothing new if one of them is to blame.
+        let has_culprit = failed().any(|waits| waits.pool.is_some());
+        let waits = failed()
+            .filter(|waits| waits.pool.is_some() || !has_culprit)
+            .map(ComparedWaits::describe_failure);
+        waits.chain(self.nodes.iter().filter(|nodes| !nodes.holds).map(ComparedNodes::describe)).collect()
+    }
+}
+
+impl ComparedWaits {
+    /// Describes the recorded and the predicted waits, for a reader who must not rely on the latter.
+    fn describe_failure(&self) -> String {
+        let place = self.pool.as_ref().map(|pool| format!(" for pool {pool}")).unwrap_or_default();
+        let [happened, predicted] = [self.happened, self.predicted]
+            .map(|waits| format!("{} (p90 {})", span(waits.mean), span(waits.p90)));
+        format!(
+            "The back-test failed{place}: runs waited {happened} on average, and the planner predicts {predicted}. Do not rely \
+             on the waits of this plan."
+        )
+    }
 }
 
 /// `None` if the workload does not say how long any job had waited, or none of them has started in the simulation.
@@ -83,10 +116,9 @@ fn compare(pool: Option<Arc<str>>, waits: &[(f64, f64)]) -> ComparedWaits {
         let mean = sorted.iter().sum::<f64>() / sorted.len().max(1) as f64;
         WaitFigures { mean, p50: at(50), p90: at(90) }
     };
-    ComparedWaits {
-        pool,
-        jobs: waits.len(),
-        happened: figures(|wait| wait.0),
-        predicted: figures(|wait| wait.1),
-    }
+    let (happened, predicted) = (figures(|wait| wait.0), figures(|wait| wait.1));
+    let is_near =
+        |one: f64, other: f64| (one - other).abs() <= (WAIT_TOLERANCE * one.max(other)).max(MIN_WAIT_ERROR);
+    let holds = is_near(happened.mean, predicted.mean) && is_near(happened.p90, predicted.p90);
+    ComparedWaits { pool, jobs: waits.len(), happened, predicted, holds }
 }

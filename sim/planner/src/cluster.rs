@@ -13,10 +13,13 @@
 mod arrival_jitter;
 mod availability;
 mod binding;
+mod bookings;
 mod costs;
 mod gauge;
 mod identities;
 mod ledger;
+mod machines;
+mod node_kinds;
 mod outcome;
 mod overtaking;
 mod periods;
@@ -40,12 +43,12 @@ pub use outcome::{ClusterOutcome, Fate, Misfit, PoolOutcome, SimulatedJob, TeamO
 pub use seeds::simulate_seeds;
 pub use series::LoadSeries;
 pub use simulation::{SimulationError, SimulationProgress, Watch, simulate};
-pub use submission::{misfits, sizes_of_jobs};
+pub use submission::{list_replaced_gpus, misfits, sizes_of_jobs};
 pub use waits::{Limit, WaitsByLimit};
 pub use window::CostWindow;
 
 pub(super) use arrival_jitter::arrival_jitter;
 pub(super) use ledger::{part_of_vm, total_work};
-pub(super) use set_up::check_run_quotas;
+pub(super) use set_up::{check_bookings, check_run_quotas};
 pub(super) use simulation::simulate_unless;
 pub(super) use submission::open_pools;

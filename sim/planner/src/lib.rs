@@ -16,7 +16,6 @@
 
 pub mod back_test;
 pub mod cluster;
-pub mod gpu_model;
 pub mod outcome;
 mod percentile;
 pub mod policies;

@@ -8,6 +8,7 @@
 //! offers, kinds                      what can be bought, and the sizes and pools that are worth simulating
 //! survey, demand                     what the jobs would use without limits, and where a search begins
 //! find_nodes, find_mix, find_low_priority, change_nodes, change_quota     what to simulate for each form
+//! add_servers, policies              what other servers or other policies would change
 //! search, settle                     the fewest nodes that keep targets, also with fresh seeds
 //! sizing, low_priority               scenarios with other nodes
 //! simulations, effort, lost          as few simulations as are needed, each ended once its target is lost
@@ -18,6 +19,7 @@
 
 use tidegate_scheduler::allowance::Period;
 
+mod add_servers;
 mod answer;
 mod baseline;
 mod change_nodes;
@@ -43,6 +45,7 @@ mod obstacle;
 mod offers;
 mod owning;
 mod parse;
+mod policies;
 mod presentation;
 mod reply;
 mod search;
@@ -59,11 +62,12 @@ pub use commands::{QuotaRequest, SuggestedFile};
 pub use duration::write as exact_span;
 pub use effort::{SearchProgress, SearchWatch};
 pub use figures::{ChoiceFigures, RequestedFigure};
-pub use forms::{FORMS, Form, Question, QuestionKind, QuotaChange, list_of_forms};
+pub use forms::{FORMS, Form, Question, QuestionKind, QuotaChange, ServerChange, list_of_forms};
 pub use largest::LargestRuns;
 pub use offers::OfferedSize;
 pub use owning::Owning;
 pub use parse::QuestionError;
+pub use policies::{PolicyEffect, WorseOff};
 pub use reply::{Inquiry, QuestionFailure, answer};
 pub use target::{JobsOf, Statistic, Target, TargetLimit};
 

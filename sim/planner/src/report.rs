@@ -23,6 +23,7 @@ use serde::Serialize;
 
 use super::back_test::BackTest;
 use super::question::Answer;
+use super::summary::Figure;
 use super::summary::rate::OUTGROWN;
 
 /// All results of a plan. The same input and seeds give the same report.
@@ -49,6 +50,13 @@ pub struct PlanReport {
 }
 
 impl PlanReport {
+    /// Lists the plans of Tidegate's scheduler if any of them stops jobs, and otherwise none.
+    pub fn list_plans_with_interruptions(&self) -> Vec<&PlanPart> {
+        let has_stops =
+            self.plans.iter().any(|plan| plan.figure(Figure::Stops).is_some_and(|stops| stops.p95 > 0.0));
+        self.plans.iter().filter(|plan| has_stops && plan.reference.is_none()).collect()
+    }
+
     /// What the costs a week mean: once for each window, since variations may have other jobs.
     pub fn windows(&self) -> Vec<String> {
         let windows = || self.plans.iter().filter_map(|plan| Some((plan, plan.window.as_ref()?)));

@@ -4,16 +4,21 @@
 
 use serde::{Deserialize, Serialize};
 use tidegate_scheduler::command::QueueOrder;
+use tidegate_scheduler::policy::Backfill;
 use tidegate_scheduler::state::pools::THIS_MACHINE;
 use tidegate_scheduler::time::Millis;
 
+pub mod booking;
 mod check;
+pub mod machines;
 pub mod market;
 pub mod pool;
 pub mod quota;
 pub mod run_quota;
 
+pub use booking::{ScenarioBooking, ScenarioResources};
 pub use check::ScenarioError;
+pub use machines::{PlannedGpu, PlannedMachine};
 pub use market::{Evictions, HazardPhase, Spread, StockOuts, TraceStep};
 pub use pool::{Commitment, CommitmentKind, PlannedPool, PricedSize};
 pub use quota::{PlannedQuota, TeamWeight};
@@ -38,6 +43,12 @@ pub struct Scenario {
     /// The users who are exempt from the limits of pools; none when absent.
     #[serde(skip_serializing_if = "Vec::is_empty")]
     pub operators: Vec<String>,
+    /// Bookings and maintenance; none when absent.
+    #[serde(skip_serializing_if = "Vec::is_empty")]
+    pub bookings: Vec<ScenarioBooking>,
+    /// Whether jobs may start where a booking will stop them. When absent, they may once they have a checkpoint.
+    #[serde(skip_serializing_if = "Option::is_none")]
+    pub crosses_bookings: Option<bool>,
     /// How jobs save their work; when absent, a job that is stopped begins anew.
     pub checkpoints: Option<Checkpoints>,
     /// Whether a job is stopped once the time is over that its user had requested; true when absent. If not, that time is
@@ -70,6 +81,20 @@ pub struct Checkpoints {
     pub restore: Millis,
 }
 
+impl Checkpoints {
+    /// What is assumed for recorded jobs if a policy depends on checkpoints. Their run times include the saving already.
+    pub const ASSUMED: Checkpoints = Checkpoints {
+        interval: Some(Millis::seconds(1800)),
+        cost: Millis(0),
+        on_notice: false,
+        restore: Millis::seconds(60),
+    };
+
+    /// [`Checkpoints::ASSUMED`] as a sentence.
+    pub const ASSUMPTION: &str = "Every run is assumed to save a checkpoint every 30 minutes, and to load it in a minute. Runs \
+                                  that save none never yield or move, so the real gain may be smaller.";
+}
+
 /// The seeds of the simulations, which follow each other.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, Serialize, Deserialize)]
 #[serde(default, deny_unknown_fields)]
@@ -89,6 +114,8 @@ impl Default for Scenario {
             teams: Vec::new(),
             run_quotas: Vec::new(),
             operators: Vec::new(),
+            bookings: Vec::new(),
+            crosses_bookings: None,
             checkpoints: None,
             stops_at_requested: true,
             resolution: Millis(1),
@@ -125,9 +152,11 @@ impl Scenario {
     }
 
     /// Whether a search may choose the nodes of a pool. Machines that are paid for stay as they are, unless there are no
-    /// others. The server's own machine always does.
+    /// others. The server's own machine always does, and so do machines that are listed.
     pub(super) fn can_resize(&self, pool: &PlannedPool) -> bool {
-        pool.size != THIS_MACHINE && (!pool.is_paid || self.pools.iter().all(|pool| pool.is_paid))
+        pool.size != THIS_MACHINE
+            && !pool.has_machines()
+            && (!pool.is_paid || self.pools.iter().all(|pool| pool.is_paid))
     }
 
     /// The pool with no more nodes than its quotas allow.
@@ -147,6 +176,20 @@ impl Scenario {
     pub fn has_rules_for_users(&self) -> bool {
         !self.run_quotas.is_empty()
             || self.pools.iter().any(|pool| pool.order == QueueOrder::People || pool.has_rules())
+    }
+
+    /// Returns whether the core must know who submits each job. Simulations are faster if it need not.
+    pub(crate) fn needs_owners(&self) -> bool {
+        self.has_rules_for_users()
+            || !self.bookings.is_empty()
+            || self.pools.iter().any(|pool| pool.policy.backfill == Backfill::Predicted)
+    }
+
+    /// Returns whether any decision of the core depends on when jobs save.
+    pub fn depends_on_checkpoints(&self) -> bool {
+        let may_cross = self.crosses_bookings.is_none() && !self.bookings.is_empty();
+        may_cross
+            || self.pools.iter().any(|pool| pool.options.yield_after.is_some() || pool.options.defragments)
     }
 
     /// The size with this name.

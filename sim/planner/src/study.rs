@@ -74,6 +74,11 @@ pub enum StudyWorkload {
 }
 
 impl Jobs {
+    /// Returns whether each seed simulates other jobs.
+    pub(crate) fn differ_by_seed(&self) -> bool {
+        self.load != 100 || matches!(self.source, StudyWorkload::Drawn(_))
+    }
+
     /// The jobs that this seed simulates.
     pub fn for_seed(&self, seed: u64) -> Result<Cow<'_, Workload>, GeneratorError> {
         let jobs = match &self.source {

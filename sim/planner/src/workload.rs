@@ -55,8 +55,10 @@ pub struct WorkloadJob {
     pub instances: u32,
     /// What each instance needs.
     pub needs: Resources,
-    /// The model of its GPUs, in the [spelling of the catalogue](crate::gpu_model::canonical).
+    /// The model of its GPUs, in the [spelling of the catalogue](tidegate_scheduler::gpu_model::canonical).
     pub gpu_model: Option<Arc<str>>,
+    /// The memory that each of its GPUs must have, or 0 if any will do. Only a pool of machines heeds it.
+    pub gpu_memory_mib: u64,
     /// Each instance gets a node of its own, of any size. `needs` is then empty.
     pub whole_node: bool,
     /// How long the job may run, as its user has said. No scheduler sees more than this. Only in Tidegate's own history
@@ -73,6 +75,8 @@ pub struct WorkloadJob {
     pub class: Option<Arc<str>>,
     /// From 0 to 100; more urgent jobs have more.
     pub priority: Option<u8>,
+    /// Whether the job must never be stopped for another one.
+    pub is_protected: bool,
     /// How long the job waited when the trace was recorded.
     pub waited: Option<Micros>,
 }

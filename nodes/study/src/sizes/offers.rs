@@ -3,11 +3,11 @@
 use super::{Sizes, own, with_price};
 use crate::error::PlanError;
 use std::collections::{BTreeMap, BTreeSet};
-use tidegate_planner::gpu_model::{GpuMatch, canonical, compare};
 use tidegate_planner::question::OfferedSize;
 use tidegate_planner::scenario::PricedSize;
 use tidegate_planner::workload::Workload;
 use tidegate_provider::Catalogue;
+use tidegate_scheduler::gpu_model::{GpuMatch, canonical, compare};
 use tidegate_spec::PlanSpec;
 
 fn has_gpus(size: &PricedSize) -> bool {

@@ -2,8 +2,8 @@
 
 use super::Sizes;
 use crate::error::PlanError;
-use tidegate_planner::gpu_model::canonical;
 use tidegate_planner::scenario::PricedSize;
+use tidegate_scheduler::gpu_model::canonical;
 use tidegate_scheduler::gpus::Gpus;
 use tidegate_scheduler::resources::Resources;
 use tidegate_spec::MemorySize;

@@ -1,6 +1,7 @@
 //! Finds the limit that keeps a pool from starting more jobs now.
 
 use tidegate_scheduler::State;
+use tidegate_scheduler::ids::PoolId;
 use tidegate_scheduler::state::pools::Pool;
 use tidegate_scheduler::state::quota::Now;
 use tidegate_scheduler::time::Millis;
@@ -9,8 +10,14 @@ use super::gauge::{PoolGauge, VmUse};
 use super::waits::Limit;
 
 /// The limit for jobs that wait in a pool after the planner has decided.
-pub(super) fn find_binding_limit(state: &State, pool: &Pool, gauge: &PoolGauge, now: Millis) -> Limit {
-    if gauge.vms(VmUse::Idle) > 0 {
+pub(super) fn find_binding_limit(
+    state: &State,
+    id: PoolId,
+    pool: &Pool,
+    gauge: &PoolGauge,
+    now: Millis,
+) -> Limit {
+    if gauge.vms(VmUse::Idle) > 0 && (!pool.is_unequal() || has_idle_large_machine(state, id, pool)) {
         // They are reserved for another job, or too few for this one.
         return Limit::Fairness;
     }
@@ -25,4 +32,11 @@ pub(super) fn find_binding_limit(state: &State, pool: &Pool, gauge: &PoolGauge, 
         return Limit::Quota;
     }
     if gauge.vms(VmUse::Boot) > 0 { Limit::Boot } else { Limit::Fairness }
+}
+
+/// Returns whether a machine with the most GPUs is idle. Small machines that are idle do not help the jobs that wait.
+fn has_idle_large_machine(state: &State, id: PoolId, pool: &Pool) -> bool {
+    let mut idle =
+        state.nodes().filter(|(_, node)| node.pool == id && node.is_ready() && node.attempts.is_empty());
+    idle.any(|(_, node)| node.capacity(pool).gpu_milli == pool.capacity().gpu_milli)
 }

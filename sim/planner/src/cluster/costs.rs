@@ -2,7 +2,10 @@
 
 use std::iter::Sum;
 
+use tidegate_scheduler::resources::Resources;
 use tidegate_scheduler::time::Millis;
+
+use crate::workload::WorkloadJob;
 
 /// An amount by what it was spent on.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
@@ -70,6 +73,39 @@ pub(super) struct TeamUse {
 impl TeamUse {
     pub(super) fn total(&self) -> u64 {
         self.work + self.lost + self.checkpoints
+    }
+}
+
+/// What the instances of an attempt hold together. Their nodes may differ in size.
+#[derive(Clone, Copy, Debug, Default)]
+pub(super) struct HeldResources {
+    instances: u64,
+    /// The sum of each instance's largest part of any resource of its node, in millionths.
+    millionths: u64,
+    vcpu: u64,
+    gpu_milli: u64,
+}
+
+impl HeldResources {
+    /// Adds an instance of a job on a node of this capacity.
+    pub(super) fn add(&mut self, job: &WorkloadJob, capacity: &Resources) {
+        let needs = if job.whole_node { capacity } else { &job.needs };
+        self.instances += 1;
+        self.millionths += needs.dominant_part(capacity).clamp(1, 1_000_000);
+        self.vcpu += u64::from(needs.vcpu);
+        self.gpu_milli += u64::from(needs.gpu_milli);
+    }
+
+    /// Converts a time of instances, summed over them, into a time of whole nodes.
+    pub(super) fn to_node_time(self, time: u64) -> u64 {
+        (u128::from(time) * u128::from(self.millionths))
+            .div_ceil(u128::from(self.instances.max(1)) * 1_000_000) as u64
+    }
+
+    /// Converts such a time into vCPU and thousandths of GPUs, each times milliseconds.
+    pub(super) fn to_resource_time(self, time: u64) -> [u128; 2] {
+        let instances = u128::from(self.instances.max(1));
+        [self.vcpu, self.gpu_milli].map(|amount| u128::from(time) * u128::from(amount) / instances)
     }
 }
 

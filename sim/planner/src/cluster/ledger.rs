@@ -12,7 +12,7 @@ use tidegate_scheduler::state::pools::Pool;
 use tidegate_scheduler::state::runs::Attempt;
 use tidegate_scheduler::time::Millis;
 
-use super::costs::TeamUse;
+use super::costs::{HeldResources, TeamUse};
 use super::outcome::{Fate, SimulatedJob};
 use super::teams::Teams;
 use super::vms::Vms;
@@ -46,6 +46,8 @@ pub(super) struct Ledger<'a> {
     pub(super) held: u64,
     /// Runs that have ended.
     pub(super) ended: u64,
+    /// Whether the core is told of checkpoints. Each is a step of the simulation, so it is told only if a policy needs them.
+    reports_checkpoints: bool,
     now: Millis,
     /// When a job was last queued or started.
     pub(super) last_change: Millis,
@@ -85,8 +87,11 @@ pub(super) struct JobAttempt {
     open: u32,
     /// How long the instances that have ended were on their VMs.
     held: u64,
+    resources: HeldResources,
     /// Set once the attempt can no longer succeed.
     stopped: Option<WorkDone>,
+    /// Why it was first told to stop.
+    cause: Option<StopCause>,
     /// When the VM was requested for which the job waited last, with the pool's clocks then.
     booted: Option<(Millis, WaitsByLimit)>,
 }
@@ -117,6 +122,7 @@ impl<'a> Ledger<'a> {
             open: BTreeMap::new(),
             held: 0,
             ended: 0,
+            reports_checkpoints: scenario.depends_on_checkpoints(),
             now: Millis(0),
             last_change: Millis(0),
             #[cfg(test)]
@@ -196,10 +202,13 @@ impl<'a> Ledger<'a> {
             vms: Vec::with_capacity(job.instances as usize),
             open: 0,
             held: 0,
+            resources: HeldResources::default(),
             stopped: None,
+            cause: None,
             booted: None,
         });
         attempt.vms.push(Some(vm));
+        attempt.resources.add(job, &self.vms.find_capacity(vm, open.pool));
         attempt.open += 1;
         attempt.booted = attempt.booted.or(booted);
         if attempt.open < job.instances {
@@ -248,12 +257,16 @@ impl<'a> Ledger<'a> {
         let kept = progress.kept * instances;
         let lost = progress.lost * instances;
         let time = TeamUse { work: kept, lost, checkpoints: attempt.held.saturating_sub(kept + lost) };
-        self.vms.pools[pool].charge(self.teams.of_job(job), job, time);
+        self.vms.pools[pool].charge(self.teams.of_job(job), attempt.resources, time);
         let simulated = &mut self.jobs[number as usize];
-        simulated.gpu_time += attempt.held * count_gpu_milli(job, &self.vms.pools[pool].size.capacity);
+        simulated.gpu_time += attempt.resources.to_resource_time(attempt.held)[1] as u64;
+        simulated.loading =
+            simulated.loading.after(attempt.work.measure_loading(now.since(attempt.started_at)));
         simulated.lost = simulated.lost.after(Millis(progress.lost));
         if is_queued {
             simulated.stops += 1;
+            simulated.yields += u32::from(attempt.cause == Some(StopCause::Yielded));
+            simulated.moves += u32::from(attempt.cause == Some(StopCause::Relocated));
             simulated.fate = Fate::Waiting;
             self.queue(number, pool, now);
         }
@@ -293,11 +306,11 @@ impl<'a> Ledger<'a> {
             let span = end.since(attempt.started_at);
             let running = span.0 * u64::from(attempt.open);
             self.held += running;
-            let gpus = count_gpu_milli(job, &self.vms.pools[open.pool].size.capacity);
-            self.jobs[*number as usize].gpu_time += (attempt.held + running) * gpus;
+            let [_, gpu_time] = attempt.resources.to_resource_time(attempt.held + running);
+            self.jobs[*number as usize].gpu_time += gpu_time as u64;
             // What a running job has done counts as work, since nothing has taken it away.
             let time = TeamUse { work: attempt.held + running, ..TeamUse::default() };
-            self.vms.pools[open.pool].charge(self.teams.of_job(job), job, time);
+            self.vms.pools[open.pool].charge(self.teams.of_job(job), attempt.resources, time);
         }
     }
 }
@@ -312,11 +325,6 @@ pub(crate) fn total_work(job: &WorkloadJob, scenario: &Scenario) -> Millis {
 pub(crate) fn part_of_vm(job: &WorkloadJob, capacity: &Resources) -> u64 {
     let whole = if job.whole_node { capacity } else { &job.needs };
     (whole.dominant_part(capacity) / 1000).clamp(1, 1000)
-}
-
-/// Returns the thousandths of a GPU that each instance holds.
-fn count_gpu_milli(job: &WorkloadJob, capacity: &Resources) -> u64 {
-    if job.whole_node { capacity.gpu_milli.into() } else { job.needs.gpu_milli.into() }
 }
 
 pub(super) fn micros(at: Millis) -> Micros {
@@ -372,6 +380,15 @@ impl DurationModel for Ledger<'_> {
         open.attempt.as_ref().map(|attempt| self.until_multiple(now, attempt.work.takes()))
     }
 
+    fn saves_in(&mut self, _: &State, attempt: &Attempt, now: Millis) -> Option<Millis> {
+        // The first instance saves for all of them, as in most distributed trainings.
+        if !self.reports_checkpoints || attempt.slot.element > 0 {
+            return None;
+        }
+        let attempt = self.open.get(&self.job_of(attempt.slot.run)?)?.attempt.as_ref()?;
+        Some(self.until_multiple(now, attempt.work.find_next_save(now.since(attempt.started_at))?))
+    }
+
     fn stops_in(&mut self, _: &State, attempt: &Attempt, now: Millis) -> Millis {
         let cause = attempt.stopping;
         let Some(number) = self.job_of(attempt.slot.run) else { return STOPS };
@@ -389,6 +406,7 @@ impl DurationModel for Ledger<'_> {
         if let Some(attempt) = &mut open.attempt {
             let span = now.since(attempt.started_at);
             attempt.stopped.get_or_insert_with(|| attempt.work.after(span, saves.is_some()));
+            attempt.cause = attempt.cause.or(cause);
         }
         let takes = saves.map_or(STOPS, |checkpoints| checkpoints.cost);
         self.until_multiple(now, takes)

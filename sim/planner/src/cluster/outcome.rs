@@ -41,6 +41,10 @@ pub struct SimulatedJob {
     pub fate: Fate,
     /// How often it was stopped and queued again.
     pub stops: u32,
+    /// How many of those stops were yields at a checkpoint.
+    pub yields: u32,
+    /// How many of them were moves that made room for a waiting job.
+    pub moves: u32,
     /// How long it waited, also after it was stopped, by limit.
     pub waits: WaitsByLimit,
     /// The part of that after a later job of another team, no smaller, had started.
@@ -49,6 +53,8 @@ pub struct SimulatedJob {
     pub pool: Option<u16>,
     /// Work of each instance that was done more than once.
     pub lost: Millis,
+    /// How long each instance spent on loading checkpoints.
+    pub loading: Millis,
     /// How long it held GPUs in all attempts, in milliseconds times thousandths of a GPU.
     pub gpu_time: u64,
 }

@@ -1,25 +1,35 @@
 //! Sums up what pools and teams have used.
 
+use tidegate_scheduler::resources::Resources;
+
 use super::costs::{ByReason, ResourceUse, TeamUse, divide, divide_all};
 use super::gauge::VmUse;
 use super::ledger::Ledger;
 use super::outcome::{PoolOutcome, TeamOutcome};
 use super::vms::PoolLedger;
+use crate::scenario::Scenario;
 
 pub(super) fn pools(ledger: &Ledger<'_>) -> Vec<PoolOutcome> {
-    ledger.vms.pools.iter().map(pool).collect()
+    ledger.vms.pools.iter().map(|one| pool(ledger.scenario, one)).collect()
 }
 
-fn pool(pool: &PoolLedger<'_>) -> PoolOutcome {
+fn pool(scenario: &Scenario, pool: &PoolLedger<'_>) -> PoolOutcome {
     let vm_time = vm_time(pool);
-    let of =
-        |taken: u128, each: u32| ResourceUse { taken, paid: u128::from(each) * u128::from(vm_time.total()) };
+    let sizes = scenario.list_sizes(pool.plan);
+    // Machines that differ in size all exist for the same time, so their mean size counts.
+    let of = |taken: u128, amount: fn(&Resources) -> u32| {
+        let of_size =
+            sizes.iter().map(|(size, count)| u128::from(amount(&size.capacity)) * u128::from(*count));
+        let paid =
+            of_size.sum::<u128>() * u128::from(vm_time.total()) / u128::from(pool.plan.max_nodes.max(1));
+        ResourceUse { taken, paid }
+    };
     PoolOutcome {
         name: pool.plan.name.clone(),
         vm_time,
         cost: cost(pool, &vm_time),
-        vcpu: of(pool.taken[0], pool.size.capacity.vcpu),
-        gpus: of(pool.taken[1], pool.size.capacity.gpu_milli),
+        vcpu: of(pool.taken[0], |capacity| capacity.vcpu),
+        gpus: of(pool.taken[1], |capacity| capacity.gpu_milli),
         busy: pool.gauge.spent[VmUse::Busy as usize],
         vms: pool.vms(),
         max_vms: pool.gauge.peak,

@@ -1,9 +1,10 @@
 //! Makes the cluster of a scenario, as a client would: quotas, then pools. The VMs that always exist are ready.
 
-use std::collections::BTreeSet;
+use std::collections::{BTreeMap, BTreeSet};
 
 use tidegate_scheduler::access::{AccessRole, Roles, UserChange};
 use tidegate_scheduler::allowance::Allowance;
+use tidegate_scheduler::booking::BookingHolder;
 use tidegate_scheduler::command::{
     ClientCommand, Command, Entry, Observation, PlanCommand, PoolSettings, QuotaKey,
 };
@@ -11,18 +12,21 @@ use tidegate_scheduler::event::Event;
 use tidegate_scheduler::forecast::DurationModel;
 use tidegate_scheduler::ids::{ContentId, NodeId, PoolId};
 use tidegate_scheduler::policy::PoolPolicy;
-use tidegate_scheduler::resources::VmSize;
+use tidegate_scheduler::resources::{Resources, VmSize};
 use tidegate_scheduler::run_quota::{QuotaHolder, RunQuotaChange, RunQuotaKey};
 use tidegate_scheduler::state::DEFAULT_WORKSPACE;
+use tidegate_scheduler::state::machines::MACHINES_REGION;
 use tidegate_scheduler::time::{Millis, WallMicros};
 use tidegate_scheduler::{Refusal, State};
 
+use super::bookings::make_bookings;
 use super::ledger::{Ledger, pool_name};
+use super::machines::join_machines;
 use super::teams::Teams;
 use crate::scenario::{PlannedPool, PricedSize, Scenario, ScenarioError};
 use crate::workload::Workload;
 
-/// Returns a cluster with the quotas, pools and operators of a scenario, but without VMs.
+/// Returns a cluster with the quotas, pools, machines, users and bookings of a scenario, but without VMs.
 pub(super) fn configure(
     scenario: &Scenario,
     teams: &Teams<'_>,
@@ -41,21 +45,45 @@ pub(super) fn configure(
             pool: settings.name.clone(),
             options: Box::new(plan.options.clone()),
         });
-        for command in [ClientCommand::ApplyPool(Box::new(settings))].into_iter().chain(options) {
-            execute(&mut state, wall, command).map_err(|refusal| ScenarioError {
-                field: format!("pools[{number}]"),
-                reason: refusal.to_string(),
-            })?;
+        let create =
+            if plan.has_machines() { ClientCommand::ApplyMachinePool } else { ClientCommand::ApplyPool };
+        let refuse = |refusal: Refusal| ScenarioError {
+            field: format!("pools[{number}]"),
+            reason: refusal.to_string(),
+        };
+        for command in [create(Box::new(settings))].into_iter().chain(options) {
+            execute(&mut state, wall, command).map_err(refuse)?;
+        }
+        if plan.has_machines() {
+            join_machines(&mut state, scenario, number, wall).map_err(refuse)?;
         }
     }
     set_run_quotas(&mut state, scenario, teams, wall)?;
-    let operators: BTreeSet<String> =
-        scenario.operators.iter().map(|user| teams.encode_user(Some(user))).collect();
-    for name in operators {
+    add_users(&mut state, scenario, teams, wall)?;
+    make_bookings(&mut state, scenario, teams, wall)?;
+    Ok(state)
+}
+
+/// Adds the operators and the users who hold a booking. The core need not know the others.
+fn add_users(
+    state: &mut State,
+    scenario: &Scenario,
+    teams: &Teams<'_>,
+    wall: WallMicros,
+) -> Result<(), ScenarioError> {
+    let mut users = BTreeMap::new();
+    for booking in &scenario.bookings {
+        if let BookingHolder::Users(holders) = &booking.holder {
+            users.extend(holders.iter().map(|user| (user, (AccessRole::Contributor, "bookings"))));
+        }
+    }
+    users.extend(scenario.operators.iter().map(|user| (user, (AccessRole::Operator, "operators"))));
+    for (user, (role, field)) in users {
+        let name = teams.encode_user(Some(user));
         // No two users may have the same token.
         let mut token = ContentId([0; 32]);
         token.0[..name.len()].copy_from_slice(name.as_bytes());
-        let roles = Roles { cluster: Some(AccessRole::Operator), ..Roles::default() };
+        let roles = Roles { cluster: Some(role), ..Roles::default() };
         let add = UserChange::Add {
             name,
             token,
@@ -64,10 +92,15 @@ pub(super) fn configure(
             unix_user: None,
             lifetime: None,
         };
-        execute(&mut state, wall, ClientCommand::ChangeUser(add))
-            .map_err(|refusal| ScenarioError { field: "operators".into(), reason: refusal.to_string() })?;
+        execute(state, wall, ClientCommand::ChangeUser(add))
+            .map_err(|refusal| ScenarioError { field: field.into(), reason: refusal.to_string() })?;
     }
-    Ok(state)
+    Ok(())
+}
+
+/// Refuses a booking that a cluster would refuse.
+pub(crate) fn check_bookings(scenario: &Scenario) -> Result<(), ScenarioError> {
+    configure(scenario, &Teams::of(&Workload::default(), scenario), WallMicros(0)).map(drop)
 }
 
 /// Refuses a quota of runs that a cluster would refuse.
@@ -122,7 +155,13 @@ pub(super) fn set_up(
     let mut state = configure(scenario, &ledger.teams, wall)?;
     let pools: Vec<(PoolId, u32)> =
         state.pools().map(|(id, pool)| (id, pool.settings.min_instances)).collect();
-    for (pool, nodes) in pools {
+    for (number, (pool, nodes)) in pools.into_iter().enumerate() {
+        if state.machines().has_pool(pool) {
+            for (id, node) in state.nodes().filter(|(_, node)| node.pool == pool) {
+                ledger.vms.request(id, number, node.size, Millis(0));
+            }
+            continue;
+        }
         let requests = (0..nodes).map(|_| Command::Plan(PlanCommand::RequestNode { pool })).collect();
         let events = apply(&mut state, wall, requests).1;
         events.iter().for_each(|event| ledger.sees(event, Millis(0)));
@@ -135,13 +174,17 @@ pub(super) fn set_up(
     Ok(state)
 }
 
-fn apply(state: &mut State, wall: WallMicros, commands: Vec<Command>) -> (Option<Refusal>, Vec<Event>) {
+pub(super) fn apply(
+    state: &mut State,
+    wall: WallMicros,
+    commands: Vec<Command>,
+) -> (Option<Refusal>, Vec<Event>) {
     let entry = Entry { now: Millis(0), wall, commands };
     let changes = state.apply(state.applied() + 1, &entry);
     (changes.replies.into_iter().find_map(|(_, reply)| reply.err()), changes.events)
 }
 
-fn execute(state: &mut State, wall: WallMicros, command: ClientCommand) -> Result<(), Refusal> {
+pub(super) fn execute(state: &mut State, wall: WallMicros, command: ClientCommand) -> Result<(), Refusal> {
     apply(state, wall, vec![Command::Client { key: None, command }]).0.map_or(Ok(()), Err)
 }
 
@@ -157,7 +200,8 @@ fn settings(
     let size = VmSize {
         name: encode_size(scenario, size),
         family: size.family.clone(),
-        capacity: size.capacity,
+        // A pool without a capacity takes each machine as one node.
+        capacity: if plan.has_machines() { Resources::default() } else { size.capacity },
         hourly_price_micros: plan.hourly_price(size).unwrap_or(0),
     };
     PoolSettings {
@@ -196,7 +240,10 @@ fn allowances(scenario: &Scenario, teams: &Teams<'_>) -> Vec<(String, QuotaKey, 
     for (at, team) in scenario.teams.iter().enumerate() {
         for pool in &scenario.pools {
             let Some(size) = scenario.size(&pool.size) else { continue };
-            let key = key(&pool.region, Some(&size.family), pool.tier, Some(&team.team));
+            let mut key = key(&pool.region, Some(&size.family), pool.tier, Some(&team.team));
+            if pool.has_machines() {
+                MACHINES_REGION.clone_into(&mut key.region);
+            }
             if known.insert(key.clone()) {
                 let allowance = Allowance { weight: team.weight, ..Allowance::default() };
                 all.push((format!("teams[{at}]"), key, allowance));

@@ -4,6 +4,7 @@ use std::ops::ControlFlow;
 
 use thiserror::Error;
 use tidegate_scheduler::Limits;
+use tidegate_scheduler::command::ClientCommand;
 use tidegate_scheduler::forecast::{Fork, IndexedFork, Simulation};
 use tidegate_scheduler::run_quota::QuotaUnit;
 use tidegate_scheduler::time::Millis;
@@ -11,6 +12,7 @@ use tidegate_sim_base::Micros;
 
 use super::arrival_jitter::arrival_jitter;
 use super::binding::find_binding_limit;
+use super::bookings::list_drains;
 use super::identities::{self, BrokenIdentity, StateCounts};
 use super::ledger::{Ledger, micros};
 use super::outcome::{ClusterOutcome, Fate, Misfit, SimulatedJob};
@@ -60,6 +62,8 @@ struct ClusterSimulation<'a> {
     choice: PoolChoice<'a>,
     /// The jobs by the moment of their submission, the latest first.
     coming: Vec<(Millis, u32)>,
+    /// The commands that drain and resume machines, the latest first.
+    drains: Vec<(Millis, ClientCommand)>,
     /// The pool of each job that was submitted.
     pools: Vec<Option<u16>>,
     /// Jobs that can never start.
@@ -136,6 +140,7 @@ impl<'a> ClusterSimulation<'a> {
             counts: StateCounts::default(),
             choice: PoolChoice::of(scenario),
             coming: submissions(workload, scenario, seed),
+            drains: list_drains(&state, scenario),
             pools: vec![None; workload.jobs.len()],
             misfits: 0,
             reported: 0,
@@ -150,6 +155,7 @@ impl<'a> ClusterSimulation<'a> {
     fn run_until(&mut self, end: Millis, watch: Watch<'_>) -> ControlFlow<()> {
         loop {
             let next = self.coming.last().map_or(Millis::NEVER, |(at, _)| *at);
+            let next = self.drains.last().map_or(next, |(at, _)| next.min(*at));
             while self.simulation.step_until(next.min(end)).is_some() {
                 self.count();
                 self.report_progress(watch)?;
@@ -159,6 +165,10 @@ impl<'a> ClusterSimulation<'a> {
             }
             if next >= end {
                 return ControlFlow::Continue(());
+            }
+            while let Some((_, command)) = self.drains.pop_if(|(at, _)| *at == next) {
+                let replies = self.simulation.ask_at(next, vec![command]);
+                debug_assert!(replies.iter().all(Result::is_ok), "machines never leave: {replies:?}");
             }
             self.submit_jobs(next);
             self.last_progress = next;
@@ -217,7 +227,7 @@ impl<'a> ClusterSimulation<'a> {
             let pool = state.pools().nth(number).filter(|_| gauge.jobs_waiting > 0);
             let limit = pool.map(|(id, pool)| {
                 let is_held = self.simulation.present().waits_only_for_quota(id);
-                if is_held { Limit::Quota } else { find_binding_limit(state, pool, gauge, now) }
+                if is_held { Limit::Quota } else { find_binding_limit(state, id, pool, gauge, now) }
             });
             let gauge = &mut self.simulation.outside_mut().vms.pools[number].gauge;
             gauge.advance(now);

@@ -2,14 +2,17 @@
 
 use tidegate_scheduler::State;
 use tidegate_scheduler::command::{ClientCommand, Scheduling, Submit};
+use tidegate_scheduler::gpu_model::{self, GpuMatch};
 use tidegate_scheduler::ids::ContentId;
 use tidegate_scheduler::job::{Job, JobSettings};
 use tidegate_scheduler::limits::agreed;
+use tidegate_scheduler::machine::GPU_LABEL;
 use tidegate_scheduler::policy::Gang;
 use tidegate_scheduler::resources::{Need, Resources};
 use tidegate_scheduler::time::{Millis, WallMicros};
 
 use super::ledger::pool_name;
+use super::node_kinds::{EqualNodes, GpuWish, choose_gpus};
 use super::outcome::Misfit;
 use super::set_up::configure;
 use super::teams::Teams;
@@ -23,7 +26,7 @@ pub(super) struct PoolChoice<'a> {
     pools: Vec<PoolLimit<'a>>,
     /// How long a job may take to stop.
     grace: Millis,
-    has_rules_for_users: bool,
+    needs_owners: bool,
     /// A cluster with the scenario's pools, which applies their defaults and limits. It is absent if there are none.
     rules: Option<State>,
 }
@@ -31,7 +34,7 @@ pub(super) struct PoolChoice<'a> {
 #[derive(Debug)]
 struct PoolLimit<'a> {
     plan: &'a PlannedPool,
-    capacity: Resources,
+    kinds: Vec<EqualNodes<'a>>,
     /// The most VMs within the quota, if no other pool has any.
     within_quota: u64,
 }
@@ -41,14 +44,14 @@ impl<'a> PoolChoice<'a> {
         let limit = |plan: &'a PlannedPool| {
             let size = scenario.size(&plan.size)?;
             let within_quota = scenario.within_quota(plan, size).unwrap_or(u64::MAX);
-            Some(PoolLimit { plan, capacity: size.capacity, within_quota })
+            Some(PoolLimit { plan, kinds: EqualNodes::group(scenario, plan), within_quota })
         };
         let grace = scenario.checkpoints.as_ref().filter(|checkpoints| checkpoints.on_notice);
         // A scenario that the core refuses is reported when its simulation is set up.
         let create = || configure(scenario, &Teams::of(&Workload::default(), scenario), WallMicros(0)).ok();
         PoolChoice {
             scenario,
-            has_rules_for_users: scenario.has_rules_for_users(),
+            needs_owners: scenario.needs_owners(),
             rules: scenario.pools.iter().any(PlannedPool::has_rules).then(create).flatten(),
             pools: scenario.pools.iter().filter_map(limit).collect(),
             grace: grace.map_or(Millis::seconds(1), |checkpoints| checkpoints.cost),
@@ -86,8 +89,11 @@ impl<'a> PoolChoice<'a> {
             needs = submit.need.on(&job.needs);
         }
         pool.holds(job, &needs)?;
-        let each = if job.whole_node { &pool.capacity } else { &needs };
-        if self.scenario.exceeds_run_quota(job, number, each) { Err(Misfit::BeyondRunQuota) } else { Ok(()) }
+        let exceeds = |size: &PricedSize| {
+            let each = if job.whole_node { &size.capacity } else { &needs };
+            self.scenario.exceeds_run_quota(job, number, size, each)
+        };
+        if pool.list_hosts(job, &needs).all(exceeds) { Err(Misfit::BeyondRunQuota) } else { Ok(()) }
     }
 
     pub(super) fn submission(
@@ -99,11 +105,15 @@ impl<'a> PoolChoice<'a> {
     ) -> ClientCommand {
         let mut submit = self.build_submit(number, job, pool);
         submit.scheduling.team = job.team.as_deref().map(|team| Teams::code(teams.number(team)));
-        if !self.has_rules_for_users {
+        let pool = &self.pools[pool];
+        if !self.needs_owners && !pool.plan.has_machines() {
             return ClientCommand::Submit(Box::new(submit));
         }
-        let mut settings = build_settings(job, self.pools[pool].plan);
+        let (mut settings, wish) = (build_settings(job, pool.plan), pool.choose_gpus(job));
         settings.owner = Some(teams.encode_user(job.user.as_deref()));
+        settings.require.extend(wish.model.map(|model| (GPU_LABEL.to_owned(), model.to_owned())));
+        settings.gpus.min_memory_mib = wish.memory_mib;
+        settings.crosses_bookings = self.scenario.crosses_bookings;
         ClientCommand::SubmitJob(Box::new(Job::new(submit, settings)))
     }
 
@@ -111,6 +121,7 @@ impl<'a> PoolChoice<'a> {
         let scheduling = Scheduling {
             gang: (job.instances > 1).then(Gang::default),
             expected_time: find_requested_time(job),
+            protected: job.is_protected,
             ..Scheduling::default()
         };
         let need = if job.whole_node { Need::WholeNode } else { Need::Part(job.needs) };
@@ -138,17 +149,36 @@ fn build_settings(job: &WorkloadJob, pool: &PlannedPool) -> JobSettings {
     settings
 }
 
-impl PoolLimit<'_> {
+impl<'a> PoolLimit<'a> {
+    /// Chooses what a job requires of the pool's GPUs. Equal nodes leave no choice.
+    fn choose_gpus<'b>(&'b self, job: &'b WorkloadJob) -> GpuWish<'b> {
+        if self.plan.has_machines() { choose_gpus(&self.kinds, job) } else { GpuWish::default() }
+    }
+
+    /// Lists the sizes of the nodes that can hold an instance of a job, if it `needs` this.
+    fn list_hosts<'b>(
+        &'b self,
+        job: &'b WorkloadJob,
+        needs: &'b Resources,
+    ) -> impl Iterator<Item = &'a PricedSize> + use<'a, 'b> {
+        let wish = self.choose_gpus(job);
+        self.kinds.iter().filter(move |kind| kind.count_instances(job, needs, wish) > 0).map(|kind| kind.size)
+    }
+
     /// Whether the pool can hold all instances of a job at once, if each of them `needs` this.
     fn holds(&self, job: &WorkloadJob, needs: &Resources) -> Result<(), Misfit> {
-        if !self.capacity.fits(needs) {
-            return Err(Misfit::TooLarge);
+        let (wish, instances) = (self.choose_gpus(job), u64::from(job.instances));
+        let (mut max_on_one, mut on_all) = (0, 0_u64);
+        for kind in &self.kinds {
+            let each = kind.count_instances(job, needs, wish);
+            max_on_one = max_on_one.max(each);
+            on_all = on_all.saturating_add(each.saturating_mul(kind.count));
         }
-        let each = if job.whole_node { 1 } else { self.capacity.times(needs) };
-        let vms = u64::from(job.instances).div_ceil(each);
-        if vms > u64::from(self.plan.max_nodes) {
+        if max_on_one == 0 {
+            Err(Misfit::TooLarge)
+        } else if on_all < instances {
             Err(Misfit::TooManyAtOnce)
-        } else if vms > self.within_quota {
+        } else if instances.div_ceil(max_on_one) > self.within_quota {
             Err(Misfit::BeyondQuota)
         } else {
             Ok(())
@@ -176,10 +206,29 @@ pub(crate) fn open_pools(scenario: &Scenario, job: &WorkloadJob) -> impl Iterato
         if names_one { is_named(&pools[*number]) } else { pools[*number].team.as_deref() == team }
     };
     let suits = move |number: usize| {
-        job.gpu_model.as_ref().and_then(|_| scenario.size(&pools[number].size)?.suits(job))
+        job.gpu_model.as_ref()?;
+        scenario.list_sizes(&pools[number]).into_iter().filter_map(|(size, _)| size.suits(job)).max()
     };
     let best = (0..pools.len()).filter(&is_open).filter_map(suits).max();
     (0..pools.len()).filter(is_open).filter(move |number| suits(*number) == best)
+}
+
+/// Lists the jobs that get another model of GPU than they had, each as that model and a size that it gets.
+pub fn list_replaced_gpus<'a>(
+    scenario: &'a Scenario,
+    jobs: &'a [WorkloadJob],
+) -> Vec<(&'a str, &'a PricedSize)> {
+    let choice = PoolChoice::of(scenario);
+    let find_replacement = |job: &'a WorkloadJob| {
+        let had = job.gpu_model.as_deref()?;
+        let pool = &choice.pools[choice.choose_pool(job).ok()?];
+        let size = pool.list_hosts(job, &job.needs).next()?;
+        let is_kept = pool.choose_gpus(job).model == Some(had)
+            || size.matches(Some(had)) == GpuMatch::Same
+            || size.gpu_model.as_ref().is_some_and(|model| gpu_model::matches(model, 0, had));
+        (!is_kept).then_some((had, size))
+    };
+    jobs.iter().filter_map(find_replacement).collect()
 }
 
 /// Each job that can start, with the size of its first pool.

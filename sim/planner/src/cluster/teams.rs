@@ -3,6 +3,7 @@
 use std::collections::BTreeMap;
 use std::sync::Arc;
 
+use tidegate_scheduler::booking::BookingHolder;
 use tidegate_scheduler::run_quota::QuotaHolder;
 
 use crate::scenario::Scenario;
@@ -32,7 +33,14 @@ impl<'a> Teams<'a> {
                 _ => {}
             }
         }
-        let jobs = if scenario.has_rules_for_users() { &workload.jobs[..] } else { &[] };
+        for booking in &scenario.bookings {
+            match &booking.holder {
+                BookingHolder::Team(team) => teams.push(team),
+                BookingHolder::Users(holders) => users.extend(holders.iter().map(String::as_str)),
+                _ => {}
+            }
+        }
+        let jobs = if scenario.needs_owners() { &workload.jobs[..] } else { &[] };
         let owners = jobs.iter().filter_map(|job| job.user.as_deref());
         Teams { numbers: assign_numbers(of_jobs.chain(teams)), users: assign_numbers(owners.chain(users)) }
     }

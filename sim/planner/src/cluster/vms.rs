@@ -5,14 +5,14 @@ use std::collections::BTreeMap;
 use tidegate_scheduler::event::NodeChange;
 use tidegate_scheduler::forecast::NodeLoss;
 use tidegate_scheduler::ids::NodeId;
+use tidegate_scheduler::resources::Resources;
 use tidegate_scheduler::time::Millis;
 
-use super::costs::TeamUse;
+use super::costs::{HeldResources, TeamUse};
 use super::gauge::{PoolGauge, VmUse};
 use super::provider::PoolProviderModel;
 use super::waits::WaitsByLimit;
 use crate::scenario::{PlannedPool, PricedSize, Scenario};
-use crate::workload::WorkloadJob;
 
 /// A pool, and what its VMs and jobs have done.
 #[derive(Debug)]
@@ -52,6 +52,8 @@ struct SimulatedVm {
     pool: usize,
     /// Its number among the VMs of the pool.
     number: u64,
+    /// What it offers, if it is a machine with a size of its own.
+    capacity: Option<Resources>,
     phase: VmPhase,
     jobs: u32,
     requested: Millis,
@@ -110,17 +112,13 @@ impl<'a> PoolLedger<'a> {
     }
 
     /// Counts the time that instances of a job have spent on VMs. Each has its largest part of any resource of a VM.
-    pub(super) fn charge(&mut self, team: usize, job: &WorkloadJob, time: TeamUse) {
-        let capacity = &self.size.capacity;
-        let needs = if job.whole_node { capacity } else { &job.needs };
-        let millionths = u128::from(needs.dominant_part(capacity).clamp(1, 1_000_000));
-        let of_vms = |time: u64| (u128::from(time) * millionths).div_ceil(1_000_000) as u64;
+    pub(super) fn charge(&mut self, team: usize, held: HeldResources, time: TeamUse) {
         let used = &mut self.teams[team];
-        used.work += of_vms(time.work);
-        used.lost += of_vms(time.lost);
-        used.checkpoints += of_vms(time.checkpoints);
-        for (taken, amount) in self.taken.iter_mut().zip([needs.vcpu, needs.gpu_milli]) {
-            *taken += u128::from(amount) * u128::from(time.total());
+        used.work += held.to_node_time(time.work);
+        used.lost += held.to_node_time(time.lost);
+        used.checkpoints += held.to_node_time(time.checkpoints);
+        for (taken, amount) in self.taken.iter_mut().zip(held.to_resource_time(time.total())) {
+            *taken += amount;
         }
     }
 
@@ -171,7 +169,8 @@ impl<'a> Vms<'a> {
         }
     }
 
-    fn request(&mut self, id: NodeId, pool: usize, now: Millis) {
+    /// Adds a node to a pool. Only a machine has a `capacity` of its own.
+    pub(super) fn request(&mut self, id: NodeId, pool: usize, capacity: Option<Resources>, now: Millis) {
         let ledger = &mut self.pools[pool];
         ledger.gauge.advance(now);
         let place = ledger.provider.request(now);
@@ -180,6 +179,7 @@ impl<'a> Vms<'a> {
         let vm = SimulatedVm {
             pool,
             number: ledger.requested,
+            capacity,
             phase,
             jobs: 0,
             requested: now,
@@ -199,7 +199,7 @@ impl<'a> Vms<'a> {
     /// Follows an event. `pool` is the number of the VM's pool.
     pub(super) fn sees(&mut self, id: NodeId, pool: usize, change: &NodeChange, now: Millis) {
         match change {
-            NodeChange::Requested => self.request(id, pool, now),
+            NodeChange::Requested => self.request(id, pool, None, now),
             NodeChange::Ready => self.update(id, now, |vm| {
                 vm.phase = VmPhase::Ready;
                 vm.fresh = Some(now);
@@ -241,6 +241,11 @@ impl<'a> Vms<'a> {
             vm.fresh = None;
         });
         booted
+    }
+
+    /// Returns what a node of this pool offers.
+    pub(super) fn find_capacity(&self, id: NodeId, pool: usize) -> Resources {
+        self.vms.get(&id).and_then(|vm| vm.capacity).unwrap_or(self.pools[pool].size.capacity)
     }
 
     pub(super) fn end_job(&mut self, id: NodeId, now: Millis) {

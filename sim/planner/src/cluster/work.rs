@@ -41,6 +41,19 @@ impl AttemptWork {
         Millis(self.loads + self.left + checkpoints * self.cost)
     }
 
+    /// Returns how much longer the attempt takes to complete its next checkpoint, after it has run for `span`. Returns `None`
+    /// if it saves no more.
+    pub(super) fn find_next_save(&self, span: Millis) -> Option<Millis> {
+        let round = self.interval.saturating_add(self.cost);
+        let next = span.0.saturating_sub(self.loads) / round + 1;
+        (next < self.left.div_ceil(self.interval)).then(|| Millis(self.loads + next * round - span.0))
+    }
+
+    /// Returns how much of `span` the attempt has spent on loading its checkpoint.
+    pub(super) fn measure_loading(&self, span: Millis) -> Millis {
+        Millis(self.loads.min(span.0))
+    }
+
     /// What was done if the attempt stopped working after this time; `saves` tells that it then made a checkpoint.
     pub(super) fn after(&self, span: Millis, saves: bool) -> WorkDone {
         let worked = span.0.saturating_sub(self.loads);
@@ -70,6 +83,8 @@ mod tests {
         };
         let work = AttemptWork::new(250, false, Some(&checkpoints));
         assert_eq!(work.takes(), Millis(5 + 250 + 2 * 10));
+        let saves = [0, 115, 225].map(|span| work.find_next_save(Millis(span)));
+        assert_eq!(saves, [Some(Millis(115)), Some(Millis(110)), None]);
         let after = |span| work.after(Millis(span), false);
         assert_eq!(after(3), WorkDone { kept: 0, lost: 0 });
         assert_eq!(after(105), WorkDone { kept: 0, lost: 100 });

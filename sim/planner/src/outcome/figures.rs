@@ -16,6 +16,7 @@ pub struct Figures {
     pub wait: Waits,
     /// Mean time from submission to end, in seconds.
     pub turnaround: Measured<f64>,
+    pub worst_turnaround: Measured<Micros>,
     /// Mean of the time from submission to end, divided by the run time. It is at least 1, and run times below 10
     /// seconds count as 10.
     pub bounded_slowdown: Measured<f64>,
@@ -66,6 +67,7 @@ struct Sums {
     waits: Vec<(Micros, bool, u64)>,
     wait: u128,
     turnaround: u128,
+    worst_turnaround: Micros,
     slowdown: f64,
     worst_slowdown: Measured<f64>,
     first_submission: Option<Micros>,
@@ -82,7 +84,9 @@ impl Sums {
         self.weight += weight;
         self.waits.push((wait.value, wait.at_least, weight));
         self.wait += u128::from(wait.value.0) * u128::from(weight);
-        self.turnaround += u128::from(sample.turnaround(span).value.0) * u128::from(weight);
+        let turnaround = sample.turnaround(span).value;
+        self.turnaround += u128::from(turnaround.0) * u128::from(weight);
+        self.worst_turnaround = self.worst_turnaround.max(turnaround);
         self.slowdown += slowdown.value * weight as f64;
         if slowdown.value > self.worst_slowdown.value {
             self.worst_slowdown = slowdown;
@@ -120,6 +124,7 @@ impl Sums {
                 mean: Measured { value: seconds(self.wait), at_least: some_wait },
             },
             turnaround: Measured { value: seconds(self.turnaround), at_least: unended },
+            worst_turnaround: Measured { value: self.worst_turnaround, at_least: unended },
             bounded_slowdown: Measured { value: self.slowdown / weight, at_least: unended },
             worst_bounded_slowdown: Measured { at_least: unended, ..self.worst_slowdown },
             makespan: Measured { value: self.last_end.since(self.first_submission?), at_least: unended },

@@ -7,6 +7,7 @@ use super::commands::{QuotaRequest, SuggestedFile};
 use super::figures::ChoiceFigures;
 use super::forms::Question;
 use super::owning::Owning;
+use super::policies::PolicyEffect;
 use super::target::Target;
 use crate::cluster::CostWindow;
 use crate::scenario::Scenario;
@@ -41,6 +42,9 @@ pub struct Answer {
     pub today: Option<Choice>,
     /// What else could be bought.
     pub others: Vec<Choice>,
+    /// For a question about policies, the figures of today's pools and then those of each policy.
+    #[serde(skip_serializing_if = "Vec::is_empty")]
+    pub policies: Vec<PolicyEffect>,
     /// When reserving or owning the nodes of each pool pays.
     pub owning: Vec<Owning>,
     /// What a reader must know: assumptions, unknown prices, and where figures do not move as expected. Sentences.

@@ -44,6 +44,17 @@ impl NodeSearch<'_, '_> {
                 "The quota of this pool rises with its nodes; the figures are those of both.".to_owned(),
             );
         }
+        if today.has_machines() {
+            let note = if more > 0 {
+                format!(
+                    "Each new node is a {}, the largest of the pool; `+1 own:MODEL:GPUS` names another.",
+                    today.size
+                )
+            } else {
+                "The pool loses the machines that it lists last.".to_owned()
+            };
+            findings.notes.push(note);
+        }
         if findings.best.is_some() {
             findings.less = less;
             findings.others.extend(twice);

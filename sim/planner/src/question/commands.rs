@@ -188,6 +188,8 @@ impl ScenarioChange<'_> {
         let fallback_after = pool.options.fallback_after;
         let defaults = PoolPolicy::default();
         let capacity = self.after.size(&pool.size).map(|size| size.capacity).unwrap_or_default();
+        let has_node_size = pool.is_paid && !pool.has_machines();
+        let yield_after = pool.options.yield_after.map(|time| time.0.div_ceil(1000));
         let own = [
             ("team", pool.team.is_some(), json!(pool.team)),
             ("order", pool.order != QueueOrder::default(), json!(pool.order)),
@@ -197,10 +199,12 @@ impl ScenarioChange<'_> {
             ("headroom", policy.headroom > 0 && !pool.is_paid, json!(policy.headroom)),
             ("fallbacks", !policy.fallbacks.is_empty(), json!(policy.fallbacks)),
             ("fallback_after", fallback_after.0 > 0, json!(fallback_after.0.div_ceil(1000))),
+            ("yield_after", yield_after.is_some(), json!(yield_after)),
+            ("defragment", pool.options.defragments, json!(true)),
             ("provider", pool.is_paid, json!("static")),
-            ("cpus", pool.is_paid, json!(capacity.vcpu)),
-            ("memory", pool.is_paid, json!(format!("{}Mi", capacity.memory_mib))),
-            ("gpus", pool.is_paid && capacity.gpu_milli > 0, json!(capacity.gpu_milli / 1000)),
+            ("cpus", has_node_size, json!(capacity.vcpu)),
+            ("memory", has_node_size, json!(format!("{}Mi", capacity.memory_mib))),
+            ("gpus", has_node_size && capacity.gpu_milli > 0, json!(capacity.gpu_milli / 1000)),
         ];
         let own =
             own.into_iter().filter(|(_, is_set, _)| *is_set).map(|(key, _, value)| (key.to_owned(), value));

@@ -56,7 +56,8 @@ impl NodeSearch<'_, '_> {
         self.simulations.simulate(self.scenario, self.simulations.effort.seeds)?;
         let demands = TargetSet::for_all(&self.simulations.subject, &self.baseline.pools, targets);
         if self.simulations.confirm(self.scenario, &demands)?.contains(&false) {
-            let why = "the jobs in question run on machines that are paid for, and the planner adds none";
+            let why = "the jobs in question run on machines that are paid for, and the planner adds none; ask what a server \
+                       would change, as in `+1 own:A100:8`";
             findings.why_none = Some(why.to_owned());
         } else {
             findings.best = Some(self.scenario.clone());

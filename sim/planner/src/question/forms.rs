@@ -43,6 +43,14 @@ pub const FORMS: &[Form] = &[
     Form { example: "-16 vcpu of standardDSv3Family", answer: "what less quota costs" },
     Form { example: "+2 nodes", answer: "what more nodes buy; also `-2 nodes`, and `+2 nodes for pool gpu`" },
     Form {
+        example: "+1 own:A100:8",
+        answer: "what a server with these GPUs adds to your own machines; also `own:MODEL:GPUS:CPUS:MEMORY`, and `for pool NAME`",
+    },
+    Form {
+        example: "which policy",
+        answer: "what predicted run times, yielding and defragmentation would each gain, and for whom they would be worse",
+    },
+    Form {
         example: "how much low-priority",
         answer: "how many nodes can be low-priority before jobs end noticeably later; add `, p90 delay < 2h` for a limit of your own",
     },
@@ -72,12 +80,26 @@ pub enum QuestionKind {
     Buy,
     /// What so many more nodes do, in one pool; below 0 for fewer.
     MoreNodes(i32, Option<String>),
+    /// What further servers of a named kind do.
+    MoreServers(ServerChange),
+    /// What each policy that shortens waits would gain.
+    Policies,
     /// The fewest nodes that keep no job waiting.
     Nodes,
     /// What a change of a quota does.
     Quota(QuotaChange),
     /// How many of the nodes can be low-priority.
     LowPriority,
+}
+
+/// Servers that join a pool of machines.
+#[derive(Clone, Debug, PartialEq, Eq)]
+pub struct ServerChange {
+    pub count: u32,
+    /// The kind of server as it was written, such as `own:A100:8`.
+    pub kind: String,
+    /// When absent, the only pool of machines.
+    pub pool: Option<String>,
 }
 
 /// More or less quota of a VM family.
@@ -93,12 +115,15 @@ pub struct QuotaChange {
 impl Question {
     /// Whether it asks what a change does. Its answer is then no advice.
     pub fn is_about_a_change(&self) -> bool {
-        matches!(self.kind, QuestionKind::Quota(_) | QuestionKind::MoreNodes(..))
+        matches!(
+            self.kind,
+            QuestionKind::Quota(_) | QuestionKind::MoreNodes(..) | QuestionKind::MoreServers(_)
+        )
     }
 
     /// Whether it can only be answered from the nodes of today.
     pub fn needs_today(&self) -> bool {
-        self.is_about_a_change() || self.kind == QuestionKind::LowPriority
+        self.is_about_a_change() || matches!(self.kind, QuestionKind::LowPriority | QuestionKind::Policies)
     }
 }
 
@@ -111,6 +136,11 @@ impl fmt::Display for Question {
                 let of = pool.as_ref().map_or(String::new(), |pool| format!(" for pool {pool}"));
                 Some(format!("{nodes:+} node{}{of}", if nodes.abs() == 1 { "" } else { "s" }))
             }
+            QuestionKind::MoreServers(ServerChange { count, kind, pool }) => {
+                let of = pool.as_ref().map_or(String::new(), |pool| format!(" for pool {pool}"));
+                Some(format!("+{count} {kind}{of}"))
+            }
+            QuestionKind::Policies => Some("which policy".to_owned()),
             QuestionKind::Nodes => Some("nodes".to_owned()),
             QuestionKind::Quota(change) => Some(change.to_string()),
             QuestionKind::LowPriority => Some("how much low-priority".to_owned()),

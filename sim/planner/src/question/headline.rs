@@ -29,10 +29,12 @@ pub(super) fn nodes(pools: &[&PlannedPool]) -> String {
             None if pool.tier == Tier::LowPriority => " low-priority",
             None => "",
         };
-        let kind = format!("{}{way}", pool.size.trim_start_matches("Standard_"));
-        match kinds.iter_mut().find(|(known, _)| *known == kind) {
-            Some((_, nodes)) => *nodes += pool.max_nodes,
-            None => kinds.push((kind, pool.max_nodes)),
+        for (size, count) in pool.count_sizes() {
+            let kind = format!("{}{way}", size.trim_start_matches("Standard_"));
+            match kinds.iter_mut().find(|(known, _)| *known == kind) {
+                Some((_, nodes)) => *nodes += count,
+                None => kinds.push((kind, count)),
+            }
         }
     }
     if kinds.len() > 2 * MAX_POOLS {

@@ -6,6 +6,7 @@
 use std::cmp::Reverse;
 use std::collections::{BTreeMap, BTreeSet};
 
+use tidegate_scheduler::gpu_model::GpuMatch;
 use tidegate_scheduler::limits::agreed;
 use tidegate_scheduler::sorting::CompactSort;
 
@@ -15,7 +16,6 @@ use super::offers::OfferedSize;
 use super::reply::Inquiry;
 use super::sizing::free_name;
 use super::subject::Subject;
-use crate::gpu_model::GpuMatch;
 use crate::scenario::{PlannedPool, Scenario};
 use crate::workload::WorkloadJob;
 use tidegate_sim_base::Micros;

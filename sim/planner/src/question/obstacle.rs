@@ -75,7 +75,11 @@ pub(super) fn unknown_price<'a>(
     let unknown =
         pools.filter(|pool| scenario.size(&pool.size).is_some_and(|size| pool.hourly_price(size).is_none()));
     let key = |pool: &PlannedPool| pool.commitment.map_or(pool.tier.to_string(), |of| of.kind.to_string());
-    let unknown: BTreeSet<(&str, String)> = unknown.map(|pool| (&*pool.size, key(pool))).collect();
+    // In a pool of machines only the added ones cost anything, and they come last.
+    let find_size = |pool: &'a PlannedPool| {
+        pool.machines.get(pool.max_nodes as usize - 1).map_or(&pool.size, |last| &last.size)
+    };
+    let unknown: BTreeSet<(&str, String)> = unknown.map(|pool| (&**find_size(pool), key(pool))).collect();
     let (size, key) = unknown.first()?;
     let sizes: Vec<String> = unknown.iter().map(|(size, key)| format!("{size} ({key})")).collect();
     Some(format!(

@@ -7,7 +7,7 @@ use tidegate_scheduler::allowance::Period;
 use tidegate_scheduler::resources::Tier;
 
 use super::duration;
-use super::forms::{Question, QuestionKind, QuotaChange, list_of_forms};
+use super::forms::{Question, QuestionKind, QuotaChange, ServerChange, list_of_forms};
 use super::target::{JobsOf, Statistic, Target, TargetLimit};
 
 /// The most money in a question: a trillion dollars.
@@ -99,6 +99,10 @@ fn read_part(part: &str) -> Result<Part, &'static str> {
         ["what", "should", "we" | "i", "buy"] | ["what", "to", "buy"] | ["buy"] if jobs == JobsOf::All => {
             return Ok(Part::Kind(QuestionKind::Buy));
         }
+        ["which", "policy" | "policies"] if jobs == JobsOf::All => {
+            return Ok(Part::Kind(QuestionKind::Policies));
+        }
+        [count, kind] if kind.starts_with("own:") => return parse_servers(count, tokens[1], jobs),
         [nodes, "node" | "nodes"] => return parse_node_change(nodes, jobs),
         [vcpu, "vcpu" | "vcpus", "of", _] => return parse_quota(vcpu, Tier::Dedicated, tokens[3], jobs),
         [vcpu, "low-priority", "vcpu" | "vcpus", "of", _] => {
@@ -129,6 +133,19 @@ fn parse_node_change(nodes: &str, jobs: JobsOf) -> Result<Part, &'static str> {
         JobsOf::Pool(pool) => Ok(Part::Kind(QuestionKind::MoreNodes(nodes, Some(pool)))),
         JobsOf::Team(_) => Err("a pool has nodes, not a team"),
     }
+}
+
+fn parse_servers(count: &str, kind: &str, jobs: JobsOf) -> Result<Part, &'static str> {
+    let count = count.strip_prefix('+').and_then(|count| count.parse().ok());
+    let count = count
+        .filter(|count| (1..=1000).contains(count))
+        .ok_or("begin with the servers to add, from +1 to +1000")?;
+    let pool = match jobs {
+        JobsOf::All => None,
+        JobsOf::Pool(pool) => Some(pool),
+        JobsOf::Team(_) => return Err("a pool has servers, not a team"),
+    };
+    Ok(Part::Kind(QuestionKind::MoreServers(ServerChange { count, kind: kind.to_owned(), pool })))
 }
 
 fn parse_quota(vcpu: &str, tier: Tier, family: &str, jobs: JobsOf) -> Result<Part, &'static str> {
@@ -213,6 +230,7 @@ mod tests {
             ("p90 wait < 1h, soon", "soon"),
             ("p42 wait < 1h", "p42 wait < 1h"),
             ("2 nodes", "2 nodes"),
+            ("-1 own:A100:8", "-1 own:A100:8"),
             ("cost < 500", "cost < 500"),
             ("cost < -5/week", "cost < -5/week"),
             ("cost < NaN/week", "cost < NaN/week"),

@@ -89,6 +89,7 @@ impl Presentation<'_> {
             window_seconds: simulations.subject.seconds(),
             window: simulations.subject.window,
             never_start: never_start(&simulations.subject),
+            policies: Vec::new(),
             owning: owning.unwrap_or_default(),
             targets: findings.targets,
             why_none: findings.why_none,
@@ -275,7 +276,8 @@ impl Presentation<'_> {
             if let Some(hourly) = pool.commitment.and_then(|commitment| commitment.hourly) {
                 let added = pool.max_nodes - today.max_nodes;
                 let price = hourly as f64 / 1e6 * f64::from(pool.max_nodes) / f64::from(added);
-                let is_given = self.inquiry.offer(&pool.size).is_some_and(|offer| offer.owned.is_some());
+                let offer = self.inquiry.new_server.or_else(|| self.inquiry.offer(&pool.size));
+                let is_given = offer.is_some_and(|offer| offer.owned.is_some());
                 let whose = if is_given {
                     "as given"
                 } else {

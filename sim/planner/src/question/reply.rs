@@ -2,6 +2,7 @@
 
 use std::collections::BTreeSet;
 
+use super::add_servers::{AddedServers, add_servers};
 use super::answer::Answer;
 use super::baseline::{UnlimitedBaseline, measure_baseline, pools_with_jobs};
 use super::change_quota::ChangedQuota;
@@ -11,6 +12,7 @@ use super::findings::Findings;
 use super::forms::{Question, QuestionKind};
 use super::kinds::layouts;
 use super::offers::OfferedSize;
+use super::policies::compare_policies;
 use super::presentation::Presentation;
 use super::simulations::Simulations;
 use super::subject::Subject;
@@ -46,6 +48,10 @@ pub enum QuestionFailure {
     PoolOfJobs { name: String, known: String },
     #[error("there are several pools: {known}; name one, as in `+2 nodes for pool NAME`")]
     WhichPool { known: String },
+    #[error("there is no pool of your own machines that a server could join; with a trace, add `--paid`")]
+    NoOwnPool,
+    #[error("the size of the server {0} is unknown")]
+    UnknownServer(String),
     #[error("the search was stopped before it had found anything")]
     Stopped,
 }
@@ -57,6 +63,8 @@ pub struct Inquiry<'a> {
     pub jobs: &'a Jobs,
     /// The sizes that can be bought, and what is known of the scenario's own.
     pub offers: &'a [OfferedSize],
+    /// The server that the question adds, if it names one.
+    pub new_server: Option<&'a OfferedSize>,
     /// No cluster has the scenario's pools, so the commands of an answer make all of them.
     pub is_new: bool,
     /// Nobody has chosen the scenario's sizes, so each question about nodes chooses them too.
@@ -94,6 +102,7 @@ impl Contender<'_> {
 enum RequestedChange<'a> {
     Quota(ChangedQuota<'a>, i64),
     Nodes(usize, i32),
+    Servers(Box<AddedServers>),
 }
 
 /// A question that was checked.
@@ -114,7 +123,7 @@ pub fn answer(question: &Question, inquiry: &Inquiry<'_>) -> Result<Answer, Ques
     let scenario = inquiry.scenario;
     scenario.check().map_err(SimulationError::from)?;
     let workload = inquiry.jobs.for_seed(scenario.seeds.first)?;
-    let change = check(question, scenario, &workload)?;
+    let change = check(question, inquiry, &workload)?;
     let teams = question.targets.iter().filter_map(|target| match &target.jobs {
         JobsOf::Team(team) => Some(team.clone()),
         JobsOf::All | JobsOf::Pool(_) => None,
@@ -123,12 +132,21 @@ pub fn answer(question: &Question, inquiry: &Inquiry<'_>) -> Result<Answer, Ques
     if workload.jobs.iter().all(|job| job.submitted < Micros::millis(scenario.warm_up.0)) {
         return Err(QuestionFailure::NoJobs);
     }
+    if question.kind == QuestionKind::Policies {
+        return compare_policies(question, inquiry, &today);
+    }
     let (search, layouts, notes) = QuestionSearch::of(question, inquiry, change, &today);
     let effort = SearchEffort::new(&workload.jobs, scenario.seeds.count, inquiry.threads, inquiry.watch);
     let mut contenders: Vec<Contender<'_>> = Vec::new();
     let mut is_complete = true;
     for layout in layouts {
-        let subject = Subject::new(&workload, &layout, today.teams.clone());
+        // Jobs that only a new server can hold count too.
+        let largest = if let Some(RequestedChange::Servers(added)) = &search.change {
+            &added.scenario
+        } else {
+            &layout
+        };
+        let subject = Subject::new(&workload, largest, today.teams.clone());
         let one = || search.build_contender(layout, Simulations::new(subject, inquiry.jobs, &effort));
         let found =
             if contenders.is_empty() { one().map(Some) } else { effort.optional("more VM sizes", one) };
@@ -201,11 +219,12 @@ impl<'a> QuestionSearch<'a> {
             // The figures of a pool would miss the nodes that are moved out of it.
             baseline.commitments.fill(None);
         }
-        if let Some(RequestedChange::Nodes(pool, _)) = self.change
-            && !baseline.pools.contains(&pool)
-        {
-            baseline.pools.push(pool);
-        }
+        let changed_pool = match &self.change {
+            Some(RequestedChange::Nodes(pool, _)) => Some(*pool),
+            Some(RequestedChange::Servers(added)) => Some(added.pool),
+            Some(RequestedChange::Quota(..)) | None => None,
+        };
+        baseline.pools.extend(changed_pool.filter(|pool| !baseline.pools.contains(pool)));
         let are_fixed = baseline.pools.is_empty() && self.change.is_none();
         if are_fixed {
             baseline.pools = pools_with_jobs(&simulations.subject, &self.targets);
@@ -218,6 +237,13 @@ impl<'a> QuestionSearch<'a> {
         };
         let found = match (&self.change, &self.question.kind) {
             (Some(RequestedChange::Nodes(pool, more)), _) => nodes.evaluate_node_change(*pool, *more),
+            (Some(RequestedChange::Servers(added)), _) => {
+                let found = nodes.evaluate_change(added.scenario.clone(), &[added.pool], true);
+                found.map(|found| Findings {
+                    notes: [found.notes, vec![added.note.clone()]].concat(),
+                    ..found
+                })
+            }
             _ if baseline.pools.is_empty() => {
                 let why = if nodes.simulations.subject.never.iter().all(Option::is_none) {
                     "no job in question uses nodes that could be bought"
@@ -245,9 +271,10 @@ impl<'a> QuestionSearch<'a> {
 /// Refuses a question about what is not there. Returns the change that it is about, if it is about one.
 fn check<'a>(
     question: &Question,
-    scenario: &'a Scenario,
+    inquiry: &Inquiry<'a>,
     workload: &Workload,
 ) -> Result<Option<RequestedChange<'a>>, QuestionFailure> {
+    let scenario = inquiry.scenario;
     let list = |known: BTreeSet<&str>| {
         if known.is_empty() { "none".to_owned() } else { known.into_iter().collect::<Vec<_>>().join(", ") }
     };
@@ -280,6 +307,9 @@ fn check<'a>(
         QuestionKind::MoreNodes(..) => {
             return Err(QuestionFailure::WhichPool { known: list(pools().collect()) });
         }
+        QuestionKind::MoreServers(change) => {
+            RequestedChange::Servers(Box::new(add_servers(change, inquiry)?))
+        }
         QuestionKind::Quota(change) => {
             let teams: BTreeSet<&str> =
                 scenario.pools.iter().filter_map(|pool| pool.team.as_deref()).collect();
@@ -294,7 +324,11 @@ fn check<'a>(
                 change.vcpu,
             )
         }
-        QuestionKind::Targets | QuestionKind::Buy | QuestionKind::Nodes | QuestionKind::LowPriority => {
+        QuestionKind::Targets
+        | QuestionKind::Buy
+        | QuestionKind::Nodes
+        | QuestionKind::LowPriority
+        | QuestionKind::Policies => {
             return Ok(None);
         }
     };

@@ -13,7 +13,7 @@ use super::subject::Subject;
 use super::target::{JobsOf, Target, TargetLimit};
 use crate::cluster::{SimulationProgress, simulate_unless};
 use crate::scenario::Scenario;
-use crate::study::{Jobs, StudyWorkload};
+use crate::study::Jobs;
 
 /// One of so many seeds may miss a target.
 pub(super) const ONE_IN: usize = 20;
@@ -43,8 +43,7 @@ pub(super) struct Simulations<'a> {
 
 impl<'a> Simulations<'a> {
     pub(super) fn new(subject: Subject<'a>, jobs: &'a Jobs, effort: &'a SearchEffort<'a>) -> Simulations<'a> {
-        let differ = jobs.load != 100 || matches!(jobs.source, StudyWorkload::Drawn(_));
-        let draws = differ.then_some(jobs);
+        let draws = jobs.differ_by_seed().then_some(jobs);
         Simulations { subject, effort, draws, known: Vec::new(), lost: Vec::new(), best_so_far: None }
     }
 
@@ -232,7 +231,7 @@ pub(super) fn limit(target: &Target) -> f64 {
 }
 
 /// Whether seeds can differ.
-fn is_random(scenario: &Scenario) -> bool {
+pub(super) fn is_random(scenario: &Scenario) -> bool {
     scenario.shake.0 > 0
         || scenario.pools.iter().any(|pool| {
             let varies = pool.boot.0.len() > 1 || pool.stock_outs.is_some() || pool.breaks_after.is_some();

@@ -28,8 +28,11 @@ pub(super) fn describe(change: &ScenarioChange<'_>, pools: &[&PlannedPool], with
             min if min == pool.max_nodes => ", always ready".to_owned(),
             min => format!(", {min} always ready"),
         };
-        let what =
-            if with_sizes { super::headline::nodes(&[pool]) } else { nodes(pool.max_nodes, pool.tier) };
+        let what = if with_sizes || pool.has_machines() {
+            super::headline::nodes(&[pool])
+        } else {
+            nodes(pool.max_nodes, pool.tier)
+        };
         format!("{what} in {}{ready}", pool.name)
     };
     let mut parts: Vec<String> = match pools.len() {
@@ -176,6 +179,10 @@ impl fmt::Display for NeverStart {
 impl fmt::Display for Answer {
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
         self.never_start.iter().try_for_each(|never| writeln!(f, "{never}"))?;
+        if !self.policies.is_empty() {
+            // The headline has said everything.
+            return Ok(());
+        }
         if let Some(best) = &self.best {
             writeln!(f, "{}: {}", self.question, best.what)?;
             best.commands.iter().try_for_each(|command| writeln!(f, "  {command}"))?;

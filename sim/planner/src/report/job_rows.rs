@@ -14,7 +14,7 @@ use tidegate_sim_base::Micros;
 /// The first line. The columns `wait_for_...` follow [`Limit::ALL`], and add up to `wait_seconds`.
 pub const JOB_COLUMNS: &str = "plan,seed,job,team,pool,state,submitted_at,submitted_seconds,started_seconds,ended_seconds,\
     wait_seconds,reason,wait_for_quota,wait_for_capacity,wait_for_stock,wait_for_boot,wait_for_gang,wait_for_others,\
-    overtaken_seconds,stops,lost_seconds,is_judged";
+    overtaken_seconds,stops,lost_seconds,is_judged,yields,moves";
 
 /// Writes a line for each job of a simulation.
 ///
@@ -50,6 +50,8 @@ pub fn write_job_rows(
             simulated.stops.to_string(),
             seconds(simulated.lost),
             (job.submitted >= Micros::millis(scenario.warm_up.0)).to_string(),
+            simulated.yields.to_string(),
+            simulated.moves.to_string(),
         ];
         writeln!(to, "{plan},{},{}", outcome.seed, cells.join(","))?;
     }

@@ -38,6 +38,7 @@ pub fn page(report: &PlanReport) -> String {
         page.push_str(&render_back_test(back_test));
     }
     page.push_str(&plans(report));
+    page.push_str(&render_interruptions(report));
     page.push_str(&costs::by_reason(report));
     page.push_str(&charts::supply(report));
     page.push_str(&charts::waits_by_limit(report));
@@ -151,6 +152,19 @@ fn plans(report: &PlanReport) -> String {
         ),
         caveats::render_legend(report)
     )
+}
+
+fn render_interruptions(report: &PlanReport) -> String {
+    let plans = report.list_plans_with_interruptions();
+    if plans.is_empty() {
+        return String::new();
+    }
+    let row = |plan: &PlanPart| {
+        let cells = Figure::OF_INTERRUPTIONS.map(|figure| cell(report, figure, plan.figure(figure), None));
+        [vec![escape(&plan.name)], cells.to_vec()].concat()
+    };
+    let names = [headings(["plan"]), headings(Figure::OF_INTERRUPTIONS.map(Figure::label))].concat();
+    format!("<section><h2>Interruptions</h2>\n{}</section>\n", table(&names, plans.into_iter().map(row)))
 }
 
 fn steps(report: &PlanReport) -> String {

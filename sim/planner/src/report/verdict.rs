@@ -99,13 +99,12 @@ impl<'a> JudgedPlan<'a> {
         let mut kinds: Vec<(String, u64)> = Vec::new();
         for pool in pools {
             let tier = if pool.tier == Tier::LowPriority { "low-priority " } else { "" };
-            let kind = format!("{tier}{}", pool.size.trim_start_matches("Standard_"));
-            let quota =
-                self.scenario.size(&pool.size).and_then(|size| self.scenario.within_quota(pool, size));
-            let nodes = u64::from(pool.max_nodes).min(quota.unwrap_or(u64::MAX));
-            match kinds.iter_mut().find(|(known, _)| *known == kind) {
-                Some((_, known)) => *known += nodes,
-                None => kinds.push((kind, nodes)),
+            for (size, nodes) in self.scenario.limit_by_quota(pool).count_sizes() {
+                let kind = format!("{tier}{}", size.trim_start_matches("Standard_"));
+                match kinds.iter_mut().find(|(known, _)| *known == kind) {
+                    Some((_, known)) => *known += u64::from(nodes),
+                    None => kinds.push((kind, nodes.into())),
+                }
             }
         }
         let up_to = if pools.iter().all(|pool| pool.min_nodes == pool.max_nodes) { "" } else { "Up to " };

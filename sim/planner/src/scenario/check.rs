@@ -11,6 +11,8 @@ use tidegate_scheduler::time::Millis;
 use super::market::{Evictions, Spread};
 use super::{PlannedPool, PricedSize, Scenario};
 
+mod machines;
+
 /// No time in a scenario is longer: ten years.
 const LONGEST: Millis = Millis::seconds(10 * 366 * 24 * 3600);
 /// No mean time between events is shorter: a simulation would be busy with nothing else.
@@ -91,6 +93,7 @@ impl Scenario {
         }
         self.check_sharing()?;
         self.check_run_quotas()?;
+        self.check_bookings()?;
         if let Some(checkpoints) = &self.checkpoints {
             checkpoints.interval.map_or(Ok(()), |interval| mean("checkpoints.interval".into(), interval))?;
             time("checkpoints.cost".into(), checkpoints.cost)?;
@@ -127,6 +130,7 @@ impl Scenario {
             let reason = format!("is {}, which is more than `max_nodes`, {}", pool.min_nodes, pool.max_nodes);
             return refuse(format!("{field}.min_nodes"), reason);
         }
+        self.check_machines(field, pool)?;
         let fallbacks = &pool.policy.fallbacks;
         if let Some(unknown) = fallbacks.iter().find(|name| self.pools.iter().all(|pool| pool.name != **name))
         {

@@ -4,12 +4,13 @@ use std::fmt;
 
 use serde::{Deserialize, Serialize};
 use tidegate_scheduler::command::QueueOrder;
+use tidegate_scheduler::gpu_model::{self, GpuMatch};
 use tidegate_scheduler::policy::{PoolOptions, PoolPolicy};
 use tidegate_scheduler::resources::{Resources, Tier};
 use tidegate_scheduler::time::Millis;
 
+use super::machines::PlannedMachine;
 use super::market::{Evictions, Spread, StockOuts};
-use crate::gpu_model::{self, GpuMatch};
 use crate::workload::WorkloadJob;
 
 /// A VM size with its prices per hour, in millionths of a dollar. A price includes disks that are always rented with a VM.
@@ -52,8 +53,12 @@ impl PricedSize {
 pub struct PlannedPool {
     /// Required, and unlike the names of other pools.
     pub name: String,
-    /// The name of one of the scenario's sizes. Required.
+    /// The name of one of the scenario's sizes. Required. With `machines` it is the largest, in which demand is measured.
     pub size: String,
+    /// The machines of a pool that is paid for, if they differ or are booked. The pool has the first `max_nodes` of them, and
+    /// any further nodes are of `size`. When absent, all nodes are equal.
+    #[serde(default, skip_serializing_if = "Vec::is_empty")]
+    pub machines: Vec<PlannedMachine>,
     /// Dedicated when absent.
     #[serde(default = "dedicated")]
     pub tier: Tier,
@@ -80,7 +85,7 @@ pub struct PlannedPool {
     /// Backfill, preemption, headroom and fallback pools, as in production; EASY backfill alone when absent.
     #[serde(default)]
     pub policy: PoolPolicy,
-    /// The delay of its fallbacks, and its defaults, limits and classes, as in production; none when absent.
+    /// The delay of its fallbacks, its defaults, limits and classes, and whether runs yield or move, as in production; none when absent.
     #[serde(default, skip_serializing_if = "PoolOptions::is_empty")]
     pub options: PoolOptions,
     /// The time from the request for a VM until jobs can start on it; one minute when absent.
@@ -155,6 +160,7 @@ impl PlannedPool {
         PlannedPool {
             name: name.into(),
             size: size.into(),
+            machines: Vec::new(),
             tier: dedicated(),
             region: String::new(),
             team: None,

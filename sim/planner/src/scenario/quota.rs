@@ -52,7 +52,8 @@ impl PlannedQuota {
 
     /// Whether the VMs of this pool count against the quota.
     pub fn counts(&self, pool: &PlannedPool, size: &PricedSize) -> bool {
-        self.region == pool.region
+        !pool.has_machines()
+            && self.region == pool.region
             && self.tier == pool.tier
             && self.family.as_ref().is_none_or(|family| *family == size.family)
             && self.team.as_ref().is_none_or(|team| Some(team) == pool.team.as_ref())

@@ -2,7 +2,7 @@
 
 use serde::{Deserialize, Serialize};
 use tidegate_scheduler::allowance::Allowance;
-use tidegate_scheduler::machine::matches_gpu_model;
+use tidegate_scheduler::gpu_model;
 use tidegate_scheduler::resources::Resources;
 use tidegate_scheduler::run_quota::{QuotaHolder, QuotaUnit};
 
@@ -33,7 +33,7 @@ impl PlannedRunQuota {
     /// Returns whether the quota is one on a GPU model that VMs of this size have.
     pub(crate) fn names_model_of(&self, size: &PricedSize) -> bool {
         let QuotaUnit::GpusOfModel(wanted) = &self.unit else { return false };
-        size.gpu_model.as_deref().is_some_and(|model| matches_gpu_model(model, wanted))
+        size.gpu_model.as_deref().is_some_and(|model| gpu_model::matches(model, 0, wanted))
     }
 
     /// Returns how many [steps](QuotaUnit::scale) of the unit a job uses, if each of its instances holds `each`.
@@ -63,8 +63,15 @@ impl Scenario {
         named.or_else(|| self.pools.iter().position(|pool| pool.instead_of.as_deref() == Some(name)))
     }
 
-    /// Returns whether a job by itself exceeds a limit in the pool with this number, if each instance holds `each`.
-    pub(crate) fn exceeds_run_quota(&self, job: &WorkloadJob, number: usize, each: &Resources) -> bool {
+    /// Returns whether a job by itself exceeds a limit in the pool with this number, if each instance holds `each` of a node
+    /// of `size`.
+    pub(crate) fn exceeds_run_quota(
+        &self,
+        job: &WorkloadJob,
+        number: usize,
+        size: &PricedSize,
+        each: &Resources,
+    ) -> bool {
         let pool = &self.pools[number];
         let is_own = |holder: &QuotaHolder| matches!(holder, QuotaHolder::User(user) if Some(&**user) == job.user.as_deref());
         let is_replaced = |quota: &PlannedRunQuota| {
@@ -82,8 +89,7 @@ impl Scenario {
                 }
         };
         self.run_quotas.iter().filter(counts).any(|quota| {
-            let limit = quota.allowance.most().zip(self.size(&pool.size));
-            limit.is_some_and(|(limit, size)| {
+            quota.allowance.most().is_some_and(|limit| {
                 quota.measure(job, each, size) > limit.saturating_mul(quota.unit.scale())
             })
         })

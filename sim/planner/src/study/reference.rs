@@ -47,8 +47,8 @@ fn of_node(size: &PricedSize, has_gpus: bool) -> u32 {
 }
 
 fn count_cpus(scenario: &Scenario, has_gpus: bool) -> u32 {
-    let sizes = scenario.pools.iter().filter_map(|pool| Some((pool.max_nodes, scenario.size(&pool.size)?)));
-    let of_pools = sizes.map(|(nodes, size)| nodes.saturating_mul(of_node(size, has_gpus)));
+    let sizes = scenario.pools.iter().flat_map(|pool| scenario.list_sizes(pool));
+    let of_pools = sizes.map(|(size, nodes)| nodes.saturating_mul(of_node(size, has_gpus)));
     of_pools.fold(0, u32::saturating_add)
 }
 

@@ -19,7 +19,11 @@ pub fn steps(base: &Case) -> Vec<Case> {
     pools.compact_sort_by_key(|at| std::cmp::Reverse(vcpu(at)));
     pools.truncate(MAX_POOLS);
     let changed = |at: usize, more: bool| {
-        let name = describe_step(&scenario.pools[at], size(&scenario.pools[at])?, more);
+        let pool = &scenario.pools[at];
+        // A pool of machines loses its last one, which need not be of the pool's size.
+        let last = pool.machines.get(pool.max_nodes as usize - 1).filter(|_| !more);
+        let name =
+            describe_step(pool, scenario.size(last.map_or(&pool.size, |machine| &machine.size))?, more);
         Some(Case { name, scenario: apply_step(scenario, at, more)?, ..base.clone() })
     };
     pools.into_iter().flat_map(|at| [changed(at, true), changed(at, false)]).flatten().collect()

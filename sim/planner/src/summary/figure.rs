@@ -68,6 +68,21 @@ pub enum Figure {
     Rejected,
     /// How long jobs held GPUs, also for work that was lost. Only a user has it, unless the scenario has rules for users.
     GpuHours,
+    /// The time in the queue over all attempts. A wait ends with the first start.
+    QueueMean,
+    QueueP99,
+    QueueWorst,
+    /// The time from a job's submission to its end.
+    CompletionMean,
+    CompletionWorst,
+    /// The time from the first submission to the last end.
+    Makespan,
+    /// How often jobs gave way at a checkpoint to jobs that had had less time.
+    Yields,
+    /// How often jobs were moved to make room for a waiting one.
+    Moves,
+    /// The work that was done twice and the loading of checkpoints, as a part of the jobs' own work.
+    LostWork,
 }
 
 /// How a figure is written.
@@ -115,6 +130,10 @@ impl Figure {
         Figure::HoursOfDrain,
     ];
 
+    /// What stopping jobs and queueing them again comes to.
+    pub const OF_INTERRUPTIONS: [Figure; 6] =
+        [Figure::QueueMean, Figure::QueueP99, Figure::Stops, Figure::Yields, Figure::Moves, Figure::LostWork];
+
     pub fn unit(self) -> Unit {
         match self {
             Figure::NeverFit
@@ -125,6 +144,8 @@ impl Figure {
             | Figure::StoppedAtLimit
             | Figure::Failed
             | Figure::Rejected
+            | Figure::Yields
+            | Figure::Moves
             | Figure::MostVms
             | Figure::Evictions => Unit::Count,
             Figure::WaitP50
@@ -132,11 +153,20 @@ impl Figure {
             | Figure::WaitP95
             | Figure::WaitP99
             | Figure::WaitWorst
-            | Figure::WaitMean => Unit::Seconds,
+            | Figure::WaitMean
+            | Figure::QueueMean
+            | Figure::QueueP99
+            | Figure::QueueWorst
+            | Figure::CompletionMean
+            | Figure::CompletionWorst
+            | Figure::Makespan => Unit::Seconds,
             Figure::Slowdown | Figure::NodesOfWork => Unit::Times,
-            Figure::Use | Figure::VcpuUse | Figure::GpuUse | Figure::Overload | Figure::WorkThatNeverFits => {
-                Unit::Part
-            }
+            Figure::Use
+            | Figure::VcpuUse
+            | Figure::GpuUse
+            | Figure::Overload
+            | Figure::WorkThatNeverFits
+            | Figure::LostWork => Unit::Part,
             Figure::VmHours | Figure::GpuHours => Unit::Hours,
             figure if Figure::WAITS_BY_LIMIT.contains(&figure) => Unit::Hours,
             figure if Figure::HOURS_BY_REASON.contains(&figure) => Unit::Hours,
@@ -187,6 +217,15 @@ impl Figure {
             Figure::GpuUse => "GPUs in use",
             Figure::Rejected => "jobs that a limit rejects",
             Figure::GpuHours => "GPU hours",
+            Figure::QueueMean => "mean time in the queue",
+            Figure::QueueP99 => "p99 time in the queue",
+            Figure::QueueWorst => "longest time in the queue",
+            Figure::CompletionMean => "mean time to completion",
+            Figure::CompletionWorst => "longest time to completion",
+            Figure::Makespan => "makespan",
+            Figure::Yields => "yields",
+            Figure::Moves => "moves",
+            Figure::LostWork => "lost work",
         }
     }
 }

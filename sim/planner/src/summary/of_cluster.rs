@@ -9,9 +9,10 @@ use super::overload::PoolLoad;
 use super::{Figure, Group, SimulationFigures};
 use crate::cluster::{
     ByReason, ClusterOutcome, Fate, Limit, PoolOutcome, ResourceUse, SimulatedJob, UnpaidWork, WaitsByLimit,
-    arrival_jitter,
+    arrival_jitter, part_of_vm, total_work,
 };
 use crate::outcome::{Figures, Measured, Sample, Span};
+use crate::percentile::percentile;
 use crate::scenario::Scenario;
 use crate::workload::{Workload, WorkloadJob};
 use tidegate_sim_base::Micros;
@@ -37,8 +38,12 @@ pub fn summarize_cluster(
         let team = has_teams.then(|| job.team.clone().map_or(Group::NoTeam, Group::Team));
         std::iter::once(Group::All).chain(pool).chain(team).chain(job.user.clone().map(Group::User))
     };
+    let sizes: Vec<_> = scenario.pools.iter().map(|pool| scenario.size(&pool.size)).collect();
     for (job, simulated) in jobs().filter(|(job, _)| job.submitted >= span.warm_up) {
-        groups(job, simulated).for_each(|group| sums.entry(group).or_default().add(simulated));
+        let size = simulated.pool.and_then(|pool| sizes[usize::from(pool)]);
+        let width = size.map_or(0, |size| part_of_vm(job, &size.capacity) * u64::from(job.instances));
+        let work = total_work(job, scenario);
+        groups(job, simulated).for_each(|group| sums.entry(group).or_default().add(simulated, width, work));
     }
     let simulated = |simulated: &SimulatedJob| !matches!(simulated.fate, Fate::Later | Fate::NeverFits(_));
     let later = arrival_jitter(scenario, outcome.seed);
@@ -50,7 +55,7 @@ pub fn summarize_cluster(
     });
     let waits = Figures::by_group(samples, span);
     let (mut all, has_rules) = (SimulationFigures::new(), scenario.has_rules_for_users());
-    for (group, sums) in sums {
+    for (group, mut sums) in sums {
         let figures = all.entry(group.clone()).or_default();
         sums.write(figures);
         if has_rules {
@@ -106,10 +111,30 @@ struct JobSums {
     stopped_at_limit: u64,
     failed: u64,
     waits: [Millis; Limit::ALL.len()],
+    yields: u64,
+    moves: u64,
+    /// The work of the jobs that started, and what they lost of it, in milliseconds times thousandths of a node.
+    work: u128,
+    lost: u128,
+    /// The seconds that each job spent in the queue.
+    queue_times: Vec<f64>,
+    /// Whether some job was still in the queue at the end.
+    has_waiting: bool,
 }
 
 impl JobSums {
-    fn add(&mut self, job: &SimulatedJob) {
+    /// Adds a job that takes `width` thousandths of a node, and needs them for `work` if nothing stops it.
+    fn add(&mut self, job: &SimulatedJob, width: u64, work: Millis) {
+        self.yields += u64::from(job.yields);
+        self.moves += u64::from(job.moves);
+        if job.outcome.started.is_some() {
+            self.work += u128::from(width) * u128::from(work.0);
+            self.lost += u128::from(width) * u128::from(job.lost.after(job.loading).0);
+        }
+        if !matches!(job.fate, Fate::Later | Fate::NeverFits(_)) {
+            self.queue_times.push(job.waits.total().0 as f64 / 1000.0);
+        }
+        self.has_waiting |= job.fate == Fate::Waiting;
         self.never_fit += u64::from(matches!(job.fate, Fate::NeverFits(_)));
         self.rejected += u64::from(matches!(job.fate, Fate::NeverFits(misfit) if misfit.is_rejection()));
         self.gpu_time += u128::from(job.gpu_time);
@@ -122,7 +147,7 @@ impl JobSums {
         }
     }
 
-    fn write(&self, figures: &mut BTreeMap<Figure, Measured<f64>>) {
+    fn write(&mut self, figures: &mut BTreeMap<Figure, Measured<f64>>) {
         let mut put = |figure, value: f64| figures.insert(figure, exactly(value));
         put(Figure::NeverFit, self.never_fit as f64);
         put(Figure::Stops, self.stops as f64);
@@ -131,6 +156,15 @@ impl JobSums {
         for (figure, waits) in Figure::WAITS_BY_LIMIT.into_iter().zip(self.waits) {
             put(figure, waits.0 as f64 / HOUR_MILLIS);
         }
+        put(Figure::Yields, self.yields as f64);
+        put(Figure::Moves, self.moves as f64);
+        put(Figure::LostWork, self.lost as f64 / self.work.max(1) as f64);
+        let times = &mut self.queue_times;
+        times.sort_unstable_by(f64::total_cmp);
+        let Some((p99, worst)) = percentile(times, 99).zip(percentile(times, 100)) else { return };
+        let mean = times.iter().sum::<f64>() / times.len() as f64;
+        let queue = [(Figure::QueueMean, mean), (Figure::QueueP99, p99), (Figure::QueueWorst, worst)];
+        figures.extend(queue.map(|(figure, value)| (figure, Measured { value, at_least: self.has_waiting })));
     }
 }
 

@@ -45,5 +45,8 @@ pub(super) fn write_waits(waits: &Figures, figures: &mut BTreeMap<Figure, Measur
         (Figure::WaitWorst, seconds(waits.wait.worst)),
         (Figure::WaitMean, waits.wait.mean),
         (Figure::Slowdown, waits.bounded_slowdown),
+        (Figure::CompletionMean, waits.turnaround),
+        (Figure::CompletionWorst, seconds(waits.worst_turnaround)),
+        (Figure::Makespan, seconds(waits.makespan)),
     ]);
 }

@@ -11,6 +11,7 @@ pub fn value(unit: Unit, value: f64) -> String {
         Unit::Dollars if value < 0.0 => format!("-${}", number(-value)),
         Unit::Dollars if (0.000_05..0.005).contains(&value) => format!("${value:.4}"),
         Unit::Dollars => format!("${}", number(value)),
+        Unit::Part if (0.000_5..0.01).contains(&value) => format!("{:.1} %", value * 100.0),
         Unit::Part => format!("{:.0} %", value * 100.0),
         Unit::Count => number(value.round()),
         Unit::Times => format!("{value:.1}"),

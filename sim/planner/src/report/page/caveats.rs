@@ -6,7 +6,7 @@ use super::super::text::number;
 use super::super::{PlanPart, PlanReport, ReasonPart};
 use super::escape;
 use super::verdicts::with_code;
-use crate::back_test::ComparedNodes;
+use crate::back_test::BackTest;
 use crate::summary::Figure;
 
 /// How many jobs were simulated, and what had not ended.
@@ -37,8 +37,7 @@ pub(super) fn first_lines(report: &PlanReport) -> String {
                 .to_owned(),
         );
     }
-    let nodes = report.back_test.as_ref().and_then(|test| test.nodes.as_ref());
-    warnings.extend(nodes.filter(|nodes| !nodes.holds).map(ComparedNodes::describe));
+    warnings.extend(report.back_test.iter().flat_map(BackTest::list_failures).map(|text| escape(&text)));
     if warnings.is_empty() {
         return text;
     }

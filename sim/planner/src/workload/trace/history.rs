@@ -4,6 +4,8 @@
 use std::sync::Arc;
 
 use serde_json::{Map, Value};
+use tidegate_scheduler::gpu_model;
+use tidegate_scheduler::machine::GPU_LABEL;
 use tidegate_scheduler::resources::Resources;
 
 use super::super::{RowRule, Workload, WorkloadJob};
@@ -119,10 +121,13 @@ impl HistoryJobs {
         };
         let expected =
             record.expected_seconds.filter(|seconds| (0.0..1e10).contains(seconds) && *seconds > 0.0);
+        let model = record.require.get(GPU_LABEL).map(|model| gpu_model::canonical(model));
         let job = WorkloadJob {
             name: Arc::from(record.name.as_deref().unwrap_or_default()),
             instances: if is_array { 1 } else { count },
             needs,
+            gpu_model: self.drafts.name(model.as_deref().unwrap_or_default()),
+            gpu_memory_mib: record.gpu_memory_mib.unwrap_or(0),
             whole_node,
             requested: expected.map(|seconds| Micros((seconds * 1e6) as u64)),
             runs: Micros(runs),
@@ -131,6 +136,7 @@ impl HistoryJobs {
             pool: self.drafts.name(record.pool.as_deref().unwrap_or_default()),
             class: self.drafts.name(record.class.as_deref().unwrap_or_default()),
             priority: record.priority,
+            is_protected: record.protected,
             waited: started.map(|started| Micros(between(submitted, started))),
             ..WorkloadJob::default()
         };

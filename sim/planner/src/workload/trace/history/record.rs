@@ -1,5 +1,7 @@
 //! The parts of a run or job that a plan needs.
 
+use std::collections::BTreeMap;
+
 use serde::Deserialize;
 use serde::de::IgnoredAny;
 
@@ -29,6 +31,9 @@ pub(super) struct HistoryRecord {
     pub(super) pool: Option<String>,
     pub(super) class: Option<String>,
     pub(super) priority: Option<u8>,
+    pub(super) protected: bool,
+    pub(super) gpu_memory_mib: Option<u64>,
+    pub(super) require: BTreeMap<String, String>,
 }
 
 #[derive(Debug, Default, Deserialize)]

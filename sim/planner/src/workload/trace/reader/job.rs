@@ -15,7 +15,7 @@ use super::super::table::TableCell;
 use super::super::units::{DATES, Per, ReadAmount};
 use super::super::{RowRefusal, TraceFormat};
 use super::{JobPhase, JobReader};
-use crate::gpu_model;
+use tidegate_scheduler::gpu_model;
 
 const BEFORE: RowRule = RowRule("it was submitted before the log begins");
 const ENDS_EARLY: RowRule = RowRule("it ended before it started, or its end is unknown");

@@ -9,7 +9,8 @@ use crate::questions::{cluster, jobs, query};
 fn each_form_is_answered_with_commands_that_keep_their_promise() {
     let workload = jobs();
     let scenario = cluster();
-    for form in FORMS {
+    // These two forms buy no VMs, so they have no commands whose promise could be checked here.
+    for form in FORMS.iter().filter(|form| !["+1 own:A100:8", "which policy"].contains(&form.example)) {
         let answer = query(form.example, &scenario, &workload).expect("the question can be asked");
         let best = answer.best.unwrap_or_else(|| panic!("{}: {:?}", form.example, answer.why_none));
         let less = answer.one_less.expect("there is a smaller scenario");

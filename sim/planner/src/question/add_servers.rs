@@ -1,0 +1,68 @@
+//! Adds servers of a named kind to a pool of machines.
+
+use tidegate_scheduler::resources::Resources;
+use tidegate_scheduler::state::pools::THIS_MACHINE;
+
+use super::forms::ServerChange;
+use super::reply::{Inquiry, QuestionFailure};
+use crate::cluster::SimulationError;
+use crate::scenario::{Commitment, CommitmentKind, PlannedMachine, PlannedPool, Scenario};
+
+/// A scenario with further servers.
+pub(super) struct AddedServers {
+    pub(super) scenario: Scenario,
+    /// The number of the pool that has them.
+    pub(super) pool: usize,
+    /// A sentence that says what each server has.
+    pub(super) note: String,
+}
+
+pub(super) fn add_servers(
+    change: &ServerChange,
+    inquiry: &Inquiry<'_>,
+) -> Result<AddedServers, QuestionFailure> {
+    let today = inquiry.scenario;
+    let number = find_own_pool(change, today)?;
+    let offer = inquiry.new_server.ok_or_else(|| QuestionFailure::UnknownServer(change.kind.clone()))?;
+    let (mut scenario, mut size) = (today.clone(), offer.size.clone());
+    let Resources { vcpu, memory_mib, .. } = size.capacity;
+    if today.size(&size.name).is_some_and(|known| known.capacity != size.capacity) {
+        size.name = format!("{}:{vcpu}:{memory_mib}Mi", size.name);
+    }
+    let note = format!(
+        "Each new server has {}, and runs are taken to be as fast on it. `own:MODEL:GPUS:CPUS:MEMORY` gives other amounts.",
+        size.capacity
+    );
+    let machines = today.list_machines(&today.pools[number]).into_iter().map(|(machine, _)| machine);
+    let machines = machines.chain(vec![PlannedMachine::of_size(&size.name); change.count as usize]).collect();
+    if scenario.size(&size.name).is_none() {
+        scenario.sizes.push(size);
+    }
+    scenario.set_machines(number, machines);
+    // Only the machines of today are paid for already. The price of the new ones is spread over the whole pool.
+    let pool = &mut scenario.pools[number];
+    let hourly = offer.owned.map(|price| price * u64::from(change.count) / u64::from(pool.max_nodes));
+    pool.commitment = Some(Commitment { kind: CommitmentKind::Owned, hourly });
+    scenario.check().map_err(SimulationError::from)?;
+    Ok(AddedServers { scenario, pool: number, note })
+}
+
+/// Returns the number of the pool that the servers join.
+fn find_own_pool(change: &ServerChange, scenario: &Scenario) -> Result<usize, QuestionFailure> {
+    let is_own = |(_, pool): &(usize, &PlannedPool)| pool.is_paid && pool.size != THIS_MACHINE;
+    let own: Vec<(usize, &PlannedPool)> = scenario.pools.iter().enumerate().filter(is_own).collect();
+    let known = || own.iter().map(|(_, pool)| &*pool.name).collect::<Vec<_>>().join(", ");
+    match (&change.pool, own.as_slice()) {
+        (_, []) => Err(QuestionFailure::NoOwnPool),
+        (None, [(number, _)]) => Ok(*number),
+        (None, _) => Err(QuestionFailure::WhichPool { known: known() }),
+        (Some(name), _) => {
+            let named = own.iter().find(|(_, pool)| pool.name == *name).map(|(number, _)| *number);
+            named.ok_or_else(|| QuestionFailure::Unknown {
+                what: "pool of machines",
+                name: name.clone(),
+                known: known(),
+            })
+        }
+    }
+}

@@ -1,0 +1,241 @@
+//! Simulates the same jobs with each policy that can shorten waits, and says what it gains and for whom it is worse.
+
+use std::fmt;
+
+use serde::Serialize;
+use tidegate_scheduler::policy::Backfill;
+use tidegate_scheduler::sorting::CompactSort;
+use tidegate_scheduler::time::Millis;
+
+use super::answer::Answer;
+use super::baseline::never_start;
+use super::effort::{SearchEffort, SearchProgress};
+use super::forms::Question;
+use super::reply::{Inquiry, QuestionFailure};
+use super::simulations::is_random;
+use super::subject::Subject;
+use crate::scenario::{Checkpoints, PlannedPool, Scenario, Seeds};
+use crate::study::{Case, Simulated, SimulatedBy, StudyError, simulate_cases};
+use crate::summary::text::{number, span, value};
+use crate::summary::{Figure, FigureChange, Group, Unit, bands};
+
+/// A mean time in the queue has changed if it differs by more than this part of today's.
+const MIN_CHANGE: f64 = 0.05;
+/// Nobody is worse off for fewer seconds than this.
+const MIN_SECONDS_LOST: f64 = 60.0;
+/// A sentence names at most this many of those who are worse off.
+const MAX_NAMES: usize = 3;
+
+/// A setting of a pool that can shorten waits.
+#[derive(Clone, Copy)]
+struct WaitPolicy {
+    /// The key and its value, as a pool file has them under `tidegate`.
+    setting: &'static str,
+    /// Turns the policy on, unless it is on already.
+    enable: fn(&mut PlannedPool),
+}
+
+const POLICIES: [WaitPolicy; 3] = [
+    WaitPolicy { setting: "backfill: predicted", enable: |pool| pool.policy.backfill = Backfill::Predicted },
+    WaitPolicy {
+        setting: "yield_after: 2h",
+        enable: |pool| pool.options.yield_after = pool.options.yield_after.or(Some(Millis::seconds(7200))),
+    },
+    WaitPolicy { setting: "defragment: true", enable: |pool| pool.options.defragments = true },
+];
+
+/// What some settings of all pools would give. Each figure is the middle of the seeds, and times are in seconds.
+#[derive(Clone, Debug, PartialEq, Serialize)]
+pub struct PolicyEffect {
+    /// The keys under `tidegate` in a pool file, with their values. There are none for the pools as they are.
+    pub settings: Vec<&'static str>,
+    /// The mean time in the queue, over all attempts.
+    pub queue_mean: f64,
+    pub queue_p99: f64,
+    pub queue_worst: f64,
+    pub yields: f64,
+    pub moves: f64,
+    /// The work that is done twice and the loading of checkpoints, as a part of all work.
+    pub lost_work: f64,
+    /// The users and teams whose runs would spend longer in the queue, those who lose most first.
+    pub worse_for: Vec<WorseOff>,
+}
+
+/// A user or a team whose mean time in the queue would grow.
+#[derive(Clone, Debug, PartialEq, Serialize)]
+pub struct WorseOff {
+    /// Such as `user ann`.
+    pub who: String,
+    pub today_seconds: f64,
+    pub seconds: f64,
+}
+
+/// Answers which policies would shorten the waits of today's pools.
+pub(super) fn compare_policies(
+    question: &Question,
+    inquiry: &Inquiry<'_>,
+    subject: &Subject<'_>,
+) -> Result<Answer, QuestionFailure> {
+    let mut today = inquiry.scenario.clone();
+    let mut notes = Vec::new();
+    if today.checkpoints.is_none() {
+        today.checkpoints = Some(Checkpoints::ASSUMED);
+        notes.push(Checkpoints::ASSUMPTION.to_owned());
+    }
+    let (unused, used): (Vec<WaitPolicy>, Vec<WaitPolicy>) =
+        POLICIES.into_iter().partition(|policy| enable(&today, &[*policy]) != today);
+    notes.extend(
+        used.iter().map(|policy| format!("All pools have `{}` or the like already.", policy.setting)),
+    );
+    let mut sets: Vec<&[WaitPolicy]> = std::iter::once(&[][..]).chain(unused.chunks(1)).collect();
+    sets.extend((unused.len() > 1).then_some(&unused[..]));
+    let results = simulate_sets(inquiry, subject, &today, &sets)?;
+    let measure =
+        |(set, result): (&&[WaitPolicy], &Simulated)| PolicyEffect::measure(set, result, &results[0]);
+    let policies: Vec<PolicyEffect> = sets.iter().zip(&results).map(measure).collect();
+    if subject.workload.jobs.iter().all(|job| job.user.is_none()) {
+        notes.push(
+            "No run names a user, so run times are predicted as if one user had submitted all.".to_owned(),
+        );
+    }
+    Ok(Answer {
+        question: question.clone(),
+        sentence: recommend(&policies),
+        caveats: policies.iter().map(PolicyEffect::to_string).chain(notes).collect(),
+        curve: Vec::new(),
+        curve_shows: String::new(),
+        window_seconds: subject.seconds(),
+        window: subject.window,
+        never_start: never_start(subject),
+        targets: Vec::new(),
+        best: None,
+        why_none: None,
+        one_less: None,
+        today: None,
+        others: Vec::new(),
+        owning: Vec::new(),
+        notes: Vec::new(),
+        simulations: results.iter().map(|result| result.seeds.len() as u32).sum(),
+        ended_early: 0,
+        is_complete: true,
+        policies,
+    })
+}
+
+fn enable(today: &Scenario, policies: &[WaitPolicy]) -> Scenario {
+    let mut changed = today.clone();
+    for policy in policies {
+        changed.pools.iter_mut().for_each(policy.enable);
+    }
+    changed
+}
+
+/// Simulates today's pools with each set of policies, all with the same seeds.
+fn simulate_sets(
+    inquiry: &Inquiry<'_>,
+    subject: &Subject<'_>,
+    today: &Scenario,
+    sets: &[&[WaitPolicy]],
+) -> Result<Vec<Simulated>, QuestionFailure> {
+    let build_case = |set: &&[WaitPolicy]| Case {
+        name: String::new(),
+        by: SimulatedBy::Tidegate,
+        scenario: enable(today, set),
+        jobs: inquiry.jobs.clone(),
+    };
+    let cases: Vec<Case> = sets.iter().map(build_case).collect();
+    let effort = SearchEffort::new(&subject.workload.jobs, today.seeds.count, inquiry.threads, inquiry.watch);
+    let count = if is_random(today) || inquiry.jobs.differ_by_seed() { effort.seeds_of_others } else { 1 };
+    let all = f64::from(count) * cases.len() as f64;
+    let watch = |part: f64| (inquiry.watch)(SearchProgress { done: part * all, left: (1.0 - part) * all });
+    match simulate_cases(&cases, Seeds { count, ..today.seeds }, inquiry.threads, &watch) {
+        Ok(results) if results.iter().all(|result| result.is_complete) => Ok(results),
+        Ok(_) => Err(QuestionFailure::Stopped),
+        Err(StudyError::ClusterSimulation { error, .. }) => Err(error.into()),
+        Err(StudyError::Jobs(error)) => Err(error.into()),
+    }
+}
+
+/// Names the fewest settings that come near the shortest mean time in the queue. The first effect is that of today's pools.
+fn recommend(effects: &[PolicyEffect]) -> String {
+    let today = effects[0].queue_mean;
+    let shortest = effects.iter().map(|effect| effect.queue_mean).fold(today, f64::min);
+    let near = effects.iter().filter(|effect| effect.queue_mean - shortest <= MIN_CHANGE * today);
+    let best = near.min_by(|one, other| {
+        one.settings.len().cmp(&other.settings.len()).then(one.queue_mean.total_cmp(&other.queue_mean))
+    });
+    match best.filter(|best| !best.settings.is_empty()) {
+        None => {
+            format!("No other policy shortens the mean time in the queue noticeably; it is {}.", span(today))
+        }
+        Some(best) => format!(
+            "With {} under `tidegate:` in the pool files, runs would spend {} in the queue on average, instead of {}.",
+            best.format_settings(),
+            span(best.queue_mean),
+            span(today)
+        ),
+    }
+}
+
+impl PolicyEffect {
+    fn measure(policies: &[WaitPolicy], simulated: &Simulated, today: &Simulated) -> PolicyEffect {
+        let (before, after) = (bands(&today.figures), bands(&simulated.figures));
+        let find_loss = |group: &Group| {
+            let today_seconds = before.get(group)?.get(&Figure::QueueMean)?.p50;
+            let seconds = after.get(group)?.get(&Figure::QueueMean)?.p50;
+            let change = FigureChange::of(Figure::QueueMean, group, &today.figures, &simulated.figures)?;
+            let is_worse = change.difference.p5 > 0.0
+                && seconds - today_seconds > (MIN_CHANGE * today_seconds).max(MIN_SECONDS_LOST);
+            is_worse.then(|| WorseOff { who: group.to_string(), today_seconds, seconds })
+        };
+        let people = after.keys().filter(|group| matches!(group, Group::User(_) | Group::Team(_)));
+        let mut worse_for: Vec<WorseOff> = people.filter_map(find_loss).collect();
+        let loss = |one: &WorseOff| one.seconds - one.today_seconds;
+        worse_for.compact_sort_by(|one, other| loss(other).total_cmp(&loss(one)));
+        let get =
+            |figure| after.get(&Group::All).and_then(|all| all.get(&figure)).map_or(0.0, |band| band.p50);
+        PolicyEffect {
+            settings: policies.iter().map(|policy| policy.setting).collect(),
+            queue_mean: get(Figure::QueueMean),
+            queue_p99: get(Figure::QueueP99),
+            queue_worst: get(Figure::QueueWorst),
+            yields: get(Figure::Yields),
+            moves: get(Figure::Moves),
+            lost_work: get(Figure::LostWork),
+            worse_for,
+        }
+    }
+
+    fn format_settings(&self) -> String {
+        self.settings.iter().map(|setting| format!("`{setting}`")).collect::<Vec<_>>().join(" and ")
+    }
+}
+
+impl fmt::Display for PolicyEffect {
+    fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
+        let name = match self.settings.len() {
+            0 => "Today".to_owned(),
+            1 => format!("With {}", self.format_settings()),
+            _ => "With all of these".to_owned(),
+        };
+        let [mean, p99, worst] = [self.queue_mean, self.queue_p99, self.queue_worst].map(span);
+        write!(f, "{name}: {mean} in the queue on average, p99 {p99}, at most {worst}")?;
+        if self.yields + self.moves > 0.0 {
+            let [yields, moves] = [self.yields, self.moves].map(number);
+            write!(
+                f,
+                "; yields: {yields}, moves: {moves}, lost work: {}",
+                value(Unit::Part, self.lost_work)
+            )?;
+        }
+        let describe = |one: &WorseOff| {
+            format!("{} ({} instead of {})", one.who, span(one.seconds), span(one.today_seconds))
+        };
+        let mut names: Vec<String> = self.worse_for.iter().take(MAX_NAMES).map(describe).collect();
+        names.extend(
+            (self.worse_for.len() > MAX_NAMES)
+                .then(|| format!("and {} more", self.worse_for.len() - MAX_NAMES)),
+        );
+        if names.is_empty() { f.write_str(".") } else { write!(f, ". It is worse for {}.", names.join(", ")) }
+    }
+}

@@ -1,0 +1,108 @@
+//! The machines of a pool whose nodes differ in size or in GPUs.
+
+use serde::{Deserialize, Serialize};
+use tidegate_scheduler::gpu_record::GpuRecord;
+use tidegate_scheduler::resources::Resources;
+
+use super::{PlannedPool, PricedSize, Scenario};
+
+/// One machine that is always there.
+#[derive(Clone, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
+#[serde(default, deny_unknown_fields)]
+pub struct PlannedMachine {
+    /// The name by which a booking refers to it; none when absent.
+    #[serde(skip_serializing_if = "Option::is_none")]
+    pub name: Option<String>,
+    /// The name of one of the scenario's sizes. Required.
+    pub size: String,
+    /// Its GPUs by device number. When absent, all are of the model of its size.
+    #[serde(skip_serializing_if = "Vec::is_empty")]
+    pub gpus: Vec<PlannedGpu>,
+}
+
+/// One GPU of a machine.
+#[derive(Clone, Debug, Default, PartialEq, Eq, PartialOrd, Ord, Serialize, Deserialize)]
+#[serde(default, deny_unknown_fields)]
+pub struct PlannedGpu {
+    /// The model, or an empty string if it is unknown.
+    pub model: String,
+    /// The GPU's memory, or 0 if only the model tells it.
+    pub memory_mib: u64,
+}
+
+impl PlannedMachine {
+    /// Creates a machine without a name, whose size describes its GPUs.
+    pub fn of_size(size: impl Into<String>) -> PlannedMachine {
+        PlannedMachine { size: size.into(), ..PlannedMachine::default() }
+    }
+
+    /// Lists its GPUs. `size` is the size that it names.
+    pub fn list_gpus(&self, size: &PricedSize) -> Vec<PlannedGpu> {
+        if !self.gpus.is_empty() {
+            return self.gpus.clone();
+        }
+        let gpu = PlannedGpu { model: size.gpu_model.clone().unwrap_or_default(), memory_mib: 0 };
+        vec![gpu; (size.capacity.gpu_milli / 1000) as usize]
+    }
+}
+
+impl PlannedGpu {
+    /// Returns what an agent would report about the GPU.
+    pub(crate) fn to_record(&self) -> GpuRecord {
+        let mut record = GpuRecord::default();
+        record.model.clone_from(&self.model);
+        record.memory_mib = self.memory_mib;
+        record
+    }
+}
+
+impl PlannedPool {
+    /// Returns whether the pool lists its machines, in place of having equal nodes.
+    pub fn has_machines(&self) -> bool {
+        !self.machines.is_empty()
+    }
+
+    /// Counts the nodes of each size that the pool can have, in the order of its machines.
+    pub fn count_sizes(&self) -> Vec<(&str, u32)> {
+        let listed = self.machines.iter().take(self.max_nodes as usize).map(|machine| (&*machine.size, 1));
+        let further = self.max_nodes.saturating_sub(self.machines.len() as u32);
+        let mut counts: Vec<(&str, u32)> = Vec::new();
+        // A pool that its quota allows no node still has a size.
+        let further = (further > 0 || !self.has_machines()).then_some((&*self.size, further));
+        for (size, count) in listed.chain(further) {
+            match counts.iter_mut().find(|(known, _)| *known == size) {
+                Some((_, known)) => *known += count,
+                None => counts.push((size, count)),
+            }
+        }
+        counts
+    }
+}
+
+impl Scenario {
+    /// Lists the `max_nodes` nodes of a pool as machines, each with its size.
+    pub fn list_machines(&self, pool: &PlannedPool) -> Vec<(PlannedMachine, &PricedSize)> {
+        let further = std::iter::repeat_with(|| PlannedMachine::of_size(&pool.size));
+        let machines = pool.machines.iter().cloned().chain(further).take(pool.max_nodes as usize);
+        machines.filter_map(|machine| self.size(&machine.size).map(|size| (machine, size))).collect()
+    }
+
+    /// Lists the sizes of a pool's nodes, each with the most nodes that have it.
+    pub fn list_sizes(&self, pool: &PlannedPool) -> Vec<(&PricedSize, u32)> {
+        let counts = pool.count_sizes().into_iter();
+        counts.filter_map(|(size, count)| Some((self.size(size)?, count))).collect()
+    }
+
+    /// Makes the pool with this number one of exactly these machines. Their sizes must be in the scenario.
+    pub fn set_machines(&mut self, number: usize, machines: Vec<PlannedMachine>) {
+        let rank = |size: &&PricedSize| {
+            let Resources { vcpu, memory_mib, gpu_milli } = size.capacity;
+            (gpu_milli, vcpu, memory_mib)
+        };
+        let largest = machines.iter().filter_map(|machine| self.size(&machine.size)).max_by_key(rank);
+        let Some(size) = largest.map(|size| size.name.clone()) else { return };
+        let (pool, count) = (&mut self.pools[number], machines.len() as u32);
+        *pool =
+            PlannedPool { size, machines, min_nodes: count, max_nodes: count, is_paid: true, ..pool.clone() };
+    }
+}
