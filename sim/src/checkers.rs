@@ -1,5 +1,8 @@
 //! The promises, one file each. They are checked after every applied entry unless a file says otherwise.
 
+mod bookings;
+mod gpus;
+mod overdue;
 pub(crate) mod placement;
 pub(crate) mod pools;
 mod quota;
@@ -42,6 +45,15 @@ pub(crate) trait Checker {
 pub(crate) fn all() -> Vec<Box<dyn Checker>> {
     vec![
         // These come first, so that a failure is reported by its effect rather than as a difference from a model.
+        Box::new(gpus::gpus_are_usable::GpusAreUsable),
+        Box::new(gpus::best_gpus_are_taken::BestGpusAreTaken),
+        Box::new(bookings::bookings_are_respected::BookingsAreRespected::default()),
+        Box::new(bookings::bookings_are_cleared::BookingsAreCleared::default()),
+        Box::new(bookings::holders_are_served::HoldersAreServed::default()),
+        Box::new(bookings::booked_gpus_work::BookedGpusWork::default()),
+        Box::new(runs::earliest_starts_are_kept::EarliestStartsAreKept::default()),
+        Box::new(sharing::yields_are_justified::YieldsAreJustified::default()),
+        Box::new(placement::fitting_runs_start::FittingRunsStart::default()),
         Box::new(placement::freed_capacity_is_kept::FreedCapacityIsKept::default()),
         Box::new(placement::backfill_delays_nothing::BackfillDelaysNothing),
         Box::new(placement::harmless_runs_start::HarmlessRunsStart::default()),

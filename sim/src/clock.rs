@@ -8,6 +8,11 @@ pub const TRUE_RATE: u64 = 1_000_000;
 /// Start of the wall clock in every simulation: five minutes before midnight UTC, so that each simulation sees a day end.
 const WALL_BEGINS: u64 = 1_700_006_100_000_000;
 
+/// Returns what a correct wall clock shows at this time.
+pub(crate) fn read_true_wall(now: Micros) -> WallMicros {
+    WallMicros(WALL_BEGINS + now.0)
+}
+
 /// The clocks of one host: a monotonic clock that may run fast or slow, and a wall clock that may also jump.
 #[derive(Clone, Debug)]
 pub struct HostClock {
@@ -27,7 +32,7 @@ impl HostClock {
     /// Reads both clocks.
     pub fn moment(&self, now: Micros) -> Moment {
         let shown = self.read_at(now);
-        let wall = (WALL_BEGINS + now.0).saturating_add_signed(self.wall_offset);
+        let wall = read_true_wall(now).0.saturating_add_signed(self.wall_offset);
         Moment { elapsed: Millis(shown / 1000), wall: WallMicros(wall) }
     }
 

@@ -3,10 +3,9 @@
 //! The real core decides. The other simulation covers faults of controllers and links, so here there is one controller, nodes
 //! send no heartbeats, and time jumps from event to event.
 
-mod cluster;
 mod trainings;
 
-use cluster::QuietCluster;
+use crate::quiet_cluster::QuietCluster;
 use std::collections::BTreeMap;
 use tidegate_scheduler::event::{NodeChange, What};
 use tidegate_scheduler::ids::{Fence, NodeId, RunId};
@@ -90,7 +89,7 @@ pub fn simulate_goodput(seed: u64, handling: StallHandling) -> GoodputWeek {
     let mut fates = Random::stream(seed, "fates of trainings");
     let mut world = TrainingWorld {
         handling,
-        cluster: QuietCluster::new(NODES, (handling == StallHandling::Restarted).then_some(rule)),
+        cluster: QuietCluster::with_stall_rule(NODES, (handling == StallHandling::Restarted).then_some(rule)),
         bad_node: NodeId(fates.between(1..=NODES.into())),
         submissions: Random::stream(seed, "trainings"),
         fates,

@@ -3,6 +3,7 @@
 
 mod a_leader_is_elected;
 mod drained_nodes_are_released;
+mod gpu_records_match;
 mod membership_settles;
 mod possible_work_is_done;
 mod replicas_catch_up;
@@ -45,6 +46,7 @@ pub(crate) fn all() -> Vec<Box<dyn LivenessDemand>> {
         Box::new(a_leader_is_elected::ALeaderIsElected::default()),
         Box::new(requests_complete::RequestsComplete),
         Box::new(possible_work_is_done::PossibleWorkIsDone::default()),
+        Box::new(gpu_records_match::GpuRecordsMatch),
         Box::new(runs_end::RunsEnd),
         Box::new(vms_match_nodes::VmsMatchNodes::default()),
         Box::new(replicas_catch_up::ReplicasCatchUp),

@@ -1,13 +1,16 @@
 //! Recalculations for checkers and demands, made the plain way from single nodes, runs and allowances. They
 //! never use a function whose result they judge.
 
+pub(crate) mod bookings;
 pub(crate) mod capacity;
 pub(crate) mod constraints;
 pub(crate) mod demand;
-mod node;
+pub(crate) mod gpus;
+pub(crate) mod node;
 pub(crate) mod pass;
 pub(crate) mod quota;
 pub(crate) mod reservations;
+pub(crate) mod restrictions;
 pub(crate) mod run_quota;
 pub(crate) mod run_rules;
 pub(crate) mod running;

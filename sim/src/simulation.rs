@@ -62,9 +62,14 @@ pub(crate) fn with_mutant<T>(_: &SimulationOptions, simulate: impl FnOnce() -> T
 fn simulate_plainly(seed: u64, options: &SimulationOptions) -> SimulationResult {
     let mut world = SimulatedWorld::new(seed, options);
     let all = || {
-        let others = [crate::simulate_trees, crate::simulate_ledger, crate::simulate_slow_disks]
-            .into_iter()
-            .map(|simulate| simulate(seed));
+        let others = [
+            crate::simulate_trees,
+            crate::simulate_ledger,
+            crate::simulate_slow_disks,
+            crate::simulate_starvation,
+        ]
+        .into_iter()
+        .map(|simulate| simulate(seed));
         let mut verdicts = std::iter::once(judge(&mut world, options)).chain(others);
         verdicts.find(|verdict| !verdict.is_kept()).unwrap_or(SimulationVerdict::Kept)
     };

@@ -1,7 +1,9 @@
 //! A running VM, and the links of its agent to controllers.
 
+mod gpus;
 mod health;
 
+pub(crate) use gpus::{GPU_MODELS, GpuLayout, SimulatedGpuModel, SimulatedGpus};
 pub(crate) use health::{VmHealth, is_rejection, make_rejection};
 
 use crate::agent::SimulatedAgent;
@@ -21,6 +23,8 @@ pub(crate) struct RunningVm {
     /// The provider will report the VM as failed right after its next report of an ended attempt.
     pub(crate) condemned: bool,
     pub(crate) health: VmHealth,
+    /// Its GPUs, if it is a machine whose agent reports them.
+    pub(crate) gpus: Option<SimulatedGpus>,
     pub(crate) links: BTreeMap<u64, SimulatedLink>,
 }
 

@@ -18,6 +18,8 @@ pub enum ClientAction {
         key: RequestKey,
         command: ClientCommand,
     },
+    /// Sends a command once the node of a machine, or the revision of a booking, has been filled in.
+    Template { machine: String, command: ClientCommand },
     /// Makes a linearizable read.
     Read,
     /// Removes a controller, which is chosen when the request is made.
@@ -199,6 +201,14 @@ impl WorkloadMix {
             End::Succeeded
         };
         let saves = random.chance(self.saves).then(|| Micros::millis(random.scale(500..=20_000)));
+        let interval = draw::lab_features::draw_save_interval(assignment, &mut random);
+        // A run that saves regularly has less left to do each time that it resumes.
+        let run = if interval.is_some() && assignment.checkpoint.is_some() {
+            Micros(run.0 / u64::from(assignment.attempt.max(1)))
+        } else {
+            run
+        };
+        let saves = interval.or(saves);
         let stall = draw::stalls::draw_script(assignment, &mut random);
         let run = stall.map_or(run, |stall| run.after(stall.until));
         AttemptScript { prepare, run, finalize, end, saves, stall }

@@ -35,7 +35,8 @@ use crate::vm::RunningVm;
 use crate::workload::{self, PlannedRequest};
 use std::collections::{BTreeMap, BTreeSet, VecDeque};
 use tidegate_scheduler::consensus::{Members, PeerMessage};
-use tidegate_scheduler::ids::{ClientToken, RequestKey};
+use tidegate_scheduler::ids::{ClientToken, Fence, RequestKey};
+use tidegate_scheduler::time::WallMicros;
 use tidegate_sim_base::Micros;
 use tidegate_sim_base::Random;
 
@@ -73,6 +74,8 @@ pub(crate) struct SimulatedWorld {
     watched: Option<usize>,
     /// The controller that answered each client last: the client asks it first.
     preferred: BTreeMap<SimulatedHost, u64>,
+    /// The attempts whose progress the server has confirmed.
+    confirmed: BTreeSet<Fence>,
     next_token: u64,
     next_link: u64,
     cloud_at: Option<Micros>,
@@ -123,6 +126,7 @@ impl SimulatedWorld {
             read_floors: BTreeMap::new(),
             preferred: BTreeMap::new(),
             watched: None,
+            confirmed: BTreeSet::new(),
             next_token: 0,
             next_link: 0,
             cloud_at: None,
@@ -200,6 +204,7 @@ impl SimulatedWorld {
         if (now.0 / 1_000_000).is_multiple_of(3) {
             self.check_possible_work(leader);
         }
+        self.confirm_progress();
         self.probe_hung_disks();
         self.maintain_membership();
         self.upgrade_now_and_then();
@@ -234,8 +239,19 @@ impl SimulatedWorld {
         };
         let silent = |node| self.silence.is_silent(leader, node, self.now(), &self.swarm.limits);
         let reserve_after = self.swarm.limits.patience;
-        let context = ScanContext { silent: &silent, now: core.cluster_now(), timeout: reserve_after };
+        let context = ScanContext {
+            silent: &silent,
+            now: core.cluster_now(),
+            wall: self.read_leader_wall(),
+            timeout: reserve_after,
+        };
         scan.look(self.now(), self.reference.state(), &context)
+    }
+
+    /// Returns what the leader's wall clock shows. That of the state stands still while nothing happens.
+    pub(crate) fn read_leader_wall(&self) -> WallMicros {
+        self.leader()
+            .map_or(self.reference.state().wall(), |id| self.controllers[&id].clock.moment(self.now()).wall)
     }
 
     /// The leader among the running controllers; if several lead, the one of the latest term.

@@ -9,6 +9,7 @@ fn assignment(number: u64, on_disconnect: OnDisconnect) -> Box<Assignment> {
         devices: tidegate_scheduler::gpus::Devices::default(),
         checkpoint: None,
         resume: Default::default(),
+        gpu_policy: Default::default(),
         gang: None,
         fence: Fence(number),
         slot: Slot { run: RunId(1), element: 0 },

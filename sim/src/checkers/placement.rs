@@ -3,6 +3,7 @@
 pub(super) mod allocations_fit;
 pub(super) mod backfill_delays_nothing;
 mod capacity_over_time;
+pub(super) mod fitting_runs_start;
 pub(super) mod freed_capacity_is_kept;
 pub(super) mod harmless_runs_start;
 pub(super) mod late_runs_move;

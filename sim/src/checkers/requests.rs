@@ -3,6 +3,7 @@
 //! answers and reads of clients must agree with this account.
 
 mod assets;
+mod bookings;
 mod cascade;
 mod control;
 mod difference;
@@ -59,6 +60,9 @@ impl Requests {
                 let completed = CompletedSubmission::of(command, &earlier);
                 let wrong = completed.and_then(|job| job.find_wrong_acceptance(&earlier, &later));
                 problems.extend(wrong.map(|what| format!("pool limits hold: entry {index}: {what}")));
+                let overlap = bookings::find_overlap(command, &earlier, &later);
+                problems
+                    .extend(overlap.map(|what| format!("bookings do not overlap: entry {index}: {what}")));
                 self.request(index, *key, command, &earlier, &later, &mut broken);
             }
         }

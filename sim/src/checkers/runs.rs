@@ -3,6 +3,7 @@
 pub(super) mod attempts_are_numbered;
 pub(super) mod cancels_are_final;
 pub(super) mod dependencies_are_kept;
+pub(super) mod earliest_starts_are_kept;
 pub(super) mod gangs_are_whole;
 pub(super) mod grace_is_given;
 pub(super) mod holds_are_kept;

@@ -1,9 +1,12 @@
 //! L4 and L6: without new requests the queue drains, and runs from lost nodes are queued again or end.
 
 use super::LivenessDemand;
-use crate::naive::capacity::{count_fitting, hosted};
+use crate::naive::bookings::list_upcoming;
+use crate::naive::capacity::{NodeCounts, hosted};
 use crate::naive::constraints::NaiveConstraints;
 use crate::naive::demand::NaiveDemand;
+use crate::naive::gpus::list_places;
+use crate::naive::node::NaiveFree;
 use crate::naive::quota::NaiveQuota;
 use crate::naive::run_quota::NaiveRunQuota;
 use crate::naive::runs;
@@ -14,6 +17,7 @@ use tidegate_scheduler::policy::{Backfill, Topology};
 use tidegate_scheduler::resources::Need;
 use tidegate_scheduler::state::pools::Pool;
 use tidegate_scheduler::state::runs::Run;
+use tidegate_scheduler::time::WallMicros;
 use tidegate_sim_base::Micros;
 
 pub(super) struct RunsEnd;
@@ -24,7 +28,13 @@ fn open(state: &State) -> impl Iterator<Item = (RunId, &Run)> {
 
 /// Why a run may wait for ever: no node is allowed for it, by the pool's maximum or by quota; or its
 /// workspace may run nothing; or the quota of runs forbids it; or it depends on a run that waits for ever.
-fn reason<'a>(state: &'a State, quota: &NaiveRunQuota<'a>, id: RunId, run: &Run) -> Option<String> {
+fn reason<'a>(
+    state: &'a State,
+    quota: &NaiveRunQuota<'a>,
+    wall: WallMicros,
+    id: RunId,
+    run: &Run,
+) -> Option<String> {
     if run.elements.placed().next().is_some() {
         return None;
     }
@@ -34,6 +44,12 @@ fn reason<'a>(state: &'a State, quota: &NaiveRunQuota<'a>, id: RunId, run: &Run)
     if state.nodes().any(|(_, node)| node.pool == run.pool && node.is_cordoned()) {
         return Some("a client drained a node of its pool, which may have no other".into());
     }
+    // Only a wall clock that was set back leaves these moments in the future for so long.
+    if run.begin().is_some_and(|begin| begin > wall)
+        || list_upcoming(state, wall, &[]).iter().any(|booking| booking.pool == run.pool)
+    {
+        return Some("its earliest start or a booking of its pool is still to come".into());
+    }
     // The recursion ends: a run depends only on runs that were submitted before it.
     let first = run
         .terms
@@ -42,7 +58,7 @@ fn reason<'a>(state: &'a State, quota: &NaiveRunQuota<'a>, id: RunId, run: &Run)
         .filter_map(|(id, _)| Some((*id, state.run(*id)?)));
     let held = first
         .filter(|(_, first)| first.ended.is_none())
-        .find_map(|(id, first)| reason(state, quota, id, first));
+        .find_map(|(id, first)| reason(state, quota, wall, id, first));
     if let Some(held) = held.filter(|_| run.pending > 0) {
         return Some(format!("it depends on a run that waits: {held}"));
     }
@@ -94,16 +110,19 @@ fn find_shortfall(
     let demand = NaiveDemand::of(run);
     if state.machines().has_pool(run.pool) {
         let nodes = state.nodes().filter(|(_, node)| node.pool == run.pool);
-        let places = nodes.map(|(id, node)| (id, count_fitting(node.capacity(pool), &run.need))).collect();
-        let places = constraints.limit_to_spare(run.need, places);
-        let capacity: u64 = places.values().copied().map(u64::from).sum();
-        // For a gang of whole machines, the planner does not search all combinations that quota might allow.
-        let is_greedy =
-            demand.members > 1 && run.need == Need::WholeNode && constraints.depends_on_node(run.need);
-        return (capacity < demand.members.into()
-            || is_greedy
-            || !constraints.allows_enough(id, &demand, &places))
-        .then(|| format!("its machines have room for {capacity}, or quota allows too little of that"));
+        let empty: Vec<_> = nodes.map(|(id, node)| (id, NaiveFree::from_size(node.capacity(pool)))).collect();
+        let is_enough = |places: NodeCounts| {
+            let places = constraints.limit_to_spare(run.need, places);
+            places.values().copied().map(u64::from).sum::<u64>() >= demand.members.into()
+                && constraints.allows_enough(id, &demand, &places)
+        };
+        // For a gang on whole or mixed machines, the planner does not search all combinations that quota might allow.
+        let is_greedy = demand.members > 1
+            && (run.need == Need::WholeNode || constraints.has_mixed_models())
+            && constraints.depends_on_node(run.need);
+        return (is_greedy || !list_places(state, id, &empty).into_iter().any(is_enough)).then(|| {
+            "its machines have too little that it may use, or quota allows too little of that".into()
+        });
     }
     let each = hosted(pool.capacity(), &run.need).min(constraints.count_spare_fits(None, run.need));
     if each == 0 {
@@ -134,7 +153,8 @@ impl LivenessDemand for RunsEnd {
         // Runs with a reason to wait are excused, once idle nodes of other pools have had time to be released.
         if world.now().since(healed) > Micros::seconds(400) {
             let quota = NaiveRunQuota::for_pass(state, state.moment());
-            left.retain(|(id, run)| reason(state, &quota, *id, run).is_none());
+            let wall = world.read_leader_wall();
+            left.retain(|(id, run)| reason(state, &quota, wall, *id, run).is_none());
         }
         let (id, run) = left.first()?;
         let counts = run.elements.counts();

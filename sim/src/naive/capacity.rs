@@ -31,6 +31,8 @@ pub(crate) type NodeCounts = BTreeMap<NodeId, u32>;
 pub(crate) struct NaivePoolCapacity<'a> {
     size: Resources,
     is_unequal: bool,
+    /// Whether agents report single GPUs, which makes some nodes better than others.
+    has_gpu_records: bool,
     pub(super) nodes: BTreeMap<NodeId, NaiveNode<'a>>,
 }
 
@@ -52,6 +54,9 @@ impl<'a> NaivePoolCapacity<'a> {
         NaivePoolCapacity {
             size,
             is_unequal: state.pool(pool).is_some_and(Pool::is_unequal),
+            has_gpu_records: state
+                .nodes()
+                .any(|(id, node)| node.pool == pool && !state.gpu_records(id).is_empty()),
             nodes: usable
                 .map(|(id, node)| (id, NaiveNode::new(state, node, node.size.unwrap_or(size), gone)))
                 .collect(),
@@ -67,6 +72,11 @@ impl<'a> NaivePoolCapacity<'a> {
     pub(crate) fn count_when_empty(&self, node: NodeId, need: &Need) -> u32 {
         let own = self.nodes.get(&node).filter(|_| self.is_unequal);
         own.map_or(self.hosted(need), |node| count_fitting(&node.size, need))
+    }
+
+    /// Lists what is free on each node now, whatever is reserved.
+    pub(crate) fn list_free(&self) -> Vec<(NodeId, NaiveFree)> {
+        self.nodes.iter().map(|(id, node)| (*id, node.free.clone())).collect()
     }
 
     /// Returns how many elements may start on each node now without delaying a reservation.
@@ -121,6 +131,7 @@ impl<'a> NaivePoolCapacity<'a> {
     pub(crate) fn best(&self, need: &Need, open: &NodeCounts) -> Option<NodeId> {
         let open = self.nodes.iter().filter(|(id, _)| open.contains_key(id));
         match need {
+            Need::WholeNode if self.has_gpu_records => None,
             Need::WholeNode if self.is_unequal => open
                 .map(|(id, node)| (node.free.gpus.len(), node.free.vcpu, node.free.memory_mib, *id))
                 .min()

@@ -2,6 +2,7 @@
 
 use super::capacity::{NodeCounts, count_fitting};
 use super::demand::NaiveDemand;
+use super::gpus::is_mixed;
 use super::run_quota::{NaiveRunQuota, find_part};
 use super::run_rules::{find_share_of_gpu, find_spare, is_without_gpus};
 use std::collections::{BTreeMap, BTreeSet};
@@ -55,6 +56,11 @@ impl<'a> NaiveConstraints<'a> {
         self.quota.meters.iter().any(|meter| meter.has_owners())
     }
 
+    /// Returns whether quota names a GPU model, and a node has several.
+    pub(crate) fn has_mixed_models(&self) -> bool {
+        self.has_models && self.nodes.iter().any(|node| is_mixed(self.state, *node))
+    }
+
     /// Returns whether the quota that a need takes depends on the node.
     pub(crate) fn depends_on_node(&self, need: Need) -> bool {
         !self.quota.meters.is_empty()
@@ -77,7 +83,9 @@ impl<'a> NaiveConstraints<'a> {
         let mut kinds = BTreeMap::new();
         for node in self.list_suitable(demand.need).filter(|_| self.depends_on_node(demand.need)) {
             let part = find_part(self.state, self.pool, demand.need, Some(node));
-            let kind = (self.state.node(node).map(|node| node.size), self.state.gpu_model(node));
+            let models: Vec<_> = self.state.gpu_records(node).iter().map(|record| &record.model).collect();
+            let label = self.state.machines().node(node).map(|machine| &machine.labels);
+            let kind = (self.state.node(node).map(|node| node.size), label, models);
             kinds.insert(kind, self.quota.count_members_allowed(run, self.pool, part));
         }
         kinds.into_values().reduce(u64::saturating_add).is_some_and(|allowed| allowed < demand.members.into())

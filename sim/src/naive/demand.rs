@@ -7,6 +7,9 @@ use tidegate_scheduler::resources::Need;
 use tidegate_scheduler::state::runs::Run;
 use tidegate_scheduler::time::Millis;
 
+/// How long a run without an expected time is taken to last, to tell whether it crosses a booking.
+pub(crate) const ASSUMED_TIME: Millis = Millis::seconds(24 * 3600);
+
 /// What a run asks for. Runs of a team that ask for the same start in their order.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub(crate) struct NaiveDemand {
@@ -14,7 +17,13 @@ pub(crate) struct NaiveDemand {
     /// All members of a gang; otherwise 1, as elements start one by one.
     pub(crate) members: u32,
     pub(crate) topology: Topology,
+    /// The expected time, or the predicted one if that is shorter.
     pub(crate) time: Millis,
+    /// How long before a booking for others the run must start.
+    pub(crate) lead: Millis,
+    pub(crate) may_cross: bool,
+    /// The hash of what the run requires of a node, and its level of service. They only tell runs apart.
+    pub(crate) kind: (u64, u8),
 }
 
 /// Rounds up to a number with only the four highest bits set.
@@ -30,11 +39,18 @@ impl NaiveDemand {
     pub(crate) fn of(run: &Run) -> NaiveDemand {
         let settings = run.terms.as_ref();
         let gang = settings.and_then(|settings| settings.gang);
+        let expected = settings.and_then(|settings| settings.expected_time);
+        let predicted = settings.and_then(|settings| settings.predicted_time);
+        let lead = expected.filter(|time| *time != Millis::NEVER).map_or(ASSUMED_TIME, round_up);
+        let may_cross = run.may_cross_bookings();
         NaiveDemand {
             need: run.need,
             members: if gang.is_some() { run.elements.count() } else { 1 },
             topology: gang.map_or(Topology::Any, |gang| gang.topology),
-            time: round_up(settings.and_then(|settings| settings.expected_time).unwrap_or(Millis::NEVER)),
+            time: round_up(expected.into_iter().chain(predicted).min().unwrap_or(Millis::NEVER)),
+            lead: if may_cross { lead.min(round_up(run.grace.after(Millis::seconds(1)))) } else { lead },
+            may_cross,
+            kind: settings.map_or((0, 0), |settings| (settings.require, settings.service.level)),
         }
     }
 }

@@ -69,6 +69,15 @@ impl NaiveFree {
         }
     }
 
+    /// Leaves only the GPUs that `is_kept` selects. A node without one of its GPUs cannot be taken whole.
+    pub(crate) fn keep_gpus(mut self, is_kept: &dyn Fn(usize) -> bool) -> NaiveFree {
+        for device in (0..self.gpus.len()).filter(|device| !is_kept(*device)) {
+            self.gpus[device] = 0;
+            self.is_empty = false;
+        }
+        self
+    }
+
     /// Returns how many elements with this need fit.
     pub(crate) fn count_fitting(&self, need: &Need) -> u32 {
         let part = match need {

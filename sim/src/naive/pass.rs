@@ -4,6 +4,7 @@ use super::capacity::{NaivePoolCapacity, NodeCounts, open};
 use super::constraints::NaiveConstraints;
 use super::demand::{NaiveDemand, PassContext};
 use super::reservations::NaiveReservations;
+use super::restrictions::is_restricted;
 use super::run_quota::{NaiveRunQuota, list_member_nodes};
 use super::running::NaiveRunningLimit;
 use super::runs;
@@ -18,7 +19,7 @@ use tidegate_scheduler::resources::Need;
 use tidegate_scheduler::state::elements::Waiting;
 use tidegate_scheduler::state::pools::Pool;
 use tidegate_scheduler::state::runs::Run;
-use tidegate_scheduler::time::Millis;
+use tidegate_scheduler::time::{Millis, WallMicros};
 
 /// A waiting run, and how many of its elements may still start in this pass.
 struct NaiveWaitingRun<'a> {
@@ -143,8 +144,12 @@ impl<'a> NaivePass<'a> {
     }
 
     /// Returns whether the planner's decisions follow from the rules alone. If quota depends on the node, it chooses greedily
-    /// for a gang of whole machines, and may take no notice of a run that is too large for all ready nodes.
-    pub(crate) fn is_exact(&self) -> bool {
+    /// for a gang of whole machines, and may take no notice of a run that is too large for all ready nodes. Restricted pools, and quota on
+    /// the models of a node that has several, are not modelled.
+    pub(crate) fn is_exact(&self, wall: WallMicros) -> bool {
+        if is_restricted(self.state, self.id, wall) || self.constraints.has_mixed_models() {
+            return false;
+        }
         let mut demands = self.waiting.iter().map(|entry| entry.demand);
         !demands.any(|NaiveDemand { need, members, .. }| {
             let blocks_in_vain = || {
@@ -170,6 +175,16 @@ impl<'a> NaivePass<'a> {
 
     /// The next run that can start. Runs before it that do not fit are skipped.
     pub(crate) fn next(&mut self) -> Option<NextStart> {
+        self.next_preferring(None)
+    }
+
+    /// Returns whether the first run has its reservation in a pool that then backfills the shortest runs first.
+    pub(crate) fn is_shortest_first(&self) -> bool {
+        self.pool.settings.policy.backfill == Backfill::Predicted && self.reservations.count_queued() > 0
+    }
+
+    /// Like [`NaivePass::next`]. Where the shortest runs go first, the rules leave ties open, and `preferred` wins those.
+    pub(crate) fn next_preferring(&mut self, preferred: Option<RunId>) -> Option<NextStart> {
         while let Some(run) = self.claims.pop() {
             if let Some(start) = self.serve_claim(run) {
                 self.has_redeemed = true;
@@ -177,7 +192,7 @@ impl<'a> NaivePass<'a> {
             }
         }
         while self.running_limit.all > 0 && !self.has_redeemed {
-            let Some(at) = self.next_waiting() else {
+            let Some(at) = self.next_waiting(preferred) else {
                 std::mem::take(&mut self.is_owners_round).then_some(())?;
                 continue;
             };
@@ -273,10 +288,20 @@ impl<'a> NaivePass<'a> {
         None
     }
 
-    fn next_waiting(&self) -> Option<usize> {
+    fn next_waiting(&self, preferred: Option<RunId>) -> Option<usize> {
         let has_turn =
             |entry: &NaiveWaitingRun<'_>| entry.left > 0 && !(entry.is_deferred && self.is_owners_round);
-        self.order.find_next((0..self.waiting.len()).filter(|at| has_turn(&self.waiting[*at])))
+        let candidates = || (0..self.waiting.len()).filter(|at| has_turn(&self.waiting[*at]));
+        let next = self.order.find_next(candidates())?;
+        if !self.is_shortest_first() {
+            return Some(next);
+        }
+        // People with equal shares are ordered by their shortest runs, which is not modelled.
+        let is_preferred = |at: usize| Some(self.waiting[at].id) == preferred;
+        let turn =
+            candidates().find(|at| is_preferred(*at) && self.order.compare_runs(*at, next).0).unwrap_or(next);
+        let of_person = candidates().filter(|at| self.order.compare_runs(*at, turn) == (true, true));
+        of_person.min_by_key(|at| (self.waiting[*at].demand.time, !is_preferred(*at)))
     }
 
     /// Changes all runs of the same lane that ask for the same.

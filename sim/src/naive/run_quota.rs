@@ -2,28 +2,49 @@
 //! state's ledger; checkers of their own judge those.
 
 use super::demand::NaiveDemand;
+use super::gpus::{count_gpus, find_model_name, is_mixed, is_suitable};
 use super::runs::{count_elements, is_gang, startable};
 use std::collections::BTreeMap;
 use tidegate_scheduler::State;
 use tidegate_scheduler::command::PoolSettings;
+use tidegate_scheduler::gpus::Devices;
 use tidegate_scheduler::ids::{Fence, NodeId, RunId};
-use tidegate_scheduler::machine::GPU_LABEL;
 use tidegate_scheduler::resources::{Need, Resources};
 use tidegate_scheduler::run_quota::{PoolSelector, QuotaHolder, QuotaScope, QuotaUnit};
 use tidegate_scheduler::state::machines::MACHINES_REGION;
 use tidegate_scheduler::state::pools::Pool;
 use tidegate_scheduler::state::quota::{Allowance, Now};
 use tidegate_scheduler::state::run_quota::RunQuotaAccount;
+use tidegate_scheduler::state::runs::Attempt;
 
 const HOUR: u64 = 3_600_000;
 
-/// What one element holds, and on which node if that is known.
-pub(crate) type HeldPart = (Resources, Option<NodeId>);
+/// What one element holds, on which node if that is known, and on which GPUs: all, until it is placed.
+pub(crate) type HeldPart = (Resources, Option<NodeId>, Devices);
 
 /// Returns what an element holds on a node. Without a node, returns the least that it holds in the pool.
 pub(crate) fn find_part(state: &State, pool: &Pool, need: Need, node: Option<NodeId>) -> HeldPart {
     let anywhere = if pool.is_unequal() { Resources::default() } else { *pool.capacity() };
-    (need.on(node.and_then(|node| state.node(node)).map_or(&anywhere, |node| node.capacity(pool))), node)
+    (
+        need.on(node.and_then(|node| state.node(node)).map_or(&anywhere, |node| node.capacity(pool))),
+        node,
+        Devices::ALL,
+    )
+}
+
+fn find_held_part(attempt: &Attempt) -> HeldPart {
+    (
+        attempt.resources,
+        Some(attempt.node),
+        if attempt.devices.is_empty() { Devices::ALL } else { attempt.devices },
+    )
+}
+
+/// Returns the GPUs for which a run needs quota before it is placed: on a node with several models, those that suit it.
+fn list_possible_gpus(state: &State, run: RunId, node: Option<NodeId>) -> Devices {
+    node.filter(|node| is_mixed(state, *node)).map_or(Devices::ALL, |node| {
+        (0..count_gpus(state, node)).filter(|device| is_suitable(state, run, node, *device)).collect()
+    })
 }
 
 /// Repeats each node as often as it gets members.
@@ -57,7 +78,7 @@ pub(crate) fn group_attempts(state: &State) -> Vec<AttemptGroup<'_>> {
             is_stopping: false,
         });
         group.fences.push(fence);
-        group.parts.push((attempt.resources, Some(attempt.node)));
+        group.parts.push(find_held_part(attempt));
         group.is_stopping |= attempt.stopping.is_some();
     }
     groups.into_values().collect()
@@ -97,19 +118,27 @@ impl<'a> NaiveMeter<'a> {
         is_selected && self.scope.workspace.iter().all(|workspace| *workspace == pool.workspace)
     }
 
-    /// Returns whether a node has the scope's GPU model, if it names one. A simulated VM size is named after its model.
-    fn has_model(&self, pool: &Pool, node: Option<NodeId>) -> bool {
-        let QuotaUnit::GpusOfModel(model) = &self.scope.unit else { return true };
-        let label = node.and_then(|node| self.state.machines().node(node)?.labels.get(GPU_LABEL));
-        let name =
-            if pool.settings.region == MACHINES_REGION { label } else { Some(&pool.settings.size.name) };
-        name.is_some_and(|name| name.to_uppercase().contains(model))
+    /// Counts how many of these GPUs have the scope's model, if it names one. A simulated VM size is named after its model.
+    fn count_of_model(&self, pool: &Pool, node: Option<NodeId>, devices: Devices) -> u32 {
+        let QuotaUnit::GpusOfModel(model) = &self.scope.unit else { return Devices::ALL.count() as u32 };
+        let find_name = |device| match node {
+            _ if pool.settings.region != MACHINES_REGION => Some(pool.settings.size.name.as_str()),
+            Some(node) if device < count_gpus(self.state, node) => find_model_name(self.state, node, device),
+            _ => None,
+        };
+        devices.iter().filter_map(find_name).filter(|name| name.contains(model)).count() as u32
     }
 
     /// Returns how much of the scope's resource these parts hold, which is 0 if the scope counts runs.
-    fn measure_resource(&self, pool: &Pool, parts: &[HeldPart]) -> u64 {
-        let measure = |(resources, node): &HeldPart| match self.scope.unit {
-            QuotaUnit::Gpus | QuotaUnit::GpusOfModel(_) if self.has_model(pool, *node) => resources.gpu_milli,
+    fn measure_resource(&self, run: Option<RunId>, pool: &Pool, parts: &[HeldPart]) -> u64 {
+        let measure = |&(resources, node, devices): &HeldPart| match self.scope.unit {
+            QuotaUnit::Gpus => resources.gpu_milli,
+            QuotaUnit::GpusOfModel(_) => {
+                let possible = run
+                    .filter(|_| devices == Devices::ALL)
+                    .map(|run| list_possible_gpus(self.state, run, node));
+                resources.gpu_milli.min(1000 * self.count_of_model(pool, node, possible.unwrap_or(devices)))
+            }
             QuotaUnit::Vcpus => resources.vcpu,
             _ => 0,
         };
@@ -132,7 +161,7 @@ impl<'a> NaiveMeter<'a> {
             QuotaUnit::Sessions => {
                 self.state.settings(run).is_some_and(|settings| settings.is_session).into()
             }
-            _ => self.measure_resource(pool, parts),
+            _ => self.measure_resource(Some(run), pool, parts),
         }
     }
 
@@ -269,7 +298,7 @@ impl<'a> NaiveMeter<'a> {
             };
             let parts: Vec<_> =
                 nodes.into_iter().map(|node| find_part(state, pool, Need::WholeNode, node)).collect();
-            self.measure_resource(pool, &parts)
+            self.measure_resource(None, pool, &parts)
         };
         state.pools().filter(|(_, pool)| self.covers(&pool.settings)).map(sum).sum()
     }
@@ -320,18 +349,25 @@ impl<'a> NaiveRunQuota<'a> {
         self.meters.iter().filter(|meter| meter.covers(&pool.settings))
     }
 
-    /// Returns the meter whose owners own a node.
-    pub(crate) fn find_owning(&self, pool: &Pool, node: Option<NodeId>) -> Option<&NaiveMeter<'a>> {
-        let owning = self.list_meters(pool).filter(|meter| meter.has_owners() && meter.has_model(pool, node));
+    /// Returns the meter whose owners own these GPUs of a node.
+    pub(crate) fn find_owning(
+        &self,
+        pool: &Pool,
+        node: Option<NodeId>,
+        devices: Devices,
+    ) -> Option<&NaiveMeter<'a>> {
+        let owning = self
+            .list_meters(pool)
+            .filter(|meter| meter.has_owners() && meter.count_of_model(pool, node, devices) > 0);
         owning.max_by_key(|meter| meter.rank())
     }
 
     /// Returns the meter whose owners own what an attempt holds.
     pub(crate) fn find_owning_of(&self, state: &State, fence: Fence) -> Option<&NaiveMeter<'a>> {
         let attempt = state.attempt(fence)?;
-        let (pool, node) = (state.pool(state.node(attempt.node)?.pool)?, Some(attempt.node));
-        self.find_owning(pool, node)
-            .filter(|meter| meter.measure_resource(pool, &[(attempt.resources, node)]) > 0)
+        let (pool, part @ (_, node, devices)) =
+            (state.pool(state.node(attempt.node)?.pool)?, find_held_part(attempt));
+        self.find_owning(pool, node, devices).filter(|meter| meter.measure_resource(None, pool, &[part]) > 0)
     }
 
     /// Returns the weight that the most specific scope gives a team or a user.
@@ -366,8 +402,9 @@ impl<'a> NaiveRunQuota<'a> {
     /// Returns how many members of a run the quota of resources allows, if each holds this part.
     pub(crate) fn count_members_allowed(&self, run: RunId, pool: &Pool, part: HeldPart) -> u64 {
         let meters = self.meters.iter().filter(|meter| meter.counts_run(run, pool));
-        let counts = meters
-            .filter_map(|meter| meter.count_room_for(run).checked_div(meter.measure_resource(pool, &[part])));
+        let counts = meters.filter_map(|meter| {
+            meter.count_room_for(run).checked_div(meter.measure_resource(Some(run), pool, &[part]))
+        });
         counts.min().unwrap_or(u64::MAX)
     }
 
@@ -376,8 +413,8 @@ impl<'a> NaiveRunQuota<'a> {
         let Some((run, pool)) = state.run(id).and_then(|run| Some((run, state.pool(run.pool)?))) else {
             return false;
         };
-        self.find_owning(pool, node).is_some_and(|meter| {
-            let each = meter.measure_resource(pool, &[find_part(state, pool, run.need, node)]);
+        self.find_owning(pool, node, list_possible_gpus(state, id, node)).is_some_and(|meter| {
+            let each = meter.measure_resource(Some(id), pool, &[find_part(state, pool, run.need, node)]);
             let needed = each * u64::from(NaiveDemand::of(run).members);
             (1..=meter.count_unused(state.charged_team(id))).contains(&needed)
         })

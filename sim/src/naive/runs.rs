@@ -33,7 +33,7 @@ pub(crate) fn is_gang(run: &Run) -> bool {
 
 /// How many elements of a run may start, by the run's own limits.
 pub(crate) fn startable(run: &Run) -> u32 {
-    if run.pending > 0 || run.ended.is_some() || run.elements.is_held() {
+    if run.pending > 0 || run.ended.is_some() || run.elements.is_held() || run.begin().is_some() {
         return 0;
     }
     let (waiting, placed) = count_elements(run);

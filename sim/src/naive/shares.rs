@@ -47,6 +47,17 @@ impl NaiveShare {
         NaiveShare::new(pool.teams.get(team), weight.unwrap_or(1), now)
     }
 
+    pub(crate) fn of_person(
+        quota: &NaiveRunQuota<'_>,
+        pool: &Pool,
+        team: &str,
+        user: &str,
+        now: Millis,
+    ) -> NaiveShare {
+        let weight = quota.find_weight(pool, &QuotaHolder::User(user.into()));
+        NaiveShare::new(pool.people.get(team).and_then(|users| users.get(user)), weight.unwrap_or(1), now)
+    }
+
     /// Returns the shares of the people of a team who wait, each given with their first run. A person who has had more than all
     /// of them together, for their weight, is charged seven eighths of that run in advance.
     fn of_people(
@@ -57,10 +68,7 @@ impl NaiveShare {
         now: Millis,
     ) -> Vec<NaiveShare> {
         let find_history = |user: &str| pool.people.get(team).and_then(|users| users.get(user));
-        let find_share = |user: &str| {
-            let weight = quota.find_weight(pool, &QuotaHolder::User(user.into()));
-            NaiveShare::new(find_history(user), weight.unwrap_or(1), now)
-        };
+        let find_share = |user: &str| NaiveShare::of_person(quota, pool, team, user, now);
         let find_past = |user: &str| NaiveShare {
             has: find_history(user).map_or(0, |history| history.average_milli(now)).into(),
             ..find_share(user)
@@ -101,7 +109,9 @@ pub(crate) struct NaiveLane<'a> {
 impl<'a> NaiveLane<'a> {
     pub(crate) fn of(state: &'a State, id: RunId, run: &'a Run) -> NaiveLane<'a> {
         let is_split = |pool: &Pool| {
-            pool.settings.order == QueueOrder::People || state.run_quota().covers(&pool.settings)
+            pool.settings.order == QueueOrder::People
+                || state.run_quota().covers(&pool.settings)
+                || state.bookings().any(|stored| stored.pool == run.pool)
         };
         if !state.pool(run.pool).is_some_and(is_split) {
             return NaiveLane { team: run.team(), ..NaiveLane::default() };
@@ -212,6 +222,11 @@ impl NaiveOrder {
             }
         }
         next.map(|(.., at)| at)
+    }
+
+    /// Returns whether two runs have the same band, and whether they have the same person.
+    pub(crate) fn compare_runs(&self, one: usize, other: usize) -> (bool, bool) {
+        (self.runs[one].0.0 == self.runs[other].0.0, self.runs[one].1 == self.runs[other].1)
     }
 
     /// Adds millionths of a node to the shares of a run's person and team.

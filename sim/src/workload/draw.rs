@@ -3,6 +3,7 @@
 mod capacity;
 mod controls;
 mod fallbacks;
+pub(crate) mod lab_features;
 mod lending;
 mod machines;
 mod people;
@@ -39,15 +40,13 @@ pub fn plan(seed: u64, mix: &WorkloadMix, span: Micros) -> Vec<PlannedRequest> {
     planned.extend(people::draw_order_changes(seed, &planned));
     planned.extend(controls::draw(seed, mix, span, &draw.runs));
     // One lab is enough for a simulation, which gets slower with each machine and each waiting run.
-    planned.extend(if people::is_drawn(seed) {
-        people::draw(seed, mix, span)
-    } else {
-        machines::draw(seed, mix, span)
-    });
+    let lab =
+        if people::is_drawn(seed) { people::draw(seed, mix, span) } else { machines::draw(seed, mix, span) };
+    planned.extend(lab_features::add(seed, mix, span, lab));
     planned.extend(lending::draw(seed, mix, span));
     planned.extend(stalls::draw(seed, mix, span));
     planned.extend(fallbacks::draw(seed, mix, span));
-    planned.extend(shared_nodes::draw(seed, mix, span));
+    planned.extend(lab_features::add(seed, mix, span, shared_nodes::draw(seed, mix, span)));
     planned.compact_sort_by_key(|planned| planned.at);
     for (number, planned) in planned.iter_mut().enumerate() {
         planned.number = number as u32;

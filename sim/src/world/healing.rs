@@ -5,9 +5,11 @@ use crate::agent::AgentAction;
 use crate::clock::TRUE_RATE;
 use crate::controller::Status;
 use crate::events::ToController;
+use crate::naive::gpus::count_gpus;
 use crate::network::{Block, HostSet, SimulatedHost};
 use std::collections::BTreeSet;
 use tidegate_scheduler::Input;
+use tidegate_scheduler::booking::BookingCommand;
 use tidegate_scheduler::command::{ClientCommand, PoolSettings, QuotaKey, RunLimits};
 use tidegate_scheduler::consensus::Members;
 use tidegate_scheduler::run_quota::RunQuotaChange;
@@ -120,7 +122,7 @@ impl SimulatedWorld {
         }
     }
 
-    /// Releases all held runs, and resumes all drained pools and nodes.
+    /// Releases all held runs, resumes all drained pools, nodes and GPUs, and deletes all bookings.
     fn end_holds_and_drains(&mut self) {
         let state = self.reference.state();
         let pools = state.pools().filter(|(id, pool)| state.pool_drain(*id).is_some() && !pool.deleting);
@@ -137,7 +139,17 @@ impl SimulatedWorld {
             run: run.name.to_string(),
             held: false,
         });
-        let commands: Vec<ClientCommand> = pools.chain(nodes).chain(runs).collect();
+        let gpus = state
+            .nodes()
+            .flat_map(|(node, _)| (0..count_gpus(state, node) as u8).map(move |device| (node, device)));
+        let gpus = gpus.filter(|(node, device)| state.gpu_drain(*node, (*device).into()).is_some());
+        let gpus = gpus.map(|(node, device)| ClientCommand::SetGpuDrain { node, device, reason: None });
+        let bookings = state.bookings().map(|stored| {
+            let (workspace, name) = (stored.booking.workspace.clone(), stored.booking.name.clone());
+            ClientCommand::Booking(Box::new(BookingCommand::Delete { workspace, name }))
+        });
+        let commands: Vec<ClientCommand> =
+            pools.chain(nodes).chain(runs).chain(gpus).chain(bookings).collect();
         commands.into_iter().for_each(|command| self.send_as_operator(command));
     }
 

@@ -9,6 +9,7 @@ use crate::events::{Call, CallKind, ClusterEvent, CommandResponse, RequestStep, 
 use crate::faults::FaultKind;
 use crate::network::SimulatedHost;
 use crate::workload::ClientAction;
+use tidegate_scheduler::booking::{BookedResources, Booking, BookingCommand};
 use tidegate_scheduler::command::ClientCommand;
 use tidegate_scheduler::ids::{ClientToken, ControllerId};
 use tidegate_scheduler::{Input, Outcome, Refusal};
@@ -41,6 +42,10 @@ impl SimulatedWorld {
         }
         let what = match planned.action {
             ClientAction::Command { key, command } => CallKind::Command { key, command: Box::new(command) },
+            ClientAction::Template { machine, command } => {
+                let Some(command) = self.complete_template(&machine, command) else { return };
+                CallKind::Command { key: self.draw_key(), command: Box::new(command) }
+            }
             ClientAction::Read => CallKind::Read,
             ClientAction::Transfer { dice } => CallKind::Transfer { dice },
             ClientAction::Remove { dice } => match self.pick_removal(dice) {
@@ -49,6 +54,39 @@ impl SimulatedWorld {
             },
         };
         self.start_request(planned.client, what, None);
+    }
+
+    /// Puts a machine's node and a booking's revision into a command. Returns `None` if the machine has not joined.
+    fn complete_template(&self, machine: &str, mut command: ClientCommand) -> Option<ClientCommand> {
+        let state = self.reference.state();
+        let id = *state.machines().nodes_with_name(machine).first()?;
+        if let ClientCommand::SetGpuDrain { node, .. } = &mut command {
+            *node = id;
+        } else if let ClientCommand::Booking(change) = &mut command {
+            match &mut **change {
+                BookingCommand::Put(Booking { resources: BookedResources::Nodes(nodes), .. }) => {
+                    *nodes = [id].into()
+                }
+                BookingCommand::Extend { workspace, name, revision, .. } => {
+                    *revision = state.find_booking(workspace, name)?.revision
+                }
+                _ => {}
+            }
+        }
+        Some(command)
+    }
+
+    /// Confirms, as the server does, that an attempt went on from the checkpoint at which it had yielded. Every other run reports
+    /// no steps, and so gets no confirmation.
+    pub(super) fn confirm_progress(&mut self) {
+        let attempts = self.reference.state().attempts().filter(|(_, attempt)| {
+            attempt.tries.yielded > 0
+                && attempt.saved > attempt.placed
+                && attempt.slot.run.0.is_multiple_of(2)
+        });
+        let new: Vec<_> =
+            attempts.map(|(fence, _)| fence).filter(|fence| self.confirmed.insert(*fence)).collect();
+        new.into_iter().for_each(|fence| self.send_as_operator(ClientCommand::ConfirmProgress { fence }));
     }
 
     pub(super) fn draw_key(&mut self) -> tidegate_scheduler::ids::RequestKey {
@@ -298,6 +336,7 @@ impl SimulatedWorld {
             (_, Err(Refusal::NotInTeam { .. } | Refusal::OtherTeam { .. })) => {
                 self.coverage.mark(Mark::TeamRefused)
             }
+            (_, Err(Refusal::BookingConflict { .. })) => self.coverage.mark(Mark::BookingRefused),
             (_, Ok(Outcome::Machine { nodes })) => self.start_machine(nodes),
             _ => {}
         }

@@ -6,11 +6,13 @@ use crate::cloud::CloudEvent;
 use crate::coverage::Mark;
 use crate::events::{ClusterEvent, ToVm};
 use crate::faults::FaultKind;
-use crate::vm::{RunningVm, VmHealth, is_rejection, make_rejection};
+use crate::naive::gpus::count_gpus;
+use crate::vm::{RunningVm, SimulatedGpus, VmHealth, is_rejection, make_rejection};
+use crate::workload::draw::lab_features::LabFeatures;
 use std::collections::BTreeMap;
 use tidegate_scheduler::ids::NodeId;
 use tidegate_scheduler::message::{End, FromWorker};
-use tidegate_scheduler::version::NODE_HEALTH;
+use tidegate_scheduler::version::{GPU_RECORDS, NODE_HEALTH};
 use tidegate_scheduler::{Input, ProviderEvent};
 use tidegate_sim_base::{Micros, Random};
 
@@ -50,6 +52,14 @@ impl SimulatedWorld {
         }
     }
 
+    fn draw_gpus(&self, node: NodeId) -> Option<SimulatedGpus> {
+        let (state, seed) = (self.reference.state(), self.swarm.seed);
+        let (machine, pool) = (state.machines().node(node)?, state.pool(state.node(node)?.pool)?);
+        let has_records = LabFeatures::draw(seed, &pool.settings.name).has_gpu_records;
+        has_records
+            .then(|| SimulatedGpus::draw(seed, &machine.name, count_gpus(state, node), self.swarm.safety))?
+    }
+
     fn boot(&mut self, id: u64, node: NodeId) {
         let now = self.now();
         self.log_line(|| format!("VM {id} for {node} is up"));
@@ -61,6 +71,7 @@ impl SimulatedWorld {
             inbox: Vec::new(),
             condemned: false,
             health: VmHealth::default(),
+            gpus: self.draw_gpus(node),
             links: BTreeMap::new(),
         };
         self.vms.insert(id, vm);
@@ -178,12 +189,21 @@ impl SimulatedWorld {
         self.send_controller(id, link, health);
     }
 
+    fn report_gpus_before(&mut self, id: u64, link: u64, message: &FromWorker) {
+        let (now, is_readable) = (self.now(), self.reference.state().version() >= GPU_RECORDS);
+        let gpus = self.vms.get_mut(&id).and_then(|vm| vm.gpus.as_mut()).filter(|_| is_readable);
+        if let Some(report) = gpus.and_then(|gpus| gpus.report_before(message, now)) {
+            self.send_controller(id, link, report);
+        }
+    }
+
     /// Carries out the actions of an agent.
     pub(crate) fn act(&mut self, id: u64, actions: Vec<AgentAction>) {
         for action in actions {
             match action {
                 AgentAction::Send { link, message } => {
                     self.report_health_before(id, link, &message);
+                    self.report_gpus_before(id, link, &message);
                     self.send_controller(id, link, message);
                 }
                 AgentAction::Wake { at, fence } => {

@@ -1,12 +1,14 @@
 //! S10: a run for which others were stopped starts on what they freed. No run that is less or equally entitled takes
-//! its room, and it starts soon after the victims have ended.
+//! its room, and it starts soon after the victims have ended. A run that is moved has the same promise for its new place.
 
 use super::capacity_over_time::CapacityOverTime;
 use super::steady_pool::{has_surplus, is_budget_spent, is_near_running_limit};
 use crate::checkers::{AppliedEntry, Checker};
 use crate::coverage::{Coverage, Mark};
+use crate::naive::bookings::list_upcoming;
 use crate::naive::constraints::{NaiveConstraints, is_constrained};
 use crate::naive::demand::NaiveDemand;
+use crate::naive::gpus::{count_gpus, find_model_name, find_outage};
 use crate::naive::run_quota::{NaiveRunQuota, list_member_nodes};
 use crate::naive::runs;
 use std::collections::{BTreeMap, BTreeSet};
@@ -14,6 +16,7 @@ use tidegate_scheduler::State;
 use tidegate_scheduler::command::ReleaseReason;
 use tidegate_scheduler::event::{NodeChange, What};
 use tidegate_scheduler::ids::{Fence, NodeId, PoolId, RunId};
+use tidegate_scheduler::message::StopCause;
 use tidegate_scheduler::policy::Band;
 use tidegate_scheduler::state::runs::{Attempt, Run};
 use tidegate_scheduler::time::Millis;
@@ -74,14 +77,31 @@ impl PreemptionPromise {
         let outranks = |other: &Run| {
             other.pool == self.pool && Band::of(other.priority) > self.band && runs::startable(other) > 0
         };
-        runs::startable(run) == 0
+        let is_moving = run.elements.placed().any(|(_, fence)| self.victims.contains(&fence));
+        (runs::startable(run) == 0 && !is_moving)
             || pool.deleting
+            || self.has_lost_resources(at)
             || self.nodes.iter().any(is_lost)
             || at.changes.events.iter().any(|event| is_changed(&event.what))
             || at.before.runs().iter().any(|(_, other)| outranks(other))
             || has_surplus(at.after, self.pool, pool)
             || is_near_running_limit(at, pool)
             || [at.before, at.after].into_iter().any(|state| self.is_forbidden(at, state, id))
+    }
+
+    /// Returns whether a booking or a change of their GPUs may keep the run from the nodes that it counts on.
+    fn has_lost_resources(&self, at: &AppliedEntry<'_>) -> bool {
+        let has_changed = |node: NodeId| {
+            (0..count_gpus(at.after, node)).any(|device| {
+                let [before, after] = [at.before, at.after]
+                    .map(|state| (find_outage(state, node, device), find_model_name(state, node, device)));
+                before != after
+            })
+        };
+        let bookings = [at.before, at.after].map(|state| list_upcoming(state, at.after.wall(), at.commands));
+        self.nodes.iter().any(|node| {
+            has_changed(*node) || bookings.iter().flatten().any(|booking| booking.parts.contains_key(node))
+        })
     }
 
     /// Returns whether quota, or what GPUs need, forbids the run to start on the nodes that it has claimed.
@@ -152,6 +172,21 @@ impl FreedCapacityIsKept {
                     let promise = self.promises.entry(by).or_insert_with(|| PreemptionPromise::new(at, run));
                     promise.victims.insert(fence);
                     promise.nodes.insert(victim.node);
+                    if let Some((moved, claim)) =
+                        at.before.run(victim.slot.run).zip(at.after.claim(victim.slot.run))
+                        && at
+                            .after
+                            .attempt(fence)
+                            .is_some_and(|attempt| attempt.stopping == Some(StopCause::Relocated))
+                    {
+                        let nodes = claim.nodes.iter().map(|(node, _)| *node).collect();
+                        let promise = PreemptionPromise {
+                            victims: [fence].into(),
+                            nodes,
+                            ..PreemptionPromise::new(at, moved)
+                        };
+                        self.promises.insert(victim.slot.run, promise);
+                    }
                 }
                 What::Started { slot, .. } => {
                     self.promises.remove(&slot.run).inspect(|promise| promise.mark_kept(coverage));

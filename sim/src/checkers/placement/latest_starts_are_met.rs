@@ -85,6 +85,12 @@ impl Wait {
     }
 }
 
+/// Returns whether runs may yield or move in a pool, which depends on when they save.
+fn gives_way(state: &State, pool: PoolId) -> bool {
+    let options = state.pool_options(pool);
+    options.yield_after.is_some() || options.defragments
+}
+
 /// Finds the first run of a pool if it is blocked, and only the ends of attempts in that pool decide for how long.
 fn find_blocked(at: &AppliedEntry<'_>, id: PoolId, pool: &Pool) -> Option<RunId> {
     let (state, silent, policy) = (at.before, at.silent?, &pool.settings.policy);
@@ -92,6 +98,7 @@ fn find_blocked(at: &AppliedEntry<'_>, id: PoolId, pool: &Pool) -> Option<RunId>
     if !policy.fallbacks.is_empty()
         || policy.preemption == Preemption::Shares
         || pool.is_serverless()
+        || gives_way(state, id)
         || is_budget_spent(at)
         || !nodes.all(|(id, node)| node.is_ready() && !silent.contains(&id))
         || is_disturbed(at, id, pool)

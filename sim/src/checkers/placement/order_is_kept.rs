@@ -1,6 +1,6 @@
 //! Runs start in order: among runs of a team that ask a pool for the same, none starts before an earlier one
 //! that could still start. In a pool with strict order this holds for all runs, whatever their team. With `order: people`
-//! or quota on what runs hold, it holds for the runs of one user and class.
+//! or quota on what runs hold, or bookings, it holds for the runs of one user and class.
 
 use crate::checkers::{AppliedEntry, Checker};
 use crate::coverage::Coverage;
@@ -11,6 +11,7 @@ use std::collections::BTreeMap;
 use tidegate_scheduler::command::QueueOrder;
 use tidegate_scheduler::event::What;
 use tidegate_scheduler::ids::RunId;
+use tidegate_scheduler::policy::Backfill;
 
 pub(crate) struct OrderIsKept;
 
@@ -32,7 +33,10 @@ impl Checker for OrderIsKept {
             let Some(run) = at.before.run(*id) else { continue };
             let Some(pool) = at.before.pool(run.pool) else { continue };
             let of = &pool.settings;
-            let is_one_queue = of.order == QueueOrder::Strict && !at.before.run_quota().covers(of);
+            let is_one_queue = of.order == QueueOrder::Strict
+                && of.policy.backfill != Backfill::Predicted
+                && !at.before.run_quota().covers(of)
+                && !at.before.bookings().any(|stored| stored.pool == run.pool);
             let passed_over = at.before.runs().iter().find(|(other, entry)| {
                 let still = |all: u32| all > started.get(other).copied().unwrap_or_default();
                 // A run that moves to another pool in this entry is not overtaken.

@@ -4,10 +4,13 @@
 //! and without delaying a reservation. An element
 //! goes to the fullest node on which it fits, a run that needs a whole node to the one that became idle last,
 //! and a gang as near together as required. Any free GPU is accepted. Of unequal machines, a run without GPUs
-//! gets one with as few GPUs as possible, and the smallest if it needs a whole one.
+//! gets one with as few GPUs as possible, and the smallest if it needs a whole one. Passes in a [restricted](crate::naive::restrictions)
+//! pool are left to other checkers.
 
 use crate::checkers::{AppliedEntry, Checker};
 use crate::coverage::{Coverage, Mark};
+use crate::naive::bookings::list_upcoming;
+use crate::naive::constraints::is_constrained;
 use crate::naive::demand::PassContext;
 use crate::naive::pass::{NaivePass, NextStart};
 use crate::naive::run_quota::{NaiveRunQuota, list_member_nodes};
@@ -18,7 +21,7 @@ use tidegate_scheduler::command::{Command, Place, PlanCommand, QueueOrder};
 use tidegate_scheduler::ids::{NodeId, PoolId, RunId, WorkspaceId};
 use tidegate_scheduler::policy::Topology;
 use tidegate_scheduler::state::pools::Pool;
-use tidegate_scheduler::time::Millis;
+use tidegate_scheduler::time::{Millis, WallMicros};
 
 pub(crate) struct PlacementMatchesNaivePass;
 
@@ -56,6 +59,9 @@ fn collect_starts(commands: &[Command], state: &State) -> BTreeMap<PoolId, VecDe
             | PlanCommand::RaiseVersion { .. }
             | PlanCommand::StopStalled { .. }
             | PlanCommand::Vacate { .. }
+            | PlanCommand::Displace { .. }
+            | PlanCommand::AssignBooking { .. }
+            | PlanCommand::Begin { .. }
             | PlanCommand::Forget { .. } => {}
         }
     }
@@ -109,7 +115,7 @@ fn follow(
     now: Millis,
     coverage: &mut Coverage,
 ) -> Option<String> {
-    while let Some(next_start) = pass.next() {
+    while let Some(next_start) = pass.next_preferring(starts.front().map(|(run, ..)| *run)) {
         let Some((run, element, places)) = starts.pop_front() else {
             // The number of steps in a pass is limited: it may have stopped early.
             return (!may_stop)
@@ -127,6 +133,9 @@ fn follow(
         }
         if pass.has_reservations() {
             coverage.mark(Mark::Backfilled);
+        }
+        if pass.is_shortest_first() {
+            coverage.mark(Mark::BackfilledByPrediction);
         }
         pass.start(&next_start, &nodes);
     }
@@ -151,6 +160,7 @@ fn judge<'a>(
     commands: &[Command],
     state: &'a State,
     find_quota: impl FnOnce() -> NaiveRunQuota<'a>,
+    wall: WallMicros,
     context: &PassContext<'_>,
     budget: usize,
     coverage: &mut Coverage,
@@ -163,6 +173,8 @@ fn judge<'a>(
     }
     let (mut quota, mut broken) = (find_quota(), Vec::new());
     let mut limits: BTreeMap<WorkspaceId, NaiveRunningLimit> = BTreeMap::new();
+    // A start within a booking needs no quota, so the pass may not have counted it for later pools.
+    let (bookings, mut has_served_holder) = (list_upcoming(state, wall, commands), false);
     // Each pass begins with another pool.
     let first = state.turn(now);
     let mut pools: Vec<(PoolId, &Pool)> = state.pools().collect();
@@ -176,7 +188,9 @@ fn judge<'a>(
         if !starts.is_empty() {
             let wrong = match NaivePass::of(state, id, context, *limit, &quota) {
                 None => Some("a run starts, although the pool is being deleted".into()),
-                Some(pass) if !pass.is_exact() => None,
+                Some(pass) if !pass.is_exact(wall) || (has_served_holder && is_constrained(state, id)) => {
+                    None
+                }
                 Some(mut pass) => {
                     mark_order(pool, &pass, coverage);
                     follow(&mut pass, starts.clone(), planned >= budget, now, coverage)
@@ -185,6 +199,8 @@ fn judge<'a>(
             broken.extend(wrong.map(|what| format!("for {id}: {what}")));
         }
         for (run, _, places) in starts {
+            has_served_holder |=
+                bookings.iter().any(|booking| booking.shelters(run, places[0].node, places[0].devices));
             let nodes: Vec<NodeId> = places.iter().map(|place| place.node).collect();
             if state.claim(run).is_some_and(|claim| list_member_nodes(&claim.nodes) == nodes) {
                 quota.refund_claim(run);
@@ -207,8 +223,15 @@ impl Checker for PlacementMatchesNaivePass {
         let Some(silent) = at.silent else { return };
         let context = PassContext { silent, now: at.after.now(), reserve_after: at.limits.patience };
         let find_quota = || NaiveRunQuota::for_pass(at.before, at.after.moment());
-        let broken =
-            judge(at.commands, at.before, find_quota, &context, at.limits.placements_per_pass, coverage);
+        let broken = judge(
+            at.commands,
+            at.before,
+            find_quota,
+            at.after.wall(),
+            &context,
+            at.limits.placements_per_pass,
+            coverage,
+        );
         problems.extend(broken.into_iter().map(|what| format!("S2 placement: entry {}: {what}", at.index)));
     }
 }
@@ -246,7 +269,15 @@ mod tests {
         budget: usize,
     ) -> Vec<String> {
         let context = PassContext { silent, now: Millis(0), reserve_after: Millis::seconds(3600) };
-        judge(commands, state, NaiveRunQuota::default, &context, budget, &mut Coverage::default())
+        judge(
+            commands,
+            state,
+            NaiveRunQuota::default,
+            state.wall(),
+            &context,
+            budget,
+            &mut Coverage::default(),
+        )
     }
 
     fn with(need: Need, priorities: &[u8]) -> State {

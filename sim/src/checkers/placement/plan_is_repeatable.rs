@@ -42,6 +42,9 @@ fn find_pool(command: &PlanCommand, state: &State) -> Option<PoolId> {
         | PlanCommand::Promote { .. }
         | PlanCommand::ForgetController { .. }
         | PlanCommand::RaiseVersion { .. }
+        | PlanCommand::Displace { .. }
+        | PlanCommand::AssignBooking { .. }
+        | PlanCommand::Begin { .. }
         | PlanCommand::StopStalled { .. } => None,
     }
 }
@@ -78,6 +81,9 @@ fn due(command: &PlanCommand) -> DecisionDeadline {
         | PlanCommand::GiveWay { .. }
         | PlanCommand::Stay { .. }
         | PlanCommand::Postpone { .. }
+        | PlanCommand::Displace { .. }
+        | PlanCommand::AssignBooking { .. }
+        | PlanCommand::Begin { .. }
         | PlanCommand::Move { .. } => DecisionDeadline::Soon,
         PlanCommand::Forget { .. }
         | PlanCommand::Vacate { .. }

@@ -18,7 +18,7 @@ use tidegate_scheduler::state::nodes::{Node, NodePhase};
 use tidegate_scheduler::state::pools::Pool;
 use tidegate_scheduler::state::quota::Now;
 use tidegate_scheduler::state::runs::Run;
-use tidegate_scheduler::time::Millis;
+use tidegate_scheduler::time::{Millis, WallMicros};
 use tidegate_sim_base::Micros;
 
 /// How long something may stay possible without being done.
@@ -62,6 +62,7 @@ pub(crate) struct ScanContext<'a> {
     /// Nodes whose agent the leader has not heard for a while, by the messages that really arrived.
     pub(crate) silent: &'a dyn Fn(NodeId) -> bool,
     pub(crate) now: Millis,
+    pub(crate) wall: WallMicros,
     pub(crate) timeout: Millis,
 }
 
@@ -209,8 +210,8 @@ fn scan(state: &State, id: PoolId, pool: &Pool, context: &ScanContext<'_>) -> Op
     let has_constraints = is_constrained(state, id) && waiting(state, id).next().is_some();
     let quota =
         has_constraints.then(|| NaiveRunQuota::for_pass(state, Now { time: context.now, ..state.moment() }));
-    let mut pass =
-        NaivePass::of(state, id, &seen, limit, &quota.unwrap_or_default()).filter(NaivePass::is_exact)?;
+    let mut pass = NaivePass::of(state, id, &seen, limit, &quota.unwrap_or_default())
+        .filter(|pass| pass.is_exact(context.wall))?;
     if let Some(next_start) = pass.next() {
         return Some(Admissible::Place(next_start.run));
     }

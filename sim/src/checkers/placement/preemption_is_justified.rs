@@ -4,9 +4,11 @@
 use super::steady_pool::list_starts;
 use crate::checkers::{AppliedEntry, Checker};
 use crate::coverage::Coverage;
+use crate::naive::bookings::list_upcoming;
 use crate::naive::capacity::NaivePoolCapacity;
 use crate::naive::constraints::is_constrained;
 use crate::naive::demand::NaiveDemand;
+use crate::naive::restrictions::is_restricted;
 use crate::naive::run_quota::NaiveRunQuota;
 use crate::naive::runs;
 use crate::naive::shares::{NaiveShare, find_person};
@@ -17,7 +19,8 @@ use tidegate_scheduler::ids::{Fence, NodeId, RunId};
 use tidegate_scheduler::limits::agreed;
 use tidegate_scheduler::policy::{Band, Preemption};
 use tidegate_scheduler::state::pools::Pool;
-use tidegate_scheduler::state::runs::Run;
+use tidegate_scheduler::state::quota::Now;
+use tidegate_scheduler::state::runs::{Attempt, Run};
 use tidegate_scheduler::time::Millis;
 
 pub(crate) struct PreemptionIsJustified;
@@ -51,7 +54,7 @@ pub(super) fn may_go(
     if policy.preemption == Preemption::None {
         return Err("its pool does not allow preemption");
     }
-    if attempt.tries.preempted >= agreed::PREEMPTIONS {
+    if attempt.tries.preempted + attempt.tries.yielded >= agreed::PREEMPTIONS {
         return Err("it was preempted too often");
     }
     // Waiting raises the band of a run, but gives it no right to preempt.
@@ -75,7 +78,7 @@ pub(super) fn may_go(
 fn judge(
     state: &State,
     unusable: &BTreeSet<NodeId>,
-    now: Millis,
+    Now { time: now, wall }: Now,
     id: RunId,
     victims: &[Fence],
 ) -> Result<(), String> {
@@ -85,6 +88,13 @@ fn judge(
     for victim in victims {
         may_go(state, &quota, pool, (id, waits), *victim, now)
             .map_err(|why| format!("{victim} is preempted, but {why}"))?;
+    }
+    let bookings = list_upcoming(state, wall, &[]);
+    let is_sheltered = |attempt: &Attempt| {
+        bookings.iter().any(|booking| booking.shelters(attempt.slot.run, attempt.node, attempt.devices))
+    };
+    if let Some(victim) = victims.iter().find(|victim| state.attempt(**victim).is_some_and(is_sheltered)) {
+        return Err(format!("{victim} is preempted within its own booking"));
     }
     // If one member of a gang stops, all others stop too.
     let with_gang = |fence: &Fence| {
@@ -121,7 +131,9 @@ fn judge(
             victims.iter().filter(|other| other != victim).flat_map(with_gang).collect();
         !gone.contains(victim) && fits(gone, &barred)
     };
-    let may_be_reserved = has_rival_ahead(state, &quota, pool, (id, waits), &on);
+    // In a restricted pool, the run may be unable to use what the other victims free.
+    let may_be_reserved =
+        is_restricted(state, waits.pool, wall) || has_rival_ahead(state, &quota, pool, (id, waits), &on);
     match victims.iter().find(useless).filter(|_| demand.members == 1 && !may_be_reserved) {
         Some(victim) => Err(format!("{victim} is preempted for nothing")),
         None => Ok(()),
@@ -164,7 +176,7 @@ impl Checker for PreemptionIsJustified {
             || list_starts(at).iter().map(|(_, place)| place.node).chain(silent.iter().copied()).collect();
         for command in at.commands {
             if let Command::Plan(PlanCommand::Preempt { run, victims }) = command
-                && let Err(why) = judge(at.before, &find_unusable(), at.after.now(), *run, victims)
+                && let Err(why) = judge(at.before, &find_unusable(), at.after.moment(), *run, victims)
             {
                 problems.push(format!("S10 preemption: entry {}: for {run}: {why}", at.index));
             }
@@ -200,7 +212,7 @@ mod tests {
         apply(&mut state, vec![run("d", 90, 2)]);
         let fences: Vec<Fence> = state.attempts().map(|(fence, _)| fence).collect();
         let [low, small, high] = fences[..] else { panic!("{fences:?}") };
-        let judged = |victims: &[Fence]| judge(&state, &BTreeSet::new(), Millis(0), RunId(4), victims);
+        let judged = |victims: &[Fence]| judge(&state, &BTreeSet::new(), state.moment(), RunId(4), victims);
         assert_eq!(judged(&[low]), Ok(()));
         assert!(judged(&[high]).is_err_and(|why| why.contains("urgent")));
         assert!(judged(&[small]).is_err_and(|why| why.contains("does not fit")));

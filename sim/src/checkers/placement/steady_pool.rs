@@ -4,35 +4,46 @@ use crate::checkers::AppliedEntry;
 use crate::naive::constraints::is_constrained;
 use crate::naive::demand::NaiveDemand;
 use crate::naive::quota::over_quota;
+use crate::naive::restrictions::is_restricted;
 use crate::naive::runs;
 use crate::naive::shares::find_person;
 use tidegate_scheduler::State;
 use tidegate_scheduler::command::{Command, Place, PlanCommand};
 use tidegate_scheduler::ids::{PoolId, RunId};
+use tidegate_scheduler::policy::Backfill;
 use tidegate_scheduler::state::pools::Pool;
 use tidegate_scheduler::state::runs::Run;
 
 /// A run that may start, and how many of its elements may.
 #[derive(Clone, Copy)]
-pub(super) struct WaitingRun<'a> {
-    pub(super) id: RunId,
-    pub(super) run: &'a Run,
-    pub(super) elements: u32,
+pub(crate) struct WaitingRun<'a> {
+    pub(crate) id: RunId,
+    pub(crate) run: &'a Run,
+    pub(crate) elements: u32,
     /// The team and the user whose shares decide its turn.
     person: (&'a str, &'a str),
+    position: runs::QueuePosition,
+}
+
+impl WaitingRun<'_> {
+    /// Returns whether this run has its turn before another one, whatever the shares are.
+    pub(crate) fn is_ahead_of(&self, other: &WaitingRun<'_>) -> bool {
+        self.position.0 < other.position.0 || (self.person == other.person && self.position < other.position)
+    }
 }
 
 /// Lists the runs of a pool that may start, in the order of the queue if shares are ignored.
-pub(super) fn list_waiting<'a>(state: &'a State, id: PoolId, pool: &Pool) -> Vec<WaitingRun<'a>> {
-    let of_pool = state.runs().iter().filter(|(_, run)| run.pool == id);
+pub(crate) fn list_waiting<'a>(state: &'a State, id: PoolId, pool: &Pool) -> Vec<WaitingRun<'a>> {
+    let of_pool = state.runs().iter().filter(|(_, run)| run.pool == id && run.ended.is_none());
     let all = of_pool.map(|(id, run)| WaitingRun {
         id,
         run,
         elements: runs::startable(run),
         person: find_person(state, pool, id, run),
+        position: runs::queue_position(&pool.settings, id, run),
     });
     let mut waiting: Vec<WaitingRun<'_>> = all.filter(|waiting| waiting.elements > 0).collect();
-    waiting.sort_by_key(|waiting| runs::queue_position(&pool.settings, waiting.id, waiting.run));
+    waiting.sort_by_key(|waiting| waiting.position);
     waiting
 }
 
@@ -45,7 +56,7 @@ pub(super) fn find_first<'a>(waiting: &[WaitingRun<'a>]) -> Option<WaitingRun<'a
 }
 
 /// Lists the elements that the plan of an entry starts, in order.
-pub(super) fn list_starts(at: &AppliedEntry<'_>) -> Vec<(RunId, Place)> {
+pub(crate) fn list_starts(at: &AppliedEntry<'_>) -> Vec<(RunId, Place)> {
     let mut starts = Vec::new();
     for command in at.commands {
         match command {
@@ -88,8 +99,8 @@ pub(crate) fn has_surplus(state: &State, id: PoolId, pool: &Pool) -> bool {
     serving > pool.settings.max_instances as usize || over_quota(state).into_iter().any(is_of_pool)
 }
 
-/// Returns whether, before this entry, a pool could get no further node, had no claim or constraint, was below all limits, and
-/// had no attempt that was late or stopping.
+/// Returns whether, before this entry, a pool could get no further node, had no claim, constraint or restriction, made no
+/// predictions, was below all limits, and had no attempt that was late or stopping.
 pub(super) fn is_steady(at: &AppliedEntry<'_>, id: PoolId, pool: &Pool) -> bool {
     let state = at.before;
     let nodes = || state.nodes().map(|(_, node)| node).filter(|node| node.pool == id);
@@ -102,5 +113,7 @@ pub(super) fn is_steady(at: &AppliedEntry<'_>, id: PoolId, pool: &Pool) -> bool 
         && !state.claims().any(|(_, claim)| claim.pool == id)
         && !has_surplus(state, id, pool)
         && !is_constrained(state, id)
+        && pool.settings.policy.backfill != Backfill::Predicted
+        && !is_restricted(state, id, at.after.wall())
         && !is_near_running_limit(at, pool)
 }

@@ -65,6 +65,9 @@ fn collect_decisions(commands: &[Command], state: &State) -> BTreeMap<PoolId, Po
             PlanCommand::Preempt { .. }
             | PlanCommand::Claim { .. }
             | PlanCommand::ReleaseClaim { .. }
+            | PlanCommand::Displace { .. }
+            | PlanCommand::AssignBooking { .. }
+            | PlanCommand::Begin { .. }
             | PlanCommand::ReclaimNode { .. }
             | PlanCommand::GiveWay { .. }
             | PlanCommand::Stay { .. }

@@ -1,6 +1,7 @@
 //! S15: the index that is updated entry by entry equals one that is built from the state, and agrees with
 //! plain walks over runs and nodes.
 
+use crate::naive::gpus::find_outage;
 use crate::naive::runs;
 use crate::naive::shares::NaiveLane;
 use std::collections::{BTreeMap, BTreeSet};
@@ -96,7 +97,13 @@ fn by_walk(state: &State, pool: PoolId) -> PoolIndexView {
                 let taken = taken.collect::<Vec<_>>();
                 let sum = taken.iter().fold(Resources::default(), |sum, part| sum.plus(part));
                 let size = state.pool(pool).map(|pool| pool.settings.size.capacity).unwrap_or_default();
-                seen.ready.insert((node.size.unwrap_or(size).minus(&sum).unwrap_or_default(), id));
+                let mut free = node.size.unwrap_or(size).minus(&sum).unwrap_or_default();
+                for (device, unused) in node.gpus.free().iter().enumerate() {
+                    free.gpu_milli = free
+                        .gpu_milli
+                        .saturating_sub(find_outage(state, id, device).map_or(0, |_| (*unused).into()));
+                }
+                seen.ready.insert((free, id));
                 if taken.is_empty() {
                     seen.idle.insert((node.since, id));
                 }

@@ -4,7 +4,7 @@ use crate::checkers::{AppliedEntry, Checker};
 use crate::coverage::Coverage;
 use tidegate_scheduler::command::{Command, Observation, PlanCommand};
 use tidegate_scheduler::event::{NodeChange, What};
-use tidegate_scheduler::version::{CLAIMS, JOB_SETTINGS, STALLS};
+use tidegate_scheduler::version::{BOOKINGS, CLAIMS, GPU_RECORDS, JOB_SETTINGS, STALLS};
 
 pub(crate) struct OldReleasesCanRead;
 
@@ -20,6 +20,10 @@ fn unreadable<'a>(
             version < STALLS
         }
         Command::Plan(PlanCommand::Claim { .. } | PlanCommand::ReleaseClaim { .. }) => version < CLAIMS,
+        Command::Plan(
+            PlanCommand::Displace { .. } | PlanCommand::AssignBooking { .. } | PlanCommand::Begin { .. },
+        ) => version < BOOKINGS,
+        Command::Observed(Observation::GpusReported { .. }) => version < GPU_RECORDS,
         Command::Plan(_) | Command::Observed(_) => false,
     };
     let commands = commands.iter().filter(later).map(|command| format!("{command:?}"));

@@ -81,6 +81,9 @@ fn judge_accepted(command: &ClientCommand, differs: &Difference, before: &State,
         | Cmd::SetDrain(_)
         | Cmd::SetRunQuota(_)
         | Cmd::ChangeTeam(_)
+        | Cmd::SetGpuDrain { .. }
+        | Cmd::Booking(_)
+        | Cmd::ConfirmProgress { .. }
         | Cmd::SetPoolOrigin { .. }
         | Cmd::SetStallRules { .. }
         | Cmd::RenewAuthority(_)

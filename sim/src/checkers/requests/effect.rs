@@ -3,7 +3,7 @@
 
 use super::difference::{Difference, Judged, RequestEffect};
 use super::lookup::{find, find_pool, prerequisites, selected_elements};
-use super::{cascade, control, machines, reasons, serverless, sharing};
+use super::{bookings, cascade, control, machines, reasons, serverless, sharing};
 use crate::naive;
 use crate::naive::runs::is_gang;
 use std::collections::BTreeSet;
@@ -47,6 +47,9 @@ pub(super) fn judge(command: &ClientCommand, before: &State, after: &State) -> J
         Cmd::AddJoinToken { .. } => differs.no_more_than(&Difference::default()).map(|()| RequestEffect::Set),
         Cmd::ChangeUser(_) | Cmd::SetRunQuota(_) | Cmd::ChangeTeam(_) => {
             sharing::judge(command, &differs, before, after)
+        }
+        Cmd::SetGpuDrain { .. } | Cmd::Booking(_) | Cmd::ConfirmProgress { .. } => {
+            bookings::judge(command, &differs, before, after)
         }
         Cmd::SetQuota { .. } if sharing::find_run_allowance(command, before).is_some() => {
             sharing::judge(command, &differs, before, after)

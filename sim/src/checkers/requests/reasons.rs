@@ -1,7 +1,7 @@
 //! Whether a request may be refused: looks for a valid reason by plain walks over the state.
 
 use super::lookup::{find, find_pool, find_submitted_pool, fits, prerequisites, selected_elements};
-use super::{cascade, serverless, sharing};
+use super::{bookings, cascade, serverless, sharing};
 use crate::naive::runs::is_gang;
 use tidegate_scheduler::State;
 use tidegate_scheduler::command::{ClientCommand, PoolSettings, QuotaKey, RunSelector, Submit};
@@ -72,6 +72,9 @@ pub(super) fn may_refuse(command: &ClientCommand, state: &State) -> bool {
             command.asset().is_some_and(|change| super::assets::may_refuse(&change, state))
         }
         Cmd::ChangeUser(_) | Cmd::SetRunQuota(_) | Cmd::ChangeTeam(_) => sharing::must_refuse(command, state),
+        Cmd::SetGpuDrain { .. } | Cmd::Booking(_) | Cmd::ConfirmProgress { .. } => {
+            bookings::must_refuse(command, state)
+        }
         Cmd::Requested(request) => may_refuse(&request.command, state),
         Cmd::ApplyMachinePool(_)
         | Cmd::AddJoinToken { .. }

@@ -88,6 +88,9 @@ impl HoldsAreKept {
             | Cmd::SetDrain(_)
             | Cmd::SetRunQuota(_)
             | Cmd::ChangeTeam(_)
+            | Cmd::SetGpuDrain { .. }
+            | Cmd::Booking(_)
+            | Cmd::ConfirmProgress { .. }
             | Cmd::SetPoolOrigin { .. }
             | Cmd::SetStallRules { .. }
             | Cmd::SetPoolOptions { .. }

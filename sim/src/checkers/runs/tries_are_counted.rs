@@ -54,9 +54,12 @@ fn is_of_the_program(report: Option<&Report>) -> Option<bool> {
     }
 }
 
-/// A run that is ahead of its deadline, or whose node is drained, continues elsewhere: this is no failure.
+/// A run that is ahead of its deadline, or whose node is drained or booked, continues elsewhere: this is no failure.
 fn moves(attempt: &Attempt) -> bool {
-    matches!(attempt.stopping, Some(StopCause::Postponed | StopCause::Drained | StopCause::NodeLeaving))
+    matches!(
+        attempt.stopping,
+        Some(StopCause::Postponed | StopCause::Drained | StopCause::NodeLeaving | StopCause::Booked)
+    )
 }
 
 impl TriesAreCounted {

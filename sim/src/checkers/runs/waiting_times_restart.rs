@@ -1,5 +1,5 @@
 //! The waiting time of a run restarts when one of its elements starts or is queued again, or when the run is
-//! promoted to the next band. A run is promoted only after it has waited for a day: no simulation lasts that long,
+//! promoted to the next band or reaches its earliest start. A run is promoted only after it has waited for a day: no simulation lasts that long,
 //! so the moment from which the wait counts is checked.
 
 use crate::checkers::{AppliedEntry, Checker};
@@ -41,6 +41,7 @@ fn judge(events: &[Event], before: &State, after: &State) -> Vec<String> {
     for (id, run) in after.runs().iter() {
         let since = match before.run(id) {
             _ if renewed.contains(&id) => after.now(),
+            Some(before) if before.begin().is_some() && run.begin().is_none() => after.now(),
             // A run that depends on others begins to wait for nodes once they have ended.
             Some(before) if before.pending == run.pending => before.waits_since,
             _ => continue,

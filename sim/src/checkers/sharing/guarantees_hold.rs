@@ -1,4 +1,4 @@
-//! A preemption takes from another team only what that team borrows. Only an owner that reclaims may go beyond that, and by
+//! A preemption or a yield takes from another team only what that team borrows. Only an owner that reclaims may go beyond that, and by
 //! no more than one victim. `preemptible: false` holds as far as the team's guarantee covers its protected runs.
 
 use crate::checkers::{AppliedEntry, Checker};
@@ -8,6 +8,7 @@ use std::collections::BTreeMap;
 use tidegate_scheduler::State;
 use tidegate_scheduler::command::{Command, PlanCommand};
 use tidegate_scheduler::ids::{Fence, RunId};
+use tidegate_scheduler::message::StopCause;
 
 pub(crate) struct GuaranteesHold;
 
@@ -75,7 +76,10 @@ fn judge(
 impl Checker for GuaranteesHold {
     fn check_entry(&mut self, at: &AppliedEntry<'_>, coverage: &mut Coverage, problems: &mut Vec<String>) {
         for command in at.commands.iter().filter(|_| !at.before.run_quota().is_empty()) {
-            if let Command::Plan(PlanCommand::Preempt { run, victims }) = command
+            if let Command::Plan(
+                PlanCommand::Preempt { run, victims }
+                | PlanCommand::Displace { by: Some(run), victims, cause: StopCause::Yielded },
+            ) = command
                 && let Some((title, why)) = judge(at.before, *run, victims, coverage)
             {
                 problems.push(format!(

@@ -15,6 +15,7 @@ use crate::naive::running::NaiveRunningLimit;
 use std::collections::{BTreeMap, BTreeSet};
 use tidegate_scheduler::State;
 use tidegate_scheduler::event::What;
+use tidegate_scheduler::gpus::Devices;
 use tidegate_scheduler::ids::{Fence, NodeId, PoolId, RunId};
 use tidegate_scheduler::resources::Need;
 use tidegate_scheduler::state::pools::Pool;
@@ -50,13 +51,14 @@ impl GuestSearch<'_> {
     /// Returns whether the owner fits on these nodes, which have the same owners, once guests have left.
     fn fits_on(&self, nodes: &[NodeId], stops_protected: bool) -> bool {
         let state = self.state;
-        let Some(meter) = nodes.first().and_then(|node| self.quota.find_owning(self.pool, Some(*node)))
+        let Some(meter) =
+            nodes.first().and_then(|node| self.quota.find_owning(self.pool, Some(*node), Devices::ALL))
         else {
             return false;
         };
         let mut by_team: BTreeMap<&str, Vec<&AttemptGroup<'_>>> = BTreeMap::new();
         for group in self.groups.iter().filter(|group| meter.measure_group(group) > 0) {
-            if group.parts.iter().any(|(_, node)| node.is_some_and(|node| nodes.contains(&node))) {
+            if group.parts.iter().any(|(_, node, _)| node.is_some_and(|node| nodes.contains(&node))) {
                 by_team.entry(state.charged_team(group.run)).or_default().push(group);
             }
         }
@@ -71,7 +73,7 @@ impl GuestSearch<'_> {
                     && placed.all(|placed| placed.after(self.pool.settings.policy.min_run_time) <= self.now)
             };
             let (borrowed, guests) = (meter.count_borrowed(&self.groups, team), groups.iter().filter(may_go));
-            let has_whole_gpus = |group: &&AttemptGroup<'_>| matches!(group.parts[..], [(part, _)] if part.gpu_milli % 1000 == 0);
+            let has_whole_gpus = |group: &&AttemptGroup<'_>| matches!(group.parts[..], [(part, ..)] if part.gpu_milli % 1000 == 0);
             if groups.iter().map(|group| meter.measure_group(group)).sum::<u64>() <= borrowed {
                 gone.extend(guests.flat_map(|group| &group.fences));
             } else if let (Need::Part(part), 1) = (&mut demand.need, demand.members)
@@ -118,7 +120,8 @@ fn find_waiting_owner(
     let context = PassContext { silent, now, reserve_after: at.limits.patience };
     let quota = NaiveRunQuota::for_pass(state, at.after.moment());
     let limit = NaiveRunningLimit::of(state, pool.workspace, &context);
-    let mut pass = NaivePass::of(state, id, &context, limit, &quota).filter(NaivePass::is_exact)?;
+    let mut pass =
+        NaivePass::of(state, id, &context, limit, &quota).filter(|pass| pass.is_exact(at.after.wall()))?;
     let can_start = pass.next().is_some();
     let (owner, demand) = pass.first.filter(|_| pass.is_first_an_owner && !can_start)?;
     let constraints = NaiveConstraints::new(state, id, pool, &quota);

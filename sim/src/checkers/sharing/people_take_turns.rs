@@ -6,6 +6,7 @@ use crate::checkers::{AppliedEntry, Checker};
 use crate::coverage::Coverage;
 use crate::naive::constraints::NaiveConstraints;
 use crate::naive::demand::NaiveDemand;
+use crate::naive::restrictions::is_restricted;
 use crate::naive::run_quota::NaiveRunQuota;
 use crate::naive::runs::startable;
 use crate::naive::shares::NaiveOrder;
@@ -22,6 +23,9 @@ fn find_passed_run(at: &AppliedEntry<'_>, id: RunId, nodes: &[NodeId]) -> Option
     // Gangs and claimants have rights of their own.
     let run = state.run(id).filter(|_| nodes.len() == 1 && state.claims().next().is_none())?;
     let pool = state.pool(run.pool).filter(|pool| pool.settings.order == QueueOrder::People)?;
+    if is_restricted(state, run.pool, at.after.wall()) {
+        return None;
+    }
     let of_team =
         state.runs().iter().filter(|(_, other)| (other.pool, other.team()) == (run.pool, run.team()));
     let waiting: Vec<(RunId, &Run)> = of_team.filter(|(_, other)| startable(other) > 0).collect();

@@ -4,9 +4,10 @@
 use crate::checkers::placement::steady_pool::is_near_running_limit;
 use crate::checkers::{AppliedEntry, Checker};
 use crate::coverage::Coverage;
+use crate::naive::bookings::list_upcoming;
 use crate::naive::run_quota::NaiveRunQuota;
 use std::collections::{BTreeMap, BTreeSet};
-use tidegate_scheduler::command::{ClientCommand, Command};
+use tidegate_scheduler::command::{ClientCommand, Command, Observation};
 use tidegate_scheduler::event::What;
 use tidegate_scheduler::ids::{PoolId, RunId, Slot};
 use tidegate_scheduler::message::StopCause;
@@ -30,13 +31,17 @@ fn is_disturbed(at: &AppliedEntry<'_>, id: PoolId, pool: &Pool) -> bool {
         other.is_some_and(|other| quota.list_meters(pool).any(|meter| meter.covers(&other.settings)))
     };
     let changes_rules = |command: &Command| {
-        use ClientCommand::{ChangeUser, SetPoolOptions, SetQuota, SetRunQuota};
+        use ClientCommand::{ChangeUser, SetGpuDrain, SetPoolOptions, SetQuota, SetRunQuota};
         matches!(
             command,
             Command::Client {
-                command: SetRunQuota(_) | SetQuota { .. } | SetPoolOptions { .. } | ChangeUser(_),
+                command: SetRunQuota(_)
+                    | SetQuota { .. }
+                    | SetPoolOptions { .. }
+                    | ChangeUser(_)
+                    | SetGpuDrain { .. },
                 ..
-            }
+            } | Command::Observed(Observation::GpusReported { .. })
         )
     };
     let changes_pool = |what: &What| match what {
@@ -56,6 +61,7 @@ fn is_disturbed(at: &AppliedEntry<'_>, id: PoolId, pool: &Pool) -> bool {
             attempt.stopping != Some(StopCause::Preempted) && shares_quota(attempt.slot.run)
         })
         || silent.any(|node| node.pool == id)
+        || list_upcoming(state, state.wall(), &[]).iter().any(|booking| booking.pool == id)
         || is_near_running_limit(at, pool)
 }
 

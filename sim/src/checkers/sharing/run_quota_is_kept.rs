@@ -4,6 +4,7 @@
 //! A limit may also be lowered between a plan and its entry. That is rare, so plans are applied once more after such a change.
 
 use super::list_planned_starts;
+use crate::checkers::placement::steady_pool::list_starts;
 use crate::checkers::{AppliedEntry, Checker};
 use crate::coverage::{Coverage, Mark};
 use crate::naive::run_quota::{NaiveRunQuota, find_part, group_attempts};
@@ -73,8 +74,9 @@ impl Checker for RunQuotaIsKept {
         if let Some(excess) = find_excess(at, &starts, coverage) {
             problems.push(format!("run quota is kept: entry {}: {excess}", at.index));
         }
-        // A sample is enough, since the check in `apply` does not depend on the entry.
+        // A sample is enough, since the check in `apply` does not depend on the entry. It spares starts within a booking.
         if at.index.is_multiple_of(8)
+            && starts.iter().map(|(_, nodes)| nodes.len()).sum::<usize>() == list_starts(at).len()
             && let Some(start) = find_unchecked_start(at, *first)
         {
             problems.push(format!("run quota is rechecked: entry {}: {start}", at.index));

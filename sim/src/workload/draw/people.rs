@@ -25,7 +25,7 @@ const VM_SIZE: &str = "Sim_A100";
 const TOKEN: ContentId = ContentId([11; 32]);
 const CLASS: &str = "debug";
 /// The other runs of a simulation use these teams too.
-const TEAMS: [&str; 3] = ["team-0", "team-1", "team-2"];
+pub(super) const TEAMS: [&str; 3] = ["team-0", "team-1", "team-2"];
 /// The users, each with the team of which it is a member at first. The last one is an operator.
 const USERS: [(&str, Option<usize>); 6] =
     [("ann", Some(0)), ("bob", Some(0)), ("cy", Some(1)), ("dee", Some(1)), ("eve", None), ("olga", None)];
@@ -72,7 +72,7 @@ pub(super) fn draw_order_changes(seed: u64, planned: &[PlannedRequest]) -> Vec<P
 }
 
 impl Draw<'_> {
-    fn choose<T: Copy>(&mut self, values: &[T]) -> T {
+    pub(super) fn choose<T: Copy>(&mut self, values: &[T]) -> T {
         values[self.random.below(values.len() as u64) as usize]
     }
 
@@ -81,7 +81,7 @@ impl Draw<'_> {
         [Micros::seconds(5), Micros(self.span.0 / 2)].map(|at| at.after(Micros::seconds(delay)))
     }
 
-    fn push_setup(&mut self, delay: u64, command: &ClientCommand) {
+    pub(super) fn push_setup(&mut self, delay: u64, command: &ClientCommand) {
         self.list_setup_moments(delay).into_iter().for_each(|at| self.push_command(at, command.clone()));
     }
 

@@ -40,7 +40,8 @@ impl IdleCluster {
     /// Looks once a second for this many seconds; returns the last result.
     fn after(&mut self, seconds: u64, silent: &[NodeId]) -> Option<String> {
         let silent = |node| silent.contains(&node);
-        let context = ScanContext { silent: &silent, now: Millis(0), timeout: Millis::NEVER };
+        let context =
+            ScanContext { silent: &silent, now: Millis(0), wall: WallMicros(1), timeout: Millis::NEVER };
         let mut found = None;
         for _ in 0..=seconds {
             self.now = self.now.after(Micros::seconds(1));
@@ -120,7 +121,8 @@ fn a_pool_is_excused_as_long_as_it_has_a_reason() {
     apply(&mut cluster.state, vec![Command::Observed(Observation::NodeGone { node: coming })]);
     assert_eq!(cluster.after(30, &[]), None, "its provider failed, and is not asked for a moment");
     let none = |_| false;
-    let context = ScanContext { silent: &none, now: Millis(1_000_000), timeout: Millis::NEVER };
+    let context =
+        ScanContext { silent: &none, now: Millis(1_000_000), wall: WallMicros(1), timeout: Millis::NEVER };
     cluster.possible_work.look(cluster.now, &cluster.state, &context);
     assert!(
         cluster.possible_work.look(cluster.now.after(SOON).after(SOON), &cluster.state, &context).is_some()

@@ -14,8 +14,8 @@ const POOL: &str = "gpus";
 /// Longer than any simulation, so that nodes need no heartbeats.
 const LEASE: Millis = Millis::seconds(365 * 86_400);
 
-pub(super) struct QuietCluster {
-    pub(super) now: Millis,
+pub(crate) struct QuietCluster {
+    pub(crate) now: Millis,
     core: Core,
     events: Vec<What>,
 }
@@ -25,7 +25,7 @@ fn moment(now: Millis) -> Moment {
 }
 
 impl QuietCluster {
-    pub(super) fn new(nodes: u32, rule: Option<StallRule>) -> QuietCluster {
+    pub(crate) fn new(pool: PoolSettings) -> QuietCluster {
         let limits = Limits { lease: LEASE, lost_after: LEASE.after(LEASE), ..Limits::default() };
         let member = Member { id: 1, founders: vec![1] };
         let core =
@@ -33,10 +33,16 @@ impl QuietCluster {
         let mut cluster =
             QuietCluster { now: Millis(0), core: core.expect("the disk is empty"), events: Vec::new() };
         cluster.run_effects();
+        cluster.request(ClientCommand::ApplyPool(Box::new(pool)));
+        cluster
+    }
+
+    /// Creates a pool whose nodes each hold one run.
+    pub(crate) fn with_stall_rule(nodes: u32, rule: Option<StallRule>) -> QuietCluster {
         let capacity = Resources { vcpu: 1, ..Resources::default() };
         let size = VmSize { name: "s".into(), family: "s".into(), capacity, hourly_price_micros: 0 };
         let pool = PoolSettings { min_instances: nodes, ..PoolSettings::new(POOL, size, nodes) };
-        cluster.request(ClientCommand::ApplyPool(Box::new(pool)));
+        let mut cluster = QuietCluster::new(pool);
         let rules = Box::new(StallRules { no_progress: rule, idle_gpus: None });
         cluster.request(ClientCommand::SetStallRules {
             workspace: DEFAULT_WORKSPACE.into(),
@@ -46,15 +52,19 @@ impl QuietCluster {
         cluster
     }
 
+    pub(crate) fn state(&self) -> &State {
+        self.core.state()
+    }
+
     fn step(&mut self, input: Input) {
         self.core.step(moment(self.now), input);
     }
 
-    pub(super) fn request(&mut self, command: ClientCommand) {
+    pub(crate) fn request(&mut self, command: ClientCommand) {
         self.step(Input::Client { token: ClientToken(0), key: None, command });
     }
 
-    pub(super) fn cancel(&mut self, run: RunId) {
+    pub(crate) fn cancel(&mut self, run: RunId) {
         let run = self.core.state().run(run).expect("the run is open").name.to_string();
         self.request(ClientCommand::Cancel(RunSelector {
             workspace: DEFAULT_WORKSPACE.into(),
@@ -63,12 +73,12 @@ impl QuietCluster {
         }));
     }
 
-    pub(super) fn receive(&mut self, node: NodeId, message: FromWorker) {
+    pub(crate) fn receive(&mut self, node: NodeId, message: FromWorker) {
         self.step(Input::Worker { node, message });
     }
 
     /// Lets the core finish its work, and returns the events since the last call.
-    pub(super) fn settle(&mut self) -> Vec<What> {
+    pub(crate) fn settle(&mut self) -> Vec<What> {
         self.run_effects();
         std::mem::take(&mut self.events)
     }
@@ -104,14 +114,14 @@ impl QuietCluster {
     }
 
     /// The nodes and attempts of a run, by rank.
-    pub(super) fn members(&self, run: RunId) -> Vec<(NodeId, Fence)> {
+    pub(crate) fn members(&self, run: RunId) -> Vec<(NodeId, Fence)> {
         let state = self.core.state();
         let placed = state.run(run).into_iter().flat_map(|run| run.elements.placed());
         placed.filter_map(|(_, fence)| Some((state.attempt(fence)?.node, fence))).collect()
     }
 
     /// Wakes the core, and tells whether it has asked an attempt to stop by now.
-    pub(super) fn wants_stop(&mut self, fence: Fence) -> bool {
+    pub(crate) fn wants_stop(&mut self, fence: Fence) -> bool {
         self.step(Input::Wake);
         self.run_effects();
         self.core.state().attempt(fence).is_some_and(|attempt| attempt.stopping.is_some())

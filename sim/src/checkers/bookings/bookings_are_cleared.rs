@@ -1,0 +1,131 @@
+//! A run that is in the way of a booking gets its notice one grace period before the window, or at its start if the run should
+//! have ended by then. No other run is stopped for a booking, and none again and again.
+
+use super::list_displaced;
+use crate::checkers::overdue::{OverdueDecisions, is_clock_step};
+use crate::checkers::placement::steady_pool::list_starts;
+use crate::checkers::{AppliedEntry, Checker};
+use crate::coverage::{Coverage, Mark};
+use crate::naive::bookings::{NaiveBooking, list_upcoming, measure_span};
+use std::collections::BTreeMap;
+use tidegate_scheduler::booking::BookingWindow;
+use tidegate_scheduler::command::Command;
+use tidegate_scheduler::ids::Slot;
+use tidegate_scheduler::state::runs::{Attempt, Run};
+use tidegate_scheduler::time::Millis;
+
+/// Covers the rounding between the two clocks.
+const MARGIN: Millis = Millis::seconds(1);
+/// How often an element may be stopped while nothing else changes: for two bookings whose windows are about to start.
+const MAX_STOPS: u32 = 2;
+
+#[derive(Default)]
+pub(crate) struct BookingsAreCleared {
+    overdue: OverdueDecisions,
+    /// How often each element was stopped since the last change of the bookings or of what their holders want.
+    stops: BTreeMap<Slot, u32>,
+}
+
+/// Returns whether an attempt on booked resources must have got its notice for this window by now.
+fn is_notice_due(
+    at: &AppliedEntry<'_>,
+    booking: &NaiveBooking<'_>,
+    window: &BookingWindow,
+    attempt: &Attempt,
+    run: &Run,
+) -> bool {
+    if window.from <= at.after.wall() {
+        return booking.is_maintenance() || !run.may_cross_bookings();
+    }
+    let left = measure_span(at.after.wall(), window.from);
+    left < run.grace && attempt.placed.after(run.expected_time()) > at.after.now().after(left).after(MARGIN)
+}
+
+/// Returns whether this window is a reason to stop an attempt on one of the booking's nodes now.
+fn is_reason(
+    at: &AppliedEntry<'_>,
+    booking: &NaiveBooking<'_>,
+    window: &BookingWindow,
+    attempt: &Attempt,
+    run: &Run,
+) -> bool {
+    let wall = at.after.wall();
+    if wall < window.from {
+        let left = measure_span(wall, window.from);
+        return left <= run.grace && attempt.placed.after(run.expected_time()) >= at.after.now().after(left);
+    }
+    let has_borrowed =
+        run.may_cross_bookings() && at.after.now().since(attempt.placed) < measure_span(window.from, wall);
+    booking.is_maintenance() || !has_borrowed || booking.list_waiting_holders().next().is_some()
+}
+
+/// Returns whether an entry gives a new reason to stop an element for a booking.
+fn is_disturbed(at: &AppliedEntry<'_>, bookings: &[NaiveBooking<'_>]) -> bool {
+    let earlier = list_upcoming(at.before, at.before.wall(), &[]);
+    let is_same = |(one, other): (&NaiveBooking<'_>, &NaiveBooking<'_>)| {
+        (one.is_active, &one.windows, &one.parts) == (other.is_active, &other.windows, &other.parts)
+    };
+    is_clock_step(at)
+        || earlier.len() != bookings.len()
+        || !earlier.iter().zip(bookings).all(is_same)
+        || at.commands.iter().any(|command| matches!(command, Command::Client { .. }))
+        || list_starts(at).iter().any(|(run, _)| bookings.iter().any(|booking| booking.is_held_by(*run)))
+}
+
+impl BookingsAreCleared {
+    fn list_wrong_stops(
+        &mut self,
+        at: &AppliedEntry<'_>,
+        bookings: &[NaiveBooking<'_>],
+        coverage: &mut Coverage,
+    ) -> Vec<String> {
+        let mut wrong = Vec::new();
+        let victims: BTreeMap<Slot, &Attempt> = list_displaced(at)
+            .filter_map(|fence| at.before.attempt(fence))
+            .map(|attempt| (attempt.slot, attempt))
+            .collect();
+        for (slot, attempt) in victims {
+            let Some(run) = at.before.run(slot.run) else { continue };
+            let mut of_others = bookings
+                .iter()
+                .filter(|booking| booking.parts.contains_key(&attempt.node) && !booking.is_held_by(slot.run));
+            match of_others.find(|booking| {
+                booking.windows.iter().any(|window| is_reason(at, booking, window, attempt, run))
+            }) {
+                Some(booking) if booking.is_maintenance() => coverage.mark(Mark::StoppedForMaintenance),
+                Some(_) => coverage.mark(Mark::StoppedForBooking),
+                None => wrong.push(format!("no booking needs what {attempt:?} has")),
+            }
+            let stops = self.stops.entry(slot).or_default();
+            *stops += 1;
+            wrong.extend((*stops > MAX_STOPS).then(|| format!("{slot:?} is stopped in a cycle")));
+        }
+        wrong
+    }
+}
+
+impl Checker for BookingsAreCleared {
+    fn check_entry(&mut self, at: &AppliedEntry<'_>, coverage: &mut Coverage, problems: &mut Vec<String>) {
+        let bookings = list_upcoming(at.before, at.after.wall(), at.commands);
+        if !self.stops.is_empty() && is_disturbed(at, &bookings) {
+            self.stops.clear();
+        }
+        let wrong = self.list_wrong_stops(at, &bookings, coverage).into_iter();
+        problems.extend(
+            wrong.map(|what| format!("stops for bookings are justified: entry {}: {what}", at.index)),
+        );
+        let mut owed = Vec::new();
+        for booking in &bookings {
+            for (fence, attempt) in at.after.attempts().filter(|(_, attempt)| attempt.stopping.is_none()) {
+                if booking.is_used_by(attempt.node, attempt.devices)
+                    && let Some(run) =
+                        at.before.run(attempt.slot.run).filter(|_| !booking.is_held_by(attempt.slot.run))
+                    && booking.windows.iter().any(|window| is_notice_due(at, booking, window, attempt, run))
+                {
+                    owed.push(format!("{fence} should have had its notice for {}", booking.booking.name));
+                }
+            }
+        }
+        problems.extend(self.overdue.find(at, owed).map(|what| format!("bookings are cleared: {what}")));
+    }
+}

@@ -1,0 +1,29 @@
+//! Tells the passes that the plain walk does not model, because runs differ in what they may use of a node.
+//!
+//! The checkers that count with free amounts alone stand aside for these. Those in `checkers/gpus/` and `checkers/bookings/`,
+//! and `fitting_runs_start`, judge them instead.
+
+use super::gpus::{count_gpus, find_outage};
+use super::runs::startable;
+use tidegate_scheduler::State;
+use tidegate_scheduler::ids::PoolId;
+use tidegate_scheduler::time::WallMicros;
+
+/// Returns whether a pool has a booking with a window to come, a GPU that is out of service, a waiting run that requires
+/// certain GPUs, or a run that is stopping in order to move.
+pub(crate) fn is_restricted(state: &State, pool: PoolId, wall: WallMicros) -> bool {
+    if !state.machines().has_pool(pool) {
+        return false;
+    }
+    let mut bookings = state.bookings().filter(|stored| stored.pool == pool);
+    let mut nodes = state.nodes().filter(|(_, node)| node.pool == pool && node.is_ready());
+    let mut runs = state.runs().iter().filter(|(_, run)| run.pool == pool && run.ended.is_none());
+    bookings.any(|stored| stored.booking.windows.iter().any(|window| window.until > wall))
+        || nodes.any(|(node, _)| {
+            (0..count_gpus(state, node)).any(|device| find_outage(state, node, device).is_some())
+        })
+        || runs.any(|(id, run)| {
+            let has_requirement = run.terms.as_ref().is_some_and(|extras| extras.require != 0);
+            (has_requirement && startable(run) > 0) || (state.claim(id).is_some() && startable(run) == 0)
+        })
+}
