@@ -198,7 +198,8 @@ fn settings(
     let renamed = |name: &String| scenario.pools.iter().position(|pool| pool.name == *name).map(pool_name);
     let fallbacks = plan.policy.fallbacks.iter().filter_map(renamed).collect();
     let size = VmSize {
-        name: encode_size(scenario, size),
+        // A quota on a model counts machines by their GPUs, so their pool must not have the name of a size.
+        name: if plan.has_machines() { pool_name(number) } else { encode_size(scenario, size) },
         family: size.family.clone(),
         // A pool without a capacity takes each machine as one node.
         capacity: if plan.has_machines() { Resources::default() } else { size.capacity },

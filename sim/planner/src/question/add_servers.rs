@@ -1,6 +1,5 @@
 //! Adds servers of a named kind to a pool of machines.
 
-use tidegate_scheduler::resources::Resources;
 use tidegate_scheduler::state::pools::THIS_MACHINE;
 
 use super::forms::ServerChange;
@@ -24,20 +23,14 @@ pub(super) fn add_servers(
     let today = inquiry.scenario;
     let number = find_own_pool(change, today)?;
     let offer = inquiry.new_server.ok_or_else(|| QuestionFailure::UnknownServer(change.kind.clone()))?;
-    let (mut scenario, mut size) = (today.clone(), offer.size.clone());
-    let Resources { vcpu, memory_mib, .. } = size.capacity;
-    if today.size(&size.name).is_some_and(|known| known.capacity != size.capacity) {
-        size.name = format!("{}:{vcpu}:{memory_mib}Mi", size.name);
-    }
+    let mut scenario = today.clone();
+    let server = PlannedMachine::of_size(scenario.add_size(offer.size.clone()));
     let note = format!(
         "Each new server has {}, and runs are taken to be as fast on it. `own:MODEL:GPUS:CPUS:MEMORY` gives other amounts.",
-        size.capacity
+        offer.size.capacity
     );
     let machines = today.list_machines(&today.pools[number]).into_iter().map(|(machine, _)| machine);
-    let machines = machines.chain(vec![PlannedMachine::of_size(&size.name); change.count as usize]).collect();
-    if scenario.size(&size.name).is_none() {
-        scenario.sizes.push(size);
-    }
+    let machines = machines.chain(vec![server; change.count as usize]).collect();
     scenario.set_machines(number, machines);
     // Only the machines of today are paid for already. The price of the new ones is spread over the whole pool.
     let pool = &mut scenario.pools[number];

@@ -78,8 +78,7 @@ pub(super) fn compare_policies(
 ) -> Result<Answer, QuestionFailure> {
     let mut today = inquiry.scenario.clone();
     let mut notes = Vec::new();
-    if today.checkpoints.is_none() {
-        today.checkpoints = Some(Checkpoints::ASSUMED);
+    if *today.checkpoints.get_or_insert(Checkpoints::ASSUMED) == Checkpoints::ASSUMED {
         notes.push(Checkpoints::ASSUMPTION.to_owned());
     }
     let (unused, used): (Vec<WaitPolicy>, Vec<WaitPolicy>) =

@@ -93,6 +93,19 @@ impl Scenario {
         counts.filter_map(|(size, count)| Some((self.size(size)?, count))).collect()
     }
 
+    /// Adds a size unless the scenario has it, and returns its name. If that name is taken by a size with other amounts, the
+    /// vCPU and the memory become part of it.
+    pub fn add_size(&mut self, mut size: PricedSize) -> String {
+        if self.size(&size.name).is_some_and(|known| known.capacity != size.capacity) {
+            size.name = format!("{}:{}:{}Mi", size.name, size.capacity.vcpu, size.capacity.memory_mib);
+        }
+        let name = size.name.clone();
+        if self.size(&name).is_none() {
+            self.sizes.push(size);
+        }
+        name
+    }
+
     /// Makes the pool with this number one of exactly these machines. Their sizes must be in the scenario.
     pub fn set_machines(&mut self, number: usize, machines: Vec<PlannedMachine>) {
         let rank = |size: &&PricedSize| {

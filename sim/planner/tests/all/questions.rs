@@ -84,6 +84,7 @@ fn inquiry<'a>(scenario: &'a Scenario, jobs: &'a Jobs) -> Inquiry<'a> {
         scenario,
         jobs,
         offers: &[],
+        new_server: None,
         is_new: false,
         is_size_open: false,
         has_today: true,
