@@ -1,5 +1,7 @@
 //! The machines of a pool whose nodes differ in size or in GPUs.
 
+use std::collections::BTreeSet;
+
 use serde::{Deserialize, Serialize};
 use tidegate_scheduler::gpu_record::GpuRecord;
 use tidegate_scheduler::resources::Resources;
@@ -91,6 +93,14 @@ impl Scenario {
     pub fn list_sizes(&self, pool: &PlannedPool) -> Vec<(&PricedSize, u32)> {
         let counts = pool.count_sizes().into_iter();
         counts.filter_map(|(size, count)| Some((self.size(size)?, count))).collect()
+    }
+
+    /// Lists the different GPUs that the nodes of a pool have.
+    pub fn list_gpu_kinds(&self, pool: &PlannedPool) -> BTreeSet<PlannedGpu> {
+        let further =
+            (pool.max_nodes as usize > pool.machines.len()).then(|| PlannedMachine::of_size(&pool.size));
+        let machines = pool.machines.iter().take(pool.max_nodes as usize).chain(&further);
+        machines.filter_map(|machine| Some(machine.list_gpus(self.size(&machine.size)?))).flatten().collect()
     }
 
     /// Adds a size unless the scenario has it, and returns its name. If that name is taken by a size with other amounts, the

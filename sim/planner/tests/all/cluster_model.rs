@@ -2,8 +2,11 @@
 
 mod behaviour;
 mod bills;
+mod bookings;
 mod determinism;
+pub(crate) mod machines;
 mod people;
+pub(crate) mod short_waits;
 mod verdicts;
 
 use std::ops::ControlFlow;

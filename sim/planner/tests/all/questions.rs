@@ -4,6 +4,7 @@
 mod buying;
 mod changes;
 mod judge;
+mod lab;
 mod no_answer;
 mod promises;
 mod typed_commands;

@@ -4,3 +4,4 @@ mod closed_forms;
 mod forecast;
 mod kth;
 mod policies;
+mod short_waits;

@@ -73,7 +73,7 @@ impl Scenario {
 
 fn check_times(field: &str, booking: &ScenarioBooking) -> Checked {
     time(format!("{field}.from"), booking.from)?;
-    time(format!("{field}.for"), booking.lasts)?;
+    time(format!("{field}.lasts"), booking.lasts)?;
     booking.every.map_or(Ok(()), |every| time(format!("{field}.every"), every))?;
     let Some(drain_at) = booking.drain_at else { return Ok(()) };
     let is_of_gpus = matches!(booking.resources, ScenarioResources::Gpus { .. });

@@ -1,0 +1,65 @@
+//! The questions of a lab with machines of its own: which server, and which policy.
+
+use std::sync::Arc;
+
+use tidegate_planner::question::{Answer, Inquiry, OfferedSize, QuestionFailure, answer};
+use tidegate_planner::workload::{Workload, WorkloadJob};
+
+use super::{cluster, inquiry, jobs, query, trace};
+use crate::cluster_model::machines::{gpu_job, lab, server};
+use crate::cluster_model::{HOUR, MINUTE, workload};
+
+fn add_server(model: &str, gpus: u32, jobs: &Workload) -> Answer {
+    let (scenario, jobs) = (lab(&[("RTX4090", 2), ("RTX4090", 2), ("A100", 4)]), trace(jobs));
+    let offer = OfferedSize::new(server(model, gpus));
+    let question = format!("+1 own:{model}:{gpus}").parse().expect("this is a question");
+    let inquiry = Inquiry { new_server: Some(&offer), ..inquiry(&scenario, &jobs) };
+    let answer = answer(&question, &inquiry).expect("the question can be asked");
+    println!("{}{answer}", answer.headline());
+    answer
+}
+
+#[test]
+fn only_a_server_that_holds_the_waiting_jobs_helps() {
+    let jobs = workload(vec![gpu_job(0, 4, HOUR); 4]);
+    let large = add_server("H100", 8, &jobs);
+    let waits =
+        [&large.today, &large.best].map(|choice| choice.as_ref().map(|choice| choice.figures.mean_wait.p50));
+    assert_eq!(waits, [Some(5400.0), Some(900.0)]);
+    assert!(
+        large.sentence.contains("2 x RTX4090:2 owned + 1 x A100:4 owned + 1 x H100:8 owned"),
+        "{}",
+        large.sentence
+    );
+    assert!(large.gaps().concat().contains("H100:8: {owned"), "{:?}", large.gaps());
+    assert!(add_server("RTX4090", 2, &jobs).sentence.contains("not advised"));
+}
+
+#[test]
+fn a_job_that_only_the_new_server_holds_is_judged() {
+    let answer = add_server("H100", 8, &workload([gpu_job(0, 4, HOUR), gpu_job(0, 8, HOUR)]));
+    let never =
+        [&answer.today, &answer.best].map(|choice| choice.as_ref().map(|choice| choice.figures.never_start));
+    assert_eq!(never, [Some(1), Some(0)]);
+}
+
+#[test]
+fn a_target_never_takes_machines_away_and_a_server_joins_no_rented_pool() {
+    let scenario = lab(&[("RTX4090", 2), ("RTX4090", 2), ("A100", 4)]);
+    let missed = query("p90 wait < 20s", &scenario, &workload(vec![gpu_job(0, 4, HOUR); 4]));
+    assert!(missed.expect("the question can be asked").sentence.contains("+1 own:A100:8"));
+    assert_eq!(query("+1 own:A100:8", &cluster(), &jobs()), Err(QuestionFailure::NoOwnPool));
+}
+
+#[test]
+fn each_policy_is_told_with_its_gain_and_those_who_lose() {
+    let of = |user: &str, job| WorkloadJob { user: Some(Arc::from(user)), ..job };
+    let jobs =
+        workload([of("ann", gpu_job(0, 1, 10 * HOUR)), of("ben", gpu_job(130 * MINUTE, 1, 10 * MINUTE))]);
+    let answer = query("which policy", &lab(&[("A100", 1)]), &jobs).expect("the question can be asked");
+    assert!(answer.sentence.starts_with("With `yield_after: 2h` under"), "{}", answer.sentence);
+    let means: Vec<f64> = answer.policies.iter().map(|effect| effect.queue_mean).collect();
+    assert_eq!(means, [14_100.0, 14_100.0, 900.5, 14_100.0, 900.5]);
+    assert!(answer.headline().contains("It is worse for user ann (10m00s instead of 0s)"));
+    assert!(answer.headline().contains("assumed to save a checkpoint every 30 minutes"));
+}
