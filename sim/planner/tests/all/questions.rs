@@ -4,6 +4,7 @@
 mod buying;
 mod changes;
 mod judge;
+mod lab;
 mod no_answer;
 mod promises;
 mod typed_commands;
@@ -84,6 +85,7 @@ fn inquiry<'a>(scenario: &'a Scenario, jobs: &'a Jobs) -> Inquiry<'a> {
         scenario,
         jobs,
         offers: &[],
+        new_server: None,
         is_new: false,
         is_size_open: false,
         has_today: true,
