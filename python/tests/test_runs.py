@@ -118,6 +118,14 @@ def test_wrong_values_are_refused_by_their_keyword(client, job, options, text):
         client.submit(job, **options)
 
 
+def test_a_run_can_be_deferred(client):
+    begin = datetime.fromisoformat("2099-01-01T09:00+01:00")
+    run = client.submit("true", begin=begin, cross_bookings=False)
+    details = run.details()
+    run.cancel()
+    assert (details["deferred_until"], details["cross_bookings"]) == ("2099-01-01T08:00:00.000Z", False)
+
+
 def test_options_take_the_values_of_python(client):
     def job(**options):
         return client.submit("true", hold=True, **options).details()["job"]

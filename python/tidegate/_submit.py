@@ -5,7 +5,7 @@ import math
 import os
 from collections.abc import Iterable, Mapping, Sequence
 from contextlib import AbstractContextManager, nullcontext
-from datetime import timedelta
+from datetime import datetime, timedelta
 from typing import Any, Protocol, TypedDict, runtime_checkable
 
 from .errors import UsageError
@@ -30,17 +30,22 @@ class SubmitOptions(TypedDict, total=False):
     cpus: int | None
     memory: str | int | None
     gpus: float | str | None
+    gpu_memory: str | int | None
+    same_gpu_model: bool | None
     nodes: int | None
     time: str | float | timedelta | None
     retries: int | None
     priority: int | str | None
     spot: bool | None
     hold: bool | None
+    begin: str | datetime | timedelta | None
+    cross_bookings: bool | None
     count: int | None
     array: str | Iterable[int] | None
     each: Iterable[object] | None
     max_concurrent: int | None
     environment: str | os.PathLike[str] | None
+    include: str | os.PathLike[str] | Iterable[str | os.PathLike[str]] | None
     experiment: str | None
     team: str | None
     class_: str | None
@@ -62,7 +67,9 @@ def build_command_line(job: JobSource, options: SubmitOptions) -> tuple[list[str
     for key, value in options.items():
         if key not in SubmitOptions.__annotations__:
             raise TypeError(f"there is no option {key!r}; the options are {', '.join(SubmitOptions.__annotations__)}")
-        if value is not None and value is not False:
+        if key == "cross_bookings" and isinstance(value, bool):
+            arguments.append(f"--cross-bookings={str(value).lower()}")
+        elif value is not None and value is not False:
             arguments += _format_option(key, _format_value(key, value))
     if isinstance(job, Mapping):
         return [*arguments, "-"], _to_json(job).encode()
@@ -86,8 +93,12 @@ def _format_value(key: str, value: Any) -> Any:
         return run.name
     if key == "time" and isinstance(value, timedelta | int | float):
         return f"{math.ceil(value.total_seconds() if isinstance(value, timedelta) else value)}s"
+    if key == "begin" and isinstance(value, datetime):
+        return value.isoformat(timespec="seconds")
+    if key == "begin" and isinstance(value, timedelta):
+        return f"now+{max(math.ceil(value.total_seconds()), 0)}s"
     # A smaller number was not meant as bytes, so the program asks for its unit.
-    if key == "memory" and isinstance(value, int | float) and value >= 1 << 20:
+    if key in ("memory", "gpu_memory") and isinstance(value, int | float) and value >= 1 << 20:
         return f"{math.ceil(value)}B"
     if key == "array" and isinstance(value, range) and value and value.step > 0:
         return f"{value[0]}-{value[-1]}:{value.step}"
@@ -96,7 +107,7 @@ def _format_value(key: str, value: Any) -> Any:
 
 def _format_option(key: str, value: Any) -> list[str]:
     flag = "--" + key.removesuffix("_").replace("_", "-")
-    if key in ("spot", "hold") and value is True:
+    if key in ("spot", "hold", "same_gpu_model") and value is True:
         return [flag]
     if key == "set" and isinstance(value, Mapping):
         return [f"{flag}={name}={_to_json(item)}" for name, item in value.items()]
@@ -106,7 +117,7 @@ def _format_option(key: str, value: Any) -> list[str]:
     items = [str(_format_value(key, item)) for item in ([value] if is_single else value)]
     if key in ("each", "array") and not (value if isinstance(value, str) else items):
         raise UsageError(f"`{key}` is empty, so there is nothing to run")
-    if is_single or key in ("after", "env", "require", "set"):
+    if is_single or key in ("after", "env", "include", "require", "set"):
         return [f"{flag}={item}" for item in items]
     if key not in ("each", "array"):
         raise TypeError(f"`{key}` takes one value, not a {type(value).__name__}")

@@ -31,7 +31,7 @@ yaml() {
     tidegate plan "$1" --seeds 1 >/dev/null
   elif grep -q '^type: amlcompute' "$1"; then
     local said; said=$(tidegate spec "$1" 2>&1 >/dev/null) && [ -z "$said" ] || { echo "$said"; return 1; }
-  elif grep -q -e '^type: .*model' -e '^.schema: .*Component' "$1"; then
+  elif grep -q -e '^type: .*model' -e '^type: booking' -e '^.schema: .*Component' "$1"; then
     tidegate apply "$1" --dry-run >/dev/null
   else
     tidegate submit "$1" --dry-run >/dev/null
@@ -134,12 +134,37 @@ fn tutorial() -> Result<()> {
 
 const LAB: &str = "docs/operate/lab.md";
 
+const BOOKINGS: &str = "docs/operate/bookings.md";
+
 #[test]
 fn operate_lab() -> Result<()> {
+    follow_in_lab(LAB)
+}
+
+#[test]
+fn operate_bookings() -> Result<()> {
+    follow_in_lab(BOOKINGS)
+}
+
+/// Types the commands of a page in a cluster whose pool `lab` has three servers with eight GPUs each.
+fn follow_in_lab(page: &str) -> Result<()> {
     let cluster = TestCluster::up()?;
     let join = |name| FolderMachine::join(&cluster, name, (64, 8), &[]);
     let _servers = [join("gpu1")?, join("gpu2")?, join("gpu3")?];
-    follow(&cluster, LAB, &read(LAB)?)
+    follow(&cluster, page, &read(page)?)
+}
+
+const GPUS: &str = "docs/operate/gpus.md";
+
+#[test]
+fn operate_gpus() -> Result<()> {
+    let cluster = TestCluster::up()?;
+    let join = |name, models: [&str; 2]| FolderMachine::join_with_models(&cluster, name, 16, &models, &[]);
+    let _servers = [
+        join("gpu1", ["NVIDIA A100-SXM4-80GB"; 2])?,
+        join("gpu2", ["NVIDIA H100 PCIe", "NVIDIA RTX A4000"])?,
+    ];
+    follow(&cluster, GPUS, &read(GPUS)?)
 }
 
 /// The pages below a directory of the repository that have commands to run or files to check.
@@ -182,7 +207,7 @@ macro_rules! pages {
 
         #[test]
         fn every_page_is_tried() -> Result<()> {
-            let tried = [$($page,)* TUTORIAL, LAB, clients::AZURE, clients::EC2];
+            let tried = [$($page,)* TUTORIAL, LAB, BOOKINGS, GPUS, clients::AZURE, clients::EC2];
             let mut untried = pages_with_commands("docs")?;
             untried.retain(|page| !page.starts_with("docs/design/") && !tried.contains(&page.as_str()));
             assert!(untried.is_empty(), "these pages have no test here: {untried:?}");
@@ -198,6 +223,7 @@ pages! {
     guides_distributed: "docs/guides/distributed.md",
     guides_endpoints: "docs/guides/endpoints.md",
     guides_environments: "docs/guides/environments.md",
+    guides_existing_project: "docs/guides/existing-project.md",
     guides_interactive: "docs/guides/interactive.md",
     guides_metrics: "docs/guides/metrics.md",
     guides_models: "docs/guides/models.md",
@@ -222,6 +248,7 @@ pages! {
     operate_pools: "docs/operate/pools.md",
     operate_quota: "docs/operate/quota.md",
     operate_server: "docs/operate/server.md",
+    operate_short_waits: "docs/operate/short-waits.md",
     operate_upgrade: "docs/operate/upgrade.md",
     operate_users: "docs/operate/users.md",
     operate_webhooks: "docs/operate/webhooks.md",

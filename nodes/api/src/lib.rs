@@ -4,15 +4,18 @@
 
 mod advice;
 mod asset;
+mod booking;
 mod configuration;
 mod controller;
 mod damage;
 mod exec;
 mod folder;
+mod gpu;
 mod job;
 mod join;
 mod join_token;
 mod keep;
+mod log_text;
 mod model;
 mod node;
 mod output;
@@ -49,6 +52,10 @@ pub use asset::schedule::{
     ScheduleDefinition, ScheduleSettings, ScheduleStatus, ScheduleTriggered, ScheduledTime,
 };
 pub use asset::{AssetPut, AssetView, PutEffect, PutPreview};
+pub use booking::{
+    BookedNodeView, BookingApplied, BookingPut, BookingState, BookingUsageView, BookingView,
+    BookingWindowView, DisplacedRunView, MaintenanceView,
+};
 pub use configuration::{ConfigDifference, ConfigItem, ConfigPut, ConfigSource, ConfigView};
 pub use controller::{
     CONTROLLERS_HEADER, ControllerRole, ControllerView, Drain, DrainEnd, DrainView, Invite, MissingData,
@@ -59,12 +66,14 @@ pub use damage::{
 };
 pub use exec::{ExecEvent, ExecRequest, ExecStart, ExecTerminal, STDERR_BYTE, STDOUT_BYTE, TerminalSize};
 pub use folder::UploadedFolder;
+pub use gpu::{GpuHolderView, GpuIssueView, GpuState, GpuView};
 pub use join::{
     ControllerMember, CreatedToken, JoinAnswer, JoinRequest, Joins, MachineMember, MachineRequest,
     MemberNode, NodeOffer, ProgramView, RenewAnswer, RenewRequest, TokenCreate, TokenView,
 };
 pub use join_token::{JoinTokenError, JoinTokenText, read_secret, write_secret};
 pub use keep::{KeepAnswer, KeepRequest};
+pub use log_text::remove_colours;
 pub use model::{MODEL_PROPERTY, ModelChange, ModelDefinition, ModelLineage};
 pub use node::capacity::{
     NodeMapGroup, PlanAnswer, PlanOrder, PlanPoint, PlanReply, PoolHolder, PoolHolders,

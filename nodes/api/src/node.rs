@@ -2,6 +2,7 @@
 
 pub(crate) mod capacity;
 
+use crate::gpu::GpuIssueView;
 use crate::resource_use::NodeUseView;
 use crate::times::Timestamp;
 use serde::{Deserialize, Serialize};
@@ -49,10 +50,20 @@ pub struct NodeView {
     pub labels: BTreeMap<String, String>,
     /// Number of free vCPU.
     pub free_vcpu: u32,
+    /// Number of vCPU that runs have reserved. Unlike `free_vcpu`, it counts the fractions of a core in the shares of runs
+    /// that request no resources under `tidegate up`.
+    #[serde(default)]
+    pub reserved_vcpu: f64,
     /// Free memory in MiB.
     pub free_memory_mib: u64,
-    /// Number of free GPUs; fractions are possible.
+    /// Number of free GPUs, without those that are out of service; fractions are possible.
     pub free_gpus: f64,
+    /// Number of GPUs that runs hold; fractions are possible.
+    #[serde(default)]
+    pub reserved_gpus: f64,
+    /// The GPUs that are unhealthy, drained or foreign.
+    #[serde(default, skip_serializing_if = "Vec::is_empty")]
+    pub gpu_issues: Vec<GpuIssueView>,
     /// Number of GPUs that the node offers.
     #[serde(default)]
     pub gpus: f64,
@@ -65,6 +76,9 @@ pub struct NodeView {
     /// When the runs that are still on the drained node are stopped and queued again. Absent if its drain has no deadline.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub drain_deadline: Option<Timestamp>,
+    /// The node's current or next maintenance. During it, the node's state is `drained`.
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    pub maintenance: Option<crate::booking::MaintenanceView>,
     /// What is in use now. Only while the node's agent is connected.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub usage: Option<NodeUseView>,

@@ -135,6 +135,9 @@ pub struct RunSummary {
     /// `true` while a client holds the run: none of its queued elements starts until the run is released.
     #[serde(default, skip_serializing_if = "std::ops::Not::not")]
     pub held: bool,
+    /// The run's earliest start, while it waits for that.
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    pub deferred_until: Option<Timestamp>,
     /// `true` for a trial that its sweep has stopped, by its policy or at a limit.
     #[serde(default, skip_serializing_if = "std::ops::Not::not")]
     pub stopped_early: bool,
@@ -168,6 +171,13 @@ pub struct RunSummary {
     /// The first 200 characters of the job's command. Only in lists with `details`.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub command: Option<String>,
+    /// The literal inputs that `command` refers to, each cut to 200 characters. Only in lists with `details`.
+    #[serde(default, skip_serializing_if = "BTreeMap::is_empty")]
+    pub command_inputs: BTreeMap<String, String>,
+    /// The last line of standard error, if the run has one element and that has exited with an error. Only in lists with
+    /// `last_errors`, for the first 100 such runs of a page.
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    pub last_error: Option<String>,
     /// Why elements wait, by the kinds of reasons that the run's explanation has, such as `dependency` or `quota`. Only in
     /// lists with `details`, for the first 100 waiting runs of a page.
     #[serde(default, skip_serializing_if = "Vec::is_empty")]
@@ -269,9 +279,13 @@ pub struct RunDetails {
     /// How often the provider evicted the element's node. 0 after the element has ended.
     #[serde(default)]
     pub evictions: u16,
-    /// How often the element was stopped for another run. 0 after the element has ended.
+    /// How often the element was preempted for another run. 0 after the element has ended.
     #[serde(default)]
     pub preemptions: u16,
+    /// How often the element has yielded or moved since the steps of its metrics last showed that it keeps its progress. These
+    /// count as preemptions towards the limit of ten. 0 after the element has ended.
+    #[serde(default)]
+    pub unconfirmed_yields: u16,
     /// When the element last saved a checkpoint. Only while it is on a node.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub checkpointed_at: Option<Timestamp>,
@@ -308,9 +322,21 @@ pub struct RunSettings {
     /// Labels that a machine must have to execute the run.
     #[serde(default, skip_serializing_if = "BTreeMap::is_empty")]
     pub require: BTreeMap<String, String>,
+    /// The memory that each of the run's GPUs must have, in MiB. A serverless run has this in its job instead.
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    pub gpu_memory_mib: Option<u64>,
+    /// `true` if all GPUs of the run must be of one model, and its pool could give it several.
+    #[serde(default, skip_serializing_if = "std::ops::Not::not")]
+    pub same_gpu_model: bool,
     /// The class of the pool whose defaults, limits and quota apply to the run.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub class: Option<String>,
+    /// The job's `tidegate.begin`, its earliest start.
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    pub begin: Option<Timestamp>,
+    /// The job's `tidegate.cross_bookings`.
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    pub cross_bookings: Option<bool>,
     /// The time limit in seconds that the pool gave or that was set later, in place of the job's; 0 is no limit.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub timeout: Option<u64>,
@@ -329,7 +355,11 @@ impl From<&JobSettings> for RunSettings {
             removed_after: None,
             outputs_removed_after: None,
             require: settings.require.clone(),
+            gpu_memory_mib: Some(settings.gpus.min_memory_mib).filter(|mib| *mib > 0),
+            same_gpu_model: settings.gpus.is_uniform,
             class: settings.class.clone(),
+            begin: settings.begin.and_then(Timestamp::of),
+            cross_bookings: settings.crosses_bookings,
             timeout: settings.attempts.time_limit.map(|limit| limit.0 / 1000),
             keep_files: settings.attempts.keep_bytes,
             code_times: None,

@@ -117,7 +117,7 @@ pub struct BlockageView {
 pub struct BlockageSubject {
     /// The workspace that has it.
     pub workspace: String,
-    /// `run`, or a kind of asset such as `deployment`.
+    /// `run`, `booking`, or a kind of asset such as `deployment`.
     pub kind: String,
     /// Its name. That of a deployment is `ENDPOINT.DEPLOYMENT`.
     pub name: String,
@@ -193,4 +193,7 @@ pub struct NodeVitalsView {
     pub certificate_expires: Option<i64>,
     /// Why the memory of its runs is not limited. Absent if it is.
     pub unlimited: Option<String>,
+    /// Its GPUs that are unhealthy, drained or foreign.
+    #[serde(default, skip_serializing_if = "Vec::is_empty")]
+    pub gpu_issues: Vec<crate::GpuIssueView>,
 }

@@ -12,10 +12,10 @@ pub(crate) use reading::{TypedLine, command_position, program, read, short_forms
 use crate::commands::access::{
     audit, azureml, context, login, secret, sign_in, team, token, ui, usage, user, workspace,
 };
-use crate::commands::capacity::{cost, node, pool, provider, quota, share, size};
+use crate::commands::capacity::{booking, cost, gpu, node, pool, provider, quota, share, size};
 use crate::commands::cluster::backup::BackupCommand;
 use crate::commands::cluster::{config, controller, doctor, down, drill, server_drain, status, up, worker};
-use crate::commands::internal::{contained, find_credentials, inside, keeper, ranks, transfer};
+use crate::commands::internal::{check_cuda, contained, find_credentials, inside, keeper, ranks, transfer};
 use crate::commands::metric::MetricArgs;
 use crate::commands::tensorboard::TensorBoardArgs;
 use crate::commands::top::TopArgs;
@@ -74,6 +74,9 @@ pub(crate) enum CliCommand {
     /// List, show and drain nodes
     #[command(subcommand)]
     Node(node::NodeCommand),
+    /// List every GPU, and who uses it
+    #[command(subcommand)]
+    Gpu(gpu::GpuCommand),
     /// Show the live CPU, memory and GPU usage of runs and nodes
     Top(TopArgs),
     /// List the available VM sizes
@@ -82,6 +85,9 @@ pub(crate) enum CliCommand {
     /// List and set quotas on GPUs, runs and VMs
     #[command(subcommand)]
     Quota(quota::QuotaCommand),
+    /// Book GPUs or machines for a team, users or maintenance
+    #[command(subcommand)]
+    Booking(booking::BookingSubcommand),
     /// Show who holds how many GPUs, and what is free
     Share(share::ShareArgs),
     /// List and check cloud accounts
@@ -186,6 +192,9 @@ pub(crate) enum CliCommand {
     /// Enter a container image and execute a run's command there; started by nodes
     #[command(hide = true)]
     Contained(contained::ContainedArgs),
+    /// Try whether CUDA starts; started by nodes
+    #[command(hide = true)]
+    CheckCuda,
     /// Move and mount the data of a run; started by nodes
     #[command(hide = true)]
     Transfer(transfer::TransferArgs),
@@ -214,9 +223,11 @@ impl Cli {
             CliCommand::Ui(ui) => ui.run(format, &client()?),
             CliCommand::Pool(pool) => pool.run(format, &client()?),
             CliCommand::Node(node) => node.run(format, &client()?),
+            CliCommand::Gpu(gpu) => gpu.run(format, &client()?),
             CliCommand::Top(top) => top.run(format, &client()?),
             CliCommand::Size(size) => size.run(format, &client()?),
             CliCommand::Quota(quota) => quota.run(format, &client()?),
+            CliCommand::Booking(booking) => booking.run(format, &client()?),
             CliCommand::Share(share) => share.run(format, &client()?),
             CliCommand::Provider(provider) => provider.run(format, &client()?),
             CliCommand::Cost(cost) => cost.run(format, &client()?),
@@ -260,6 +271,7 @@ impl Cli {
             CliCommand::Ranks(ranks) => ranks.run(),
             CliCommand::Transfer(transfer) => transfer.run(),
             CliCommand::FindCredentials(find) => find.run(),
+            CliCommand::CheckCuda => check_cuda::run(),
             CliCommand::Contained(contained) => contained.run(),
         };
         done.map_err(|failure| other_servers::suggest(failure, &global))

@@ -25,7 +25,7 @@ const GROUPS: [(&str, &str); 8] = [
     ),
     (ASSETS, "environment data datastore component model secret"),
     ("Serving", "deploy endpoint deployment batch-endpoint batch-deployment"),
-    ("Capacity", "pool node size quota share provider cost usage plan"),
+    ("Capacity", "pool node gpu size quota booking share provider cost usage plan"),
     ("Access", "user team workspace audit sign-in"),
     ("Cluster", "controller worker token config doctor webhook backup drain resume drill"),
 ];

@@ -3,6 +3,7 @@
 mod access;
 mod assets;
 mod backup;
+mod bookings;
 mod capacity;
 mod cluster;
 mod data;

@@ -28,7 +28,7 @@ use cluster::{
     vitals,
 };
 use content::{blobs, folders};
-use pools::{costs, nodes, providers, quotas, run_quotas, shares, sizes};
+use pools::{bookings, costs, nodes, providers, quotas, run_quotas, shares, sizes};
 use runs::{
     batch, change, control, dry_run, elements, exec, explain, keep, list, logs, outputs, show, submit, top,
     tracked, tree, wait,
@@ -76,6 +76,8 @@ fn by_role() -> Vec<Route> {
         ],
         Anywhere(Operator) => [nodes::evict, nodes::drain, nodes::resume, nodes::revoke, tokens::delete],
         Anywhere(Reader) => [users::list],
+        Anywhere(Operator) => [pools::gpus::drain, pools::gpus::resume],
+        InWorkspaces(Reader) => [pools::gpus::list],
         Anywhere(Owner) => [users::create, users::set_role, users::delete],
         InWorkspace(Reader) => [
             show::show, elements::elements, explain::explain, logs::logs, wait::wait, outputs::list,
@@ -103,6 +105,9 @@ fn by_role() -> Vec<Route> {
             teams::put, teams::delete, run_quotas::put,
         ],
         InWorkspaces(Reader) => [list::list, pools::list, nodes::list, usage::list, top::list_top, costs::report, run_quotas::list],
+        InWorkspace(Reader) => [bookings::list, bookings::show],
+        InWorkspace(Operator) => [bookings::put, bookings::dry_run, bookings::delete],
+        InWorkspaces(Reader) => [bookings::usage::list],
         InWorkspaces(Operator) => [audit::list, tokens::list],
         InCluster(Reader) => [providers::list, vitals::vitals, metrics::metrics, configuration::show],
         InCluster(Operator) => [

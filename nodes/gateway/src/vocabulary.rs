@@ -1,6 +1,7 @@
 //! Converts the core's states and settings into the terms of the REST API.
 
 use crate::machine_state::machine_state;
+use crate::routes::pools::bookings::maintenance;
 use tidegate_api::{DependsOnName, NodeCounts, NodeState, RunState};
 pub(crate) use tidegate_reconcile::runs::states::{attempt_state, ending_state, run_state};
 use tidegate_scheduler::Core;
@@ -40,6 +41,12 @@ pub(crate) fn node_state(core: &Core, id: NodeId, node: &Node) -> (NodeState, Op
     let state = match &node.phase {
         NodePhase::Requested => NodeState::Requested,
         NodePhase::Booting => NodeState::Booting,
+        NodePhase::Ready
+            if let Some(why) =
+                maintenance::describe_current(core.state(), id, tidegate_controller::wall()) =>
+        {
+            return (NodeState::Drained, Some(why));
+        }
         NodePhase::Ready if core.watch().silent().contains(&id) => NodeState::Silent,
         NodePhase::Ready if node.attempts.is_empty() => NodeState::Idle,
         NodePhase::Ready => NodeState::Running,

@@ -5,8 +5,10 @@
 
 mod access_log;
 pub mod assets;
+pub mod bookings;
 mod certificates;
 mod error;
+mod resumptions;
 pub mod rights;
 pub mod runs;
 pub mod sampler;

@@ -15,6 +15,7 @@
 mod addresses;
 mod azure_environments;
 mod batch_deployment;
+mod booking;
 mod datastore;
 mod diagnostics;
 mod fuzz;
@@ -40,6 +41,7 @@ pub use addresses::model_reference::{ModelChoice, ModelReference, is_logged_addr
 pub use addresses::secret::{MissingSecret, fill_secrets, split_at_secrets};
 pub use azure_environments::{AzureEnvironment, azure_environment};
 pub use batch_deployment::BatchDeploymentFile;
+pub use booking::{BookingTimeError, BookingTimeKeys, BookingTimes, read_booking_file};
 pub use datastore::DatastoreSpec;
 pub use diagnostics::error::{ErrorLocation, SpecError, SpecProblem};
 pub use diagnostics::ignored::{find_ignored_in_pool, ignored};
@@ -55,10 +57,11 @@ pub use import::rest::{
 };
 pub use import::slurm::{
     LimitSignal, SbatchCall, SlurmOption, SlurmOptionError, SlurmSettings, clock_time, is_batch_script,
-    parse_slurm_options,
+    parse_slurm_options, resolve_begin,
 };
 pub use job::changes;
 pub use job::mltable::{TABLE_FILE, TableError, select_table_files};
+pub use job::recorded;
 pub use job::spark::is_spark;
 pub use job::{
     After, ArrayElements, ArrayIndices, Build, CommandJob, CondaFile, ContainerOptions, DataInput, DataKind,
@@ -77,7 +80,7 @@ pub use pipeline::{
 };
 pub use pipeline::{PIPELINE_KEYS, PROGRAMS_INPUT, SHARDS, SWEEP_KEYS};
 pub use plan::{
-    PlanCheckpoints, PlanEvictions, PlanFile, PlanGenerator, PlanJobSize, PlanPool, PlanPrice, PlanQuota,
+    PlanBooking, PlanCheckpoints, PlanEvictions, PlanFile, PlanGenerator, PlanJobSize, PlanMachines, PlanPool, PlanPrice, PlanQuota,
     PlanRunQuota, PlanRunTimes, PlanSize, PlanSpec, PlanStockOuts, PlanUser, PlanWorkload, read_plan,
     read_plan_str, read_prices,
 };
@@ -97,6 +100,7 @@ pub use serving::{
 pub use values::duration::{iso8601, parse_duration, parse_iso8601};
 pub use values::expand::{CommandReference, Template};
 pub use values::literal::Literal;
+pub use values::local_time::{LocalTimeError, NamedZone};
 pub use values::moment::{parse_moment, parse_start};
 pub use values::size::{MemorySize, NotAMemorySize};
 

@@ -4,7 +4,7 @@ mod cron;
 mod template;
 mod times;
 mod trigger;
-mod zone;
+pub(crate) mod zone;
 
 pub use template::ScheduledRun;
 pub use times::{ScheduleAction, ScheduleFacts};

@@ -3,6 +3,7 @@
 pub(crate) mod duration;
 pub(crate) mod expand;
 pub(crate) mod literal;
+pub(crate) mod local_time;
 pub(crate) mod moment;
 pub(crate) mod python_float;
 pub(crate) mod size;

@@ -13,12 +13,15 @@ KEYS = {
     "cpus": "resources.cpus",
     "memory": "resources.memory",
     "gpus": "resources.gpus",
+    "gpu_memory": "tidegate.gpu_memory",
+    "same_gpu_model": "tidegate.same_gpu_model",
     "nodes": "resources.instance_count",
     "time": "limits.timeout",
     "retries": "tidegate.retries",
     "priority": "tidegate.priority",
     "team": "tidegate.team",
     "class_": "tidegate.class",
+    "cross_bookings": "tidegate.cross_bookings",
     "require": "tidegate.require",
     "env": "environment_variables",
 }
@@ -34,7 +37,7 @@ def put(keys: dict[str, Any], path: str, value: object) -> None:
 
 def step_keys(step: str, options: Mapping[str, Any]) -> Iterator[tuple[str, object]]:
     for name, value in options.items():
-        if value is None or value is False or name in ("name", "set"):
+        if value is None or (value is False and name != "cross_bookings") or name in ("name", "set"):
             continue
         if name == "spot":
             yield "queue_settings.job_tier", "spot"
@@ -66,7 +69,7 @@ class EnvironmentFile(os.PathLike[str]):
 
 def _parse_environment(written: str) -> object:
     """Reads a word as `tidegate submit --environment` does."""
-    if written.startswith("azureml:"):
+    if written.startswith(("azureml:", "venv:/")):
         return written
     path = written.removeprefix("file:")
     if path != written or path.endswith((".txt", ".in", ".yml", ".yaml", ".toml", ".lock")) or os.path.isfile(path):

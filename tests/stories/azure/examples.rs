@@ -70,6 +70,7 @@ const EXPECTED: &[ExampleJob] = &[
     completes("image.yml", |text| text.contains(", jq ")),
     completes("in-time.yml", |text| text == "starting from the beginning\ndone\n"),
     completes("srun.yml", |text| text == "2\n2\n"),
+    completes("begin.yml", |text| text == "started\n"),
     completes("keep.yml", str::is_empty),
     completes("near-each-other.yml", |text| text == "one of two\n"),
     completes("not-to-be-stopped.yml", |text| text == "never preempted\n"),

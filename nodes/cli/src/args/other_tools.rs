@@ -5,9 +5,12 @@ use tidegate_api::RunState;
 /// Words that other tools put before the verbs for runs, or their own names.
 pub(super) const PREFIXES: [&str; 9] = ["sky", "az", "ml", "job", "jobs", "run", "runs", "scontrol", "task"];
 
+/// Programs that a user is likely to submit even without an argument that shows it.
+pub(super) const LAUNCHERS: [&str; 7] = ["python", "python3", "make", "bash", "sh", "nvidia-smi", "hostname"];
+
 /// Their commands, separated by commas; our command; and its usual arguments. The longest match counts.
 pub(super) const COMMANDS: &[(&str, &str, &str)] = &[
-    ("squeue, sacct, queue, qstat, bjobs, ps, history, job, jobs, runs, experiments, sprio", "list", ""),
+    ("squeue, sacct, queue, qstat, bjobs, history, job, jobs, runs, experiments, sprio", "list", ""),
     ("get jobs, list jobs, list runs, get pods", "list", ""),
     ("srun", "submit --stream", "-- python3 train.py"),
     ("launch, start, train, qsub, bsub, run create", "submit", "-- python3 train.py"),
@@ -17,8 +20,8 @@ pub(super) const COMMANDS: &[(&str, &str, &str)] = &[
         "submit --name dev --time 2h -- sleep infinity",
         " # once it runs: tidegate exec dev",
     ),
-    ("scancel, qdel, bkill, kill, stop, abort, terminate, down", "cancel", "NAME"),
-    ("status, info, inspect, seff, sacct -j, squeue -j, scontrol, show job, describe job", "show", "NAME"),
+    ("scancel, qdel, bkill, stop, abort, terminate, down", "cancel", "NAME"),
+    ("status, info, view, seff, sacct -j, squeue -j, scontrol, show job, describe job", "show", "NAME"),
     ("log, output", "logs", "NAME"),
     ("tail, follow, stream, watch, attach, sattach", "logs --follow", "NAME"),
     ("ssh, shell", "exec", "NAME"),
@@ -32,12 +35,14 @@ pub(super) const COMMANDS: &[(&str, &str, &str)] = &[
     ("scontrol update, job update, run update", "run set", "NAME time=2h priority=80"),
     ("sstat, stats", "top", ""),
     ("sinfo, partitions, show partition, show partitions, clusters, cluster, compute", "pool list", ""),
-    ("sinfo -N, machines, workers, gpus, gpus list, show-gpus", "node list", ""),
+    ("sinfo -N, machines, workers", "node list", ""),
+    ("gpus, gpus list, show-gpus", "gpu list", ""),
     ("prices, catalog, instance-types", "size list", ""),
     ("autostop, autodown, scale", "pool apply", "--name POOL --set idle_time_before_scale_down=600"),
     ("sshare, shares, fairshare", "share", ""),
     ("sacctmgr, limits", "quota list", ""),
     ("sreport", "usage", ""),
+    ("reservation, reservations, reserve, book", "booking", "list"),
     ("cost-report, billing", "cost", ""),
     ("scrontab, cron", "schedule apply", "schedule.yml"),
     ("check, sdiag, health", "doctor", ""),
@@ -128,6 +133,7 @@ pub(super) const OPTIONS: &[(&str, &str, &str)] = &[
     ("--running --skip-finished -s -t", "state", "filter by state, as in `--state Running`"),
     ("--spot --low-priority", "tier", "use `--tier spot`"),
     ("--since", "period", "use `--period`, as in `--period 2027-03`"),
+    ("--since", "tail", "use `--tail N` for the last lines"),
     ("--period --month --starttime -S", "since", "use `--since`, as in `--since 2d`"),
     ("--json --format", "output", "for JSON, use `-o json`"),
     ("--yes -y", "output", "leave it out: this command does not ask for confirmation"),

@@ -1,6 +1,8 @@
 //! Commands about pools, their nodes, sizes and quota.
 
+pub(crate) mod booking;
 pub(crate) mod cost;
+pub(crate) mod gpu;
 pub(crate) mod node;
 pub(crate) mod pool;
 pub(crate) mod provider;

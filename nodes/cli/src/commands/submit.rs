@@ -1,16 +1,21 @@
 //! `tidegate submit` submits runs.
 
+mod active_environment;
 mod after;
 mod automl;
 mod build;
 mod buildable;
 mod change;
+mod changed_code;
+mod code_upload;
 mod command_line;
 mod command_warnings;
 mod data_inputs;
 mod dry_run;
 mod environment;
 mod git_commit;
+mod git_version;
+mod included;
 mod invoke;
 mod job_file;
 mod options;
@@ -25,11 +30,12 @@ mod taken_name;
 use after::AfterArg;
 pub(crate) use automl::AutoMlArgs;
 pub(super) use build::EnvironmentBuildArgs;
-pub(super) use buildable::{WithoutPackages, fall_back_to_venv, require as require_environment};
+pub(super) use buildable::{WithoutPackages, require as require_environment};
 pub(super) use change::{parse_variable, set_all};
 use change::{with_changes, with_labels, with_variables};
+pub(super) use changed_code::warn_about_changed_code;
 pub(super) use command_line::{command_line, is_shell_line, variable_as_text};
-pub(super) use environment::parse_environment as named_environment;
+pub(super) use environment::{adapt_environment, parse_environment as named_environment};
 pub(super) use git_commit::describe_commit;
 pub(super) use invoke::BatchInvokeOptions;
 pub(super) use job_file::JobFile;
@@ -46,7 +52,6 @@ use crate::global_options::GlobalOptions;
 use crate::log::{self, LogTarget};
 use crate::output::{self, OutputFormat, note};
 use crate::reader_watch::exit_with_reader;
-use crate::upload::{gather_files_as, note_code, preview_files, send_files};
 use crate::{follow, interrupt, wait_reason};
 use clap::Args;
 use std::path::{Path, PathBuf};
@@ -107,9 +112,12 @@ pub(crate) struct SubmitArgs {
     /// shell; can be repeated
     #[arg(long, value_name = "NAME[=VALUE]")]
     env: Vec<String>,
-    /// Requirements file, image or registered environment
+    /// Requirements file, image, registered environment, virtual environment, or `active`
     #[arg(long, value_name = "ENV")]
     environment: Option<String>,
+    /// Also upload this ignored file or directory; `.git` gives only the current commit; can be repeated
+    #[arg(long, value_name = "PATH")]
+    include: Vec<String>,
     /// Experiment that the run belongs to
     #[arg(long, value_name = "NAME")]
     experiment: Option<String>,
@@ -199,7 +207,7 @@ impl SubmitArgs {
             (Some(source), _) => {
                 (source.read_with(data_inputs::collect_declared(&self.input, &self.set))?, None)
             }
-            (None, Some(run)) => fetch_run_job(run, &global.client()?)?,
+            (None, Some(run)) => self.fetch_run_job(run, &global.client()?)?,
             (None, None) => return Err(CliError::Usage(NO_JOB.to_owned())),
         };
         let CheckedJob { mut job, without_effect } = match job {
@@ -215,32 +223,28 @@ impl SubmitArgs {
             super::batch_ai::store_needs(file, &[], &client, self.dry_run)?;
         }
         outside_inputs::check(&client, &job)?;
-        if self.environment.is_some() {
-            self.fit_environment(&client, &mut job, source)?;
-        }
+        let obstacle = self.fit_environment(&client, &mut job, source)?;
+        let unused_environment = match source {
+            Some(JobSource::Args(_)) => active_environment::apply_default(&client, &mut job, true)?,
+            Some(JobSource::File(_)) => active_environment::apply_default(&client, &mut job, false)?,
+            _ => None,
+        };
         run_warnings::warn_about_keys(&client, &job, without_effect);
         let args = source.map_or(&[][..], JobSource::args);
-        let is_typed = matches!(source, Some(JobSource::Args(_) | JobSource::Script(_)));
         let is_array = count.is_some() || job.tidegate.array.is_some();
         let warnings = command_warnings::command_warnings(&job, folder, args, is_array);
         warnings.iter().for_each(|warning| note(format_args!("warning: {warning}")));
         for after in job.tidegate.after.iter_mut().rev().take(self.after.len()) {
             resolve_name(&client, &mut after.run, NameUse::Change)?;
         }
-        let earlier_job = if self.dry_run {
-            note_code(&job, folder, is_typed)?;
-            run_warnings::check_build_folder(&client, &job, folder)?;
-            preview_files(&mut job, folder)?;
-            None
-        } else {
-            git_commit::record_commit(&mut job, folder);
-            let (upload, earlier_job) = gather_files_as(&mut job, folder, is_typed)?;
-            send_files(&upload, &client)?;
-            earlier_job
-        };
+        let earlier_job = self.upload_code(&client, &mut job, source, unused_environment)?;
         let request = self.request(&client, &job, count)?;
         if self.dry_run {
-            return dry_run::run(format, &client, &request).map(|()| run_warnings::warn(&client, &job));
+            dry_run::run(format, &client, &request, obstacle.as_deref())?;
+            if obstacle.is_none() {
+                run_warnings::warn(&client, &job);
+            }
+            return Ok(());
         }
         let response =
             send(&client, request, earlier_job).inspect_err(|error| sbatch::advise(error, &job))?;
@@ -248,14 +252,17 @@ impl SubmitArgs {
         self.finish(format, &client, &response, &job)
     }
 
-    /// Adapts the environment of `--environment` to the nodes, or refuses it.
+    /// Adapts the environment of `--environment` to the nodes, or refuses it. A dry run gets the reason instead.
     fn fit_environment(
         &self,
         client: &Client,
         job: &mut CommandJob,
         source: Option<JobSource<'_>>,
-    ) -> Result<(), CliError> {
-        if let Some(environment) = fall_back_to_venv(client, job) {
+    ) -> Result<Option<String>, CliError> {
+        if self.environment.is_none() {
+            return Ok(None);
+        }
+        if let Some(environment) = adapt_environment(client, job)? {
             job.environment = environment;
         }
         let without_packages = match source {
@@ -282,12 +289,30 @@ impl SubmitArgs {
         })
     }
 
+    /// The job of a run, and the number of its elements if it is an array.
+    fn fetch_run_job(&self, name: &str, client: &Client) -> Result<(SourceJob, Option<u32>), CliError> {
+        let mut name = name.to_owned();
+        resolve_name(client, &mut name, NameUse::Read)?;
+        let JobCopy { job, count, warnings } = client.job_copy(&name)?;
+        warnings.iter().for_each(|warning| note(format_args!("warning: {warning}")));
+        if !self.set.iter().any(|change| change.starts_with("code=") || change.starts_with("trial.code=")) {
+            warn_about_changed_code(client, &name, &job);
+        }
+        let job = if PipelineDocument::is_pipeline(&job) {
+            SourceJob::Pipeline(Box::new(PipelineDocument::from_json(job)))
+        } else {
+            SourceJob::Command(Box::new(CommandJob::from_json(&job)?))
+        };
+        Ok((job, count))
+    }
+
     /// Applies the options to the job.
     fn with_options(&self, mut job: CommandJob) -> Result<CheckedJob, CliError> {
         if let Some(named) = &self.environment {
             job.environment = environment::parse_environment(named)?;
         }
         let as_read = job.clone();
+        change::warn_about_replaced_labels(self.keys.find_gpu_model(), &self.require);
         let job = with_labels(with_variables(self.keys.apply(job)?, &self.env)?, &self.require)?;
         let job = data_inputs::with_inputs(job, &self.input)?;
         let mut job = if self.set.is_empty() { job } else { with_changes(&job, &self.set)? };
@@ -311,6 +336,7 @@ impl SubmitArgs {
         if let Ok(run) = client.clone().without_retries().run(&response.name, None) {
             run_warnings::note_imitated_nodes(&run, job);
             run_warnings::note_defaults(&run);
+            run_warnings::note_deferral(&run);
         }
         // A command that waits prints the reasons as they change.
         if !self.wait && !self.stream {
@@ -468,18 +494,4 @@ fn send(
         }
         response => response,
     }
-}
-
-/// The job of a run, and the number of its elements if it is an array.
-fn fetch_run_job(name: &str, client: &Client) -> Result<(SourceJob, Option<u32>), CliError> {
-    let mut name = name.to_owned();
-    resolve_name(client, &mut name, NameUse::Read)?;
-    let JobCopy { job, count, warnings } = client.job_copy(&name)?;
-    warnings.iter().for_each(|warning| note(format_args!("warning: {warning}")));
-    let job = if PipelineDocument::is_pipeline(&job) {
-        SourceJob::Pipeline(Box::new(PipelineDocument::from_json(job)))
-    } else {
-        SourceJob::Command(Box::new(CommandJob::from_json(&job)?))
-    };
-    Ok((job, count))
 }

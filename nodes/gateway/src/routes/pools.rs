@@ -2,9 +2,11 @@
 
 pub(crate) mod accelerators;
 mod agent_rights;
+pub(crate) mod bookings;
 pub(crate) mod costs;
 pub(crate) mod default_sizes;
 pub(crate) mod gpu_models;
+pub(crate) mod gpus;
 pub(crate) mod machine_pools;
 pub(crate) mod nodes;
 mod options;
@@ -72,7 +74,8 @@ pub(crate) async fn show(
 ///
 /// The body has the keys of Azure ML's `amlcompute` files. The key `tidegate` can contain: the `team` whose quota the
 /// nodes use; the `order` in which runs start (`people`, `fair` or `strict`); how runs share the nodes (`backfill`, `preemption`,
-/// `min_run_time`, `headroom`, `fallbacks`, `fallback_after`); the rules `on_stall` and `on_idle_gpus`;
+/// `min_run_time`, `headroom`, `fallbacks`, `fallback_after`, `yield_after`, `defragment`); how GPUs are handed out
+/// (`foreign_gpus`, `isolate_gpus`, `gpu_variable`); the rules `on_stall` and `on_idle_gpus`;
 /// the `defaults`, `limits` and `classes` for runs;
 /// and settings for the provider, such as `boot_delay_s` for the local one.
 /// With `provider: static` the nodes are machines that join: `cpus`, `memory` and `gpus` say what each offers;

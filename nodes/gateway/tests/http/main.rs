@@ -4,6 +4,7 @@
 mod advice;
 mod assets;
 mod blockages;
+mod bookings;
 mod capacity;
 mod cluster;
 mod content;
@@ -11,6 +12,7 @@ mod content_access;
 mod controllers;
 mod environments;
 mod every_route;
+mod gpus;
 mod guards;
 mod harness;
 mod https;

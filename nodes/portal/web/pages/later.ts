@@ -1,7 +1,9 @@
 // The pages that are fetched when the first of them is opened, so that the first page stays small.
 
 export { Compare } from "./Compare";
+export { Bookings } from "./cluster/Bookings";
 export { Cost } from "./cluster/Cost";
+export { Gpus } from "./cluster/Gpus";
 export { Interruptions } from "./cluster/Interruptions";
 export { NodePage, Nodes } from "./cluster/Nodes";
 export { Planner } from "./cluster/Planner";
@@ -12,6 +14,7 @@ export { Data, DataAsset, Datastore } from "./Data";
 export { Endpoint, Endpoints } from "./Endpoints";
 export { Experiment, Experiments } from "./Experiments";
 export { Results } from "./experiment/Results";
+export { Notebook } from "./files/Notebook";
 export { Model, Models } from "./Models";
 export { Metrics, MetricsOfChildren } from "./run/Metrics";
 export { Sweep } from "./run/Sweep";

@@ -29,6 +29,9 @@ pub struct LiveRun {
     pub parent: Option<String>,
     pub state: RunState,
     pub held: bool,
+    /// The earliest start, while the run waits for it.
+    pub deferred_until: Option<WallMicros>,
+    pub is_trial: bool,
     pub stopped_early: bool,
     pub count: u32,
     pub elements: ElementCounts,
@@ -107,6 +110,8 @@ impl LiveRun {
             parent: state.trees().parent(id).and_then(|parent| Some(state.run(parent)?.name.to_string())),
             state: run_state,
             held: run.elements.is_held() && run.ended.is_none(),
+            deferred_until: run.begin().filter(|_| run.ended.is_none()),
+            is_trial: state.trees().trial(id).is_some(),
             stopped_early: is_stopped_trial(core, id),
             count: run.elements.count(),
             elements: states::counts(elements),

@@ -43,6 +43,7 @@ pub async fn as_array(
     job.settings.tree.parent = parent.settings.tree.parent.clone();
     job.settings.class.clone_from(&parent.settings.class);
     job.settings.starts_held = parent.settings.starts_held;
+    job.settings.begin = parent.settings.begin;
     warnings.push(format!(
         "this counts {} whole trials, each with its `tidegate.expected_time` or `limits.trial_timeout`; stopping and reuse make it less",
         own.count

@@ -345,6 +345,7 @@ fn how_to_apply(kind: &str) -> Option<&'static str> {
         | "endpoint.kubernetes"
         | "deployment.online"
         | "deployment.kubernetes"
+        | "booking"
         | "quota" => "apply it with `tidegate apply FILE`",
         "model" => "register it with `tidegate model apply FILE`, and name it under `inputs` in a job",
         "data" | "data.uri_file" | "data.uri_folder" | "data.mltable" => {

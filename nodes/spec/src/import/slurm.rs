@@ -1,5 +1,6 @@
 //! Slurm's batch scripts as jobs.
 
+mod begin;
 mod job;
 mod options;
 mod script;
@@ -8,6 +9,7 @@ mod settings;
 mod tests;
 mod values;
 
+pub use begin::resolve_begin;
 pub use options::{SlurmOption, SlurmOptionError, parse_slurm_options};
 pub(crate) use script::convert;
 pub use script::{SbatchCall, is_batch_script};

@@ -23,7 +23,9 @@ use crate::keys::types::{
     BOOLEAN, DURATION, DURATION_OR_ZERO, KeyType, SIZE, TEXT, at_least, between, keywords, map, object, text,
 };
 use crate::keys::{DeclaredKeys, KeyShape, KeySlot, job_keys};
+use crate::pool::sharing::parse_gpu_variable;
 use crate::reader::fields::Field;
+use crate::values::local_time::{parse_with_offset, to_wall};
 use crate::values::moment;
 use crate::values::size::MemorySize;
 
@@ -66,6 +68,14 @@ job_keys! {
         /// Keeps the run in the queue until `tidegate run release`.
         #[key(BOOLEAN, changes = Nothing, of_parent, default = "`false`")]
         pub hold: Option<bool>,
+
+        /// The [earliest start](bookings.md#earliest-start), with its offset from UTC, such as `2027-03-31T18:00+02:00`.
+        #[key(text(parse_begin), changes = Nothing, of_parent, default = "now")]
+        pub begin: Option<String>,
+
+        /// Whether the run may start where it would [cross a booking](bookings.md#before-a-booking), and be requeued then.
+        #[key(BOOLEAN, changes = Nothing, default = "once it has stored a checkpoint")]
+        pub cross_bookings: Option<bool>,
 
         /// For `type: mpi` with several ranks, runs the command only once, so that it can call
         /// `mpirun --hostfile $TIDEGATE_RANKS_FOLDER/hosts` itself.
@@ -110,10 +120,24 @@ job_keys! {
         pub keep_until: Option<String>,
 
         /// Labels that the machine must have, such as `{gpu: A100}`. Only [machines in static pools](machines.md) have
-        /// labels. The `gpu` label matches any part of the model name, and also works with GPU VM sizes and in the
-        /// `this-machine` pool of a single-controller server.
+        /// labels. `gpu` names a [GPU model](gpu-models.md), or alternatives such as `A100,H100`, and also works with VM
+        /// sizes and the server's own machine.
         #[key(REQUIRED_LABELS, changes = Result)]
         pub require: Labels,
+
+        /// The [memory that each GPU must have](gpu-models.md#memory), such as `40Gi`.
+        #[key(SIZE, changes = Result)]
+        pub gpu_memory: Option<MemorySize>,
+
+        /// Requires that all GPUs of the run are of [one model](gpu-models.md#one-model-for-a-run). Otherwise that is only
+        /// preferred.
+        #[key(BOOLEAN, changes = Result, default = "`false`")]
+        pub same_gpu_model: Option<bool>,
+
+        /// The [only variable](gpu-health.md#variables) that names the run's AMD GPUs: `CUDA_VISIBLE_DEVICES`,
+        /// `HIP_VISIBLE_DEVICES` or `ROCR_VISIBLE_DEVICES`.
+        #[key(text(parse_gpu_variable), changes = Run, default = "the pool's, or all three")]
+        pub gpu_variable: Option<String>,
 
         /// A [shell script](environments.md#preparation) to run on each node before the command.
         #[key(text(|field| field.name("a shell script")), changes = Result)]
@@ -252,7 +276,11 @@ impl TidegateSettings {
         settings.keep_until = self.keep_until.as_deref().and_then(moment::parse_moment).map(WallMicros);
         settings.survives_silence = self.on_disconnect == Some(OnDisconnect::Continue);
         settings.starts_held = self.hold == Some(true);
+        settings.begin = self.begin.as_deref().and_then(parse_with_offset).map(to_wall);
+        settings.crosses_bookings = self.cross_bookings;
         settings.require = self.require.clone();
+        settings.gpus.min_memory_mib = self.gpu_memory.map_or(0, MemorySize::mib);
+        settings.gpus.is_uniform = self.same_gpu_model == Some(true);
         settings.class = self.class.clone();
         settings.attempts.keep_bytes = self.keep_files.map(MemorySize::bytes);
         let rules = StallRules {
@@ -266,6 +294,15 @@ impl TidegateSettings {
     pub fn is_default(&self) -> bool {
         *self == TidegateSettings::default()
     }
+}
+
+/// Requires an offset, because the server also reads the job and may be in another zone than its author.
+fn parse_begin(field: &Field<'_>) -> Result<String, SpecError> {
+    Some(field.text()?).filter(|text| parse_with_offset(text).is_some()).ok_or_else(|| {
+        field.invalid(
+            "a time with its offset, such as 2027-03-31T18:00+02:00; `--begin` also takes local times",
+        )
+    })
 }
 
 fn parse_checkpoints(field: &Field<'_>) -> Result<Vec<String>, SpecError> {

@@ -332,7 +332,7 @@ fn parse_job(keys: &Value, inputs: &InputValues) -> Result<CommandJob, SpecError
             return refuse("command", what);
         }
     }
-    if let Some(key) = ["after", "hold"].iter().find(|key| !keys["tidegate"][key].is_null()) {
+    if let Some(key) = ["after", "hold", "begin"].iter().find(|key| !keys["tidegate"][key].is_null()) {
         let what = "a step is one run, which starts when the steps that make its inputs, and those in its `depends_on: [STEP]`, have completed; remove this key";
         return refuse(&format!("tidegate.{key}"), what.to_owned());
     }

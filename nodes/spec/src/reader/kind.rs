@@ -68,9 +68,10 @@ const SCHEMAS: [(&str, &str); 45] = [
 ];
 
 /// Kinds by the value of `type`.
-const TYPES: [(&str, &str); 46] = [
+const TYPES: [(&str, &str); 47] = [
     ("command", COMMAND_JOB),
     ("quota", "quota"),
+    ("booking", "booking"),
     ("pipeline", PIPELINE_JOB),
     ("sweep", SWEEP_JOB),
     ("automl", AUTOML_JOB),

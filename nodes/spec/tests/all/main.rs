@@ -1,6 +1,7 @@
 //! Reading job and pool files: results, REST bodies and error messages.
 
 mod batch_ai;
+mod bookings;
 mod changed_values;
 mod errors;
 mod golden;

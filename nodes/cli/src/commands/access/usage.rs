@@ -7,8 +7,8 @@ use crate::error::CliError;
 use crate::output::OutputFormat;
 use crate::table::table;
 use clap::Args;
-use tidegate_api::{GroupGoodput, UsageView};
-use tidegate_client::Client;
+use tidegate_api::{BookingUsageView, GroupGoodput, UsageView};
+use tidegate_client::{Client, ClientError};
 
 #[derive(Debug, Args)]
 pub(crate) struct UsageArgs {
@@ -27,6 +27,9 @@ pub(crate) struct UsageArgs {
     /// Add totals by team, user and GPU model
     #[arg(long, conflicts_with_all = ["storage", "goodput"])]
     totals: bool,
+    /// Show only what was booked, and how much of it was used
+    #[arg(long, conflicts_with_all = ["user", "storage", "goodput", "totals"])]
+    bookings: bool,
 }
 
 impl UsageArgs {
@@ -46,8 +49,41 @@ impl UsageArgs {
         if self.totals {
             return totals::show(format, client.usage_by_model(self.month, self.user)?.items);
         }
-        format.print(&client.usage(self.month, self.user)?, |page| format_items(&page.items))
+        if self.bookings {
+            return format
+                .print(&client.list_booking_usage(self.month)?, |page| format_bookings(&page.items));
+        }
+        let shows_bookings = format == OutputFormat::Table && self.user.is_none();
+        let bookings = match shows_bookings.then(|| client.list_booking_usage(self.month.clone())) {
+            // A server of an earlier release has no such route.
+            Some(Err(ClientError::Refused(problem))) if problem.status == 404 => Vec::new(),
+            Some(page) => page?.items,
+            None => Vec::new(),
+        };
+        format.print(&client.usage(self.month, self.user)?, |page| match bookings.as_slice() {
+            [] => format_items(&page.items),
+            bookings => format!("{}\n\n{}", format_items(&page.items), format_bookings(bookings)),
+        })
     }
+}
+
+fn format_bookings(items: &[BookingUsageView]) -> String {
+    let rows = items.iter().map(|item| {
+        [
+            item.month.clone(),
+            item.workspace.clone(),
+            item.booking.clone(),
+            item.holder.clone(),
+            format!("{:.2}", item.booked_gpu_hours),
+            format!("{:.2}", item.used_gpu_hours),
+            format!("{:.2}", item.booked_vcpu_hours),
+            format!("{:.2}", item.used_vcpu_hours),
+        ]
+    });
+    table(
+        ["MONTH", "WORKSPACE", "BOOKING", "FOR", "GPU HOURS BOOKED", "USED", "VCPU HOURS BOOKED", "USED"],
+        rows,
+    )
 }
 
 fn format_items(items: &[UsageView]) -> String {

@@ -1,9 +1,9 @@
 //! Finds the files to apply, and reads each as its kind demands.
 
-use super::item::{ApplyItem, Content};
+use super::item::{ApplyItem, BOOKING, Content};
 use super::quota;
 use crate::commands::assets::kind_of_file;
-use crate::commands::capacity::pool;
+use crate::commands::capacity::{booking, pool};
 use crate::commands::submit::JobFile;
 use crate::error::CliError;
 use anyhow::Context as _;
@@ -126,6 +126,10 @@ pub(super) fn read(
         }
         (_, Some(FileKind::Job)) => Content::Job(Box::new(JobFile::read(path)?)),
         (_, Some(FileKind::Other(kind))) if kind == quota::QUOTA => quota::read(path)?,
+        (_, Some(FileKind::Other(kind))) if kind == BOOKING => {
+            let (name, keys) = booking::read_file(path)?;
+            Content::Booking(name, Box::new(keys))
+        }
         (Some(kind), _) => {
             let mut asset = kind.read(path)?;
             // A job can name such a file as its environment.

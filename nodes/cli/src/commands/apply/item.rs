@@ -3,6 +3,7 @@
 use super::missing::RefusedRequest;
 use super::quota;
 use crate::commands::assets::{AssetFile, commands_of, kind_named};
+use crate::commands::capacity::booking;
 use crate::commands::submit::JobFile;
 use crate::commands::warnings::ClusterNames;
 use crate::error::CliError;
@@ -11,11 +12,12 @@ use serde::Serialize;
 use serde_json::{Value, json};
 use std::fmt;
 use std::path::{Path, PathBuf};
-use tidegate_api::{Problem, PutEffect, PutPreview, QuotaPut};
+use tidegate_api::{BookingPut, Problem, PutEffect, PutPreview, QuotaPut};
 use tidegate_client::{Client, ClientError};
 use tidegate_scheduler::asset::AssetKind;
 use tidegate_spec::EnvironmentRef;
 
+pub(super) const BOOKING: &str = "booking";
 pub(super) const POOL: &str = "pool";
 pub(super) const RUN: &str = "run";
 
@@ -24,10 +26,11 @@ pub(super) struct ApplyItem {
     pub(super) content: Content,
 }
 
-/// Quotas, pools and assets come with their names.
+/// Quotas, pools, bookings and assets come with their names.
 pub(super) enum Content {
     Quota(String, QuotaPut),
     Pool(String, Value),
+    Booking(String, Box<BookingPut>),
     Asset(String, AssetFile),
     Job(Box<JobFile>),
 }
@@ -85,6 +88,7 @@ impl ApplyItem {
         match &self.content {
             Content::Quota(name, _) => (quota::QUOTA, Some(name), None),
             Content::Pool(name, _) => (POOL, Some(name), None),
+            Content::Booking(name, _) => (BOOKING, Some(name), None),
             Content::Asset(name, asset) => (asset.kind.name, Some(name), asset.put.version.as_deref()),
             Content::Job(file) => (RUN, file.job.name.as_deref(), None),
         }
@@ -105,6 +109,10 @@ impl ApplyItem {
         let (result, version) = match &self.content {
             Content::Quota(_, wanted) => (quota::preview_effect(wanted, client)?, None),
             Content::Pool(name, body) => of_put(client.dry_run_pool(name, body)?),
+            Content::Booking(name, keys) => {
+                let effect = self.dry_run_booking(name, keys, earlier, is_dry_run, client)?;
+                of_put(PutPreview { effect, version: None })
+            }
             Content::Asset(name, asset) => {
                 let will_be_mended = |problem: &Problem| {
                     let request = RefusedRequest {
@@ -132,6 +140,44 @@ impl ApplyItem {
             version,
             result,
         })
+    }
+
+    fn dry_run_booking(
+        &self,
+        name: &str,
+        keys: &BookingPut,
+        earlier: &[ItemReport],
+        is_dry_run: bool,
+        client: &Client,
+    ) -> Result<PutEffect, CliError> {
+        let is_changed_pool = |item: &ItemReport| {
+            let is_own =
+                |pool: &String| item.name.as_ref().is_some_and(|name| name.eq_ignore_ascii_case(pool));
+            item.kind == POOL && item.result != ItemResult::Unchanged && keys.pool.as_ref().is_none_or(is_own)
+        };
+        match booking::send(client, name, keys, true) {
+            Ok(applied) => {
+                if is_dry_run && applied.effect != PutEffect::Unchanged {
+                    booking::print_consequences(&applied.booking);
+                }
+                Ok(applied.effect)
+            }
+            // The pool of an earlier file may have what the booking needs.
+            Err(CliError::Refused(problem))
+                if ["unknown-pool", "no-pool", "booking-conflict"].contains(&problem.word())
+                    && earlier.iter().any(is_changed_pool) =>
+            {
+                if is_dry_run {
+                    note(format_args!(
+                        "{} is checked only in part, until its pool is applied",
+                        self.path.display()
+                    ));
+                }
+                let exists = client.list_bookings()?.items.iter().any(|booking| booking.name == name);
+                Ok(if exists { PutEffect::Changed } else { PutEffect::Created })
+            }
+            Err(error) => Err(error),
+        }
     }
 
     fn dry_run_job(
@@ -206,6 +252,10 @@ impl ApplyItem {
                 crate::commands::capacity::pool::warn_about_machine(body, &view, false);
                 crate::commands::capacity::pool::print_warnings(&view);
                 ClusterNames::warn(client, |names| names.about_pool(&view));
+                Ok(preview)
+            }
+            Content::Booking(name, keys) => {
+                booking::print_consequences(&booking::send(client, name, keys, false)?.booking);
                 Ok(preview)
             }
             Content::Asset(name, asset) => {

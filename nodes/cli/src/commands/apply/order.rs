@@ -14,6 +14,7 @@ enum ApplyStage {
     },
     AssetOfPools,
     Pool,
+    Booking,
     /// The version that is added last is the latest. A file without one is compared with the latest: if it came first, the
     /// next `apply` would add it again.
     Asset {
@@ -34,6 +35,7 @@ impl ApplyStage {
                 ApplyStage::AssetOfPools
             }
             Content::Pool(..) => ApplyStage::Pool,
+            Content::Booking(..) => ApplyStage::Booking,
             Content::Asset(_, asset) => ApplyStage::Asset {
                 kind_position: asset.kind.position(),
                 is_unversioned: asset.put.version.is_none(),
@@ -104,7 +106,7 @@ mod tests {
                 AssetKind::ALL.iter().filter(|kind| commands_of(**kind).is_used_by_pools() == before_pools);
             kinds.map(|kind| kind.plural.replace('-', " ")).collect::<Vec<_>>().join(", ")
         };
-        let order = format!("quotas, {}, pools, {}, jobs", assets(true), assets(false));
+        let order = format!("quotas, {}, pools, bookings, {}, jobs", assets(true), assets(false));
         let help = include_str!("../../help/runs.txt").replace('\n', " ");
         let (_, rest) = help.split_once("applied in this order: ").unwrap();
         let named: Vec<&str> = rest.split_once('.').unwrap().0.split(", ").collect();

@@ -1,14 +1,16 @@
 //! `tidegate node` lists, shows and drains nodes.
 
+use super::booking::MaintenanceOptions;
 use crate::array_index::name_by_indices;
 use crate::duration::parse_duration_arg;
 use crate::error::CliError;
+use crate::local_time::format_window;
 use crate::output::{OutputFormat, note};
 use crate::table::{labels, mib, pairs, span, table_without_empty};
 use crate::use_text::{UNKNOWN, node_cells, node_lines};
 use clap::{Args, Subcommand};
 use std::time::Duration;
-use tidegate_api::{NodeDrain, NodeState, NodeView, QuarantineView};
+use tidegate_api::{GpuState, NodeDrain, NodeState, NodeView, QuarantineView};
 use tidegate_client::{Client, NodeSelection};
 
 #[derive(Debug, Subcommand)]
@@ -19,8 +21,8 @@ pub(crate) enum NodeCommand {
     Show(NodeShowArgs),
     /// Stop starting new runs on a node, but keep the node
     Drain(NodeDrainArgs),
-    /// Let runs start on a drained node again
-    Resume(NodeShowArgs),
+    /// Let runs start on a drained node or GPU again
+    Resume(NodeResumeArgs),
     /// Remove a machine and its nodes from the cluster immediately
     Revoke(NodeRevokeArgs),
 }
@@ -31,7 +33,7 @@ impl NodeCommand {
             NodeCommand::List(list) => list.run(format, client),
             NodeCommand::Show(show) => show.run(format, client),
             NodeCommand::Drain(drain) => drain.run(format, client),
-            NodeCommand::Resume(node) => node.resume(format, client),
+            NodeCommand::Resume(resume) => resume.run(format, client),
             NodeCommand::Revoke(node) => node.run(format, client),
         }
     }
@@ -83,8 +85,22 @@ impl NodeShowArgs {
         label_elements(format, client, &mut all.items)?;
         format.print(&all, |all| all.items.iter().map(page).collect::<Vec<_>>().join("\n\n"))
     }
+}
 
-    fn resume(&self, format: OutputFormat, client: &Client) -> Result<(), CliError> {
+#[derive(Debug, Args)]
+pub(crate) struct NodeResumeArgs {
+    /// Name of the node, such as n7, or of a machine that joined
+    name: String,
+    /// Resume only this GPU, numbered as in `tidegate gpu list`
+    #[arg(long, value_name = "N")]
+    gpu: Option<u8>,
+}
+
+impl NodeResumeArgs {
+    fn run(&self, format: OutputFormat, client: &Client) -> Result<(), CliError> {
+        if let Some(device) = self.gpu {
+            return super::gpu::resume(format, client, &self.name, device);
+        }
         let node = client.resume_node(&self.name)?;
         let named = describe_target(&node, &self.name);
         match &node.reason {
@@ -92,6 +108,19 @@ impl NodeShowArgs {
                 note(format_args!("{named} is not drained any more, but no run can start there yet: {why}"));
             }
             _ => note(format_args!("runs may start on {named} again")),
+        }
+        if let Some(next) = &node.maintenance {
+            let cancel = format!("tidegate booking delete {}{}", next.booking, client.workspace_option());
+            note(format_args!(
+                "maintenance remains scheduled from {}; `{cancel}` cancels it",
+                format_window(&next.window)
+            ));
+        }
+        for issue in node.gpu_issues.iter().filter(|issue| issue.state == GpuState::Drained) {
+            note(format_args!(
+                "GPU {0} stays drained until `tidegate node resume {1} --gpu {0}`",
+                issue.device, node.name
+            ));
         }
         format.print(&node, |_| String::new())
     }
@@ -121,10 +150,21 @@ pub(crate) struct NodeDrainArgs {
     /// Time for active runs to finish, such as `30m`; after that they are evicted and requeued without using up a retry
     #[arg(long, value_name = "TIME", value_parser = parse_duration_arg)]
     deadline: Option<Duration>,
+    #[command(flatten)]
+    maintenance: MaintenanceOptions,
+    /// Drain only this GPU, numbered as in `tidegate gpu list`; a run that has it goes on
+    #[arg(long, value_name = "N", conflicts_with_all = ["deadline", "scheduled"])]
+    gpu: Option<u8>,
 }
 
 impl NodeDrainArgs {
     fn run(&self, format: OutputFormat, client: &Client) -> Result<(), CliError> {
+        if let Some(device) = self.gpu {
+            return super::gpu::drain(format, client, &self.name, device, &self.reason);
+        }
+        if self.maintenance.is_given() {
+            return self.maintenance.schedule(format, client, &self.name, &self.reason);
+        }
         let deadline_s = self.deadline.map(|time| time.as_secs());
         let why = NodeDrain { reason: self.reason.clone(), deadline_s };
         let node = client.drain_node_within(&self.name, &why)?;
@@ -171,12 +211,19 @@ fn page(node: &NodeView) -> String {
         ("labels", Some(labels(&node.labels))),
         ("pool", Some(node.pool.clone())),
         ("state", Some(format!("{}, for {}", state(node), span(node.for_seconds)))),
+        (
+            "maintenance",
+            node.maintenance
+                .as_ref()
+                .map(|next| format!("{} (booking {})", format_window(&next.window), next.booking)),
+        ),
         ("evidence", node.quarantine.as_ref().map(incidents)),
         ("requested", Some(format!("{} ago", span(node.age_seconds)))),
         ("domain", node.domain.clone()),
         ("address", node.address.clone()),
         ("offers", (node.vcpu > 0).then(|| super::pool::offer(node.vcpu, node.memory_mib, node.gpus))),
         ("free", Some(format!("{} vCPU, {}{gpus}", node.free_vcpu, mib(node.free_memory_mib)))),
+        ("GPUs", Some(node.gpu_issues.iter().map(ToString::to_string).collect::<Vec<_>>().join("\n"))),
         ("in use", node.usage.as_ref().map(node_lines)),
         ("version", node.version.clone()),
         ("runs", Some(node.runs.join("\n"))),
@@ -223,12 +270,25 @@ fn list(nodes: &[NodeView]) -> String {
         "VERSION",
         "RUNS",
         "LABELS",
+        "MAINTENANCE",
     ];
-    let optional = ["MACHINE", "FREE GPUS", "GPU LOAD", "GPU MEMORY", "LABELS"];
+    let optional = ["MACHINE", "FREE GPUS", "GPU LOAD", "GPU MEMORY", "LABELS", "MAINTENANCE"];
     table_without_empty(headings, nodes.iter().map(row).collect(), &optional)
 }
 
-fn row(node: &NodeView) -> [String; 15] {
+/// Formats the free GPUs with what keeps others from being free, such as `6/8 (1 unhealthy, 1 drained)`.
+fn format_free_gpus(node: &NodeView) -> String {
+    let format_count = |state: GpuState| {
+        let count = node.gpu_issues.iter().filter(|issue| issue.state == state).count();
+        (count > 0).then(|| format!("{count} {state}"))
+    };
+    let states = [GpuState::Unhealthy, GpuState::Drained, GpuState::Foreign];
+    let issues: Vec<String> = states.into_iter().filter_map(format_count).collect();
+    let issues = if issues.is_empty() { String::new() } else { format!(" ({})", issues.join(", ")) };
+    format!("{}/{}{issues}", node.free_gpus, node.gpus)
+}
+
+fn row(node: &NodeView) -> [String; 16] {
     let or_unknown = |text: Option<String>| text.unwrap_or_else(|| UNKNOWN.to_owned());
     let [cpu, memory, gpu_load, gpu_memory] = node_cells(node.usage.as_ref());
     let runs = match node.runs.as_slice() {
@@ -244,7 +304,7 @@ fn row(node: &NodeView) -> [String; 15] {
         span(node.for_seconds),
         node.free_vcpu.to_string(),
         mib(node.free_memory_mib),
-        or_unknown((node.gpus > 0.0).then(|| format!("{}/{}", node.free_gpus, node.gpus))),
+        or_unknown((node.gpus > 0.0).then(|| format_free_gpus(node))),
         cpu,
         memory,
         gpu_load,
@@ -252,6 +312,7 @@ fn row(node: &NodeView) -> [String; 15] {
         or_unknown(node.version.clone()),
         runs,
         or_unknown(Some(labels(&node.labels)).filter(|labels| !labels.is_empty())),
+        or_unknown(node.maintenance.as_ref().map(|next| format_window(&next.window))),
     ]
 }
 

@@ -170,6 +170,7 @@ fn state(run: &RunSummary) -> String {
         _ if run.stall.is_some() => format!("{} (stalled)", run.state),
         Some(progress) => format!("{} {:.0}%", run.state, progress.done * 100.0),
         None if run.held => format!("{} (held)", run.state),
+        None if run.deferred_until.is_some() => format!("{} (deferred)", run.state),
         None => run.state.to_string(),
     }
 }

@@ -9,7 +9,7 @@ use crate::commands::submit::describe_commit;
 use crate::error::CliError;
 use crate::failures::{SameFailures, failure_table, fetch_failures, part_name};
 use crate::follow::trials;
-use crate::log::failure::last_lines;
+use crate::log::failure::{last_lines, suggest_remedies};
 use crate::output::OutputFormat;
 use crate::printable::one_line;
 use crate::table::{between, count, elements, labels, mib, pairs, span, table};
@@ -79,11 +79,15 @@ impl RunShowArgs {
         let element = if details.gang.is_some() { 0 } else { details.element };
         let tracked = find_tracked(client, &format!("{name}[{element}]"))?;
         let measured = match &tracked {
+            // The page of a pipeline or a sweep has its inputs already.
+            Some(run) if details.summary.steps.is_some() && run.tags.is_empty() => String::new(),
             Some(run) if is_table => format_measurements(client, &details, run)?,
             _ => String::new(),
         };
         let tracked = tracked.filter(|run| !run.params.is_empty() || !run.metrics.is_empty());
         let cause = is_table.then(|| last_lines(client, &details, Some(details.element))).flatten();
+        let cause =
+            cause.map(|lines| [vec![lines.clone()], suggest_remedies(&details, &lines)].concat().join("\n"));
         format.print(&ShownRun { details, goodput, failures, tracked, tree, trials }, |run| {
             let failures = run.failure_table(client);
             page(&run.details, run.goodput.as_ref())
@@ -233,6 +237,7 @@ fn page(details: &RunDetails, spent: Option<&RunGoodput>) -> String {
         ("state", Some(run.state.to_string())),
         ("stalled", stacks::stall_line(details)),
         ("held", run.held.then(|| in_workspace(&release, &run.workspace))),
+        ("not before", details.settings.begin.as_ref().map(crate::local_time::format_local)),
         ("part of", run.parent.clone()),
         ("progress", run.progress.as_ref().map(progress).or_else(|| of_children(details))),
         ("result", run.result.clone().or_else(|| element_result.cloned())),
@@ -250,11 +255,23 @@ fn page(details: &RunDetails, spent: Option<&RunGoodput>) -> String {
         ("data", Some(crate::commands::assets::data::describe_data(details))),
         ("resources", (!run.pool.is_empty()).then(|| need(&details.need, &details.job))),
         ("requires", Some(labels(&details.settings.require))),
+        (
+            "GPU memory",
+            details.settings.gpu_memory_mib.map(|min| format!("at least {}", crate::table::mib(min))),
+        ),
+        ("GPU models", details.settings.same_gpu_model.then(|| "all the same".to_owned())),
         ("concurrency", details.max_concurrent.map(|max| format!("at most {max} elements"))),
         ("run time", expected_time(details).map(|time| format!("{} expected", span(time)))),
         ("time limit", time_limit(details).map(span)),
         ("priority", Some(format!("{} (band {})", details.priority, band(details.band)))),
         ("preemptible", details.protected.then(|| "no: never stopped for another run".to_owned())),
+        (
+            "bookings",
+            details
+                .settings
+                .cross_bookings
+                .map(|may| if may { "may cross them" } else { "never crosses them" }.to_owned()),
+        ),
         ("pool defaults", Some(format_defaults(details))),
         ("owner", Some(details.summary.owner.clone()).filter(|owner| !owner.is_empty())),
         ("team", details.team.clone()),
@@ -393,7 +410,7 @@ fn instances(count: u32, near: &str) -> String {
     format!("{count}, all at once{place}")
 }
 
-/// How often the run was interrupted by evictions and preemptions.
+/// How often the run was interrupted by evictions, preemptions and yields.
 fn interruptions(details: &RunDetails) -> Option<String> {
     let times = |times: u16| if times == 1 { "once".to_owned() } else { format!("{times} times") };
     let mut parts = Vec::new();
@@ -402,6 +419,10 @@ fn interruptions(details: &RunDetails) -> Option<String> {
     }
     if details.preemptions > 0 {
         parts.push(format!("{} by preemption for another run", times(details.preemptions)));
+    }
+    if details.unconfirmed_yields > 0 {
+        let count = times(details.unconfirmed_yields);
+        parts.push(format!("{count} by a yield or move, counted as preemption until its logged steps go on"));
     }
     (!parts.is_empty()).then(|| parts.join("\n"))
 }

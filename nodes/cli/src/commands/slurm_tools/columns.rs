@@ -48,7 +48,12 @@ fn id(job: &SlurmJob) -> String {
 }
 
 fn reason(job: &SlurmJob) -> String {
-    if job.run.held { "JobHeldUser" } else { "None" }.to_owned()
+    match &job.run.deferred_until {
+        _ if job.run.held => "JobHeldUser",
+        Some(_) => "BeginTime",
+        None => "None",
+    }
+    .to_owned()
 }
 
 fn format_elapsed(job: &SlurmJob) -> String {

@@ -25,9 +25,15 @@ pub(super) struct JobKeyOptions {
     /// Memory per node, such as `16Gi`
     #[arg(long, value_name = "AMOUNT", alias = "mem")]
     memory: Option<MemorySize>,
-    /// GPUs per node, such as `2`, `0.5` or `A100:2`
+    /// GPUs per node, such as `2`, `0.5`, `A100:2`, or `A100,H100:2` for either model
     #[arg(long, value_name = "[MODEL:]N", short_alias = 'G', aliases = ["gres", "gpu", "gpus-per-node"])]
     gpus: Option<String>,
+    /// Memory that each GPU must have, such as `40Gi`
+    #[arg(long, value_name = "AMOUNT")]
+    gpu_memory: Option<MemorySize>,
+    /// Require that all GPUs of the run are of one model
+    #[arg(long)]
+    same_gpu_model: bool,
     /// Number of nodes for a distributed run
     #[arg(short = 'N', long, value_name = "N", value_parser = clap::value_parser!(u32).range(1..), aliases = ["num-nodes", "instances", "instance-count"])]
     nodes: Option<u32>,
@@ -49,6 +55,13 @@ pub(super) struct JobKeyOptions {
     /// Keep the run in the queue until `tidegate release`
     #[arg(long)]
     hold: bool,
+    /// Earliest start, such as `22:00`, `friday 09:00` or `now+2h`
+    #[arg(long, value_name = "TIME", value_parser = tidegate_spec::resolve_begin)]
+    begin: Option<String>,
+    /// Start even where a booking will stop the run; `=false` never does
+    #[arg(long, value_name = "BOOL", num_args = 0..=1, require_equals = true, default_missing_value = "true")]
+    #[arg(hide_possible_values = true)]
+    cross_bookings: Option<bool>,
     /// Tag by which `tidegate list --tag` finds the run; can be repeated
     #[arg(long, value_name = "KEY[=VALUE]", value_parser = tag)]
     tag: Vec<(String, Option<String>)>,
@@ -97,6 +110,11 @@ impl JobKeyOptions {
         Ok(())
     }
 
+    /// Returns the GPU model that `--gpus` names.
+    pub(super) fn find_gpu_model(&self) -> Option<&str> {
+        model_and_count(self.gpus.as_deref()?).0
+    }
+
     pub(super) fn collect_changes(&self) -> Result<Vec<KeyChange>, CliError> {
         let (model, gpus) = self.gpus.as_deref().map(model_and_count).unzip();
         let level = self.priority.as_deref().map(|priority| priority.parse::<i64>().map_err(|_| priority));
@@ -107,6 +125,8 @@ impl JobKeyOptions {
             ("--memory", "resources.memory", self.memory.map(|memory| memory.to_string().into())),
             ("--gpus", "resources.gpus", gpus.map(|gpus| serde_json::from_str(gpus).unwrap_or(gpus.into()))),
             ("--gpus", "tidegate.require.gpu", model.flatten().map(Value::from)),
+            ("--gpu-memory", "tidegate.gpu_memory", self.gpu_memory.map(|memory| memory.to_string().into())),
+            ("--same-gpu-model", "tidegate.same_gpu_model", self.same_gpu_model.then_some(true.into())),
             ("--nodes", "resources.instance_count", self.nodes.map(Value::from)),
             (
                 "--time",
@@ -121,6 +141,8 @@ impl JobKeyOptions {
             ("--spot", "compute", self.spot.then_some(Value::Null)),
             ("--spot", "queue_settings.job_tier", self.spot.then(|| "spot".into())),
             ("--hold", "tidegate.hold", self.hold.then_some(true.into())),
+            ("--begin", "tidegate.begin", self.begin.as_deref().map(Value::from)),
+            ("--cross-bookings", "tidegate.cross_bookings", self.cross_bookings.map(Value::from)),
             ("--array", "tidegate.array", indices.map(Value::from)),
             ("--array", "tidegate.max_concurrent", at_once.flatten().map(Value::from)),
             ("--each", "tidegate.array", (!self.each.is_empty()).then(|| json!(self.each))),

@@ -1,23 +1,29 @@
 //! `tidegate submit` of a pipeline or a sweep.
 
-use super::buildable::{WithoutPackages, fall_back_to_venv, require};
+use super::active_environment::apply_default;
+use super::buildable::{WithoutPackages, require};
 use super::change::{set_all, with_labels, with_variables};
+use super::code_upload::{find_code_directory, list_missing};
+use super::environment::adapt_environment;
 use super::git_commit::record_commit;
+use super::included::IncludedPaths;
 use super::{SubmitArgs, dry_run, run_warnings, send};
 use crate::commands::run::names::{NameUse, resolve_name};
 use crate::error::CliError;
 use crate::global_options::GlobalOptions;
 use crate::output::{OutputFormat, note};
-use crate::upload::{gather_pipeline, send_files};
+use crate::shell_record::{ShellRecord, UnusedEnvironment};
+use crate::upload::{GatheredFiles, gather_pipeline_as, send_files};
 use serde_json::{Value, json};
 use std::collections::{BTreeMap, BTreeSet};
-use std::path::Path;
+use std::path::{Path, PathBuf};
 use tidegate_api::{SubmitRequest, friendly_name};
-use tidegate_client::{Client, ClientError, Upload};
+use tidegate_client::{Client, ClientError, CodeOptions};
 use tidegate_scheduler::asset::AssetKind;
 use tidegate_spec::changes::{mentions, set, set_entry};
 use tidegate_spec::{
-    CompiledPipeline, DataPath, FindComponent, PipelineDocument, PipelinePlan, SpecProblem, nearest,
+    CompiledPipeline, DataPath, FindComponent, PipelineDocument, PipelinePlan, SpecError, SpecProblem,
+    nearest,
 };
 
 /// At most this many different environments of steps are compared with what the server can make.
@@ -35,23 +41,24 @@ impl SubmitArgs {
         let is_sweep = PipelineDocument::is_sweep(&document.json);
         let changed =
             if is_sweep { self.change_sweep(&mut document) } else { self.change_pipeline(&mut document) }?;
+        let code = find_trial_code(&document, folder).filter(|_| is_sweep);
+        let included = IncludedPaths::resolve(&self.include, code.as_ref().map(|(code, _)| code.as_path()))?;
         // A copy keeps the commit of its original.
-        let gather_files = if self.like.is_some() { gather_pipeline } else { gather };
-        let upload = gather_files(&mut document, folder)?;
+        let gather_files = if self.like.is_some() { gather_pipeline_as } else { gather };
+        let files =
+            gather_files(&mut document, folder, CodeOptions { as_git: false, included: &included.paths })?;
         let client = global.client_for_child_of(document.json["parent_job_name"].as_str())?;
         let mut compiled = compile_as_written(&mut document, &client)?;
+        let mut obstacle = None;
         if is_sweep {
-            self.fit_trial_environment(&client, &mut document, &mut compiled)?;
+            obstacle = self.fit_trial_environment(&client, &mut document, &mut compiled)?;
+            let environment = self.apply_default_to_trial(&client, &mut document, &mut compiled)?;
+            let missing = code
+                .map(|(code, command)| list_missing(&code, &command, &files.ignored, self.file.is_none()));
+            store_record(&mut document, &ShellRecord { environment, missing: missing.unwrap_or_default() });
         }
         let CompiledPipeline { mut head, plan, warnings, .. } = compiled;
-        let is_changed =
-            |key: &str| changed.iter().any(|path| format!("{path}.").starts_with(&format!("{key}.")));
-        let mut idle = warnings.iter().filter(|warning| warning.has_no_effect());
-        if let Some((key, idle)) = idle
-            .find_map(|warning| Some((warning.place().key.as_ref().filter(|key| is_changed(key))?, warning)))
-        {
-            return Err(CliError::Usage(format!("--set {key}: {}", idle.problem())));
-        }
+        refuse_idle_changes(&changed, &warnings)?;
         for after in head.tidegate.after.iter_mut().rev().take(self.after.len()) {
             resolve_name(&client, &mut after.run, NameUse::Change)?;
         }
@@ -72,47 +79,61 @@ impl SubmitArgs {
             workspace: client.workspace(),
         };
         if self.dry_run {
-            dry_run::run(format, &client, &request).map_err(|error| locate_error(&document, error))?;
-            warn_about_steps(&client, &plan);
+            dry_run::run(format, &client, &request, obstacle.as_deref())
+                .map_err(|error| locate_error(&document, error))?;
+            if obstacle.is_none() {
+                warn_about_steps(&client, &plan);
+            }
             return Ok(());
         }
-        send_files(&upload, &client)?;
+        send_files(&files.upload, &client)?;
         let response = send(&client, request, None).map_err(|error| locate_error(&document, error))?;
-        // Our own copy of a warning is preferred, because it has the file and line.
-        let own: Vec<String> = warnings.iter().map(ToString::to_string).collect();
-        for warning in &response.warnings {
-            note(format_args!(
-                "warning: {}",
-                own.iter().find(|own| own.ends_with(warning)).unwrap_or(warning)
-            ));
-        }
+        print_warnings(&response.warnings, &warnings);
         warn_about_steps(&client, &plan);
         self.finish(format, &client, &response, &head)
     }
 
-    /// Adapts the environment that the command line gives a sweep to the nodes, or refuses it.
+    /// Adapts the environment that the command line gives a sweep to the nodes, or refuses it. A dry run gets the reason instead.
     fn fit_trial_environment(
         &self,
         client: &Client,
         document: &mut PipelineDocument,
         compiled: &mut CompiledPipeline,
-    ) -> Result<(), CliError> {
+    ) -> Result<Option<String>, CliError> {
         let without_packages = match self.environment {
             Some(_) => WithoutPackages::UseHostPython,
             // Without a file, the options have made the sweep. AutoML brings packages of its own.
             None if self.file.is_none() && self.like.is_none() => WithoutPackages::Refuse,
-            None => return Ok(()),
+            None => return Ok(None),
         };
         if self.environment.is_some()
             && let Some(trial) = compiled.plan.steps.first()
-            && let Some(environment) = fall_back_to_venv(client, &trial.job)
+            && let Some(environment) = adapt_environment(client, &trial.job)?
         {
-            set(&mut document.json, "environment", json!(environment))
-                .map_err(|what| CliError::Usage(format!("--environment: {what}")))?;
+            document.json["environment"] = json!(environment);
             *compiled = compile(document, client)?;
         }
-        let mut trials = compiled.plan.steps.iter();
-        trials.try_for_each(|trial| require(client, &trial.job, without_packages, self.dry_run))
+        let Some(trial) = compiled.plan.steps.first() else { return Ok(None) };
+        require(client, &trial.job, without_packages, self.dry_run)
+    }
+
+    /// Treats the active environment as for a command job. A copy of a sweep stays as it is.
+    fn apply_default_to_trial(
+        &self,
+        client: &Client,
+        document: &mut PipelineDocument,
+        compiled: &mut CompiledPipeline,
+    ) -> Result<Option<UnusedEnvironment>, CliError> {
+        let Some(trial) = compiled.plan.steps.first().filter(|_| self.like.is_none()) else {
+            return Ok(None);
+        };
+        let mut job = trial.job.clone();
+        let unused = apply_default(client, &mut job, self.file.is_none())?;
+        if job.environment != trial.job.environment {
+            document.json["environment"] = json!(job.environment);
+            *compiled = compile(document, client)?;
+        }
+        Ok(unused)
     }
 
     /// Applies the options, and refuses those that are for one command. Returns the keys of the document that `--set` has changed.
@@ -120,6 +141,7 @@ impl SubmitArgs {
         let others = [
             ("--count", "", self.count.is_some()),
             ("--environment", "environment=NAME", self.environment.is_some()),
+            ("--include", "", !self.include.is_empty()),
             ("--require", "tidegate.require.LABEL=VALUE", !self.require.is_empty()),
             ("--max-concurrent", "", self.max_concurrent.is_some()),
             ("--from-checkpoint", "", self.from_checkpoint.is_some()),
@@ -137,8 +159,9 @@ impl SubmitArgs {
         for (option, key, value) in self.keys.collect_changes()?.into_iter().chain(team) {
             let key = match option {
                 "--pool" => "settings.default_compute",
-                "--priority" | "--class" | "--hold" | "--team" | "--time" => key,
+                "--priority" | "--class" | "--hold" | "--begin" | "--team" | "--time" => key,
                 "--retries" => "settings.default_step.tidegate.retries",
+                "--cross-bookings" => "settings.default_step.tidegate.cross_bookings",
                 "--array" | "--each" | "--each-line" => {
                     return Err(CliError::Usage(format!(
                         "{option} is for one command, not for a pipeline; give a step the key `tidegate.array`"
@@ -203,6 +226,7 @@ impl SubmitArgs {
                 json!(super::environment::parse_environment(named)?),
             ));
         }
+        super::change::warn_about_replaced_labels(self.keys.find_gpu_model(), &self.require);
         let given = with_labels(with_variables(document.read_head()?, &self.env)?, &self.require)?;
         for (option, key, value) in changes {
             let key = if option == "--time" { "limits.trial_timeout" } else { key };
@@ -230,6 +254,42 @@ impl SubmitArgs {
             document.json["tidegate"]["after"] = json!(all);
         }
         Ok(())
+    }
+}
+
+/// The code directory of a sweep's trials if it is on this machine, and their command.
+fn find_trial_code(sweep: &PipelineDocument, folder: &Path) -> Option<(PathBuf, String)> {
+    sweep
+        .parts()
+        .into_iter()
+        .find_map(|part| Some((find_code_directory(&part.job, folder)?, part.job.command)))
+}
+
+fn store_record(sweep: &mut PipelineDocument, record: &ShellRecord) {
+    record.summarize().into_iter().for_each(note);
+    for (name, value) in record.to_properties() {
+        sweep.json["properties"][name] = json!(value);
+    }
+}
+
+/// Refuses a `--set` of a key that has no effect.
+fn refuse_idle_changes(changed: &[String], warnings: &[SpecError]) -> Result<(), CliError> {
+    let is_changed =
+        |key: &str| changed.iter().any(|path| format!("{path}.").starts_with(&format!("{key}.")));
+    let mut idle = warnings.iter().filter(|warning| warning.has_no_effect());
+    match idle
+        .find_map(|warning| Some((warning.place().key.as_ref().filter(|key| is_changed(key))?, warning)))
+    {
+        Some((key, idle)) => Err(CliError::Usage(format!("--set {key}: {}", idle.problem()))),
+        None => Ok(()),
+    }
+}
+
+/// Prints the server's warnings. Our own copy of one is preferred, because it has the file and line.
+fn print_warnings(of_server: &[String], own: &[SpecError]) {
+    let own: Vec<String> = own.iter().map(ToString::to_string).collect();
+    for warning in of_server {
+        note(format_args!("warning: {}", own.iter().find(|own| own.ends_with(warning)).unwrap_or(warning)));
     }
 }
 
@@ -303,7 +363,11 @@ fn in_document(pipeline: &Value, change: &str, all: &[String]) -> Result<String,
 }
 
 /// Checks a pipeline as far as that needs no server, records its commit, and replaces its local paths.
-pub(super) fn gather(document: &mut PipelineDocument, folder: &Path) -> Result<Upload, CliError> {
+pub(super) fn gather(
+    document: &mut PipelineDocument,
+    folder: &Path,
+    options: CodeOptions<'_>,
+) -> Result<GatheredFiles, CliError> {
     document.check_alone()?;
     let mut head = document.read_head()?;
     head.code = Some(DataPath::parse("."));
@@ -311,7 +375,7 @@ pub(super) fn gather(document: &mut PipelineDocument, folder: &Path) -> Result<U
     if !head.properties.is_empty() {
         document.json["properties"] = json!(head.properties);
     }
-    gather_pipeline(document, folder)
+    gather_pipeline_as(document, folder, options)
 }
 
 /// Compiles with the components that the server has, so that errors come before the upload and with their lines.

@@ -53,6 +53,13 @@ pub(super) fn note_defaults(run: &RunDetails) {
     }
 }
 
+/// Shows how `--begin` was understood.
+pub(super) fn note_deferral(run: &RunDetails) {
+    if let Some(begin) = &run.summary.deferred_until {
+        note(format_args!("the run starts no earlier than {}", crate::local_time::format_local(begin)));
+    }
+}
+
 /// Warns about a gang that is larger than its pool or a limit allows. It is accepted, since those can be raised.
 pub(super) fn warn_about_gang(client: &Client, name: &str, job: &CommandJob) {
     if job.resources.as_ref().and_then(|resources| resources.instance_count).is_some_and(|count| count > 1)
@@ -72,7 +79,7 @@ pub(super) fn warn_about_gang(client: &Client, name: &str, job: &CommandJob) {
 
 /// The warning for an environment that the server neither knows nor makes.
 pub(in crate::commands) fn about_environment(client: &Client, job: &CommandJob) -> Option<String> {
-    if job.environment.is_host() {
+    if job.environment.is_preinstalled() {
         return None;
     }
     let status = status_for(client, job)?;
@@ -135,7 +142,7 @@ fn unknown_environment(
     environment: &EnvironmentRef,
 ) -> Option<String> {
     let keys = environment.lookup_keys();
-    if environment.is_host() || keys.iter().any(|key| known.contains(key)) {
+    if environment.is_preinstalled() || keys.iter().any(|key| known.contains(key)) {
         return None;
     }
     let name = keys.first().map_or_else(|| "of the job".to_owned(), |name| format!("`{name}`"));

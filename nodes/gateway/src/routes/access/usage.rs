@@ -11,6 +11,7 @@ use tidegate_api::{Page, UsageView, format_wall};
 use tidegate_scheduler::State;
 use tidegate_scheduler::state::quota::Now;
 use tidegate_scheduler::state::usage::{GpuSource, UsageKey, Used};
+use tidegate_scheduler::time::WallMicros;
 use utoipa::IntoParams;
 
 const HOUR: f64 = 3_600_000.0;
@@ -86,7 +87,7 @@ fn list_views(app: &App, state: &State, now: Now, has_models: bool) -> Vec<Usage
 
 fn view(key: &UsageKey, workspace: String, used: &Used) -> UsageView {
     UsageView {
-        month: format_wall(key.month).chars().take("2027-03".len()).collect(),
+        month: format_month(key.month),
         workspace,
         team: Some(key.team.to_string()).filter(|team| !team.is_empty()),
         user: key.user.to_string(),
@@ -96,6 +97,10 @@ fn view(key: &UsageKey, workspace: String, used: &Used) -> UsageView {
         gpu_hours: used.gpu as f64 / 1000.0 / HOUR,
         gpu_models: BTreeMap::new(),
     }
+}
+
+pub(crate) fn format_month(start: WallMicros) -> String {
+    format_wall(start).chars().take("2027-03".len()).collect()
 }
 
 pub(crate) fn check_month(month: Option<&str>) -> ApiResult<()> {

@@ -1,7 +1,9 @@
 //! Lists, shows, evicts and drains nodes.
 
+use super::bookings::maintenance;
 use crate::app::App;
 use crate::caller::Caller;
+use crate::gpu_view::{count_free_milli, list_issues};
 use crate::idempotency_key::IdempotencyKey;
 use crate::named_fields::JsonBody;
 use crate::problem::{self, ApiError, ApiResult};
@@ -14,8 +16,10 @@ use tidegate_api::{Eviction, IncidentView, NodeDrain, NodeState, NodeView, Page,
 use tidegate_scheduler::access::AccessRole;
 use tidegate_scheduler::command::ClientCommand;
 use tidegate_scheduler::ids::{Fence, NodeId};
+use tidegate_scheduler::resources::Resources;
 use tidegate_scheduler::state::failures::{NodeIncident, QuarantineEvidence};
 use tidegate_scheduler::state::nodes::Node;
+use tidegate_scheduler::state::pools::{Pool, plain_share};
 use tidegate_scheduler::time::Millis;
 use tidegate_scheduler::{Core, Refusal};
 use utoipa::IntoParams;
@@ -143,7 +147,7 @@ pub(crate) async fn drain(
     change_each(&app, &caller, key, &name, drain).await
 }
 
-/// Resumes a drained node. A node of a drained pool is resumed with its pool.
+/// Resumes a drained node, and ends its current maintenance. A node of a drained pool is resumed with its pool.
 ///
 /// Given the name of a joined machine, this applies to all its nodes.
 #[utoipa::path(operation_id = "resume_node", tag = "nodes", params(("name" = String, Path, description = "The node, such as `n7`, or a machine")), responses(
@@ -156,6 +160,14 @@ pub(crate) async fn resume(
     key: IdempotencyKey,
     name: web::Path<String>,
 ) -> ApiResult {
+    let nodes = find_nodes(&app, &caller, &name).await?;
+    // The first parts of the key belong to the commands for the nodes.
+    let first_part = nodes.len();
+    let ends = app.read(move |core| maintenance::plan_end(core.state(), &nodes, tidegate_controller::wall()));
+    for (position, command) in ends.await??.into_iter().enumerate() {
+        app.execute(&caller, key.part(first_part + position), ClientCommand::Booking(Box::new(command)))
+            .await?;
+    }
     change_each(&app, &caller, key, &name, |node| ClientCommand::ResumeNode { node }).await
 }
 
@@ -176,7 +188,7 @@ async fn change_each(
 
 /// The node with this name, or the nodes of the machine with this name: at least one. Those of a workspace that the user may
 /// not read look as if they did not exist.
-async fn find_nodes(app: &App, caller: &Caller, name: &str) -> Result<Vec<NodeId>, ApiError> {
+pub(super) async fn find_nodes(app: &App, caller: &Caller, name: &str) -> Result<Vec<NodeId>, ApiError> {
     let node = id(name);
     let machine = name.to_owned();
     let user = caller.user().to_owned();
@@ -228,6 +240,10 @@ async fn find(app: &App, id: NodeId) -> Result<NodeView, ApiError> {
 }
 
 impl NodeFilterQuery {
+    pub(super) fn of_pool(workspace: Option<String>, pool: Option<String>) -> NodeFilterQuery {
+        NodeFilterQuery { workspace, pool, machine: None, state: None, run: None }
+    }
+
     pub(super) fn fits(&self, core: &Core, id: NodeId, node: &Node) -> bool {
         let state = core.state();
         let Some(pool) = state.pool(node.pool) else { return false };
@@ -272,16 +288,37 @@ fn view(core: &Core, id: NodeId, node: &Node) -> NodeView {
         machine: machine.filter(|_| vm.is_none()).map(|machine| machine.name.to_string()),
         labels: machine.map(|machine| (*machine.labels).clone()).unwrap_or_default(),
         free_vcpu: node.free.vcpu,
+        reserved_vcpu: count_reserved_vcpu(core, node, &size),
         free_memory_mib: node.free.memory_mib,
-        free_gpus: gpus(node.free.gpu_milli),
+        free_gpus: gpus(
+            (0..node.gpus.free().len()).map(|device| count_free_milli(state, id, node, device)).sum(),
+        ),
+        reserved_gpus: gpus(size.gpu_milli.saturating_sub(node.free.gpu_milli)),
+        gpu_issues: list_issues(state, id, node),
         gpus: gpus(size.gpu_milli),
         vcpu: size.vcpu,
         memory_mib: size.memory_mib,
         drain_deadline: node.drain_deadline.and_then(Timestamp::of),
+        maintenance: maintenance::build_view(state, id, tidegate_controller::wall()),
         usage: None,
         version: None,
         quarantine: state.quarantine_evidence(id).map(quarantine_view),
     }
+}
+
+/// The scheduler rounds the cores of a plain share down, on a small machine to none. Its memory still tells its size.
+fn count_reserved_vcpu(core: &Core, node: &Node, size: &Resources) -> f64 {
+    let state = core.state();
+    let whole = f64::from(size.vcpu.saturating_sub(node.free.vcpu));
+    if size.memory_mib == 0 || !state.pool(node.pool).is_some_and(Pool::is_this_machine) {
+        return whole;
+    }
+    let share = plain_share(size);
+    let attempts = node.attempts.iter().filter_map(|fence| state.attempt(*fence));
+    let shares = attempts.filter(|attempt| attempt.granted() == share).count();
+    let exact = f64::from(size.vcpu) * share.memory_mib as f64 / size.memory_mib as f64;
+    let reserved = whole + shares as f64 * (exact - f64::from(share.vcpu));
+    (reserved.min(size.vcpu.into()) * 100.0).round() / 100.0
 }
 
 fn quarantine_view(evidence: &QuarantineEvidence) -> QuarantineView {

@@ -54,6 +54,7 @@ pub(crate) async fn show(
     let interruptions = live_view::load_interruptions(&app, slot).await?;
     details.evictions = interruptions.evictions;
     details.preemptions = interruptions.preemptions;
+    details.unconfirmed_yields = interruptions.unconfirmed_yields;
     details.checkpointed_at = interruptions.saved.and_then(|ago| Timestamp::ago(ago.0));
     details.cost = costs::load_for_run(&app, run.id).await?;
     details.summary.children = app.read(move |core| live_view::children(core, slot.run)).await?;
@@ -195,6 +196,7 @@ fn details(
         element,
         evictions: 0,
         preemptions: 0,
+        unconfirmed_yields: 0,
         checkpointed_at: None,
         cost: None,
         attempts: on_nodes().map(|attempt| view(run, attempt, position)).collect(),
@@ -236,6 +238,7 @@ pub(crate) fn summary(run: &LiveRun, row: &RunRow) -> RunSummary {
         owner: run.owner.clone(),
         state: run.state,
         held: run.held,
+        deferred_until: run.deferred_until.and_then(Timestamp::of),
         stopped_early: run.stopped_early,
         count: run.count,
         elements: run.elements,
@@ -255,6 +258,8 @@ pub(crate) fn summary(run: &LiveRun, row: &RunRow) -> RunSummary {
         result: reason.or_else(|| end.map(|end| run.result(end))),
         gpus: (run.gpu_milli > 0).then(|| vocabulary::gpus(run.gpu_milli)),
         command: None,
+        command_inputs: BTreeMap::new(),
+        last_error: None,
         waits_for: Vec::new(),
         wait_reason: None,
         total_cost: None,

@@ -48,7 +48,7 @@ pub(crate) async fn load_as_template(app: &App, workspace: &str, name: &str) -> 
         job
     };
     if let Some(settings) = job.get_mut("tidegate").and_then(Value::as_object_mut) {
-        settings.retain(|key, _| key != "after" && key != "hold");
+        settings.retain(|key, _| key != "after" && key != "hold" && key != "begin");
     }
     Ok(StoredJob::new(job, &run.owner))
 }
@@ -66,6 +66,13 @@ fn restore_command(run: &LiveRun, body: &[u8]) -> ApiResult<Value> {
         run.settings.attempts.code_times.map(|blob| ContentAddress::Blob(blob.into()).to_string());
     job.tidegate.keep_files = settings.keep_files.and_then(|bytes| format!("{bytes}B").parse().ok());
     job.tidegate.class = settings.class;
+    job.tidegate.cross_bookings = settings.cross_bookings;
+    if let Some(mib) = settings.gpu_memory_mib {
+        job.tidegate.gpu_memory = Some(format!("{mib}Mi").parse().map_err(internal)?);
+    }
+    if settings.same_gpu_model {
+        job.tidegate.same_gpu_model = Some(true);
+    }
     // The copy gets the default of its own pool, which may be another.
     if let Some(timeout) = settings.timeout.filter(|_| find_default_time(run, &job).is_none()) {
         job.limits.get_or_insert_default().timeout = Some(timeout);
@@ -76,7 +83,7 @@ fn restore_command(run: &LiveRun, body: &[u8]) -> ApiResult<Value> {
     Ok(json!(job))
 }
 
-/// The document as it was submitted. Like the copy of a command job, it has no name and no parent, and is not held.
+/// The document as it was submitted. Like the copy of a command job, it has no name and no parent, and is neither held nor deferred.
 async fn restore_pipeline(app: &App, run: &LiveRun, body: &[u8]) -> ApiResult<Value> {
     let shown: Value = serde_json::from_slice(body).map_err(internal)?;
     let Some(Value::Object(mut keys)) = load_document(app, &shown).await? else {
@@ -92,7 +99,7 @@ async fn restore_pipeline(app: &App, run: &LiveRun, body: &[u8]) -> ApiResult<Va
     };
     keys.retain(|key, _| key != "name" && key != "parent_job_name");
     if let Some(Value::Object(settings)) = keys.get_mut("tidegate") {
-        settings.retain(|key, _| key != "hold");
+        settings.retain(|key, _| key != "hold" && key != "begin");
     }
     // The request may have named another experiment than the document.
     if let Some(experiment) = shown.get("experiment_name") {

@@ -7,7 +7,6 @@ import {
   duration,
   escapeInvisible,
   Facts,
-  failTransfer,
   hasEnded,
   link,
   linkWithParams,
@@ -15,12 +14,10 @@ import {
   ModelLink,
   money,
   Notice,
-  type Paged,
   type Paint,
   plural,
   RunBadge,
   RunLink,
-  request,
   route,
   type Schema,
   Sentence,
@@ -31,13 +28,12 @@ import {
   Time,
   UserText,
   useGet,
-  useLoad,
 } from "../../parts";
 import { flatten, formatRunDuration, Progress, secondsBetween } from "./cells";
 import { Goodput } from "./Goodput";
-import { LogText } from "./log-text";
+import { FailureLines, LastLines } from "./LastLines";
 import { collectTags, EditTags, Keep } from "./Manage";
-import { useModelLinks } from "./Register";
+import { useModelLinks, useResultRuns } from "./Register";
 import { Stall } from "./Stall";
 import { Steps } from "./Steps";
 import { Why } from "./Why";
@@ -58,6 +54,7 @@ export function Overview({ run }: Props) {
           {run.count > 1 && <a href={linkWithParams({ tab: "elements" })}>See which elements</a>}
         </Notice>
       )}
+      {run.state === "Failed" && <FailureLines run={run} />}
       <Stall run={run} />
       {run.notes.map((note) => (
         <Notice key={note}>
@@ -70,7 +67,7 @@ export function Overview({ run }: Props) {
         <div class="stack wide">
           {kind !== "sweep" && kind !== "pipeline" && <Timeline run={run} />}
           <Goodput run={run} />
-          {run.attempts.length > 0 && <LastLines run={run} />}
+          {run.attempts.length > 0 && run.state !== "Failed" && <LastLines run={run} />}
           {run.attempts.length > 0 && <Attempts run={run} />}
           <Events run={run} />
         </div>
@@ -128,44 +125,6 @@ function Timeline({ run }: Props) {
   );
 }
 
-function LastLines({ run }: Props) {
-  const read = async (stream: "stdout" | "stderr", signal: AbortSignal) => {
-    const response = await request(
-      route`/runs/${run.name}/logs`,
-      { workspace: run.workspace, element: run.element, stream, tail: 20 },
-      { signal },
-    );
-    const log = new LogText();
-    log.add(stream, await response.text().catch(failTransfer), 0);
-    return {
-      stream,
-      text: log.lines
-        .slice(-20)
-        .map((line) => line.text.slice(0, 400))
-        .join("\n"),
-    };
-  };
-  const fetcher = async (signal: AbortSignal) => {
-    const streams = run.attempts.at(-1)?.state === "Failed" ? (["stderr", "stdout"] as const) : (["stdout", "stderr"] as const);
-    const first = await read(streams[0], signal);
-    return first.text ? first : read(streams[1], signal);
-  };
-  const last = useLoad(`${run.state} ${run.attempts.length}`, fetcher, {
-    live: false,
-    every: hasEnded(run.state) ? undefined : 3,
-  });
-  return (
-    <Card
-      title={last.data?.text ? `Last lines of ${last.data.stream}` : "Last lines"}
-      actions={<a href={linkWithParams({ tab: "logs" })}>View full log</a>}
-    >
-      <Show of={last}>
-        {({ text }) => (text ? <pre class="terminal">{escapeInvisible(text)}</pre> : <p class="muted">No output.</p>)}
-      </Show>
-    </Card>
-  );
-}
-
 function Attempts({ run }: Props) {
   return (
     <Card title="Attempts">
@@ -177,7 +136,7 @@ function Attempts({ run }: Props) {
           { title: "Log", cell: ({ attempt }) => <a href={linkWithParams({ tab: "logs", attempt })}>Attempt {attempt}</a> },
           { title: "State", cell: ({ state }) => <RunBadge state={state} /> },
           { title: "Node", minor: true, cell: ({ node }) => <a href={link(route`/nodes/${node}`)}>{node}</a> },
-          { title: "Result", kind: "text", cell: ({ result }) => result },
+          { title: "Result", kind: "text", cell: ({ result }) => <Sentence text={result ?? ""} /> },
           { title: "Duration", kind: "number", minor: true, cell: formatRunDuration },
           {
             title: "Peak memory",
@@ -216,7 +175,7 @@ function Events({ run }: Props) {
 function withModelLinks(result: string) {
   return result
     .split(/(?<=\bmodel )(\S+:\d+)/)
-    .map((part, index) => (index % 2 ? <ModelLink key={part} id={part} /> : escapeInvisible(part)));
+    .map((part, index) => (index % 2 ? <ModelLink key={part} id={part} /> : <Sentence key={part} text={part} />));
 }
 
 /** The API says "never" with the end of the year 9999. */
@@ -225,10 +184,11 @@ const expiry = (time?: string | null) => time && (time.startsWith("9999") ? "Nev
 function About({ run }: Props) {
   const { need, cost } = run;
   const job = flatten(run.job);
-  const tracked = useGet<Paged<Schema<"TrackedRun">>>("/tracked-runs", { workspace: run.workspace, runs: run.name }).data
-    ?.items[0];
+  const results = useResultRuns(run).data ?? [];
+  const [tracked] = results;
   const tags = collectTags(run, tracked);
-  const models = useModelLinks(tracked, run.workspace);
+  const models = useModelLinks(results, run.workspace);
+  const inputs = Object.entries(tracked?.params ?? {}).filter(([name]) => tracked?.input_params?.includes(name));
   const endpoint = run.tags["tidegate.endpoint"];
   const sizes = [
     need.vcpu && `${need.vcpu} vCPU`,
@@ -262,6 +222,7 @@ function About({ run }: Props) {
           ["Registered as", models],
           ["Endpoint", endpoint && <a href={link(route`/endpoints/${endpoint}`)}>{escapeInvisible(endpoint)}</a>],
           ["Command", job.command && <pre>{escapeInvisible(job.command)}</pre>],
+          ["Inputs", inputs.length > 0 && <Tags tags={Object.fromEntries(inputs)} />],
           ["Experiment", listed("experiment", run.experiment)],
           ["Pool", run.pool && <a href={link(route`/pools/${run.pool}`)}>{run.pool}</a>],
           ["Team", listed("team", run.team)],
@@ -278,7 +239,6 @@ function About({ run }: Props) {
                 .map((entry) => entry.join(" "))
                 .join(", "),
           ],
-          ["Queued for", run.pool && run.started_at && duration(secondsBetween(run.submitted_at, run.started_at) ?? 0)],
           [
             hasEnded(run.state) ? "Duration" : "Started",
             hasEnded(run.state) ? formatRunDuration(run) : run.started_at && <Time at={run.started_at} />,
@@ -290,10 +250,15 @@ function About({ run }: Props) {
           ],
           [
             "Interrupted",
-            [run.evictions && plural(run.evictions, "eviction"), run.preemptions && plural(run.preemptions, "preemption")]
+            [
+              run.evictions && plural(run.evictions, "eviction"),
+              run.preemptions && plural(run.preemptions, "preemption"),
+              run.unconfirmed_yields && `${plural(run.unconfirmed_yields, "yield")} without logged progress since`,
+            ]
               .filter(Boolean)
               .join(", "),
           ],
+          ["Earliest start", run.begin && <Time at={run.begin} />],
           ["Time limit", run.timeout && duration(run.timeout)],
           ["Checkpoint", run.checkpointed_at && <Time at={run.checkpointed_at} />],
           ["Depends on", runs((run.after ?? []).map((after) => after.run))],

@@ -3,6 +3,7 @@
 use serde_json::{Value, json};
 use tidegate_scheduler::sorting::CompactSort;
 
+use super::begin::resolve_slurm_begin;
 use super::options::{SlurmOption, SlurmOptionError};
 use super::script::{BatchScript, OptionPlace, SbatchCall, current_folder};
 use super::settings::SlurmSettings;
@@ -155,6 +156,7 @@ impl<'a> ScriptJob<'a> {
             // Every run is like that.
             "requeue" | "wait-all-nodes" | "use-min-nodes" | "ignore-pbs" => {}
             "begin" if value == "now" => {}
+            "begin" => self.keys["tidegate"]["begin"] = json!(resolve_slurm_begin(value)?),
             _ => self.report_untranslated(name, place),
         }
         Ok(())
@@ -162,9 +164,6 @@ impl<'a> ScriptJob<'a> {
 
     fn report_untranslated(&mut self, name: &str, place: &OptionPlace) {
         match name {
-            "begin" => {
-                self.script.refuse(place, "--begin", "use a schedule, or --hold and `tidegate run release`")
-            }
             "input" => self.script.refuse(place, "--input", "begin the script with `exec < FILE`"),
             "container" | "container-image" => {
                 self.script.refuse(place, format!("--{name}"), "use `tidegate submit --environment IMAGE`")

@@ -35,6 +35,8 @@ pub enum SlurmOptionError {
     NoValue(&'static str),
     #[error("--{}: expected {expected}, found `{}`", option.name, option.value)]
     Invalid { option: SlurmOption, expected: &'static str },
+    #[error("--begin: {0}")]
+    Begin(#[from] crate::values::local_time::LocalTimeError),
 }
 
 #[derive(Clone, Copy, PartialEq, Eq)]

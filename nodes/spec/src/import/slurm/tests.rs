@@ -55,7 +55,7 @@ fn what_has_no_counterpart_is_named_with_its_line() {
         ("--mail-type=END", false),
         ("--gres=ssd:1", false),
         ("--ntasks-per-gpu=1", false),
-        ("--begin=16:00", true),
+        ("--input=data", true),
         ("--dependency=singleton", true),
         ("--uid=0", true),
     ] {

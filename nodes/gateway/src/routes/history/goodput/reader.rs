@@ -99,17 +99,17 @@ impl GoodputReader {
     ) -> ApiResult<()> {
         let Some(run) = self.state.run(id) else { return Ok(()) };
         let events = GoodputEvents::of(history, id)?;
+        // A run does not wait for a node before its earliest start.
+        let begin = self.state.settings(id).and_then(|settings| settings.begin);
+        let queued = run.submitted.max(begin.unwrap_or_default());
         // An array may have a million elements, so they are divided one by one.
         let mut group: Vec<AttemptRow> = Vec::new();
         let mut outcome = Ok(());
-        let mut flush = |rows: &mut Vec<AttemptRow>| match self.collect_moments(
-            &std::mem::take(rows),
-            run.submitted,
-            &events,
-        ) {
-            Ok(attempts) => division::divide(&attempts, visit),
-            Err(error) => outcome = Err(error),
-        };
+        let mut flush =
+            |rows: &mut Vec<AttemptRow>| match self.collect_moments(&std::mem::take(rows), queued, &events) {
+                Ok(attempts) => division::divide(&attempts, visit),
+                Err(error) => outcome = Err(error),
+            };
         history.scan_attempts(id, &mut |row| {
             if run.gang().is_none() && group.last().is_some_and(|last| last.slot != row.slot) {
                 flush(&mut group);
@@ -125,14 +125,14 @@ impl GoodputReader {
     fn collect_moments(
         &self,
         rows: &[AttemptRow],
-        submitted: WallMicros,
+        first_queued: WallMicros,
         events: &GoodputEvents,
     ) -> ApiResult<Vec<AttemptMoments>> {
         let mut all = Vec::new();
         for element in rows.chunk_by(|one, next| one.slot == next.slot) {
             let Some(last) = element.last() else { continue };
             let waits = last.ended.is_some() && self.is_waiting(last.slot);
-            let mut queued = submitted;
+            let mut queued = first_queued;
             for row in element {
                 let mut attempt = match row.ended {
                     Some(ended) => ended_moments(row, ended, events)?,

@@ -1,0 +1,319 @@
+//! `tidegate booking` books GPUs and machines, and `tidegate node drain --at` schedules maintenance.
+
+use crate::duration::for_server;
+use crate::error::CliError;
+use crate::local_time::{DISPLAY_ZONE, format_local, format_window};
+use crate::output::{OutputFormat, note};
+use crate::table::{count, pairs, table_without_empty};
+use clap::{ArgGroup, Args, Subcommand};
+use std::path::{Path, PathBuf};
+use tidegate_api::{
+    BookedNodeView, BookingApplied, BookingPut, BookingState, BookingView, DisplacedRunView, PutEffect,
+};
+use tidegate_client::Client;
+use tidegate_spec::{NamedZone, read_booking_file};
+
+/// How many windows `booking show` prints as text.
+const WINDOWS_SHOWN: usize = 5;
+
+#[derive(Debug, Subcommand)]
+pub(crate) enum BookingSubcommand {
+    /// Create or change a booking, from a file or from options
+    Apply(Box<BookingApplyArgs>),
+    /// List the bookings
+    List,
+    /// Show a booking, and the runs that it will stop
+    Show {
+        /// Name of the booking
+        name: String,
+    },
+    /// Delete bookings
+    Delete {
+        /// Names of the bookings
+        #[arg(value_name = "NAME", required = true)]
+        names: Vec<String>,
+    },
+}
+
+impl BookingSubcommand {
+    pub(crate) fn run(self, format: OutputFormat, client: &Client) -> Result<(), CliError> {
+        match self {
+            BookingSubcommand::Apply(apply) => apply.run(format, client),
+            BookingSubcommand::List => {
+                format.print(&client.list_bookings()?, |page| format_list(&page.items))
+            }
+            BookingSubcommand::Show { name } => format.print(&client.get_booking(&name)?, format_page),
+            BookingSubcommand::Delete { names } => format.delete_each(&names, Some(client), |name| {
+                client.delete_booking(name)?;
+                note(format_args!("booking {name} deleted"));
+                Ok(())
+            }),
+        }
+    }
+}
+
+#[derive(Debug, Args)]
+pub(crate) struct BookingApplyArgs {
+    /// Booking file, in place of the options
+    #[arg(value_name = "FILE", required_unless_present = "name", conflicts_with = "BookingOptions")]
+    file: Option<PathBuf>,
+    #[command(flatten)]
+    options: BookingOptions,
+    /// Check the booking and list the runs that it would stop
+    #[arg(long)]
+    dry_run: bool,
+}
+
+#[derive(Debug, Args)]
+struct BookingOptions {
+    /// Name of the booking
+    #[arg(long)]
+    name: Option<String>,
+    /// Pool to book in
+    #[arg(short, long, value_name = "NAME")]
+    pool: Option<String>,
+    /// Number of GPUs to book, such as `16` or `A100:16`
+    #[arg(long, value_name = "[MODEL:]N", value_parser = parse_gpus)]
+    gpus: Option<(Option<String>, u32)>,
+    /// Machines to book
+    #[arg(long, value_name = "A,B,...", value_delimiter = ',', alias = "machine")]
+    machines: Vec<String>,
+    /// Book every machine of the pool
+    #[arg(long)]
+    whole_pool: bool,
+    /// Team whose runs may use it
+    #[arg(long, value_name = "TEAM", alias = "team")]
+    for_team: Option<String>,
+    /// Users whose runs may use it
+    #[arg(long, value_name = "A,B,...", value_delimiter = ',', aliases = ["for-user", "users"])]
+    for_users: Vec<String>,
+    /// Let no run use it
+    #[arg(long)]
+    maintenance: bool,
+    /// Start, such as `friday 09:00` or `2027-03-31 18:00`
+    #[arg(long, value_name = "TIME", alias = "start")]
+    at: Option<String>,
+    /// Duration, such as `4h`
+    #[arg(long = "for", value_name = "SPAN", alias = "duration")]
+    duration: Option<String>,
+    /// End, in place of --for
+    #[arg(long, value_name = "TIME", alias = "end")]
+    until: Option<String>,
+    /// Zone of these times, if it is not yours
+    #[arg(long, value_name = "ZONE")]
+    time_zone: Option<String>,
+    /// Repeat every week at the same local time
+    #[arg(long)]
+    weekly: bool,
+    /// Last date of a weekly booking
+    #[arg(long, value_name = "DATE", requires = "weekly")]
+    repeat_until: Option<String>,
+    /// What the booking is for
+    #[arg(long, value_name = "TEXT")]
+    reason: Option<String>,
+}
+
+fn parse_gpus(text: &str) -> Result<(Option<String>, u32), &'static str> {
+    let (model, count) = text.rsplit_once(':').map_or((None, text), |(model, count)| (Some(model), count));
+    let count =
+        count.parse().ok().filter(|count| *count > 0).ok_or("give a number such as 16, or A100:16")?;
+    Ok((model.map(str::to_owned), count))
+}
+
+impl BookingOptions {
+    /// Converts the options to keys. The server checks the same rules, but its errors name the keys of a file.
+    fn into_keys(self) -> Result<(String, BookingPut), CliError> {
+        let require_one =
+            |given: &[bool], options: &str| match given.iter().filter(|is_given| **is_given).count() {
+                1 => Ok(()),
+                _ => Err(CliError::Usage(format!("a booking needs {options}"))),
+            };
+        let resources = [self.gpus.is_some(), !self.machines.is_empty(), self.whole_pool];
+        require_one(&resources, "exactly one of --gpus, --machines and --whole-pool")?;
+        let holders = [self.for_team.is_some(), !self.for_users.is_empty(), self.maintenance];
+        require_one(&holders, "exactly one of --for-team, --for-users and --maintenance")?;
+        require_one(&[self.at.is_some()], "a start, as in --at 'friday 09:00' or --at now")?;
+        require_one(&[self.duration.is_some(), self.until.is_some()], "either --for or --until")?;
+        let (gpu_model, gpus) = self.gpus.unzip();
+        let keys = BookingPut {
+            pool: self.pool,
+            gpus,
+            gpu_model: gpu_model.flatten(),
+            machines: self.machines,
+            whole_pool: self.whole_pool,
+            team: self.for_team,
+            users: self.for_users,
+            maintenance: self.maintenance,
+            start: self.at.unwrap_or_default(),
+            end: self.until,
+            duration: self.duration.as_deref().map(for_server),
+            time_zone: self.time_zone,
+            weekly: self.weekly,
+            repeat_until: self.repeat_until,
+            reason: self.reason.unwrap_or_default(),
+        };
+        Ok((self.name.unwrap_or_default(), keys))
+    }
+}
+
+impl BookingApplyArgs {
+    fn run(self, format: OutputFormat, client: &Client) -> Result<(), CliError> {
+        let (name, keys) = match &self.file {
+            Some(file) => read_file(file)?,
+            None => self.options.into_keys()?,
+        };
+        print_applied(format, &send(client, &name, &keys, self.dry_run)?, self.dry_run)
+    }
+}
+
+/// Reads a booking file, and returns its name and its other keys.
+pub(crate) fn read_file(path: &Path) -> Result<(String, BookingPut), CliError> {
+    let (name, keys) = read_booking_file(path)?;
+    Ok((name, serde_json::from_value(keys).map_err(anyhow::Error::from)?))
+}
+
+/// Applies a booking, or only checks it.
+pub(crate) fn send(
+    client: &Client,
+    name: &str,
+    keys: &BookingPut,
+    is_dry_run: bool,
+) -> Result<BookingApplied, CliError> {
+    // UTC may stand in for an unknown zone when times are shown, but not when they are read.
+    if keys.time_zone.is_none() {
+        NamedZone::find_local().map_err(|error| CliError::Usage(error.to_string()))?;
+    }
+    let call = if is_dry_run { Client::dry_run_booking } else { Client::apply_booking };
+    Ok(call(client, name, keys, DISPLAY_ZONE.name())?)
+}
+
+/// The options of `node drain` that schedule maintenance.
+#[derive(Debug, Args)]
+#[command(group(ArgGroup::new("scheduled").args(["at", "duration"]).multiple(true).conflicts_with("deadline")))]
+pub(super) struct MaintenanceOptions {
+    /// Start of scheduled maintenance, such as `friday 09:00`; runs that end in time continue to start
+    #[arg(long, value_name = "TIME", requires = "duration")]
+    at: Option<String>,
+    /// Duration of the maintenance, such as `4h`, after which the node returns to service
+    #[arg(long = "for", value_name = "SPAN")]
+    duration: Option<String>,
+}
+
+impl MaintenanceOptions {
+    pub(super) fn is_given(&self) -> bool {
+        self.duration.is_some()
+    }
+
+    /// Books a node or a machine for nobody. The booking's name has the start, so a node can have several.
+    pub(super) fn schedule(
+        &self,
+        format: OutputFormat,
+        client: &Client,
+        target: &str,
+        reason: &str,
+    ) -> Result<(), CliError> {
+        let start = self.at.clone().unwrap_or_else(|| "now".to_owned());
+        let time = DISPLAY_ZONE.parse_time(&start, tidegate_controller::wall());
+        let time = time.map_err(|error| CliError::Usage(format!("--at: {error}")))?;
+        let name = format!("maintenance-{target}-{}", DISPLAY_ZONE.format_compact(time));
+        let keys = BookingPut {
+            machines: vec![target.to_owned()],
+            maintenance: true,
+            start,
+            duration: self.duration.as_deref().map(for_server),
+            reason: reason.to_owned(),
+            ..BookingPut::default()
+        };
+        let client = client.in_workspace(Some(client.node(target)?.workspace));
+        print_applied(format, &send(&client, &name, &keys, false)?, false)
+    }
+}
+
+fn print_applied(format: OutputFormat, applied: &BookingApplied, is_dry_run: bool) -> Result<(), CliError> {
+    let effect = match applied.effect {
+        PutEffect::Created => "created",
+        PutEffect::Changed => "changed",
+        PutEffect::Unchanged => "unchanged",
+    };
+    format.print(applied, |applied| {
+        format!("booking {} {effect}{}", applied.booking.name, if is_dry_run { " (dry run)" } else { "" })
+    })?;
+    print_consequences(&applied.booking);
+    Ok(())
+}
+
+/// Tells the operator when a booking holds, which runs it stops, and what may surprise them.
+pub(crate) fn print_consequences(booking: &BookingView) {
+    let BookingView { name, resources, pool, holder, .. } = booking;
+    let window = booking.windows.first().map(format_window).unwrap_or_default();
+    if booking.state == BookingState::Ended {
+        return note(format_args!("booking {name} has ended ({window}); to book again, give it a new start"));
+    }
+    note(format_args!("booking {name} holds {resources} of pool {pool} for {holder}"));
+    note(format_args!(
+        "from {window}{}",
+        describe_repeat(booking).map(|text| format!(", {text}")).unwrap_or_default()
+    ));
+    match booking.stops.as_slice() {
+        [] => note("it stops no run"),
+        stops => {
+            note(format_args!("it stops and requeues {}, unless ended by then:", count(stops.len(), "run")));
+            stops.iter().for_each(|run| note(format_args!("  {}", format_stop(run))));
+        }
+    }
+    booking.warnings.iter().for_each(|warning| note(format_args!("warning: {warning}")));
+}
+
+fn describe_repeat(booking: &BookingView) -> Option<String> {
+    let until = booking.definition.repeat_until.as_ref().map(|date| format!(" until {date}"));
+    booking.definition.weekly.then(|| format!("weekly in {}{}", booking.time_zone, until.unwrap_or_default()))
+}
+
+fn format_stop(DisplacedRunView { name, owner, elements }: &DisplacedRunView) -> String {
+    let elements = if *elements > 1 { format!(" ({elements} elements)") } else { String::new() };
+    format!("{name} of {owner}{elements}")
+}
+
+fn format_node(node: &BookedNodeView) -> String {
+    let name =
+        node.machine.as_ref().map_or(node.node.clone(), |machine| format!("{machine} ({})", node.node));
+    if node.whole { name } else { format!("{} of {name}", count(node.gpus as usize, "GPU")) }
+}
+
+fn format_page(booking: &BookingView) -> String {
+    let mut windows: Vec<String> = booking.windows.iter().take(WINDOWS_SHOWN).map(format_window).collect();
+    windows.extend((booking.windows.len() > WINDOWS_SHOWN).then(|| "and later ones".to_owned()));
+    pairs([
+        ("name", Some(booking.name.clone())),
+        ("state", Some(booking.state.to_string())),
+        ("pool", Some(booking.pool.clone())),
+        ("holds", Some(booking.resources.clone())),
+        ("for", Some(booking.holder.clone())),
+        ("reason", Some(crate::printable::one_line(&booking.definition.reason).into_owned())),
+        ("repeats", describe_repeat(booking)),
+        ("windows", Some(windows.join("\n"))),
+        ("nodes", Some(booking.nodes.iter().map(format_node).collect::<Vec<_>>().join("\n"))),
+        ("stops", Some(booking.stops.iter().map(format_stop).collect::<Vec<_>>().join("\n"))),
+        ("warnings", Some(booking.warnings.join("\n"))),
+    ])
+}
+
+fn format_list(bookings: &[BookingView]) -> String {
+    let rows = bookings.iter().map(|booking| {
+        let window = booking.windows.first();
+        let cells = [
+            booking.name.clone(),
+            booking.pool.clone(),
+            booking.resources.clone(),
+            booking.holder.clone(),
+            booking.state.to_string(),
+            window.map(|window| format_local(&window.from)).unwrap_or_default(),
+            window.map(|window| format_local(&window.until)).unwrap_or_default(),
+            if booking.definition.weekly { "weekly" } else { "" }.to_owned(),
+            booking.definition.reason.clone(),
+        ];
+        cells.map(|cell| if cell.is_empty() { "-".to_owned() } else { cell })
+    });
+    let headings = ["NAME", "POOL", "HOLDS", "FOR", "STATE", "FROM", "UNTIL", "REPEATS", "REASON"];
+    table_without_empty(headings, rows.collect(), &["REPEATS", "REASON"])
+}

@@ -1,0 +1,121 @@
+//! Describes stored bookings for clients.
+
+use crate::problem::ApiResult;
+use std::collections::BTreeMap;
+use tidegate_api::{BookedNodeView, BookingState, BookingView, DisplacedRunView};
+use tidegate_reconcile::bookings::BookingDefinition;
+use tidegate_scheduler::State;
+use tidegate_scheduler::booking::{BookedResources, Booking, BookingHolder};
+use tidegate_scheduler::forecast::Fork;
+use tidegate_scheduler::state::bookings::StoredBooking;
+use tidegate_scheduler::time::WallMicros;
+
+/// Describes a booking without its nodes, which the planner chooses only after a change.
+pub(super) fn build(state: &State, stored: &StoredBooking, now: WallMicros) -> ApiResult<BookingView> {
+    let booking = &stored.booking;
+    let (definition, zone) = BookingDefinition::decode(booking)?;
+    let (phase, windows) = match booking.list_windows_from(now) {
+        [] => (BookingState::Ended, &booking.windows[booking.windows.len().saturating_sub(1)..]),
+        windows if booking.is_active(now) => (BookingState::Active, windows),
+        windows => (BookingState::Upcoming, windows),
+    };
+    let mut warnings = definition.times.list_clock_changes(&zone, now);
+    warnings.extend(warn_about_holder(state, booking).filter(|_| phase != BookingState::Ended));
+    Ok(BookingView {
+        name: booking.name.clone(),
+        workspace: booking.workspace.clone(),
+        pool: booking.pool.clone(),
+        state: phase,
+        holder: describe_holder(&booking.holder),
+        resources: describe_resources(&booking.resources),
+        definition: definition.keys,
+        time_zone: definition.time_zone,
+        windows: windows.iter().map(Into::into).collect(),
+        nodes: Vec::new(),
+        stops: Vec::new(),
+        warnings,
+    })
+}
+
+pub(super) fn build_with_nodes(
+    state: &State,
+    stored: &StoredBooking,
+    now: WallMicros,
+) -> ApiResult<BookingView> {
+    let mut view = build(state, stored, now)?;
+    if view.state == BookingState::Ended {
+        return Ok(view);
+    }
+    for (node, part) in state.list_booked_parts(stored) {
+        let machine = state.machines().node(node).filter(|_| state.is_own_machine(node));
+        view.nodes.push(BookedNodeView {
+            node: node.to_string(),
+            machine: machine.map(|machine| machine.name.to_string()),
+            gpus: part.resources.gpu_milli / 1000,
+            whole: part.is_whole,
+        });
+    }
+    let held: u32 = view.nodes.iter().map(|node| node.gpus).sum();
+    if let BookedResources::Gpus { count, .. } = stored.booking.resources
+        && held < count
+    {
+        view.warnings.push(format!(
+            "only {held} of its {count} GPUs are in service; it takes others as soon as the pool has them"
+        ));
+    }
+    Ok(view)
+}
+
+/// Lists the runs that the next window of a booking stops.
+pub(super) fn list_stops(fork: &Fork, booking: &Booking) -> Vec<DisplacedRunView> {
+    let state = fork.state();
+    let mut elements = BTreeMap::new();
+    let fences = fork.list_displaced_attempts(&booking.workspace, &booking.name);
+    for attempt in fences.into_iter().filter_map(|fence| state.attempt(fence)) {
+        *elements.entry(attempt.slot.run).or_insert(0) += 1;
+    }
+    let views = elements.into_iter().filter_map(|(id, elements)| {
+        Some(DisplacedRunView {
+            name: state.run(id)?.name.to_string(),
+            owner: state.owner(id).to_owned(),
+            elements,
+        })
+    });
+    views.collect()
+}
+
+pub(super) fn describe_holder(holder: &BookingHolder) -> String {
+    match holder {
+        BookingHolder::Team(team) => format!("team {team}"),
+        BookingHolder::Users(users) if users.is_empty() => "deleted users".to_owned(),
+        BookingHolder::Users(users) => join(users),
+        _ => "maintenance".to_owned(),
+    }
+}
+
+fn describe_resources(resources: &BookedResources) -> String {
+    match resources {
+        BookedResources::Gpus { count, model } => {
+            let model = model.as_ref().map(|model| format!("{model} ")).unwrap_or_default();
+            format!("{count} {model}GPU{}", if *count == 1 { "" } else { "s" })
+        }
+        BookedResources::Machines(names) => join(names),
+        BookedResources::Nodes(nodes) => join(nodes),
+        _ => "all machines".to_owned(),
+    }
+}
+
+fn join(names: impl IntoIterator<Item = impl ToString>) -> String {
+    names.into_iter().map(|name| name.to_string()).collect::<Vec<_>>().join(", ")
+}
+
+fn warn_about_holder(state: &State, booking: &Booking) -> Option<String> {
+    let BookingHolder::Team(team) = &booking.holder else { return None };
+    // No user has an empty name, so this checks what somebody without a team or a role may do.
+    state.check_team("", &booking.workspace, Some(team)).is_ok().then(|| {
+        format!(
+            "anybody without a team can use this booking with `--team {team}`; to prevent that, run \
+             `tidegate team set {team} --add USER --closed`"
+        )
+    })
+}

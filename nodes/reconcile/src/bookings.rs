@@ -1,0 +1,110 @@
+//! Keeps the windows of weekly bookings a year ahead.
+
+use crate::error::{ReconcileResult, internal};
+use crate::services::Services;
+use crate::supervision::health::LoopMonitor;
+use crate::supervision::reconciliation::ReconcileRounds;
+use serde::{Deserialize, Serialize};
+use std::time::Duration;
+use tidegate_api::{BlockageSubject, BookingPut};
+use tidegate_controller::wall;
+use tidegate_scheduler::booking::{Booking, BookingCommand, BookingWindow};
+use tidegate_scheduler::command::ClientCommand;
+use tidegate_scheduler::time::WallMicros;
+use tidegate_spec::{BookingTimes, NamedZone};
+
+/// Windows are added a year before they start, so the pause matters only to how soon a warning goes away.
+const PAUSE: Duration = Duration::from_secs(60);
+
+/// What [`Booking::definition`] holds, as JSON.
+#[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
+pub struct BookingDefinition {
+    /// The keys as they were applied.
+    pub keys: BookingPut,
+    pub time_zone: String,
+    pub times: BookingTimes,
+}
+
+impl BookingDefinition {
+    /// Returns the definition of a booking, and its zone.
+    pub fn decode(booking: &Booking) -> ReconcileResult<(BookingDefinition, NamedZone)> {
+        let fail = |error: &dyn std::fmt::Display| {
+            internal(format!("cannot read booking {}: {error}", booking.name))
+        };
+        let definition: BookingDefinition =
+            serde_json::from_slice(&booking.definition).map_err(|error| fail(&error))?;
+        let zone = NamedZone::find(&definition.time_zone).map_err(|error| fail(&error))?;
+        Ok((definition, zone))
+    }
+}
+
+pub(crate) async fn lead(app: &Services, monitor: &LoopMonitor) {
+    let mut rounds = ReconcileRounds::new(monitor);
+    loop {
+        let state = rounds.attempt(None, Box::pin(app.read(|core| core.state().fork()))).await;
+        for stored in state.iter().flat_map(|state| state.bookings()) {
+            let Booking { workspace, name, .. } = &stored.booking;
+            let subject = BlockageSubject {
+                workspace: workspace.clone(),
+                kind: "booking".to_owned(),
+                name: name.clone(),
+            };
+            rounds.attempt(Some(subject), Box::pin(extend(app, &stored.booking, stored.revision))).await;
+        }
+        // A fork keeps the old pages of the state in memory.
+        drop(state);
+        rounds.end_round();
+        tokio::time::sleep(PAUSE).await;
+    }
+}
+
+async fn extend(app: &Services, booking: &Booking, revision: u64) -> ReconcileResult<()> {
+    let Some(windows) = plan_extension(booking, wall())? else { return Ok(()) };
+    let (workspace, name) = (booking.workspace.clone(), booking.name.clone());
+    let command = BookingCommand::Extend { workspace, name, revision, windows };
+    app.controller.execute_on_leader(None, ClientCommand::Booking(Box::new(command))).await?;
+    Ok(())
+}
+
+/// Returns the windows that a booking should have, or `None` if none is missing.
+///
+/// Stored windows are kept as they are, because an operator may have ended one early.
+fn plan_extension(booking: &Booking, now: WallMicros) -> ReconcileResult<Option<Vec<BookingWindow>>> {
+    let (definition, zone) = BookingDefinition::decode(booking)?;
+    let last_end = booking.windows.last().map(|window| window.until).unwrap_or_default();
+    let mut missing = definition.times.list_windows(&zone, now);
+    missing.retain(|window| window.from >= last_end);
+    Ok((!missing.is_empty()).then(|| [booking.list_windows_from(now), &missing].concat()))
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+    use tidegate_scheduler::booking::{BookedResources, BookingHolder};
+
+    const HOUR: u64 = 3_600_000_000;
+
+    #[test]
+    fn a_weekly_booking_stays_a_year_ahead_and_keeps_a_window_that_was_ended_early() {
+        let (start, zone) = (WallMicros(500_000 * HOUR), NamedZone::utc());
+        let keys = BookingPut {
+            start: "now".into(),
+            duration: Some("4h".into()),
+            weekly: true,
+            ..BookingPut::default()
+        };
+        let times = BookingTimes::resolve(keys.select_time_keys(), &zone, start, None).unwrap();
+        let mut booking =
+            Booking::new("default", "b", "lab", BookingHolder::Nobody, BookedResources::WholePool);
+        booking.definition =
+            serde_json::to_vec(&BookingDefinition { keys, time_zone: "UTC".into(), times }).unwrap();
+        booking.windows = times.list_windows(&zone, start);
+        assert_eq!(plan_extension(&booking, start).unwrap(), None);
+
+        let find_start = |week: u64| WallMicros(start.0 + week * 168 * HOUR);
+        booking.windows[10].until = WallMicros(find_start(10).0 + HOUR);
+        let windows = plan_extension(&booking, WallMicros(find_start(10).0 + 2 * HOUR)).unwrap().unwrap();
+        let starts: Vec<WallMicros> = windows.iter().map(|window| window.from).collect();
+        assert_eq!(starts, (11..=62).map(find_start).collect::<Vec<_>>());
+    }
+}
