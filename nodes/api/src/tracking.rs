@@ -53,6 +53,9 @@ pub struct TrackedRun {
     /// The id of the run in which it is nested.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub parent: Option<String>,
+    /// The name of the sweep, if this is the run of one of its trials.
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    pub sweep: Option<String>,
     /// The user who submitted the job, or whose token created the run.
     pub user: String,
     /// `SCHEDULED`, `RUNNING`, `FINISHED`, `FAILED` or `KILLED`.
@@ -73,7 +76,11 @@ pub struct TrackedRun {
     pub never_started: bool,
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub ended: Option<Timestamp>,
+    /// The logged parameters, and the literal inputs of its job, which include the values of a trial. A logged parameter wins.
     pub params: BTreeMap<String, String>,
+    /// The names of those `params` that are inputs of the job, and were not logged.
+    #[serde(default, skip_serializing_if = "Vec::is_empty")]
+    pub input_params: Vec<String>,
     pub tags: BTreeMap<String, String>,
     /// The tags of a job to which nothing was logged. Once something is logged, they are among `tags`.
     #[serde(default, skip_serializing_if = "BTreeMap::is_empty")]

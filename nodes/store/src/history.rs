@@ -17,6 +17,7 @@ mod data_runs;
 mod elements;
 mod gap;
 mod holdings;
+mod inputs;
 mod labels;
 mod late_report;
 mod project;
@@ -146,7 +147,11 @@ impl RunHistory {
     /// # Errors
     /// When the file cannot be opened, is damaged, or was written by a newer release.
     pub fn open(path: &Path, blobs: BlobStore) -> Result<Self, HistoryError> {
-        let db = sqlite::open_writer(path, &schema::FORMAT)?;
+        let mut db = sqlite::open_writer(path, &schema::FORMAT)?;
+        // A full disk must not keep the controller from starting for the sake of an index.
+        if let Err(error) = inputs::backfill(&mut db, &blobs) {
+            tracing::warn!(%error, "the inputs of earlier jobs were not indexed; the next start tries again");
+        }
         if let Some(folder) = path.parent() {
             crate::blobs::sync_folder(folder)?;
         }

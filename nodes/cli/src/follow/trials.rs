@@ -11,7 +11,7 @@ use indicatif::{ProgressBar, ProgressStyle};
 use serde_json::Value;
 use std::sync::mpsc::{self, RecvTimeoutError};
 use std::time::Duration;
-use tidegate_api::{RunStatus, SweepView, TrialState, TrialView, TrialsQuery};
+use tidegate_api::{RunDetails, RunStatus, SweepView, TrialState, TrialView, TrialsQuery};
 use tidegate_client::{Client, ClientError, LogAttempts, RunOutputStream};
 use tidegate_spec::{PipelineDocument, TRIAL_LIMIT, short_number};
 
@@ -30,6 +30,15 @@ pub(crate) fn is_sweep(client: &Client, name: &str) -> bool {
 /// A sweep with its best trials.
 pub(crate) fn best(client: &Client, name: &str, rows: usize) -> Result<SweepView, ClientError> {
     client.trials(name, &TrialsQuery { limit: Some(rows), ..TrialsQuery::default() })
+}
+
+/// The name of the run itself, or for a sweep that of its best trial so far. `None` if the sweep has none.
+pub(crate) fn resolve_to_one_run(client: &Client, run: &RunDetails) -> Result<Option<String>, ClientError> {
+    let name = &run.summary.name;
+    if !PipelineDocument::is_sweep(&run.job) {
+        return Ok(Some(name.clone()));
+    }
+    Ok(best(client, name, 1)?.best.map(|trial| trial.name))
 }
 
 pub(crate) fn in_state(client: &Client, name: &str, state: TrialState, rows: usize) -> Vec<TrialView> {
@@ -52,6 +61,7 @@ pub(crate) fn wait(client: &Client, name: &str) -> Result<RunStatus, CliError> {
     let quiet = client.clone().without_retries().notifying(drop);
     let mut reported = 0;
     let mut has_reported_failure = false;
+    let mut has_reported_notes = false;
     let mut status = None;
     let mut awaits_report = table_report::is_expected(&quiet, name);
     loop {
@@ -81,6 +91,11 @@ pub(crate) fn wait(client: &Client, name: &str) -> Result<RunStatus, CliError> {
             } else if status.is_none() && count_ended_trials(&sweep) != reported {
                 reported = count_ended_trials(&sweep);
                 note(summary(&sweep));
+                // Without a best trial, a note says why none has a value. The user should not wait for all trials to learn that.
+                if sweep.best.is_none() && !sweep.state.is_over() && !has_reported_notes {
+                    has_reported_notes = !sweep.notes.is_empty();
+                    sweep.notes.iter().for_each(note);
+                }
             }
         }
         if let Some(status) = status {

@@ -4,6 +4,7 @@ use crate::error::CliError;
 use crate::failures::{fetch_failures, part_name};
 use crate::follow::trials;
 use crate::output::note;
+use crate::shell_record::ShellRecord;
 use crate::table::cut;
 use std::path::Path;
 use tidegate_api::{RunDetails, RunState, TrialState};
@@ -11,6 +12,7 @@ use tidegate_client::{Client, LogAttempts, RunLogReader, RunOutputStream};
 use tidegate_spec::{ArrayIndices, CommandJob, PipelineDocument};
 use tidegate_worker::HOST_PROGRAMS;
 
+const QUOTE: &str = "  | ";
 const LINES: usize = 10;
 const LINE_WIDTH: usize = 500;
 /// A progress bar can make a single line as long as the whole log.
@@ -29,20 +31,50 @@ pub(crate) fn last_lines(client: &Client, run: &RunDetails, element: Option<u32>
     })
 }
 
-/// Prints the last lines with `quotes_log`, and how to get a Python module that a run without an environment has missed.
+/// Prints the last lines with `quotes_log`, and what may cure the failure.
 pub(crate) fn note_cause(client: &Client, run: &RunDetails, quotes_log: bool) {
     let Some(lines) = last_lines(client, run, None) else { return };
     if quotes_log {
         note(&lines);
     }
-    if is_on_host(run) && !allows_venv(run) && lines.contains("ModuleNotFoundError") {
-        match ["requirements.txt", "pyproject.toml"].into_iter().find(|file| Path::new(file).is_file()) {
-            Some(file) => note(format_args!("{file} was not installed; submit with `--environment {file}`")),
-            None => note(
-                "to install packages, list them in a file and submit with `--environment requirements.txt`",
-            ),
-        }
+    suggest_remedies(run, &lines).into_iter().for_each(note);
+}
+
+/// Returns the differences from the submitting shell that may explain the [`last_lines`] of a run, each with its remedy.
+pub(crate) fn suggest_remedies(run: &RunDetails, last_lines: &str) -> Vec<String> {
+    let log = last_lines.lines().filter_map(|line| line.strip_prefix(QUOTE)).collect::<Vec<_>>().join("\n");
+    let mut record = ShellRecord::from_properties(&run.properties);
+    // A copy has the record of its original, but may have been given an environment.
+    record.environment.take_if(|_| !run.attempts.is_empty() && !is_on_host(run));
+    let mut remedies = record.explain_failure(&log);
+    // If the shell had no environment either, only the log shows that packages are missing.
+    if record.environment.is_none()
+        && is_on_host(run)
+        && !allows_venv(run)
+        && log.contains("ModuleNotFoundError")
+    {
+        remedies.push(match find_package_list() {
+            Some(file) => format!("{file} was not installed; submit with `--environment {file}`"),
+            None => {
+                "to install packages, list them in a file and submit with `--environment requirements.txt`"
+                    .to_owned()
+            }
+        });
     }
+    remedies
+}
+
+/// The file in the current directory that most likely lists the project's packages.
+pub(crate) fn find_package_list() -> Option<&'static str> {
+    let files = [
+        "uv.lock",
+        "requirements.txt",
+        "pyproject.toml",
+        "environment.yml",
+        "environment.yaml",
+        "conda.yaml",
+    ];
+    files.into_iter().find(|file| Path::new(file).is_file())
 }
 
 /// Warns if `venv` was to install the packages of a run that has ended, and its node could not do that.
@@ -117,15 +149,7 @@ fn find_failed_child(client: &Client, parent: &RunDetails) -> Result<Option<Stri
 /// Each line as a terminal would leave it, behind a bar.
 fn quote_lines(text: &str) -> String {
     let shown = text.trim_end().lines().filter_map(|line| line.trim_end().rsplit('\r').next());
-    shown.map(|line| format!("  | {}\n", cut(&without_colours(line), LINE_WIDTH))).collect()
-}
-
-fn without_colours(line: &str) -> String {
-    let mut parts = line.split("\x1b[");
-    let first = parts.next();
-    let rest =
-        parts.map(|part| part.split_once(|c: char| c.is_ascii_alphabetic()).map_or(part, |(_, text)| text));
-    first.into_iter().chain(rest).collect()
+    shown.map(|line| format!("{QUOTE}{}\n", cut(&tidegate_api::remove_colours(line), LINE_WIDTH))).collect()
 }
 
 #[cfg(test)]

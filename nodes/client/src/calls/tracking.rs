@@ -11,7 +11,7 @@ use tidegate_api::{
 #[derive(Debug, Clone, Default)]
 pub struct TrackedSelection {
     pub experiment: Option<String>,
-    /// The job's own run, those of its elements, and those that it has started.
+    /// The job's own run, those of its elements, and those that it has started. A sweep stands for its trials.
     pub job: Option<String>,
     /// A condition such as `params.lr < 0.1`.
     pub filter: Option<String>,
@@ -40,7 +40,9 @@ impl Client {
         cursor: Option<String>,
     ) -> Result<Page<TrackedRun>, ClientError> {
         let TrackedSelection { experiment, job, filter, order_by } = which.clone();
+        let has_job = job.is_some();
         let query = present([
+            ("trials", has_job.then(|| "true".to_owned())),
             ("experiment", experiment),
             ("job", job),
             ("text", text),
@@ -49,7 +51,13 @@ impl Client {
             ("limit", Some(limit.to_string())),
             ("cursor", cursor),
         ]);
-        self.unescaped().get("/tracked-runs", &query)
+        match self.unescaped().get("/tracked-runs", &query) {
+            // A server of an earlier release refuses `trials`. Any other mistake is refused again.
+            Err(ClientError::Refused(problem)) if has_job && problem.status == 400 => {
+                self.unescaped().get("/tracked-runs", &query[1..])
+            }
+            page => page,
+        }
     }
 
     /// How many tracked runs match. `None` for the runs of one job, and if the server is too old to count.

@@ -4,6 +4,7 @@ use crate::error::{ReconcileResult, internal, invalid, not_found};
 use crate::runs::live::{self, LiveRun};
 use crate::runs::{history, tracking};
 use crate::services::Services;
+use crate::trees::sweep::resolve::find_best_trial;
 use serde_json::Value;
 use tidegate_spec::ArrayIndices;
 use tidegate_store::tracking::job_of_run_id;
@@ -17,8 +18,19 @@ pub(crate) struct AddressedRun {
 }
 
 impl AddressedRun {
-    /// `given` is `NAME`, `NAME[INDEX]`, or the id of an MLflow run.
+    /// `given` is `NAME`, `NAME[INDEX]`, or the id of an MLflow run. A completed sweep stands for its best trial.
     pub(crate) async fn find(app: &Services, workspace: &str, given: &str) -> ReconcileResult<AddressedRun> {
+        let named = Self::find_named(app, workspace, given).await?;
+        match Box::pin(find_best_trial(app, named.run.id)).await? {
+            Some((_, trial)) => {
+                let run = live::run(app, workspace.to_owned(), trial).await?;
+                Ok(AddressedRun { run, element: None, directory: String::new() })
+            }
+            None => Ok(named),
+        }
+    }
+
+    async fn find_named(app: &Services, workspace: &str, given: &str) -> ReconcileResult<AddressedRun> {
         if job_of_run_id(given).is_some()
             && let Some(job) = tracking::find(app, workspace, given).await?.job
         {

@@ -4,9 +4,10 @@
 //! files when it moves to another experiment. All other paths are loose files of the workspace.
 
 use crate::error::{ReconcileError, ReconcileFault, ReconcileResult};
-use crate::runs::tracking::{self, is_id};
+use crate::runs::tracking::is_id;
 use crate::runs::{history, outputs};
 use crate::services::Services;
+use crate::trees::sweep::resolve::find_results;
 use std::collections::BTreeSet;
 use tidegate_scheduler::asset::{AssetKind, KeptBlob};
 use tidegate_store::tracking::{DEFAULT_EXPERIMENT, ItemKind, StoredFile, TrackedItem, ValueKind};
@@ -82,7 +83,7 @@ async fn resolve(app: &Services, workspace: &str, uri: &str) -> ReconcileResult<
     let (name, path) = match scheme {
         "models" => (id.to_owned(), path),
         _ => {
-            let run = tracking::find(app, workspace, id).await?;
+            let run = find_results(app, workspace, id).await?;
             let own = joined(&parse_served_path(&run.location)?, path);
             // Since MLflow 3 the path may also begin with the name of a model that the run has logged.
             let (name, inner) = path.split_once('/').unwrap_or((path, ""));

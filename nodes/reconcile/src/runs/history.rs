@@ -3,7 +3,7 @@
 use crate::error::{ReconcileResult, internal, not_found};
 use crate::services::{Services, run_blocking};
 use std::io::{Read, Seek, SeekFrom};
-use tidegate_api::RunState;
+use tidegate_api::{RunState, remove_colours};
 use tidegate_scheduler::ids::{Fence, NodeId, RunId, Slot};
 use tidegate_scheduler::message::{End, Report};
 use tidegate_scheduler::time::WallMicros;
@@ -125,16 +125,18 @@ impl HistoryAttempt {
         Some(if has_failed && was_full { format!("{result}: the node's disk was full") } else { result })
     }
 
-    /// The last line of its standard error, where Tidegate's own programs in a run say why they fail.
-    pub(crate) async fn read_last_error(&self, app: &Services) -> Option<String> {
+    /// The last line of its standard error as a terminal would leave it, where most programs say why they fail.
+    pub async fn read_last_error(&self, app: &Services) -> Option<String> {
         let log = self.log(LogStream::Stderr).filter(|_| matches!(self.end, Some(End::Exited { .. })))?;
         // The failure itself must be noted, also without its cause.
         let end = read_tail(app, &log).await.inspect_err(|error| {
             tracing::warn!(fence = %self.fence, %error, "a log cannot be read now");
         });
         let end = String::from_utf8_lossy(&end.ok()?).into_owned();
-        let line = end.trim_end().lines().last()?.trim_start_matches("error: ");
-        Some(tidegate_spec::hide_passwords(line).chars().filter(|c| !c.is_control()).take(400).collect())
+        let line = remove_colours(end.trim_end().rsplit(['\n', '\r']).next()?);
+        let line = tidegate_spec::hide_passwords(line.trim_start_matches("error: "));
+        let line: String = line.chars().filter(|c| !c.is_control()).take(400).collect();
+        (!line.is_empty()).then_some(line)
     }
 
     /// The state according to history. The core knows the exact state of an attempt that still runs.

@@ -1,7 +1,7 @@
 //! Registers the output of a step as a version of a model or of a data asset, once.
 
 use super::pipeline::OpenPipeline;
-use super::sweep::find_best_trial;
+use super::sweep::resolve::find_best_trial;
 use crate::assets::{command, data, models, owners, to_added_version};
 use crate::error::{ReconcileResult, internal};
 use serde_json::json;

@@ -3,17 +3,17 @@
 pub mod caveats;
 pub mod facts;
 pub(crate) mod messages;
+pub mod resolve;
 mod start;
 
 use super::models;
-use super::pipeline::{OpenPipeline, plan_of_run, send};
+use super::pipeline::{OpenPipeline, send};
 use crate::error::{ReconcileResult, internal};
 use crate::runs::{costs, history};
 use crate::services::Services;
 use facts::{SweepSnapshot, TrialCurves};
 use start::TrialStarter;
 use std::time::Duration;
-use tidegate_scheduler::Core;
 use tidegate_scheduler::command::{RunResult, TreeCommand, TrialVerdict};
 use tidegate_scheduler::ids::{RunId, Slot};
 use tidegate_scheduler::job::Ending;
@@ -108,22 +108,6 @@ async fn act(
         }
     };
     send(app, command).await
-}
-
-/// The trial whose outputs a run has, and its name, if the run is a completed sweep with an objective.
-pub(crate) async fn find_best_trial(app: &Services, id: RunId) -> ReconcileResult<Option<(RunId, String)>> {
-    let is_completed_parent = move |core: &Core| {
-        core.state().has_steps(id)
-            && core.state().run(id).and_then(|run| run.ending()) == Some(Ending::Completed)
-    };
-    if !app.read(is_completed_parent).await? {
-        return Ok(None);
-    }
-    let plan = plan_of_run(app, id).await?;
-    let Some((sweep, _)) = plan.sweep() else { return Ok(None) };
-    let now = SweepSnapshot::take(app, id).await?;
-    let best = now.best(sweep, &now.load_values(app, sweep).await?);
-    Ok(best.and_then(|at| Some((now.runs[at as usize]?, now.name(at)))))
 }
 
 /// A sweep has the outputs of its best trial, and registers that trial's models.

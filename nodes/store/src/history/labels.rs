@@ -1,9 +1,10 @@
-//! Reads the display name and the tags from a run's specification, for lists and filters.
+//! Reads the display name, the tags and the inputs from a run's specification, for lists and filters.
 //!
 //! Another crate defines the specification. Here it is just JSON, whose keys may be absent or have other types.
 
 use serde::Deserialize;
 use serde_json::Value;
+use serde_json::value::RawValue;
 
 /// The display name and the tags of a run.
 #[derive(Debug, Default, PartialEq, Eq)]
@@ -17,11 +18,12 @@ struct BodyFields {
     display_name: Option<Value>,
     tags: Option<Value>,
     properties: Option<Value>,
+    inputs: Option<Box<RawValue>>,
 }
 
 /// Reads the labels; empty if the specification is not a JSON object.
 pub(super) fn read(body: &[u8]) -> RunLabels {
-    let Ok(BodyFields { display_name, tags, properties }) = serde_json::from_slice(body) else {
+    let Ok(BodyFields { display_name, tags, properties, inputs }) = serde_json::from_slice(body) else {
         return RunLabels::default();
     };
     let mut tags: Vec<_> = match tags {
@@ -35,6 +37,7 @@ pub(super) fn read(body: &[u8]) -> RunLabels {
         properties
             .filter_map(|(key, value)| Some((super::data_runs::derive_tag(key, value.as_str()?)?, None))),
     );
+    tags.extend(inputs.as_deref().into_iter().flat_map(super::inputs::derive_tags));
     RunLabels { display_name: display_name.and_then(|name| name.as_str().map(str::to_owned)), tags }
 }
 

@@ -180,6 +180,9 @@ const ADDITIONS: &str = "
         ON events (log_index, position) WHERE coalesce(run, node) IS NOT NULL;
     DROP INDEX IF EXISTS runs_going_on;
 
+-- The derived rows that were added for the runs of earlier releases. Each controller does this itself.
+CREATE TABLE IF NOT EXISTS backfills (name TEXT PRIMARY KEY) WITHOUT ROWID;
+
 -- Experiments, tracked runs and logged models.
 CREATE TABLE IF NOT EXISTS tracked (
     id INTEGER PRIMARY KEY,

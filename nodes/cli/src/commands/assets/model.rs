@@ -9,6 +9,7 @@ use crate::commands::run::names::{NameUse, resolve_tracked_name};
 use crate::commands::run::show::find_tracked;
 use crate::commands::run::tracked::is_unknown_run;
 use crate::error::CliError;
+use crate::follow::trials::is_sweep;
 use crate::global_options::GlobalOptions;
 use crate::output::{OutputFormat, note};
 use crate::table::{count, size, table};
@@ -62,7 +63,7 @@ struct ModelRegisterArgs {
     /// Local directory or file; with `--run`, its path in that run
     #[arg(required_unless_present = "output_name")]
     path: Option<String>,
-    /// Take the files from this run, element of an array, or MLflow run
+    /// Take the files from this run, element of an array or MLflow run, or from this sweep's best trial
     #[arg(long)]
     run: Option<String>,
     /// Take the files from this named output of the run
@@ -242,8 +243,10 @@ impl ModelRegisterArgs {
     fn run(self, client: &Client) -> Result<AssetView, CliError> {
         let path = self.path.unwrap_or_default();
         let mut definition = json!({"path": path});
+        let mut sweep = None;
         if let Some(mut run) = self.run {
             resolve_tracked_name(client, &mut run, NameUse::Read)?;
+            sweep = is_sweep(client, &run).then(|| run.clone());
             let is_job = job_of_run_id(&run).is_some()
                 || !client.run_status(&run).is_err_and(|error| is_unknown_run(&error));
             let output = self.output_name.as_deref().unwrap_or("artifacts");
@@ -259,6 +262,9 @@ impl ModelRegisterArgs {
         note_caveats_at(client, definition["path"].as_str().unwrap_or_default())?;
         let file = AssetFile::new(AssetKind::MODEL, None, definition);
         let view = with_local_files(file, Path::new(""))?.register(&self.name, client)?;
+        if let Some((sweep, trial)) = sweep.zip(view.run.as_ref()).filter(|(sweep, trial)| sweep != *trial) {
+            note(format_args!("it comes from {trial}, the best trial of {sweep}"));
+        }
         note(format_args!(
             "jobs name it as the input `{{path: \"azureml:{}:{}\"}}`",
             view.name, view.version

@@ -1,9 +1,10 @@
 //! `tidegate run compare` shows runs side by side: the settings that differ, results, time and cost.
 
-use super::tracked::{LabelledRun, disambiguate, fetch_runs, is_own, seconds, state};
+use super::tracked::{LabelledRun, disambiguate, fetch_runs, is_only_input, is_own, seconds, state};
 use crate::commands::capacity::cost::format_run_cost;
 use crate::csv::print_csv;
 use crate::error::CliError;
+use crate::follow::trials::resolve_to_one_run;
 use crate::output::{OutputFormat, note};
 use crate::table::{MIN_CELL, count, span, wide_table};
 use clap::Args;
@@ -26,7 +27,7 @@ const SHARED: usize = 16;
 
 #[derive(Debug, Args)]
 pub(crate) struct RunCompareArgs {
-    /// Names of jobs, `NAME[INDEX]` for an element, or names or IDs of MLflow runs
+    /// Names of jobs or sweeps, `NAME[INDEX]` for an element, or names or IDs of MLflow runs
     #[arg(required = true, value_name = "NAME")]
     pub(super) names: Vec<String>,
     /// Also show the settings that are equal
@@ -64,7 +65,7 @@ impl RunCompareArgs {
         }
         if found.len() > MAX_RUNS {
             return Err(CliError::Usage(format!(
-                "{} runs are more than {MAX_RUNS}; `tidegate run list --job NAME --sort KEY` lists the elements of an array",
+                "{} runs are more than {MAX_RUNS}; `tidegate run list --job NAME --sort KEY` lists the elements of an array or the trials of a sweep",
                 found.len()
             )));
         }
@@ -83,10 +84,11 @@ impl RunCompareArgs {
             let cost = job.and_then(|job| job.cost).filter(|_| is_own(&tracked.run));
             runs.push(ComparedRun { seconds: seconds(&tracked.run), cost, tracked });
         }
-        let known = settings.len();
-        settings.retain(|_, values| self.all || size == 1 || values.iter().any(|value| *value != values[0]));
-        let equal = known - settings.len();
-        let comparison = RunComparison { runs, settings };
+        let mut comparison = RunComparison { runs, settings };
+        let known = comparison.count_settings();
+        let differ = |values: &[Option<String>]| values.iter().any(|value| *value != values[0]);
+        comparison.settings.retain(|_, values| self.all || size == 1 || differ(values));
+        let equal = known - comparison.count_settings();
         if self.csv {
             let labels = comparison.runs.iter().map(|run| run.tracked.label.clone());
             let headings = ["run".to_owned()].into_iter().chain(labels).collect();
@@ -103,7 +105,8 @@ impl RunCompareArgs {
     }
 }
 
-/// Gives a pipeline the settings of its steps as `jobs.STEP.KEY`, and their metrics as `STEP.KEY`.
+/// Gives a pipeline the settings of its steps as `jobs.STEP.KEY`, and their metrics as `STEP.KEY`. A step that is a sweep has
+/// the metrics of its best trial.
 fn add_steps(
     client: &Client,
     pipeline: &str,
@@ -112,8 +115,10 @@ fn add_steps(
 ) -> Result<(), CliError> {
     for (step, run) in crate::follow::steps::list_started(client, pipeline)? {
         let mut own = BTreeMap::new();
-        flatten("", &client.run(&run, None)?.job, &mut own);
+        let details = client.run(&run, None)?;
+        flatten("", &details.job, &mut own);
         settings.extend(own.into_iter().map(|(key, value)| (format!("jobs.{step}.{key}"), value)));
+        let Some(run) = resolve_to_one_run(client, &details)? else { continue };
         let metrics = fetch_runs(client, &run)?.into_iter().filter(is_own).flat_map(|run| run.metrics);
         tracked.run.metrics.extend(metrics.map(|(key, metric)| (format!("{step}.{key}"), metric)));
     }
@@ -152,6 +157,16 @@ fn flatten(key: &str, value: &Value, all: &mut BTreeMap<String, String>) {
 }
 
 impl RunComparison {
+    /// Whether a setting `params.NAME` says the same as `inputs.NAME`, because no run has logged that parameter.
+    fn repeats_input(&self, key: &str) -> bool {
+        let runs = self.runs.iter().map(|run| &run.tracked.run);
+        key.strip_prefix("params.").is_some_and(|name| is_only_input(runs, name))
+    }
+
+    fn count_settings(&self) -> usize {
+        self.settings.keys().filter(|key| !self.repeats_input(key)).count()
+    }
+
     /// For CSV, numbers have all digits and no unit.
     fn rows(&self, is_csv: bool) -> Vec<Vec<String>> {
         let mut rows = Vec::new();
@@ -162,7 +177,9 @@ impl RunComparison {
         };
         let each =
             |cell: &dyn Fn(&ComparedRun) -> Option<String>| self.runs.iter().map(cell).collect::<Vec<_>>();
-        for (key, values) in &self.settings {
+        let (repeated, settings): (Vec<_>, Vec<_>) =
+            self.settings.iter().partition(|(key, _)| self.repeats_input(key));
+        for (key, values) in settings {
             add(key, if is_csv { values.clone() } else { from_difference(values) });
         }
         let metrics = || self.runs.iter().map(|run| &run.tracked.run.metrics);
@@ -192,6 +209,10 @@ impl RunComparison {
         add("cost", of(false));
         if of(true).iter().any(Option::is_some) {
             add("cost of the whole array", of(true));
+        }
+        // Programs find every parameter under `params.`, and the other rows keep their places.
+        for (key, values) in repeated.into_iter().filter(|_| is_csv) {
+            add(key, values.clone());
         }
         rows
     }

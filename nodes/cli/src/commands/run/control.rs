@@ -1,6 +1,6 @@
 //! `tidegate run hold`, `release`, `set`, `move` and `delete`.
 
-use super::tracked::{fetch_runs, is_unknown_run};
+use super::tracked::{are_trials_of, fetch_runs, is_unknown_run};
 use crate::commands::capacity::cost::describe_spent_budget;
 use crate::duration::parse_duration_arg;
 use crate::error::CliError;
@@ -137,7 +137,10 @@ pub(crate) struct RunMoveArgs {
 impl RunMoveArgs {
     pub(crate) fn run(&self, format: OutputFormat, client: &Client) -> Result<(), CliError> {
         self.runs.change(format, client, |name| {
-            let runs = fetch_runs(client, name)?;
+            let mut runs = fetch_runs(client, name)?;
+            if are_trials_of(&runs, name) {
+                runs.extend(client.tracked_runs_named(&[name])?);
+            }
             runs.iter().try_for_each(|run| client.move_tracked_run(&run.id, &self.experiment))?;
             note(format_args!(
                 "{name}: {} moved to experiment {}",

@@ -8,6 +8,7 @@ use super::show::find_tracked;
 use super::tracked::{fetch_logged_runs, is_own, is_unknown_run};
 use crate::array_index::resolve_element;
 use crate::error::CliError;
+use crate::follow::trials::resolve_to_one_run;
 use crate::output::{OutputFormat, note};
 use crate::table::size;
 use crate::upload::progress;
@@ -52,7 +53,13 @@ impl RunDownloadArgs {
         };
         let attempt = self.attempt.map(|attempt| format!("-attempt-{attempt}")).unwrap_or_default();
         let folder = self.path.clone().unwrap_or_else(|| format!("{}{attempt}", run.summary.name).into());
-        let found = self.find(client, &run, &folder)?;
+        let found = match self.find_checkpoint_trial(client, &run)? {
+            Some(name) => {
+                let trial = client.run(&name, None)?;
+                RunDownloadArgs { name, ..self.clone() }.find(client, &trial, &folder)?
+            }
+            None => self.find(client, &run, &folder)?,
+        };
         Self::write(client, &found, &folder)?;
         self.report(&run, &found, &list_remote_outputs(client, &run)?);
         note_caveats(client, &run)?;
@@ -60,6 +67,20 @@ impl RunDownloadArgs {
             &found,
             |found| if found.is_empty() { String::new() } else { folder.display().to_string() },
         )
+    }
+
+    /// A sweep takes over the outputs of its best trial, but not the checkpoint. With `--checkpoint`, this names that trial.
+    fn find_checkpoint_trial(
+        &self,
+        client: &Client,
+        run: &RunDetails,
+    ) -> Result<Option<String>, ClientError> {
+        if !self.checkpoint || !PipelineDocument::is_sweep(&run.job) {
+            return Ok(None);
+        }
+        let trial = resolve_to_one_run(client, run)?;
+        trial.iter().for_each(|trial| note(format_args!("the best trial is {trial}")));
+        Ok(trial)
     }
 
     /// Downloads all outputs of a run, and returns their folders.
@@ -159,7 +180,7 @@ impl RunDownloadArgs {
         // Attempts share what they log.
         let with_logged =
             matches!(wanted, OutputSelection::All | OutputSelection::Default) && self.attempt.is_none();
-        let own = if with_logged { fetch_own_runs(client, name)? } else { BTreeMap::new() };
+        let own = if with_logged { fetch_own_runs(client, run)? } else { BTreeMap::new() };
         let mut of_each = wanted;
         if self.element.or(self.attempt).is_none() && is_array_step(client, run)? {
             let combined = OutputList { checkpoint: None, ..client.outputs_of_all_elements(name)? };
@@ -320,7 +341,12 @@ impl RunDownloadArgs {
 }
 
 /// The MLflow runs of a job's elements. A note mentions those that its command has started.
-fn fetch_own_runs(client: &Client, name: &str) -> Result<BTreeMap<Option<u32>, TrackedRun>, CliError> {
+fn fetch_own_runs(client: &Client, run: &RunDetails) -> Result<BTreeMap<Option<u32>, TrackedRun>, CliError> {
+    let name = &run.summary.name;
+    // The server gives the run of a sweep the artifacts of its best trial.
+    if PipelineDocument::is_sweep(&run.job) {
+        return Ok(find_tracked(client, name)?.into_iter().map(|own| (None, own)).collect());
+    }
     let (own, started): (Vec<_>, Vec<_>) = fetch_logged_runs(client, name)?.into_iter().partition(is_own);
     if !started.is_empty() {
         let list = format!("tidegate run list --job {name}{}", client.workspace_option());
@@ -388,9 +414,9 @@ pub(super) fn list_remote_outputs(
     let name = &run.summary.name;
     let workspace = client.workspace_option();
     if PipelineDocument::is_sweep(&run.job) {
-        let best = crate::follow::trials::best(client, name, 1)?.best;
+        let best = resolve_to_one_run(client, run)?;
         return match best.filter(|_| run.summary.state == tidegate_api::RunState::Completed) {
-            Some(trial) => list_remote_outputs(client, &client.run(&trial.name, None)?),
+            Some(trial) => list_remote_outputs(client, &client.run(&trial, None)?),
             None => Ok(BTreeMap::new()),
         };
     }

@@ -1,8 +1,9 @@
 //! `tidegate run metrics` prints the histories of metrics. `run show` has the first of their charts.
 
-use super::tracked::{LabelledRun, exact, fetch_runs, format_rounded};
+use super::tracked::{LabelledRun, are_trials_of, exact, fetch_runs, format_rounded};
 use crate::csv::print_csv;
 use crate::error::CliError;
+use crate::follow::steps::list_started;
 use crate::output::{self, OutputFormat, note};
 use crate::printable::one_line;
 use crate::table::{MIN_CELL, count, size, table};
@@ -59,8 +60,10 @@ impl RunMetricsArgs {
     pub(crate) fn run(&self, format: OutputFormat, client: &Client) -> Result<(), CliError> {
         let mut runs = Vec::new();
         for name in &self.names {
-            runs.extend(LabelledRun::all(client, fetch_runs(client, name)?)?);
-            for (_, run) in crate::follow::steps::list_started(client, name)? {
+            let own = fetch_runs(client, name)?;
+            let steps = if are_trials_of(&own, name) { Vec::new() } else { list_started(client, name)? };
+            runs.extend(LabelledRun::all(client, own)?);
+            for (_, run) in steps {
                 runs.extend(LabelledRun::all(client, fetch_runs(client, &run)?)?);
             }
         }

@@ -82,7 +82,7 @@ pub(crate) fn is_unknown_run(error: &ClientError) -> bool {
     matches!(error, ClientError::Refused(problem) if problem.word() == "unknown-run")
 }
 
-/// All tracked runs of the job with this name, by element; or the one with this id.
+/// All tracked runs of the job with this name, by element; those of a sweep's trials, by trial; or the one with this id.
 pub(crate) fn fetch_runs(client: &Client, name: &str) -> Result<Vec<TrackedRun>, ClientError> {
     let of_job = TrackedSelection { job: Some(name.to_owned()), ..TrackedSelection::default() };
     let mut runs = Vec::<TrackedRun>::new();
@@ -99,10 +99,24 @@ pub(crate) fn fetch_runs(client: &Client, name: &str) -> Result<Vec<TrackedRun>,
             if !runs.iter().any(is_own) {
                 runs.extend(client.tracked_runs_named(&[name])?);
             }
-            runs.compact_sort_by_key(|run| (run.element, !is_own(run), run.started.clone(), run.id.clone()));
+            // The names of trials differ only in their numbers.
+            runs.compact_sort_by_key(|run| {
+                let job = run.job.clone().map(|job| (job.len(), job));
+                (job, run.element, !is_own(run), run.started.clone(), run.id.clone())
+            });
             return Ok(runs);
         }
     }
+}
+
+/// Whether [`fetch_runs`] has resolved `name` to the trials of a sweep.
+pub(super) fn are_trials_of(runs: &[TrackedRun], name: &str) -> bool {
+    runs.iter().any(|run| run.sweep.as_deref() == Some(name))
+}
+
+/// Whether a parameter is an input wherever these runs have it, and is logged by none.
+pub(super) fn is_only_input<'a>(mut runs: impl Iterator<Item = &'a TrackedRun>, name: &str) -> bool {
+    runs.all(|run| run.input_params.iter().any(|input| input == name) || !run.params.contains_key(name))
 }
 
 /// The cells of a row or column: rounded, unless that makes different values look equal.

@@ -10,10 +10,15 @@ const HEAD_BYTES: u64 = 16 << 10;
 
 /// The line that gives a program these words. A first word that is a line for a shell stays as it is.
 pub(in crate::commands) fn command_line(args: &[String]) -> String {
+    command_line_with(args, |_| None)
+}
+
+/// Like [`command_line`], but `to_shell_code` may give an argument's text in the line, which then is not quoted.
+pub(super) fn command_line_with(args: &[String], to_shell_code: impl Fn(&str) -> Option<String>) -> String {
     let Some((first, rest)) = args.split_first() else { return String::new() };
     let program =
         if is_shell_line(args) { first.clone() } else { script(first).unwrap_or_else(|| quote_arg(first)) };
-    rest.iter().fold(program, |line, arg| line + " " + &quote_arg(arg))
+    rest.iter().fold(program, |line, arg| line + " " + &to_shell_code(arg).unwrap_or_else(|| quote_arg(arg)))
 }
 
 /// Whether the first word is no program, but a line such as `make && ./test`.

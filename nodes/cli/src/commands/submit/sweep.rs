@@ -3,6 +3,7 @@
 mod spaces;
 
 use super::SubmitArgs;
+use super::command_line::command_line_with;
 use super::options::JobKeyOptions;
 use super::source::build_typed_job;
 use crate::duration::parse_duration_arg;
@@ -45,9 +46,12 @@ pub(super) struct TrialOptions {
     /// Show where and when the trials would start, without submitting them
     #[arg(long)]
     dry_run: bool,
-    /// Requirements file, image or registered environment
+    /// Requirements file, image, registered environment, virtual environment, or `active`
     #[arg(long, value_name = "ENV")]
     environment: Option<String>,
+    /// Also upload this ignored file or directory; `.git` gives only the current commit; can be repeated
+    #[arg(long, value_name = "PATH")]
+    include: Vec<String>,
     /// Set an environment variable; without a value, it is copied from your shell; can be repeated
     #[arg(long, value_name = "NAME[=VALUE]")]
     env: Vec<String>,
@@ -91,6 +95,7 @@ impl TrialOptions {
             max_concurrent,
             dry_run,
             environment,
+            include,
             env,
             require,
             experiment,
@@ -102,8 +107,17 @@ impl TrialOptions {
         let stream = !self.detach && format == OutputFormat::Table;
         let wait = !self.detach && !stream;
         let rest = SubmitArgs { name, max_concurrent, dry_run, stream, wait, keys, ..SubmitArgs::default() };
-        let submit =
-            SubmitArgs { environment, env, require, experiment, team, set, has_printed_ranges: true, ..rest };
+        let submit = SubmitArgs {
+            environment,
+            include,
+            env,
+            require,
+            experiment,
+            team,
+            set,
+            has_printed_ranges: true,
+            ..rest
+        };
         // The source text is dropped, so that errors name no lines of a file that the user never wrote.
         submit.submit_pipeline(PipelineDocument::from_json(document.json), Path::new("."), format, global)
     }
@@ -221,9 +235,11 @@ impl SweepArgs {
             policy["evaluation_interval"] = json!(1);
             policy["delay_evaluation"] = json!(self.stop_after);
         }
+        let mut trial = build_typed_job(&args);
+        trial["command"] = json!(command_line_with(&args, |arg| space.expand_switch(arg)));
         let job = json!({
             "type": "sweep",
-            "trial": build_typed_job(&args),
+            "trial": trial,
             "search_space": space.parameters,
             "sampling_algorithm": {"type": format!("{sampling:?}").to_lowercase(), "seed": self.seed},
             "objective": objective,

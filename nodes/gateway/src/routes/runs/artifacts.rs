@@ -1,7 +1,7 @@
 //! The artifacts and logged models of a tracked run as folders, which clients download as they do outputs.
 
 use super::outputs::serve_file_or_entries;
-use super::tracked::find;
+use super::tracked::find_results;
 use crate::app::App;
 use crate::history_view;
 use crate::problem::{ApiResult, not_found};
@@ -28,7 +28,7 @@ pub(crate) struct ArtifactsQuery {
 
 /// Lists the folders of a tracked run that have files: `artifacts`, and `models/NAME` for each model that it has logged.
 ///
-/// The newest model comes first.
+/// The newest model comes first. A completed sweep has the folders of its best trial.
 #[utoipa::path(operation_id = "list_artifacts_of_run", tag = "tracking", params(
     ("name" = String, Path, description = "A job's name, `NAME[3]` for an element, or the id of a tracked run"), ArtifactsQuery,
 ), responses(
@@ -41,7 +41,7 @@ pub(crate) async fn list(
     query: web::Query<ArtifactsQuery>,
 ) -> ApiResult {
     let workspace = WorkspaceQuery { workspace: query.workspace.clone() }.name();
-    let run = find(&app, &workspace, &name).await?;
+    let run = find_results(&app, &workspace, &name).await?;
     let place = workspace.clone();
     let mut items = Vec::new();
     for (name, files) in history_view::query(&app, move |history| list_folders(history, &place, run)).await? {
@@ -74,7 +74,7 @@ pub(crate) async fn show_file(
 ) -> ApiResult {
     let (name, path) = at.into_inner();
     let workspace = scope.name();
-    let run = find(&app, &workspace, &name).await?;
+    let run = find_results(&app, &workspace, &name).await?;
     for (folder, files) in
         history_view::query(&app, move |history| list_folders(history, &workspace, run)).await?
     {

@@ -31,9 +31,12 @@ pub(crate) struct RunListQuery {
     /// `submitted`, `name`, `took` or `cost`, with `-` in front for the highest first; `-submitted` if absent. In another
     /// order, and with `team` or `names`, pages can overlap or miss a run if runs change between two requests.
     sort: Option<String>,
-    /// Adds `command`, `steps`, `waits_for`, `wait_reason`, `warnings` and `total_cost` to the runs, which takes longer.
+    /// Adds `command`, `command_inputs`, `steps`, `waits_for`, `wait_reason`, `warnings` and `total_cost`, which takes longer.
     #[serde(default)]
     details: bool,
+    /// Adds `last_error` to failed runs, which reads the end of their logs.
+    #[serde(default)]
+    last_errors: bool,
     /// Largest number of runs per page: 1 to 1000, 100 if absent.
     limit: Option<usize>,
     /// `next_cursor` of the previous page. Every page but the last one is full.
@@ -62,6 +65,9 @@ pub(crate) async fn list(
     };
     if query.details {
         details::add(&app, &caller, &mut found).await?;
+    }
+    if query.last_errors {
+        details::add_last_errors(&app, &mut found).await?;
     }
     let items = found.into_iter().map(|(_, run)| run).collect();
     Ok(HttpResponse::Ok().json(Page { items, next_cursor }))

@@ -20,6 +20,7 @@ use tidegate_api::{
 };
 use tidegate_reconcile::runs::live::LiveRun;
 use tidegate_reconcile::runs::tracking::{self, run_key};
+use tidegate_reconcile::trees::sweep::resolve;
 use tidegate_scheduler::Refusal;
 use tidegate_scheduler::ids::RunId;
 use tidegate_scheduler::time::WallMicros;
@@ -42,6 +43,9 @@ pub(crate) struct TrackedRunsQuery {
     experiment: Option<String>,
     /// Only the runs of this job: its own, those of its elements, and those that it has started.
     job: Option<String>,
+    /// If `job` is a sweep that has started trials, lists their runs in place of its own.
+    #[serde(default)]
+    trials: bool,
     /// Only runs whose name, or whose job's name, contains this text in any case.
     text: Option<String>,
     /// Only runs that match, such as `params.lr < 0.1 AND min(metrics.loss) < 0.3`.
@@ -137,17 +141,11 @@ async fn search_runs(
 ) -> ApiResult<(Vec<TrackedItem>, Option<String>)> {
     let skipped = parameters::parse_cursor(query.cursor.as_deref())?.unwrap_or(0) as usize;
     let limit = query.limit.unwrap_or(100).clamp(1, MAX_RUNS);
-    let job = match query.job.clone() {
-        Some(name) => {
-            let workspace = workspace.clone();
-            let find = app.read(move |core| {
-                core.state().find_run(&workspace, &name).map(|(id, _)| id).ok_or(Refusal::UnknownRun(name))
-            });
-            Some(find.await??)
-        }
+    let jobs = match query.job.clone() {
+        Some(name) => Some(find_jobs(app, workspace.clone(), name, query.trials).await?),
         None => None,
     };
-    let scope = RunScope { job, ..list_scope(workspace, query.experiment.clone(), query.text.clone()) };
+    let scope = RunScope { jobs, ..list_scope(workspace, query.experiment.clone(), query.text.clone()) };
     let filter = parse_filter(query.filter.as_deref())?;
     let order = SearchOrder::parse(query.order_by.as_deref().as_slice(), &RUN_SCHEMA)
         .map_err(|error| problem::bad_request(with_advice(&error)).at("order_by"))?;
@@ -156,6 +154,17 @@ async fn search_runs(
         Ok((runs, next.map(|next| next.to_string())))
     })
     .await
+}
+
+/// The job with this name, or `with_trials` the trials that it stands for.
+async fn find_jobs(app: &App, workspace: String, name: String, with_trials: bool) -> ApiResult<Vec<RunId>> {
+    let find = app.read(move |core| {
+        let (id, _) =
+            core.state().find_run(&workspace, &name).ok_or_else(|| Refusal::UnknownRun(name.clone()))?;
+        let trials = if with_trials { resolve::list_trials(core.state(), id) } else { Vec::new() };
+        Ok::<_, Refusal>(if trials.is_empty() { vec![id] } else { trials })
+    });
+    Ok(find.await??)
 }
 
 /// The scope of lists: it includes jobs that have logged nothing, and excludes deleted runs.
@@ -185,8 +194,14 @@ fn parse_filter(text: Option<&str>) -> ApiResult<SearchFilter> {
         .map_err(|error| problem::bad_request(with_advice(&error)).at("filter"))
 }
 
-pub(super) async fn find(app: &App, workspace: &str, name: &str) -> ApiResult<TrackedItem> {
+async fn find(app: &App, workspace: &str, name: &str) -> ApiResult<TrackedItem> {
     tracking::find(app, workspace, name).await.map_err(|problem| convert_mlflow_error(problem.into(), name))
+}
+
+/// The run whose metrics and artifacts a name means. That of a completed sweep is its best trial.
+pub(super) async fn find_results(app: &App, workspace: &str, name: &str) -> ApiResult<TrackedItem> {
+    let found = resolve::find_results(app, workspace, name).await;
+    found.map_err(|problem| convert_mlflow_error(problem.into(), name))
 }
 
 /// Gives an error of MLflow's API the type that it has on other routes.
@@ -224,6 +239,7 @@ fn view(
         job: run.job.map(|job| job.name),
         parent: values.text(ValueKind::Tag, "mlflow.parentRunId").map(str::to_owned),
         is_job,
+        sweep: whole_job.filter(|job| job.is_trial).and_then(|job| job.parent.clone()),
         user: job.map_or(run.owner, |job| job.owner.clone()),
         state: whole_job.map(|job| job.state),
         held: whole_job.is_some_and(|job| job.held),
@@ -234,6 +250,7 @@ fn view(
         never_started: run.is_start_missing && whole_job.is_none_or(|job| job.started.is_none()),
         ended: run.ended.and_then(time),
         params: values.texts(ValueKind::Param).iter().cloned().collect(),
+        input_params: values.input_params.clone(),
         tags: values.texts(ValueKind::Tag).iter().cloned().collect(),
         job_tags,
         metrics: summaries.collect(),
@@ -254,7 +271,7 @@ pub(crate) struct PointsQuery {
     replaced: bool,
 }
 
-/// Returns the points of a run's metrics.
+/// Returns the points of a run's metrics. A completed sweep has those of its best trial.
 #[utoipa::path(operation_id = "get_metrics_of_run", tag = "tracking", params(
     ("name" = String, Path, description = "A job's name, `NAME[3]` for an element, or the id of a tracked run"), PointsQuery,
 ), responses(
@@ -267,7 +284,7 @@ pub(crate) async fn get_metrics(
     query: web::Query<PointsQuery>,
 ) -> ApiResult {
     let PointsQuery { workspace, key, max_points, replaced } = query.into_inner();
-    let run = find(&app, &WorkspaceQuery { workspace }.name(), &name).await?;
+    let run = find_results(&app, &WorkspaceQuery { workspace }.name(), &name).await?;
     let histories = history_view::query(&app, move |history| {
         let mut all = MetricHistories::default();
         for (run, values) in history.with_values(vec![run])? {

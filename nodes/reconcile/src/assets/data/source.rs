@@ -6,7 +6,7 @@ use crate::error::{ReconcileError, ReconcileFault, ReconcileResult, internal, in
 use crate::runs::{history, live};
 use crate::services::Services;
 use crate::trees::pipeline::plan_of_run;
-use crate::trees::sweep::find_best_trial;
+use crate::trees::sweep::resolve::find_best_trial;
 use std::path::PathBuf;
 use std::time::Duration;
 use tidegate_admission::{ContentReference, DataPlace};

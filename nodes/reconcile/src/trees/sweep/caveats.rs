@@ -10,6 +10,8 @@ use tidegate_scheduler::tree::sweep::TrialPhase;
 use tidegate_spec::SweepSettings;
 
 const BY_LAST_VALUE: &str = "`objective.score: last` or `--score last`";
+/// A last value within this fraction of the score is noise, and not worth a note.
+const NEGLIGIBLE_GAP: f64 = 0.01;
 
 /// The caveats of a run that has steps or trials. A pipeline has none.
 pub async fn load_for_run(app: &Services, run: RunId) -> ReconcileResult<Vec<String>> {
@@ -39,7 +41,8 @@ impl SweepSnapshot {
                 "warning: {name} has diverged: its last {metric} is {last} (to rank trials by their last value, use {BY_LAST_VALUE})"
             ));
         }
-        if self.phases[best as usize].is_open() || values[best as usize].score == Some(last) {
+        let score = values[best as usize].score?;
+        if self.phases[best as usize].is_open() || (last - score).abs() <= NEGLIGIBLE_GAP * score.abs() {
             return None;
         }
         let by_last: Vec<_> =

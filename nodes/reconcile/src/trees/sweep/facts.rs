@@ -9,18 +9,20 @@ use tidegate_controller::wall;
 use tidegate_sampler::Sampling;
 use tidegate_scheduler::State;
 use tidegate_scheduler::command::{TrialRecord, TrialVerdict};
-use tidegate_scheduler::ids::RunId;
+use tidegate_scheduler::ids::{NodeId, RunId, Slot};
 use tidegate_scheduler::job::Ending;
 use tidegate_scheduler::state::runs::Run;
 use tidegate_scheduler::time::Millis;
 use tidegate_scheduler::tree::stopping::{Curve, Goal};
 use tidegate_scheduler::tree::sweep::{SILENT_TRIALS, TrialPhase, TrialScore};
-use tidegate_spec::SweepSettings;
+use tidegate_spec::{SweepSettings, hide_passwords};
 use tidegate_store::RunHistory;
 use tidegate_store::tracking::{ItemKind, LoggedPoint, PointSummary, job_run_id};
 
 /// A note names at most so many metrics.
 const NAMED_METRICS: usize = 12;
+/// A sweep repeats at most so many notes of a trial.
+const REPEATED_NOTES: usize = 3;
 
 /// What a trial has reported of the objective's metric.
 #[derive(Clone, Copy, Default)]
@@ -179,6 +181,19 @@ impl SweepSnapshot {
         .await
     }
 
+    /// Repeats the notes of the first completed trial, which name an MLflow store of the program's own, for example.
+    async fn quote_first_trial(&self, app: &Services) -> ReconcileResult<Option<String>> {
+        let Some(run) = self.completed().next() else { return Ok(None) };
+        let attempts = history::load_attempts(app, Slot { run, element: 0 }).await?;
+        // The only note of a reused trial is its result.
+        let mut notes = attempts.into_iter().rfind(|last| last.node != NodeId::NONE).map(|last| last.notes);
+        let Some(notes) = notes.as_mut().filter(|notes| !notes.is_empty()) else { return Ok(None) };
+        notes.truncate(REPEATED_NOTES);
+        let quote =
+            |trial: &Run| format!("{} has the note: {}", trial.name, hide_passwords(&notes.join("; ")));
+        Ok(self.state.run(run).map(quote))
+    }
+
     /// Says what to do if trials have completed, and none has a value.
     pub async fn explain_missing_values(
         &self,
@@ -200,8 +215,10 @@ impl SweepSnapshot {
             names.iter().take(NAMED_METRICS).map(|name| format!("`{name:.60}`")).collect();
         let more = if names.len() > NAMED_METRICS { " and more" } else { "" };
         Ok(Some(if names.is_empty() {
+            let cause = self.quote_first_trial(app).await?.map(|quote| quote + "; ").unwrap_or_default();
             format!(
-                "no trial has logged `{metric}` or any other metric; call `mlflow.log_metric(\"{metric}\", value, step=step)` in the program"
+                "no trial has logged `{metric}` or any other metric; {cause}the program must call \
+                 `mlflow.log_metric(\"{metric}\", value, step=step)`, and not `mlflow.set_tracking_uri`"
             )
         } else {
             format!(

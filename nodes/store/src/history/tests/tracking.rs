@@ -100,6 +100,34 @@ fn a_later_attempt_replaces_points_and_parameters_and_a_repeated_batch_adds_noth
 }
 
 #[test]
+fn only_steps_beyond_the_middle_of_the_last_attempt_count_as_continued() {
+    let mut fixture = HistoryFixture::new();
+    let (run, mut fence, id) = fixture.start_job("train");
+    // The third attempt logs nothing. The fifth loads the same old checkpoint as the fourth, and the sixth logs by the clock.
+    for (steps, expected) in [
+        (&[1, 100][..], false),
+        (&[91, 200], true),
+        (&[], false),
+        (&[201, 300], true),
+        (&[201, 300], false),
+        (&[207, 400], false),
+    ] {
+        let points =
+            |steps: &[i64]| steps.iter().map(|&step| LoggedPoint { step, time: 1, value: 1.0 }).collect();
+        let system = [fence.0 as i64];
+        let metrics = [("loss", steps), ("size", &[0]), ("system/cpu", &system)];
+        let metrics = metrics.map(|(key, steps)| (key.to_owned(), points(steps))).into();
+        fixture
+            .track(Some(fence), ItemKind::Run, &id, TrackingChange::Log { metrics, texts: Vec::new() })
+            .unwrap();
+        assert_eq!(fixture.history().has_continued_steps("default", fence).unwrap(), expected, "{steps:?}");
+        fixture.end(fence, End::Exited { code: 1 });
+        fixture.retry("train", None);
+        fence = fixture.start(run, 0);
+    }
+}
+
+#[test]
 fn the_job_decides_how_its_runs_end_and_no_other_job_changes_them() {
     let mut fixture = HistoryFixture::new();
     let (_, attempt, id) = fixture.start_job("train");
@@ -273,4 +301,22 @@ fn users_delete_their_experiment_with_the_runs_of_their_restricted_tokens() {
             fixture.track_as(user, None, ItemKind::Experiment, &experiment, TrackingChange::SetDeleted(true));
         assert_eq!(verdict.is_ok(), is_allowed, "a run of {run_owner}: {verdict:?}");
     }
+}
+
+#[test]
+fn inputs_of_an_earlier_release_become_parameters_without_their_passwords() {
+    let mut fixture = HistoryFixture::new();
+    let body =
+        r#"{"inputs": {"lr": 1e-7, "amp": true, "data": {"path": "x"}, "url": "https://u:secret@h/"}}"#;
+    let id = job_run_id(fixture.submit(submission("train", 1, body)), 0);
+    let expected = [("amp", "True"), ("lr", "1e-7"), ("url", "****")];
+    let expected = expected.map(|(name, value)| (name.to_owned(), value.to_owned()));
+    assert_eq!(fixture.tracked(&id).1.texts(ValueKind::Param), expected);
+
+    fixture.history = None;
+    let db = rusqlite::Connection::open(fixture.folder.path().join("history.db")).unwrap();
+    db.execute_batch("DELETE FROM tags; DROP TABLE backfills").unwrap();
+    drop(db);
+    fixture.reopen();
+    assert_eq!(fixture.tracked(&id).1.texts(ValueKind::Param), expected);
 }

@@ -73,7 +73,7 @@ impl RunHistory {
             let mut keys = LoggedKeys::default();
             for run in runs {
                 cancellation::check()?;
-                let values = ItemValues::read(db, run.id)?;
+                let values = ItemValues::read(db, run)?;
                 for (key, summary) in &values.metrics {
                     count_use(&mut keys.metrics, key, &summary.last.value.to_string());
                 }

@@ -56,11 +56,7 @@ impl RunHistory {
     /// The tags of the run's job, until something is logged to the run. From then on they are among its values.
     pub fn load_silent_job_tags(&self, run: &TrackedItem) -> Result<BTreeMap<String, String>, HistoryError> {
         let Some(job) = run.job.as_ref().filter(|_| !run.is_stored()) else { return Ok(BTreeMap::new()) };
-        self.read_at_once(|db| {
-            let mut query = db.prepare_cached("SELECT key, coalesce(value, '') FROM tags WHERE run = ?1")?;
-            let tags = query.query_map([job.run.0], |row| <(String, String)>::try_from(row))?;
-            tags.collect()
-        })
+        self.read_at_once(|db| values::load_job_tags(db, job.run))
     }
 
     /// Adds their values to items.
@@ -71,7 +67,7 @@ impl RunHistory {
         self.read_at_once(|db| {
             let add_values = |item: TrackedItem| {
                 cancellation::check()?;
-                ItemValues::read(db, item.id).map(|values| (item, values))
+                ItemValues::read(db, &item).map(|values| (item, values))
             };
             items.into_iter().map(add_values).collect()
         })

@@ -3,7 +3,8 @@
 use rusqlite::Connection;
 use tidegate_scheduler::ids::RunId;
 
-use super::{ItemKind, ValueKind, item, values};
+use super::values::ValueStamp;
+use super::{ItemKind, ItemValues, ValueKind, item, values};
 use crate::history::tombstones::{self, RemovedRows};
 
 /// The attribute of an item from which a model was registered.
@@ -29,7 +30,18 @@ fn detach(db: &Connection, index: u64, id: i64, kind: u8) -> rusqlite::Result<()
         // Until now these were read from the job.
         let run = item::run_in_row(db, id)?;
         db.prepare_cached("UPDATE tracked SET status = ?2, started = ?3, ended = ?4 WHERE id = ?1")?
-            .execute((id, run.status, run.started, run.ended))?;
+            .execute((id, &run.status, run.started, run.ended))?;
+        let all = ItemValues::read(db, &run)?;
+        for (name, value) in
+            all.texts(ValueKind::Param).iter().filter(|(name, _)| all.input_params.contains(name))
+        {
+            values::put(
+                db,
+                (id, ValueKind::Param, name),
+                ValueStamp { index, attempt: 0 },
+                Some(value.as_bytes()),
+            )?;
+        }
     }
     db.prepare_cached(
         "UPDATE tracked SET job = NULL, element = NULL, fence = NULL, changed = ?2 WHERE id = ?1",

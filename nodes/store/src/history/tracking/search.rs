@@ -10,7 +10,7 @@ use super::{
     TrackedItem, ValueKind, values,
 };
 use crate::cancellation;
-use crate::history::query::integer;
+use crate::history::inputs::{INPUT_PREFIX, IS_INPUT};
 use crate::history::rows::unpack;
 use crate::history::{HistoryError, RunHistory};
 
@@ -52,8 +52,8 @@ pub struct RunScope {
     /// The ids of experiments.
     pub experiments: Option<Vec<String>>,
     pub experiment_name: Option<String>,
-    /// Only the runs that belong to this job.
-    pub job: Option<RunId>,
+    /// Only the runs that belong to these jobs.
+    pub jobs: Option<Vec<RunId>>,
     pub is_deleted: Option<bool>,
     /// Also the jobs to which nothing was logged.
     pub with_silent_jobs: bool,
@@ -80,6 +80,15 @@ impl ScopeConditions {
         if let Some(value) = value {
             self.0 += &format!(" AND {column} = ?");
             self.1.push(value.into());
+        }
+        self
+    }
+
+    /// The jobs are passed as one JSON array, because a sweep can have more trials than a statement has variables.
+    fn and_among(mut self, column: &str, jobs: Option<&[RunId]>) -> ScopeConditions {
+        if let Some(jobs) = jobs {
+            self.0 += &format!(" AND {column} IN (SELECT value FROM json_each(?))");
+            self.1.push(serde_json::Value::from_iter(jobs.iter().map(|job| job.0)).to_string().into());
         }
         self
     }
@@ -165,9 +174,8 @@ impl RunHistory {
                 }
             };
             visit_stored(db, scope, &keys, &mut visit)?;
-            let is_of_job = |key: &&SearchKey| matches!(key.kind, KeyKind::Attribute | KeyKind::Tag);
-            if scope.with_silent_jobs && (filter.keys().iter().any(is_of_job) || filter.matches(&|_| None)) {
-                visit_silent_jobs(db, scope, &keys, &mut visit)?;
+            if let Some(candidates) = select_silent_jobs(filter).filter(|_| scope.with_silent_jobs) {
+                visit_silent_jobs(db, scope, &candidates, &keys, &mut visit)?;
             }
             found.sort_unstable_by(compare);
             let page = found.drain(..).skip(offset).take(size);
@@ -185,19 +193,29 @@ fn visit_stored(
     keys: &[&SearchKey],
     visit: &mut impl FnMut(SearchedRun),
 ) -> rusqlite::Result<()> {
-    let column = |key: &&SearchKey| {
+    let column = |(key, number): (&&SearchKey, u32)| {
         let kind = match key.kind {
             KeyKind::Param => ValueKind::Param,
             KeyKind::Tag => ValueKind::Tag,
             _ => ValueKind::Metric,
         };
-        format!(", (SELECT data FROM tracked_values WHERE item = t.id AND kind = {} AND key = ?)", kind as u8)
+        let logged = format!(
+            "(SELECT data FROM tracked_values WHERE item = t.id AND kind = {} AND key = ?{number})",
+            kind as u8
+        );
+        if kind != ValueKind::Param {
+            return format!(", {logged}");
+        }
+        format!(
+            ", coalesce({logged}, (SELECT CAST(value AS BLOB) FROM tags
+                 WHERE t.fence IS NULL AND run = t.job AND key = '{INPUT_PREFIX}' || ?{number}))"
+        )
     };
-    let columns: String = keys.iter().map(column).collect();
+    let columns: String = keys.iter().zip(1..).map(column).collect();
     let needs_item = scope.text.is_some()
         || keys.iter().any(|key| matches!(key.kind, KeyKind::Attribute | KeyKind::Dataset));
     // The index of ids would lead through the tables in a random order.
-    let index = if scope.job.is_some() { "tracked_by_job" } else { "tracked_by_experiment" };
+    let index = if scope.jobs.is_some() { "tracked_by_job" } else { "tracked_by_experiment" };
     let experiments =
         scope.experiments.as_ref().map_or(vec![None], |ids| ids.iter().cloned().map(Some).collect());
     for experiment in experiments {
@@ -210,7 +228,7 @@ fn visit_stored(
                 "(SELECT name FROM tracked WHERE workspace = t.workspace AND kind = 0 AND key = t.experiment)",
                 scope.experiment_name.clone(),
             )
-            .and("job", scope.job.map(|job| integer(job.0)))
+            .and_among("job", scope.jobs.as_deref())
             .and("deleted", scope.is_deleted);
         let mut query = db.prepare(&format!(
             "SELECT id, started, key, job IS NOT NULL {columns} FROM tracked t INDEXED BY {index} WHERE kind = 1 {conditions}"
@@ -236,19 +254,30 @@ fn visit_stored(
     Ok(())
 }
 
-/// A job to which nothing was logged has attributes, and the tags of its specification.
+/// An SQL condition for the jobs that may match the filter although nothing was logged to them. `None` if none can.
+fn select_silent_jobs(filter: &SearchFilter) -> Option<String> {
+    let compares = |kind| filter.keys().iter().any(|key| key.kind == kind);
+    if compares(KeyKind::Attribute) || compares(KeyKind::Tag) || filter.matches(&|_| None) {
+        return Some("TRUE".to_owned());
+    }
+    compares(KeyKind::Param).then(|| format!("EXISTS (SELECT 1 FROM tags WHERE run = r.run AND {IS_INPUT})"))
+}
+
+/// A job to which nothing was logged has attributes, and the tags and inputs of its specification.
 fn visit_silent_jobs(
     db: &Connection,
     scope: &RunScope,
+    candidates: &str,
     keys: &[&SearchKey],
     visit: &mut impl FnMut(SearchedRun),
 ) -> rusqlite::Result<()> {
     let ScopeConditions(conditions, values) = ScopeConditions::default()
         .and("r.workspace", Some(scope.workspace.clone()))
         .and("r.experiment", scope.experiment_name.clone())
-        .and("r.run", scope.job.map(|job| integer(job.0)));
+        .and_among("r.run", scope.jobs.as_deref());
     let mut query = db.prepare_cached(&format!(
-        "{JOBS} WHERE NOT EXISTS (SELECT 1 FROM tracked t WHERE t.job = r.run AND t.fence IS NULL) {conditions}"
+        "{JOBS} WHERE {candidates}
+         AND NOT EXISTS (SELECT 1 FROM tracked t WHERE t.job = r.run AND t.fence IS NULL) {conditions}"
     ))?;
     let mut tag = db.prepare_cached("SELECT coalesce(value, '') FROM tags WHERE run = ?1 AND key = ?2")?;
     let mut rows = query.query(params_from_iter(values))?;
@@ -262,11 +291,12 @@ fn visit_silent_jobs(
         }
         let run = item::read_unopened(db, row, None)?;
         let job = run.job.as_ref().map(|job| job.run.0);
+        let mut load_tag =
+            |key: &str| tag.query_row((job, key), |row| row.get(0).map(SearchValue::Text)).optional();
         let values = keys.iter().map(|key| match key.kind {
             KeyKind::Attribute => Ok(attribute(&run, &key.name)),
-            KeyKind::Tag => {
-                tag.query_row((job, &key.name), |row| row.get(0).map(SearchValue::Text)).optional()
-            }
+            KeyKind::Tag => load_tag(&key.name),
+            KeyKind::Param => load_tag(&format!("{INPUT_PREFIX}{}", key.name)),
             _ => Ok(None),
         });
         let values = values.collect::<Result<_, _>>()?;
@@ -286,7 +316,7 @@ fn read_value(
     Ok(Some(match (key.kind, run) {
         (KeyKind::Attribute, Some(run)) => return Ok(attribute(run, &key.name)),
         (KeyKind::Dataset, Some(run)) => {
-            let all = ItemValues::read(db, run.id)?;
+            let all = ItemValues::read(db, run)?;
             let fields = all.datasets().filter_map(|[name, digest, context]| match key.name.as_str() {
                 "name" => name,
                 "digest" => digest,

@@ -4,9 +4,11 @@ use std::collections::BTreeMap;
 
 use rusqlite::{Connection, OptionalExtension, Row};
 use serde::{Deserialize, Serialize};
+use tidegate_scheduler::ids::RunId;
 
-use super::PointSummary;
+use super::{ItemKind, PointSummary, TrackedItem};
 use crate::Digest;
+use crate::history::inputs::{IS_INPUT, load_inputs};
 use crate::history::rows::unpack;
 
 /// The tag that repeats the name of a run.
@@ -44,6 +46,8 @@ pub struct StoredFile {
 pub struct ItemValues {
     texts: BTreeMap<u8, Vec<(String, String)>>,
     pub metrics: Vec<(String, PointSummary)>,
+    /// The names of the parameters that were not logged, but are literal inputs of the run's job.
+    pub input_params: Vec<String>,
 }
 
 impl ItemValues {
@@ -71,7 +75,7 @@ impl ItemValues {
         })
     }
 
-    pub(super) fn read(db: &Connection, item: i64) -> rusqlite::Result<ItemValues> {
+    pub(super) fn read(db: &Connection, item: &TrackedItem) -> rusqlite::Result<ItemValues> {
         let mut values = ItemValues::default();
         // Two ranges of the index, so that a run with many files is read as fast as any.
         let mut query = db.prepare_cached(
@@ -80,7 +84,7 @@ impl ItemValues {
         )?;
         let file = ValueKind::File as u8;
         for (from, to) in [(0, file - 1), (file + 1, u8::MAX)] {
-            let mut rows = query.query((item, from, to))?;
+            let mut rows = query.query((item.id, from, to))?;
             while let Some(row) = rows.next()? {
                 let kind: u8 = row.get(0)?;
                 let key: String = row.get(1)?;
@@ -91,8 +95,32 @@ impl ItemValues {
                 }
             }
         }
+        if let Some(job) = item.job.as_ref().filter(|job| item.kind == ItemKind::Run && job.fence.is_none()) {
+            values.add_inputs(load_inputs(db, job.run)?);
+        }
         Ok(values)
     }
+
+    /// A logged parameter wins over an input of the same name.
+    fn add_inputs(&mut self, mut inputs: Vec<(String, String)>) {
+        inputs.retain(|(name, _)| self.text(ValueKind::Param, name).is_none());
+        if inputs.is_empty() {
+            return;
+        }
+        self.input_params = inputs.iter().map(|(name, _)| name.clone()).collect();
+        let params = self.texts.entry(ValueKind::Param as u8).or_default();
+        params.extend(inputs);
+        params.sort_unstable();
+    }
+}
+
+/// The tags that the run of a job starts with.
+pub(super) fn load_job_tags(db: &Connection, job: RunId) -> rusqlite::Result<BTreeMap<String, String>> {
+    db.prepare_cached(&format!(
+        "SELECT key, coalesce(value, '') FROM tags WHERE run = ?1 AND NOT {IS_INPUT}"
+    ))?
+    .query_map([job.0], |row| <(String, String)>::try_from(row))?
+    .collect()
 }
 
 pub(super) fn text(row: &Row<'_>, column: usize) -> rusqlite::Result<String> {

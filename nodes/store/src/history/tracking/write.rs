@@ -5,7 +5,7 @@ use serde::Deserialize;
 use serde_json::Value;
 use tidegate_scheduler::access::principal;
 use tidegate_scheduler::event::Event;
-use tidegate_scheduler::ids::RunId;
+use tidegate_scheduler::ids::{Fence, RunId};
 use tidegate_scheduler::stored;
 
 use super::item::{self, job_location};
@@ -63,7 +63,8 @@ pub(in crate::history) fn write_batch(
                 return Ok(None);
             }
         };
-        let attempt = find_attempt(db, &request)?;
+        let fence = request.author.attempt;
+        let attempt = fence.map(|fence| find_attempt(db, &request.workspace, fence)).transpose()?.flatten();
         let writer = RequestWriter { db, index, now, request: &request, attempt };
         // Beyond the positions of the entry's own events.
         let audit_position = ((position + 1) << 32) + verdicts.len() as u64;
@@ -120,15 +121,18 @@ pub(in crate::history) fn copy_job(
     Ok(())
 }
 
-/// The job whose token was used, and the number of its attempt. The instances of a gang share both.
-fn find_attempt(db: &Connection, request: &TrackingRequest) -> rusqlite::Result<Option<(TrackedJob, u32)>> {
-    let Some(fence) = request.author.attempt else { return Ok(None) };
+/// Returns the job of an attempt, and the attempt's number. The instances of a gang share both.
+pub(super) fn find_attempt(
+    db: &Connection,
+    workspace: &str,
+    fence: Fence,
+) -> rusqlite::Result<Option<(TrackedJob, u32)>> {
     let found: Option<(u64, u32, u64, String)> = db
         .prepare_cached(
             "SELECT run, a.element, a.log_index, r.name FROM attempts a JOIN runs r USING (run)
              WHERE a.fence = ?1 AND r.workspace = ?2",
         )?
-        .query_row((integer(fence.0), &request.workspace), |row| row.try_into())
+        .query_row((integer(fence.0), workspace), |row| row.try_into())
         .optional()?;
     let Some((run, element, placed, name)) = found else { return Ok(None) };
     let element = item::find_own_element(db, RunId(run), element)?.flatten();
@@ -266,9 +270,8 @@ impl RequestWriter<'_> {
         item.experiment = self.experiment_named(&item.experiment_name)?.key;
         item.owner = self.request.job_owner.as_ref().unwrap_or(&self.request.author.user).clone();
         item.user = item.owner.clone();
-        let mut tags = self.db.prepare_cached("SELECT key, coalesce(value, '') FROM tags WHERE run = ?1")?;
-        let tags = tags.query_map([job.0], |row| Ok((ValueKind::Tag, row.get(0)?, row.get(1)?)))?;
-        self.insert(item, &tags.collect::<Result<Vec<_>, _>>()?)
+        let tags = values::load_job_tags(self.db, job)?.into_iter();
+        self.insert(item, &tags.map(|(key, value)| (ValueKind::Tag, key, value)).collect::<Vec<_>>())
     }
 
     fn insert(&self, mut item: TrackedItem, texts: &[TextValue]) -> Written<TrackedItem> {

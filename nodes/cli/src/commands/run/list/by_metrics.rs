@@ -1,7 +1,7 @@
 //! `tidegate run list` by what runs measured. It then lists tracked runs: also elements, nested runs and those of notebooks.
 
 use super::{RunListArgs, note_shown};
-use crate::commands::run::tracked::{LabelledRun, PAGE, disambiguate, is_own, seconds, state};
+use crate::commands::run::tracked::{LabelledRun, PAGE, disambiguate, is_only_input, is_own, seconds, state};
 use crate::csv::print_csv;
 use crate::error::CliError;
 use crate::output::{OutputFormat, note};
@@ -31,7 +31,7 @@ pub(super) struct MeasuredArgs {
     /// Only list runs that match, such as `params.lr < 0.1 OR max(metrics.accuracy) > 0.9`
     #[arg(long = "where", value_name = "CONDITION")]
     condition: Option<String>,
-    /// Only list the elements and nested runs of this job
+    /// Only list the elements and nested runs of this job, or the trials of this sweep
     #[arg(long, value_name = "NAME")]
     pub(super) job: Option<String>,
     /// Also show this key; can be repeated
@@ -237,8 +237,12 @@ fn default_keys(runs: &[LabelledRun], requested: &[SearchKey], is_csv: bool) -> 
             runs.iter().filter(|listed| !listed.run.metrics.contains_key(*key)).count()
         });
     }
+    // In CSV, inputs come last, so that programs find the logged values in the same columns with inputs and without.
+    let (inputs, params): (Vec<_>, Vec<_>) = params
+        .into_iter()
+        .partition(|name| is_csv && is_only_input(runs.iter().map(|listed| &listed.run), name));
     let max = if is_csv { usize::MAX } else { DEFAULT_COLUMNS };
-    let kinds = [(KeyKind::Param, params), (KeyKind::Metric, metrics)].into_iter();
+    let kinds = [(KeyKind::Param, params), (KeyKind::Metric, metrics), (KeyKind::Param, inputs)].into_iter();
     kinds
         .flat_map(|(kind, names)| {
             names.into_iter().take(max).map(move |name| SearchKey { kind, name: name.clone() })

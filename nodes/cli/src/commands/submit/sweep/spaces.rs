@@ -36,10 +36,32 @@ impl TypedSpace {
                 }
                 rest = &rest[end + 1..];
             }
-            new_args.push(new + rest);
+            new.push_str(rest);
+            if let Some(name) = space.find_switch(&new) {
+                space.meanings.push(format!("{name}: the empty value gives no argument"));
+            }
+            new_args.push(new);
             before.clone_from(arg);
         }
         Ok((space, new_args))
+    }
+
+    /// The parameter that is this whole argument, if its values are options and the empty text, as in `{--amp,}`. Beside other
+    /// values, as in `--prefix {a,}`, the program needs the empty argument.
+    fn find_switch<'a>(&self, arg: &'a str) -> Option<&'a str> {
+        let name = arg.strip_prefix("${{search_space.")?.strip_suffix("}}")?;
+        let values = self.parameters.get(name)?["values"].as_array()?;
+        // A negative number is a value, and not an option.
+        let is_option = |text: &str| text.starts_with('-') && text.parse::<f64>().is_err();
+        let (empty, others): (Vec<_>, Vec<_>) = values.iter().partition(|value| **value == "");
+        let are_options = others.iter().all(|value| value.as_str().is_some_and(is_option));
+        (!empty.is_empty() && !others.is_empty() && are_options).then_some(name)
+    }
+
+    /// The shell code for an argument that is a switch: it gives the trial's value as one argument, or none if that is empty.
+    pub(super) fn expand_switch(&self, arg: &str) -> Option<String> {
+        let name = self.find_switch(arg)?;
+        Some(format!("${{AZUREML_SWEEP_{name}:+\"$AZUREML_SWEEP_{name}\"}}"))
     }
 
     /// The number of points, if it is finite.

@@ -1,4 +1,4 @@
-//! Adds to listed runs what takes longer to find: their commands and costs, and why they wait.
+//! Adds to listed runs what takes longer to find: their commands and costs, and why they wait or have failed.
 
 use crate::app::{App, run_blocking};
 use crate::caller::Caller;
@@ -6,14 +6,15 @@ use crate::history_view;
 use crate::problem::ApiError;
 use crate::routes::runs::explain::forecast_fork;
 use serde_json::{Value, json};
+use std::collections::BTreeMap;
 use tidegate_api::{BlockageSubject, RunState, RunSummary};
 use tidegate_reconcile::runs::costs;
 use tidegate_reconcile::trees::pipeline::plan_of_run;
 use tidegate_scheduler::forecast::{self, Audience, Blocker, IndexedFork};
-use tidegate_scheduler::ids::RunId;
+use tidegate_scheduler::ids::{RunId, Slot};
 
 const COMMAND_CHARACTERS: usize = 200;
-/// The reasons of this many runs are looked for in one request.
+/// One request finds out for this many runs why they wait, or why they have failed.
 const MAX_EXPLAINED: usize = 100;
 
 pub(super) async fn add(
@@ -26,11 +27,14 @@ pub(super) async fn add(
         run.total_cost = cost.map(|cost| cost.total);
     }
     let commands = history_view::query(app, move |history| {
-        let of_run = |id| Ok(history.load_body(id)?.and_then(|body| command(&body)));
+        let of_run = |id| Ok(history.load_body(id)?.and_then(|body| read_command(&body)));
         ids.into_iter().map(of_run).collect::<Result<Vec<_>, ApiError>>()
     });
     for ((_, run), command) in runs.iter_mut().zip(commands.await?) {
-        run.command = command;
+        if let Some((command, inputs)) = command {
+            run.command = Some(command);
+            run.command_inputs = inputs;
+        }
     }
     for (id, run) in runs.iter_mut().filter(|(_, run)| run.pool.is_empty()) {
         run.steps = match run.children {
@@ -73,6 +77,16 @@ pub(super) async fn add(
     Ok(())
 }
 
+pub(super) async fn add_last_errors(app: &App, runs: &mut [(RunId, RunSummary)]) -> Result<(), ApiError> {
+    let failed = runs.iter_mut().filter(|(_, run)| run.state == RunState::Failed && run.exit_code.is_some());
+    for (id, run) in failed.take(MAX_EXPLAINED) {
+        if let Some(last) = history_view::load_attempts(app, Slot { run: *id, element: 0 }).await?.pop() {
+            run.last_error = last.read_last_error(app).await;
+        }
+    }
+    Ok(())
+}
+
 /// Most runs wait because the nodes are full, so this prefers any other reason, and then the missing resources.
 fn choose_main_reason(reasons: &[Blocker]) -> Option<&Blocker> {
     let is_shortage = |reason: &&Blocker| matches!(reason, Blocker::Shortage { .. });
@@ -83,15 +97,26 @@ fn choose_main_reason(reasons: &[Blocker]) -> Option<&Blocker> {
     uncommon.or_else(|| reasons.iter().find(is_shortage)).or(reasons.first())
 }
 
-fn command(body: &[u8]) -> Option<String> {
+/// The start of a job's command, and the literal inputs that this refers to.
+fn read_command(body: &[u8]) -> Option<(String, BTreeMap<String, String>)> {
     let job: Value = serde_json::from_slice(body).ok()?;
     let automl = job["task"].as_str().zip(job["target_column_name"].as_str());
     let automl = automl.map(|(task, target)| format!("automl --task {task} --target {target}"));
     let command = job["command"].as_str().or(job["trial"]["command"].as_str()).or(automl.as_deref())?;
     // All batch scripts begin alike.
     let command = job["display_name"].as_str().filter(|_| command.starts_with("#!")).unwrap_or(command);
-    let command = tidegate_spec::hide_passwords(command.trim());
-    Some(command.chars().take(COMMAND_CHARACTERS).collect())
+    let command = shorten(command.trim());
+    let inputs = job["inputs"].as_object().into_iter().flatten();
+    let used =
+        inputs.filter(|(name, value)| !value.is_object() && command.contains(&format!("inputs.{name}")));
+    let inputs = used
+        .map(|(name, value)| (name.clone(), value.as_str().map_or_else(|| value.to_string(), shorten)))
+        .collect();
+    Some((command, inputs))
+}
+
+fn shorten(text: &str) -> String {
+    tidegate_spec::hide_passwords(text).chars().take(COMMAND_CHARACTERS).collect()
 }
 
 fn kind(reason: &Blocker) -> Option<String> {

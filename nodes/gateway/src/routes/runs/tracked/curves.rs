@@ -1,6 +1,6 @@
 //! Returns one metric of several runs, reduced for a chart.
 
-use super::find;
+use super::find_results;
 use crate::app::App;
 use crate::history_view;
 use crate::problem::{ApiResult, bad_request};
@@ -53,7 +53,7 @@ pub(crate) async fn list(
     let window = CurveWindow { by_time, range, buckets: buckets.unwrap_or(500).min(MAX_BUCKETS) };
     let mut runs = Vec::new();
     for name in names.split(',') {
-        runs.push((name.to_owned(), find(&app, &scope.name(), name).await?));
+        runs.push((name.to_owned(), find_results(&app, &scope.name(), name).await?));
     }
     let curves = history_view::query(&app, move |history| {
         let mut curves = Vec::new();
