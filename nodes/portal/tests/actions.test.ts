@@ -57,10 +57,13 @@ for (const run of ["single", "array", "gang", "pipeline", "pipeline-fit", "sweep
     await fact(page, "Tags").getByText("verdict: good").waitFor();
     await fact(page, "Expires").getByText("Never").waitFor();
     await act(page, "Register model", { "Model name": run });
-    await fact(page, "Source run").getByRole("link").click();
-    await fact(page, "Registered as")
-      .getByRole("link", { name: `${run}:1` })
-      .waitFor();
+    const registered = fact(page, "Registered as").getByRole("link", { name: `${run}:1` });
+    await fact(page, "Source run")
+      .getByRole("link", { name: run === "sweep" ? "sweep-1" : run })
+      .click();
+    await registered.waitFor();
+    await visit(page, `/runs/${run}`);
+    await registered.waitFor();
 
     await page.getByRole("link", { name: "Run again" }).click();
     await page.getByLabel("Name", { exact: true }).fill(`${run}-copy`);
@@ -229,6 +232,7 @@ test("the artifacts of a logged run are shown without running, and it is tagged 
   const id = await logRun("0", "notebook", 0, {
     "plot.svg": `<svg xmlns="http://www.w3.org/2000/svg" viewBox="0 0 1 1">${script}<rect width="1" height="1" fill="red"/></svg>`,
     "report.html": script,
+    "report.ipynb": JSON.stringify({ cells: [{ source: ["plot()"], outputs: [{ data: { "text/html": script } }] }] }),
     "large.csv": `name,count\n${"cat,1\n".repeat(200_000)}`,
   });
   const page = await openSignedIn(cluster, `/runs/${id}?tab=outputs`);
@@ -237,6 +241,8 @@ test("the artifacts of a logged run are shown without running, and it is tagged 
   assert.equal(await page.locator("canvas").evaluate(pixel), "255,0,0,255");
   await page.getByRole("link", { name: "report.html" }).click();
   await page.getByText(script).waitFor();
+  await page.getByRole("link", { name: "report.ipynb" }).click();
+  await page.getByText("An output of the type text/html is not shown").waitFor();
   await page.getByRole("link", { name: "large.csv" }).click();
   await page.getByText("The first 200 rows").waitFor();
   assert.equal(await page.evaluate(() => localStorage.ran), undefined);

@@ -70,7 +70,6 @@ test("a run keeps its colour when the selection changes", async () => {
   await page.getByLabel("Select job").check();
   await expectTexts(page, ".legend .clip", "steady", "job");
   assert.equal(await colourOf("steady"), before);
-  assert.notEqual(await colourOf("job"), before);
 });
 
 test("MLflow's links lead to their run and experiment, in any workspace, and so does a run's name", async () => {
@@ -151,12 +150,12 @@ test("a trial has one name, state and duration on all pages, and its curve marks
   const page = await openSignedIn(cluster, "/runs/flow-tune");
   await page.getByText("2 / 2 ended").waitFor();
   await page.getByText("Attempt 2").waitFor();
-  await expectTexts(page, ".charts .legend .clip", "Trial 1", "Trial 2");
+  await expectTexts(page, ".charts .legend .clip", "flow-tune-1", "flow-tune-2");
   const durations: (string | undefined)[] = [];
   for (const path of ["/runs/flow-tune", "/runs/flow"]) {
     await visit(page, path);
-    assert.equal((await cells(page, /^(Select \S+ )?Trial 2/)).includes("Stopped"), true, path);
-    durations.push((await cells(page, /^(Select \S+ )?Trial 1/)).find((text) => /^[\d.]+ m?s$/.test(text)));
+    assert.equal((await cells(page, /^(Select \S+ )?flow-tune-2/)).includes("Stopped"), true, path);
+    durations.push((await cells(page, /^(Select \S+ )?flow-tune-1/)).find((text) => /^[\d.]+ m?s$/.test(text)));
   }
   assert.ok(durations[0]);
   assert.equal(durations[1], durations[0]);
@@ -165,7 +164,7 @@ test("a trial has one name, state and duration on all pages, and its curve marks
     await page.locator(".badge").getByText("Stopped").waitFor();
   }
   await visit(page, "/runs/flow?tab=metrics");
-  await expectTexts(page, ".legend .clip", "Trial 1 of tune", "Trial 2 of tune");
+  await expectTexts(page, ".legend .clip", "flow-tune-1", "flow-tune-2");
 });
 
 test("every instance of a distributed run shows the run's metrics", async () => {

@@ -58,7 +58,7 @@ for (const hand of ["mouse", "keyboard"] as const) {
     await page.getByRole("img", { name: "loss" }).waitFor();
     const [deep, fast] = (await cells("loss lowest")).map(Number.parseFloat);
     assert.ok(Number(deep) < Number(fast));
-    assert.deepEqual(await cells("inputs.rate"), ["0.003", "0.1"]);
+    assert.deepEqual(await cells("rate parameter"), ["0.003", "0.1"]);
     assert.deepEqual(await cells("command"), [], "what is the same is left out");
   });
 }
@@ -72,7 +72,7 @@ test("a pipeline is a graph from left to right, and a sweep has a line for each 
   await visit(page, "/runs/find-rate");
   const { best } = await cluster.request("/api/v1/runs/find-rate/trials");
   assert.equal(await page.locator("path.trial").count(), 10);
-  assert.match(await page.getByRole("row").nth(1).innerText(), new RegExp(`Trial ${best.number}\\s+best`));
+  assert.match(await page.getByRole("row").nth(1).innerText(), new RegExp(`${best.name}\\s+best`));
 });
 
 test("reload and back keep the filters, keys lead through rows, and new runs wait to be shown", async () => {
@@ -85,7 +85,7 @@ test("reload and back keep the filters, keys lead through rows, and new runs wai
   await page.reload();
   await shows("tokenize", "export-onnx");
   for (const key of ["j", "j", "Enter"]) await page.keyboard.press(key);
-  await page.getByText("No module named").waitFor();
+  await page.locator(".last-lines").getByText("No module named").waitFor();
   await page.goBack();
   await shows("tokenize", "export-onnx");
   await cluster.sh("tidegate submit --name late --pool cpu --cpus 1 -- false");
@@ -93,6 +93,39 @@ test("reload and back keep the filters, keys lead through rows, and new runs wai
   assert.deepEqual(await names(), ["tokenize", "export-onnx"]);
   await page.getByRole("button", { name: "1 new run" }).click();
   await shows("late", "tokenize", "export-onnx");
+});
+
+test("the list has commands and last errors, and a failed run opens with its traceback", async () => {
+  await ensureFilled();
+  const page = await openSignedIn(cluster, "/runs");
+  await page.getByRole("row", { name: /resnet-deep.*python3 train.py 0.003 8/ }).waitFor();
+  await page.getByRole("row", { name: /export-onnx.*ModuleNotFoundError: No module named 'onnx_exporter'/ }).waitFor();
+  const mainAction = () => page.locator(".page-head .primary").allInnerTexts();
+  await visit(page, "/runs/export-onnx");
+  assert.match(await page.locator("main .card").first().innerText(), /Traceback.*No module named/s);
+  assert.deepEqual(await mainAction(), ["Run again"]);
+  await visit(page, "/runs/tokenize");
+  assert.match(await page.locator("main .card h2").first().innerText(), /element 7$/);
+  assert.deepEqual(await mainAction(), ["Retry in place"]);
+  await visit(page, "/runs/find-rate");
+  assert.deepEqual(await mainAction(), ["Register model"]);
+  assert.equal(await page.locator(".notice").count(), 0);
+});
+
+test("trials follow their sweep with their values, and have one colour on all pages", async () => {
+  await ensureFilled();
+  const { best } = await cluster.request("/api/v1/runs/find-rate/trials");
+  const page = await openSignedIn(cluster, "/experiments/pets?runs=find-rate");
+  const names = await page.locator(".run-name a").allInnerTexts();
+  assert.deepEqual(names.slice(names.indexOf("find-rate") + 1).slice(0, 10), await page.locator(".nested a").allInnerTexts());
+  await page.getByRole("columnheader", { name: "layers" }).waitFor();
+  const colours = new Set<string | null>();
+  for (const path of ["/experiments/pets?runs=find-rate", "/runs/find-rate", "/compare?runs=resnet-fast,find-rate"]) {
+    await visit(page, path);
+    const cell = page.locator("td, th", { has: page.getByRole("link", { name: best.name, exact: true }) });
+    colours.add(await cell.locator(".swatch[style]").getAttribute("style"));
+  }
+  assert.equal(colours.size, 1);
 });
 
 test("the rows of the list do not wait for their reasons", async () => {

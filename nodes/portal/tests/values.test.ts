@@ -2,8 +2,10 @@
 import assert from "node:assert/strict";
 import { test } from "node:test";
 import { parseExact, stringifyExact } from "../web/frame/json";
+import { parseNotebook } from "../web/pages/files/notebooks";
 import { parseRows } from "../web/pages/files/tables";
 import { flattenSettings, formatChange } from "../web/pages/run/changes";
+import { groupRows } from "../web/pages/run/groups";
 import { parameterText } from "../web/parts/format";
 
 test("JSON comes back as it was written", () => {
@@ -34,4 +36,25 @@ test("CSV, TSV and the tables of MLflow give the same rows", () => {
 
 test("a long parameter is rounded, whatever the sign of its exponent", () => {
   assert.deepEqual(["1.2345678901234e-20", "1.2345678901234e+20", "1.0"].map(parameterText), ["1.23e-20", "1.23e+20", "1.0"]);
+});
+
+test("a notebook has its cells and outputs, without colours and overwritten progress", () => {
+  const outputs = [
+    { output_type: "stream", text: ["1%\r99%\n", "done\n"] },
+    { output_type: "display_data", data: { "image/png": "AAAA", "text/plain": "<Figure>" } },
+    { output_type: "error", traceback: ["\x1b[0;31mKeyError\x1b[0m", "x"] },
+  ];
+  const cells = [{ cell_type: "markdown", source: "# Fit" }, { cell_type: "code", source: ["a\n", "b"], outputs }, null];
+  assert.deepEqual(
+    parseNotebook(JSON.stringify({ cells }))?.map(({ kind, text }) => `${kind}: ${text}`),
+    ["markdown: # Fit", "source: a\nb", "output: 99%\ndone", "picture: AAAA", "error: KeyError\nx"],
+  );
+  assert.equal(parseNotebook("{"), undefined);
+});
+
+test("children follow their parent, and stay in place without it", () => {
+  const parentOf = (name: string) => name.split("-").slice(0, -1).join("-");
+  const { rows, isNested } = groupRows(["p-s-2", "a", "q-1", "p-s-1", "p-s", "p"], (name) => name, parentOf);
+  assert.deepEqual(rows, ["p", "p-s", "p-s-2", "p-s-1", "a", "q-1"]);
+  assert.deepEqual(rows.filter(isNested), ["p-s", "p-s-2", "p-s-1"]);
 });

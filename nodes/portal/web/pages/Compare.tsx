@@ -16,6 +16,7 @@ import {
   plural,
   route,
   type Schema,
+  Sentence,
   Show,
   Swatch,
   Switch,
@@ -25,11 +26,12 @@ import {
 } from "../parts";
 import { Charts } from "./experiment/Charts";
 import { byImportance, entry, KIND_TITLES, STATISTICS, splitList } from "./experiment/keys";
-import { findRuns, runLink, runTimes, type TrackedRun, TrackedState, toChartedRuns } from "./experiment/runs";
+import { findRuns, runLink, runPaint, runTimes, type TrackedRun, TrackedState, toChartedRuns } from "./experiment/runs";
 import { flatten, isVariable, MAX_COMPARED, RunState, secondsBetween } from "./run/cells";
+import { findBestTrial } from "./run/run-files";
 
-/** A run that does not exist has only its name, and one from a notebook has no job. */
-type Side = { name: string; tracked?: TrackedRun; job?: Schema<"RunDetails"> };
+/** A run that does not exist has only its name, and one from a notebook has no job. `name` is as in the address. */
+type Side = { name: string; tracked?: TrackedRun; job?: Schema<"RunDetails">; isBestTrial?: boolean };
 type Row = { title: string; note?: string; values: (string | number | undefined)[]; format?: (value: number) => string };
 
 async function fetchSides(names: string[], signal: AbortSignal): Promise<Side[]> {
@@ -37,7 +39,10 @@ async function fetchSides(names: string[], signal: AbortSignal): Promise<Side[]>
   const sideOf = async (name: string, tracked?: TrackedRun): Promise<Side> => {
     if (!tracked?.is_job || !tracked.job) return { name, tracked };
     const query = { workspace: workspace.value, element: tracked.element };
-    return { name, tracked, job: await get<Schema<"RunDetails">>(route`/runs/${tracked.job}`, query, signal) };
+    const job = await get<Schema<"RunDetails">>(route`/runs/${tracked.job}`, query, signal);
+    // A column is one run, so a sweep stands for its best trial.
+    const best = await findBestTrial(job, signal);
+    return best ? { ...(await sideOf(name, (await findRuns([best], signal))[0])), isBestTrial: true } : { name, tracked, job };
   };
   return Promise.all(names.map((name, index) => sideOf(name, runs[index])));
 }
@@ -110,9 +115,10 @@ function settingRows(maps: (Record<string, string> | undefined)[]): Row[] {
     .filter(({ values }) => param("same") || new Set(values.filter((_, index) => maps[index])).size > 1);
 }
 
-function listSettings({ job }: Side) {
-  const { name: _name, display_name: _displayName, ...settings } = flatten(job?.job);
-  return job && settings;
+/** Literal inputs have their rows among the parameters, unless a logged value has taken their place. */
+function listSettings({ job, tracked }: Side) {
+  const omitted = ["name", "display_name", ...(tracked?.input_params ?? []).map((name) => `inputs.${name}`)];
+  return job && Object.fromEntries(Object.entries(flatten(job.job)).filter(([key]) => !omitted.includes(key)));
 }
 
 function timeAndCostRows(sides: Side[]): Row[] {
@@ -124,7 +130,7 @@ function timeAndCostRows(sides: Side[]): Row[] {
   const mebibytes = (amount: number) => bytes(amount * 2 ** 20);
   const rows = [
     row("Result", undefined, ({ job }) => job?.result),
-    row("Queue time", duration, ({ job, tracked }) => job?.started_at && secondsBetween(job.submitted_at, tracked?.started)),
+    row("Time to start", duration, ({ job, tracked }) => job?.started_at && secondsBetween(job.submitted_at, tracked?.started)),
     row("Duration", duration, ({ tracked }) => tracked && secondsBetween(runTimes(tracked).started_at, tracked.ended)),
     row("CPU time", duration, ({ job }) => job?.attempts.at(-1)?.cpu_seconds),
     row("Peak memory", mebibytes, ({ job }) => job?.attempts.at(-1)?.max_rss_mib),
@@ -151,14 +157,17 @@ function Cell({ row: { title, values, format = figure }, at, base }: { row: Row;
   const value = values[at];
   const baseline = values[base];
   if (value === undefined) return <span class="muted">none</span>;
-  if (at !== base && value === baseline) return <span class="muted">Same as baseline</span>;
-  if (typeof value === "string") return isVariable(title) && !param("values") ? "••••••" : <UserText text={value} />;
+  const look = at !== base && value === baseline ? "muted" : undefined;
+  if (typeof value === "string") {
+    const Text = title === "Result" ? Sentence : UserText;
+    return <span class={look}>{isVariable(title) && !param("values") ? "••••••" : <Text text={value} />}</span>;
+  }
   const change = at !== base && typeof baseline === "number" ? value - baseline : Number.NaN;
   const sign = change < 0 ? "−" : "+";
   const share = Math.abs((100 * change) / Number(baseline));
   return (
     <>
-      {format(value)}{" "}
+      <span class={look}>{format(value)}</span>{" "}
       {Number.isFinite(change) && format(value) !== format(Number(baseline)) && (
         <span class="tag">
           {sign}
@@ -170,15 +179,16 @@ function Cell({ row: { title, values, format = figure }, at, base }: { row: Row;
   );
 }
 
-function SideHeading({ side: { name, tracked, job }, paint, isBaseline }: { side: Side; paint: number; isBaseline: boolean }) {
+function SideHeading({ side: { name, tracked, job, isBestTrial }, isBaseline }: { side: Side; isBaseline: boolean }) {
   return (
     <th scope="col">
       <div class="stack">
         <strong>
-          <Swatch paint={paint} />
+          <Swatch paint={tracked && runPaint(tracked)} />
           {tracked ? <a href={runLink(tracked)}>{escapeInvisible(tracked.name || name)}</a> : escapeInvisible(name)}
         </strong>
-        {job?.display_name && escapeInvisible(job.name)}
+        {job && tracked?.name.split("[")[0] !== job.name && <span>{escapeInvisible(job.name)}</span>}
+        {isBestTrial && <span>Best trial of {escapeInvisible(name)}</span>}
         {tracked ? (
           <span class="row">
             {job && tracked.element == null ? <RunState run={job} /> : <TrackedState run={tracked} />}
@@ -204,7 +214,7 @@ function Differences({ sides }: { sides: Side[] }) {
           <tr>
             <td />
             {sides.map((side, at) => (
-              <SideHeading key={side.name} side={side} paint={at} isBaseline={at === base} />
+              <SideHeading key={side.name} side={side} isBaseline={at === base} />
             ))}
           </tr>
         </thead>

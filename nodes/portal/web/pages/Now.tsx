@@ -10,7 +10,6 @@ import {
   Notice,
   Page,
   type Paged,
-  plural,
   route,
   type Schema,
   Sentence,
@@ -23,6 +22,7 @@ import {
 } from "../parts";
 import {
   buildSeries,
+  Cause,
   formatRunDuration,
   nameColumn,
   ON_NODES,
@@ -95,21 +95,25 @@ function Figures({ status }: { status: Schema<"StatusView"> }) {
   const all = useGet<RunCounts>("/runs:counts", { ...scope, state: `Queued,${ON_NODES}` }, { live: 2 }).data;
   const day = useGet<RunCounts>("/runs:counts", { ...scope, since: "1d" }, { live: 5 }).data?.states;
   const shown = (known: unknown, value = 0) => (known ? count(value) : "–");
-  const elements = (amount: number) => !workspace.value && amount > 0 && plural(amount, "element");
+  const queued = all?.states.Queued ?? 0;
+  const started = (all?.total ?? 0) - queued;
+  // An array or a sweep is one run, however many commands it has.
+  const commands = (amount: number, runs: number) =>
+    all && !workspace.value && amount > runs && `${count(amount)} commands in all`;
   const { running, idle, coming, unusable } = status.nodes;
   const others = [coming && `${count(coming)} booting`, unusable && `${count(unusable)} unusable`];
   return (
     <div class="stats">
       <Stat
         label="Running"
-        value={shown(all, all && all.total - (all.states.Queued ?? 0))}
-        note={elements(status.running_elements)}
+        value={shown(all, started)}
+        note={commands(status.running_elements, started)}
         href={link("/runs", { state: ON_NODES })}
       />
       <Stat
         label="Queued"
-        value={shown(all, all?.states.Queued)}
-        note={elements(status.queued_elements)}
+        value={shown(all, queued)}
+        note={commands(status.queued_elements, queued)}
         href={link("/runs", { state: "Queued" })}
       />
       <Stat
@@ -139,7 +143,7 @@ function Activity() {
   const scope = { workspace: workspace.value, details: true };
   const waiting = useGet<Paged<RunRow>>("/runs", { ...scope, state: "Queued", sort: "submitted", limit: 10 }, { live: 2 });
   const running = useGet<Paged<RunRow>>("/runs", { ...scope, state: ON_NODES, limit: 5 }, { every: 10 });
-  const failed = useGet<Paged<RunRow>>("/runs", { ...scope, state: "Failed", limit: 5 }, { live: 3 });
+  const failed = useGet<Paged<RunRow>>("/runs", { ...scope, state: "Failed", last_errors: true, limit: 5 }, { live: 3 });
   const pools = useGet<Paged<Schema<"PoolView">>>("/pools", { workspace: workspace.value }, { live: 2 });
   const day = useGet<Readings>("/series", { workspace: workspace.value, since: "24h" }, { live: false, every: 60 });
   const viewAll = (path: string, state?: string) => <a href={link(path, { state })}>View all</a>;
@@ -205,7 +209,11 @@ function Activity() {
                     rowKey={runKey}
                     columns={[
                       nameColumn,
-                      { title: "Result", kind: "text", cell: (run) => run.result ?? <Progress run={run} /> },
+                      {
+                        title: "Cause",
+                        kind: "text",
+                        cell: (run) => (run.result ? <Cause run={run} /> : <Progress run={run} />),
+                      },
                       { title: "Ended", kind: "number", minor: true, cell: (run) => <Time at={run.ended_at} /> },
                     ]}
                   />
@@ -215,12 +223,12 @@ function Activity() {
           </Card>
         </div>
         <div class="stack wide">
-          <Card title="Elements in the last 24 hours">
+          <Card title="Commands in the last 24 hours">
             <Show of={day}>
               {(readings) =>
                 readings.values.queued?.some((value) => value !== null) ? (
                   <Chart
-                    label="Running and queued elements"
+                    label="Running and queued commands"
                     kind="area"
                     series={[
                       buildSeries(readings, "running", "Running", "busy"),

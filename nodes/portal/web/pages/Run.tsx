@@ -93,7 +93,7 @@ function JobPage({ run }: { run: Details }) {
       <Tabs current={tab} tabs={Object.entries(views).map(([key, [title]]) => [key, title])} />
       {run.count > 1 && tab !== "elements" && tab !== "settings" && (
         <ElementField
-          label={tab === "overview" ? "Times, attempts and last lines are those of element" : "Element"}
+          label={tab === "overview" ? "The timeline and attempts are those of element" : "Element"}
           run={run}
           element={tab === "outputs" && run.gang && !param("element") ? undefined : run.element}
           choose={(element) => setParams({ element, attempt: undefined, line: undefined, file: undefined })}
@@ -104,8 +104,17 @@ function JobPage({ run }: { run: Details }) {
   );
 }
 
+/** What most people do next. While a run is queued or running, that is to wait. */
+function chooseMainAction(run: Details) {
+  if (!hasEnded(run.state)) return run.held ? "release" : undefined;
+  if (run.state === "Completed") return run.outputs.length > 0 ? "register" : "again";
+  // Retrying keeps the parts that have completed.
+  const { completed, failed, canceled } = run.children ?? run.elements;
+  return completed > 0 && failed + canceled > 0 && !run.gang ? "retry" : "again";
+}
+
 function Actions({ run }: { run: Details }) {
-  const action = (verb: string, label: string, title: string, look?: "danger") => (
+  const action = (verb: string, label: string, title: string, look?: "primary" | "danger") => (
     <Action
       key={verb}
       label={label}
@@ -123,27 +132,34 @@ function Actions({ run }: { run: Details }) {
   const onNodes = (run.children ?? run.elements).running;
   const isInstance = "tidegate.deployment" in run.tags;
   const isOpen = !hasEnded(run.state);
+  const main = chooseMainAction(run);
+  const lookOf = (verb: typeof main) => (verb === main ? "primary" : undefined);
   return (
     <>
-      {isOpen && run.held && action("release", "Release", `Release ${run.name}`)}
+      {isOpen && run.held && action("release", "Release", `Release ${run.name}`, lookOf("release"))}
       {isOpen && !run.held && (run.elements.queued > 0 || !!run.children) && action("hold", "Hold", `Hold ${run.name}`)}
       {broken > 0 &&
-        action("retry", "Retry in place", run.count > 1 ? `Retry ${plural(broken, "element")}` : `Retry ${run.name}`)}
+        action(
+          "retry",
+          "Retry in place",
+          run.count > 1 ? `Retry ${plural(broken, "element")}` : `Retry ${run.name}`,
+          lookOf("retry"),
+        )}
       {isOpen &&
         action("cancel", "Cancel", `Cancel ${run.name}${onNodes ? `, ${plural(onNodes, "element")} on nodes` : ""}`, "danger")}
       {!isOpen && <Delete run={run} />}
-      {!isInstance && may("contributor", run.workspace) && <RunAgain run={run} />}
-      {!isInstance && (run.started_at || run.state === "Completed") && <Register run={run} />}
+      {!isInstance && may("contributor", run.workspace) && <RunAgain run={run} isPrimary={main === "again"} />}
+      {!isInstance && (run.started_at || run.state === "Completed") && <Register run={run} look={lookOf("register")} />}
     </>
   );
 }
 
-function RunAgain({ run }: { run: Details }) {
+function RunAgain({ run, isPrimary }: { run: Details; isPrimary: boolean }) {
   const job = flatten(run.job);
   // A sweep inside a pipeline has no job file of its own, so only the whole pipeline can be resubmitted.
   const pipeline = job.plan && !job.document ? run.parent : undefined;
   return (
-    <a class="button" href={link("/submit", { like: pipeline ?? run.name })}>
+    <a class={isPrimary ? "button primary" : "button"} href={link("/submit", { like: pipeline ?? run.name })}>
       {pipeline ? "Run the pipeline again" : "Run again"}
     </a>
   );

@@ -33,7 +33,19 @@ import {
   withQuery,
   workspace,
 } from "../parts";
-import { formatRunDuration, nameColumn, ON_NODES, Progress, type RunCounts, type RunRow, runKey, stateColumn } from "./run/cells";
+import {
+  Cause,
+  CommandLine,
+  formatRunDuration,
+  nameColumn,
+  ON_NODES,
+  Progress,
+  type RunCounts,
+  type RunRow,
+  runKey,
+  stateColumn,
+} from "./run/cells";
+import { groupRows } from "./run/groups";
 import { Selection } from "./run/Selection";
 
 const FILTERS = ["state", "text", "pool", "since", "mine", "children", "experiment", "owner", "team", "tag"];
@@ -62,16 +74,26 @@ function useSteadyRows(query: Query) {
   return [useLoad(key, fetcher, { every: 15 }), () => setRound(round + 1)] as const;
 }
 
-/** Fetches wait reasons and costs separately, because they are slow to compute when the queue is long. */
+/** The last errors of the failed rows. They come from logs, so they are only read again when other runs have failed. */
+function useLastErrors(rows: RunRow[]) {
+  const failed = rows.filter((run) => run.state === "Failed" && run.exit_code != null);
+  const query = { ...byNames(failed.map((run) => run.name).join()), last_errors: true };
+  const key = failed.map((run) => `${runKey(run)} ${run.ended_at}`).join() || undefined;
+  return useLoad(key, (signal) => get<Paged<RunRow>>("/runs", query, signal), { live: false });
+}
+
+/** Fetches commands, wait reasons and costs separately, because they are slow to compute when the queue is long. */
 function useDetails(rows: RunRow[]) {
   const query = { ...byNames(rows.map((run) => run.name).join()), details: true };
   const details = useGet<Paged<RunRow>>("/runs", query, { live: 5, every: 15 });
   const known = new Map(details.data?.items.map((run) => [runKey(run), run]));
-  const detailed = rows.map((run) => {
-    const { steps, wait_reason, total_cost } = known.get(runKey(run)) ?? {};
-    return { ...run, steps, wait_reason, total_cost };
+  const errors = useLastErrors(rows);
+  const detailed = rows.map((run): RunRow => {
+    const { command, command_inputs, steps, wait_reason, total_cost } = known.get(runKey(run)) ?? {};
+    const last_error = errors.data?.items.find((other) => runKey(other) === runKey(run))?.last_error;
+    return { ...run, command, command_inputs, steps, wait_reason, total_cost, last_error };
   });
-  return [detailed, details] as const;
+  return [detailed, details.error ? details : errors] as const;
 }
 
 /** The tabs have different orders and filters, so only the experiment and the search carry over. */
@@ -225,16 +247,23 @@ function Jobs() {
 }
 
 function RunTable({ runs, selection }: { runs: RunRow[]; selection: { keys: Set<string>; set: (keys: Set<string>) => void } }) {
-  const [rows, { error, reload }] = useDetails(runs);
+  const [detailed, { error, reload }] = useDetails(runs);
+  // A ranking has no groups.
+  const parentKey = ({ workspace, parent }: RunRow) =>
+    parent && !param("sort") ? runKey({ workspace, name: parent }) : undefined;
+  const { rows, isNested } = groupRows(detailed, runKey, parentKey);
+  const name = (run: RunRow) => (isNested(run) ? <span class="nested">{nameColumn.cell(run)}</span> : nameColumn.cell(run));
   const states = param("state")?.toLowerCase().split(",");
   const detail = (run: RunRow) => {
     if (run.state === "Queued" && run.wait_reason) return <Sentence text={run.wait_reason} />;
-    return run.state === "Failed" && run.count === 1 && !run.children ? (
-      <Sentence text={run.result ?? ""} />
-    ) : (
-      <Progress run={run} />
-    );
+    return run.state === "Failed" && run.count === 1 && !run.children ? <Cause run={run} /> : <Progress run={run} />;
   };
+  const summary = (run: RunRow) => (
+    <span class="muted">
+      {run.command && <CommandLine run={run} />}
+      {detail(run)}
+    </span>
+  );
   return (
     <>
       {error && !error.isTransient && <Failure error={error} retry={reload} />}
@@ -246,9 +275,9 @@ function RunTable({ runs, selection }: { runs: RunRow[]; selection: { keys: Set<
         selection={{ ...selection, name: (run) => run.name }}
         faded={(run) => !!states && !states.includes(run.state.toLowerCase())}
         columns={[
-          { ...nameColumn, sort: "name" },
+          { ...nameColumn, sort: "name", cell: name },
           stateColumn,
-          { title: "Progress or reason", kind: "text", minor: true, cell: (run) => <span class="muted">{detail(run)}</span> },
+          { title: "Command and status", kind: "text", minor: true, cell: summary },
           {
             title: "Experiment",
             kind: "name",

@@ -78,7 +78,7 @@ function TrackedRunPage({ run }: { run: TrackedRun }) {
         <>
           <EditTags run={target} tags={collectTags(target, run)} />
           <Delete run={target} list={route`/experiments/${run.experiment}`} title={run.name || run.id} />
-          <Register run={target} />
+          <Register run={target} look="primary" />
         </>
       }
       badge={
@@ -99,7 +99,7 @@ function TrackedRunPage({ run }: { run: TrackedRun }) {
 }
 
 function Details({ run }: { run: TrackedRun }) {
-  const models = useModelLinks(run, workspace.value ?? "default");
+  const models = useModelLinks([run], workspace.value ?? "default");
   const nested = link("/runs", { tab: "metrics", where: `tags.mlflow.parentRunId = '${run.id}'` });
   return (
     <div class="columns">

@@ -83,7 +83,7 @@ export function ActionButton({
     <>
       <button
         type="button"
-        class={look === "primary" ? look : undefined}
+        class={look === "danger" ? "risky" : look}
         disabled={!isAllowed}
         title={isAllowed ? undefined : whyNot}
         onClick={() => setOpen(true)}

@@ -119,10 +119,12 @@ export function Command({ text }: { text: string }) {
 /** A tone, or the number of one of the colours for series. */
 export type Paint = Tone | number;
 
+export const SERIES_COLOURS = 10;
+
 export function colour(paint: Paint): string {
   if (typeof paint !== "number") return `var(--${paint}-fill)`;
   // Beyond the palette, the golden angle keeps neighbours apart.
-  return paint < 8 ? `var(--series-${paint})` : `oklch(${paint % 2 ? 0.74 : 0.56} 0.16 ${(paint * 137.5) % 360})`;
+  return paint < SERIES_COLOURS ? `var(--series-${paint})` : `oklch(${paint % 2 ? 0.74 : 0.56} 0.16 ${(paint * 137.5) % 360})`;
 }
 
 type MeterProps = {
@@ -150,6 +152,7 @@ export function Meter({ label, parts, max, markers = [] }: MeterProps) {
   );
 }
 
-export function Swatch({ paint }: { paint: Paint }) {
-  return <i class="swatch" style={{ background: colour(paint) }} />;
+/** Without a paint it is blank, so that the names in a column line up. */
+export function Swatch({ paint }: { paint?: Paint }) {
+  return <i class="swatch" style={paint === undefined ? undefined : { background: colour(paint) }} />;
 }

@@ -218,7 +218,7 @@ function Usage({ months }: { months: string[] }) {
   const rows = usage.data?.items.filter((row) => months.includes(row.month)).sort((a, b) => b.vcpu_hours - a.vcpu_hours);
   if (rows?.length === 0) return null;
   return (
-    <Card title={`Usage of all nodes in ${months.join(" and ")}`}>
+    <Card title={`Usage of all nodes in ${months.join(" and ")}`} actions={<small>vCPU-hours count whole reserved cores.</small>}>
       <Show of={usage}>
         {() => (
           <Table
@@ -230,6 +230,7 @@ function Usage({ months }: { months: string[] }) {
               { title: "Workspace and team", kind: "text", cell: (row) => [row.workspace, row.team].filter(Boolean).join(" / ") },
               months.length > 1 && { title: "Month", cell: (row) => row.month },
               { title: "Attempts", kind: "number", minor: true, cell: (row) => count(row.attempts) },
+              { title: "Hours on nodes", kind: "number", minor: true, cell: (row) => figure(row.seconds / 3600) },
               { title: "vCPU-hours", kind: "number", cell: (row) => figure(row.vcpu_hours) },
               { title: "GPU-hours", kind: "number", minor: true, cell: (row) => figure(row.gpu_hours) },
             ]}

@@ -7,6 +7,7 @@ import {
   count,
   duration,
   Empty,
+  escapeInvisible,
   Facts,
   link,
   linkWithParams,
@@ -29,6 +30,7 @@ import {
   useGet,
   workspace,
 } from "../../parts";
+import { NodeGpus } from "./Gpus";
 import { NodeMap } from "./NodeMap";
 import { capitalize, Drain, Events, NODE_TONES, NodeBadge, NodeLink, PoolLink, RunLinks } from "./shared";
 
@@ -138,7 +140,7 @@ function NodeTable({ nodes, withPool }: { nodes: Node[]; withPool: boolean }) {
         {
           title: "Reserved",
           minor: true,
-          cell: (node) => <Part has={(node.vcpu ?? 0) - node.free_vcpu} of={node.vcpu} unit="vCPU" />,
+          cell: (node) => <Part has={node.reserved_vcpu ?? 0} of={node.vcpu} unit="vCPU" />,
         },
         {
           title: "Runs",
@@ -147,6 +149,9 @@ function NodeTable({ nodes, withPool }: { nodes: Node[]; withPool: boolean }) {
             <>
               <RunLinks names={node.runs} workspace={node.workspace} />
               <Sentence text={explainState(node) ?? ""} />
+              {node.gpu_issues?.map(({ device, state, reason }) => (
+                <div key={device}>{escapeInvisible(`GPU ${device} is ${state}${reason ? `: ${reason}` : ""}`)}</div>
+              ))}
             </>
           ),
         },
@@ -222,20 +227,17 @@ function NodeFacts({ node }: { node: Node }) {
         <Card title="Load">
           <Facts
             items={[
-              ["CPU reserved", <Part key="cpu" has={vcpu - node.free_vcpu} of={vcpu} unit="vCPU" />],
+              ["CPU reserved", <Part key="cpu" has={node.reserved_vcpu ?? 0} of={vcpu} unit="vCPU" />],
               ["Memory reserved", <Part key="memory" has={memory - node.free_memory_mib} of={memory} unit="MiB" />],
-              ["GPUs reserved", gpus > 0 && <Part has={gpus - node.free_gpus} of={gpus} unit="GPUs" />],
+              ["GPUs reserved", gpus > 0 && <Part has={node.reserved_gpus ?? 0} of={gpus} unit="GPUs" />],
               ["Host CPU", usage && <Part has={usage.vcpu} of={usage.total_vcpu} unit="vCPU" />],
               ["Host memory", usage && <Part has={usage.memory_mib} of={usage.total_memory_mib} unit="MiB" />],
-              ...(usage?.gpus ?? []).map(({ index, load_percent: load }): [string, preact.ComponentChildren] => [
-                `GPU ${index}`,
-                load != null && <Part has={load} of={100} unit="%" />,
-              ]),
               ["GPUs", usage?.gpu_problem],
             ]}
           />
         </Card>
       </div>
+      {gpus > 0 && <NodeGpus node={node} />}
     </>
   );
 }

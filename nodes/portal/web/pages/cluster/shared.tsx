@@ -13,6 +13,7 @@ import {
   RunLink,
   route,
   type Schema,
+  Sentence,
   Show,
   send,
   Table,
@@ -47,8 +48,8 @@ export function PoolLink({ name, workspace }: Named) {
   return <a href={link(route`/pools/${name}`, { workspace })}>{escapeInvisible(name)}</a>;
 }
 
-export function NodeLink({ name }: Named) {
-  return <a href={link(route`/nodes/${name}`)}>{escapeInvisible(name)}</a>;
+export function NodeLink({ name, label }: Named & { label?: string | null }) {
+  return <a href={link(route`/nodes/${name}`)}>{escapeInvisible(label ? `${label} (${name})` : name)}</a>;
 }
 
 /** Links to the first runs of a list. A name may end with `[ELEMENT]`, which is not shown: only the job knows its index. */
@@ -111,7 +112,7 @@ export function Events({ of }: { of: Query }) {
                   cell: ({ run, node }) =>
                     run ? <RunLink name={run} workspace={of.workspace} /> : <NodeLink name={node ?? ""} />,
                 },
-                { title: "Event", kind: "text", cell: (event) => capitalize(event.text) },
+                { title: "Event", kind: "text", cell: (event) => <Sentence text={capitalize(event.text)} /> },
               ]}
             />
           )

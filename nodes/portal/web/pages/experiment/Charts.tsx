@@ -14,15 +14,13 @@ import {
   param,
   Search,
   SeriesName,
-  Show,
   Switch,
   setParams,
   Table,
-  useLoad,
 } from "../../parts";
 import { buildLines, Curve, isByTime, setZoom, smoothing, zoom } from "./Curve";
 import { byImportance, entry, groupSplits, joinList, KIND_TITLES, STATISTICS, splitList } from "./keys";
-import { type ChartedRun, findRuns, toChartedRuns, useKept, usePaints } from "./runs";
+import type { ChartedRun } from "./runs";
 
 const MAX_METRICS_IN_CHART = 8;
 
@@ -35,14 +33,6 @@ type ChartsProps = {
 };
 
 const listMetrics = (runs: ChartedRun[]) => byImportance(runs.flatMap(({ run }) => Object.keys(run.metrics)));
-
-/** The charts of runs that are known only by name. */
-export function ChartsOf({ names, labels, ...rest }: { names: string[]; labels: string[] } & Omit<ChartsProps, "runs">) {
-  const paints = usePaints(names);
-  const fetcher = async (signal: AbortSignal) => toChartedRuns(await findRuns(names, signal), paints, labels);
-  const runs = useKept(useLoad(names.join(), fetcher, { live: 5 }));
-  return <Show of={runs}>{(found) => <Charts runs={found} {...rest} />}</Show>;
-}
 
 export function Charts({ runs, main, batch = 12 }: ChartsProps) {
   const [added, setAdded] = useState(0);

@@ -44,12 +44,12 @@ export function setZoom(range?: Interval) {
   if (range || zoom()) setParams({ [zoomParameter()]: range && `${Math.floor(range[0])},${Math.ceil(range[1])}` });
 }
 
-/** Colours tell runs apart and dashes their metrics. A lone run uses colours for its metrics. */
+/** Colours tell runs apart. Dashes tell their metrics apart, or else runs of one colour. A lone run has a colour per metric. */
 export function buildLines(runs: ChartedRun[], metrics: string[]): Line[] {
-  return runs.flatMap(({ run, label, paint }) =>
+  return runs.flatMap(({ run, label, paint, repeat }) =>
     metrics.flatMap((metric, index) => {
       const summary = entry(run.metrics, metric);
-      let series: Series = { name: label, paint, points: [] };
+      let series: Series = { name: label, paint, dash: repeat || undefined, points: [] };
       if (runs.length === 1) series = { ...series, name: metric, paint: paint + index };
       else if (metrics.length > 1) series = { ...series, name: `${label}: ${metric}`, dash: index };
       return summary ? [{ id: run.id, metric, summary, series }] : [];

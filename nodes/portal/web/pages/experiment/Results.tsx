@@ -30,6 +30,7 @@ import {
   workspace,
 } from "../../parts";
 import { formatRunDuration, MAX_COMPARED } from "../run/cells";
+import { groupRows } from "../run/groups";
 import { Charts } from "./Charts";
 import { ColumnPicker, Filter } from "./controls";
 import {
@@ -52,11 +53,11 @@ import {
   runReference,
   runState,
   runTimes,
+  runTitle,
   type TrackedRun,
   TrackedState,
   toChartedRuns,
   useKept,
-  usePaints,
 } from "./runs";
 
 type Keys = Schema<"TrackedRunKeys">;
@@ -140,22 +141,37 @@ function Panes({ page, total, columns, isBusy, experiment }: PanesProps) {
   const selected = selection().slice(0, MAX_CHARTED);
   // Runs stay selected when paging or filtering hides their rows, so those are fetched separately.
   const offPage = selected.filter((reference) => !page.items.some((run) => runReference(run) === reference));
+  // A sweep heads its trials, although it is older and may be on a later page. A ranking has no groups.
+  const isGrouped = !param("sort");
+  const sweeps = new Set(page.items.flatMap(({ sweep }) => (isGrouped && sweep) || []));
+  const absentSweeps = [...sweeps].filter((sweep) => !page.items.some((run) => runReference(run) === sweep));
+  const wanted = [...new Set([...offPage, ...absentSweeps])];
   const fetcher = async (signal: AbortSignal) => {
-    const found = await findRuns(offPage, signal);
-    return new Map(offPage.map((reference, index) => [reference, found[index]]));
+    const found = await findRuns(wanted, signal);
+    return new Map(wanted.map((reference, index) => [reference, found[index]]));
   };
-  const others = useKept(useLoad(offPage.join(), fetcher, { live: offPage.length > 0 && 5 }));
+  const others = useKept(useLoad(wanted.join(), fetcher, { live: wanted.length > 0 && 5 }));
   const find = (reference: string) => page.items.find((run) => runReference(run) === reference) ?? others.data?.get(reference);
   const firstRows = page.items.filter((run) => Object.keys(run.metrics).length > 0).slice(0, CHARTED_BY_DEFAULT);
-  const paints = usePaints(selected.length > 0 ? selected : firstRows.map(runReference));
-  const runs = toChartedRuns(selected.length > 0 ? selected.map(find) : firstRows, paints);
+  const findCharted = (reference: string) => {
+    const trials = page.items.filter(({ sweep }) => sweep === reference);
+    return trials.length > 0 ? trials : find(reference);
+  };
+  const runs = toChartedRuns(selected.length > 0 ? selected.flatMap(findCharted) : firstRows).slice(0, MAX_CHARTED);
+  const rows = [...page.items, ...absentSweeps.flatMap((sweep) => find(sweep) ?? [])];
   const gone = offPage.filter((reference) => others.data?.has(reference) && !find(reference));
   const hasCharts = !param("table");
   return (
     <div class={hasCharts ? "results with-charts" : "results"}>
       <div class="stack" aria-busy={isBusy}>
         <Card title={total === undefined ? "Runs" : plural(total, "run")} actions={<SelectionActions />}>
-          <RunsTable rows={page.items} columns={columns} charted={hasCharts ? runs : []} experiment={experiment} />
+          <RunsTable
+            runs={rows}
+            isGrouped={isGrouped}
+            columns={columns}
+            charted={hasCharts ? runs : []}
+            experiment={experiment}
+          />
         </Card>
         <Pager shown={page.items.length} total={total} next={page.next_cursor} />
       </div>
@@ -221,18 +237,20 @@ function LoggedText({ text }: { text?: string }) {
   );
 }
 
-type TableProps = { rows: TrackedRun[]; columns: RunKey[]; charted: ChartedRun[]; experiment?: string };
+type TableProps = { runs: TrackedRun[]; isGrouped: boolean; columns: RunKey[]; charted: ChartedRun[]; experiment?: string };
 
-function RunsTable({ rows, columns, charted, experiment }: TableProps) {
+function RunsTable({ runs, isGrouped, columns, charted, experiment }: TableProps) {
+  const { rows, isNested } = groupRows(runs, runReference, ({ sweep }) => (isGrouped && sweep) || undefined);
   const name = (run: TrackedRun) => {
     const paint = charted.find((line) => line.run.id === run.id)?.paint;
     const tone = RUN_TONES[runState(run)];
     return (
-      <span class="run-name">
-        {paint === undefined ? <i class="swatch" /> : <Swatch paint={paint} />}
-        <a class="clip" href={runLink(run)} title={escapeInvisible(run.name)}>
-          {escapeInvisible(run.name || run.id)}
+      <span class={isNested(run) ? "run-name nested" : "run-name"}>
+        <Swatch paint={paint} />
+        <a class="clip" href={runLink(run)} title={escapeInvisible(runTitle(run))}>
+          {escapeInvisible(runTitle(run))}
         </a>
+        {runs.some(({ sweep }) => sweep === runReference(run)) && <span class="tag">sweep</span>}
         {/* The column of states is often scrolled out of view. */}
         {runState(run) !== "Completed" && (
           <span data-tone={tone}>

@@ -1,12 +1,12 @@
 // Jobs and runs that were logged from elsewhere, as one kind of row.
 import { useRef } from "preact/hooks";
-import { asError, get, type Loaded, link, type Paged, route, type Schema, workspace } from "../../parts";
+import { asError, get, type Loaded, link, type Paged, route, type Schema, SERIES_COLOURS, useLoad, workspace } from "../../parts";
 import { StateBadge } from "../run/cells";
 
 export type TrackedRun = Schema<"TrackedRun">;
 
-/** A run in a chart. Its label is unique within that chart. */
-export type ChartedRun = { run: TrackedRun; label: string; paint: number };
+/** A run in a chart. Its label is unique within that chart, and `repeat` counts the earlier runs that have its colour. */
+export type ChartedRun = { run: TrackedRun; label: string; paint: number; repeat: number };
 
 export const MAX_CHARTED = 50;
 
@@ -55,33 +55,32 @@ export async function findRuns(references: string[], signal: AbortSignal): Promi
   }
 }
 
-/** The colour of each run. A run keeps its colour while it stays in the list, and a new one gets the first free colour. */
-export function usePaints(references: string[]): number[] {
-  const assigned = useRef(new Map<string, number>()).current;
-  for (const reference of assigned.keys()) {
-    if (!references.includes(reference)) assigned.delete(reference);
-  }
-  const firstFree = () => {
-    const taken = new Set(assigned.values());
-    let paint = 0;
-    while (taken.has(paint)) paint++;
-    return paint;
-  };
-  return references.map((reference) => {
-    const paint = assigned.get(reference) ?? firstFree();
-    assigned.set(reference, paint);
-    return paint;
+/** A run has one colour on all pages. It follows from the id, which counts jobs and elements, so neighbours differ. */
+export function runPaint({ id, is_job, element }: TrackedRun): number {
+  const number = Number.parseInt(is_job ? id.slice(-16, -8) : id.slice(0, 8), 16) || 0;
+  return (number + (element ?? 0)) % SERIES_COLOURS;
+}
+
+/** A job that has a display name, or whose program has renamed its run, also shows the name that commands take. */
+export function runTitle(run: TrackedRun): string {
+  if (!run.name) return runReference(run);
+  return run.is_job && run.name !== runReference(run) ? `${run.name} (${runReference(run)})` : run.name;
+}
+
+/** Each run comes once. A name that MLflow runs share is followed by the start of the id. */
+export function toChartedRuns(found: (TrackedRun | undefined)[]): ChartedRun[] {
+  const runs = [...new Map(found.flatMap((run) => (run ? [[run.id, run]] : []))).values()];
+  return runs.map((run, index) => {
+    const isShared = !run.is_job && runs.some((other) => other.name === run.name && other !== run);
+    const paint = runPaint(run);
+    const repeat = runs.slice(0, index).filter((other) => runPaint(other) === paint).length;
+    return { run, paint, repeat, label: isShared ? `${run.name} (${run.id.slice(0, 6)})` : runTitle(run) };
   });
 }
 
-/** By default, runs are coloured by position and labelled by name. A shared name is followed by the job or the start of the id. */
-export function toChartedRuns(runs: (TrackedRun | undefined)[], paints: number[] = [], labels: string[] = []): ChartedRun[] {
-  return runs.flatMap((run, index) => {
-    if (!run) return [];
-    const isShared = runs.some((other) => other?.name === run.name && other.id !== run.id);
-    const name = isShared ? `${run.name} (${run.is_job ? runReference(run) : run.id.slice(0, 6)})` : run.name;
-    return [{ run, paint: paints[index] ?? index, label: labels[index] ?? name }];
-  });
+/** Loads the runs with these names for a chart. */
+export function useChartedRuns(names: string[]) {
+  return useKept(useLoad(names.join(), async (signal) => toChartedRuns(await findRuns(names, signal)), { live: 5 }));
 }
 
 /** Keeps the previous answer on the page while the next one loads, so that sorting or zooming does not flash. */

@@ -1,5 +1,6 @@
-// Shows a user's file as text, a table or a picture, and never as a document of its own.
+// Shows a user's file as text, a table, a notebook or a picture, and never as a document of its own.
 import { useEffect, useLayoutEffect, useRef } from "preact/hooks";
+import { lazyView } from "../../frame/later";
 import {
   bytes,
   Card,
@@ -19,7 +20,10 @@ import {
 } from "../../parts";
 import { parseRows } from "./tables";
 
+const Notebook = lazyView("Notebook");
+
 const MAX_TEXT_BYTES = 2 ** 20;
+/** Notebooks have this limit too, because they contain pictures. */
 const MAX_PICTURE_BYTES = 20 * 2 ** 20;
 const MAX_ROWS = 200;
 const MAX_COLUMNS = 100;
@@ -36,6 +40,7 @@ const PICTURE_TYPES = new Map([
 
 type Content =
   | { kind: "text"; text: string; isCut: boolean; rows?: string[][] }
+  | { kind: "notebook"; text: string }
   | { kind: "bitmap"; url: string }
   | { kind: "drawing"; image: HTMLImageElement }
   | { kind: "none"; why: string };
@@ -58,6 +63,7 @@ export function Preview({ name, path, query, version }: { name: string; path: st
         {(content) => {
           if (content.kind === "none") return <Empty title={content.why}>Download the file to open it.</Empty>;
           if (content.kind === "bitmap") return <img class="preview" src={content.url} alt={name} />;
+          if (content.kind === "notebook") return <Notebook text={content.text} />;
           if (content.kind === "drawing") return <Drawing image={content.image} name={name} />;
           return (
             <>
@@ -74,10 +80,12 @@ export function Preview({ name, path, query, version }: { name: string; path: st
 
 async function readContent(response: Response, extension: string): Promise<Content> {
   const type = PICTURE_TYPES.get(extension);
-  const { content, isCut } = await readBeginning(response, type ? MAX_PICTURE_BYTES : MAX_TEXT_BYTES);
-  if (type && isCut) return { kind: "none", why: `The picture is larger than ${bytes(MAX_PICTURE_BYTES)}` };
+  const needsAll = type || extension === "ipynb";
+  const { content, isCut } = await readBeginning(response, needsAll ? MAX_PICTURE_BYTES : MAX_TEXT_BYTES);
+  if (needsAll && isCut) return { kind: "none", why: `The file is larger than ${bytes(MAX_PICTURE_BYTES)}` };
   if (type) return readPicture(new Blob([content], { type }));
   const text = await content.text();
+  if (extension === "ipynb") return { kind: "notebook", text };
   if (text.includes("\0")) return { kind: "none", why: "No preview for binary files" };
   const rows = parseRows(extension, text);
   return { kind: "text", text, isCut, rows: isCut ? rows?.slice(0, -1) : rows };

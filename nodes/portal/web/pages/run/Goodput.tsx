@@ -21,6 +21,9 @@ export function Goodput({ run }: { run: Schema<"RunDetails"> }) {
   );
   const time = goodput.data?.time;
   if (!time && !goodput.error) return null;
+  // The timeline of a single attempt has the same bar.
+  const isOneAttempt = run.count === 1 && !run.children && run.attempts.length <= 1;
+  if (isOneAttempt && !run.stall && !time?.stalled_seconds && !goodput.data?.advice) return null;
   const parts = PARTS.map(([key, title, paint]) => ({ title, paint, value: time?.[key] ?? 0 })).filter(({ value }) => value > 0);
   return (
     <Card title={time ? `Goodput: ${Math.round(time.goodput * 100)}%` : "Goodput"}>

@@ -20,7 +20,7 @@ import {
   Tags,
   useGet,
 } from "../../parts";
-import { filterVersionsByRun } from "./Register";
+import { filterVersionsByRun, useResultRuns } from "./Register";
 import { type AnyRun, isJob } from "./run-files";
 
 type TagMap = Record<string, string | null>;
@@ -85,12 +85,12 @@ export function Delete({ run, title = run.name, list = "/runs" }: { run: AnyRun;
 
 function AffectedModels({ run }: { run: AnyRun }) {
   const scope = { workspace: run.workspace };
-  const tracked = useGet<Paged<Schema<"TrackedRun">>>("/tracked-runs", { ...scope, runs: run.name }, { live: false });
+  const tracked = useResultRuns(run, { live: false });
   const models = useGet<Paged<Schema<"AssetView">>>("/models", scope, { live: false });
   const endpoints = useGet<Paged<Schema<"EndpointStatus">>>("/endpoints:status", scope, { live: false });
   const error = tracked.error ?? models.error ?? endpoints.error;
   if (error) return <Notice tone="warn">Cannot list the models of this run: {error.message}</Notice>;
-  const affected = filterVersionsByRun(tracked.data?.items[0], models.data?.items ?? []).map(({ name, version }) => {
+  const affected = filterVersionsByRun(tracked.data ?? [], models.data?.items ?? []).map(({ name, version }) => {
     const id = `${name}:${version}`;
     const serving = endpoints.data?.items.filter(({ deployments }) => deployments.some(({ model }) => model === id)) ?? [];
     return serving.length > 0 ? `${id} (served by ${serving.map((endpoint) => endpoint.name).join(", ")})` : id;

@@ -16,8 +16,8 @@ import {
   Show,
   useGet,
 } from "../../parts";
-import { Charts, ChartsOf } from "../experiment/Charts";
-import { MAX_CHARTED, type TrackedRun, toChartedRuns } from "../experiment/runs";
+import { Charts } from "../experiment/Charts";
+import { MAX_CHARTED, type TrackedRun, toChartedRuns, useChartedRuns } from "../experiment/runs";
 import { buildSeries, type Readings, trackedName } from "./cells";
 
 const USES: [key: string, title: string, unit: string][] = [
@@ -35,20 +35,19 @@ function UsageChart({ series, unit }: { series: Series; unit: string }) {
   return <Chart label={series.name} kind="area" height={160} format={format} series={[{ ...series, points }]} />;
 }
 
+function ChartsOf({ names }: { names: string[] }) {
+  return <Show of={useChartedRuns(names)}>{(runs) => <Charts runs={runs} />}</Show>;
+}
+
 /** The curves of the steps of a pipeline, or of the trials of a sweep. */
 export function MetricsOfChildren({ run }: { run: Schema<"RunDetails"> }) {
   const query = { workspace: run.workspace, cursor: param("cursor"), limit: MAX_CHARTED };
   const tree = useGet<Paged<Schema<"ChildView">>>(route`/runs/${run.name}/tree`, query, { live: 5 });
-  const shortName = (name: string) => (name.startsWith(`${run.name}-`) ? name.slice(run.name.length + 1) : name);
-  const labelOf = ({ name, parent, step, is_trial }: Schema<"ChildView">) => {
-    if (!is_trial) return shortName(name ?? "");
-    return parent === run.name ? `Trial ${step}` : `Trial ${step} of ${shortName(parent)}`;
-  };
   return (
     <Show of={tree}>
       {({ items, next_cursor }) => (
         <>
-          <ChartsOf names={items.flatMap(({ name }) => name ?? [])} labels={items.filter(({ name }) => name).map(labelOf)} />
+          <ChartsOf names={items.flatMap(({ name }) => name ?? [])} />
           <Pager shown={items.length} next={next_cursor} />
         </>
       )}

@@ -11,6 +11,7 @@ import {
   link,
   ModelLink,
   Notice,
+  type Pace,
   type Paged,
   param,
   route,
@@ -21,16 +22,17 @@ import {
   useLoad,
 } from "../../parts";
 import type { FileEntry } from "../files/Files";
-import { type AnyRun, fetchDirectories } from "./run-files";
+import { type AnyRun, fetchDirectories, findBestTrial, isJob } from "./run-files";
 
 const MAX_CHOICES = 300;
 /** The number of digits at the end of a job's MLflow run id that encode the element. */
 const ELEMENT_DIGITS = 8;
 
-export function Register({ run }: { run: AnyRun }) {
+export function Register({ run, look }: { run: AnyRun; look?: "primary" }) {
   return (
     <ActionButton
       label="Register model"
+      look={look}
       workspace={run.workspace}
       dialog={(close) => <RegisterDialog run={run} onClose={close} />}
     />
@@ -115,14 +117,25 @@ function RegisterDialog({ run, onClose }: { run: AnyRun; onClose: () => void }) 
   );
 }
 
-/** The versions that come from a run or from its elements. Only ids are compared, since a name can be used again. */
-export function filterVersionsByRun(tracked: Schema<"TrackedRun"> | undefined, versions: Schema<"AssetView">[]) {
-  return versions.filter(({ run_id }) => tracked && run_id?.startsWith(tracked.id.slice(0, -ELEMENT_DIGITS)));
+/** The tracked run of a job, and for a sweep also that of its best trial, from which its models are registered. */
+export function useResultRuns(run: AnyRun, pace?: Pace) {
+  const scope = { workspace: run.workspace };
+  const fetcher = async (signal: AbortSignal) => {
+    const best = isJob(run) && run.state === "Completed" ? await findBestTrial(run, signal) : undefined;
+    const runs = best ? `${run.name},${best}` : run.name;
+    return (await get<Paged<Schema<"TrackedRun">>>("/tracked-runs", { ...scope, runs }, signal)).items;
+  };
+  return useLoad(`${run.workspace}/${run.name}`, fetcher, pace);
 }
 
-export function useModelLinks(tracked: Schema<"TrackedRun"> | undefined, workspace: string) {
+/** The versions that come from these runs or from their elements. Only ids are compared, since a name can be used again. */
+export function filterVersionsByRun(runs: Schema<"TrackedRun">[], versions: Schema<"AssetView">[]) {
+  return versions.filter(({ run_id }) => runs.some(({ id }) => run_id?.startsWith(id.slice(0, -ELEMENT_DIGITS))));
+}
+
+export function useModelLinks(runs: Schema<"TrackedRun">[], workspace: string) {
   const versions = useGet<Paged<Schema<"AssetView">>>("/models", { workspace }, { live: 10 }).data?.items ?? [];
-  const own = filterVersionsByRun(tracked, versions);
+  const own = filterVersionsByRun(runs, versions);
   return (
     own.length > 0 && (
       <span class="row">

@@ -11,6 +11,7 @@ import {
   RunLink,
   route,
   type Schema,
+  Sentence,
   Show,
   Table,
   useGet,
@@ -25,7 +26,7 @@ const HEIGHT = 66;
 const GAP_X = 52;
 const GAP_Y = 18;
 
-const formatTitle = (step: Step) => (step.is_trial ? `Trial ${step.step}` : (step.step ?? step.name ?? ""));
+const formatTitle = (step: Step) => (step.is_trial ? step.name : step.step) ?? step.name ?? "";
 /** The duration covers all attempts, as it does on the other pages. */
 const formatStepDuration = (step: Step) => formatRunDuration({ started_at: step.run_started_at, ended_at: step.run_ended_at });
 const stepState = (step: Step) =>
@@ -65,7 +66,7 @@ export function Steps({ run }: { run: Schema<"RunDetails"> }) {
                         reused from <RunLink name={step.reused_from} />
                       </>
                     ) : (
-                      step.result
+                      <Sentence text={step.result ?? ""} />
                     ),
                 },
                 { title: "Pool", minor: true, cell: (step) => step.pool },

@@ -5,6 +5,7 @@ import {
   Card,
   Chart,
   Choice,
+  colour,
   count,
   Empty,
   escapeInvisible,
@@ -14,7 +15,6 @@ import {
   link,
   logAxis,
   money,
-  Notice,
   Pager,
   type Point,
   param,
@@ -26,18 +26,22 @@ import {
   Sentence,
   Show,
   Stat,
+  Swatch,
   Table,
   useLoad,
   useWidth,
   valueAxis,
+  Warnings,
   withQuery,
 } from "../../parts";
-import { ChartsOf } from "../experiment/Charts";
-import { MAX_CHARTED } from "../experiment/runs";
+import { Charts } from "../experiment/Charts";
+import { MAX_CHARTED, useChartedRuns } from "../experiment/runs";
 import { formatRunDuration, StateBadge } from "./cells";
 
 type Trial = Schema<"TrialView">;
 type Trials = Schema<"SweepView">;
+/** The colours of the trials that are charted, by name. */
+type Paints = Map<string | null | undefined, number>;
 
 const valueText = (value: unknown) => parameterText(toText(value));
 
@@ -79,25 +83,16 @@ function SweepResults({ sweep }: { sweep: Trials }) {
     .filter((trial) => selection.size === 0 || selection.has(trial.name))
     .slice(0, MAX_CHARTED)
     .sort((a, b) => a.number - b.number);
+  const runs = useChartedRuns(drawn.map(({ name }) => name));
+  const paints: Paints = new Map(runs.data?.map(({ run, paint }) => [run.job, paint]));
   return (
     <>
-      {sweep.notes?.map((note) => (
-        <Notice key={note} tone="warn">
-          <Sentence text={note} />
-        </Notice>
-      ))}
       <Totals sweep={sweep} />
+      <Notes sweep={sweep} />
       {(selection.size || items.length) > MAX_CHARTED && (
         <p class="muted">The curves are those of the first {MAX_CHARTED} trials in the table. Select others to see theirs.</p>
       )}
-      {drawn.length > 0 && (
-        <ChartsOf
-          names={drawn.map(({ name }) => name)}
-          labels={drawn.map(({ number }) => `Trial ${number}`)}
-          main={metric}
-          batch={2}
-        />
-      )}
+      {drawn.length > 0 && <Show of={runs}>{(found) => <Charts runs={found} main={metric} batch={2} />}</Show>}
       {metric && scored.length > 0 && (
         <div class="with-aside">
           <Card
@@ -106,7 +101,7 @@ function SweepResults({ sweep }: { sweep: Trials }) {
               <small>{(sweep.next_cursor || param("cursor")) && "The trials of this page. "}Stronger lines are better.</small>
             }
           >
-            <Parallel sweep={sweep} trials={scored} selection={selection} />
+            <Parallel sweep={sweep} trials={scored} selection={selection} paints={paints} />
           </Card>
           <Card
             title={`Best ${metric} so far`}
@@ -121,8 +116,22 @@ function SweepResults({ sweep }: { sweep: Trials }) {
           </Card>
         </div>
       )}
-      <TrialTable sweep={sweep} selection={selection} setSelection={setSelection} />
+      <TrialTable sweep={sweep} paints={paints} selection={selection} setSelection={setSelection} />
       <Pager shown={items.length} next={sweep.next_cursor} />
+    </>
+  );
+}
+
+/** Notes are warnings if there is no usable best trial. Otherwise they only qualify its value. */
+function Notes({ sweep: { notes = [], best } }: { sweep: Trials }) {
+  if (!best || (best.last_step != null && best.last_value == null)) return <Warnings texts={notes} />;
+  return (
+    <>
+      {notes.map((note) => (
+        <small key={note}>
+          <Sentence text={note} />
+        </small>
+      ))}
     </>
   );
 }
@@ -135,7 +144,7 @@ function Totals({ sweep }: { sweep: Trials }) {
         <Stat
           label={`Best ${escapeInvisible(metric)}`}
           value={best?.value == null ? "–" : figure(best.value)}
-          note={best ? `trial ${best.number}` : "no value yet"}
+          note={best ? escapeInvisible(best.name) : "no value yet"}
           href={best ? link(route`/runs/${best.name}`) : undefined}
         />
       )}
@@ -148,9 +157,9 @@ function Totals({ sweep }: { sweep: Trials }) {
   );
 }
 
-type TrialTableProps = { sweep: Trials; selection: Set<string>; setSelection: (names: Set<string>) => void };
+type TrialTableProps = { sweep: Trials; paints: Paints; selection: Set<string>; setSelection: (names: Set<string>) => void };
 
-function TrialTable({ sweep, selection, setSelection }: TrialTableProps) {
+function TrialTable({ sweep, paints, selection, setSelection }: TrialTableProps) {
   const { metric, best, items } = sweep;
   const compared = selection.size > 1 ? [...selection] : items.slice(0, 5).map((trial) => trial.name);
   const actions = (
@@ -184,10 +193,11 @@ function TrialTable({ sweep, selection, setSelection }: TrialTableProps) {
           columns={[
             {
               title: "Trial",
-              cell: (trial) => (
+              kind: "name",
+              cell: ({ name }) => (
                 <>
-                  <RunLink name={trial.name}>{`Trial ${trial.number}`}</RunLink>{" "}
-                  {trial.name === best?.name && <span class="tag">best</span>}
+                  <Swatch paint={paints.get(name)} />
+                  <RunLink name={name} /> {name === best?.name && <span class="tag">best</span>}
                 </>
               ),
             },
@@ -209,8 +219,8 @@ function TrialTable({ sweep, selection, setSelection }: TrialTableProps) {
               title: "Note",
               kind: "text",
               minor: true,
-              cell: (trial) =>
-                trial.reused_from ? `reused from ${trial.reused_from}` : trial.state !== "Completed" && trial.result,
+              cell: ({ reused_from, state, result }) =>
+                reused_from ? `reused from ${reused_from}` : state !== "Completed" && <Sentence text={result ?? ""} />,
             },
             {
               title: "Logs",
@@ -255,7 +265,9 @@ function buildAxis(values: unknown[]) {
   };
 }
 
-function Parallel({ sweep, trials, selection }: { sweep: Trials; trials: Trial[]; selection: Set<string> }) {
+type ParallelProps = { sweep: Trials; trials: Trial[]; selection: Set<string>; paints: Paints };
+
+function Parallel({ sweep, trials, selection, paints }: ParallelProps) {
   const [box, available] = useWidth();
   const [hovered, setHovered] = useState<Trial>();
   const columns = [
@@ -282,11 +294,13 @@ function Parallel({ sweep, trials, selection }: { sweep: Trials; trials: Trial[]
           {worstFirst.map((trial, rank) => {
             const ys = axes.map((axis) => y(axis.place(axis.of(trial))));
             const isMarked = trial.name === described?.name || selection.has(trial.name);
+            const paint = paints.get(trial.name);
+            const stroke = paint === undefined ? undefined : colour(paint);
             return (
               <path
                 key={trial.name}
                 class={isMarked ? "trial marked" : "trial"}
-                style={{ opacity: isMarked ? 1 : 0.25 + 0.7 * ((rank + 1) / trials.length) ** 3 }}
+                style={{ stroke, opacity: isMarked ? 1 : 0.35 + 0.6 * ((rank + 1) / trials.length) ** 3 }}
                 d={ys
                   .map((at, index) =>
                     index ? `C${x(index) - half} ${ys[index - 1]} ${x(index) - half} ${at} ${x(index)} ${at}` : `M${x(0)} ${at}`,
@@ -313,7 +327,7 @@ function Parallel({ sweep, trials, selection }: { sweep: Trials; trials: Trial[]
       </section>
       {described && (
         <p class="legend">
-          <RunLink name={described.name}>{`${described === sweep.best ? "Best: trial" : "Trial"} ${described.number}`}</RunLink>
+          <RunLink name={described.name}>{`${described === sweep.best ? "Best: " : ""}${described.name}`}</RunLink>
           {axes.map(({ name, of }) => (
             <span key={name}>
               {escapeInvisible(name)} <b class="clip">{valueText(of(described))}</b>

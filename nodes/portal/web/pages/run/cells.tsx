@@ -13,6 +13,7 @@ import {
   RunBadge,
   RunLink,
   type Schema,
+  Sentence,
   type Series,
   toText,
   workspace,
@@ -107,6 +108,28 @@ export function Progress({ run }: { run: RunRow }) {
         {percent} {escapeInvisible(run.progress.message ?? "")}
       </span>
     </span>
+  );
+}
+
+/** Why a run has failed: the last line of its errors, or else its result. */
+export function Cause({ run }: { run: RunRow }) {
+  if (!run.last_error) return <Sentence text={run.result ?? ""} />;
+  return (
+    <code class="last-error" title={escapeInvisible(`${run.result}: ${run.last_error}`)}>
+      {escapeInvisible(run.last_error)}
+    </code>
+  );
+}
+
+/** The command on one line, with the values of its literal inputs. The parameters of a sweep are names in braces. */
+export function CommandLine({ run: { command, command_inputs: inputs = {} } }: { run: RunRow }) {
+  const fill = (whole: string, name: string) => (Object.hasOwn(inputs, name) ? (inputs[name] ?? "") : whole);
+  const filled = command?.replace(/\$\{\{\s*inputs\.([\w-]+)\s*\}\}/g, fill) ?? "";
+  const text = escapeInvisible(filled.replace(/\$\{\{\s*search_space\.([\w-]+)\s*\}\}/g, "{$1}"));
+  return (
+    <code class="run-command clip" title={text}>
+      {text}
+    </code>
   );
 }
 

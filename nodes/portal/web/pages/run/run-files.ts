@@ -1,13 +1,20 @@
 // The directories of a run: the outputs of its job, and what it has logged with MLflow.
 import { get, type Paged, param, route, type Schema } from "../../parts";
 import { encodePath, type FileRoot } from "../files/Files";
-import { trackedName } from "./cells";
+import { flatten, trackedName } from "./cells";
 import { parseIndices } from "./indices";
 
 /** A job, or an MLflow run without a job, whose `name` is its run id. */
 export type AnyRun = Schema<"RunDetails"> | { name: string; workspace: string; owner: string };
 
 export const isJob = (run: AnyRun): run is Schema<"RunDetails"> => "attempts" in run;
+
+/** The name of a sweep's best trial so far. Other jobs have none. */
+export async function findBestTrial(run: Schema<"RunDetails">, signal: AbortSignal) {
+  if (flatten(run.job).type !== "sweep") return undefined;
+  const query = { workspace: run.workspace, limit: 1 };
+  return (await get<Schema<"SweepView">>(route`/runs/${run.name}/trials`, query, signal)).best?.name;
+}
 
 export type RunDirectory = FileRoot & {
   /** How to register a path as a model: its URI for the API, and the arguments of `model register` if that can name it. */
