@@ -6,9 +6,10 @@ use tidegate_api::format_wall;
 pub(crate) use tidegate_reconcile::runs::history::{
     HistoryAttempt, exit_code, load_attempts, run, silent_attempt,
 };
-use tidegate_scheduler::event::What;
+use tidegate_scheduler::event::{What, requeue_reason};
 use tidegate_scheduler::forecast::money;
-use tidegate_scheduler::ids::{RunId, Slot};
+use tidegate_scheduler::ids::{Fence, RunId, Slot};
+use tidegate_scheduler::message::StopCause;
 use tidegate_scheduler::time::Millis;
 use tidegate_spec::ArrayIndices;
 use tidegate_store::{EventFilter, RunHistory};
@@ -59,17 +60,8 @@ pub(crate) async fn queue_notes(app: &App, run: RunId) -> Result<Vec<String>, Ap
                     ));
                 }
                 What::Moved { pool, .. } => lines.push(format!("moved to pool {pool} ({at})")),
-                What::Preempted { slot, by, .. } => {
-                    let name = history.run(by)?.map_or_else(|| by.to_string(), |row| row.submit.name);
-                    let is_array = history
-                        .run(run)?
-                        .is_some_and(|row| row.submit.count > 1 && row.submit.scheduling.gang.is_none());
-                    let subject = if slot.element == 0 && !is_array {
-                        "the run".to_owned()
-                    } else {
-                        format!("element {}", load_index(history, slot)?)
-                    };
-                    lines.push(format!("{subject} was stopped for run {name} and queued again ({at})"));
+                What::Preempted { slot, fence, by } => {
+                    lines.push(format!("{} ({at})", describe_stop(history, slot, fence, by)?));
                 }
                 What::Incomplete { idle_ms, cost_micros, .. } => idle_nodes.add(idle_ms, cost_micros),
                 _ => {}
@@ -80,6 +72,29 @@ pub(crate) async fn queue_notes(app: &App, run: RunId) -> Result<Vec<String>, Ap
         Ok(lines)
     })
     .await
+}
+
+/// Says why an attempt was stopped for the run `by`. History knows the cause only once the attempt has ended.
+fn describe_stop(history: &RunHistory, slot: Slot, fence: Fence, by: RunId) -> Result<String, ApiError> {
+    let name = history.run(by)?.map_or_else(|| by.to_string(), |row| row.submit.name);
+    let is_array = history
+        .run(slot.run)?
+        .is_some_and(|row| row.submit.count > 1 && row.submit.scheduling.gang.is_none());
+    let subject = if slot.element == 0 && !is_array {
+        "the run".to_owned()
+    } else {
+        format!("element {}", load_index(history, slot)?)
+    };
+    let reason = history.attempt(fence)?.and_then(|row| row.reason);
+    Ok(match reason.as_deref().and_then(requeue_reason::cause) {
+        Some(StopCause::Yielded) => {
+            format!("{subject} yielded at a checkpoint to run {name}, which had run for less time")
+        }
+        Some(StopCause::Relocated) => {
+            format!("{subject} was moved to another node to make room for run {name}")
+        }
+        _ => format!("{subject} was stopped for run {name} and queued again"),
+    })
 }
 
 /// Nodes that were reserved for a gang and released unused, because the other nodes could not be obtained.

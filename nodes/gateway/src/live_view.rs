@@ -84,6 +84,7 @@ pub(crate) async fn load_position(app: &App, slot: Slot) -> Result<ElementPositi
 pub(crate) struct Interruptions {
     pub(crate) evictions: u16,
     pub(crate) preemptions: u16,
+    pub(crate) unconfirmed_yields: u16,
     /// Time since the last checkpoint.
     pub(crate) saved: Option<Millis>,
 }
@@ -101,7 +102,12 @@ pub(crate) async fn load_interruptions(app: &App, slot: Slot) -> Result<Interrup
             },
             Some(ElementState::Ended(_)) | None => return Interruptions::default(),
         };
-        Interruptions { evictions: tries.evicted, preemptions: tries.preempted, saved }
+        Interruptions {
+            evictions: tries.evicted,
+            preemptions: tries.preempted,
+            unconfirmed_yields: tries.yielded,
+            saved,
+        }
     })
     .await
 }

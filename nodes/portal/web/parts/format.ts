@@ -54,3 +54,14 @@ export const shellQuote = (arg: string) => (/^[\w@%+=:,./-]+$/.test(arg) ? arg :
 
 /** The arguments that name a workspace in a command. */
 export const inWorkspace = (name?: string) => (name && name !== "default" ? ["--workspace", name] : []);
+
+/** Formats moments in the browser's zone, and names the zone. */
+export const LOCAL_TIME = new Intl.DateTimeFormat("en-US", {
+  weekday: "short",
+  month: "short",
+  day: "numeric",
+  hour: "2-digit",
+  minute: "2-digit",
+  hourCycle: "h23",
+  timeZoneName: "short",
+});

@@ -12,6 +12,7 @@ mod overview;
 mod points;
 mod read;
 mod request;
+mod resumption;
 mod retention;
 mod search;
 mod values;

@@ -1,10 +1,13 @@
 //! `tidegate run explain` explains why a run waits.
 
 use crate::error::CliError;
+use crate::local_time::DISPLAY_ZONE;
 use crate::output::{OutputFormat, note};
 use clap::Args;
-use tidegate_api::{AdviceView, Explanation, RunState};
+use tidegate_api::{AdviceView, Explanation, Reason, RunState};
 use tidegate_client::Client;
+use tidegate_scheduler::time::WallMicros;
+use tidegate_spec::NamedZone;
 
 #[derive(Debug, Args)]
 pub(crate) struct RunExplainArgs {
@@ -38,8 +41,10 @@ pub(crate) fn advice(summary: &str, advice: &AdviceView) -> String {
     if !advice.reasons.is_empty() {
         text.push(':');
     }
-    let reasons = advice.reasons.iter().map(|reason| format!("\n  - {}", reason.text));
-    text.extend(reasons);
+    for reason in &advice.reasons {
+        text.push_str(&format!("\n  - {}", reason.text));
+        text.extend(format_times(reason, &DISPLAY_ZONE).map(|times| format!("\n      {times}")));
+    }
     if let Some(estimate) = &advice.estimate {
         let place = advice.position.as_ref().filter(|position| position.waiting > 1);
         let place = place.map(|position| {
@@ -57,6 +62,13 @@ pub(crate) fn advice(summary: &str, advice: &AdviceView) -> String {
     text
 }
 
+/// Formats the window of a booking or an earliest start. The server words them relatively, because it does not know the zone.
+fn format_times(reason: &Reason, zone: &NamedZone) -> Option<String> {
+    let format = |pointer| Some(zone.format_time(WallMicros(reason.details.pointer(pointer)?.as_u64()?)));
+    let window = format("/period/from").zip(format("/period/until"));
+    window.map(|(from, until)| format!("{from} to {until}")).or_else(|| format("/begin"))
+}
+
 /// The text with a capital first letter.
 fn sentence(text: &str) -> String {
     let mut chars = text.chars();
@@ -67,7 +79,7 @@ fn sentence(text: &str) -> String {
 mod tests {
     use super::*;
     use serde_json::json;
-    use tidegate_api::{EstimateView, PositionView, Reason, RunState, SuggestionView};
+    use tidegate_api::{EstimateView, PositionView, RunState, SuggestionView};
     use tidegate_scheduler::command::{After, DependsOn};
     use tidegate_scheduler::forecast::Blocker;
 
@@ -120,6 +132,19 @@ mod tests {
             },
         ];
         insta::assert_snapshot!(explain_blockers(&all));
+    }
+
+    #[test]
+    fn bookings_and_earliest_starts_are_shown_with_their_zone() {
+        let (from, until) = (1_799_395_200_000_000_u64, 1_799_409_600_000_000_u64);
+        let format = |details| {
+            let reason = Reason { text: String::new(), hint: None, action: None, details };
+            format_times(&reason, &NamedZone::utc())
+        };
+        let window = format(json!({"reason": "booked", "period": {"from": from, "until": until}}));
+        assert_eq!(window.unwrap(), "Fri 2027-01-08 08:00 UTC to Fri 2027-01-08 12:00 UTC");
+        assert_eq!(format(json!({"reason": "deferred", "begin": from})).unwrap(), "Fri 2027-01-08 08:00 UTC");
+        assert_eq!(format(json!(Blocker::Standby)), None);
     }
 
     #[test]

@@ -6,6 +6,7 @@ import {
   count,
   duration,
   get,
+  LOCAL_TIME,
   link,
   RunLink,
   route,
@@ -52,6 +53,18 @@ export function Why({ run }: { run: Schema<"RunDetails"> }) {
     </Card>
   );
 }
+
+/** The fields of a reason that the page shows beside its sentence. Times are in microseconds since 1970. */
+type ReasonDetails = {
+  reason?: string;
+  pool?: string;
+  run?: string;
+  runs?: string[];
+  leaving?: string[];
+  others?: number;
+  begin?: number;
+  period?: { from: number; until: number };
+};
 
 const capitalize = (text: string) => text.charAt(0).toUpperCase() + text.slice(1);
 
@@ -104,18 +117,28 @@ export function Advice({ advice, run, done }: { advice: Schema<"AdviceView">; ru
       {reasons.length > 0 && (
         <ul class="reasons">
           {reasons.map((reason) => {
-            const details = reason.details as { reason?: string; pool?: string; runs?: string[]; run?: string; others?: number };
+            const details = reason.details as ReasonDetails;
+            const runs = details.runs ?? details.leaving;
             return (
               <li key={reason.text}>
                 <div class="row spread">
                   <span>
                     <Sentence text={capitalize(reason.text)} />{" "}
                     {details.reason === "quota" && <a href={link("/quota")}>See who uses it</a>}
-                    {!!details.others && <a href={link("/runs", { pool: details.pool })}>See all runs of the pool</a>}
+                    {!!details.others && runs && <a href={link("/runs", { pool: details.pool })}>See all runs of the pool</a>}
+                    {details.reason?.match(/^(gpu_out_of_service|no_such_gpus|mixed_gpu_models)$/) && (
+                      <a href={link("/gpus")}>See all GPUs</a>
+                    )}
+                    {details.period && (
+                      <a href={link("/bookings")}>
+                        {LOCAL_TIME.formatRange(details.period.from / 1000, details.period.until / 1000)}
+                      </a>
+                    )}
+                    {details.begin && <span class="muted">{LOCAL_TIME.format(details.begin / 1000)}</span>}
                   </span>
                   {run && reason.action && applyButton(findRemedy(reason.action, run))}
                 </div>
-                <Runs before="Runs:" names={details.runs ?? (details.run && details.run !== run?.name ? [details.run] : [])} />
+                <Runs before="Runs:" names={runs ?? (details.run && details.run !== run?.name ? [details.run] : [])} />
               </li>
             );
           })}
