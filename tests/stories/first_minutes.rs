@@ -2,6 +2,7 @@
 
 mod code;
 mod commands;
+mod existing_project;
 mod failures;
 mod looking;
 mod options;

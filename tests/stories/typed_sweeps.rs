@@ -116,7 +116,7 @@ fn automl_prints_the_report_of_a_trial_once() -> Result<()> {
     cluster.home().write("work/mock/flaml.py", mock)?;
     let path = cluster.home().path().join("work/mock");
     let line = format!(
-        "automl --target kind --trials 2 --environment own --env PYTHONPATH={} rows.csv",
+        "automl --target kind --trials 2 --set environment=azureml:own --env PYTHONPATH={} rows.csv",
         path.display()
     );
     let ran = run_line(&cluster, &line)?;
@@ -161,7 +161,7 @@ fn errors_of_sweep_and_automl_say_what_to_do() -> Result<()> {
         ("automl --target kind --learners lightgmb rows.csv", 2, "light_gbm"),
         ("automl --target kind rows.csv", 3, "pip install uv"),
         (
-            "automl --target kind --trials 1 --environment own --env PYTHONPATH=old rows.csv",
+            "automl --target kind --trials 1 --set environment=azureml:own --env PYTHONPATH=old rows.csv",
             1,
             "tidegate config set preparation.conda true",
         ),

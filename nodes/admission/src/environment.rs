@@ -75,7 +75,7 @@ pub(crate) async fn complete_environment(
     images: &ImageDigests,
     purpose: SubmitPurpose,
 ) -> Result<Option<String>, AdmissionError> {
-    if request.job.environment.is_host() {
+    if request.job.environment.is_preinstalled() {
         return Ok(None);
     }
     let KnownEnvironment { defined, pool } = KnownEnvironment::of(admission, known, request).await?;

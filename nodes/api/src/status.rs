@@ -100,6 +100,9 @@ pub struct LocalPreparationView {
     pub serverless: bool,
     /// The kinds of tools that the machine has.
     pub tools: Vec<BuildTool>,
+    /// The `PATH` in which runs without an environment find their programs.
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    pub search_path: Option<String>,
 }
 
 /// A kind of program that builds environments.

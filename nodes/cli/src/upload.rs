@@ -9,15 +9,15 @@ use std::cell::{Cell, OnceCell, RefCell};
 use std::collections::BTreeSet;
 use std::io::{self, IsTerminal};
 use std::path::Path;
-use tidegate_client::{Client, ClientError, Upload, UploadError, UploadEvent};
+use tidegate_client::{Client, ClientError, CodeOptions, Upload, UploadError, UploadEvent};
 use tidegate_spec::{CommandJob, LocalPathRole, PipelineDocument};
 use tidegate_store::{
     CREDENTIALS, CodePreview, CodeRules, DATA_FOLDER, DOWNLOAD, IgnoredPath, ScanError, ScanOptions,
-    preview_code,
+    VIRTUAL_ENVIRONMENT, preview_code,
 };
 
-/// Files ignored by default are named up to this number.
-const MAX_NAMED: usize = 5;
+/// A message names up to this many files.
+pub(crate) const MAX_NAMED: usize = 5;
 /// Files ignored by rules of the user are listed up to this number.
 const MAX_LISTED: usize = 100;
 
@@ -26,29 +26,70 @@ pub(crate) fn gather_files(
     job: &mut CommandJob,
     folder: &Path,
 ) -> Result<(Upload, Option<CommandJob>), CliError> {
-    gather_files_as(job, folder, false)
+    gather_files_as(job, folder, CodeOptions::default()).map(|files| (files.upload, files.earlier_job))
 }
 
-/// The same. With `as_git`, all that git ignores is left out of the code.
+/// The content of a job, before it is sent.
+pub(crate) struct GatheredFiles {
+    pub(crate) upload: Upload,
+    /// The job as an older release would have sent it, if that differs.
+    pub(crate) earlier_job: Option<CommandJob>,
+    /// What was left out of the code.
+    pub(crate) ignored: Vec<IgnoredPath>,
+}
+
+/// Collects what is left out of code. The same event also reports on inputs and on the build directories of images.
+#[derive(Default)]
+struct IgnoredCode {
+    is_in_code: Cell<bool>,
+    paths: RefCell<Vec<IgnoredPath>>,
+}
+
+impl IgnoredCode {
+    fn observe(&self, event: &UploadEvent<'_>) {
+        match event {
+            UploadEvent::Code { .. } => self.is_in_code.set(true),
+            UploadEvent::Ignored(paths) if self.is_in_code.take() => {
+                self.paths.borrow_mut().extend_from_slice(paths)
+            }
+            _ => {}
+        }
+    }
+}
+
+/// Like [`gather_files`], with options for the code.
 pub(crate) fn gather_files_as(
     job: &mut CommandJob,
     folder: &Path,
-    as_git: bool,
-) -> Result<(Upload, Option<CommandJob>), CliError> {
+    options: CodeOptions<'_>,
+) -> Result<GatheredFiles, CliError> {
     let command = job.command.clone();
-    Ok(tidegate_client::gather_files_as(job, folder, as_git, &|event| {
+    let of_code = IgnoredCode::default();
+    let (upload, earlier_job) = tidegate_client::gather_files_as(job, folder, options, &|event| {
+        of_code.observe(&event);
         if let UploadEvent::Ignored(ignored) = event {
-            warn_about_named(ignored, &command);
+            warn_about_named(ignored, &command, options);
         }
         report(event, &OnceCell::new());
-    })?)
+    })?;
+    Ok(GatheredFiles { upload, earlier_job, ignored: of_code.paths.take() })
 }
 
 /// [`tidegate_client::gather_pipeline`] with notes, and one line for the code of all steps.
 pub(crate) fn gather_pipeline(document: &mut PipelineDocument, folder: &Path) -> Result<Upload, CliError> {
+    gather_pipeline_as(document, folder, CodeOptions::default()).map(|files| files.upload)
+}
+
+/// Like [`gather_pipeline`], with options for the code of all steps.
+pub(crate) fn gather_pipeline_as(
+    document: &mut PipelineDocument,
+    folder: &Path,
+    options: CodeOptions<'_>,
+) -> Result<GatheredFiles, CliError> {
     let sizes = RefCell::new(BTreeSet::new());
     let ignored_paths = RefCell::new(BTreeSet::new());
-    let upload = tidegate_client::gather_pipeline(document, folder, &|event| match event {
+    let of_code = IgnoredCode::default();
+    let report_once = |event: UploadEvent<'_>| match event {
         UploadEvent::Code { files, bytes } => drop(sizes.borrow_mut().insert((files, bytes))),
         UploadEvent::Ignored(ignored) => {
             if ignored_paths.borrow_mut().insert(Vec::from_iter(ignored.iter().map(|out| out.path.clone()))) {
@@ -56,12 +97,16 @@ pub(crate) fn gather_pipeline(document: &mut PipelineDocument, folder: &Path) ->
             }
         }
         event => report(event, &OnceCell::new()),
+    };
+    let upload = tidegate_client::gather_pipeline(document, folder, options, &|event| {
+        of_code.observe(&event);
+        report_once(event);
     })?;
     let total = sizes.into_inner().into_iter().reduce(|sum, more| (sum.0 + more.0, sum.1 + more.1));
     if let Some((files, bytes)) = total {
         note_code_size(files, bytes);
     }
-    Ok(upload)
+    Ok(GatheredFiles { upload, earlier_job: None, ignored: of_code.paths.take() })
 }
 
 /// [`Upload::send`] with a progress bar.
@@ -110,10 +155,13 @@ fn note_code_size(files: usize, bytes: u64) {
 }
 
 /// Warns if the command names a path that the user's rules leave out. Folders for results are made by the run.
-fn warn_about_named(ignored: &[IgnoredPath], command: &str) {
-    let tokens = || command.split(|c: char| c.is_whitespace() || "'\"=".contains(c));
-    let is_named =
-        |path: &str| tokens().any(|token| Path::new(token.trim_start_matches("./")).starts_with(path));
+fn warn_about_named(ignored: &[IgnoredPath], command: &str, options: CodeOptions<'_>) {
+    let tokens = command.split(|c: char| c.is_whitespace() || "'\"=".contains(c));
+    let tokens: Vec<&str> = tokens
+        .map(|token| token.trim_start_matches("./"))
+        .filter(|token| !is_included(token, options))
+        .collect();
+    let is_named = |path: &str| tokens.iter().any(|token| Path::new(token).starts_with(path));
     let by_user =
         ignored.iter().filter(|out| !out.is_default && !["outputs/", "logs/"].contains(&out.path.as_str()));
     for out in by_user.filter(|out| is_named(&out.path)).take(MAX_NAMED) {
@@ -123,6 +171,10 @@ fn warn_about_named(ignored: &[IgnoredPath], command: &str) {
             out.rule
         ));
     }
+}
+
+fn is_included(path: &str, options: CodeOptions<'_>) -> bool {
+    options.included.iter().any(|included| included.locate(path).is_some())
 }
 
 /// Lists code files that were ignored by default rules, not by rules of the user.
@@ -141,7 +193,14 @@ fn note_default_ignores(ignored: &[IgnoredPath]) {
     }
     note_credentials(&credentials);
     if let Some(first) = others.first() {
-        note(format_args!("not uploaded: {}; to include it, {}", first_few(&others), how_to_include(first)));
+        let advice = match ignored.iter().find(|out| out.rule == VIRTUAL_ENVIRONMENT) {
+            Some(venv) => format!(
+                "runs on this machine can use {0} in place, with `--environment {0}`",
+                one_line(&venv.path)
+            ),
+            None => format!("to include it, {}", how_to_include(first)),
+        };
+        note(format_args!("not uploaded: {}; {advice}", first_few(&others)));
     }
 }
 
@@ -156,7 +215,8 @@ pub(crate) fn note_credentials(files: &[&str]) {
     ));
 }
 
-fn first_few(paths: &[&str]) -> String {
+/// Joins the first paths, and counts the others.
+pub(crate) fn first_few(paths: &[&str]) -> String {
     let (named, others) = paths.split_at(paths.len().min(MAX_NAMED));
     let more = if others.is_empty() { String::new() } else { format!(" and {} more", others.len()) };
     format!("{}{more}", one_line(&named.join(", ")))
@@ -167,14 +227,19 @@ fn how_to_include(path: &str) -> String {
     format!("add a line such as `!{}` to .gitignore, or to .amlignore if you have one", one_line(path))
 }
 
-/// Counts the code files that would be uploaded, and lists the others with the rules that exclude them.
-pub(crate) fn note_code(job: &CommandJob, folder: &Path, as_git: bool) -> Result<(), CliError> {
+/// Counts the code files that would be uploaded, and lists the others with the rules that exclude them. Returns those others.
+pub(crate) fn note_code(
+    job: &CommandJob,
+    folder: &Path,
+    options: CodeOptions<'_>,
+) -> Result<Vec<IgnoredPath>, CliError> {
+    let mut all_ignored = Vec::new();
     for code in job.local_paths(folder).into_iter().filter(|local| local.role == LocalPathRole::Code) {
         if !code.path.is_dir() {
             continue;
         }
-        let CodePreview { ignored, sizes, warnings } =
-            match preview_code(&code.path, CodeRules { as_git, command: &job.command }) {
+        let CodePreview { mut ignored, sizes, warnings } =
+            match preview_code(&code.path, CodeRules { as_git: options.as_git, command: &job.command }) {
                 Ok(found) => found,
                 Err(error @ ScanError::HomeOrRoot(_)) => {
                     return Err(ClientError::from(UploadError::from(error)).into());
@@ -186,6 +251,10 @@ pub(crate) fn note_code(job: &CommandJob, folder: &Path, as_git: bool) -> Result
             };
         warnings.iter().for_each(|warning| report(UploadEvent::Warning(warning), &OnceCell::new()));
         note_code_size(sizes.len(), sizes.iter().sum());
+        for included in options.included {
+            note(format_args!("also uploaded: {}", one_line(&included.name)));
+        }
+        ignored.retain(|out| !is_included(&out.path, options));
         for out in ignored.iter().take(MAX_LISTED) {
             note(format_args!("not uploaded: {} ({})", one_line(&out.path), out.rule));
         }
@@ -197,8 +266,9 @@ pub(crate) fn note_code(job: &CommandJob, folder: &Path, as_git: bool) -> Result
             let advice = "list large files in .gitignore or .amlignore, and give data as an input";
             return Err(CliError::Usage(format!("code may have {}; {advice}", size(max))));
         }
+        all_ignored.extend(ignored);
     }
-    Ok(())
+    Ok(all_ignored)
 }
 
 /// A progress bar for large transfers; hidden if standard error is not a terminal.

@@ -185,6 +185,12 @@ pub enum UploadError {
         "{0} is a backup, with the keys of a cluster, so it is not uploaded; move it away, or use another directory"
     )]
     Backup(PathBuf),
+    #[error(
+        "with {0}, the code would exceed {limit} MiB; pass it with `--input NAME={0}`, or give the command its absolute path \
+         if the nodes have it",
+        limit = tidegate_store::ScanOptions::CODE.max_bytes >> 20
+    )]
+    IncludedTooLarge(String),
     #[error(transparent)]
     Scan(#[from] ScanError),
     #[error(transparent)]

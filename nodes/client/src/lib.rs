@@ -45,5 +45,8 @@ pub use run_port::{RunPortError, log_from_run};
 pub use servers::Servers;
 pub use tidegate_api as api;
 pub use trust::{ServerTrust, untrusted_ca};
-pub use upload::{Upload, UploadEvent, gather_files, gather_files_as, gather_pipeline, preview_files};
+pub use upload::{
+    CodeOptions, IncludedPath, Upload, UploadEvent, gather_files, gather_files_as, gather_pipeline,
+    preview_files,
+};
 pub use websocket::{ClientSocketReader, ServerMessage, SocketWriter};

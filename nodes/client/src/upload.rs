@@ -1,9 +1,11 @@
 //! Uploads the code and local inputs of a job, except for content that the server already has.
 
 mod batches;
+mod included;
 mod pipeline;
 mod singles;
 
+pub use included::IncludedPath;
 pub use pipeline::gather_pipeline;
 
 use crate::client::Client;
@@ -19,7 +21,7 @@ use tidegate_spec::{
 };
 use tidegate_store::{
     CodeRules, ContentAddress, Digest, FileTimes, FolderTree, IgnoreRules, IgnoredPath, ScanOptions,
-    TreeEntry, TreeKind, hash_reader, scan_folder_by,
+    ScannedFolder, TreeEntry, TreeKind, hash_reader, scan_folder_by,
 };
 
 /// Size limit for one input folder, in case a path such as `/` was given by mistake.
@@ -43,6 +45,14 @@ pub enum UploadEvent<'a> {
     Begun(u64),
     /// This many of them have been sent. A retry lowers the number.
     Sent(u64),
+}
+
+/// What decides about the files of a job's code, besides the ignore file of its directory.
+#[derive(Debug, Clone, Copy, Default)]
+pub struct CodeOptions<'a> {
+    /// All that git ignores is left out, as for a typed command.
+    pub as_git: bool,
+    pub included: &'a [IncludedPath],
 }
 
 type UploadReporter<'a> = &'a dyn Fn(UploadEvent<'_>);
@@ -69,14 +79,14 @@ pub fn gather_files(
     folder: &Path,
     report: UploadReporter<'_>,
 ) -> Result<(Upload, Option<CommandJob>), ClientError> {
-    gather_files_as(job, folder, false, report)
+    gather_files_as(job, folder, CodeOptions::default(), report)
 }
 
-/// The same. With `as_git`, all that git ignores is left out of the code, as for a typed command.
+/// The same, with options for the code.
 pub fn gather_files_as(
     job: &mut CommandJob,
     folder: &Path,
-    as_git: bool,
+    options: CodeOptions<'_>,
     report: UploadReporter<'_>,
 ) -> Result<(Upload, Option<CommandJob>), ClientError> {
     let mut earlier = job.clone();
@@ -97,10 +107,11 @@ pub fn gather_files_as(
         };
         let is_data = find_data_mut(job, &local.role).is_some_and(|data| is_data_file(data.kind));
         let is_code = local.role == LocalPathRole::Code;
-        let rules = CodeRules { as_git: as_git && is_code, command: &job.command };
-        let gathered = upload.gather(&local, found, is_data, rules, report)?;
+        let CodeOptions { as_git, included } = if is_code { options } else { CodeOptions::default() };
+        let rules = CodeRules { as_git, command: &job.command };
+        let gathered = upload.gather(&local, found, is_data, rules, included, report)?;
         if is_code {
-            code_times = upload.add_times(&gathered.address, &local.path, found)?;
+            code_times = upload.add_times(&gathered.address, &local.path, found, included)?;
         }
         addresses.push((local.role, gathered));
     }
@@ -204,17 +215,18 @@ impl Upload {
         found: LocalPathKind,
         is_data: bool,
         rules: CodeRules<'_>,
+        included: &[IncludedPath],
         report: UploadReporter<'_>,
     ) -> Result<Address, UploadError> {
         let path = &local.path;
         Ok(match (&local.role, found) {
             (LocalPathRole::Code | LocalPathRole::Build, LocalPathKind::Folder) => {
-                self.add_folder(local, &ScanOptions::CODE, rules, report)?.into()
+                self.add_folder(local, &ScanOptions::CODE, rules, included, report)?.into()
             }
             (LocalPathRole::Input(_), LocalPathKind::Folder) => {
                 let options =
                     ScanOptions { ignore: IgnoreRules::Credentials, ..ScanOptions::input(INPUT_MAX_BYTES) };
-                self.add_folder(local, &options, rules, report)?.into()
+                self.add_folder(local, &options, rules, included, report)?.into()
             }
             // A single code file is uploaded as a folder with that file.
             (LocalPathRole::Code | LocalPathRole::Build, LocalPathKind::File) => {
@@ -237,24 +249,31 @@ impl Upload {
         LocalPath { path, role, .. }: &LocalPath,
         options: &ScanOptions,
         rules: CodeRules<'_>,
+        included: &[IncludedPath],
         report: UploadReporter<'_>,
     ) -> Result<String, UploadError> {
         refuse_backup(path)?;
-        let scanned = scan_folder_by(path, options, rules)?;
-        let mut folders = scanned.tree.files().filter_map(|(name, ..)| name.strip_suffix("/manifest"));
-        folders.try_for_each(|folder| refuse_backup(&path.join(folder)))?;
-        if *role == LocalPathRole::Code {
-            report(UploadEvent::Code {
-                files: scanned.tree.files().count(),
-                bytes: scanned.tree.total_bytes(),
-            });
+        let ScannedFolder { mut tree, mut ignored, warnings, .. } = scan_folder_by(path, options, rules)?;
+        self.add_scanned(path, &tree)?;
+        for included in included {
+            tree = self.add_included(&tree, included, &mut ignored, report)?;
         }
-        scanned.warnings.iter().for_each(|warning| report(UploadEvent::Warning(warning)));
-        report(UploadEvent::Ignored(&scanned.ignored));
-        for (name, digest, length) in scanned.tree.files() {
+        if *role == LocalPathRole::Code {
+            report(UploadEvent::Code { files: tree.files().count(), bytes: tree.total_bytes() });
+        }
+        warnings.iter().for_each(|warning| report(UploadEvent::Warning(warning)));
+        report(UploadEvent::Ignored(&ignored));
+        Ok(self.add_tree(&tree))
+    }
+
+    /// Adds the files of a tree that was read from `path`.
+    fn add_scanned(&mut self, path: &Path, tree: &FolderTree) -> Result<(), UploadError> {
+        let mut folders = tree.files().filter_map(|(name, ..)| name.strip_suffix("/manifest"));
+        folders.try_for_each(|folder| refuse_backup(&path.join(folder)))?;
+        for (name, digest, length) in tree.files() {
             self.contents.entry(digest).or_insert_with(|| (length, UploadSource::File(path.join(name))));
         }
-        Ok(self.add_tree(&scanned.tree))
+        Ok(())
     }
 
     /// Adds a folder that contains only this file. Returns its address and the digest of the file.
@@ -271,6 +290,7 @@ impl Upload {
         address: &str,
         path: &Path,
         found: LocalPathKind,
+        included: &[IncludedPath],
     ) -> Result<Option<String>, UploadError> {
         let digest = ContentAddress::parse_tree(address);
         let Some((_, UploadSource::Bytes(tree))) = digest.and_then(|digest| self.contents.get(&digest))
@@ -278,8 +298,11 @@ impl Upload {
             return Ok(None);
         };
         let folder = if found == LocalPathKind::File { path.with_file_name(".") } else { path.to_owned() };
-        let times =
-            FileTimes::read(&FolderTree::decode(tree)?, &folder).map_err(UploadError::read(path))?.encode();
+        let locate = |name: &str| {
+            included.iter().rev().find_map(|one| one.locate(name)).unwrap_or_else(|| name.into())
+        };
+        let times = FileTimes::read_located(&FolderTree::decode(tree)?, &folder, &locate);
+        let times = times.map_err(UploadError::read(path))?.encode();
         let digest = Digest::of(&times);
         self.contents.insert(digest, (times.len() as u64, UploadSource::Bytes(times)));
         Ok(Some(ContentAddress::Blob(digest).to_string()))

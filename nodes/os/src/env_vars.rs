@@ -27,6 +27,8 @@ names! {
     TIDEGATE_CONTEXT;
     /// The workspace of commands, as `--workspace`. Set for a run to its own.
     TIDEGATE_WORKSPACE;
+    /// `active` makes jobs without an environment use the shell's virtual or conda environment, on the local server.
+    TIDEGATE_ENVIRONMENT;
     /// Internal: an existing file, into which a command that fails writes its error as JSON for the Python package.
     TIDEGATE_ERROR_FILE;
     /// The data directory of `tidegate up`, as `--data`.
@@ -116,13 +118,15 @@ names! {
     CONTAINERS_CONF, CONTAINERS_STORAGE_CONF, CONTAINERS_REGISTRIES_CONF, REGISTRY_AUTH_FILE, DOCKER_HOST, DOCKER_CONFIG;
     /// Passed on to the programs that fetch packages.
     HTTP_PROXY, HTTPS_PROXY, NO_PROXY, REQUESTS_CA_BUNDLE, CURL_CA_BUNDLE, MAMBARC, PIP_INDEX_URL, PIP_EXTRA_INDEX_URL;
+    /// The CAs that a machine trusts. Passed on to builds, and to runs that execute on the host as the agent's user.
+    SSL_CERT_FILE, SSL_CERT_DIR;
     /// Set for uv, pip or conda while they build an environment.
     UV_CACHE_DIR, UV_LINK_MODE, UV_DEFAULT_INDEX, UV_INDEX, UV_PROJECT_ENVIRONMENT, UV_PYTHON_DOWNLOADS,
     UV_PYTHON_INSTALL_DIR, UV_PYTHON_INSTALL_MIRROR, PIP_CACHE_DIR, CONDA_PKGS_DIRS, CONDA_OVERRIDE_CUDA;
     /// Set for the setup command of a pool, so that apt waits for its lock.
     APT_CONFIG;
 
-    /// Set for a run: activates its Python environment.
+    /// Set for a run: activates its Python environment. `submit` finds the active environment by the first two.
     VIRTUAL_ENV, CONDA_PREFIX, PYTHONNOUSERSITE;
     /// Internal: the virtual environment that takes what a run installs, where no overlay can be mounted.
     TIDEGATE_LAYER;

@@ -14,6 +14,7 @@ pub(crate) mod mltable;
 mod output;
 mod purpose;
 mod queue;
+pub mod recorded;
 mod remote_data;
 mod resources;
 mod service;

@@ -14,6 +14,8 @@ use serde::{Deserialize, Serialize};
 use crate::beneath;
 use crate::tree::{FolderTree, TreeEntry, TreeKind};
 
+const PLACEHOLDERS: [&str; 3] = [".gitkeep", ".keep", ".gitignore"];
+
 /// The files and links of a run's code as they were before its command started.
 #[derive(Debug, Clone, Default, Serialize, Deserialize)]
 pub struct CodeFiles(BTreeMap<String, (u64, u64, i64, i64)>);
@@ -46,7 +48,8 @@ fn stamp(found: &Metadata) -> (u64, u64, i64, i64) {
     (found.ino(), found.size(), found.mtime(), found.mtime_nsec())
 }
 
-/// Removes unchanged code files, and folders that have only such files, from `entries`. Returns the number of these files.
+/// Removes unchanged code files, and folders that have only such files, from `entries`. Returns the number of these files,
+/// without placeholders that only make git keep a directory.
 pub fn leave_out_code_files(code: &CodeFiles, work: &Path, entries: &mut Vec<TreeEntry>) -> usize {
     let is_unchanged = |entry: &TreeEntry| {
         code.0.contains_key(&entry.path)
@@ -75,7 +78,7 @@ pub fn leave_out_code_files(code: &CodeFiles, work: &Path, entries: &mut Vec<Tre
         let has_only_code = code_only.contains(&entry.path) && !with_results.contains(&entry.path);
         !unchanged.contains(&entry.path) && !has_only_code
     });
-    unchanged.len()
+    unchanged.iter().filter(|path| !PLACEHOLDERS.contains(&beneath::split(path).1)).count()
 }
 
 /// Adds all parent folders of a path.
@@ -98,7 +101,14 @@ mod tests {
         for folder in ["outputs/old", "outputs/both", "outputs/new"] {
             fs::create_dir_all(at(folder)).unwrap();
         }
-        for file in ["outputs/same", "outputs/changed", "outputs/old/1", "outputs/both/1", "src.py"] {
+        for file in [
+            "outputs/same",
+            "outputs/changed",
+            "outputs/old/1",
+            "outputs/both/1",
+            "outputs/.gitkeep",
+            "src.py",
+        ] {
             fs::write(at(file), "x").unwrap();
         }
         let tree = scan_folder(temp.path(), &ScanOptions::output(1000)).unwrap().tree;

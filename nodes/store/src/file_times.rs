@@ -2,7 +2,7 @@
 
 use std::io;
 use std::os::fd::AsFd;
-use std::path::Path;
+use std::path::{Path, PathBuf};
 use std::time::{Duration, SystemTime, UNIX_EPOCH};
 
 use rustix::fs::{AtFlags, Timespec, Timestamps, UTIME_OMIT, statat, utimensat};
@@ -27,12 +27,25 @@ impl FileTimes {
 
     /// Reads the times in the folder from which the tree was made.
     pub fn read(tree: &FolderTree, folder: &Path) -> io::Result<FileTimes> {
+        FileTimes::read_located(tree, folder, &|path| path.into())
+    }
+
+    /// Like [`FileTimes::read`], for a tree with entries from several places. `locate` returns where an entry is: in `folder`,
+    /// or at an absolute path.
+    ///
+    /// # Errors
+    /// As [`FileTimes::read`].
+    pub fn read_located(
+        tree: &FolderTree,
+        folder: &Path,
+        locate: &dyn Fn(&str) -> PathBuf,
+    ) -> io::Result<FileTimes> {
         let root = beneath::open_root(folder)?;
         let time = |entry: &TreeEntry| {
             // A tree has links that leave its folder as what they lead to.
             let is_link = matches!(entry.kind, TreeKind::Symlink { .. });
             let flags = if is_link { AtFlags::SYMLINK_NOFOLLOW } else { AtFlags::empty() };
-            let found = statat(&root, entry.path.as_str(), flags)?;
+            let found = statat(&root, locate(&entry.path), flags)?;
             Ok(found.st_mtime.saturating_mul(NANOS).saturating_add(found.st_mtime_nsec as i64))
         };
         tree.entries().iter().map(time).collect::<io::Result<_>>().map(FileTimes)

@@ -53,8 +53,9 @@ pub use materialize::{BlobSource, FileMode, MaterializeError, materialize};
 pub use resume_download::{MissingEntries, ResumableSource};
 pub use scan::{
     CREDENTIALS, CodePreview, CodeRules, DATA_FOLDER, DOWNLOAD, DOWNLOAD_MARKER, IgnoreRules, IgnoredPath,
-    LargestFiles, ScanError, ScanOptions, ScannedFolder, UnsupportedFiles, find_credentials, find_ignored,
-    is_home_or_root, is_recreated, preview_code, scan_folder, scan_folder_by, scan_folder_with,
+    LargestFiles, ScanError, ScanOptions, ScannedFolder, UnsupportedFiles, VIRTUAL_ENVIRONMENT,
+    find_credentials, find_ignored, is_home_or_root, is_recreated, preview_code, scan_folder, scan_folder_by,
+    scan_folder_with,
 };
 pub use scrub::{SCRUB_STEP_BYTES, Scrub};
 pub use series::{SampleValues, SeriesStore, Thinning};

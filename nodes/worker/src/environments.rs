@@ -113,6 +113,9 @@ impl NodeEnvironments {
         if wanted.is_host() {
             return Some(Ok(ChosenEnvironment::host(None)));
         }
+        if let Some(path) = wanted.existing_path() {
+            return Some(Ok(ChosenEnvironment::from_users_path(path)));
+        }
         let live = self.live();
         match in_table(&live, wanted) {
             Some((key, MappedEnvironment::Existing { venv })) => Some(use_existing(key, venv)),

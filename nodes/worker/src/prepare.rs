@@ -6,6 +6,7 @@ mod disk;
 mod environment;
 mod folder;
 mod own_packages;
+mod package_version;
 mod secrets;
 mod submitting_shell;
 mod user;

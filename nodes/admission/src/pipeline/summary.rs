@@ -72,11 +72,13 @@ fn keys_of_sweep(written: &Map<String, Value>) -> Map<String, Value> {
     keys
 }
 
-/// Leaves out the Git properties, so that a request which is repeated from another commit counts as the same.
+/// Leaves out the properties that `submit` records, so that a request which is repeated from another commit counts as the same.
 fn without_commit(shown: &Map<String, Value>) -> Map<String, Value> {
     let mut keys = shown.clone();
     if let Some(Value::Object(mut properties)) = keys.remove("properties") {
-        properties.retain(|key, _| !key.starts_with("azureml.git."));
+        properties.retain(|key, _| {
+            !key.starts_with("azureml.git.") && !tidegate_spec::recorded::ALL.contains(&key.as_str())
+        });
         if !properties.is_empty() {
             keys.insert("properties".to_owned(), properties.into());
         }

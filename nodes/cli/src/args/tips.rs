@@ -1,6 +1,6 @@
 //! Finds out what a refused command line was meant to do. Clap's own tips go by spelling alone, and name hidden commands.
 
-use super::other_tools::{COMMANDS, OPTIONS, PREFIXES};
+use super::other_tools::{COMMANDS, LAUNCHERS, OPTIONS, PREFIXES};
 use super::{TypedLine, short_forms};
 use crate::help::{full_name, help_command, listed_commands, pages};
 use crate::printable;
@@ -14,6 +14,10 @@ use tidegate_spec::{is_batch_script, nearest, read_file, read_keys};
 pub(super) fn with_tip(mut error: clap::Error, line: &TypedLine<'_>) -> clap::Error {
     for kind in [ContextKind::SuggestedSubcommand, ContextKind::SuggestedArg, ContextKind::Suggested] {
         error.remove(kind);
+    }
+    // Clap puts the option that it has guessed into the usage line, as if it were required.
+    if error.kind() == ErrorKind::UnknownArgument {
+        error.insert(ContextKind::Usage, ContextValue::StyledStr(line.command.clone().render_usage()));
     }
     if let Some(tip) = tip(&error, line) {
         error.insert(
@@ -87,7 +91,13 @@ pub(crate) fn for_unknown_command(line: &TypedLine<'_>) -> String {
     }
     let similar = || {
         let short = short_forms(line.command).map(|(_, verb)| verb);
-        let name = misspelt(unknown, listed_commands(line.command).chain(short).map(Command::get_name))?;
+        // A word before one of our verbs is a noun, and only a noun with that verb can be meant.
+        let has_verb = |noun: &Command, verb: &str| noun.find_subcommand(verb).is_some();
+        let verb =
+            line.rest.get(1).filter(|verb| listed_commands(line.command).any(|noun| has_verb(noun, verb)));
+        let commands = listed_commands(line.command).chain(short);
+        let commands = commands.filter(|command| verb.is_none_or(|verb| has_verb(command, verb)));
+        let name = misspelt(unknown, commands.map(Command::get_name))?;
         Some(format!("{} {name}", full_name(line.command)))
     };
     let with_nouns = || {
@@ -191,8 +201,12 @@ impl<'a> TypedLine<'a> {
     /// `tidegate run python3 train.py`, `tidegate run --gpus 1 -- make` or `tidegate train.py`.
     fn as_submission(&self) -> Option<String> {
         let first = *self.rest.first().filter(|_| matches!(self.path[..], [] | ["run"]))?;
-        let can_run =
-            first.starts_with('-') || first.contains(['.', '/', ' ']) || find_program(&[first]).is_some();
+        let is_command_like = |arg: &str| arg.starts_with('-') || arg.contains(['.', '/', ' ']);
+        // Many verbs, such as `diff` and `install`, are also programs, so that alone does not make a submission.
+        let has_arguments = self.rest[1..].iter().any(|arg| is_command_like(arg));
+        let can_run = is_command_like(first)
+            || LAUNCHERS.contains(&first)
+            || (has_arguments && find_program(&[first]).is_some());
         self.with_arguments(&["submit"], &self.rest).filter(|_| can_run)
     }
 
@@ -275,7 +289,7 @@ mod tests {
             ("submit job.yml --image x", "--environment"),
             ("submit job.yml --retrys 2", "`--retries`"),
             ("run train.py", "`tidegate submit -- train.py`"),
-            ("--context lab --token secret kill a", "`tidegate --context lab --token TOKEN cancel a`"),
+            ("--context lab --token secret stop a", "`tidegate --context lab --token TOKEN cancel a`"),
             ("srun -n 4 hostname", "`tidegate submit --stream -- python3 train.py`"),
             ("scontrol show job 7", "`tidegate show 7`"),
             ("scontrol show nodes", "`tidegate node list`"),
@@ -292,6 +306,11 @@ mod tests {
             ("srun -c 1 --mem=1G true", "`tidegate submit --stream -c 1 --mem=1G -- true`"),
             ("sumbit", "`tidegate submit`"),
             ("transfers", "`tidegate help`"),
+            ("run view a", "`tidegate show a`"),
+            ("app list", "`tidegate help`"),
+            ("pol list", "`tidegate pool`"),
+            ("run touch a", "`tidegate help run`"),
+            ("run logs a --since 1h", "run logs [OPTIONS] <NAME>"),
         ] {
             let args: Vec<String> = typed.split(' ').map(str::to_owned).collect();
             let error = program.clone().no_binary_name(true).try_get_matches_from(&args).unwrap_err();

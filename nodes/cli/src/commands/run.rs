@@ -48,8 +48,10 @@ use tidegate_client::Client;
 #[derive(Debug, Subcommand)]
 pub(crate) enum RunCommand {
     /// List runs, newest first
+    #[command(alias = "ps")]
     List(RunListArgs),
     /// Show the details of a run
+    #[command(alias = "inspect")]
     Show(RunShowArgs),
     /// Compare the settings, results, duration and cost of runs
     Compare(RunCompareArgs),
@@ -70,6 +72,7 @@ pub(crate) enum RunCommand {
     /// Open Jupyter, TensorBoard, VS Code or a port of a running run
     Open(RunOpenArgs),
     /// Cancel runs by name, or all that match a filter
+    #[command(alias = "kill")]
     Cancel(RunCancelArgs),
     /// Requeue runs or array elements that failed or were cancelled
     Retry(RunRetryArgs),

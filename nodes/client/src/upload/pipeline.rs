@@ -1,6 +1,6 @@
 //! Gathers the code, environments and local inputs of a pipeline or component.
 
-use super::{Upload, UploadEvent, UploadReporter, UploadSource, gather_files};
+use super::{CodeOptions, Upload, UploadEvent, UploadReporter, UploadSource, gather_files_as};
 use crate::error::{ClientError, UploadError};
 use serde_json::json;
 use std::collections::{BTreeMap, HashMap};
@@ -8,10 +8,11 @@ use std::path::Path;
 use tidegate_spec::{CommandJob, DataPath, PipelineDocument, PipelinePart, SpecError, SpecProblem};
 use tidegate_store::{FolderTree, TreeEntry, TreeKind};
 
-/// [`gather_files`] for a pipeline or a component. Its local paths start at `folder`.
+/// [`gather_files_as`] for a pipeline or a component. Its local paths start at `folder`.
 pub fn gather_pipeline(
     document: &mut PipelineDocument,
     folder: &Path,
+    options: CodeOptions<'_>,
     report: UploadReporter<'_>,
 ) -> Result<Upload, ClientError> {
     let mut upload = Upload::default();
@@ -29,7 +30,7 @@ pub fn gather_pipeline(
                 UploadEvent::NoCondaFile(missing) => report(UploadEvent::NoCondaFile(locate(missing))),
                 event => report(event),
             };
-            upload.add_part(&mut part, folder, &located).map_err(|error| match error {
+            upload.add_part(&mut part, folder, options, &located).map_err(|error| match error {
                 ClientError::Spec(error) => locate(error).into(),
                 error => error,
             })?;
@@ -45,9 +46,10 @@ impl Upload {
         &mut self,
         part: &mut PipelinePart,
         folder: &Path,
+        options: CodeOptions<'_>,
         report: UploadReporter<'_>,
     ) -> Result<(), ClientError> {
-        let code = self.add_job(&mut part.job, folder, report)?;
+        let code = self.add_job(&mut part.job, folder, options, report)?;
         if part.includes.is_empty() || matches!(part.job.code, Some(DataPath::Uri(_))) {
             return Ok(());
         }
@@ -59,10 +61,12 @@ impl Upload {
             let whole = path.resolve(folder).unwrap_or_default();
             let mut job = part.job.clone();
             job.code = Some(path);
-            let mut added = self.add_job(&mut job, folder, report).map_err(|error| match error {
-                ClientError::Spec(error) => refuse(error.problem().clone()).into(),
-                error => error,
-            })?;
+            let mut added = self.add_job(&mut job, folder, CodeOptions::default(), report).map_err(
+                |error| match error {
+                    ClientError::Spec(error) => refuse(error.problem().clone()).into(),
+                    error => error,
+                },
+            )?;
             // A folder is put beside the code under its own name.
             if whole.is_dir() {
                 let named = whole.file_name().map_or_else(|| whole.canonicalize(), |_| Ok(whole.clone()));
@@ -89,9 +93,10 @@ impl Upload {
         &mut self,
         job: &mut CommandJob,
         folder: &Path,
+        options: CodeOptions<'_>,
         report: UploadReporter<'_>,
     ) -> Result<Vec<TreeEntry>, ClientError> {
-        self.contents.extend(gather_files(job, folder, report)?.0.contents);
+        self.contents.extend(gather_files_as(job, folder, options, report)?.0.contents);
         let code = job.code.as_ref().and_then(DataPath::tree_digest);
         match code.and_then(|code| self.contents.get(&code)) {
             Some((_, UploadSource::Bytes(tree))) => {

@@ -7,8 +7,10 @@ mod lookup;
 mod project;
 mod read;
 mod requirements;
+mod script;
 
 use std::collections::BTreeMap;
+use std::path::Path;
 
 use indexmap::IndexMap;
 use serde::{Serialize, Serializer};
@@ -26,7 +28,8 @@ use crate::keys::{DeclaredKeys, JobKey, KeyShape, KeySlot, job_keys};
 /// A file reference such as `file:./env.yml` is replaced by the content of the file.
 #[derive(Debug, Clone, PartialEq)]
 pub enum EnvironmentRef {
-    /// `azureml:name`, `azureml:name:version`, `azureml:name@label`, `azureml://registries/...` or a resource id.
+    /// `azureml:name`, `azureml:name:version`, `azureml:name@label`, `azureml://registries/...`, a resource id, or
+    /// `venv:/PATH`.
     Reference(String),
     Inline(Box<InlineEnvironment>),
 }
@@ -143,6 +146,9 @@ pub(super) const ENVIRONMENT: KeyType<EnvironmentRef> = KeyType {
 /// releases require one.
 const HOST: &str = "azureml:tidegate-host";
 
+/// Precedes the absolute path of a virtual or conda environment that nodes already have.
+const EXISTING: &str = "venv:";
+
 impl EnvironmentRef {
     /// A job that has this key under `properties` gets its packages installed anew, and later runs get those too.
     pub const BUILD_AGAIN: &str = "tidegate_build_again";
@@ -154,6 +160,22 @@ impl EnvironmentRef {
     /// Whether the job names no environment, and so uses the host's own programs.
     pub fn is_host(&self) -> bool {
         matches!(self, EnvironmentRef::Reference(written) if written == HOST)
+    }
+
+    /// Refers to the virtual or conda environment at an absolute path on the node.
+    pub fn from_existing_path(path: &str) -> EnvironmentRef {
+        EnvironmentRef::Reference(format!("{EXISTING}{path}"))
+    }
+
+    /// The directory that a reference of the form `venv:/PATH` names.
+    pub fn existing_path(&self) -> Option<&Path> {
+        let EnvironmentRef::Reference(written) = self else { return None };
+        written.strip_prefix(EXISTING).map(Path::new)
+    }
+
+    /// Whether nodes use it as it is, without looking it up or building it.
+    pub fn is_preinstalled(&self) -> bool {
+        self.is_host() || self.existing_path().is_some()
     }
 
     fn inline(environment: InlineEnvironment) -> EnvironmentRef {

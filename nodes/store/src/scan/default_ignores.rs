@@ -18,6 +18,8 @@ pub const DOWNLOAD_MARKER: &str = ".tidegate-download";
 pub const DOWNLOAD: &str = "the download of a run";
 /// The rule that leaves out the folder of `tidegate up --data`, and that of `tidegate backup create`, also an unfinished one.
 pub const DATA_FOLDER: &str = "the data directory or a backup of a server, with its keys";
+/// The rule that leaves out virtual and conda environments.
+pub const VIRTUAL_ENVIRONMENT: &str = "a virtual environment";
 
 /// Why the entry at `path` in the folder `root` is left out by default; none for other entries.
 pub(super) fn default_ignore(root: &OwnedFd, path: &str, is_folder: bool) -> Option<&'static str> {
@@ -41,7 +43,7 @@ pub(super) fn default_ignore(root: &OwnedFd, path: &str, is_folder: bool) -> Opt
     }
     let is_named_venv = matches!(name, "venv" | "env" | ".env") && has("bin/python");
     (name == ".venv" || is_named_venv || has("pyvenv.cfg") || has("conda-meta"))
-        .then_some("a virtual environment")
+        .then_some(VIRTUAL_ENVIRONMENT)
 }
 
 /// Whether the folder at `path` in `root` is one that code leaves out by default: a cache, a virtual environment or `.git`.

@@ -1,14 +1,30 @@
 //! The environment that a command runs in.
 
-use std::path::PathBuf;
+use std::path::{Path, PathBuf};
 
-use tidegate_os::env_vars;
+use tidegate_os::{env_vars, search_path::shell_program};
 
 use super::OwnPackage;
 use crate::containers::PreparedImage;
 
 /// The name that users are shown for a run without an environment.
 pub const HOST_PROGRAMS: &str = "the host's own programs";
+
+/// Activates the environment in its first argument, and executes the other arguments.
+const ACTIVATE: &str = r#"
+activate() { for script in "$CONDA_PREFIX"/etc/conda/activate.d/*.sh; do [ ! -r "$script" ] || . "$script"; done; }
+if [ -d "$1/conda-meta" ]; then
+  export CONDA_PREFIX="$1"
+  activate >&2
+elif [ -x "$1/bin/python" ]; then
+  export VIRTUAL_ENV="$1"
+else
+  echo "tidegate: this node has no usable virtual or conda environment at $1; submit with \`--environment requirements.txt\`" >&2
+  exit 127
+fi
+shift
+exec "$@"
+"#;
 
 /// The environment that a command runs in.
 #[derive(Debug, Clone, Default, PartialEq, Eq)]
@@ -19,6 +35,8 @@ pub(crate) struct ChosenEnvironment {
     pub(crate) note: Option<String>,
     /// The folder whose `bin` comes first on the `PATH`: a virtual or a conda environment.
     pub(crate) venv: Option<PathBuf>,
+    /// The environment that the job names by its path. The agent may be root, so only the run's own process looks into it.
+    pub(super) users_path: Option<PathBuf>,
     /// The image in which the command runs; `None`: on the host.
     pub(crate) image: Option<PreparedImage>,
     /// The virtual environment of one run above `venv`, if the run has no overlay.
@@ -40,10 +58,22 @@ impl ChosenEnvironment {
         Self { name, venv: Some(venv), sets, ..Self::default() }
     }
 
+    pub(super) fn from_users_path(path: &Path) -> Self {
+        Self { name: path.display().to_string(), users_path: Some(path.to_owned()), ..Self::default() }
+    }
+
+    /// A prefix for the command line that activates an environment which the job names by its path; empty for others.
+    pub(crate) fn build_activation(&self) -> Vec<String> {
+        let Some(path) = &self.users_path else { return Vec::new() };
+        [shell_program(), "-c", ACTIVATE, "tidegate-activate", &path.to_string_lossy()]
+            .map(str::to_owned)
+            .into()
+    }
+
     /// The variables that it adds to a command's, given the node's own `PATH`.
     pub(crate) fn variables(&self, path: &str) -> Vec<(String, String)> {
         let mut variables = self.image.as_ref().map(|image| image.variables.clone()).unwrap_or_default();
-        if let Some(venv) = &self.venv {
+        if let Some(venv) = self.venv.as_ref().or(self.users_path.as_ref()) {
             // In an image, its own programs come next.
             let of_image = variables
                 .iter()

@@ -25,7 +25,7 @@ pub(super) const KEEP_SETTINGS: &str =
 /// The most folders of a run's code in which its project is looked for.
 const MAX_FOLDERS: usize = 2000;
 /// Its arguments are `uv`, the settings, Python, the project, and the command. A package that cannot be built does not end the run:
-/// some backends need the repository, which is not uploaded, and the command may not import the package.
+/// some backends need the repository itself, which is not uploaded, and the command may not import the package.
 const INSTALL: &str = r#"
 (eval "$TIDEGATE_PROJECT_SETTINGS"; exec "$1" pip install --quiet --no-deps --no-sources --directory "$2" --python "$3" --editable "$4") >&2 ||
   echo "tidegate: the project's own package cannot be installed, so the command starts without it" >&2

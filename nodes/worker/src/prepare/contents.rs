@@ -154,12 +154,18 @@ impl FetchedContents {
         &self,
         code: Digest,
         times: Option<Digest>,
+        version: Option<&str>,
         folder: &AttemptFolder,
     ) -> Result<(), FolderFailure> {
         let tree = self.trees.get(&code).ok_or(FolderFailure::Dropped)?;
         let work = folder.work();
         self.write_own(tree, times, &work)?;
-        let noted = CodeFiles::note(tree, &work).and_then(|files| folder.write_code_files(&files));
+        let noted = CodeFiles::note(tree, &work).and_then(|mut files| {
+            if let Some(version) = version {
+                super::package_version::write_package_info(&work, version, &mut files)?;
+            }
+            folder.write_code_files(&files)
+        });
         noted.map_err(|error| folder_failure(&work, &error))
     }
 

@@ -1,6 +1,7 @@
 //! `tidegate run retry` queues ended elements again.
 
 use crate::array_index::resolve_element;
+use crate::commands::submit::warn_about_changed_code;
 use crate::error::CliError;
 use crate::follow::steps::kind_and_parts;
 use crate::output::{OutputFormat, note};
@@ -36,6 +37,10 @@ impl RunRetryArgs {
                 }
                 1 => note(format_args!("run {name} is queued again")),
                 many => note(format_args!("{many} elements of run {name} are queued again")),
+            }
+            // The retry has succeeded, so a server that fails now only costs the warning.
+            if let Ok(run) = client.clone().without_retries().run(name, None) {
+                warn_about_changed_code(client, name, &run.job);
             }
             all.elements += touched.elements;
             all.canceled_behind.retain(|run| run != name && !touched.canceled_behind.contains(run));

@@ -3,7 +3,7 @@
 use super::environment;
 use crate::error::CliError;
 use crate::output::note;
-use tidegate_api::{BuildTool, PreparationView, Problem, StatusView};
+use tidegate_api::{BuildTool, PoolView, PreparationView, Problem, StatusView};
 use tidegate_client::Client;
 use tidegate_os::env_vars::TIDEGATE_RUN_TOKEN;
 use tidegate_scheduler::state::DEFAULT_WORKSPACE;
@@ -31,7 +31,7 @@ fn find_build(client: &Client, job: &CommandJob) -> Option<(PreparationView, Env
 }
 
 /// The job's environment with permission to use `venv` and pip, if its nodes lack nothing but uv. Tells the user so.
-pub(in crate::commands) fn fall_back_to_venv(client: &Client, job: &CommandJob) -> Option<EnvironmentRef> {
+pub(super) fn fall_back_to_venv(client: &Client, job: &CommandJob) -> Option<EnvironmentRef> {
     let (made, environment) = find_build(client, job)?;
     remedy(&made, &environment)?;
     let allowed = environment.with_venv_allowed().filter(|allowed| remedy(&made, allowed).is_none())?;
@@ -46,18 +46,18 @@ pub(in crate::commands) fn fall_back_to_venv(client: &Client, job: &CommandJob) 
     Some(allowed)
 }
 
-/// Refuses a job whose environment was asked for on the command line, and cannot be built. A dry run only says so.
+/// Refuses a job whose environment was asked for on the command line, and cannot be built. A dry run gets the reason instead.
 pub(in crate::commands) fn require(
     client: &Client,
     job: &CommandJob,
     without_packages: WithoutPackages,
     is_dry_run: bool,
-) -> Result<(), CliError> {
-    let Some((made, environment)) = find_build(client, job) else { return Ok(()) };
+) -> Result<Option<String>, CliError> {
+    let Some((made, environment)) = find_build(client, job) else { return Ok(None) };
     // While neither setting is on, nodes start such a run as they do that of a job file.
     let starts_on_host = environment.needs_only_uv() && !made.conda && !made.containers;
     if starts_on_host && without_packages == WithoutPackages::UseHostPython {
-        return Ok(());
+        return Ok(None);
     }
     let allow = |key: &str| match client.pool(job.pool().unwrap_or(DEFAULT_POOL)) {
         // A pool's own setting comes before the cluster's.
@@ -69,11 +69,10 @@ pub(in crate::commands) fn require(
         }
         _ => allow_in_cluster(key),
     };
-    let Some(remedy) = remedy_with(&made, &environment, &allow) else { return Ok(()) };
+    let Some(remedy) = remedy_with(&made, &environment, &allow) else { return Ok(None) };
     let detail = format!("the nodes cannot build the environment ({}): {remedy}", environment.title());
     if is_dry_run {
-        note(format_args!("warning: a submission would be refused now, because {detail}"));
-        return Ok(());
+        return Ok(Some(detail));
     }
     Err(CliError::Refused(Box::new(Problem::new(
         422,
@@ -95,16 +94,7 @@ pub(super) fn status_for(client: &Client, job: &CommandJob) -> Option<StatusView
     }
     let client = client.clone().without_retries();
     let mut status = client.status().ok()?;
-    let oldest_pool = || {
-        let workspace = client.workspace().unwrap_or_else(|| DEFAULT_WORKSPACE.to_owned());
-        let mut pools = client.pools().ok()?.items.into_iter();
-        pools.find(|pool| pool.workspace == workspace && !pool.deleting && !pool.name.starts_with(SERVERLESS))
-    };
-    let pool = match job.pool() {
-        _ if job.environment.is_host() || job.serverless().is_some() => None,
-        Some(name) => client.pool(name).ok(),
-        None => client.pool(DEFAULT_POOL).ok().or_else(oldest_pool),
-    };
+    let pool = if job.environment.is_host() { None } else { find_pool(&client, job) };
     let made = status.preparation.get_or_insert_default();
     made.local.take_if(|_| pool.as_ref().is_some_and(|pool| pool.provider == "static"));
     if let Some(local) = &mut made.local
@@ -122,6 +112,20 @@ pub(super) fn status_for(client: &Client, job: &CommandJob) -> Option<StatusView
         }
     }
     Some(status)
+}
+
+/// The pool in which a job would run. `None` for a serverless job, and if the server does not have the pool.
+pub(super) fn find_pool(client: &Client, job: &CommandJob) -> Option<PoolView> {
+    let oldest_pool = || {
+        let workspace = client.workspace().unwrap_or_else(|| DEFAULT_WORKSPACE.to_owned());
+        let mut pools = client.pools().ok()?.items.into_iter();
+        pools.find(|pool| pool.workspace == workspace && !pool.deleting && !pool.name.starts_with(SERVERLESS))
+    };
+    match job.pool() {
+        _ if job.serverless().is_some() => None,
+        Some(name) => client.pool(name).ok(),
+        None => client.pool(DEFAULT_POOL).ok().or_else(oldest_pool),
+    }
 }
 
 /// Whether the environment says what it contains. An unknown name does not.

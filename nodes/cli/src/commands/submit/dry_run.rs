@@ -9,14 +9,25 @@ use tidegate_client::Client;
 use tidegate_scheduler::forecast::{SUBMIT, quoted};
 use tidegate_scheduler::state::pools::THIS_MACHINE;
 
-pub(super) fn run(format: OutputFormat, client: &Client, request: &SubmitRequest) -> Result<(), CliError> {
+/// `obstacle` is the reason for which this command would refuse the submission, although the server would accept it.
+pub(super) fn run(
+    format: OutputFormat,
+    client: &Client,
+    request: &SubmitRequest,
+    obstacle: Option<&str>,
+) -> Result<(), CliError> {
     let mut preview = client.dry_run(request)?;
     let typed_command =
         parse_typed_command(std::env::args_os().map(|arg| arg.to_string_lossy().into_owned()));
     let commands = preview.advice.suggestions.iter_mut().flat_map(|suggestion| &mut suggestion.commands);
     commands.for_each(|command| *command = expand_suggestion(command, &typed_command));
     preview.warnings.iter().for_each(|warning| note(format_args!("warning: {warning}")));
-    format.print(&preview, text)
+    let Some(obstacle) = obstacle else { return format.print(&preview, text) };
+    let refusal = format!("the submission would be refused now, because {obstacle}");
+    preview.warnings.push(refusal.clone());
+    format.print(&preview, |preview| {
+        format!("{refusal}\n\nOnce that is solved: {}", price(&preview.price, "`limits.timeout`"))
+    })
 }
 
 /// The command line of this dry run, quoted for a shell.

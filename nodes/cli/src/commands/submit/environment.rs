@@ -1,12 +1,14 @@
 //! The environment of a job: `--environment`, and what the server makes of it.
 
+use super::active_environment::{ACTIVE, find_at, require_active};
+use super::buildable::{fall_back_to_venv, status_for};
 use crate::error::CliError;
 use serde_json::json;
 use std::path::Path;
 use tidegate_api::Problem;
-use tidegate_client::Client;
+use tidegate_client::{Client, ClientError};
 use tidegate_scheduler::asset::AssetKind;
-use tidegate_spec::{CommandJob, Document, EnvironmentRef, ImageName, read_str};
+use tidegate_spec::{CommandJob, Document, EnvironmentRef, ImageName, azure_environment, read_str};
 
 /// Endings of the files that describe environments. A word with another ending is the name of a registered environment, unless
 /// there is such a file.
@@ -20,6 +22,13 @@ pub(in crate::commands) fn parse_environment(written: &str) -> Result<Environmen
         .is_some_and(|ending| ENDINGS.iter().any(|known| ending.eq_ignore_ascii_case(known)));
     let reference = match written.strip_prefix("azureml:") {
         Some(_) => json!(written),
+        None if written.starts_with("venv:/") => json!(written),
+        // Without a slash it may also be the name of a registered environment, which takes precedence.
+        None if written.contains('/')
+            && let Some(existing) = find_at(Path::new(written))? =>
+        {
+            json!(existing)
+        }
         // Paths in the file start at its own folder, and not at that of the job.
         None if is_file || path != written || Path::new(path).is_file() => {
             json!(format!("file:{}", std::path::absolute(path).map_err(anyhow::Error::from)?.display()))
@@ -32,6 +41,61 @@ pub(in crate::commands) fn parse_environment(written: &str) -> Result<Environmen
     match read_str(&job, "--environment", ".")? {
         Document::Command(job) => Ok(job.environment),
         _ => Err(CliError::Usage(format!("`{written}` is no environment"))),
+    }
+}
+
+/// Returns the environment that a job gets in place of the one that `--environment` has named, if any. A name that the server
+/// does not know must be `active`, or a directory with an environment.
+pub(in crate::commands) fn adapt_environment(
+    client: &Client,
+    job: &CommandJob,
+) -> Result<Option<EnvironmentRef>, CliError> {
+    let EnvironmentRef::Reference(written) = &job.environment else {
+        return Ok(fall_back_to_venv(client, job));
+    };
+    let Some(mut known) = list_mapped_unless_known(client, job)? else {
+        return Ok(fall_back_to_venv(client, job));
+    };
+    let name = written.strip_prefix("azureml:").unwrap_or(written);
+    if name == ACTIVE {
+        return require_active(client, job).map(Some);
+    }
+    if let Some(existing) = find_at(Path::new(name))? {
+        return Ok(Some(existing));
+    }
+    known.extend(client.assets(AssetKind::ENVIRONMENT)?.items.into_iter().map(|found| found.name));
+    known.push(ACTIVE.to_owned());
+    let advice = match job.environment.similar(&known) {
+        _ if Path::new(name).is_dir() => "that directory holds no virtual or conda environment".to_owned(),
+        Some(similar) => format!("did you mean `{similar}`?"),
+        None => format!(
+            "give a file such as requirements.txt, `{ACTIVE}`, the path of a virtual environment, or a name from \
+             `tidegate environment list`"
+        ),
+    };
+    let detail = format!("there is no environment {name}; {advice}");
+    Err(Problem::new(404, "unknown-environment", "There is no such environment", detail).into())
+}
+
+/// Returns the names in the server's configuration if the job's reference matches nothing on the server. `None` if it matches, or
+/// if the server does not tell.
+fn list_mapped_unless_known(client: &Client, job: &CommandJob) -> Result<Option<Vec<String>>, CliError> {
+    let environment = &job.environment;
+    if environment.is_preinstalled() || azure_environment(environment).is_some() {
+        return Ok(None);
+    }
+    let Some(mapped) = status_for(client, job).and_then(|status| status.environments) else {
+        return Ok(None);
+    };
+    if environment.lookup_keys().iter().any(|key| mapped.contains(key)) {
+        return Ok(None);
+    }
+    let Some((name, _)) = environment.in_workspace() else { return Ok(Some(mapped)) };
+    // The submission reports a wrong version of a registered environment.
+    match client.asset(AssetKind::ENVIRONMENT, name, EnvironmentRef::LATEST) {
+        Ok(_) => Ok(None),
+        Err(ClientError::Refused(problem)) if matches!(problem.status, 400 | 404 | 422) => Ok(Some(mapped)),
+        Err(error) => Err(error.into()),
     }
 }
 

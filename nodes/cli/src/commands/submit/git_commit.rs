@@ -1,24 +1,20 @@
 //! Records the git commit of a job's code in its properties, under the names that Azure ML uses.
 
+use super::git_version::find_version;
 use std::path::Path;
 use std::process::Command;
 use std::time::Duration;
 use tidegate_api::RunDetails;
 use tidegate_os::command::run_with_timeout;
+use tidegate_spec::recorded::{GIT_BRANCH, GIT_COMMIT, GIT_DIRTY, GIT_VERSION};
 use tidegate_spec::{CommandJob, LocalPathRole};
-
-const BRANCH: &str = "azureml.git.branch";
-const COMMIT: &str = "azureml.git.commit";
-const DIRTY: &str = "azureml.git.dirty";
-/// In the order in which a job has them.
-pub(super) const GIT_PROPERTIES: [&str; 3] = [BRANCH, COMMIT, DIRTY];
 
 const GIT_TIMEOUT: Duration = Duration::from_secs(20);
 
 /// Records nothing for code outside a repository, without git, and if the job names a commit itself.
 pub(super) fn record_commit(job: &mut CommandJob, folder: &Path) {
     let code = job.local_paths(folder).into_iter().find(|local| local.role == LocalPathRole::Code);
-    let Some(code) = code.filter(|_| !job.properties.contains_key(COMMIT)) else { return };
+    let Some(code) = code.filter(|_| !job.properties.contains_key(GIT_COMMIT)) else { return };
     let (folder, path) = match code.path.parent().zip(code.path.file_name()) {
         Some(file) if code.path.is_file() => file,
         _ => (code.path.as_path(), ".".as_ref()),
@@ -35,8 +31,14 @@ pub(super) fn record_commit(job: &mut CommandJob, folder: &Path) {
         |name| status.lines().find_map(|line| line.strip_prefix(name)).filter(|text| !text.starts_with('('));
     let Some(commit) = header("# branch.oid ") else { return };
     let dirty = if status.lines().any(|line| !line.starts_with('#')) { "True" } else { "False" };
-    for (name, value) in GIT_PROPERTIES.into_iter().zip([header("# branch.head "), Some(commit), Some(dirty)])
-    {
+    // As for `git describe --dirty`, untracked files do not change the version.
+    let version = find_version(folder, commit, status.lines().any(|line| !line.starts_with(['#', '?'])));
+    for (name, value) in [
+        (GIT_BRANCH, header("# branch.head ")),
+        (GIT_COMMIT, Some(commit)),
+        (GIT_DIRTY, Some(dirty)),
+        (GIT_VERSION, version.as_deref()),
+    ] {
         job.properties.extend(value.map(|value| (name.to_owned(), Some(value.to_owned()))));
     }
 }
@@ -44,7 +46,7 @@ pub(super) fn record_commit(job: &mut CommandJob, folder: &Path) {
 /// The commit of a run's code, for people.
 pub(crate) fn describe_commit(run: &RunDetails) -> Option<String> {
     let property = |name| run.properties.get(name)?.as_deref();
-    let branch = property(BRANCH).map(|branch| format!(" on {branch}")).unwrap_or_default();
-    let changes = if property(DIRTY) == Some("True") { ", with uncommitted changes" } else { "" };
-    Some(crate::printable::one_line(&format!("{}{branch}{changes}", property(COMMIT)?)).into_owned())
+    let branch = property(GIT_BRANCH).map(|branch| format!(" on {branch}")).unwrap_or_default();
+    let changes = if property(GIT_DIRTY) == Some("True") { ", with uncommitted changes" } else { "" };
+    Some(crate::printable::one_line(&format!("{}{branch}{changes}", property(GIT_COMMIT)?)).into_owned())
 }

@@ -10,7 +10,7 @@ use crate::upload::{gather_files, send_files};
 use serde_json::{Value, json};
 use std::path::Path;
 use tidegate_api::{SubmitAnswer, SubmitRequest, friendly_name};
-use tidegate_client::{Client, Upload};
+use tidegate_client::{Client, CodeOptions, Upload};
 use tidegate_spec::{CommandJob, Document, PipelineDocument, SpecError};
 
 /// A job whose paths are replaced by the addresses of content that is not sent yet.
@@ -45,7 +45,7 @@ impl JobFile {
         let CheckedJob { mut job, without_effect } = match job {
             SourceJob::Command(job) => SubmitArgs::default().with_options(*job)?,
             SourceJob::Pipeline(mut document) => {
-                let upload = super::pipeline::gather(&mut document, folder)?;
+                let upload = super::pipeline::gather(&mut document, folder, CodeOptions::default())?.upload;
                 let job = document.read_head()?;
                 let without_effect = document.changed_values();
                 let pipeline = Some(*document);

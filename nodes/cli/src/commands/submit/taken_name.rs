@@ -1,19 +1,18 @@
 //! Handles a submission whose name a run has already: finds out whether it is the same job, and says what differs if not.
 
-use super::git_commit::GIT_PROPERTIES;
 use crate::error::CliError;
 use serde_json::{Value, json};
 use std::collections::BTreeSet;
 use std::io::Read;
 use tidegate_api::{RunDetails, SubmitRequest};
 use tidegate_client::{BlobDownload, Client, ClientError};
-use tidegate_spec::{CommandJob, JOB_KEYS, PipelineDocument};
+use tidegate_spec::{CommandJob, JOB_KEYS, PipelineDocument, recorded};
 use tidegate_store::{ContentAddress, FolderTree, MAX_TREE_BYTES};
 
 const MAX_NAMED_FILES: usize = 5;
 
-/// Sends a request by `call`. A run of its name is the same run if only the git commit differs, or if it is `earlier_job`:
-/// the job as an older release has submitted it.
+/// Sends a request by `call`. A run of its name is the same run if only the [`recorded`] properties differ, or if it is
+/// `earlier_job`: the job as an older release has submitted it.
 pub(super) fn send_or_compare<T>(
     client: &Client,
     request: &SubmitRequest,
@@ -27,8 +26,8 @@ pub(super) fn send_or_compare<T>(
     let Some(known) = request.name.as_ref().and_then(|name| client.run(name, None).ok()) else {
         return Err(CliError::Refused(problem));
     };
-    let job = with_commit_of(&known, request.job.clone());
-    let earlier = earlier_job.map(|job| with_commit_of(&known, json!(job)));
+    let job = with_record_of(&known, request.job.clone());
+    let earlier = earlier_job.map(|job| with_record_of(&known, json!(job)));
     for job in [job.clone()].into_iter().chain(earlier).filter(|job| *job != request.job) {
         if let Ok(response) = call(&SubmitRequest { job, ..request.clone() }) {
             return Ok(response);
@@ -43,11 +42,11 @@ pub(super) fn send_or_compare<T>(
     Err(CliError::Refused(problem))
 }
 
-fn with_commit_of(known: &RunDetails, mut job: Value) -> Value {
+fn with_record_of(known: &RunDetails, mut job: Value) -> Value {
     let mut properties = job["properties"].as_object().cloned().unwrap_or_default();
-    properties.retain(|name, _| !GIT_PROPERTIES.contains(&name.as_str()));
-    let recorded = GIT_PROPERTIES.map(|name| Some((name.to_owned(), json!(known.properties.get(name)?))));
-    properties.extend(recorded.into_iter().flatten());
+    properties.retain(|name, _| !recorded::ALL.contains(&name.as_str()));
+    let of_known = recorded::ALL.map(|name| Some((name.to_owned(), json!(known.properties.get(name)?))));
+    properties.extend(of_known.into_iter().flatten());
     if job.get("properties").is_some() || !properties.is_empty() {
         job["properties"] = properties.into();
     }
@@ -76,7 +75,8 @@ fn differences(client: &Client, known: &RunDetails, request: &SubmitRequest, mut
         keys.retain(|key| !is_environment(key));
     }
     if let Some(code) = keys.iter_mut().find(|key| *key == "code")
-        && let Some((before, now)) = tree(client, &known.job["code"]).zip(tree(client, &job["code"]))
+        && let Some((before, now)) =
+            fetch_tree(client, &known.job["code"]).zip(fetch_tree(client, &job["code"]))
     {
         let paths = before.entries().iter().chain(now.entries()).map(|entry| entry.path.as_str());
         let changed: BTreeSet<&str> = paths.filter(|path| before.get(path) != now.get(path)).collect();
@@ -101,7 +101,7 @@ fn different_keys(one: &Value, other: &Value, at: &str, found: &mut Vec<String>)
 }
 
 /// The files of uploaded code; `None` if they cannot be read, and so cannot be named.
-fn tree(client: &Client, address: &Value) -> Option<FolderTree> {
+pub(super) fn fetch_tree(client: &Client, address: &Value) -> Option<FolderTree> {
     let digest = ContentAddress::parse_tree(address.as_str()?)?;
     let mut bytes = Vec::new();
     BlobDownload::open(client, &digest, 0).ok()?.take(MAX_TREE_BYTES as u64).read_to_end(&mut bytes).ok()?;

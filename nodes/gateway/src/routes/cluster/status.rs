@@ -29,6 +29,7 @@ pub(crate) async fn status(app: web::Data<App>) -> ApiResult {
             packages: app.controller.settings().local_packages(),
             serverless: !app.controller.accounts().values().any(|account| account.settings.serverless),
             tools: (app.config.local_tools)(),
+            search_path: std::env::var(tidegate_os::env_vars::PATH).ok(),
         }),
     };
     let view = app

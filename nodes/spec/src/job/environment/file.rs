@@ -1,10 +1,10 @@
-//! Reads an environment from a file: a definition as in Azure ML, a conda file, a list of Python packages, a project, or a
-//! Dockerfile.
+//! Reads an environment from a file: a definition as in Azure ML, a conda file, a list of Python packages, a project, a
+//! script with inline dependencies, or a Dockerfile.
 
 use std::path::Path;
 use std::sync::Arc;
 
-use super::{Build, InlineEnvironment, conda, project, requirements};
+use super::{Build, InlineEnvironment, conda, project, requirements, script};
 use crate::addresses::data_path::DataPath;
 use crate::diagnostics::error::{SpecError, SpecProblem};
 use crate::reader::fields::{Field, Fields};
@@ -48,6 +48,7 @@ fn read(source: &Arc<SourceText>, path: &Path, folder: &Path) -> Result<InlineEn
             let build = Some(Build { path, dockerfile_path: Some(name.to_owned()) });
             return Ok(InlineEnvironment { build, ..InlineEnvironment::default() });
         }
+        Some(name) if name.ends_with(".py") || script::has_metadata(source) => return script::read(source),
         Some(name) if is_list(&name.to_lowercase()) => return requirements::read(source, path),
         _ => {}
     }
@@ -152,6 +153,27 @@ mod tests {
         let member = lock.replace("virtual = \".\"", "editable = \"../lib\"");
         let refused = load_environment(&[("pyproject.toml", project), ("uv.lock", &member)]).unwrap_err();
         assert!(refused.starts_with("uv.lock: ") && refused.contains("`../lib`"), "{refused}");
+    }
+
+    #[test]
+    fn a_script_is_read_as_the_project_that_its_header_describes() {
+        let script = "#!/usr/bin/env python\r\n# /// script\r\n# requires-python = '>=3.11'\r\n# dependencies = [\r\n\
+                      #   'rich',\r\n# ]\r\n#\r\n# [tool.uv]\r\n# prerelease = 'allow'\r\n# ///\r\n# A comment.\r\nimport rich";
+        let expected = "project = { name = 'script', version = '0', requires-python = '>=3.11', dependencies = ['rich'] }\n\
+                        tool.uv.prerelease = 'allow'";
+        for name in ["train.py", "train"] {
+            let found = load_environment(&[(name, script)]).unwrap();
+            let found = found["project"]["pyproject"].as_str().unwrap().parse::<toml::Table>();
+            assert_eq!(found, expected.parse());
+        }
+        for (script, expected) in [
+            ("import rich", "has no `# /// script` block"),
+            ("# /// script\n# dependencies = []\nimport rich\n# ///", "does not end with"),
+            ("x = 1\n# /// script\n# dependencies = rich\n# ///", "train.py:3:18: "),
+        ] {
+            let refused = load_environment(&[("train.py", script)]).unwrap_err();
+            assert!(refused.contains(expected), "{refused}");
+        }
     }
 
     #[test]

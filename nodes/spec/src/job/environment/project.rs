@@ -117,7 +117,7 @@ fn check_sources(lock: &Arc<SourceText>) -> Result<(), SpecError> {
 }
 
 /// Refuses settings of `uv` with an index that a node would pass over.
-fn check_indexes(source: &SourceText, settings: Option<&Table>) -> Result<(), SpecError> {
+pub(super) fn check_indexes(source: &SourceText, settings: Option<&Table>) -> Result<(), SpecError> {
     let named = ["index", "index-url", "extra-index-url", "find-links"]
         .into_iter()
         .filter_map(|key| settings?.get(key));
@@ -146,7 +146,7 @@ fn check_unlocked(source: &SourceText, whole: &Table) -> Result<(), SpecError> {
     Ok(())
 }
 
-fn parse_table(source: &Arc<SourceText>) -> Result<Table, SpecError> {
+pub(super) fn parse_table(source: &Arc<SourceText>) -> Result<Table, SpecError> {
     source.text.parse().map_err(|error: toml::de::Error| {
         let problem = SpecProblem::Malformed { what: error.message().to_owned() };
         match error.span() {
@@ -156,7 +156,7 @@ fn parse_table(source: &Arc<SourceText>) -> Result<Table, SpecError> {
     })
 }
 
-fn refuse(source: &SourceText, what: String) -> SpecError {
+pub(super) fn refuse(source: &SourceText, what: String) -> SpecError {
     SpecError::new(SpecProblem::Contradiction { what }, ErrorLocation::in_file(&source.name))
 }
 

@@ -3,7 +3,7 @@
 use std::collections::BTreeMap;
 use std::path::Path;
 
-use super::{CondaFile, EnvironmentRef, InlineEnvironment, PythonProject, file};
+use super::{CondaFile, EXISTING, EnvironmentRef, InlineEnvironment, PythonProject, file};
 use crate::addresses::data_path::DataPath;
 use crate::diagnostics::error::{SpecError, SpecProblem};
 use crate::job::output::read_version;
@@ -26,6 +26,13 @@ impl EnvironmentRef {
         };
         if let Some(path) = written.strip_prefix("file:") {
             return file::read_for_job(field, Path::new(path), folder).map(EnvironmentRef::inline);
+        }
+        if let Some(path) = written.strip_prefix(EXISTING) {
+            // The path becomes an entry of `PATH`, which cannot hold a colon.
+            if !path.starts_with('/') || path.contains([':', '\0']) {
+                return Err(field.invalid("`venv:` and an absolute path without a colon"));
+            }
+            return Ok(EnvironmentRef::Reference(written.clone()));
         }
         if written.strip_prefix("azureml:").is_some_and(|rest| !rest.is_empty()) {
             return Ok(EnvironmentRef::Reference(written.clone()));

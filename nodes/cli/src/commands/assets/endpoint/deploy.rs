@@ -6,7 +6,7 @@ mod model;
 
 use super::changes::{fetch_definition, print_changes};
 use super::deployment::{gather, give_all_traffic, wait};
-use crate::commands::submit::{WithoutPackages, environment_warning, fall_back_to_venv, require_environment};
+use crate::commands::submit::{WithoutPackages, adapt_environment, environment_warning, require_environment};
 use crate::error::CliError;
 use crate::output::{OutputFormat, note};
 use clap::Args;
@@ -110,7 +110,7 @@ impl DeployArgs {
     fn read_spec(&self, mut keys: Value, here: &Path, client: &Client) -> Result<DeploymentSpec, CliError> {
         let mut spec = DeploymentSpec::from_json(&keys, Some(here))?;
         if self.environment.is_some() {
-            if let Some(environment) = fall_back_to_venv(client, &spec.job) {
+            if let Some(environment) = adapt_environment(client, &spec.job)? {
                 keys["environment"] = json!(environment);
                 spec = DeploymentSpec::from_json(&keys, Some(here))?;
             }

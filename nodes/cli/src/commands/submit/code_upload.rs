@@ -1,0 +1,163 @@
+//! Uploads the code of a submission, and records the paths that the shell has and the run lacks.
+
+use super::SubmitArgs;
+use super::command_line::file_head;
+use super::git_commit::record_commit;
+use super::included::IncludedPaths;
+use super::run_warnings::check_build_folder;
+use super::source::JobSource;
+use crate::error::CliError;
+use crate::output::note;
+use crate::shell_record::{GIT_DIRECTORY, ShellRecord, UnusedEnvironment};
+use crate::upload::{gather_files_as, note_code, preview_files, send_files};
+use std::collections::{BTreeMap, BTreeSet};
+use std::path::{Path, PathBuf};
+use tidegate_client::{Client, CodeOptions};
+use tidegate_spec::{CommandJob, LocalPathRole};
+use tidegate_store::{IgnoredPath, find_credentials, is_home_or_root, is_recreated};
+
+/// The record is part of the job, whose size is limited.
+const MAX_RECORDED_BYTES: usize = 2 << 10;
+const MAX_RECORDED_PATHS: usize = 100;
+/// More paths of one directory than this are recorded as one.
+const MAX_SIBLINGS: usize = 3;
+/// Only the first words of a command are taken for scripts.
+const MAX_SCRIPTS: usize = 20;
+/// Names that projects ignore, and that no run misses: results, and the files of editors and other tools.
+const UNNEEDED_NAMES: &str = "outputs logs multirun mlruns wandb lightning_logs build dist .idea .vscode .DS_Store .coverage .python-version";
+const UNNEEDED_ENDINGS: [&str; 6] = [".pyc", ".egg-info", ".log", ".out", ".swp", "~"];
+
+impl SubmitArgs {
+    /// Completes the job with its files and its [`ShellRecord`]. A dry run only lists the files. Returns the job as an older
+    /// release would have sent it, if that differs.
+    pub(super) fn upload_code(
+        &self,
+        client: &Client,
+        job: &mut CommandJob,
+        source: Option<JobSource<'_>>,
+        environment: Option<UnusedEnvironment>,
+    ) -> Result<Option<CommandJob>, CliError> {
+        let folder = source.map_or(Path::new("."), JobSource::folder);
+        let is_typed = matches!(source, Some(JobSource::Args(_) | JobSource::Script(_)));
+        let code = find_code_directory(job, folder);
+        let included = IncludedPaths::resolve(&self.include, code.as_deref())?;
+        let options = CodeOptions { as_git: is_typed, included: &included.paths };
+        let (ignored, earlier_job) = if self.dry_run {
+            let ignored = note_code(job, folder, options)?;
+            check_build_folder(client, job, folder)?;
+            preview_files(job, folder)?;
+            (ignored, None)
+        } else {
+            record_commit(job, folder);
+            let gathered = gather_files_as(job, folder, options)?;
+            send_files(&gathered.upload, client)?;
+            (gathered.ignored, gathered.earlier_job)
+        };
+        let missing = code.map(|code| list_missing(&code, &job.command, &ignored, is_typed));
+        let record = ShellRecord { environment, missing: missing.unwrap_or_default() };
+        record.summarize().into_iter().for_each(note);
+        job.properties.extend(record.to_properties());
+        Ok(earlier_job)
+    }
+}
+
+/// The job's code, if that is a directory on this machine.
+pub(super) fn find_code_directory(job: &CommandJob, folder: &Path) -> Option<PathBuf> {
+    let code = job.local_paths(folder).into_iter().find(|local| local.role == LocalPathRole::Code)?;
+    Some(code.path).filter(|path| path.is_dir())
+}
+
+/// Lists what a command could read in the shell but not in a run. A job file names its code on purpose, so the repository
+/// above that is mentioned only for a typed command.
+pub(super) fn list_missing(
+    code: &Path,
+    command: &str,
+    ignored: &[IgnoredPath],
+    is_typed: bool,
+) -> Vec<String> {
+    let is_git = |out: &IgnoredPath| out.path.trim_end_matches('/') == GIT_DIRECTORY;
+    let repository = if ignored.iter().any(is_git) {
+        Some(GIT_DIRECTORY.to_owned())
+    } else {
+        find_repository_above(code).filter(|_| is_typed)
+    };
+    let left_out = list_left_out(code, ignored);
+    let mut bytes = 0;
+    let paths = list_named_above(code, command).into_iter().chain(left_out).take_while(|path| {
+        bytes += path.len();
+        bytes <= MAX_RECORDED_BYTES
+    });
+    paths.chain(repository).collect()
+}
+
+/// The paths that the user's rules leave out, without caches, results and credentials, which nobody is advised to upload.
+fn list_left_out(code: &Path, ignored: &[IgnoredPath]) -> Vec<String> {
+    let root = std::fs::File::open(code).map(std::os::fd::OwnedFd::from);
+    let is_needed = |path: &&str| {
+        let bare = path.trim_end_matches('/');
+        let is_cache = path.ends_with('/') && root.as_ref().is_ok_and(|root| is_recreated(root, bare));
+        let is_known = |name: &str| UNNEEDED_NAMES.split(' ').any(|known| known == name);
+        !is_cache && !bare.split('/').any(is_known) && !UNNEEDED_ENDINGS.iter().any(|end| bare.ends_with(end))
+    };
+    let by_user = ignored.iter().filter(|out| !out.is_default).map(|out| out.path.as_str());
+    let merged = merge_siblings(by_user.filter(is_needed).map(str::to_owned).collect());
+    let mut paths: Vec<&str> = merged.iter().map(String::as_str).collect();
+    paths.sort_by_key(|path| Path::new(path).components().count());
+    paths.truncate(MAX_RECORDED_PATHS);
+    // If the files cannot be examined, none of them is advertised.
+    let Ok(credentials) = find_credentials(code, &paths) else { return Vec::new() };
+    paths.into_iter().filter(|path| !credentials.contains(*path)).map(str::to_owned).collect()
+}
+
+/// Replaces the many paths of one directory, such as the images of a data set, by `DIRECTORY/*`.
+fn merge_siblings(mut paths: BTreeSet<String>) -> BTreeSet<String> {
+    let find_parent = |path: &str| Some(path.trim_end_matches(['*', '/']).rsplit_once('/')?.0.to_owned());
+    loop {
+        let mut counts = BTreeMap::<String, usize>::new();
+        paths
+            .iter()
+            .filter_map(|path| find_parent(path))
+            .for_each(|parent| *counts.entry(parent).or_default() += 1);
+        counts.retain(|_, count| *count > MAX_SIBLINGS);
+        if counts.is_empty() {
+            return paths;
+        }
+        paths.retain(|path| find_parent(path).is_none_or(|parent| !counts.contains_key(&parent)));
+        paths.extend(counts.into_keys().map(|parent| parent + "/*"));
+    }
+}
+
+/// The existing paths above the code directory that the command or one of its scripts names.
+fn list_named_above(code: &Path, command: &str) -> Vec<String> {
+    fn split_tokens(text: &str) -> impl Iterator<Item = &str> {
+        text.split(|c: char| c.is_whitespace() || "'\"=,;:<>|&(){}[]".contains(c))
+    }
+    let scripts = split_tokens(command).take(MAX_SCRIPTS).filter_map(|token| file_head(&code.join(token)));
+    let texts: Vec<String> = [command.to_owned()].into_iter().chain(scripts).collect();
+    let is_above = |token: &&str| token.starts_with("../") && code.join(token).exists();
+    let mut paths: Vec<&str> = texts.iter().flat_map(|text| split_tokens(text)).filter(is_above).collect();
+    paths.sort_unstable();
+    paths.dedup();
+    paths.into_iter().map(str::to_owned).collect()
+}
+
+/// Returns a path such as `../../.git`. A repository of the whole home directory is not that of a project.
+fn find_repository_above(code: &Path) -> Option<String> {
+    let real = code.canonicalize().ok()?;
+    let mut directories = real.ancestors().take_while(|directory| !is_home_or_root(directory));
+    let depth = directories.position(|directory| directory.join(GIT_DIRECTORY).exists())?;
+    (depth > 0).then(|| "../".repeat(depth) + GIT_DIRECTORY)
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn the_files_of_a_data_set_are_recorded_as_one_path() {
+        let images = (0..100).map(|number| format!("data/{}/{number}.jpg", number % 5));
+        let others = ["a.csv", "b.csv", "c.csv", "d.csv", "models/a.pt", "models/old/"].map(str::to_owned);
+        let merged = Vec::from_iter(merge_siblings(images.chain(others).collect()));
+        assert_eq!(merged, ["a.csv", "b.csv", "c.csv", "d.csv", "data/*", "models/a.pt", "models/old/"]);
+    }
+}

@@ -1,0 +1,114 @@
+//! The option `--include PATH`. For `.git`, it uploads a new repository that holds only the current commit.
+
+use crate::error::CliError;
+use crate::shell_record::GIT_DIRECTORY;
+use anyhow::{Context as _, bail};
+use std::path::{Component, Path, PathBuf};
+use std::process::Command;
+use std::time::Duration;
+use tempfile::TempDir;
+use tidegate_client::IncludedPath;
+use tidegate_os::command::exchange;
+use tidegate_os::env_vars::PATH;
+use tidegate_store::find_credentials;
+
+/// Long enough for a large repository on a network file system.
+const GIT_TIMEOUT: Duration = Duration::from_secs(300);
+
+#[derive(Default)]
+pub(super) struct IncludedPaths {
+    pub(super) paths: Vec<IncludedPath>,
+    /// Holds the new repository until its files are sent.
+    scratch: Option<TempDir>,
+}
+
+impl IncludedPaths {
+    /// Checks the values of the option, which start at the job's `code` directory.
+    pub(super) fn resolve(written: &[String], code: Option<&Path>) -> Result<IncludedPaths, CliError> {
+        let mut all = IncludedPaths::default();
+        for path in written {
+            let refuse = |why: &str| CliError::Usage(format!("--include {path}: {why}"));
+            let code = code.ok_or_else(|| refuse("the job has no local `code` directory to add it to"))?;
+            let code = std::path::absolute(code).context("cannot resolve the code directory")?;
+            let name: PathBuf =
+                Path::new(path).components().filter(|part| *part != Component::CurDir).collect();
+            if name.as_os_str().is_empty()
+                || !name.components().all(|part| matches!(part, Component::Normal(_)))
+            {
+                return Err(refuse(
+                    "give a relative path inside the uploaded directory; pass others with `--input NAME=PATH`",
+                ));
+            }
+            let mut source = code.join(&name);
+            if !source.is_file() && !source.is_dir() {
+                return Err(refuse(&format!("there is no file or directory {}", source.display())));
+            }
+            let name = name.display().to_string();
+            if all.paths.iter().any(|known| known.name == name) {
+                continue;
+            }
+            if name == GIT_DIRECTORY {
+                let scratch =
+                    all.scratch.insert(TempDir::new().context("cannot create a temporary directory")?);
+                copy_commit(&code, scratch.path())
+                    .context("--include .git: cannot copy the current commit")?;
+                source = scratch.path().join(GIT_DIRECTORY);
+            }
+            all.paths.push(IncludedPath { name, source });
+        }
+        Ok(all)
+    }
+}
+
+/// Creates a shallow repository in `target` with the commit that is checked out in `code`, and the tags on it. It has no
+/// remotes or reflog, and the same commit always gives the same files.
+fn copy_commit(code: &Path, target: &Path) -> anyhow::Result<()> {
+    let head = run_git(code, &["rev-parse", "--symbolic-full-name", "HEAD"])?;
+    let branch =
+        Some(head.trim_end()).filter(|name| name.starts_with("refs/")).unwrap_or("refs/heads/detached");
+    run_git(target, &["init", "--quiet", "--template="])?;
+    run_git(target, &["symbolic-ref", "HEAD", branch])?;
+    // Unlike a pack, loose objects are reproducible, and can be removed one by one.
+    let settings = [
+        "fetch.unpackLimit=2000000000",
+        "core.logAllRefUpdates=false",
+        "gc.auto=0",
+        "maintenance.auto=false",
+    ];
+    let mut fetch: Vec<&str> = settings.into_iter().flat_map(|setting| ["-c", setting]).collect();
+    let (source, refspec) = (code.to_string_lossy(), format!("HEAD:{branch}"));
+    fetch.extend(["fetch", "--quiet", "--depth=1", "--update-head-ok", &source, &refspec]);
+    run_git(target, &fetch)?;
+    run_git(target, &["read-tree", "HEAD"])?;
+    std::fs::remove_file(target.join(".git/FETCH_HEAD"))?;
+    remove_credentials(code, target)
+}
+
+/// Credentials are left out of the code even if they are committed, so the repository must not hold their content either.
+fn remove_credentials(code: &Path, target: &Path) -> anyhow::Result<()> {
+    let listing = run_git(target, &["ls-tree", "-r", "-z", "HEAD"])?;
+    let entries: Vec<(&str, &str)> = listing.split('\0').filter_map(|entry| entry.split_once('\t')).collect();
+    let paths: Vec<&str> = entries.iter().map(|(_, path)| *path).collect();
+    let credentials = find_credentials(code, &paths)?;
+    for (details, _) in entries.iter().filter(|(_, path)| credentials.contains(*path)) {
+        let object = details.rsplit(' ').next().and_then(|id| id.split_at_checked(2));
+        let (directory, file) = object.context("git has listed a file without an object")?;
+        let object = target.join(".git/objects").join(directory).join(file);
+        // Two files with the same content share one object.
+        if object.exists() {
+            std::fs::remove_file(object)?;
+        }
+    }
+    Ok(())
+}
+
+/// Runs git without the user's settings, and without variables such as `GIT_DIR`, which would direct it to their repository.
+fn run_git(directory: &Path, args: &[&str]) -> anyhow::Result<String> {
+    let mut git = Command::new("git");
+    git.env_clear().envs(std::env::var_os(PATH).map(|path| (PATH, path))).current_dir(directory).args(args);
+    let output = exchange(&mut git, Vec::new(), GIT_TIMEOUT).context("cannot run git")?;
+    if !output.status.success() {
+        bail!("git has failed: {}", String::from_utf8_lossy(&output.stderr).trim_end());
+    }
+    Ok(String::from_utf8_lossy(&output.stdout).into_owned())
+}

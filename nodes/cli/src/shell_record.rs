@@ -1,0 +1,199 @@
+//! How a run differs from the shell that submitted it. `submit` stores this in the job's properties, and the commands that
+//! report a failure repeat the part that matters.
+
+use crate::printable::one_line;
+use crate::upload::{MAX_NAMED, first_few};
+use std::collections::BTreeMap;
+use std::path::Path;
+use tidegate_scheduler::forecast::quoted;
+use tidegate_spec::recorded::{MISSING_PATHS, SUGGESTED_ENVIRONMENT, UNUSED_ENVIRONMENT};
+
+pub(crate) const GIT_DIRECTORY: &str = ".git";
+
+/// The shell's active environment, which the run does not use.
+#[derive(Debug, Clone, PartialEq, Eq)]
+pub(crate) struct UnusedEnvironment {
+    pub(crate) path: String,
+    /// The value of `--environment` that would give the run its packages.
+    pub(crate) suggestion: String,
+}
+
+#[derive(Debug, Clone, Default, PartialEq, Eq)]
+pub(crate) struct ShellRecord {
+    pub(crate) environment: Option<UnusedEnvironment>,
+    /// Paths that the run lacks, relative to the code directory. Those above it begin with `../`, and `DIRECTORY/*`
+    /// stands for many files.
+    pub(crate) missing: Vec<String>,
+}
+
+impl ShellRecord {
+    /// Anybody can set these properties, so a malformed list counts as empty.
+    pub(crate) fn from_properties(properties: &BTreeMap<String, Option<String>>) -> ShellRecord {
+        let get = |name: &str| properties.get(name)?.clone();
+        let environment = get(UNUSED_ENVIRONMENT).zip(get(SUGGESTED_ENVIRONMENT));
+        ShellRecord {
+            environment: environment.map(|(path, suggestion)| UnusedEnvironment { path, suggestion }),
+            missing: get(MISSING_PATHS).and_then(|list| serde_json::from_str(&list).ok()).unwrap_or_default(),
+        }
+    }
+
+    pub(crate) fn to_properties(&self) -> Vec<(String, Option<String>)> {
+        let environment = self.environment.as_ref();
+        let all = [
+            (UNUSED_ENVIRONMENT, environment.map(|unused| unused.path.clone())),
+            (SUGGESTED_ENVIRONMENT, environment.map(|unused| unused.suggestion.clone())),
+            (MISSING_PATHS, (!self.missing.is_empty()).then(|| serde_json::json!(self.missing).to_string())),
+        ];
+        all.into_iter()
+            .filter(|(_, value)| value.is_some())
+            .map(|(name, value)| (name.to_owned(), value))
+            .collect()
+    }
+
+    /// The whole record in one line; `None` if it is empty.
+    pub(crate) fn summarize(&self) -> Option<String> {
+        let environment = self.environment.as_ref().map(|UnusedEnvironment { path, suggestion }| {
+            format!("does not use the active environment {path} (see `--environment {}`)", quoted(suggestion))
+        });
+        let paths: Vec<&str> = self.missing.iter().map(String::as_str).collect();
+        let option = if paths.iter().all(|path| is_above(path)) { "" } else { " (see `--include`)" };
+        let missing = (!paths.is_empty()).then(|| format!("lacks {}{option}", first_few(&paths)));
+        let parts: Vec<String> = environment.into_iter().chain(missing).collect();
+        (!parts.is_empty())
+            .then(|| one_line(&format!("unlike your shell, the run {}", parts.join(", and "))).into_owned())
+    }
+
+    /// Returns a line with its remedy for each difference that may have caused a failure whose log ends with `log`.
+    pub(crate) fn explain_failure(&self, log: &str) -> Vec<String> {
+        let all = || self.missing.iter().map(String::as_str);
+        let mentioned: Vec<&str> = all().filter(|path| is_mentioned(path, log)).collect();
+        // A program that misses `data/train.csv` would miss `data/test.csv` next.
+        let is_related = |path: &&str| {
+            let parent = Path::new(path).parent().filter(|parent| parent.file_name().is_some());
+            mentioned
+                .iter()
+                .any(|other| other == path || (parent.is_some() && Path::new(other).parent() == parent))
+        };
+        let mut paths: Vec<&str> = all().filter(is_related).collect();
+        let mut lead = "the run lacks";
+        if paths.is_empty() {
+            // A program can miss files without naming them, such as by finding a directory empty.
+            paths = all().filter(|path| !is_git(path)).collect();
+            lead = "in case it matters, the run lacks";
+        }
+        let (above, inside): (Vec<&str>, Vec<&str>) = paths.into_iter().partition(|path| is_above(path));
+        let mut lines = Vec::new();
+        if !inside.is_empty() {
+            let include = |path: &&str| format!("--include {}", quoted(path.trim_end_matches(['*', '/'])));
+            let options: Vec<String> = inside.iter().take(MAX_NAMED).map(include).collect();
+            let names = first_few(&inside);
+            lines.push(format!(
+                "{lead} {names}, which the upload left out; submit with `{}`",
+                options.join(" ")
+            ));
+        }
+        if !above.is_empty() {
+            lines.push(format!(
+                "{lead} {}, because only the directory of the submission is uploaded; submit from a directory above it, \
+                 as in `tidegate submit -- 'cd SUBDIRECTORY && COMMAND'`",
+                first_few(&above)
+            ));
+        }
+        lines.extend(self.environment.iter().map(|UnusedEnvironment { path, suggestion }| {
+            format!(
+                "the run did not use the active environment {path}; submit with `--environment {}`",
+                quoted(suggestion)
+            )
+        }));
+        lines.iter().map(|line| one_line(line).into_owned()).collect()
+    }
+}
+
+fn is_above(path: &str) -> bool {
+    path.starts_with("../")
+}
+
+fn is_git(path: &str) -> bool {
+    Path::new(path).ends_with(GIT_DIRECTORY)
+}
+
+/// Whether a log names a path of the code directory, or git if the path is a repository.
+fn is_mentioned(path: &str, log: &str) -> bool {
+    if is_git(path) {
+        // Names such as `InvalidGitRepositoryError` count, but `logits` does not.
+        return log.contains("Git") || log.split(|c: char| !c.is_alphabetic()).any(|token| token == "git");
+    }
+    let is_in_name = |c: char| c.is_alphanumeric() || "_-.".contains(c);
+    let name = path.trim_end_matches(['*', '/']);
+    log.match_indices(name).any(|(at, _)| {
+        let (before, after) = (&log[..at], &log[at + name.len()..]);
+        // An absolute path counts only if it leads through the run's working directory, and not through a library.
+        let starts_here = before.ends_with("./")
+            || before.ends_with("/wd/")
+            || !before.ends_with(|c| is_in_name(c) || c == '/');
+        // The name of a directory is often also that of a variable in a traceback.
+        let ends_here = if name != path {
+            after.starts_with(['/', '\'', '"', ':'])
+        } else {
+            !after.trim_start_matches('.').starts_with(is_in_name)
+        };
+        starts_here && ends_here
+    })
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    fn build_record() -> ShellRecord {
+        let missing = ["data/", "my weights.pt", "../configs/a.yml", ".git"];
+        ShellRecord { environment: None, missing: missing.map(str::to_owned).into() }
+    }
+
+    #[test]
+    fn a_record_survives_in_properties() {
+        let environment = Some(UnusedEnvironment { path: "/lab".into(), suggestion: "active".into() });
+        for record in [ShellRecord::default(), ShellRecord { environment, ..build_record() }] {
+            assert_eq!(ShellRecord::from_properties(&record.to_properties().into_iter().collect()), record);
+        }
+        assert_eq!(ShellRecord::default().summarize(), None);
+    }
+
+    #[test]
+    fn a_failure_gets_the_remedy_for_the_path_that_its_log_names() {
+        for (log, remedy) in [
+            ("No such file or directory: 'data/train.csv'", "`--include data`"),
+            ("no directory '/srv/runs/7/wd/data'", "`--include data`"),
+            ("cannot open ./my weights.pt.", "`--include 'my weights.pt'`"),
+            ("git.exc.InvalidGitRepositoryError", "`--include .git`"),
+            ("fatal: not a git repository", "`--include .git`"),
+            ("No such file: '../configs/a.yml'", "&& COMMAND'`"),
+        ] {
+            let lines = build_record().explain_failure(log);
+            assert!(
+                matches!(&lines[..], [one] if one.starts_with("the run") && one.ends_with(remedy)),
+                "{lines:?}"
+            );
+        }
+    }
+
+    #[test]
+    fn the_remedy_covers_the_neighbours_of_a_missing_file() {
+        let missing = ["images/*", "tables/test.csv", "tables/train.csv"].map(str::to_owned).into();
+        let record = ShellRecord { environment: None, missing };
+        for (log, remedy) in [
+            ("tables/train.csv", "`--include tables/test.csv --include tables/train.csv`"),
+            ("images/7.jpg", "`--include images`"),
+        ] {
+            assert!(record.explain_failure(log).concat().ends_with(remedy), "{log}");
+        }
+    }
+
+    #[test]
+    fn paths_that_a_log_does_not_name_are_only_a_possible_cause() {
+        let lines =
+            build_record().explain_failure("torch/utils/data/loader.py\n logits = f(data)\n metadata/x");
+        assert_eq!(lines.len(), 2);
+        assert!(lines.iter().all(|line| line.starts_with("in case") && !line.contains(".git")), "{lines:?}");
+    }
+}
