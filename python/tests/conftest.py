@@ -65,6 +65,13 @@ def tool(environment: str, program: str = "python") -> str:
     return str(folder / "bin" / program)
 
 
+def hide_program(monkeypatch: pytest.MonkeyPatch) -> None:
+    """Makes the package behave as on a machine without the program."""
+    monkeypatch.delenv("TIDEGATE_BIN")
+    monkeypatch.setenv("PATH", "")
+    monkeypatch.setattr("tidegate._program._find_installed", lambda: None)
+
+
 def blocks(page: str, kind: str) -> list[str]:
     """The blocks of one kind in a page of the manual, except those that are marked as not run."""
     found = re.findall(rf"(?ms)^(<!-- not run: [^\n]*\n)?```{kind}\n(.*?)^```", (REPOSITORY / "docs" / page).read_text())

@@ -12,7 +12,7 @@ from http.server import BaseHTTPRequestHandler, HTTPServer
 
 import httpx
 import pytest
-from conftest import until
+from conftest import hide_program, until
 
 import tidegate
 
@@ -118,6 +118,36 @@ def test_a_user_calls_functions_by_https_on_a_machine_that_has_joined(secure, tm
             agent.wait()
             # This also ends the keeper, which outlives its agent.
             subprocess.run([*worker, "leave"], check=True, **machine)
+
+
+def test_a_fingerprint_and_a_token_are_enough_without_the_program(secure, monkeypatch, serve):
+    url, home = secure
+    monkeypatch.setenv("XDG_CONFIG_HOME", str(home))
+    admin = tidegate.Client(context=url)
+    fingerprint = admin.status()["authority"]["fingerprint"]
+    token = admin.request("POST", "/users", {"name": "rita", "role": "reader"})["token"]
+    run = admin.submit("echo read; echo 7 > outputs/model")
+    run.wait()
+    hide_program(monkeypatch)
+
+    same = tidegate.Client(url, token=token, fingerprint=fingerprint.upper()).run(run.name)
+    assert (same.logs(), same.read("outputs/model")) == ("read\n", b"7\n")
+    monkeypatch.setenv("TIDEGATE_SERVER", url)
+    monkeypatch.setenv("TIDEGATE_TOKEN", token)
+    assert asyncio.run(tidegate.AsyncClient(fingerprint=fingerprint).whoami())["name"] == "rita"
+    for wrong in None, "0" * 64:
+        with pytest.raises(tidegate.Unreachable, match="fingerprint"):
+            tidegate.Client(url, fingerprint=wrong).whoami()
+
+    # A node can present the CA's certificate too, but must not get the token.
+    (home / "member.pem").write_text((home / "data/tls/controller.pem").read_text() + (home / "data/tls/ca.pem").read_text())
+    member = ssl.SSLContext(ssl.PROTOCOL_TLS_SERVER)
+    member.load_cert_chain(home / "member.pem")
+    tokens = []
+    address = serve(lambda request: (tokens.append(request.headers["Authorization"]), request.send_error(404)), member)
+    with pytest.raises(tidegate.Unreachable, match="web server"):
+        tidegate.Client(f"https://{address}", fingerprint=fingerprint).whoami()
+    assert tokens and not any(tokens)
 
 
 def test_a_context_brings_its_token_and_its_ca_which_may_be_renewed(secure, tmp_path, monkeypatch, serve):

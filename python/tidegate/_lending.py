@@ -39,7 +39,9 @@ class _Lender:
         self._link: Link | None = None
         self._has_warned = False
         self._forget_waits()
-        os.register_at_fork(after_in_child=self._forget_waits)
+        # Windows has no `fork`, and every client imports this module.
+        if hasattr(os, "register_at_fork"):
+            os.register_at_fork(after_in_child=self._forget_waits)
 
     def _forget_waits(self) -> None:
         self._lock = threading.Lock()

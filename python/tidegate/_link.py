@@ -18,8 +18,8 @@ import httpx
 
 from ._display import Table
 from ._modes import Awaiting, Blocking
-from ._program import log, run_program
-from ._trust import trust
+from ._program import find_program, log, run_program
+from ._trust import fetch_authority, parse_fingerprint, trust
 from .errors import Refused, Unreachable, UsageError
 
 #: Seconds for which servers are tried that have never accepted a connection: probably none is running.
@@ -56,12 +56,15 @@ class Link:
         context: str | None,
         workspace: str | None,
         retry_for: float,
+        fingerprint: str | None = None,
     ) -> None:
         self.mode = mode
         self.retry_for = retry_for
         self.workspace = workspace or os.environ.get("TIDEGATE_WORKSPACE")
         self.servers: list[str] = []
         self._token = token
+        self._named_servers = server or (None if context else os.environ.get("TIDEGATE_SERVER"))
+        self._fingerprint = None if fingerprint is None else parse_fingerprint(fingerprint)
         self._at = 0
         self._had_contact = False
         self._options = [f"--{key}={value}" for key, value in [("server", server), ("context", context)] if value]
@@ -71,8 +74,8 @@ class Link:
         self._learns = False
         self._restored: dict[str, str] = {}
         self._pool: tuple[object, Any] = (None, None)
-        if server and token and not context and all(url.startswith("http://") for url in server.split(",")):
-            self.servers = [url.strip().rstrip("/") for url in server.split(",")]
+        if server and token and not context and not fingerprint and all(url.startswith("http://") for url in server.split(",")):
+            self.servers = _split_urls(server)
 
     @property
     def ended(self) -> str | None:
@@ -82,6 +85,9 @@ class Link:
 
     async def _look_up(self) -> None:
         """Lets the program choose the cluster, so that commands and this client always agree."""
+        if self._fingerprint or not find_program():
+            await self._connect_directly()
+            return
         if self.servers:
             found = await self.program(["context", "export"])
         else:
@@ -91,6 +97,32 @@ class Link:
         self._authority = found.get("authority")
         self._learns = bool(self._context and self._authority)
         self.servers = found["servers"]
+
+    async def _connect_directly(self) -> None:
+        """Uses the servers that the arguments or variables name, without a saved context."""
+        self._token = self._token or self._environment.get("TIDEGATE_TOKEN")
+        servers = _split_urls(self._named_servers or "")
+        schemes = ("https://",) if self._fingerprint else ("https://", "http://")
+        if not self._token or not all(url.startswith(schemes) for url in servers):
+            why = "with a `fingerprint`" if self._fingerprint else "without the program `tidegate`"
+            raise UsageError(
+                f"{why}, saved logins are not used; write `Client('https://HOST:8770', token=...)`, or set TIDEGATE_SERVER and "
+                "TIDEGATE_TOKEN"
+            )
+        if self._fingerprint:
+            self._authority = await self._fetch_authority(servers, self._fingerprint)
+        self.servers = servers
+
+    async def _fetch_authority(self, servers: Sequence[str], fingerprint: str) -> str:
+        reasons = []
+        for server in servers:
+            try:
+                if authority := await fetch_authority(self.mode, server, fingerprint, RESPONSE_TIMEOUT):
+                    return authority
+                reasons.append(f"{server}: its CA has another fingerprint; ask the operator for the current one")
+            except httpx.TransportError as error:
+                reasons.append(f"{server}: {str(error) or type(error).__name__}")
+        raise Unreachable("; ".join(reasons))
 
     async def variables(self) -> dict[str, str]:
         """The environment variables with which a command uses the same cluster."""
@@ -186,7 +218,8 @@ class Link:
                 reason = f"{server}: {str(error) or type(error).__name__}"
                 if _is_untrusted(error) and tries % count == 0:
                     if is_renewed or not self._authority:
-                        raise Unreachable(f"{reason}; `tidegate login {server}` lets this machine trust the cluster") from error
+                        advice = f"to trust the cluster, give the client its `fingerprint`, or run `tidegate login {server}`"
+                        raise Unreachable(f"{reason}; {advice}") from error
                     # The program follows a renewal of the CA, which the former CA confirms.
                     await self._look_up()
                     is_renewed = True
@@ -318,6 +351,10 @@ class Link:
                 return
             await self.mode.sleep(0.2)
         raise Unreachable(f"the stream of {path} breaks off again and again; `tidegate doctor` checks the cluster")
+
+
+def _split_urls(text: str) -> list[str]:
+    return [url.strip().rstrip("/") for url in text.split(",")]
 
 
 def _is_untrusted(error: BaseException | None) -> bool:

@@ -28,10 +28,16 @@ _commands: list[int] = []
 
 def program() -> str:
     """The path of the program: `TIDEGATE_BIN`, the one that was installed with this package, or the one in `PATH`."""
-    found = os.environ.get("TIDEGATE_BIN") or _find_installed() or shutil.which("tidegate")
-    if not found:
-        raise UsageError("the program `tidegate` is missing; install the wheel again, or set TIDEGATE_BIN to its path")
+    if not (found := find_program()):
+        raise UsageError(
+            "this call needs the program `tidegate`, which is not installed here; on Linux, install the wheel that contains it, "
+            "or set TIDEGATE_BIN to its path. Without it, a client can still list runs and read their logs, metrics and files"
+        )
     return os.path.abspath(shutil.which(found) or found)
+
+
+def find_program() -> str | None:
+    return os.environ.get("TIDEGATE_BIN") or _find_installed() or shutil.which("tidegate")
 
 
 @cache
@@ -67,6 +73,7 @@ async def _run(
 ) -> Any:
     if folder is not None and not os.path.isdir(folder):
         raise UsageError(f"`folder`: {os.path.abspath(folder)} is not a directory")
+    command = [program(), "--output=json", *arguments]
     # The program shows the progress of a transfer only to a terminal.
     ours, theirs = os.openpty()
     os.set_blocking(ours, False)
@@ -80,7 +87,6 @@ async def _run(
     ):
         given.write(stdin)
         given.seek(0)
-        command = [program(), "--output=json", *arguments]
         variables = {**environment, "NO_COLOR": "1", "TERM": "xterm"}
         variables["TIDEGATE_ERROR_FILE"] = reported.name
         try:

@@ -24,6 +24,7 @@ from .errors import Refused
 from .run import Run
 from .types import (
     EndpointStatus,
+    GpuView,
     NodeView,
     PoolShareView,
     PoolView,
@@ -50,17 +51,18 @@ class Calls(DataCalls[Mode]):
         context: str | None = None,
         workspace: str | None = None,
         retry_for: float = 60,
+        fingerprint: str | None = None,
     ) -> None:
         """Uses the server of `tidegate.up()` if there is one, otherwise the cluster that commands use.
 
         The arguments are the global options of the commands, with the same environment variables. A request is repeated for
-        `retry_for` seconds while no controller answers.
+        `retry_for` seconds while no controller answers. `fingerprint` identifies the cluster's CA in place of a saved login.
         """
-        if not server and not context and self._started:
+        if not server and not context and not fingerprint and self._started:
             server = self._started[-1][0]
             token = token or self._started[-1][1]
             workspace = workspace or "default"
-        self._link = Link(self._mode, server, token, context, workspace, retry_for)
+        self._link = Link(self._mode, server, token, context, workspace, retry_for, fingerprint)
 
     def __repr__(self) -> str:
         return f"<tidegate.{type(self).__name__} {','.join(self._link.servers) or 'not used yet'}>"
@@ -194,6 +196,11 @@ class Calls(DataCalls[Mode]):
     async def nodes(self, pool: str | None = None, *, limit: int | None = 1000) -> Table[NodeView]:
         """The nodes of all pools, or of one."""
         return await self._link.table("/nodes", "name pool state free_vcpu free_gpus runs", {"pool": pool}, limit)
+
+    @call
+    async def gpus(self, pool: str | None = None, *, limit: int | None = 1000) -> Table[GpuView]:
+        """Lists the GPUs of all pools, or of one, each with its state, the runs that hold it, and its load."""
+        return await self._link.table("/gpus", "node device model state load_percent holders", {"pool": pool}, limit)
 
     @call
     async def schedules(self) -> Table[ScheduleStatus]:

@@ -9,10 +9,12 @@ from typing import TYPE_CHECKING, Any
 
 from typing_extensions import NotRequired, TypedDict, Unpack
 
+from . import _tracked
 from ._display import ProgressBar, Table
 from ._import import ImportReport, StoreImport
 from ._link import Link, segment
 from ._modes import HasCalls, Mode, call
+from ._program import find_program
 from .errors import UsageError
 from .run import Run
 from .types import AssetView, TrackedRun
@@ -59,8 +61,11 @@ class TrackingCalls(HasCalls[Mode]):
     _link: Link
 
     async def _list_tracked(self, filters: RunFilters) -> Table[ListedRun]:
-        options = _format_options({**filters, "limit": filters.get("limit") or 2**31})
-        page = await self._link.program(["run", "list", "--tracked", *options], has_keywords=True)
+        if find_program():
+            options = _format_options({**filters, "limit": filters.get("limit") or 2**31})
+            page = await self._link.program(["run", "list", "--tracked", *options], has_keywords=True)
+        else:
+            page = await _tracked.list_runs(self._link, filters)
         table = Table[ListedRun](page["items"], ["label", "name", "experiment", "status", "started"])
         table.has_more = "next_cursor" in page
         for metric in (metric for run in table for metric in run["metrics"].values()):
@@ -106,7 +111,12 @@ class TrackingCalls(HasCalls[Mode]):
         """One row for every point of these runs. A job comes with its elements and nested runs."""
         pandas = _import_package("pandas")
         names = [run.name if isinstance(run, Run) else run for run in runs]
-        page = await self._link.program(["run", "metrics", *_repeat_option("key", keys), "--", *names]) if names else {"items": []}
+        if not names:
+            page: dict[str, Any] = {"items": []}
+        elif find_program():
+            page = await self._link.program(["run", "metrics", *_repeat_option("key", keys), "--", *names])
+        else:
+            page = await _tracked.list_metrics(self._link, names, [keys] if isinstance(keys, str) else list(keys))
         rows = [
             (run["label"], run["name"], key, point["step"], point["time_ms"], float(point["value"]), point["attempt"])
             for run in page["items"]
