@@ -26,7 +26,19 @@ impl FolderMachine {
         (cpus, gpus): (u32, u32),
         options: &[&str],
     ) -> Result<FolderMachine> {
-        let listing = format!("#!/bin/sh\n[ \"$1\" = -L ] && seq -f 'GPU %g: Test' 0 $(({gpus} - 1))\n");
+        FolderMachine::join_with_models(cluster, name, cpus, &vec!["Test"; gpus as usize], options)
+    }
+
+    /// Joins like [`FolderMachine::join`], with one GPU for each of these models.
+    pub fn join_with_models(
+        cluster: &TestCluster,
+        name: &str,
+        cpus: u32,
+        models: &[&str],
+        options: &[&str],
+    ) -> Result<FolderMachine> {
+        let lines = models.iter().enumerate().map(|(index, model)| format!("echo 'GPU {index}: {model}'\n"));
+        let listing = format!("#!/bin/sh\n[ \"$1\" = -L ] || exit 1\n{}", lines.collect::<String>());
         let program = cluster.home().write(&format!("{name}-bin/nvidia-smi"), listing)?;
         fs::set_permissions(&program, Permissions::from_mode(0o755))?;
         let path = format!("{}:{}", program.with_file_name("").display(), std::env::var("PATH")?);

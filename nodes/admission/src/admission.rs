@@ -5,13 +5,14 @@ use crate::error::AdmissionError;
 use crate::shares::{budgets, on_thread};
 use tidegate_controller::Controller;
 use tidegate_os::erased::erase;
+use tidegate_scheduler::gpu_record::GpuRecord;
 use tidegate_spec::OutsideAccess;
 
 /// What the server's configuration says about jobs.
 #[derive(Clone, Debug)]
 pub struct AdmissionConfig {
-    /// The model of the GPUs in the pool `this-machine`, if it is known.
-    pub gpu_model: Option<String>,
+    /// The GPUs that the server's own machine offers, as they were at its start.
+    pub own_gpus: Vec<GpuRecord>,
     /// The addresses for which this server has local content.
     pub outside: OutsideAccess,
     /// The hosts and folders that workspaces may name.

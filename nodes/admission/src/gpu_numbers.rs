@@ -1,5 +1,8 @@
 //! Warns of jobs that choose GPUs by numbers which do not mean what their authors expect.
 
+use tidegate_scheduler::command::Submit;
+use tidegate_scheduler::job::JobSettings;
+use tidegate_scheduler::resources::Need;
 use tidegate_spec::CommandJob;
 
 const VARIABLE: &str = "CUDA_VISIBLE_DEVICES";
@@ -26,4 +29,13 @@ pub(crate) fn gpu_warning(job: &CommandJob) -> Option<String> {
         "{VARIABLE} names GPU {beyond}, which the run will not see: the numbers count from 0 within the run's own GPUs, and it \
          asks for {gpus}; remove the variable"
     ))
+}
+
+/// Warns of a job that describes its GPUs, but asks for none.
+pub(crate) fn warn_if_no_gpu(submit: &Submit, settings: &JobSettings) -> Option<String> {
+    let has_no_gpu = matches!(submit.need, Need::Part(part) if part.gpu_milli == 0);
+    (has_no_gpu && !settings.gpus.is_empty()).then(|| {
+        "the run gets no GPU, because `gpu_memory` and `same_gpu_model` do not ask for one; add --gpus or `resources.gpus`"
+            .to_owned()
+    })
 }

@@ -95,11 +95,16 @@ pub(crate) fn convert(
 
 fn leave_out_of_body(job: &mut CommandJob) {
     job.clear_unstored_keys();
+    // The core keeps these for a run in a pool, whose agents may be of an earlier release and would refuse them.
+    if job.serverless().is_none() {
+        job.tidegate.gpu_memory = None;
+        job.tidegate.same_gpu_model = None;
+    }
     // The body never contained `continue`, and a repeated submission must have the same digest as the first.
     job.tidegate.on_disconnect.take_if(|choice| *choice == tidegate_spec::OnDisconnect::Continue);
 }
 
-/// Tells the core what the defaults of a pool must not replace, and whether the run is a session.
+/// Tells the core what the defaults of a pool must not replace, and whether the run is a session or a service.
 fn record_stated(job: &CommandJob, settings: &mut JobSettings) {
     let purpose = job.resolve_purpose();
     // An instance serves until it is retired, so it must not get a pool's default time.
@@ -109,6 +114,7 @@ fn record_stated(job: &CommandJob, settings: &mut JobSettings) {
     settings.stated.priority = job.states_priority();
     settings.stated.preemptible = job.tidegate.preemptible.is_some();
     settings.is_session = purpose == RunPurpose::Interactive;
+    settings.is_service = purpose == RunPurpose::Endpoint;
 }
 
 /// Agents know an array by its number of elements, so the job itself gives an array of one its variables. That also works with

@@ -19,7 +19,6 @@ mod environment;
 mod environment_support;
 mod error;
 mod exclusive;
-mod gpu_model;
 mod gpu_numbers;
 mod image_digest;
 mod job;
@@ -43,6 +42,9 @@ mod submissions;
 mod target_pool;
 mod this_machine;
 mod try_out;
+mod unmet_requirements;
+mod vm_gpus;
+mod wanted_gpus;
 
 pub use admission::{Admission, AdmissionConfig};
 pub use assets::data::{check_data, read_data, read_datastore};

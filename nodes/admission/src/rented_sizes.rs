@@ -3,11 +3,10 @@
 use crate::error::AdmissionError;
 use crate::request::CommandRequest;
 use crate::serverless::suitable_sizes;
-use std::collections::BTreeSet;
+use crate::wanted_gpus::WantedGpus;
 use tidegate_cloud::SizeOffer;
 use tidegate_controller::{Controller, RentedSettings, on_thread};
 use tidegate_scheduler::command::PoolSettings;
-use tidegate_scheduler::machine::GPU_LABEL;
 use tidegate_scheduler::policy::Serverless;
 use tidegate_scheduler::resources::{Resources, Tier, VmSize};
 use tidegate_scheduler::sorting::CompactSort;
@@ -56,8 +55,10 @@ impl RentedSizes {
     /// The suitable sizes of each account that has some, the account with the cheapest one first. Sizes that an account's
     /// limits never allow are left out.
     pub(crate) fn by_account(&self, job: &CommandJob, tier: Tier, capacity: &Resources) -> Vec<Serverless> {
+        let gpus = WantedGpus::of(&job.tidegate.for_core());
         let of_account = |(name, extras, offers): &(String, u64, Vec<SizeOffer>)| {
-            let usable = offers.iter().filter(|offer| offer.has_default_image && is_wanted(offer, job));
+            let usable =
+                offers.iter().filter(|offer| offer.has_default_image && is_wanted(offer, job, &gpus));
             let mut sizes: Vec<VmSize> = usable.map(|offer| offer.to_priced_size(tier, *extras)).collect();
             sizes.retain(|size| self.is_allowed(name, tier, size));
             if job.instance_type().is_none() {
@@ -93,15 +94,17 @@ impl RentedSizes {
 
     pub(crate) fn explain_no_match(&self, job: &CommandJob, capacity: &Resources) -> String {
         let offers = self.accounts.iter().flat_map(|(.., offers)| offers);
-        let wanted: Vec<&SizeOffer> = offers.clone().filter(|offer| is_wanted(offer, job)).collect();
-        if let Some(model) = job.tidegate.require.get(GPU_LABEL)
+        let gpus = WantedGpus::of(&job.tidegate.for_core());
+        let wanted: Vec<&SizeOffer> = offers.clone().filter(|offer| is_wanted(offer, job, &gpus)).collect();
+        let mut models = offers.filter_map(|offer| Some((offer.gpu_model.as_deref()?, 0)));
+        if !gpus.is_empty()
             && self.failures.is_empty()
-            && !offers.clone().any(|offer| offer.has_gpu_model(model))
+            && !models.clone().any(|(model, _)| gpus.accepts(model, 0))
         {
-            let known: BTreeSet<&str> = offers.filter_map(|offer| offer.gpu_model.as_deref()).collect();
-            let known =
-                if known.is_empty() { "no model".to_owned() } else { Vec::from_iter(known).join(", ") };
-            return format!("no provider offers the GPU model {model:.64}; their sizes name {known}");
+            return format!(
+                "no provider offers GPUs{gpus}; their sizes have {}",
+                gpus.describe_others(&mut models)
+            );
         }
         if let Some(first) = wanted.first().filter(|_| wanted.iter().all(|offer| !offer.has_default_image)) {
             return format!(
@@ -112,9 +115,7 @@ impl RentedSizes {
         let mut size = job
             .instance_type()
             .map_or(format!("a size with {capacity}"), |name| format!("the size {name:.64}"));
-        size.extend(
-            job.tidegate.require.get(GPU_LABEL).map(|model| format!(", whose GPU model is {model:.64},")),
-        );
+        size.extend((!gpus.is_empty()).then(|| format!(" and GPUs{gpus}")));
         let failures: String = self.failures.iter().map(|failure| format!("; {failure}")).collect();
         format!(
             "no provider has {size} within its quota and its limits in money, under which a size needs a price{failures}; \
@@ -123,11 +124,10 @@ impl RentedSizes {
     }
 }
 
-/// Whether a size has the name and the GPU model that a job asks for.
-fn is_wanted(offer: &SizeOffer, job: &CommandJob) -> bool {
+/// Whether a size has the name and the GPUs that a job asks for.
+fn is_wanted(offer: &SizeOffer, job: &CommandJob, gpus: &WantedGpus) -> bool {
     let name = job.instance_type();
-    let model = job.tidegate.require.get(GPU_LABEL);
-    (offer.is_general || name.is_some() || model.is_some())
+    (offer.is_general || name.is_some() || gpus.model.is_some())
         && name.is_none_or(|name| offer.size.name.eq_ignore_ascii_case(name))
-        && model.is_none_or(|model| offer.has_gpu_model(model))
+        && gpus.accepts_size(offer.gpu_model.as_deref())
 }

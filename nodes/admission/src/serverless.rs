@@ -2,9 +2,11 @@
 
 use crate::error::{AdmissionError, AdmissionFault};
 use crate::rented_sizes::RentedSizes;
+use crate::wanted_gpus::WantedGpus;
 use std::collections::BTreeSet;
 use tidegate_api::read_region;
 use tidegate_controller::Controller;
+use tidegate_scheduler::Refusal;
 use tidegate_scheduler::limits::agreed;
 use tidegate_scheduler::policy::Serverless;
 use tidegate_scheduler::resources::{Need, Resources, VmSize};
@@ -17,6 +19,7 @@ const KEY: &str = "job.resources.instance_type";
 pub(crate) fn choose_sizes(
     controller: &Controller,
     rented: Option<&RentedSizes>,
+    run: &str,
     job: &CommandJob,
     tier: tidegate_spec::Tier,
     need: &Need,
@@ -33,16 +36,29 @@ pub(crate) fn choose_sizes(
     if !controller.settings().allows_local_nodes() {
         return Err(AdmissionError::new(AdmissionFault::ServerlessOnController, "job.compute"));
     }
+    let wanted = WantedGpus::of(&job.tidegate.for_core());
+    let has_gpus = |size: &VmSize| wanted.accepts_size(catalogue.gpu_model(&size.name));
     let sizes = match job.instance_type() {
         // Other pools of this size would offer the machine several times.
         Some(name) if name.eq_ignore_ascii_case(THIS_MACHINE) => {
             return Err(AdmissionError::new(AdmissionFault::SizeOfThisMachine, KEY));
         }
-        Some(name) => vec![find(name)?],
-        None => {
-            suitable_sizes(catalogue.general_purpose_sizes(), &required_capacity(need, find(DEFAULT_SIZE)?))
-        }
+        Some(name) => Some(find(name)?).filter(has_gpus).into_iter().collect(),
+        None => suitable_sizes(
+            catalogue.general_purpose_sizes().filter(|size| has_gpus(size)),
+            &required_capacity(need, find(DEFAULT_SIZE)?),
+        ),
     };
+    if sizes.is_empty() && !wanted.is_empty() {
+        let reason = match job.instance_type() {
+            Some(name) => format!("the size {name} has no GPUs{wanted}; name another size, or none"),
+            None => format!(
+                "no VM size has {} and GPUs{wanted}; `tidegate size list` lists the sizes",
+                required_capacity(need, find(DEFAULT_SIZE)?)
+            ),
+        };
+        return Err(Refusal::BadRun { run: run.to_owned(), reason }.into());
+    }
     let local = Serverless {
         tier: tier.into(),
         region: read_region(None),

@@ -6,8 +6,7 @@ use crate::earlier_job::EarlierJob;
 use crate::environment::{KnownEnvironments, complete_environment};
 use crate::error::{AdmissionError, AdmissionFault, PathError};
 use crate::exclusive::reserve_whole_nodes;
-use crate::gpu_model::{match_fallbacks, meet_gpu_model};
-use crate::gpu_numbers::gpu_warning;
+use crate::gpu_numbers::{gpu_warning, warn_if_no_gpu};
 use crate::image_digest::ImageDigests;
 use crate::job::{self, CheckedSubmission};
 use crate::once_cache::OnceCache;
@@ -18,13 +17,16 @@ use crate::request::{CommandRequest, JobRequest};
 use crate::script_cpus::apply_default_cpus;
 use crate::shares::{TakenShare, budgets};
 use crate::this_machine::{MachineChoices, choose_this_machine};
+use crate::unmet_requirements::{MachineSearches, warn_if_unmet};
+use crate::vm_gpus::match_vm_gpus;
 use crate::{local_inputs, model_inputs, programs, serverless};
 use std::sync::Mutex;
 use tidegate_api::SubmitRequest;
 use tidegate_os::locked;
 use tidegate_scheduler::Refusal;
 use tidegate_scheduler::access::AccessRole;
-use tidegate_scheduler::job::{AttemptSettings, Job};
+use tidegate_scheduler::command::Submit;
+use tidegate_scheduler::job::{AttemptSettings, Job, JobSettings};
 use tidegate_scheduler::state::DEFAULT_WORKSPACE;
 use tidegate_scheduler::version;
 use tidegate_spec::{CommandJob, PipelinePlan};
@@ -73,6 +75,7 @@ pub struct Submissions<'a> {
     contents: OnceCache<HeldContent, ()>,
     environments: KnownEnvironments,
     machine_choices: MachineChoices,
+    machine_searches: MachineSearches,
     pool_mounts: job_paths::KnownPoolMounts,
     /// Whether each workspace has reached its storage limit.
     full_storage: OnceCache<String, bool>,
@@ -91,6 +94,7 @@ impl<'a> Submissions<'a> {
             contents: OnceCache::default(),
             environments: OnceCache::default(),
             machine_choices: OnceCache::default(),
+            machine_searches: OnceCache::default(),
             pool_mounts: OnceCache::default(),
             full_storage: OnceCache::default(),
             machine_version: OnceCache::default(),
@@ -211,9 +215,11 @@ impl<'a> Submissions<'a> {
         } else {
             Box::pin(RentedSizes::of(controller, &request)).await?
         };
+        let name = request.name.clone();
         let mut other_accounts = Vec::new();
         let choices = |job: &_, tier, need: &_| {
-            let (cheapest, others) = serverless::choose_sizes(controller, rented.as_ref(), job, tier, need)?;
+            let (cheapest, others) =
+                serverless::choose_sizes(controller, rented.as_ref(), &name, job, tier, need)?;
             other_accounts = others;
             Ok(cheapest)
         };
@@ -233,11 +239,8 @@ impl<'a> Submissions<'a> {
         if pinned.has_implied_cpus() {
             Box::pin(apply_default_cpus(controller, &pinned, &mut submit, &settings)).await?;
         }
-        if !settings.require.is_empty() {
-            Box::pin(meet_gpu_model(admission, &mut submit, &mut settings)).await?;
-        }
-        if !settings.require.is_empty() && self.load_machine_version().await? >= version::HOME_POOLS {
-            warnings.extend(Box::pin(match_fallbacks(admission, &submit, &mut settings)).await?);
+        if !settings.require.is_empty() || !settings.gpus.is_empty() {
+            warnings.extend(Box::pin(self.check_requirements(&submit, &mut settings)).await?);
         }
         if let Some(data) = job_paths::resolve_pool_data(admission, &self.pool_mounts, &submit).await? {
             Box::pin(job_paths::add_pool_mounts(admission, data, &mut submit, &mut pinned)).await?;
@@ -257,6 +260,19 @@ impl<'a> Submissions<'a> {
             warnings.extend(Box::pin(self.check_attempt_settings(&mut settings.attempts)).await?);
         }
         Ok(AdmittedCommand { job: Box::new(Job::new(submit, settings)), pinned, warnings })
+    }
+
+    /// Finds out where a run gets the labels and the GPUs that it requires. Returns warnings.
+    async fn check_requirements(
+        &self,
+        submit: &Submit,
+        settings: &mut JobSettings,
+    ) -> Result<Vec<String>, AdmissionError> {
+        let mut warnings = Vec::from_iter(warn_if_no_gpu(submit, settings));
+        warnings.extend(match_vm_gpus(self.admission, submit, settings).await?);
+        let controller = &self.admission.controller;
+        warnings.extend(warn_if_unmet(controller, &self.machine_searches, submit, settings).await?);
+        Ok(warnings)
     }
 
     /// A run can do without these settings, as it did in earlier releases. Returns a warning if it must.

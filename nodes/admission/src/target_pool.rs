@@ -1,4 +1,4 @@
-//! Finds the pool to which a run is submitted.
+//! Finds the pool to which a run is submitted, and those to which it can fall back.
 
 use tidegate_scheduler::State;
 use tidegate_scheduler::ids::PoolId;
@@ -15,4 +15,21 @@ pub(crate) fn target_pool<'a>(
         Some(name) => state.find_pool(workspace, name),
         None => state.default_pool(workspace),
     }
+}
+
+/// Returns a pool, its fallbacks, their fallbacks, and so on.
+pub(crate) fn list_reachable_pools(state: &State, first: PoolId) -> Vec<PoolId> {
+    let mut found = vec![first];
+    let mut next = 0;
+    while let Some(pool) = found.get(next).and_then(|id| state.pool(*id)) {
+        for (id, _) in
+            pool.settings.policy.fallbacks.iter().filter_map(|name| state.find_pool(pool.workspace, name))
+        {
+            if !found.contains(&id) {
+                found.push(id);
+            }
+        }
+        next += 1;
+    }
+    found
 }

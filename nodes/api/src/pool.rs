@@ -22,7 +22,7 @@ pub struct PoolView {
     pub team: Option<String>,
     /// Order in which runs start: `fair` (by fair share) or `strict` (by priority and submission).
     pub order: String,
-    /// Which later runs may start before a run that does not fit yet: `easy`, `conservative` or `none`.
+    /// Which later runs may start before a run that does not fit yet: `easy`, `conservative`, `predicted` or `none`.
     #[serde(default)]
     pub backfill: String,
     /// Which runs may be stopped for a more entitled one: `none`, `bands` (lower priority bands) or `shares` (also
@@ -87,7 +87,8 @@ pub struct PoolView {
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub rental: Option<crate::provider::RentalView>,
     /// Settings for the pool's provider, as they were given, the rules `on_stall` and `on_idle_gpus`, `fallback_after`,
-    /// `defaults`, `limits` and `classes`. Durations are in seconds.
+    /// `defaults`, `limits`, `classes`, `yield_after`, `defragment`, `foreign_gpus`, `isolate_gpus` and `gpu_variable`.
+    /// Durations are in seconds.
     #[serde(default, skip_serializing_if = "serde_json::Value::is_null")]
     pub tidegate: serde_json::Value,
 }

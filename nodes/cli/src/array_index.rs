@@ -22,22 +22,45 @@ pub(crate) fn resolve_element(
     fetch_indices(client, name)?.find_element(index).map(Some).map_err(unknown)
 }
 
+/// Names elements by their indices, and fetches those of each run once.
+pub(crate) struct ArrayNames<'a> {
+    client: &'a Client,
+    /// The indices by workspace and run.
+    known: BTreeMap<(String, String), Option<ArrayIndices>>,
+}
+
+impl<'a> ArrayNames<'a> {
+    pub(crate) fn new(client: &'a Client) -> ArrayNames<'a> {
+        ArrayNames { client, known: BTreeMap::new() }
+    }
+
+    /// Returns `NAME[INDEX]`.
+    pub(crate) fn format_element(
+        &mut self,
+        workspace: &str,
+        name: &str,
+        element: u32,
+    ) -> Result<String, ClientError> {
+        let indices = match self.known.entry((workspace.to_owned(), name.to_owned())) {
+            Entry::Occupied(known) => known.into_mut(),
+            Entry::Vacant(new) => {
+                new.insert(readable_indices(&self.client.in_workspace(Some(workspace.to_owned())), name)?)
+            }
+        };
+        Ok(match indices {
+            Some(indices) => format!("{name}[{}]", indices.index(element)),
+            None => format!("{name}[?]"),
+        })
+    }
+}
+
 /// Turns each `NAME[ELEMENT]` among the runs of these nodes into `NAME[INDEX]`.
 pub(crate) fn name_by_indices(client: &Client, nodes: &mut [NodeView]) -> Result<(), ClientError> {
-    let mut arrays = BTreeMap::new();
+    let mut names = ArrayNames::new(client);
     for node in nodes {
         for label in &mut node.runs {
             let Some((name, element)) = split_element(label) else { continue };
-            let indices = match arrays.entry((node.workspace.clone(), name.to_owned())) {
-                Entry::Occupied(known) => known.into_mut(),
-                Entry::Vacant(new) => {
-                    new.insert(readable_indices(&client.in_workspace(Some(node.workspace.clone())), name)?)
-                }
-            };
-            *label = match indices {
-                Some(indices) => format!("{name}[{}]", indices.index(element)),
-                None => format!("{name}[?]"),
-            };
+            *label = names.format_element(&node.workspace, name, element)?;
         }
     }
     Ok(())

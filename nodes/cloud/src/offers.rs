@@ -6,6 +6,7 @@ use crate::settings::micros;
 use std::path::Path;
 use std::sync::LazyLock;
 use tidegate_provider::Catalogue;
+use tidegate_scheduler::gpu_model;
 use tidegate_scheduler::resources::{Tier, VmSize};
 
 pub(crate) static AZURE_SIZES: LazyLock<Catalogue> = LazyLock::new(Catalogue::builtin);
@@ -43,13 +44,9 @@ impl SizeOffer {
         }
     }
 
-    /// Whether a text is part of the name of its GPU model. A number must be whole, so that nobody who asks for an A10 pays
-    /// for an A100.
+    /// Returns whether its GPUs are known to be of a model, or of one of several alternatives.
     pub fn has_gpu_model(&self, wanted: &str) -> bool {
-        let model = self.gpu_model.as_deref().unwrap_or_default().to_lowercase();
-        let is_whole =
-            |(at, found): (usize, &str)| !model[at + found.len()..].starts_with(|c: char| c.is_ascii_digit());
-        model.match_indices(wanted.to_lowercase().as_str()).any(is_whole)
+        self.gpu_model.as_deref().is_some_and(|model| gpu_model::matches(model, 0, wanted))
     }
 
     /// The size with the price of a tier and of the extras. A price that is unknown stays 0.

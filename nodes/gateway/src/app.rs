@@ -58,7 +58,7 @@ impl App {
         secure: bool,
     ) -> App {
         let admission = AdmissionConfig {
-            gpu_model: config.gpu_model.clone(),
+            own_gpus: config.own_gpus.clone(),
             outside: config.outside.clone(),
             data: config.data.clone(),
             file_limit: config.limits.blob,

@@ -7,6 +7,7 @@ use std::sync::Arc;
 use tidegate_admission::DataRules;
 use tidegate_api::BuildTool;
 use tidegate_oidc::SignInSettings;
+use tidegate_scheduler::gpu_record::GpuRecord;
 use tidegate_spec::OutsideAccess;
 use tidegate_transport::tls::ClusterCa;
 
@@ -17,8 +18,8 @@ pub struct GatewayConfig {
     /// Host names, besides loopback names, under which clients may reach the gateway.
     pub names: Vec<String>,
     pub limits: BodyLimits,
-    /// The model of the GPUs in the pool `this-machine`, if it is known.
-    pub gpu_model: Option<String>,
+    /// The GPUs that the server's own machine offers, as they were at its start.
+    pub own_gpus: Vec<GpuRecord>,
     /// The addresses for which this server has local content.
     pub outside: OutsideAccess,
     /// The hosts and folders that workspaces may name.
@@ -50,7 +51,7 @@ impl GatewayConfig {
             token: token.into(),
             names: Vec::new(),
             limits: BodyLimits::default(),
-            gpu_model: None,
+            own_gpus: Vec::new(),
             outside: OutsideAccess::default(),
             data: DataRules::default(),
             // This program as it runs, even if its file was replaced.

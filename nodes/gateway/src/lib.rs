@@ -21,6 +21,7 @@ mod body_stream;
 mod caller;
 mod config;
 mod exec_session;
+mod gpu_view;
 mod guard;
 mod history_view;
 mod https;

@@ -251,6 +251,7 @@ impl From<Refusal> for ApiError {
             NeverFits { .. } | NoMachineFits { .. } => (422, "never-fits", "The run can never fit"),
             NoSize { .. } => (422, "no-size", "No VM size fits"),
             UnknownNode(_) => (404, "unknown-node", "There is no such node"),
+            UnknownGpu { .. } => (404, "unknown-gpu", "The node has no such GPU"),
             BadRun { .. } => (422, "bad-run", "The run is invalid"),
             BadPool { .. } => (422, "bad-pool", "The pool is invalid"),
             BadBooking { .. } => (422, "bad-booking", "The booking is invalid"),

@@ -91,7 +91,8 @@ impl RunningServer {
         let StandaloneOptions { data, http, program, mut config } = options;
         let data = std::path::absolute(&data).map_err(ServerError::io("use", &data))?;
         config.check()?;
-        let (machine, gpu_model) = Machine::find_with_gpu_model();
+        let machine = Machine::find();
+        let own_gpus = machine.identify_gpus();
         config.add_this_machine(&machine);
         let program = find_program(&program)?;
         // Bind the port first, so that a port in use stops the start before anything is changed.
@@ -113,7 +114,7 @@ impl RunningServer {
         };
         match prepared.await {
             Ok((token, pools)) => {
-                let gateway = GatewayConfig { gpu_model, ..gateway_config(config, token, program) };
+                let gateway = GatewayConfig { own_gpus, ..gateway_config(config, token, program) };
                 Ok((serve(running, socket, gateway, url).await?, pools))
             }
             Err(error) => {

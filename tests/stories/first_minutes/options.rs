@@ -40,7 +40,7 @@ fn options_set_the_keys_of_a_job_and_lists_show_them() -> Result<()> {
     );
     assert_contains(
         &sh(&cluster, "tidegate submit -p gpus --gpus A100:1 -- true")?.stderr,
-        &["it requires labels"],
+        &["it requires GPUs of the model A100, but pool gpus has V100"],
     );
 
     run_stdout(&cluster, "tidegate quota set all 16 --for-workspace default --for-team nlp")?;

@@ -45,8 +45,9 @@ impl<'a> StepCheck<'a> {
             }
         }
         let Submit { pool, need, count, priority, scheduling, .. } = submit;
-        let JobSettings { require, class, stated, stall_rules, .. } = settings;
-        let kind = json!([pool, need, count, priority, scheduling, require, class, stated, stall_rules]);
+        let JobSettings { require, gpus, class, stated, stall_rules, .. } = settings;
+        let kind =
+            json!([pool, need, count, priority, scheduling, require, gpus, class, stated, stall_rules]);
         if self.tried.insert(kind.to_string()) {
             try_out(self.state, ClientCommand::SubmitJob(step))?;
         }

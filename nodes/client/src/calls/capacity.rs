@@ -5,8 +5,8 @@ use crate::error::ClientError;
 use crate::request::{present, segment};
 use serde_json::{Value, json};
 use tidegate_api::{
-    DrainReason, Eviction, NodeDrain, NodeView, Page, PoolShareView, PoolView, PutPreview, QuotaPut,
-    QuotaView, RunQuotaPut, RunQuotaView, SizeView, TopItem,
+    DrainReason, Eviction, GpuState, GpuView, NodeDrain, NodeView, Page, PoolShareView, PoolView, PutPreview,
+    QuotaPut, QuotaView, RunQuotaPut, RunQuotaView, SizeView, TopItem,
 };
 
 /// Which nodes are listed. The fields are the query parameters of `GET /nodes`.
@@ -60,6 +60,28 @@ impl Client {
 
     pub fn resume_node(&self, name: &str) -> Result<NodeView, ClientError> {
         self.post(&format!("/nodes/{}/resume", segment(name)), &[], &json!({}))
+    }
+
+    /// Lists one page of GPUs. `node` is the name of a node or of a machine.
+    pub fn list_gpus(
+        &self,
+        pool: Option<String>,
+        node: Option<String>,
+        state: Option<GpuState>,
+        cursor: Option<String>,
+    ) -> Result<Page<GpuView>, ClientError> {
+        let state = state.map(|state| state.to_string());
+        self.get("/gpus", &present([("pool", pool), ("node", node), ("state", state), ("cursor", cursor)]))
+    }
+
+    /// Stops starting new runs on one GPU of a node.
+    pub fn drain_gpu(&self, node: &str, device: u8, body: &DrainReason) -> Result<GpuView, ClientError> {
+        self.post(&format!("/nodes/{}/gpus/{device}/drain", segment(node)), &[], body)
+    }
+
+    /// Ends the drain of one GPU of a node.
+    pub fn resume_gpu(&self, node: &str, device: u8) -> Result<GpuView, ClientError> {
+        self.post(&format!("/nodes/{}/gpus/{device}/resume", segment(node)), &[], &json!({}))
     }
 
     pub fn revoke_node(&self, name: &str) -> Result<NodeView, ClientError> {

@@ -11,6 +11,7 @@ pub(crate) fn operations(server: &TestGateway) -> Vec<(String, String, Value)> {
     let all = paths.flat_map(|(template, operations)| {
         let path = template.replace("{digest}", &digest).replace("{name}", "r").replace("{id}", "9");
         let path = path.replace("{path}", "default").replace("{version}", "1").replace("{token}", "ci");
+        let path = path.replace("{device}", "0");
         let operations = operations.as_object().unwrap().clone().into_iter();
         operations.map(move |(method, operation)| (method.to_uppercase(), path.clone(), operation))
     });

@@ -15,7 +15,7 @@ fn pool(tidegate: Value) -> Value {
 }
 
 /// Lets a machine with twice the size of a node join the pool `lab`.
-fn join(server: &TestGateway) {
+pub(crate) fn join(server: &TestGateway) {
     let token = ContentId([7; 32]);
     let admits = Admits::Workers { workspace: "default".into(), pool: "lab".into(), node: None };
     let admission = JoinToken { admits, expires: WallMicros(u64::MAX >> 1), uses: 1 };

@@ -14,7 +14,7 @@ use crate::keys::DeclaredKeys;
 use crate::reader::fields::Field;
 
 /// The keys of a pool's `tidegate` map that are not provider settings.
-pub const POOL_SETTINGS: [&str; 17] = [
+pub const POOL_SETTINGS: [&str; 22] = [
     "provider",
     "team",
     "order",
@@ -32,6 +32,11 @@ pub const POOL_SETTINGS: [&str; 17] = [
     "mounts",
     "on_stall",
     "on_idle_gpus",
+    "yield_after",
+    "defragment",
+    "foreign_gpus",
+    "isolate_gpus",
+    "gpu_variable",
 ];
 
 /// The key of [`POOL_SETTINGS`] that is most similar to `key`, if `key` looks like a typo of it.
@@ -41,8 +46,14 @@ pub fn pool_setting_like(key: &str) -> Option<&'static str> {
 
 const ORDERS: [(&str, QueueOrder); 3] =
     [("people", QueueOrder::People), ("fair", QueueOrder::Fair), ("strict", QueueOrder::Strict)];
-const BACKFILLS: [(&str, Backfill); 3] =
-    [("easy", Backfill::Easy), ("conservative", Backfill::Conservative), ("none", Backfill::None)];
+const BACKFILLS: [(&str, Backfill); 4] = [
+    ("easy", Backfill::Easy),
+    ("conservative", Backfill::Conservative),
+    ("predicted", Backfill::Predicted),
+    ("none", Backfill::None),
+];
+/// The values of `foreign_gpus`, each with whether it excludes such GPUs.
+const FOREIGN_GPUS: [(&str, bool); 2] = [("last", false), ("exclude", true)];
 const PREEMPTIONS: [(&str, Preemption); 3] =
     [("none", Preemption::None), ("bands", Preemption::Bands), ("shares", Preemption::Shares)];
 
@@ -85,6 +96,14 @@ impl PoolSharing {
                 "headroom" => policy.headroom = value.count(0)?,
                 "fallbacks" => policy.fallbacks = parse_pools(&value)?,
                 "fallback_after" => sharing.options.fallback_after = Millis::seconds(value.duration(0)?),
+                "yield_after" => sharing.options.yield_after = Some(Millis::seconds(value.duration(1)?)),
+                "defragment" => sharing.options.defragments = value.boolean()?,
+                "foreign_gpus" => {
+                    sharing.options.gpus.excludes_foreign =
+                        value.parse_choice(&FOREIGN_GPUS, str::to_lowercase)?
+                }
+                "isolate_gpus" => sharing.options.gpus.is_isolated = value.boolean()?,
+                "gpu_variable" => sharing.options.gpus.variable = Some(parse_gpu_variable(&value)?),
                 "checkpoint_store" => sharing.checkpoint_store = Some(value.text()?),
                 "shared_directories" => sharing.shared_directories = parse_absolute_paths(&value)?,
                 "mounts" => sharing.mounts = read_mounts(&value)?,
@@ -99,6 +118,15 @@ impl PoolSharing {
         }
         Ok(sharing)
     }
+}
+
+/// Reads the name of the environment variable that lists a run's GPUs.
+pub(crate) fn parse_gpu_variable(field: &Field<'_>) -> Result<String, SpecError> {
+    // No driver reads another name, so the run would see all GPUs of its machine.
+    let names = ["CUDA_VISIBLE_DEVICES", "HIP_VISIBLE_DEVICES", "ROCR_VISIBLE_DEVICES"];
+    Some(field.text()?)
+        .filter(|name| names.contains(&name.as_str()))
+        .ok_or_else(|| field.invalid("CUDA_VISIBLE_DEVICES, HIP_VISIBLE_DEVICES or ROCR_VISIBLE_DEVICES"))
 }
 
 fn parse_absolute_paths(field: &Field<'_>) -> Result<Vec<String>, SpecError> {

@@ -66,13 +66,16 @@ const OWN: MapSchema = MapSchema {
         "preemptible",
         "team",
         "require",
+        "gpu_memory",
+        "same_gpu_model",
         "prepare",
         "grace_period",
     ],
     read_only: &[],
 };
 /// The keys of `tidegate` that the job gets as they are.
-const OF_JOB: [&str; 6] = ["priority", "preemptible", "team", "require", "prepare", "grace_period"];
+const OF_JOB: [&str; 8] =
+    ["priority", "preemptible", "team", "require", "gpu_memory", "same_gpu_model", "prepare", "grace_period"];
 
 const CATALOGUE: &str =
     "download the model, and name its directory or register it with `tidegate model register`";

@@ -2,6 +2,7 @@
 
 mod checks;
 mod damage;
+mod gpus;
 mod ignored_quota;
 mod reconcilers;
 

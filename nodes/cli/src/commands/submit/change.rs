@@ -1,7 +1,10 @@
 //! Applies `--set KEY=VALUE`, `--env NAME=VALUE` and `--require LABEL=VALUE` to a job.
 
 use crate::error::CliError;
+use crate::output::note;
 use serde_json::Value;
+use std::collections::BTreeMap;
+use tidegate_scheduler::machine::GPU_LABEL;
 use tidegate_spec::changes::JobChangeError;
 use tidegate_spec::{CommandJob, Literal};
 
@@ -54,6 +57,20 @@ pub(super) fn with_labels(mut job: CommandJob, labels: &[String]) -> Result<Comm
         job.tidegate.require.insert(name.to_owned(), value.to_owned());
     }
     Ok(job)
+}
+
+/// Warns of each `--require` that replaces the value of an earlier one, or the model of `--gpus`.
+pub(super) fn warn_about_replaced_labels(gpu_model: Option<&str>, labels: &[String]) {
+    let mut given = BTreeMap::from_iter(gpu_model.map(|model| (GPU_LABEL, model)));
+    for (name, value) in labels.iter().filter_map(|label| label.split_once('=')) {
+        let Some(earlier) = given.insert(name, value).filter(|earlier| *earlier != value) else { continue };
+        let advice = if name == GPU_LABEL {
+            format!("; to accept either, write {name}={earlier},{value}")
+        } else {
+            String::new()
+        };
+        note(format_args!("warning: --require {name}={value} replaces {name}={earlier}{advice}"));
+    }
 }
 
 #[cfg(test)]

@@ -138,5 +138,6 @@ fn node(core: &Core, controller: &Controller, id: NodeId, node: &Node) -> Option
         disk: agent.as_ref().and_then(|agent| agent.disk).map(disk),
         certificate_expires: agent.as_ref().and_then(|agent| agent.certificate_expires),
         unlimited: agent.and_then(|agent| agent.unlimited),
+        gpu_issues: crate::gpu_view::list_issues(cluster, id, node),
     })
 }

@@ -37,6 +37,16 @@ pub(super) fn add_to_settings(mut settings: Value, options: &PoolOptions) -> Val
     if options.fallback_after.0 > 0 {
         settings["fallback_after"] = (options.fallback_after.0 / 1000).into();
     }
+    let stated = [
+        ("yield_after", options.yield_after.map(|time| Value::from(time.0 / 1000))),
+        ("defragment", options.defragments.then_some(true.into())),
+        ("foreign_gpus", options.gpus.excludes_foreign.then(|| "exclude".into())),
+        ("isolate_gpus", options.gpus.is_isolated.then_some(true.into())),
+        ("gpu_variable", options.gpus.variable.as_deref().map(Value::from)),
+    ];
+    for (key, value) in stated.into_iter().filter_map(|(key, value)| Some((key, value?))) {
+        settings[key] = value;
+    }
     for (key, values) in format_rules(&options.rules) {
         settings[key] = values;
     }

@@ -1,8 +1,9 @@
 //! Shows who holds what in each pool, with their shares and quotas, and which GPUs are free.
 
-use super::gpu_models::name_model_of_node;
+use super::gpu_models::name_model_of_device;
 use super::{run_quotas, variant_name};
 use crate::app::{App, run_blocking};
+use crate::gpu_view::count_free_milli;
 use crate::problem::ApiResult;
 use crate::routes::runs::explain::forecast_fork;
 use crate::vocabulary::node_state;
@@ -15,6 +16,7 @@ use tidegate_api::{
 };
 use tidegate_scheduler::access::principal;
 use tidegate_scheduler::forecast::{Fork, ShareFractions, list_shares};
+use tidegate_scheduler::gpus::Gpus;
 use tidegate_scheduler::ids::{NodeId, PoolId, RunId};
 use tidegate_scheduler::run_quota::QuotaHolder;
 use tidegate_scheduler::state::DEFAULT_WORKSPACE;
@@ -79,17 +81,18 @@ impl ShareTally {
         change(people.entry(principal::user_of(state.owner(run)).to_owned()).or_default());
     }
 
-    /// Counts what the attempts on a node hold.
-    fn count_attempts(&mut self, state: &State, node: NodeId, model: &str) {
+    /// Counts what the attempts on a node hold. `models` has the model of each of its GPUs.
+    fn count_attempts(&mut self, state: &State, node: NodeId, models: &[String]) {
         let fences = state.node(node).into_iter().flat_map(|node| &node.attempts);
         for attempt in fences.filter_map(|fence| state.attempt(*fence)) {
             let gpu_milli = attempt.resources.gpu_milli;
             self.charge(state, attempt.slot.run, &|share| {
                 share.running += 1;
                 share.vcpu += u64::from(attempt.resources.vcpu);
-                if gpu_milli > 0 {
-                    add_gpus(&mut share.gpus, gpu_milli);
-                    add_gpus(share.gpu_models.entry(model.to_owned()).or_default(), gpu_milli);
+                add_gpus(&mut share.gpus, gpu_milli);
+                for model in attempt.devices.iter().filter_map(|device| models.get(device)) {
+                    let each = gpu_milli / attempt.devices.count() as u32;
+                    add_gpus(share.gpu_models.entry(model.clone()).or_default(), each);
                 }
             });
         }
@@ -172,15 +175,19 @@ fn view(
     let mut tally = ShareTally::default();
     let mut models: BTreeMap<String, GpuModelView> = BTreeMap::new();
     for (number, node) in state.nodes().filter(|(_, node)| node.pool == id) {
-        let model = name_model_of_node(app, state, number, pool);
-        tally.count_attempts(state, number, &model);
-        if let total @ 1.. = node.capacity(pool).gpu_milli {
+        let free = node.gpus.free();
+        let names: Vec<String> =
+            (0..free.len()).map(|device| name_model_of_device(app, state, number, pool, device)).collect();
+        tally.count_attempts(state, number, &names);
+        for (device, model) in names.into_iter().enumerate() {
             let gpus = models
                 .entry(model.clone())
                 .or_insert_with(|| GpuModelView { model, ..GpuModelView::default() });
-            add_gpus(&mut gpus.total, total);
-            add_gpus(&mut gpus.used, total.saturating_sub(node.free.gpu_milli));
-            add_gpus(&mut gpus.free, if usable.contains(&number) { node.free.gpu_milli } else { 0 });
+            add_gpus(&mut gpus.total, Gpus::WHOLE.into());
+            add_gpus(&mut gpus.used, (Gpus::WHOLE - free[device]).into());
+            if usable.contains(&number) {
+                add_gpus(&mut gpus.free, count_free_milli(state, number, node, device));
+            }
         }
     }
     for (number, run) in state.runs().iter().filter(|(_, run)| run.pool == id) {

@@ -225,8 +225,12 @@ function History({ of }: { of: { pool: string; workspace: string } }) {
   );
 }
 
+/** The keys of a pool's `tidegate` map that the page shows. The API leaves the map untyped. */
+type PoolKeys = { yield_after?: number; defragment?: true; foreign_gpus?: string; isolate_gpus?: true; gpu_variable?: string };
+
 function Settings({ pool }: { pool: Pool }) {
   const { rental } = pool;
+  const keys = (pool.tidegate ?? {}) as PoolKeys;
   const limit = (dollars: number | null | undefined, per: string) => dollars != null && `${money(dollars)} ${per}`;
   return (
     <Card title="Autoscaling">
@@ -239,6 +243,11 @@ function Settings({ pool }: { pool: Pool }) {
           ["Falls back to", pool.fallbacks?.join(", ")],
           ["Order", `${pool.order}, backfill ${pool.backfill}`],
           ["Preemption", pool.preemption],
+          ["Runs yield", keys.yield_after != null && `after ${duration(keys.yield_after)}, at a checkpoint`],
+          ["Defragments", keys.defragment && "by moving runs that have a checkpoint"],
+          ["Foreign GPUs", keys.foreign_gpus === "exclude" && "get no run"],
+          ["GPU isolation", keys.isolate_gpus && "a run can open only its own"],
+          ["GPU variable", keys.gpu_variable],
           ["Price of a node", limit(rental?.hourly_price, "an hour")],
           ["Hourly limit", limit(rental?.spending.max_hourly_cost, "an hour")],
           ["Monthly limit", limit(rental?.spending.max_monthly_cost, "a month")],

@@ -117,6 +117,7 @@ pub(super) fn check(all: &[ControllerResponse]) -> DoctorReport {
         );
     }
     examination.check_nodes();
+    examination.findings.extend(super::gpus::report_issues(&cluster.nodes));
     examination.check_capacity();
     examination.check_configuration();
     examination.findings.extend(examination.responses.iter().copied().flat_map(super::reconcilers::findings));

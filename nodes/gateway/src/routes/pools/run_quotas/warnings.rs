@@ -4,7 +4,6 @@ use tidegate_scheduler::State;
 use tidegate_scheduler::access::SERVER_USER;
 use tidegate_scheduler::command::QueueOrder;
 use tidegate_scheduler::ids::PoolId;
-use tidegate_scheduler::machine::matches_gpu_model;
 use tidegate_scheduler::resources::Resources;
 use tidegate_scheduler::run_quota::{PoolSelector, QuotaHolder, QuotaUnit, RunQuotaChange, RunQuotaKey};
 use tidegate_scheduler::state::pools::Pool;
@@ -56,11 +55,13 @@ fn measure_capacity(state: &State, id: PoolId, pool: &Pool, change: &RunQuotaCha
             0
         };
     }
-    let has_model = |node| {
-        model.is_none_or(|model| state.gpu_model(node).is_some_and(|has| matches_gpu_model(has, model)))
-    };
-    let nodes = state.nodes().filter(|(number, node)| node.pool == id && has_model(*number));
-    nodes.map(|(_, node)| measure(node.capacity(pool))).sum()
+    let nodes = state.nodes().filter(|(_, node)| node.pool == id);
+    nodes
+        .map(|(number, node)| match model {
+            Some(model) => state.select_gpus(number, Some(model), 0).count() as u64,
+            None => measure(node.capacity(pool)),
+        })
+        .sum()
 }
 
 fn explain_no_pool(

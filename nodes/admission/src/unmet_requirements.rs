@@ -1,0 +1,126 @@
+//! Warns of a run that no machine can take because of its labels or its GPUs. It is queued all the same, since a suitable
+//! machine may join.
+
+use crate::once_cache::OnceCache;
+use crate::target_pool::{list_reachable_pools, target_pool};
+use crate::wanted_gpus::WantedGpus;
+use tidegate_controller::{Controller, Stopping};
+use tidegate_scheduler::command::Submit;
+use tidegate_scheduler::ids::NodeId;
+use tidegate_scheduler::job::JobSettings;
+use tidegate_scheduler::machine::{GPU_LABEL, Labels};
+use tidegate_scheduler::resources::Need;
+use tidegate_scheduler::{Core, State};
+
+/// What a run requires of a machine, and where it looks for one.
+#[derive(Clone, PartialEq, Eq, Hash)]
+pub(crate) struct MachineSearch {
+    workspace: String,
+    pool: Option<String>,
+    /// The labels beside the GPU model.
+    labels: Labels,
+    gpus: WantedGpus,
+    gpu_count: usize,
+    is_uniform: bool,
+}
+
+/// Caches the warnings, so that a batch scans the machines once for each kind of run.
+pub(crate) type MachineSearches = OnceCache<MachineSearch, Option<String>>;
+
+/// Returns a warning if neither the run's pool nor a fallback has a node that meets its requirements.
+pub(crate) async fn warn_if_unmet(
+    controller: &Controller,
+    known: &MachineSearches,
+    submit: &Submit,
+    settings: &JobSettings,
+) -> Result<Option<String>, Stopping> {
+    if !settings.matching_pools.is_empty() || (settings.require.is_empty() && settings.gpus.is_empty()) {
+        return Ok(None);
+    }
+    let mut labels = settings.require.clone();
+    labels.remove(GPU_LABEL);
+    let gpus = WantedGpus::of(settings);
+    let stated = match submit.need {
+        Need::Part(part) => part.gpu_milli.div_ceil(1000) as usize,
+        Need::WholeNode => 0,
+    };
+    let search = MachineSearch {
+        workspace: submit.workspace.clone(),
+        pool: submit.pool.clone(),
+        labels,
+        gpu_count: stated.max(usize::from(!gpus.is_empty())),
+        gpus,
+        is_uniform: settings.gpus.is_uniform,
+    };
+    known
+        .get(search.clone(), || controller.read(move |core: &Core| search.explain_failure(core.state())))
+        .await
+}
+
+impl MachineSearch {
+    fn explain_failure(&self, state: &State) -> Option<String> {
+        let (own, pool) = target_pool(state, &self.workspace, self.pool.as_deref())
+            .filter(|(id, _)| state.machines().has_pool(*id))?;
+        let pools = list_reachable_pools(state, own);
+        let is_reachable = |id: NodeId| state.node(id).is_some_and(|node| pools.contains(&node.pool));
+        let machines = state
+            .machines()
+            .nodes()
+            .filter(|(id, machine)| state.is_own_machine(*id) && !machine.is_revoked && is_reachable(*id));
+        let mut nodes = Vec::new();
+        for (id, machine) in machines {
+            let has_labels = self.labels.iter().all(|(name, value)| machine.labels.get(name) == Some(value));
+            if has_labels && self.has_gpus(state, id) {
+                return None;
+            }
+            nodes.push(id);
+        }
+        let fallbacks = if pools.len() > 1 { " or its fallbacks" } else { "" };
+        let advice = if nodes.is_empty() {
+            "none has joined yet".to_owned()
+        } else if self.labels.is_empty() {
+            let mut gpus = nodes.iter().flat_map(|node| list_gpu_kinds(state, *node));
+            format!("they have {}", self.gpus.describe_others(&mut gpus))
+        } else {
+            "`tidegate node list` shows their labels".to_owned()
+        };
+        Some(format!(
+            "no machine of pool {}{fallbacks} has {}, so the run waits until such a machine joins; {advice}",
+            pool.settings.name,
+            self.describe()
+        ))
+    }
+
+    fn has_gpus(&self, state: &State, node: NodeId) -> bool {
+        let matching = state.select_gpus(node, self.gpus.model.as_deref(), self.gpus.min_memory_mib);
+        if !self.is_uniform || matching.is_empty() {
+            return matching.count() >= self.gpu_count;
+        }
+        let kinds = list_gpu_kinds(state, node);
+        matching.iter().any(|one| {
+            matching.iter().filter(|other| kinds.get(*other) == kinds.get(one)).count() >= self.gpu_count
+        })
+    }
+
+    fn describe(&self) -> String {
+        let gpus = match self.gpu_count {
+            0 => None,
+            1 => Some(format!("a GPU{}", self.gpus)),
+            count => {
+                Some(format!("{count} {}GPUs{}", if self.is_uniform { "equal " } else { "" }, self.gpus))
+            }
+        };
+        let labels = self.labels.iter().map(|(name, value)| format!("the label {name:.64}={value:.64}"));
+        gpus.into_iter().chain(labels).collect::<Vec<_>>().join(" and ")
+    }
+}
+
+/// Returns the model and the memory of each GPU of a node.
+fn list_gpu_kinds(state: &State, node: NodeId) -> Vec<(&str, u64)> {
+    let count = state.node(node).map_or(0, |node| node.gpus.free().len());
+    let find_kind = |device: usize| {
+        let memory_mib = state.gpu_records(node).get(device).map_or(0, |record| record.memory_mib);
+        (state.find_device_model(node, device).unwrap_or_default(), memory_mib)
+    };
+    (0..count).map(find_kind).collect()
+}

@@ -1,0 +1,41 @@
+//! Reports the GPUs that are unhealthy, drained or foreign.
+
+use super::checks::{DoctorFinding, Severity};
+use tidegate_api::{GpuIssueView, GpuState, NodeVitalsView};
+
+/// At most this many GPUs are named, since one bad driver affects all GPUs of many machines.
+const MAX_NAMED: usize = 20;
+
+/// Returns a finding for each such GPU, the unhealthy ones first.
+pub(super) fn report_issues(nodes: &[NodeVitalsView]) -> Vec<DoctorFinding> {
+    let list_in_state = |state: GpuState| {
+        let all = nodes.iter().flat_map(|node| node.gpu_issues.iter().map(move |issue| (node, issue)));
+        all.filter(move |(_, issue)| issue.state == state)
+    };
+    let mut all =
+        [GpuState::Unhealthy, GpuState::Drained, GpuState::Foreign].into_iter().flat_map(list_in_state);
+    let mut findings: Vec<DoctorFinding> =
+        all.by_ref().take(MAX_NAMED).map(|(node, issue)| report_issue(node, issue)).collect();
+    if let more @ 1.. = all.count() {
+        let text = format!("{more} more GPUs are unhealthy, drained or foreign");
+        findings.push(build_warning(text, "see `tidegate gpu list`".to_owned()));
+    }
+    findings
+}
+
+fn report_issue(node: &NodeVitalsView, issue: &GpuIssueView) -> DoctorFinding {
+    let remedy = match issue.state {
+        GpuState::Drained => format!("`tidegate node resume {} --gpu {}`", node.name, issue.device),
+        GpuState::Foreign => "end that process, and submit its work as a run".to_owned(),
+        _ => "reset or repair it; it gets runs again when its checks pass".to_owned(),
+    };
+    let name = node
+        .machine
+        .as_ref()
+        .map_or_else(|| node.name.clone(), |machine| format!("{machine} ({})", node.name));
+    build_warning(format!("{name}: {issue}"), remedy)
+}
+
+fn build_warning(text: String, remedy: String) -> DoctorFinding {
+    DoctorFinding { check: "nodes", result: Severity::Warning, text, remedy }
+}
