@@ -3,6 +3,7 @@
 //! ```text
 //! scenario   the whole file, and its variations
 //! pools      VM sizes, pools, quotas and prices
+//! machines   the machines of a pool, and their bookings
 //! run_quotas quota on what runs hold
 //! market     what the provider does: boots, stock-outs, evictions
 //! workload   the jobs: a trace, or how to draw them
@@ -11,6 +12,7 @@
 //! ```
 
 mod amounts;
+mod machines;
 mod market;
 mod overlay;
 mod pools;
@@ -20,6 +22,7 @@ mod scenario;
 mod tests;
 mod workload;
 
+pub use machines::{PlanBooking, PlanMachines};
 pub use market::{PlanEvictions, PlanStockOuts};
 pub use pools::{PlanPool, PlanPrice, PlanQuota, PlanSize};
 pub use run_quotas::PlanRunQuota;

@@ -7,7 +7,7 @@ use tidegate_planner::report::{
     text::{number, span},
 };
 use tidegate_planner::scenario::Scenario;
-use tidegate_planner::study::Case;
+use tidegate_planner::study::{Case, SimulatedBy};
 use tidegate_planner::summary::Figure;
 use tidegate_planner::workload::{Workload, WorkloadJob};
 use tidegate_scheduler::run_quota::QuotaHolder;
@@ -117,6 +117,20 @@ pub(crate) fn describe_rules(case: &Case, workload: &Workload) -> Vec<String> {
         notes.push(format!("The class of {} is in no pool, and counts as none.", runs(count)));
     }
     notes.into_iter().map(|note| format!("{}: {note}", case.name)).collect()
+}
+
+/// Says so if the runs of a plan could yield or move, but never save.
+pub(crate) fn describe_missing_checkpoints(case: &Case) -> Option<String> {
+    let scenario = &case.scenario;
+    let is_enabled =
+        scenario.pools.iter().any(|pool| pool.options.yield_after.is_some() || pool.options.defragments);
+    let saves = scenario.checkpoints.as_ref().is_some_and(|checkpoints| checkpoints.interval.is_some());
+    (is_enabled && !saves && case.by == SimulatedBy::Tidegate).then(|| {
+        format!(
+            "{}: No run yields or moves, because none saves; `checkpoints: {{interval: 30min}}` lets them.",
+            case.name
+        )
+    })
 }
 
 /// People would not have submitted the same jobs if these had waited much longer.

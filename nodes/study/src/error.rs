@@ -1,5 +1,6 @@
 //! Why a study cannot be made or simulated.
 
+use crate::sizes::own::SPELLING;
 use std::io;
 use std::path::PathBuf;
 use tidegate_client::ClientError;
@@ -44,6 +45,8 @@ pub enum PlanError {
     AmbiguousPool { pool: String, first: String, second: String },
     #[error("--policy {}: this is a job; give a pool file, as for `tidegate pool apply`", .0.display())]
     PolicyIsJob(PathBuf),
+    #[error("--policy compares a pool file with the nodes of today; say how many there are, with --nodes N")]
+    PolicyWithoutNodes,
     #[error("{}: {error}", .path.display())]
     Policy { path: PathBuf, error: ScenarioError },
 
@@ -55,9 +58,8 @@ pub enum PlanError {
          and `--size own:MODEL:GPUS` describes a server of your own"
     )]
     UnknownGpus { option: &'static str, name: String, known: String },
-    #[error(
-        "--size {0}: write a server of your own like `own:H100:8`, or with its vCPUs and memory like `own:H100:8:224:2Ti`"
-    )]
+    /// It has the option or the question that names the server.
+    #[error("{0}: {SPELLING}")]
     OwnServer(String),
     #[error("--sizes lists VMs to rent; for servers of your own, write `--size {0}`")]
     OwnServerAmongSizes(String),

@@ -1,6 +1,7 @@
 //! A scenario file as what is simulated: sizes come from the catalogue, and traces from their files.
 
 mod evictions;
+mod machines;
 mod run_quotas;
 #[cfg(test)]
 mod tests;
@@ -119,6 +120,8 @@ impl TraceCache<'_> {
                 restore: Millis(checkpoints.restore),
             }),
             operators: spec.operators.clone(),
+            bookings: spec.bookings.iter().map(|booking| machines::convert_booking(booking, spec)).collect(),
+            crosses_bookings: spec.cross_bookings,
             stops_at_requested: spec.stops_at_requested,
             length: spec.length.map(Millis),
             warm_up: Millis(spec.warm_up),
@@ -127,18 +130,17 @@ impl TraceCache<'_> {
         };
         for (at, pool) in spec.pools.iter().enumerate() {
             let key = |name: &str| format!("pools[{at}].{name}");
-            let size = self
-                .sizes
-                .find(&pool.size, spec)
-                .map_err(|error| spec.error(&key("size"), error.to_string()))?;
-            let name = size.name.clone();
-            if scenario.size(&name).is_none() {
-                scenario.sizes.push(size);
-            }
             let evictions: Result<Vec<Evictions>, PlanError> =
                 pool.evictions.iter().map(|reason| evictions::read(reason, &self.folder)).collect();
             let evictions = evictions.map_err(|error| spec.error(&key("evictions"), error.to_string()))?;
-            scenario.pools.push(build_planned_pool(pool, name, evictions));
+            scenario.pools.push(build_planned_pool(pool, evictions));
+            if pool.machines.is_empty() {
+                let size = self.sizes.find(&pool.size, spec);
+                let size = size.map_err(|error| spec.error(&key("size"), error.to_string()))?;
+                scenario.pools[at].size = scenario.add_size(size);
+            } else {
+                machines::add_machines(&mut scenario, at, spec, self.sizes)?;
+            }
         }
         scenario.run_quotas = run_quotas::read(spec, &scenario)?;
         Ok(scenario)
@@ -199,8 +201,8 @@ impl TraceCache<'_> {
     }
 }
 
-fn build_planned_pool(pool: &PlanPool, size: String, evictions: Vec<Evictions>) -> PlannedPool {
-    let plain = PlannedPool::new(pool.name.clone(), size, pool.max_instances);
+fn build_planned_pool(pool: &PlanPool, evictions: Vec<Evictions>) -> PlannedPool {
+    let plain = PlannedPool::new(pool.name.clone(), pool.size.clone(), pool.max_instances);
     PlannedPool {
         tier: tier(pool.tier),
         region: pool.location.clone(),

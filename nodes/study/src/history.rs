@@ -1,6 +1,7 @@
 //! A cluster's own history as what is planned for: its runs, and its pools, quotas and prices as they are today.
 
 mod boots;
+mod machines;
 mod node_time;
 mod sharing;
 mod turnaround;
@@ -13,7 +14,7 @@ use serde_json::Value;
 use std::collections::{BTreeMap, BTreeSet};
 use std::time::{Duration, SystemTime, UNIX_EPOCH};
 use tidegate_api::{AttemptView, PoolView, QuotaView, RunDetails, RunState, Timestamp};
-use tidegate_client::{Client, RunSelection};
+use tidegate_client::{Client, ClientError, RunSelection};
 use tidegate_planner::back_test::RecordedNodes;
 use tidegate_planner::report::text::span;
 use tidegate_planner::scenario::{Evictions, PlannedPool, PlannedQuota, PricedSize, Scenario, Spread};
@@ -71,6 +72,8 @@ impl History {
             stops_at_requested: false,
             ..Scenario::default()
         };
+        machines::add_machines(client, &pools.items, &mut scenario)?;
+        assumptions.extend(describe_bookings(client)?);
         assumptions.extend(sharing::add_sharing(client, &pools.items, &quotas.items, &mut scenario)?);
         assumptions.push("Pools, quotas and policies are those of today.".to_owned());
         let sources = NodeTimeSources {
@@ -84,6 +87,17 @@ impl History {
         let recorded = sources.fetch_recorded(&mut assumptions)?;
         Ok(History { workload, scenario, assumptions, recorded })
     }
+}
+
+/// Says that the cluster's bookings are left out, if it has any.
+fn describe_bookings(client: &Client) -> Result<Option<String>, PlanError> {
+    let bookings = match client.list_bookings() {
+        // A server of release 0.3.0 has no bookings.
+        Err(ClientError::Refused(problem)) if problem.status == 404 => Vec::new(),
+        listed => listed?.items,
+    };
+    let note = "The cluster's bookings and maintenance are not replayed; a scenario file can have some.";
+    Ok((!bookings.is_empty()).then(|| note.to_owned()))
 }
 
 /// The time since 1970, by the server's clock if it is known.
@@ -204,13 +218,6 @@ fn build_planned_pool(
         assumptions
             .push(format!("Pool {} has booted no node lately; a boot is assumed to take {time}.", pool.name));
     }
-    if pool.machine_sizes.as_ref().is_some_and(|sizes| sizes.len() > 1) {
-        assumptions.push(format!(
-            "Pool {} has unequal machines. All are assumed to have {} vCPU, {} MiB and {} GPUs, the most that \
-             any has, so real waits are longer.",
-            pool.name, pool.vcpu, pool.memory_mib, pool.gpus
-        ));
-    }
     let nodes = pool.max_instances.max(1);
     Ok(PlannedPool {
         tier: tier_named(&pool.tier),
@@ -228,6 +235,7 @@ fn build_planned_pool(
         policy: PoolPolicy {
             backfill: match pool.backfill.as_str() {
                 "conservative" => Backfill::Conservative,
+                "predicted" => Backfill::Predicted,
                 "none" => Backfill::None,
                 _ => Backfill::Easy,
             },
@@ -242,7 +250,7 @@ fn build_planned_pool(
         },
         options: sharing::read_options(pool)?,
         boot: boot.unwrap_or_else(|| Spread(vec![DEFAULT_BOOT])),
-        evictions: evictions(pool, runs).into_iter().collect(),
+        evictions: evictions(pool, runs).filter(|_| !has_machines).into_iter().collect(),
         ..PlannedPool::new(pool.name.clone(), size_name(pool), nodes)
     })
 }

@@ -99,7 +99,7 @@ impl OnePool {
             Some(text) if own::is_named(text) && self.tier == Tier::LowPriority => {
                 return Err(PlanError::OwnServerAsSpot);
             }
-            Some(text) if own::is_named(text) => vec![sizes.parse_own_server(text)?],
+            Some(text) if own::is_named(text) => vec![sizes.parse_own_server("--size", text)?],
             Some(text) => sizes.select("--size", text)?,
             None => sizes.for_trace(workload)?,
         };

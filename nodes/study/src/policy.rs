@@ -10,6 +10,19 @@ use tidegate_scheduler::command::QueueOrder;
 use tidegate_scheduler::time::Millis;
 use tidegate_spec::{Document, PoolSpec, read_file};
 
+/// Returns the scenario whose only pool shares its nodes as this file says. The file's name, size and numbers do not count.
+pub(crate) fn with_sharing_of(scenario: &Scenario, file: &Path) -> Result<Scenario, PlanError> {
+    let Document::Pool(mut spec) = read_file(file)? else {
+        return Err(PlanError::PolicyIsJob(file.to_owned()));
+    };
+    let mut changed = scenario.clone();
+    let pool = &mut changed.pools[0];
+    spec.fill_order(Some(pool.order), QueueOrder::People);
+    (pool.order, pool.policy, pool.options) = (spec.order(), spec.policy().clone(), spec.options().clone());
+    changed.check().map_err(|error| PlanError::Policy { path: file.to_owned(), error })?;
+    Ok(changed)
+}
+
 /// The scenario with the pool of this file.
 pub(crate) fn with_pool_file(scenario: &Scenario, file: &Path, sizes: &Sizes) -> Result<Scenario, PlanError> {
     let Document::Pool(mut spec) = read_file(file)? else {
@@ -19,7 +32,7 @@ pub(crate) fn with_pool_file(scenario: &Scenario, file: &Path, sizes: &Sizes) ->
     let known = changed.pools.iter().position(|pool| pool.name == spec.name);
     spec.fill_order(known.map(|at| changed.pools[at].order), QueueOrder::People);
     let pool = match known {
-        Some(at) if spec.size.is_none() => changed.pools[at].clone(),
+        Some(at) if spec.size.is_none() || changed.pools[at].has_machines() => changed.pools[at].clone(),
         _ => {
             let size = sizes
                 .find_by_name(spec.size())

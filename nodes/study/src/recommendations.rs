@@ -63,6 +63,8 @@ impl Study {
     }
 
     fn solve_question(&self, question: &Question, inquiry: &Inquiry<'_>) -> Result<Answer, PlanError> {
+        let new_server = self.find_new_server(question)?;
+        let inquiry = &Inquiry { new_server: new_server.as_ref(), ..*inquiry };
         let mut result = answer(question, inquiry).map_err(|error| PlanError::Question {
             question: question.to_string(),
             error: Box::new(error),
@@ -80,6 +82,13 @@ impl Study {
             .caveats
             .extend(self.trace_without_size().and_then(|trace| too_few_gpus(trace, inquiry.offers)));
         Ok(result)
+    }
+
+    /// Returns the server that a question adds, if it names one.
+    fn find_new_server(&self, question: &Question) -> Result<Option<OfferedSize>, PlanError> {
+        let QuestionKind::MoreServers(change) = &question.kind else { return Ok(None) };
+        let size = self.sizes.parse_own_server(&format!("+{}", change.count), &change.kind)?;
+        Ok(Some(OfferedSize { owned: self.sizes.price_of_owning(&size), ..OfferedSize::new(size) }))
     }
 
     /// The jobs, if they come from a trace and nobody has chosen the size of their nodes.

@@ -71,6 +71,7 @@ impl Study {
             let jobs = case.jobs.for_seed(seeds.first)?;
             assumptions.extend(caution::describe_rules(case, &jobs));
         }
+        assumptions.extend(self.cases.iter().filter_map(caution::describe_missing_checkpoints));
         assumptions.extend(caution::not_judged(&first.scenario, &workload));
         assumptions.extend(plans.first().and_then(|plan| caution::longer_waits(&workload, plan)));
         if let Some(base) = base

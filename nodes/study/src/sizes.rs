@@ -35,7 +35,11 @@ impl Sizes {
 
     /// Refuses a price of the file whose size is neither in the catalogue nor in these cases.
     pub(crate) fn check_prices(&self, cases: &[Case]) -> Result<(), PlanError> {
-        for (name, _) in &self.prices {
+        // A question may add a server of one's own, which is in no case yet.
+        let is_of_server = |(name, price): &&(String, PlanPrice)| {
+            price.owned.is_some() && own::parse(&format!("{}{name}", own::PREFIX)).is_some()
+        };
+        for (name, _) in self.prices.iter().filter(|price| !is_of_server(price)) {
             let mut in_use = cases.iter().flat_map(|case| &case.scenario.sizes);
             if !in_use.any(|size| size.name.eq_ignore_ascii_case(name)) {
                 self.find_by_name(name).map_err(|error| PlanError::unknown_size("--prices", error))?;

@@ -4,7 +4,7 @@ use crate::error::PlanError;
 use crate::file::{ReadFile, read_scenario};
 use crate::history::History;
 use crate::one_pool::OnePool;
-use crate::policy::with_pool_file;
+use crate::policy::{with_pool_file, with_sharing_of};
 use crate::sizes::Sizes;
 use crate::{caution, trace};
 use std::path::Path;
@@ -14,7 +14,7 @@ use tidegate_planner::Micros;
 use tidegate_planner::back_test::RecordedNodes;
 use tidegate_planner::policies::Policy;
 use tidegate_planner::question::{Question, exact_span};
-use tidegate_planner::scenario::{Scenario, Seeds};
+use tidegate_planner::scenario::{Checkpoints, Scenario, Seeds};
 use tidegate_planner::study::{Case, Jobs, SimulatedBy, StudyWorkload};
 use tidegate_planner::workload::{TraceOptions, Workload};
 use tidegate_spec::PlanSpec;
@@ -79,27 +79,46 @@ impl Study {
         Ok(Study { title, source, origin, cases, sizes, seeds: Seeds::default(), assumptions })
     }
 
-    /// The runs of a cluster on its pools, and on those that the pool file `policy` would leave.
-    pub fn from_cluster(
-        client: &Client,
-        span: Duration,
-        policy: Option<&Path>,
-        sizes: Sizes,
-    ) -> Result<Study, PlanError> {
+    /// The runs of a cluster on its pools.
+    pub fn from_cluster(client: &Client, span: Duration, sizes: Sizes) -> Result<Study, PlanError> {
         let History { workload, scenario, mut assumptions, recorded } = History::read(client, span, &sizes)?;
         assumptions.extend(workload.notes.iter().cloned());
-        let mut cases = vec![replay("today".to_owned(), scenario, workload)];
-        let mut title = "Plan for this cluster".to_owned();
-        if let Some(file) = policy {
-            let scenario = with_pool_file(&cases[0].scenario, file, &sizes)?;
-            cases.push(Case { name: file.display().to_string(), scenario, ..cases[0].clone() });
-            title = format!("{} against today's pools", file.display());
-        }
+        let cases = vec![replay("today".to_owned(), scenario, workload)];
+        let title = "Plan for this cluster".to_owned();
         sizes.check_prices(&cases)?;
         let source =
             format!("the last {} of {}", exact_span(Micros::seconds(span.as_secs())), client.server());
         let origin = StudyOrigin::Cluster { recorded };
-        Ok(Study { title, source, origin, cases, sizes, seeds: Seeds::default(), assumptions })
+        let mut study = Study { title, source, origin, cases, sizes, seeds: Seeds::default(), assumptions };
+        study.assume_checkpoints();
+        Ok(study)
+    }
+
+    /// Also simulates the first case with the pools that this pool file would leave.
+    pub fn add_policy(&mut self, file: &Path) -> Result<(), PlanError> {
+        let today = &self.cases[0];
+        let scenario = match &self.origin {
+            StudyOrigin::Options(pool) if pool.nodes.is_none() => return Err(PlanError::PolicyWithoutNodes),
+            StudyOrigin::Options(_) => with_sharing_of(&today.scenario, file)?,
+            StudyOrigin::File(_) | StudyOrigin::Cluster { .. } => {
+                with_pool_file(&today.scenario, file, &self.sizes)?
+            }
+        };
+        self.cases.push(Case { name: file.display().to_string(), scenario, ..today.clone() });
+        self.title = format!("{} against today's pools", file.display());
+        self.assume_checkpoints();
+        Ok(())
+    }
+
+    /// Lets recorded jobs save checkpoints if a policy depends on them. They then do so in every case, so that the cases can be
+    /// compared. A scenario file says itself whether its jobs save.
+    fn assume_checkpoints(&mut self) {
+        let needs_them =
+            |case: &Case| case.scenario.checkpoints.is_none() && case.scenario.depends_on_checkpoints();
+        if !matches!(self.origin, StudyOrigin::File(_)) && self.cases.iter().any(needs_them) {
+            self.cases.iter_mut().for_each(|case| case.scenario.checkpoints = Some(Checkpoints::ASSUMED));
+            self.assumptions.push(Checkpoints::ASSUMPTION.to_owned());
+        }
     }
 
     /// Lets a reference policy simulate the first case too.

@@ -5,7 +5,7 @@ mod soak;
 use std::{fs, os::unix::fs::symlink};
 
 use anyhow::{Context, Result};
-use tidegate_tests::{CommandResult, TestCluster, TestHome, tidegate_binary};
+use tidegate_tests::{CommandResult, FolderMachine, TestCluster, TestHome, tidegate_binary};
 
 #[test]
 fn runs_that_still_run_or_wait_are_planned_for_and_named_first() -> Result<()> {
@@ -74,6 +74,38 @@ fn this_machine_is_paid_for_and_fixed(cluster: &TestCluster) -> Result<()> {
         assert!(output.contains(expected) && !output.contains("unknown cost"), "{output}");
     }
     Ok(())
+}
+
+#[test]
+fn a_lab_is_planned_with_its_real_machines_and_the_models_that_runs_require() -> Result<()> {
+    let cluster = TestCluster::up()?;
+    let _servers = [
+        FolderMachine::join_with_models(
+            &cluster,
+            "mixed",
+            4,
+            &["NVIDIA H100 PCIe", "NVIDIA RTX A4000"],
+            &[],
+        )?,
+        FolderMachine::join_with_models(&cluster, "small", 2, &["NVIDIA GeForce RTX 4090"], &[])?,
+    ];
+    // Two runs wait for the only H100, and are planned with their expected time.
+    let file =
+        cluster.job("{type: command, compute: lab, command: sleep 600, tidegate: {expected_time: 1h}}")?;
+    for run in ["first", "second", "third"] {
+        cluster.tidegate(["submit", &file, "--name", run, "--gpus", "H100:1"])?.succeeded()?;
+    }
+    cluster.wait_for_state("first", "Running")?;
+    let report =
+        cluster.json(["plan", "--from-cluster", "1h", "+1 own:H100:2", "+1 own:A100:8", "which policy"])?;
+    let [same, other, policies] = [0, 1, 2].map(|at| &report["answers"][at]);
+    assert_eq!(same["today"]["nodes"], "1 x A4000+H100:2 owned + 1 x RTX4090:1 owned", "{report}");
+    let wait = |choice: &str| same[choice]["figures"]["mean_wait"]["p50"].as_f64();
+    assert!(wait("today") > Some(1200.0) && wait("best") == Some(0.0), "{report}");
+    assert!(other["best"].is_null(), "no run can use an A100: {report}");
+    assert_eq!(policies["policies"].as_array().map(Vec::len), Some(5), "{report}");
+    cluster.tidegate(["run", "cancel", "--all", "--yes"])?.succeeded()?;
+    cluster.wait_for_end_of("first").map(drop)
 }
 
 #[test]

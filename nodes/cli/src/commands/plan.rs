@@ -41,8 +41,9 @@ pub(crate) struct PlanArgs {
     /// Simulate this much of the cluster's history, such as `30d`, with its current pools, quotas and policies
     #[arg(long, value_name = "TIME", value_parser = parse_duration_arg, conflicts_with_all = ["trace", "nodes", "against"])]
     from_cluster: Option<Duration>,
-    /// Pool file to evaluate before you apply it; compares waits, cost and interruptions by team
-    #[arg(long, value_name = "FILE", requires = "against")]
+    /// Pool file to evaluate before you apply it, against a history, a trace or a scenario; compares waits, cost and
+    /// interruptions by team
+    #[arg(long, value_name = "FILE")]
     policy: Option<PathBuf>,
     /// Evaluate the policy against this much of the cluster's history, such as `7d`
     #[arg(long, value_name = "TIME", value_parser = parse_duration_arg, requires = "policy", conflicts_with_all = ["trace", "nodes"])]
@@ -76,6 +77,9 @@ impl PlanArgs {
         self.reports.check(&inputs)?;
         self.write.iter().try_for_each(|folder| result_files::check(folder, questions.len()))?;
         let mut study = self.study(scenario.as_deref(), &questions, global)?;
+        if let Some(file) = &self.policy {
+            study.add_policy(file)?;
+        }
         for policy in &self.compare_with {
             study.compare_with(*policy);
         }
@@ -88,7 +92,7 @@ impl PlanArgs {
             result_files::write(folder, result, global)?;
         }
         let headlines: String = report.answers.iter().map(|result| result.headline() + "\n").collect();
-        let is_brief = !self.details && !questions.is_empty() && self.compare_with.is_empty();
+        let is_brief = !self.details && !questions.is_empty() && !self.compares_plans();
         let rest = if is_brief { text_report::brief } else { text_report::summary };
         format.print(&report, |report| format!("{headlines}{}", rest(report)))?;
         if report.is_complete { Ok(()) } else { Err(CliError::Interrupted) }
@@ -98,11 +102,16 @@ impl PlanArgs {
     fn depth(&self, questions: &[Question]) -> ReportDepth {
         if self.reports.are_wanted() {
             ReportDepth::Steps
-        } else if questions.is_empty() || !self.compare_with.is_empty() {
+        } else if questions.is_empty() || self.compares_plans() {
             ReportDepth::Plans
         } else {
             ReportDepth::Recommendations
         }
+    }
+
+    /// Returns whether an option adds a plan to compare with.
+    fn compares_plans(&self) -> bool {
+        self.policy.is_some() || !self.compare_with.is_empty()
     }
 
     /// How much of the cluster's history is simulated.
@@ -130,7 +139,7 @@ impl PlanArgs {
                     "the cluster says itself which pools there are; leave out --size, --spot and --paid";
                 return Err(CliError::Usage(what.to_owned()));
             }
-            return Ok(Study::from_cluster(&global.client()?, span, self.policy.as_deref(), sizes)?);
+            return Ok(Study::from_cluster(&global.client()?, span, sizes)?);
         }
         let Some(trace) = &self.trace.trace else {
             let what = "say what to plan for: --from-cluster 30d, --trace FILE, or a scenario file";

@@ -4,12 +4,13 @@ use tidegate_scheduler::command::QueueOrder;
 use tidegate_scheduler::policy::{PoolOptions, PoolPolicy};
 
 use super::amounts::{millis, parse_dollars, read_one_or_more};
+use super::machines::{PlanMachines, read_machines};
 use super::market::{PlanEvictions, PlanStockOuts};
 use crate::diagnostics::error::SpecError;
 use crate::job::{parse_memory, parse_vcpu};
 use crate::pool::sharing::PoolSharing;
 use crate::pool::{DEFAULT_IDLE_TIME, Tier};
-use crate::reader::fields::{Field, MapSchema};
+use crate::reader::fields::{Field, Fields, MapSchema};
 use crate::reader::tree::Value;
 use crate::values::size::MemorySize;
 
@@ -39,7 +40,9 @@ pub struct PlanPrice {
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub struct PlanPool {
     pub name: String,
+    /// It is empty if the pool lists its machines.
     pub size: String,
+    pub machines: Vec<PlanMachines>,
     pub tier: Tier,
     pub location: String,
     pub team: Option<String>,
@@ -81,6 +84,7 @@ const POOL: MapSchema = MapSchema {
     known: &[
         "name",
         "size",
+        "machines",
         "tier",
         "location",
         "team",
@@ -92,6 +96,8 @@ const POOL: MapSchema = MapSchema {
         "backfill",
         "preemption",
         "min_run_time",
+        "yield_after",
+        "defragment",
         "defaults",
         "limits",
         "classes",
@@ -155,14 +161,18 @@ impl PlanPool {
         let sharing = PoolSharing::read(field)?;
         let boot = fields.read("boot", |field| read_one_or_more(field, millis))?;
         let idle = fields.read("idle_time_before_scale_down", millis)?;
+        let name = fields.required("name")?.name("a name")?;
+        let machines = fields.read("machines", read_machines)?.unwrap_or_default();
+        let (size, max_instances) = read_nodes(&fields, &machines)?;
         Ok(PlanPool {
-            name: fields.required("name")?.name("a name")?,
-            size: fields.required("size")?.name("a VM size")?,
+            name,
+            size,
+            machines,
             tier: fields.read("tier", tier)?.unwrap_or_default(),
             location: fields.text("location")?.unwrap_or_default(),
             team: sharing.team,
             min_instances: fields.read("min_instances", |field| field.count(0))?.unwrap_or_default(),
-            max_instances: fields.required("max_instances")?.count(1)?,
+            max_instances,
             idle: idle.unwrap_or(DEFAULT_IDLE_TIME * 1000),
             paid: fields.read("paid", Field::boolean)?.unwrap_or_default(),
             order: sharing.order,
@@ -177,6 +187,23 @@ impl PlanPool {
             notice: fields.read("notice", millis)?.unwrap_or_default(),
             breaks_after: fields.read("breaks_after", millis)?,
         })
+    }
+}
+
+/// Reads the size of a pool's nodes and their greatest number, unless its machines say both.
+fn read_nodes(fields: &Fields<'_>, machines: &[PlanMachines]) -> Result<(String, u32), SpecError> {
+    if machines.is_empty() {
+        return Ok((
+            fields.required("size")?.name("a VM size")?,
+            fields.required("max_instances")?.count(1)?,
+        ));
+    }
+    let keys = ["size", "min_instances", "max_instances", "paid", "tier"];
+    match keys.into_iter().find_map(|key| fields.get(key)) {
+        Some(field) => {
+            Err(field.contradiction("a pool with `machines` has exactly those, all paid for; leave this out"))
+        }
+        None => Ok((String::new(), machines.iter().map(|entry| entry.count).sum())),
     }
 }
 

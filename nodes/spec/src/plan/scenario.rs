@@ -4,6 +4,7 @@ use std::path::Path;
 use std::sync::Arc;
 
 use super::amounts::millis;
+use super::machines::PlanBooking;
 use super::overlay::overlay;
 use super::pools::{PlanPool, PlanPrice, PlanQuota, PlanSize, parse_prices};
 use super::run_quotas::PlanRunQuota;
@@ -45,6 +46,9 @@ pub struct PlanSpec {
     pub run_quotas: Vec<PlanRunQuota>,
     /// The users who are exempt from the limits of pools.
     pub operators: Vec<String>,
+    pub bookings: Vec<PlanBooking>,
+    /// Whether jobs may start where a booking will stop them. When absent, they may once they have a checkpoint.
+    pub cross_bookings: Option<bool>,
     pub checkpoints: Option<PlanCheckpoints>,
     pub stops_at_requested: bool,
     pub length: Option<u64>,
@@ -73,6 +77,8 @@ const KEYS: &[&str] = &[
     "teams",
     "run_quotas",
     "operators",
+    "bookings",
+    "cross_bookings",
     "checkpoints",
     "stops_at_requested",
     "length",
@@ -150,10 +156,12 @@ fn check_pools(pools: &Field<'_>, scenario: &PlanSpec) -> Result<(), SpecError> 
         let Some(field) = find("name") else { continue };
         let name = field.text()?;
         let known = || scenario.pools.iter().map(|pool| pool.name.as_str());
-        if known().all(|known| known != name) && find("size").is_none() {
+        if known().all(|known| known != name) && find("size").or(find("machines")).is_none() {
             let like = nearest(&name, known()).map(|like| format!("; did you mean `{like}`?"));
             let what = format!("the scenario has no pool {name}{}", like.unwrap_or_else(|| ".".to_owned()));
-            return Err(field.contradiction(format!("{what} A new pool needs `size` and `max_instances`")));
+            return Err(field.contradiction(format!(
+                "{what} A new pool needs `size` and `max_instances`, or `machines`"
+            )));
         }
     }
     Ok(())
@@ -200,6 +208,10 @@ impl PlanSpec {
             operators: fields
                 .read("operators", |field| read_items(field, |user| user.text()))?
                 .unwrap_or_default(),
+            bookings: fields
+                .read("bookings", |field| read_items(field, PlanBooking::read))?
+                .unwrap_or_default(),
+            cross_bookings: fields.read("cross_bookings", Field::boolean)?,
             checkpoints: fields.read("checkpoints", PlanCheckpoints::read)?,
             stops_at_requested: fields.read("stops_at_requested", Field::boolean)?.unwrap_or(true),
             length: fields.read("length", millis)?,

@@ -3,7 +3,7 @@
 use crate::error::PlanError;
 use tidegate_api::parse_quota_unit;
 use tidegate_planner::scenario::{PlannedPool, PlannedRunQuota, Scenario};
-use tidegate_scheduler::machine::matches_gpu_model;
+use tidegate_scheduler::gpu_model;
 use tidegate_scheduler::run_quota::QuotaUnit;
 use tidegate_spec::{PlanRunQuota, PlanSpec};
 
@@ -32,9 +32,9 @@ fn convert(quota: &PlanRunQuota, scenario: &Scenario) -> Result<PlannedRunQuota,
     {
         return Err(("class", format!("no pool has the class {class}; add it to a pool's `classes`")));
     }
-    let mut models = counted().filter_map(|pool| scenario.size(&pool.size)?.gpu_model.as_deref());
+    let mut gpus = counted().flat_map(|pool| scenario.list_gpu_kinds(pool));
     if let QuotaUnit::GpusOfModel(wanted) = &unit
-        && !models.any(|model| matches_gpu_model(model, wanted))
+        && !gpus.any(|gpu| gpu_model::matches(&gpu.model, gpu.memory_mib, wanted))
     {
         return Err(("unit", format!("no pool has {wanted} GPUs; name the `gpu_model` of a pool's size")));
     }

@@ -112,3 +112,43 @@ fn a_price_file_may_name_each_size_of_the_plan() {
     assert_eq!(cases[0].scenario.sizes[0].dedicated, Some(2_000_000));
     assert!(sizes.check_prices(&cases).is_ok() && sizes.check_prices(&[]).is_err());
 }
+
+const NODES: &str = "size: Standard_D4s_v5\n    max_instances: 8";
+const MACHINES: &str = "machines: [{name: big, size: 'own:A100:8', count: 2}, {size: 'own:A100:8:64:1Ti'}]";
+
+#[test]
+fn a_pool_lists_its_machines_and_a_booking_names_them() {
+    let booking = "bookings: [{name: friday, pool: cpu, machines: big, from: 3d, lasts: 4h}]";
+    let text =
+        format!("{MACHINES}\n    yield_after: 2h\n{booking}\nvariations: [{{name: none, bookings: []}}]");
+    let cases = read_with(NODES, &text).unwrap().cases;
+    let (scenario, pool) = (&cases[0].scenario, &cases[0].scenario.pools[0]);
+    assert_eq!(pool.count_sizes(), [("A100:8", 2), ("A100:8:64:1048576Mi", 1)]);
+    assert_eq!(pool.options.yield_after, Some(Millis::seconds(7200)));
+    let booked =
+        tidegate_planner::scenario::ScenarioResources::Machines(vec!["big-1".into(), "big-2".into()]);
+    assert_eq!(scenario.bookings[0].resources, booked);
+    assert!(cases[1].scenario.bookings.is_empty());
+}
+
+#[test]
+fn wrong_machines_and_bookings_are_refused_with_the_line_and_a_remedy() {
+    let book = |keys: &str| format!("\nbookings: [{{name: b, pool: cpu, from: 1d, lasts: 1h, {keys}}}]");
+    for (text, line, remedy) in [
+        (format!("{MACHINES}\n    max_instances: 8"), 6, "has exactly those"),
+        (format!("{MACHINES}\n    breaks_after: 9d"), 5, "are never lost"),
+        ("machines: [{size: 'own:A100'}]".to_owned(), 5, "like `own:H100:8`"),
+        ("machines: [{size: 'own:A100:2', gpu_models: [H100]}]".to_owned(), 5, "name the model of each"),
+        ("machines: [{size: 'own:A100:2', count: 9999}]".to_owned(), 5, "give 1 to 5000"),
+        (format!("{NODES}{}", book("team: nlp")), 7, "only such a pool can be booked"),
+        (format!("{MACHINES}{}", book("machines: [small]")), 6, "pool cpu has no machine small"),
+        (
+            format!("{MACHINES}{}", book("team: nlp, gpus: 25")),
+            6,
+            "25 GPUs would be booked, and pool cpu has 24",
+        ),
+    ] {
+        let error = read_with(NODES, &text).err().unwrap_or_else(|| panic!("{text} is accepted"));
+        assert!(error.contains(&format!("plan.yml:{line}:")) && error.contains(remedy), "{error}");
+    }
+}

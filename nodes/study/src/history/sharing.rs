@@ -16,7 +16,7 @@ use tidegate_spec::PoolSpec;
 
 /// Returns the options of a pool, which the server lists as its file has them.
 pub(super) fn read_options(pool: &PoolView) -> Result<PoolOptions, PlanError> {
-    let keys = ["fallback_after", "defaults", "limits", "classes"].into_iter();
+    let keys = ["fallback_after", "defaults", "limits", "classes", "yield_after", "defragment"].into_iter();
     let mut given: Map<String, Value> =
         keys.filter_map(|key| Some((key.to_owned(), pool.tidegate.get(key)?.clone()))).collect();
     // A static pool needs no other key.
@@ -98,12 +98,13 @@ fn plan_quota(
 ) -> Result<PlannedRunQuota, &'static str> {
     let ClusterQuota { key: RunQuotaKey { scope, holder, .. }, allowance, pools } = quota;
     let has_unknown_model = |pool: &&PoolView| {
-        pool.gpus > 0.0 && scenario.size(&super::size_name(pool)).is_none_or(|size| size.gpu_model.is_none())
+        let planned = scenario.pools.iter().filter(|planned| planned.name == pool.name);
+        planned.flat_map(|planned| scenario.list_gpu_kinds(planned)).any(|gpu| gpu.model.is_empty())
     };
     let pool = match (&scope.unit, pools.as_slice()) {
         (QuotaUnit::Sessions, _) => return Err("a plan does not tell interactive sessions from other runs"),
         (QuotaUnit::GpusOfModel(_), _) if pools.iter().any(has_unknown_model) => {
-            return Err("a plan does not know the GPU models of your own machines");
+            return Err("the model of some GPUs is unknown");
         }
         (_, [only]) if pool_count > 1 => Some(only.name.clone()),
         _ if pools.len() == pool_count => None,

@@ -8,7 +8,10 @@ use tidegate_scheduler::gpus::Gpus;
 use tidegate_scheduler::resources::Resources;
 use tidegate_spec::MemorySize;
 
-const PREFIX: &str = "own:";
+pub(super) const PREFIX: &str = "own:";
+/// Tells how to name a server, for errors.
+pub(crate) const SPELLING: &str =
+    "write a server of your own like `own:H100:8`, or with its vCPUs and memory like `own:H100:8:224:2Ti`";
 /// What a server has for each GPU, unless its name says it.
 const VCPU_OF_GPU: u32 = 16;
 const MIB_OF_GPU: u64 = 256 << 10;
@@ -17,7 +20,7 @@ pub(crate) fn is_named(text: &str) -> bool {
     text.starts_with(PREFIX)
 }
 
-fn parse(text: &str) -> Option<PricedSize> {
+pub(crate) fn parse(text: &str) -> Option<PricedSize> {
     let parts: Vec<&str> = text.strip_prefix(PREFIX)?.split(':').collect();
     let ([model, gpus], amounts) = parts.split_first_chunk()?;
     let model = Some(canonical(model)).filter(|model| !model.is_empty())?;
@@ -40,10 +43,11 @@ fn parse(text: &str) -> Option<PricedSize> {
 }
 
 impl Sizes {
-    pub(crate) fn parse_own_server(&self, text: &str) -> Result<PricedSize, PlanError> {
+    /// `place` is what comes before the text on the command line, for an error.
+    pub(crate) fn parse_own_server(&self, place: &str, text: &str) -> Result<PricedSize, PlanError> {
         parse(text)
             .map(|size| self.with_given_price(size))
-            .ok_or_else(|| PlanError::OwnServer(text.to_owned()))
+            .ok_or_else(|| PlanError::OwnServer(format!("{place} {text}")))
     }
 
     /// What such a server costs in each hour of its life, if the price file says it.

@@ -8,6 +8,7 @@ use crate::output;
 use std::time::Duration;
 use tidegate_api::{PlanAnswer, PlanOrder, PlanPoint, PlanReply};
 use tidegate_client::{Client, ServerTrust, Servers};
+use tidegate_planner::back_test::BackTest;
 use tidegate_planner::question::{CurvePoint, Question};
 use tidegate_study::{ReportDepth, Sizes, Study};
 
@@ -29,8 +30,7 @@ fn run_order(order: PlanOrder) -> Result<PlanAnswer, CliError> {
     let question = order.question.parse::<Question>().map_err(|error| CliError::Usage(error.to_string()))?;
     let client = Client::of(Servers::new(vec![order.server])?, Some(order.token));
     let client = client.trusting(ServerTrust::Ca(order.authority))?.in_workspace(Some(order.workspace));
-    let mut study =
-        Study::from_cluster(&client, Duration::from_secs(order.seconds), None, Sizes::new(None)?)?;
+    let mut study = Study::from_cluster(&client, Duration::from_secs(order.seconds), Sizes::new(None)?)?;
     let progress = PlanProgressBar::begin()?;
     let settings = StudyArgs::default().settings(&progress);
     let results = study.solve_questions(&[question], &settings)?;
@@ -42,9 +42,10 @@ fn run_order(order: PlanOrder) -> Result<PlanAnswer, CliError> {
         wait_seconds: point.wait_seconds,
         is_answer: point.is_answer,
     };
+    let failures = report.back_test.iter().flat_map(BackTest::list_failures);
     Ok(PlanAnswer {
         sentence: result.sentence.clone(),
-        caveats: result.largest_runs().into_iter().chain(result.caveats.clone()).collect(),
+        caveats: failures.chain(result.largest_runs()).chain(result.caveats.clone()).collect(),
         commands: result.best.iter().flat_map(|best| best.commands.clone()).collect(),
         curve_shows: result.curve_shows.clone(),
         curve: result.curve.iter().map(point).collect(),

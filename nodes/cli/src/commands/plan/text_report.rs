@@ -1,7 +1,7 @@
 //! A report as text for a terminal, with small charts.
 
 use crate::table::{table, table_without_empty};
-use tidegate_planner::back_test::ComparedNodes;
+use tidegate_planner::back_test::{BackTest, ComparedNodes};
 use tidegate_planner::question::Answer;
 use tidegate_planner::report::{GroupPart, JobsPart, PlanPart, PlanReport, text};
 use tidegate_planner::study::PoolSupply;
@@ -23,8 +23,7 @@ pub(super) fn brief(report: &PlanReport) -> String {
     lines.extend(report.jobs.backlog());
     lines.extend(report.jobs.is_doubtful.then(|| jobs(report)));
     lines.extend((!report.is_complete).then(|| PRELIMINARY.to_owned()));
-    let compared = report.back_test.as_ref().and_then(|test| test.nodes.as_ref());
-    lines.extend(compared.filter(|nodes| !nodes.holds).map(ComparedNodes::describe));
+    lines.extend(report.back_test.iter().flat_map(BackTest::list_failures));
     lines.extend(report.jobs.hours().into_iter().take(1));
     lines.push("`--details` shows commands, alternatives, and what was read and assumed.".to_owned());
     lines.join("\n")
@@ -50,7 +49,8 @@ pub(super) fn summary(report: &PlanReport) -> String {
             text::span(test.median_error),
             text::span(test.p90_error)
         ));
-        parts.extend(test.nodes.as_ref().map(ComparedNodes::describe));
+        parts.extend(test.nodes.iter().filter(|nodes| nodes.holds).map(ComparedNodes::describe));
+        parts.extend(test.list_failures());
     }
     parts.extend(report.answers.iter().map(|result| format!("\n{result}").trim_end().to_owned()));
     if report.plans.is_empty() {
@@ -65,6 +65,7 @@ pub(super) fn summary(report: &PlanReport) -> String {
         ["PLAN", "MEDIAN WAIT", "P90 WAIT", "MEAN WAIT", "COST A WEEK", "SIMULATED BY"],
         report.plans.iter().map(row),
     ));
+    parts.extend(format_interruptions(report));
     parts.extend(bottlenecks(report));
     parts.push(costs(report));
     parts.extend(format_groups(report, "team", ("COST A WEEK", Figure::CostPerWeek)));
@@ -76,6 +77,18 @@ pub(super) fn summary(report: &PlanReport) -> String {
     }
     parts.extend(format_assumptions(report));
     parts.join("\n")
+}
+
+/// Lists what stopping jobs and queueing them again comes to, if any plan does that.
+fn format_interruptions(report: &PlanReport) -> Option<String> {
+    let row = |plan: &&PlanPart| {
+        let [mean, p99, stops, yields, moves, lost] =
+            Figure::OF_INTERRUPTIONS.map(|figure| cell(figure, plan.figure(figure)));
+        [plan.name.clone(), mean, p99, stops, yields, moves, lost]
+    };
+    let headings = ["PLAN", "MEAN IN QUEUE", "P99 IN QUEUE", "STOPS", "YIELDS", "MOVES", "LOST WORK"];
+    let plans = report.list_plans_with_interruptions();
+    (!plans.is_empty()).then(|| format!("\n{}", table(headings, plans.iter().map(row))))
 }
 
 /// Which plans are overloaded, and what the jobs of each wait for.
