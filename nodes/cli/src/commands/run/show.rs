@@ -257,7 +257,7 @@ fn page(details: &RunDetails, spent: Option<&RunGoodput>) -> String {
         ("requires", Some(labels(&details.settings.require))),
         (
             "GPU memory",
-            details.settings.gpu_memory_mib.map(|min| format!("at least {}", crate::table::mib(min))),
+            details.settings.gpu_memory_mib.map(|min| format!("at least {}", mib(min))),
         ),
         ("GPU models", details.settings.same_gpu_model.then(|| "all the same".to_owned())),
         ("concurrency", details.max_concurrent.map(|max| format!("at most {max} elements"))),
