@@ -255,23 +255,14 @@ fn page(details: &RunDetails, spent: Option<&RunGoodput>) -> String {
         ("data", Some(crate::commands::assets::data::describe_data(details))),
         ("resources", (!run.pool.is_empty()).then(|| need(&details.need, &details.job))),
         ("requires", Some(labels(&details.settings.require))),
-        (
-            "GPU memory",
-            details.settings.gpu_memory_mib.map(|min| format!("at least {}", mib(min))),
-        ),
+        ("GPU memory", details.settings.gpu_memory_mib.map(|min| format!("at least {}", mib(min)))),
         ("GPU models", details.settings.same_gpu_model.then(|| "all the same".to_owned())),
         ("concurrency", details.max_concurrent.map(|max| format!("at most {max} elements"))),
         ("run time", expected_time(details).map(|time| format!("{} expected", span(time)))),
         ("time limit", time_limit(details).map(span)),
         ("priority", Some(format!("{} (band {})", details.priority, band(details.band)))),
         ("preemptible", details.protected.then(|| "no: never stopped for another run".to_owned())),
-        (
-            "bookings",
-            details
-                .settings
-                .cross_bookings
-                .map(|may| if may { "may cross them" } else { "never crosses them" }.to_owned()),
-        ),
+        ("bookings", details.settings.cross_bookings.map(describe_crossing)),
         ("pool defaults", Some(format_defaults(details))),
         ("owner", Some(details.summary.owner.clone()).filter(|owner| !owner.is_empty())),
         ("team", details.team.clone()),
@@ -284,12 +275,7 @@ fn page(details: &RunDetails, spent: Option<&RunGoodput>) -> String {
         ("duration", run.started_at.as_ref().map(|from| between(Some(from), run.ended_at.as_ref()))),
         ("kept", describe_retention(&details.settings)),
         ("deadline", moment(&details.due_at)),
-        (
-            "moves",
-            details
-                .dedicated_after
-                .map(|max| format!("to a dedicated pool after {}", count(max.into(), "eviction"))),
-        ),
+        ("moves", details.dedicated_after.map(describe_move)),
         ("interrupted", interruptions(details)),
         ("goodput", spent.and_then(|spent| spent.time.as_ref()).map(goodput::line)),
         ("advice", spent.and_then(|spent| Some(spent.advice.as_ref()?.text.clone()))),
@@ -302,6 +288,14 @@ fn page(details: &RunDetails, spent: Option<&RunGoodput>) -> String {
         ("notes", Some(details.notes.join("\n"))),
     ]);
     if details.attempts.is_empty() { head } else { format!("{head}\n\n{}", format_attempts(details)) }
+}
+
+fn describe_crossing(may_cross: bool) -> String {
+    if may_cross { "may cross them" } else { "never crosses them" }.to_owned()
+}
+
+fn describe_move(evictions: u16) -> String {
+    format!("to a dedicated pool after {}", count(evictions.into(), "eviction"))
 }
 
 /// Lists the settings that a run has from its pool.
