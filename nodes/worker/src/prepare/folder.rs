@@ -61,15 +61,7 @@ impl Preparer {
         let account = self.find_account(assignment)?;
         let folder = self.node.new_attempt(assignment.fence, account.is_some());
         let in_folder = |error: io::Error| folder_failure(folder.root(), &error);
-        match job.code {
-            None => self.node.make(&folder).map_err(in_folder)?,
-            Some(code) => {
-                folder.make().map_err(in_folder)?;
-                let times = assignment.settings.code_times.map(Into::into);
-                contents.write_code(code, times, job.spec.property(recorded::GIT_VERSION), &folder)?;
-                folder.make_kept().map_err(in_folder)?;
-            }
-        }
+        self.create_with_code(&folder, assignment, job, contents)?;
         if !self.environments.note_use(chosen, folder.root()).map_err(in_folder)? {
             return Err(FolderFailure::Dropped);
         }
@@ -120,6 +112,22 @@ impl Preparer {
         folder.write_record(&record).map_err(in_folder)?;
         tracing::debug!(directory = %folder.root().display(), environment = %chosen.name, "the attempt is prepared");
         Ok(Prepared { start: Arc::new(start), record: Arc::new(record) })
+    }
+
+    /// Creates an attempt's folder, with the job's code if it has any.
+    fn create_with_code(
+        &self,
+        folder: &AttemptFolder,
+        assignment: &Assignment,
+        job: &JobPlan,
+        contents: &FetchedContents,
+    ) -> Result<(), FolderFailure> {
+        let in_folder = |error: io::Error| folder_failure(folder.root(), &error);
+        let Some(code) = job.code else { return self.node.make(folder).map_err(in_folder) };
+        folder.make().map_err(in_folder)?;
+        let times = assignment.settings.code_times.map(Into::into);
+        contents.write_code(code, times, job.spec.property(recorded::GIT_VERSION), folder)?;
+        folder.make_kept().map_err(in_folder)
     }
 
     /// Denies an attempt the GPUs that it was not given, if its pool says so.
