@@ -82,7 +82,8 @@ fn isolated_gpus_of_amd_count_from_zero_in_the_chosen_variable() -> Result<()> {
         submit(cluster, "third", &options, "env | grep _VISIBLE_")?.stdout,
         "ROCR_VISIBLE_DEVICES=0\n"
     );
-    Ok(())
+    cluster.tidegate(["run", "cancel", "first"])?.succeeded()?;
+    cluster.wait_for_end_of("first").map(drop)
 }
 
 #[test]

@@ -99,9 +99,11 @@ impl GpuPoller {
             self.active_until = started + GPU_ACTIVITY_LASTS;
         }
         let is_held = commands.iter().any(|command| !command.gpus.is_empty());
-        let is_active = is_held || started < self.active_until || self.node.is_use_changing();
-        let interval = if is_active { GPU_INTERVAL } else { IDLE_GPU_INTERVAL };
-        if self.last.is_some_and(|(started, took)| started.elapsed() < pause(interval, took)) {
+        let interval = if is_held || started < self.active_until { GPU_INTERVAL } else { IDLE_GPU_INTERVAL };
+        // One more reading confirms a change in foreign use, so even a slow driver gets no longer pause.
+        let find_pause =
+            |took| if self.node.is_use_changing() { GPU_INTERVAL } else { pause(interval, took) };
+        if self.last.is_some_and(|(started, took)| started.elapsed() < find_pause(took)) {
             return;
         }
         let has_commands = !commands.is_empty();

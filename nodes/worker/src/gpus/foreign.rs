@@ -86,6 +86,8 @@ pub(super) struct ForeignUse {
     process: Option<String>,
     /// Since when the readings have contradicted `process`.
     contradicted_since: Option<Instant>,
+    /// Whether the next reading can confirm that change.
+    is_changing: bool,
     /// When an attempt last held the GPU.
     held_at: Option<Instant>,
 }
@@ -98,7 +100,7 @@ impl ForeignUse {
 
     /// Returns whether a change is waiting for another reading to confirm it.
     pub(super) fn is_changing(&self) -> bool {
-        self.contradicted_since.is_some()
+        self.is_changing
     }
 
     pub(super) fn mark_held(&mut self, now: Instant) {
@@ -123,6 +125,7 @@ impl ForeignUse {
             self.contradicted_since = None;
             self.process = self.process.is_none().then(|| UNKNOWN_PROCESS.to_owned());
         }
+        self.is_changing = self.contradicted_since.is_some() && delay == Some(CONFIRM_AFTER);
         // The name stays as long as its process does, even if another one grows larger.
         if let Some(process) = &mut self.process
             && strangers.iter().all(|(name, _)| name != process)
