@@ -53,7 +53,7 @@ pub(crate) fn choose_sizes(
         let reason = match job.instance_type() {
             Some(name) => format!("the size {name} has no GPUs{wanted}; name another size, or none"),
             None => format!(
-                "no VM size has {} and GPUs{wanted}; `tidegate size list` lists the sizes",
+                "no VM size with {} has GPUs{wanted}; `tidegate size list` lists the sizes",
                 required_capacity(need, find(DEFAULT_SIZE)?)
             ),
         };

@@ -117,7 +117,7 @@ fn vms_are_chosen_or_refused_by_the_gpus_of_their_size() {
         ("t4", large.clone(), "GPUs with at least 80 GiB, but pool t4 has T4"),
         ("a100", json!({"require": {"gpu": "A10"}}), "GPUs of the model A10, but pool a100 has A100-80GB"),
         ("a100", json!({"gpu_memory": "1Gi", "deadline": "1h"}), "may move it to a pool with others"),
-        ("serverless", json!({"gpu_memory": "900Gi"}), "no VM size has"),
+        ("serverless", json!({"gpu_memory": "900Gi"}), "1 GPU has GPUs with at least 900 GiB"),
     ];
     for (number, (pool, keys, reason)) in cases.into_iter().enumerate() {
         let response = server.post("/runs", &build_request(&format!("r{number}"), pool, keys));
