@@ -75,7 +75,10 @@ pub(crate) async fn explain(
     let has_share = waits_for_plain_share(&cluster, id);
     let mut advice = run_blocking(move || Ok::<Advice, ApiError>(advise(fork, id, &query))).await?;
     if has_share {
-        notes.push(PLAIN_SHARE.to_owned());
+        // A smaller share does not help a run that waits for its earliest start or for a booking.
+        let is_by_calendar =
+            |reason: &Blocker| matches!(reason, Blocker::Deferred { .. } | Blocker::Booked { .. });
+        notes.extend((!advice.reasons.iter().any(is_by_calendar)).then(|| PLAIN_SHARE.to_owned()));
         advice.suggestions.retain(|suggestion| !suggestion.changes.iter().any(only_overbooks));
     }
     let advice = view(&advice, &Audience::new(&cluster, caller.user(), &scope.name(), cluster.owner(id)));
