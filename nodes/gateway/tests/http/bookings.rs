@@ -1,5 +1,6 @@
 //! Bookings, maintenance and the earliest start of runs.
 
+use crate::cluster::wait_for;
 use crate::harness::{TestGateway, job};
 use serde_json::{Value, json};
 
@@ -38,6 +39,9 @@ fn a_booking_is_applied_once_and_conflicts_are_described_in_the_callers_zone() {
     );
 
     let second = build_booking(2, "2099-07-01 17:00");
+    let mut misspelt = build_booking(1, "2099-07-01");
+    misspelt["team"] = json!("npl");
+    assert!(server.post("/bookings/b/dry-run", &misspelt).text.contains("there is no team npl"));
     let refused = server.put("/bookings/b?time_zone=Asia/Tokyo", &second);
     assert_eq!(refused.problem(), "booking-conflict");
     assert!(refused.text.contains("at Wed 2099-07-01 17:00 JST, 5 GPUs would be booked"), "{refused:?}");
@@ -50,8 +54,7 @@ fn a_booking_is_applied_once_and_conflicts_are_described_in_the_callers_zone() {
 fn resuming_a_node_ends_only_its_current_maintenance() {
     let server = start_with_gpus();
     let find_node = || server.get("/nodes").json()["items"][0]["name"].as_str().map(str::to_owned);
-    let node =
-        std::iter::repeat_with(find_node).take(100_000).flatten().next().expect("the pool requests a node");
+    let node = wait_for("a requested node", find_node);
     let once = json!({"machines": [node], "maintenance": true, "start": "now", "duration": "1h"});
     let mut weekly = once.clone();
     weekly["weekly"] = json!(true);

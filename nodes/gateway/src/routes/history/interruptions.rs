@@ -13,9 +13,8 @@ use tidegate_api::{
     InterruptionKind, InterruptionReport, InterruptionSum, InterruptionView, Timestamp, format_wall,
 };
 use tidegate_scheduler::State;
-use tidegate_scheduler::event::{Event, NodeChange, What, requeue_reason};
+use tidegate_scheduler::event::{Event, NodeChange, What};
 use tidegate_scheduler::ids::{Fence, NodeId, RunId};
-use tidegate_scheduler::message::StopCause;
 use tidegate_scheduler::time::WallMicros;
 use tidegate_store::{AttemptRow, EventFilter};
 use utoipa::IntoParams;
@@ -73,10 +72,6 @@ pub(crate) async fn report(
 fn kind(what: &What) -> Option<InterruptionKind> {
     Some(match what {
         What::Preempted { .. } => InterruptionKind::Preempted,
-        // A booking is no run, so no event names it as the one that preempts.
-        What::Requeued { reason, .. } if requeue_reason::cause(reason) == Some(StopCause::Booked) => {
-            InterruptionKind::Preempted
-        }
         What::Incomplete { .. } => InterruptionKind::Incomplete,
         What::Node { change: NodeChange::Evicted { .. }, .. } => InterruptionKind::Evicted,
         What::Node { change: NodeChange::Reclaimed { .. }, .. } => InterruptionKind::Reclaimed,
@@ -125,13 +120,11 @@ fn build_view(
     let mut runs = BTreeSet::new();
     let mut idle = 0.0;
     let (hit, node, pool, by) = match &event.what {
-        What::Preempted { slot, fence, .. } | What::Requeued { slot, fence, .. } => {
+        What::Preempted { slot, fence, by } => {
             runs.insert(slot.run);
             let hit: Vec<_> = stopped.attempts.remove(fence).into_iter().collect();
             let node = hit.first().map(|(row, _)| row.node);
-            let by =
-                if let What::Preempted { by, .. } = event.what { Some(name_of(state, by)) } else { None };
-            (hit, node, pool_of(slot.run).unwrap_or_default(), by)
+            (hit, node, pool_of(slot.run).unwrap_or_default(), Some(name_of(state, *by)))
         }
         What::Incomplete { run, node, idle_ms, .. } => {
             runs.insert(*run);

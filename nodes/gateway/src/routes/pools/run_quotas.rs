@@ -1,6 +1,6 @@
 //! Lists and sets quota on what runs hold.
 
-mod warnings;
+pub(super) mod warnings;
 
 use super::gpu_models::list_sizes_with;
 use super::quotas::{allowance_from, allowance_view};

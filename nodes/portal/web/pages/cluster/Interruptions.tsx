@@ -30,7 +30,7 @@ type Report = Schema<"InterruptionReport">;
 
 const KINDS: Record<Schema<"InterruptionKind">, [title: string, tone: Tone, by: string]> = {
   evicted: ["Evicted", "warn", "by the provider"],
-  preempted: ["Preempted", "busy", "for another run or a booking"],
+  preempted: ["Preempted", "busy", "for another run"],
   reclaimed: ["Reclaimed", "wait", "by the owner of the quota"],
   lost: ["Lost", "bad", "unreachable or broken"],
   incomplete: ["Held idle", "idle", "for a distributed run"],

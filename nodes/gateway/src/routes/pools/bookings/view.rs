@@ -1,6 +1,7 @@
 //! Describes stored bookings for clients.
 
 use crate::problem::ApiResult;
+use crate::routes::pools::run_quotas::warnings::is_known_team;
 use std::collections::BTreeMap;
 use tidegate_api::{BookedNodeView, BookingState, BookingView, DisplacedRunView};
 use tidegate_reconcile::bookings::BookingDefinition;
@@ -112,10 +113,12 @@ fn join(names: impl IntoIterator<Item = impl ToString>) -> String {
 fn warn_about_holder(state: &State, booking: &Booking) -> Option<String> {
     let BookingHolder::Team(team) = &booking.holder else { return None };
     // No user has an empty name, so this checks what somebody without a team or a role may do.
-    state.check_team("", &booking.workspace, Some(team)).is_ok().then(|| {
-        format!(
-            "anybody without a team can use this booking with `--team {team}`; to prevent that, run \
-             `tidegate team set {team} --add USER --closed`"
-        )
-    })
+    let problem = if state.check_team("", &booking.workspace, Some(team)).is_ok() {
+        format!("anybody without a team can use this booking with `--team {team}`")
+    } else if !is_known_team(state, &booking.workspace, team) {
+        format!("there is no team {team}, so only operators can use this booking")
+    } else {
+        return None;
+    };
+    Some(format!("{problem}; give the team its members with `tidegate team set {team} --add USER --closed`"))
 }

@@ -85,6 +85,13 @@ fn explain_no_pool(
     }
 }
 
+/// Returns whether a team is declared, comes from single sign-on, or owns a pool.
+pub(crate) fn is_known_team(state: &State, workspace: &str, team: &String) -> bool {
+    state.list_teams(workspace).any(|(name, _)| name == team)
+        || state.users().iter().any(|(user, _)| state.users().teams(user, workspace).contains(team))
+        || state.pools().any(|(_, pool)| pool.settings.team.as_ref() == Some(team))
+}
+
 fn warn_unknown_holder(state: &State, key: &RunQuotaKey) -> Option<String> {
     let workspace = key.scope.workspace.as_deref()?;
     match &key.holder {
@@ -92,10 +99,7 @@ fn warn_unknown_holder(state: &State, key: &RunQuotaKey) -> Option<String> {
             Some(format!("there is no user {user} yet"))
         }
         QuotaHolder::Team(team) => {
-            let is_known = state.list_teams(workspace).any(|(name, _)| name == team)
-                || state.users().iter().any(|(user, _)| state.users().teams(user, workspace).contains(team))
-                || state.pools().any(|(_, pool)| pool.settings.team.as_ref() == Some(team));
-            (!is_known).then(|| {
+            (!is_known_team(state, workspace, team)).then(|| {
                 format!(
                     "team {team} has no members yet, so the quota counts only runs with `--team {team}`; add members with \
                      `tidegate team set {team} --add USER`"
