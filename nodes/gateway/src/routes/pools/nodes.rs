@@ -162,13 +162,22 @@ pub(crate) async fn resume(
 ) -> ApiResult {
     let nodes = find_nodes(&app, &caller, &name).await?;
     // The first parts of the key belong to the commands for the nodes.
-    let first_part = nodes.len();
-    let ends = app.read(move |core| maintenance::plan_end(core.state(), &nodes, tidegate_controller::wall()));
-    for (position, command) in ends.await??.into_iter().enumerate() {
+    let (first_node, first_part) = (nodes[0], nodes.len());
+    let ends = app
+        .read(move |core| maintenance::plan_end(core.state(), &nodes, tidegate_controller::wall()))
+        .await??;
+    let was_in_maintenance = !ends.is_empty();
+    for (position, command) in ends.into_iter().enumerate() {
         app.execute(&caller, key.part(first_part + position), ClientCommand::Booking(Box::new(command)))
             .await?;
     }
-    change_each(&app, &caller, key, &name, |node| ClientCommand::ResumeNode { node }).await
+    match change_each(&app, &caller, key, &name, |node| ClientCommand::ResumeNode { node }).await {
+        // A node that is not ready has no drain to undo, but its maintenance has ended.
+        Err(error) if was_in_maintenance && error.word() == "unknown-node" => {
+            Ok(HttpResponse::Ok().json(find(&app, first_node).await?))
+        }
+        result => result,
+    }
 }
 
 /// Changes a node, or each node of a machine. Returns the first one.
