@@ -310,7 +310,7 @@ mod tests {
             ("app list", "`tidegate help`"),
             ("pol list", "`tidegate pool`"),
             ("run touch a", "`tidegate help run`"),
-            ("run logs a --since 1h", "run logs [OPTIONS] <NAME>"),
+            ("run logs a --since 1h", "logs [OPTIONS] <NAME>"),
         ] {
             let args: Vec<String> = typed.split(' ').map(str::to_owned).collect();
             let error = program.clone().no_binary_name(true).try_get_matches_from(&args).unwrap_err();

@@ -6,7 +6,7 @@ use crate::log::failure::find_package_list;
 use crate::output::note;
 use crate::shell_record::UnusedEnvironment;
 use anyhow::Context as _;
-use std::path::{Path, PathBuf};
+use std::path::{Component, Path, PathBuf};
 use tidegate_client::Client;
 use tidegate_os::env_vars::{CONDA_PREFIX, PATH, TIDEGATE_ENVIRONMENT, VIRTUAL_ENV};
 use tidegate_os::search_path::is_executable;
@@ -105,8 +105,11 @@ fn find_active() -> Option<PathBuf> {
 
 fn refer_to(directory: &Path) -> Result<EnvironmentRef, CliError> {
     let shown = directory.display();
-    let absolute = std::path::absolute(directory).with_context(|| format!("cannot resolve {shown}"))?;
-    let absolute: PathBuf = absolute.components().collect();
+    // Links stay as they are unless `..` depends on them, because their targets may differ between machines.
+    let has_parent = directory.components().any(|part| part == Component::ParentDir);
+    let absolute = if has_parent { directory.canonicalize() } else { std::path::absolute(directory) };
+    let absolute: PathBuf =
+        absolute.with_context(|| format!("cannot resolve {shown}"))?.components().collect();
     let text =
         absolute.to_str().with_context(|| format!("the path of the environment {shown} is not UTF-8"))?;
     Ok(EnvironmentRef::from_existing_path(text))

@@ -26,7 +26,8 @@ pub(super) fn run(
     let refusal = format!("the submission would be refused now, because {obstacle}");
     preview.warnings.push(refusal.clone());
     format.print(&preview, |preview| {
-        format!("{refusal}\n\nOnce that is solved: {}", price(&preview.price, "`limits.timeout`"))
+        let price = price(&preview.price, "`limits.timeout`").replacen("It", "it", 1);
+        format!("{refusal}\n\nOnce that is solved, {price}")
     })
 }
 

@@ -81,6 +81,9 @@ fn copy_commit(code: &Path, target: &Path) -> anyhow::Result<()> {
     run_git(target, &fetch)?;
     run_git(target, &["read-tree", "HEAD"])?;
     std::fs::remove_file(target.join(".git/FETCH_HEAD"))?;
+    // Nodes may add this file to the code, which must not make the checkout look changed.
+    std::fs::create_dir_all(target.join(".git/info"))?;
+    std::fs::write(target.join(".git/info/exclude"), "/PKG-INFO\n")?;
     remove_credentials(code, target)
 }
 
