@@ -27,7 +27,8 @@ pub(crate) struct MachineSearch {
 /// Caches the warnings, so that a batch scans the machines once for each kind of run.
 pub(crate) type MachineSearches = OnceCache<MachineSearch, Option<String>>;
 
-/// Returns a warning if neither the run's pool nor a fallback has a node that meets its requirements.
+/// Returns a warning if neither the run's pool nor a fallback has a node that meets its requirements, or one of the GPU
+/// models that it accepts.
 pub(crate) async fn warn_if_unmet(
     controller: &Controller,
     known: &MachineSearches,
@@ -67,15 +68,21 @@ impl MachineSearch {
             .machines()
             .nodes()
             .filter(|(id, machine)| state.is_own_machine(*id) && !machine.is_revoked && is_reachable(*id));
-        let mut nodes = Vec::new();
+        let (mut nodes, mut is_met) = (Vec::new(), false);
         for (id, machine) in machines {
             let has_labels = self.labels.iter().all(|(name, value)| machine.labels.get(name) == Some(value));
-            if has_labels && self.has_gpus(state, id) {
-                return None;
-            }
+            is_met = is_met || (has_labels && self.has_gpus(state, id));
             nodes.push(id);
         }
         let fallbacks = if pools.len() > 1 { " or its fallbacks" } else { "" };
+        if is_met {
+            let absent = self.find_absent_models(state, &nodes)?;
+            return Some(format!(
+                "no machine of pool {}{fallbacks} has a GPU of the model {absent:.128}, but the run can use another \
+                 model that it names; `tidegate gpu list` shows the models",
+                pool.settings.name
+            ));
+        }
         let advice = if nodes.is_empty() {
             "none has joined yet".to_owned()
         } else if self.labels.is_empty() {
@@ -89,6 +96,15 @@ impl MachineSearch {
             pool.settings.name,
             self.describe()
         ))
+    }
+
+    /// Names the alternative models that none of the nodes has, since they may be misspelt.
+    fn find_absent_models(&self, state: &State, nodes: &[NodeId]) -> Option<String> {
+        let models = self.gpus.model.as_deref()?.split([',', '|']).map(str::trim);
+        let is_absent =
+            |model: &str| nodes.iter().all(|node| state.select_gpus(*node, Some(model), 0).is_empty());
+        let absent: Vec<&str> = models.filter(|model| !model.is_empty() && is_absent(model)).collect();
+        (!absent.is_empty()).then(|| absent.join(" or "))
     }
 
     fn has_gpus(&self, state: &State, node: NodeId) -> bool {

@@ -1,6 +1,8 @@
 //! Turns what the core and the agents know about single GPUs into the types of the API.
 
 use crate::app::App;
+use crate::routes::pools::bookings::maintenance;
+use crate::routes::pools::bookings::view::describe_gpu_booking;
 use crate::routes::pools::gpu_models::find_model_of_size;
 use crate::vocabulary::{gpus, node_state};
 use tidegate_api::{GpuHolderView, GpuIssueView, GpuState, GpuView, NodeState};
@@ -8,6 +10,7 @@ use tidegate_scheduler::gpu_record::GpuOutage;
 use tidegate_scheduler::ids::NodeId;
 use tidegate_scheduler::state::nodes::Node;
 use tidegate_scheduler::state::runs::Attempt;
+use tidegate_scheduler::time::WallMicros;
 use tidegate_scheduler::{Core, State};
 
 /// Returns the thousandths of a GPU that a new run can get, provided that its node takes runs.
@@ -43,6 +46,7 @@ pub(crate) fn list_gpus(app: &App, core: &Core, id: NodeId, node: &Node) -> Vec<
     let (condition, _) = node_state(core, id, node);
     let takes_runs = matches!(condition, NodeState::Idle | NodeState::Running);
     let attempts: Vec<&Attempt> = node.attempts.iter().filter_map(|fence| state.attempt(*fence)).collect();
+    let now = tidegate_controller::wall();
     let build = |device: usize| {
         let record = state.gpu_records(id).get(device);
         let holders: Vec<GpuHolderView> =
@@ -50,8 +54,8 @@ pub(crate) fn list_gpus(app: &App, core: &Core, id: NodeId, node: &Node) -> Vec<
         let (gpu_state, reason) = match find_issue(state, id, device) {
             Some(issue) => (issue.state, issue.reason),
             None if !holders.is_empty() => (GpuState::Busy, None),
-            None if takes_runs => (GpuState::Free, None),
-            None => (GpuState::Unavailable, Some(format!("its node is {condition}"))),
+            None if takes_runs => (GpuState::Free, describe_gpu_booking(state, id, device, now)),
+            None => (GpuState::Unavailable, Some(explain_unavailable(state, id, &condition, now))),
         };
         let of_size = || machine.is_none().then(|| find_model_of_size(app, &pool.size.name)).flatten();
         GpuView {
@@ -75,6 +79,17 @@ pub(crate) fn list_gpus(app: &App, core: &Core, id: NodeId, node: &Node) -> Vec<
         }
     };
     (0..node.gpus.free().len()).map(build).collect()
+}
+
+/// Explains why the GPUs of a node get no runs. Maintenance is named with its reason and its booking.
+fn explain_unavailable(state: &State, node: NodeId, condition: &NodeState, now: WallMicros) -> String {
+    let current = maintenance::describe_current(state, node, now);
+    match (condition, current, maintenance::build_view(state, node, now)) {
+        (NodeState::Drained, Some(why), Some(view)) => {
+            format!("its node is {why}; see booking {}", view.booking)
+        }
+        _ => format!("its node is {condition}"),
+    }
 }
 
 fn find_holder(state: &State, attempt: &Attempt, device: usize) -> Option<GpuHolderView> {

@@ -79,7 +79,8 @@ fn gpus_are_listed_in_pages_and_only_to_their_workspace() {
 fn a_run_that_no_machine_can_take_is_queued_with_a_warning() {
     let server = start_lab();
     let cases = [
-        (json!({"require": {"gpu": "H100,A100"}, "same_gpu_model": true}), None),
+        (json!({"require": {"gpu": "A100"}, "same_gpu_model": true}), None),
+        (json!({"require": {"gpu": "H100,A100"}}), Some("a GPU of the model H100, but the run can use")),
         (json!({"require": {"gpu": "A10,L4"}}), Some("a GPU of the model A10 or L4, so the run waits")),
         (json!({"gpu_memory": "40Gi"}), Some("they have NVIDIA A100 (memory unknown)")),
         (json!({"require": {"rack": "7"}}), Some("the label rack=7")),

@@ -94,7 +94,7 @@ struct BookingOptions {
     #[arg(long, value_name = "TIME", alias = "start")]
     at: Option<String>,
     /// Duration, such as `4h`
-    #[arg(long = "for", value_name = "SPAN", alias = "duration")]
+    #[arg(long = "for", value_name = "SPAN", alias = "duration", value_parser = parse_span)]
     duration: Option<String>,
     /// End, in place of --for
     #[arg(long, value_name = "TIME", alias = "end")]
@@ -118,6 +118,14 @@ fn parse_gpus(text: &str) -> Result<(Option<String>, u32), &'static str> {
     let count =
         count.parse().ok().filter(|count| *count > 0).ok_or("give a number such as 16, or A100:16")?;
     Ok((model.map(str::to_owned), count))
+}
+
+/// Rejects a bare number, which the server would read as seconds although hours are more likely meant.
+fn parse_span(text: &str) -> Result<String, &'static str> {
+    if text.trim().parse::<u64>().is_ok() {
+        return Err("give a unit, as in 30m, 2h or 1d");
+    }
+    Ok(for_server(text))
 }
 
 impl BookingOptions {
@@ -146,7 +154,7 @@ impl BookingOptions {
             maintenance: self.maintenance,
             start: self.at.unwrap_or_default(),
             end: self.until,
-            duration: self.duration.as_deref().map(for_server),
+            duration: self.duration,
             time_zone: self.time_zone,
             weekly: self.weekly,
             repeat_until: self.repeat_until,
@@ -195,7 +203,7 @@ pub(super) struct MaintenanceOptions {
     #[arg(long, value_name = "TIME", requires = "duration")]
     at: Option<String>,
     /// Duration of the maintenance, such as `4h`, after which the node returns to service
-    #[arg(long = "for", value_name = "SPAN")]
+    #[arg(long = "for", value_name = "SPAN", value_parser = parse_span)]
     duration: Option<String>,
 }
 
@@ -215,12 +223,12 @@ impl MaintenanceOptions {
         let start = self.at.clone().unwrap_or_else(|| "now".to_owned());
         let time = DISPLAY_ZONE.parse_time(&start, tidegate_controller::wall());
         let time = time.map_err(|error| CliError::Usage(format!("--at: {error}")))?;
-        let name = format!("maintenance-{target}-{}", DISPLAY_ZONE.format_compact(time));
+        let name = format!("drain-{target}-{}", DISPLAY_ZONE.format_compact(time));
         let keys = BookingPut {
             machines: vec![target.to_owned()],
             maintenance: true,
             start,
-            duration: self.duration.as_deref().map(for_server),
+            duration: self.duration.clone(),
             reason: reason.to_owned(),
             ..BookingPut::default()
         };

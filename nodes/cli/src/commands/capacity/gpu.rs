@@ -124,13 +124,13 @@ pub(super) fn drain(
 pub(super) fn resume(format: OutputFormat, client: &Client, name: &str, device: u8) -> Result<(), CliError> {
     let gpu = client.resume_gpu(name, device)?;
     match &gpu.reason {
-        Some(reason) => {
+        Some(reason) if !matches!(gpu.state, GpuState::Free) => {
             note(format_args!(
                 "GPU {device} of {name} is not drained any more, but it is {}: {reason}",
                 gpu.state
             ));
         }
-        None => note(format_args!("runs may start on GPU {device} of {name} again")),
+        _ => note(format_args!("runs may start on GPU {device} of {name} again")),
     }
     format.print(&gpu, |_| String::new())
 }

@@ -3,7 +3,7 @@
 pub(crate) mod maintenance;
 mod request;
 pub(crate) mod usage;
-mod view;
+pub(crate) mod view;
 
 use super::run_quotas::fork_with_time;
 use crate::app::{App, run_blocking};
@@ -178,7 +178,8 @@ async fn preview(
             .find_booking(&request.workspace, &request.name)
             .ok_or_else(|| internal("the booking was not stored"))?;
         let stops = view::list_stops(&Fork::of_state(&state, limits), &stored.booking);
-        let booking = BookingView { stops, ..view::build(&state, stored, now.wall)? };
+        let mut booking = BookingView { stops, ..view::build(&state, stored, now.wall)? };
+        booking.warnings.extend(view::predict_shortage(&state, stored, now.wall));
         ApiResult::Ok((BookingApplied { effect, booking }, command))
     })
     .await

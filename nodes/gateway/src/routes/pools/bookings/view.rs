@@ -8,7 +8,9 @@ use tidegate_reconcile::bookings::BookingDefinition;
 use tidegate_scheduler::State;
 use tidegate_scheduler::booking::{BookedResources, Booking, BookingHolder};
 use tidegate_scheduler::forecast::Fork;
+use tidegate_scheduler::ids::NodeId;
 use tidegate_scheduler::state::bookings::StoredBooking;
+use tidegate_scheduler::state::nodes::NodePhase;
 use tidegate_scheduler::time::WallMicros;
 
 /// Describes a booking without its nodes, which the planner chooses only after a change.
@@ -60,11 +62,55 @@ pub(super) fn build_with_nodes(
     if let BookedResources::Gpus { count, .. } = stored.booking.resources
         && held < count
     {
-        view.warnings.push(format!(
-            "only {held} of its {count} GPUs are in service; it takes others as soon as the pool has them"
-        ));
+        view.warnings.push(describe_shortage(held, count));
     }
     Ok(view)
+}
+
+fn describe_shortage(held: u32, count: u32) -> String {
+    format!("only {held} of its {count} GPUs are in service; it takes others as soon as the pool has them")
+}
+
+/// Warns if outages leave too few GPUs for a booking by number, before the planner has chosen any.
+pub(super) fn predict_shortage(state: &State, stored: &StoredBooking, now: WallMicros) -> Option<String> {
+    let BookedResources::Gpus { count, model } = &stored.booking.resources else { return None };
+    let window = *stored.booking.list_windows_from(now).first()?;
+    // The planner serves named machines first, and then the booking that starts earlier.
+    let comes_first = |other: &Booking| {
+        let is_named = !matches!(other.resources, BookedResources::Gpus { .. });
+        let mut windows = other.list_windows_from(now).iter();
+        other.name != stored.booking.name
+            && windows.any(|its| {
+                its.until > window.from && its.from < window.until && (is_named || its.from <= window.from)
+            })
+    };
+    let earlier: Vec<&StoredBooking> =
+        state.bookings().filter(|other| other.pool == stored.pool && comes_first(&other.booking)).collect();
+    let (mut available, mut has_outage) = (0_u32, false);
+    for (id, node) in state.nodes().filter(|(_, node)| node.pool == stored.pool) {
+        let matching = state.select_gpus(id, model.as_deref(), 0);
+        if !matches!(node.phase, NodePhase::Requested | NodePhase::Booting | NodePhase::Ready) {
+            has_outage |= !matching.is_empty();
+            continue;
+        }
+        let working = matching.difference(state.find_blocked_gpus(id));
+        has_outage |= working.count() < matching.count();
+        let taken = earlier.iter().filter_map(|other| state.find_booked_part(other, id));
+        available += taken.fold(working, |left, part| left.difference(part.devices)).count() as u32;
+    }
+    (has_outage && available < *count).then(|| describe_shortage(available, *count))
+}
+
+/// Names the booking that holds a GPU now, and its holder.
+pub(crate) fn describe_gpu_booking(
+    state: &State,
+    node: NodeId,
+    device: usize,
+    now: WallMicros,
+) -> Option<String> {
+    let (stored, _) =
+        state.list_active_bookings(node, now).find(|(_, part)| part.devices.contains(device))?;
+    Some(format!("booking {} holds it for {}", stored.booking.name, describe_holder(&stored.booking.holder)))
 }
 
 /// Lists the runs that the next window of a booking stops.
