@@ -142,7 +142,10 @@ fn drop_own_token(job: &mut Value) {
 
 fn is_job_file(path: &Path) -> bool {
     let ends_like_one = path.extension().is_some_and(|ending| ending == "yml" || ending == "yaml");
-    ends_like_one || (path.is_file() && !tidegate_spec::is_batch_script(path) && read_file(path).is_ok())
+    // A quoted command can end in the name of its configuration file.
+    let is_command = !path.exists() && path.to_string_lossy().contains(char::is_whitespace);
+    (ends_like_one && !is_command)
+        || (path.is_file() && !tidegate_spec::is_batch_script(path) && read_file(path).is_ok())
 }
 
 pub(super) fn read_stdin() -> Result<String, CliError> {
@@ -178,6 +181,8 @@ mod tests {
         };
         assert!(is_file(&["missing.yml"]) && is_file(&[&job]));
         assert!(!is_file(&[&script]) && !is_file(&["job.yml", "x"]) && !is_file(&["true"]));
+        assert!(!is_file(&["cd src && python train.py --config a.yml"]));
+        assert!(is_file(&[&path("my job.yml", "command: x\n")]));
     }
 
     #[test]
