@@ -114,7 +114,7 @@ fn holders_pass_their_quota_and_get_all_loans_back_at_once() {
     set_quota(&mut cluster, QuotaUnit::Gpus, QuotaHolder::User("ann".into()), limit);
     put(&mut cluster, build_class("class", 6, 0, 100)).unwrap();
     submit(&mut cluster, build_array("ordinary", "cem", 8));
-    submit(&mut cluster, crossing(build_array("borrower", "ben", 8)));
+    submit(&mut cluster, crossing(with_time(build_array("borrower", "ben", 8), 60)));
     assert_eq!((count_running(&cluster, "ordinary"), count_running(&cluster, "borrower")), (2, 6));
     advance_to(&mut cluster, 10);
     submit(&mut cluster, build_array("exercise", "ann@class", 5));

@@ -152,12 +152,12 @@ fn moves_alone_make_room_if_they_lose_less_than_they_gain() {
         {
             submit(
                 &mut cluster,
-                with_time(build_job(name, "ann", gpus), if name == "b" { 180 } else { 100_000 }),
+                with_time(build_job(name, "ann", gpus), if name == "b" { 660 } else { 100_000 }),
             );
         }
         cluster.advance(Millis::seconds(1));
         names[..5].iter().for_each(|name| save(&mut cluster, name));
-        cluster.advance(Millis::seconds(120));
+        cluster.advance(Millis::seconds(600));
         names[5..].iter().for_each(|name| complete(&mut cluster, name));
         names[..5].iter().filter(|_| has_fresh_checkpoints).for_each(|name| save(&mut cluster, name));
         set_options(&mut cluster, |options| options.defragments = true);
