@@ -97,15 +97,20 @@ fn a_busy_pool_loses_little_before_booked_maintenance_and_much_before_a_drain() 
         users: Vec::new(),
     };
     let jobs = generator.draw(1).expect("the jobs can be drawn");
-    let sum_gpu_time = |hours: u64, bookings: Vec<ScenarioBooking>| {
-        let scenario = Scenario { bookings, length: Some(Millis(hours * HOUR)), ..lab(&[("A100", 8); 8]) };
-        simulated(&jobs, &scenario, 1).pools[0].gpus.taken as f64
-    };
-    let (first_day, undisturbed) = (sum_gpu_time(24, Vec::new()), sum_gpu_time(96, Vec::new()));
-    let measure_loss = |booking| (undisturbed - sum_gpu_time(96, vec![booking])) / (undisturbed - first_day);
-    let booked = measure_loss(maintenance(96, 4));
-    let drained = measure_loss(ScenarioBooking { drain_at: Some(Millis(24 * HOUR)), ..maintenance(96, 4) });
-    let used = (undisturbed - first_day) / (64_000 * 72 * HOUR) as f64;
-    println!("GPUs in use: {used:.3}; lost with a booking: {booked:.3}; with a drain: {drained:.3}");
-    assert!(used > 0.9 && booked <= 0.05 && drained > 0.8, "{used}, {booked}, {drained}");
+    let today = Scenario { length: Some(Millis(96 * HOUR)), ..lab(&[("A100", 8); 8]) };
+    let sum_gpu_time = |scenario: &Scenario| simulated(&jobs, scenario, 1).pools[0].gpus.taken as f64;
+    let undisturbed = sum_gpu_time(&today);
+    let last_days =
+        undisturbed - sum_gpu_time(&Scenario { length: Some(Millis(24 * HOUR)), ..today.clone() });
+    assert!(last_days > 0.95 * (64_000 * 72 * HOUR) as f64, "the pool is busy");
+    let measure_loss = |scenario: &Scenario| (undisturbed - sum_gpu_time(scenario)) / last_days;
+
+    let booked = Scenario { bookings: vec![maintenance(96, 4)], ..today.clone() };
+    let crossed =
+        Scenario { crosses_bookings: Some(true), checkpoints: Some(Checkpoints::ASSUMED), ..booked.clone() };
+    let drain = ScenarioBooking { drain_at: Some(Millis(24 * HOUR)), ..maintenance(96, 4) };
+    let losses = [crossed, booked, Scenario { bookings: vec![drain], ..today }]
+        .map(|scenario| measure_loss(&scenario));
+    // Without crossing, the last hours stay idle once the queue has no job left that is short enough.
+    assert!(losses[0] <= 0.01 && losses[1] <= 0.1 && losses[2] > 0.8, "{losses:?}");
 }
