@@ -5,10 +5,10 @@ use super::duration_model::DurationModel;
 use super::expected_durations::{AllEnds, LikelyDurations};
 use super::fork::IndexedFork;
 use super::simulation::{HORIZON, Simulation};
-use crate::booking::BookingWindow;
 use crate::duration::format_span;
 use crate::event::{Event, What};
 use crate::ids::RunId;
+use crate::state::runs::Run;
 use crate::time::Millis;
 use serde::{Deserialize, Serialize};
 use std::fmt;
@@ -87,6 +87,12 @@ pub(super) fn estimate_with(
     effort: EstimateEffort,
     durations: &mut LikelyDurations,
 ) -> Estimate {
+    let begin = present.state().run(run).and_then(Run::begin);
+    let deferral = begin.map(|begin| present.fork.plan_input().to_cluster_time(begin).since(present.now()));
+    if let Some(deferral) = deferral.filter(|deferral| *deferral > HORIZON) {
+        let unsure = Some(UnknownStart::Far { not_before_ms: deferral.0 });
+        return Estimate { p50_ms: None, p90_ms: None, earliest_ms: None, futures: 0, unsure };
+    }
     let mut started = Vec::new();
     let mut unsure = None;
     let mut futures = 0;
@@ -113,7 +119,7 @@ pub(super) fn estimate_with(
     let doubtful = matches!(unsure, Some(UnknownStart::Ends | UnknownStart::Far { .. }));
     if started.is_empty()
         && doubtful
-        && !waits_beyond_horizon(present, run)
+        && !is_booked_beyond_horizon(present, run)
         && !could_start(present, run, effort.steps / 4)
     {
         unsure = Some(UnknownStart::Never);
@@ -143,17 +149,14 @@ fn follow(simulation: &mut Simulation<LikelyDurations>, run: RunId, steps: u64) 
     })
 }
 
-/// Returns whether the run's earliest start, or the end of a window of a booking, is later than any simulation goes.
-fn waits_beyond_horizon(present: &IndexedFork, run: RunId) -> bool {
-    let (state, horizon) = (present.state(), present.fork.wall.after(HORIZON));
-    state.run(run).is_some_and(|run| {
-        // A booking that recurs is no such reason, since a run that fits between its windows does so in the first week.
-        let outlasts = |window: &BookingWindow| (window.from..window.until).contains(&horizon);
-        let mut bookings = state.list_pool_bookings(run.pool).map(|stored| &stored.booking);
-        run.begin().is_some_and(|begin| begin > horizon)
-            || bookings
-                .any(|booking| booking.list_windows_from(present.fork.wall).first().is_some_and(outlasts))
-    })
+/// Returns whether the next window of a booking in the run's pool ends later than any simulation goes.
+///
+/// Later windows do not count, since a run that fits between those of a weekly booking does so in the first week.
+fn is_booked_beyond_horizon(present: &IndexedFork, run: RunId) -> bool {
+    let (state, wall) = (present.state(), present.fork.wall);
+    let bookings = state.run(run).into_iter().flat_map(|run| state.list_pool_bookings(run.pool));
+    let mut windows = bookings.filter_map(|stored| stored.booking.list_windows_from(wall).first());
+    windows.any(|window| (window.from..window.until).contains(&wall.after(HORIZON)))
 }
 
 /// Whether the run would start in time if all running attempts ended, or the simulation did not reach that far.
