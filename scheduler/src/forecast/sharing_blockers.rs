@@ -17,6 +17,7 @@ use crate::plan::{
 use crate::resources::Need;
 use crate::sorting::CompactSort;
 use crate::state::pools::Pool;
+use crate::state::quota::Now;
 use crate::state::runs::Run;
 use std::collections::{BTreeMap, BTreeSet};
 use std::fmt;
@@ -105,7 +106,9 @@ pub(super) fn find_preemption_blocker(
     for &node in &nodes {
         let is_owner =
             constraints.as_ref().is_some_and(|pool| pool.is_guaranteed_on(id, &demand, Some(node)));
-        for victim in list_victims(state, node, present.now().after(min_run_time))? {
+        for victim in
+            list_victims(state, node, Now { time: present.now().after(min_run_time), wall: input.wall })?
+        {
             let attempt = state.attempt(victim.fence)?;
             let tenure = tenures.find(attempt);
             if challenger.may_stop(attempt, tenure, victim.protection, is_owner) {
@@ -159,8 +162,8 @@ pub(super) fn find_yield_blocker(
     let (challenger, tenures) = (Challenger::new(&input, pool, id, run), Tenures::new(state, pool));
     let (own_level, min_run_time) =
         (run.service().find_waiting_level(now), pool.settings.policy.min_run_time);
-    let victims =
-        nodes.iter().filter_map(|node| list_victims(state, *node, now.after(min_run_time))).flatten();
+    let later = Now { time: now.after(min_run_time), wall: input.wall };
+    let victims = nodes.iter().filter_map(|node| list_victims(state, *node, later)).flatten();
     let mut yielding = BTreeMap::new();
     for victim in victims.filter(|victim| victim.protection == Protection::None) {
         let attempt = state.attempt(victim.fence)?;

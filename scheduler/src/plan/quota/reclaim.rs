@@ -207,7 +207,7 @@ fn competes(pool: &Pool, account: &Account, claim: ReclaimScope) -> bool {
 }
 
 fn candidate(input: &PlanInput<'_>, pool: PoolId, node: NodeId) -> Option<ReclaimCandidate> {
-    let victims = victims::stoppable(input.state, node, input.now)?;
+    let victims = victims::stoppable(input.state, node, input.moment())?;
     // A node can be reclaimed only if all its attempts may be stopped.
     if victims.len() < input.state.node(node)?.attempts.len() {
         return None;

@@ -75,7 +75,7 @@ pub(super) fn defragment(view: PoolInPass<'_>, unplaced: &Unplaced<'_>, plan: &m
 
 impl MoveSearch<'_> {
     fn find_moves(&self, free: &Resources) -> Option<(VictimChoice, Vec<Relocation>)> {
-        let (state, now) = (self.view.input.state, self.view.input.now);
+        let (state, now) = (self.view.input.state, self.view.input.moment());
         let smallest =
             self.view.pool.sizes.iter().flatten().next().map_or(self.view.pool.capacity(), |(size, _)| size);
         if free.times(&self.run.need.on(smallest)) < self.run.members().into() {

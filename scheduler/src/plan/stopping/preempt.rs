@@ -136,7 +136,7 @@ fn choose_victims(
     let is_owned = |node| constraints.is_some_and(|pool| pool.is_guaranteed_on(id, &demand, Some(node)));
     let is_owner = rank.is_guaranteed;
     let list_victims = |node| {
-        let mut victims = victims::list_victims(state, node, view.input.now).unwrap_or_default();
+        let mut victims = victims::list_victims(state, node, view.input.moment()).unwrap_or_default();
         victims.retain(|victim| {
             let attempt = state.attempt(victim.fence);
             attempt.is_some_and(|attempt| {

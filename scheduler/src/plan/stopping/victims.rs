@@ -7,6 +7,7 @@ use crate::mutants::{self, Mutant};
 use crate::resources::Resources;
 use crate::state::State;
 use crate::state::pools::Pool;
+use crate::state::quota::Now;
 use crate::time::Millis;
 use std::cmp::Reverse;
 
@@ -37,14 +38,14 @@ pub(crate) struct Victim {
 }
 
 /// Lists the attempts on a node that have no protection, the cheapest first.
-pub(crate) fn stoppable(state: &State, node: NodeId, now: Millis) -> Option<Vec<Victim>> {
+pub(crate) fn stoppable(state: &State, node: NodeId, now: Now) -> Option<Vec<Victim>> {
     let mut victims = list_victims(state, node, now)?;
     victims.retain(|victim| victim.protection == Protection::None);
     Some(victims)
 }
 
 /// Lists the attempts on a node that have had their `min_run_time` and are not stopping, the cheapest first.
-pub(crate) fn list_victims(state: &State, node: NodeId, now: Millis) -> Option<Vec<Victim>> {
+pub(crate) fn list_victims(state: &State, node: NodeId, now: Now) -> Option<Vec<Victim>> {
     let node = state.node(node)?;
     let pool = state.pool(node.pool)?;
     Some(sort(node.attempts.iter().filter_map(|fence| find_victim(state, pool, *fence, now))))
@@ -75,12 +76,11 @@ pub(crate) fn next_stoppable_at(
 }
 
 /// Returns an attempt as a victim, unless it is stopping, is within its `min_run_time`, or runs within its own booking.
-pub(crate) fn find_victim(state: &State, pool: &Pool, fence: Fence, now: Millis) -> Option<Victim> {
+pub(crate) fn find_victim(state: &State, pool: &Pool, fence: Fence, now: Now) -> Option<Victim> {
     let attempt = state.attempt(fence).filter(|attempt| attempt.stopping.is_none())?;
-    let wall = state.wall().after(now.since(state.now()));
-    let is_spared = now < attempt.placed.after(pool.settings.policy.min_run_time)
-        || state.is_within_booking(attempt.slot.run, attempt.node, attempt.granted_devices(), wall);
-    (!is_spared).then(|| rate_victim(state, fence, now))?
+    let is_spared = now.time < attempt.placed.after(pool.settings.policy.min_run_time)
+        || state.is_within_booking(attempt.slot.run, attempt.node, attempt.granted_devices(), now.wall);
+    (!is_spared).then(|| rate_victim(state, fence, now.time))?
 }
 
 /// Works out what it costs to stop an attempt, whether or not that is allowed.

@@ -117,8 +117,8 @@ pub(super) fn yield_at_checkpoints(
                 fresh.get(fence).is_some_and(|level| *level > own_level || mutants::is(Mutant::YieldToAnyone))
                     && challenger.may_take_turn_from(attempt, tenures.find(attempt))
             });
-            let victims =
-                yielding.filter_map(|(fence, _)| victims::find_victim(state, view.pool, fence, now));
+            let victims = yielding
+                .filter_map(|(fence, _)| victims::find_victim(state, view.pool, fence, view.input.moment()));
             victims::sort(victims.filter(|victim| victim.protection == Protection::None))
         };
         // A gang may also use nodes on which nothing has to stop.
