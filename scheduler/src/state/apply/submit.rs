@@ -41,7 +41,10 @@ impl State {
         let mut submit = Cow::Borrowed(submit);
         if let Some(team) = &submit.scheduling.team {
             check_name("team", team)?;
-            self.check_owners_team(settings, &submit.workspace, team)?;
+            // A client that repeats an accepted submission must learn of its run, even if the team has closed since.
+            if self.find_run(&submit.workspace, &submit.name).is_none() {
+                self.check_owners_team(settings, &submit.workspace, team)?;
+            }
         } else if let Some(owner) = &settings.owner
             && let Some(team) = self.list_teams_of(owner, &submit.workspace).first()
         {
