@@ -1,11 +1,14 @@
 //! How many more elements each workspace may run. Part of that is reserved for a gang that has waited long: smaller
 //! runs would take it one by one for ever.
 
+use super::eligibility::Eligibility;
 use super::excluded_nodes::find_excluded_nodes;
 use super::gang;
+use super::timeline::{PoolInPass, PoolTimeline};
 use crate::demand::Demand;
 use crate::ids::{NodeId, RunId, WorkspaceId};
 use crate::index::{DemandBounds, Index, PoolNodes};
+use crate::plan::bookings;
 use crate::plan::pass::PlanInput;
 use crate::plan::scaling::node_count::elements_per_node;
 use crate::plan::scaling::pool_growth::Growth;
@@ -132,6 +135,7 @@ fn find_gang_to_reserve(
                 && demands.is_item()
                 && let Some(run) = state.run(first.run()).filter(|run| run.gang_at() <= input.now)
                 && state.allows_start_after(first.run(), None, &|_| false)
+                && !is_kept_out(PoolInPass { input, id, pool, nodes: index.nodes() }, first.run(), &min)
             {
                 let gang =
                     WaitingGang { band: Reverse(run.band), queued, run: first.run(), members: min.members };
@@ -141,6 +145,22 @@ fn find_gang_to_reserve(
         });
     }
     found
+}
+
+/// Returns whether its requirements or a booking keep a gang from the free capacity of a pool of machines.
+fn is_kept_out(view: PoolInPass<'_>, run: RunId, demand: &Demand) -> bool {
+    let state = view.input.state;
+    let Some(nodes) = view.nodes.pool(view.id).filter(|_| state.machines().has_pool(view.id)) else {
+        return false;
+    };
+    let timeline = PoolTimeline::new(bookings::list_planned(view.input, view.id));
+    let mut hosts = nodes.hosts(&demand.need);
+    hosts.retain(|(node, _)| state.fulfils(*node, run));
+    let count_places = |who| gang::members_that_fit(&timeline.narrow_hosts(view, &who, demand, &hosts));
+    Eligibility::new(run, demand)
+        .list_alternatives(view)
+        .into_iter()
+        .all(|who| count_places(who) < demand.members)
 }
 
 /// Whether a gang fits on the pool's nodes, with those on their way and those that the pool could request.
