@@ -5,7 +5,7 @@ use tidegate_scheduler::ids::NodeId;
 use tidegate_scheduler::policy::Topology;
 use tidegate_scheduler::resources::Need;
 use tidegate_scheduler::state::runs::Run;
-use tidegate_scheduler::time::Millis;
+use tidegate_scheduler::time::{Millis, WallMicros};
 
 /// How long a run without an expected time is taken to last, to tell whether it crosses a booking.
 pub(crate) const ASSUMED_TIME: Millis = Millis::seconds(24 * 3600);
@@ -60,6 +60,7 @@ impl NaiveDemand {
 pub(crate) struct PassContext<'a> {
     pub(crate) silent: &'a BTreeSet<NodeId>,
     pub(crate) now: Millis,
+    pub(crate) wall: WallMicros,
     /// After this time, nodes are reserved for a waiting run even if it is not known when they will be free.
     pub(crate) reserve_after: Millis,
 }

@@ -55,6 +55,7 @@ pub(crate) struct NaivePass<'a> {
     id: PoolId,
     pool: &'a Pool,
     now: Millis,
+    wall: WallMicros,
     reserve_after: Millis,
     pub(crate) capacity: NaivePoolCapacity<'a>,
     waiting: Vec<NaiveWaitingRun<'a>>,
@@ -110,7 +111,7 @@ impl<'a> NaivePass<'a> {
         running_limit: NaiveRunningLimit,
         quota: &NaiveRunQuota<'a>,
     ) -> Option<NaivePass<'a>> {
-        let PassContext { silent, now, reserve_after } = *context;
+        let PassContext { silent, now, wall, reserve_after } = *context;
         let pool = state.pool(id).filter(|pool| !pool.deleting)?;
         let waiting = collect_waiting(state, id);
         let constraints = NaiveConstraints::new(state, id, pool, quota);
@@ -129,6 +130,7 @@ impl<'a> NaivePass<'a> {
             id,
             pool,
             now,
+            wall,
             reserve_after,
             capacity: open(state, id, pool, silent),
             waiting,
@@ -146,8 +148,11 @@ impl<'a> NaivePass<'a> {
     /// Returns whether the planner's decisions follow from the rules alone. If quota depends on the node, it chooses greedily
     /// for a gang of whole machines, and may take no notice of a run that is too large for all ready nodes. Restricted pools, and quota on
     /// the models of a node that has several, are not modelled.
-    pub(crate) fn is_exact(&self, wall: WallMicros) -> bool {
-        if is_restricted(self.state, self.id, wall) || self.constraints.has_mixed_models() {
+    pub(crate) fn is_exact(&self) -> bool {
+        if is_restricted(self.state, self.id, self.wall)
+            || !self.running_limit.is_exact
+            || self.constraints.has_mixed_models()
+        {
             return false;
         }
         let mut demands = self.waiting.iter().map(|entry| entry.demand);

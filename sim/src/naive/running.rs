@@ -2,6 +2,7 @@
 
 use super::capacity::open;
 use super::demand::{NaiveDemand, PassContext};
+use super::restrictions::is_restricted;
 use super::run_quota::NaiveRunQuota;
 use super::runs::{self, is_gang, startable};
 use super::shares::NaiveLane;
@@ -16,6 +17,8 @@ use tidegate_scheduler::state::runs::Run;
 pub(crate) struct NaiveRunningLimit {
     pub(crate) all: u32,
     kept: Option<GangReservation>,
+    /// False if the gang for which elements are held back may be one in a restricted pool.
+    pub(crate) is_exact: bool,
 }
 
 #[derive(Clone, Copy, Debug)]
@@ -33,6 +36,7 @@ impl NaiveRunningLimit {
     ) -> NaiveRunningLimit {
         let all = runs::running_allowance(state, workspace);
         let max = state.workspace_of(workspace).and_then(|workspace| workspace.limits.max_running);
+        let mut is_exact = true;
         let kept = max.and_then(|max| {
             let gangs: Vec<(RunId, &Run)> = state
                 .runs()
@@ -57,12 +61,14 @@ impl NaiveRunningLimit {
                     && has_or_gets_nodes(state, run, context)
                     && state.pool(run.pool).is_some_and(is_allowed)
             };
+            is_exact =
+                !gangs.iter().filter(is_overdue).any(|(_, run)| is_restricted(state, run.pool, context.wall));
             let first = gangs.iter().filter(is_first).filter(is_overdue).filter(possible);
             first.min_by_key(|(id, run)| (Reverse(run.band as u8), run.queued, *id)).copied()
         });
         let kept =
             kept.map(|(run, of)| GangReservation { run, band: of.band as u8, members: of.elements.count() });
-        NaiveRunningLimit { all, kept }
+        NaiveRunningLimit { all, kept, is_exact }
     }
 
     /// How many elements this run may start.

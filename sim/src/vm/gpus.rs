@@ -91,13 +91,10 @@ impl SimulatedGpus {
         let mut random = Random::stream(seed, &format!("incidents of {machine}"));
         let incidents = (0..random.below(6)).map(|_| {
             let from = Micros(random.below(span.0));
-            let until = from.after(Micros::seconds(random.scale(2..=300))).min(span);
-            GpuIncident {
-                device: random.below(count as u64) as usize,
-                from,
-                until,
-                is_broken: random.below(3) == 0,
-            }
+            let is_broken = random.below(3) == 0;
+            let seconds = if is_broken { random.scale(2..=300) } else { random.between(2..=300) };
+            let until = from.after(Micros::seconds(seconds)).min(span);
+            GpuIncident { device: random.below(count as u64) as usize, from, until, is_broken }
         });
         let records = (0..count).map(|device| layout.describe(device, count)).collect();
         Some(SimulatedGpus { records, incidents: incidents.collect(), next_check: Micros(0) })

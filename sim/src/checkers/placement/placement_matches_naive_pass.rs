@@ -21,7 +21,7 @@ use tidegate_scheduler::command::{Command, Place, PlanCommand, QueueOrder};
 use tidegate_scheduler::ids::{NodeId, PoolId, RunId, WorkspaceId};
 use tidegate_scheduler::policy::Topology;
 use tidegate_scheduler::state::pools::Pool;
-use tidegate_scheduler::time::{Millis, WallMicros};
+use tidegate_scheduler::time::Millis;
 
 pub(crate) struct PlacementMatchesNaivePass;
 
@@ -160,7 +160,7 @@ fn judge<'a>(
     commands: &[Command],
     state: &'a State,
     find_quota: impl FnOnce() -> NaiveRunQuota<'a>,
-    wall: WallMicros,
+
     context: &PassContext<'_>,
     budget: usize,
     coverage: &mut Coverage,
@@ -174,7 +174,7 @@ fn judge<'a>(
     let (mut quota, mut broken) = (find_quota(), Vec::new());
     let mut limits: BTreeMap<WorkspaceId, NaiveRunningLimit> = BTreeMap::new();
     // A start within a booking needs no quota, so the pass may not have counted it for later pools.
-    let (bookings, mut has_served_holder) = (list_upcoming(state, wall, commands), false);
+    let (bookings, mut has_served_holder) = (list_upcoming(state, context.wall, commands), false);
     // Each pass begins with another pool.
     let first = state.turn(now);
     let mut pools: Vec<(PoolId, &Pool)> = state.pools().collect();
@@ -188,9 +188,7 @@ fn judge<'a>(
         if !starts.is_empty() {
             let wrong = match NaivePass::of(state, id, context, *limit, &quota) {
                 None => Some("a run starts, although the pool is being deleted".into()),
-                Some(pass) if !pass.is_exact(wall) || (has_served_holder && is_constrained(state, id)) => {
-                    None
-                }
+                Some(pass) if !pass.is_exact() || (has_served_holder && is_constrained(state, id)) => None,
                 Some(mut pass) => {
                     mark_order(pool, &pass, coverage);
                     follow(&mut pass, starts.clone(), planned >= budget, now, coverage)
@@ -221,17 +219,15 @@ fn judge<'a>(
 impl Checker for PlacementMatchesNaivePass {
     fn check_entry(&mut self, at: &AppliedEntry<'_>, coverage: &mut Coverage, problems: &mut Vec<String>) {
         let Some(silent) = at.silent else { return };
-        let context = PassContext { silent, now: at.after.now(), reserve_after: at.limits.patience };
+        let context = PassContext {
+            silent,
+            now: at.after.now(),
+            wall: at.after.wall(),
+            reserve_after: at.limits.patience,
+        };
         let find_quota = || NaiveRunQuota::for_pass(at.before, at.after.moment());
-        let broken = judge(
-            at.commands,
-            at.before,
-            find_quota,
-            at.after.wall(),
-            &context,
-            at.limits.placements_per_pass,
-            coverage,
-        );
+        let broken =
+            judge(at.commands, at.before, find_quota, &context, at.limits.placements_per_pass, coverage);
         problems.extend(broken.into_iter().map(|what| format!("S2 placement: entry {}: {what}", at.index)));
     }
 }
@@ -268,16 +264,9 @@ mod tests {
         silent: &BTreeSet<NodeId>,
         budget: usize,
     ) -> Vec<String> {
-        let context = PassContext { silent, now: Millis(0), reserve_after: Millis::seconds(3600) };
-        judge(
-            commands,
-            state,
-            NaiveRunQuota::default,
-            state.wall(),
-            &context,
-            budget,
-            &mut Coverage::default(),
-        )
+        let context =
+            PassContext { silent, now: Millis(0), wall: state.wall(), reserve_after: Millis::seconds(3600) };
+        judge(commands, state, NaiveRunQuota::default, &context, budget, &mut Coverage::default())
     }
 
     fn with(need: Need, priorities: &[u8]) -> State {

@@ -14,6 +14,8 @@ use tidegate_scheduler::time::Millis;
 /// How long decisions that depend on other pools may be late: a little longer than the planner's pause
 /// between two looks at them.
 const LATE: Millis = Millis::seconds(15);
+/// The least time between two checks of entries without a plan.
+const INTERVAL: Millis = Millis::seconds(1);
 
 #[derive(Default)]
 pub(crate) struct PlanIsRepeatable {
@@ -105,6 +107,10 @@ impl Checker for PlanIsRepeatable {
             Command::Client { .. } | Command::Observed(_) => None,
         };
         let decided: Vec<PlanCommand> = at.commands.iter().filter_map(planned).collect();
+        // Without a plan there is nothing to compare, and for what is late a sample is enough.
+        if decided.is_empty() && at.after.now() < self.last.after(INTERVAL) {
+            return;
+        }
         // All pools are planned again, so that a pool that the leader forgot to mark is found.
         let mut index = Index::of(at.before);
         let dirty: BTreeSet<_> = at.before.pools().map(|(id, _)| id).collect();

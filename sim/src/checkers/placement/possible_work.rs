@@ -205,13 +205,14 @@ fn scan(state: &State, id: PoolId, pool: &Pool, context: &ScanContext<'_>) -> Op
     }
     let silent: BTreeSet<NodeId> =
         nodes(state, id).map(|(node, _)| node).filter(|node| (context.silent)(*node)).collect();
-    let seen = PassContext { silent: &silent, now: context.now, reserve_after: context.timeout };
+    let seen =
+        PassContext { silent: &silent, now: context.now, wall: context.wall, reserve_after: context.timeout };
     let limit = NaiveRunningLimit::of(state, pool.workspace, &seen);
     let has_constraints = is_constrained(state, id) && waiting(state, id).next().is_some();
     let quota =
         has_constraints.then(|| NaiveRunQuota::for_pass(state, Now { time: context.now, ..state.moment() }));
-    let mut pass = NaivePass::of(state, id, &seen, limit, &quota.unwrap_or_default())
-        .filter(|pass| pass.is_exact(context.wall))?;
+    let mut pass =
+        NaivePass::of(state, id, &seen, limit, &quota.unwrap_or_default()).filter(NaivePass::is_exact)?;
     if let Some(next_start) = pass.next() {
         return Some(Admissible::Place(next_start.run));
     }

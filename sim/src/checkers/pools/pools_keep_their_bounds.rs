@@ -170,7 +170,12 @@ fn judge(commands: &[Command], state: &State, context: &PassContext<'_>, wall: W
         // Runs beyond the workspace's limit need no nodes. Other pools of the workspace may have used the
         // limit before or after this one.
         let limit = NaiveRunningLimit::of(state, pool.workspace, context);
-        let limit = relevant.iter().map(|(id, run)| u64::from(limit.for_run(*id, run))).max().unwrap_or(0);
+        let is_exact = limit.is_exact;
+        let limit = relevant
+            .iter()
+            .map(|(id, run)| if is_exact { limit.for_run(*id, run) } else { limit.all })
+            .max()
+            .map_or(0, u64::from);
         let (gangs, singles): (Vec<_>, Vec<_>) =
             relevant.into_iter().partition(|(_, run)| runs::is_gang(run));
         let count =
@@ -180,7 +185,7 @@ fn judge(commands: &[Command], state: &State, context: &PassContext<'_>, wall: W
         let all_taken = limit <= all_starts.get(&pool.workspace).copied().unwrap_or_default();
         let min = runs::nodes_to_keep(state, id, pool, &busy);
         // A waiting gang may hold up other runs, and has no use for single nodes. Constraints may bar a run from any node.
-        let holds = all_taken || !gangs.is_empty() || is_constrained(state, id);
+        let holds = all_taken || !is_exact || !gangs.is_empty() || is_constrained(state, id);
         let mut pool_state =
             PoolAtRelease { pool, serving, min_nodes: min, left: if holds { 0 } else { left }, now };
         for (node, reason) in releases {
@@ -214,7 +219,12 @@ impl Checker for PoolsKeepTheirBounds {
     fn check_entry(&mut self, at: &AppliedEntry<'_>, coverage: &mut Coverage, problems: &mut Vec<String>) {
         let mut broken = Vec::new();
         if let Some(silent) = at.silent {
-            let context = PassContext { silent, now: at.after.now(), reserve_after: at.limits.patience };
+            let context = PassContext {
+                silent,
+                now: at.after.now(),
+                wall: at.after.wall(),
+                reserve_after: at.limits.patience,
+            };
             broken = judge(at.commands, at.before, &context, at.after.wall());
         }
         // Whatever was decided, the result must be within bounds.
@@ -277,8 +287,12 @@ mod tests {
     }
 
     fn is_right(state: &State, commands: &[Command], now: u64) -> bool {
-        let context =
-            PassContext { silent: &BTreeSet::new(), now: Millis(now), reserve_after: Millis::NEVER };
+        let context = PassContext {
+            silent: &BTreeSet::new(),
+            now: Millis(now),
+            wall: state.wall(),
+            reserve_after: Millis::NEVER,
+        };
         judge(commands, state, &context, state.wall()).is_empty()
     }
 

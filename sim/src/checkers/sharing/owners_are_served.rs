@@ -117,11 +117,10 @@ fn find_waiting_owner(
     coverage: &mut Coverage,
 ) -> Option<(RunId, bool)> {
     let (state, now, silent) = (at.before, at.after.now(), at.silent?);
-    let context = PassContext { silent, now, reserve_after: at.limits.patience };
+    let context = PassContext { silent, now, wall: at.after.wall(), reserve_after: at.limits.patience };
     let quota = NaiveRunQuota::for_pass(state, at.after.moment());
     let limit = NaiveRunningLimit::of(state, pool.workspace, &context);
-    let mut pass =
-        NaivePass::of(state, id, &context, limit, &quota).filter(|pass| pass.is_exact(at.after.wall()))?;
+    let mut pass = NaivePass::of(state, id, &context, limit, &quota).filter(NaivePass::is_exact)?;
     let can_start = pass.next().is_some();
     let (owner, demand) = pass.first.filter(|_| pass.is_first_an_owner && !can_start)?;
     let constraints = NaiveConstraints::new(state, id, pool, &quota);

@@ -87,11 +87,11 @@ impl LabFeatures {
         if random.below(6) < if gives_way { 4 } else { self.has_bookings.into() } {
             submit.name.push_str(SAVING);
             settings.is_service = random.below(12) == 0;
-            // Only a run of one element moves, and only if the wait that this saves is longer than a restart.
-            if self.defragments && submit.scheduling.gang.is_none() && submit.scheduling.deadline.is_none() {
-                submit.count = 1;
-                submit.scheduling.expected_time = Some(Millis::seconds(600));
-            }
+        }
+        // Only a run of one element moves, and only if the wait that this saves is longer than a restart.
+        if self.defragments && submit.scheduling.gang.is_none() && submit.scheduling.deadline.is_none() {
+            submit.count = 1;
+            submit.scheduling.expected_time = Some(Millis::seconds(600));
         }
     }
 }
