@@ -17,6 +17,7 @@ use crate::plan::pass::Plan;
 use crate::plan::placement::eligibility::Eligibility;
 use crate::plan::placement::timeline::PoolInPass;
 use crate::plan::placement::unplaced::Unplaced;
+use crate::policy::Topology;
 use crate::resources::{Need, Resources};
 use crate::state::runs::{Attempt, Run};
 use crate::time::Millis;
@@ -87,9 +88,9 @@ impl MoveSearch<'_> {
                 movable.filter_map(|(fence, _)| victims::find_victim(state, self.view.pool, fence, now));
             victims::sort(victims.filter(|victim| victim.protection == Protection::None))
         };
-        let mut tried = BTreeSet::new();
+        let (candidates, mut tried) = (self.list_candidate_nodes(), BTreeSet::new());
         for _ in 0..CHOICES_PER_RUN {
-            let mut nodes = self.nodes.free().map(|(_, node)| node).filter(|node| !tried.contains(node));
+            let mut nodes = candidates.iter().copied().filter(|node| !tried.contains(node));
             let choice = search_victims(self.view, self.unplaced, self.id, &mut nodes, &list_victims, None)?;
             if let Some(moves) = self.is_worthwhile(&choice.victims).then(|| self.rehouse(&choice)).flatten()
             {
@@ -98,6 +99,39 @@ impl MoveSearch<'_> {
             tried.extend(choice.victims.iter().filter_map(|fence| Some(state.attempt(*fence)?.node)));
         }
         None
+    }
+
+    /// Lists the emptiest nodes on which moves could free enough capacity, those that nobody else has a claim to first.
+    ///
+    /// Every checkpoint causes a pass, and a search for victims on every node would take most of its time.
+    fn list_candidate_nodes(&self) -> Vec<NodeId> {
+        let timeline = &self.unplaced.timeline;
+        let is_claimed = |node: NodeId| {
+            timeline.holds(node).iter().any(|hold| timeline.reservations()[hold.reservation].run != self.id)
+                || timeline.bookings.iter().any(|booking| booking.parts.contains_key(&node))
+        };
+        let nodes =
+            self.nodes.free().map(|(free, node)| (is_claimed(node), Reverse((free.gpu_milli, free)), node));
+        // The emptiest nodes may all lie in different domains.
+        let is_bounded = self.run.demand().topology != Topology::Required;
+        let max = if is_bounded { self.run.members() as usize + CHOICES_PER_RUN } else { usize::MAX };
+        let sorted = nodes.collect::<BTreeSet<_>>().into_iter().map(|(.., node)| node);
+        sorted.filter(|node| self.could_host(*node)).take(max).collect()
+    }
+
+    /// Returns whether an element of the waiting run would fit on a node beside the attempts that cannot be moved.
+    fn could_host(&self, id: NodeId) -> bool {
+        let state = self.view.input.state;
+        let Some(size) = state.node(id).map(|node| node.capacity(self.view.pool)) else { return false };
+        let mut staying = state.attempts_on(id).filter(|(_, attempt)| {
+            attempt.stopping.is_none() && attempt.loan.is_none() && !self.is_movable(attempt)
+        });
+        let spare = size.minus(&self.run.need.on(size));
+        spare
+            .and_then(|spare| staying.try_fold(spare, |spare, (_, attempt)| spare.minus(&attempt.resources)))
+            .is_some()
+            && !self.unplaced.excluded.contains(&id)
+            && state.fulfils(id, self.id)
     }
 
     /// Returns whether an attempt may be moved for the waiting run, and would fit in the free capacity of another node.
