@@ -24,11 +24,16 @@ fn find_excess(
 ) -> Option<String> {
     let state = at.before;
     let mut quota = NaiveRunQuota::of(state, at.after.moment()).with_lending();
+    // A team keeps nothing back beside its claim, which is paid for by the runs that are stopping.
+    let mut with_claims = NaiveRunQuota::for_pass(state, at.after.moment());
     for (id, nodes) in starts {
         let run = state.run(*id)?;
         let pool = state.pool(run.pool)?;
         let parts: Vec<_> = nodes.iter().map(|node| find_part(state, pool, run.need, Some(*node))).collect();
-        if let Some(meter) = quota.find_obstacle(*id, pool, &parts) {
+        with_claims.refund_claim(*id);
+        if let Some(meter) = quota.find_obstacle(*id, pool, &parts)
+            && with_claims.find_obstacle(*id, pool, &parts).is_some()
+        {
             let (needed, room) = (meter.measure(*id, pool, &parts), meter.count_room_for(*id));
             return Some(format!(
                 "{id} takes {needed} on {nodes:?}, but {room} are left by {:?}",
@@ -36,6 +41,7 @@ fn find_excess(
             ));
         }
         quota.charge(state, *id, nodes);
+        with_claims.charge(state, *id, nodes);
         for meter in quota.meters.iter().filter(|meter| meter.measure(*id, pool, &parts) > 0) {
             let room = meter.count_room_for(*id);
             if room == 0 {
