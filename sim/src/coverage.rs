@@ -147,7 +147,8 @@ marks! {
     GangYielded = "a gang yielded at a checkpoint", false;
     YieldedBetweenShares = "a run yielded to another team or person", true;
     ProgressConfirmed = "the progress of a run that had yielded was confirmed", true;
-    Relocated = "a run moved to make room for another", true;
+    /// Few seeds leave their servers fragmented for so long that a move pays.
+    Relocated = "a run moved to make room for another", false;
     NeverFits = "a run that fits nowhere was refused", true;
     Forgotten = "an old run was forgotten", true;
     PlanRefused = "a planned command no longer fitted", false;

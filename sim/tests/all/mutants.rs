@@ -2,7 +2,10 @@
 
 #![cfg(feature = "mutants")]
 
+use tidegate_scheduler::command::ClientCommand;
 use tidegate_scheduler::mutants::Mutant;
+use tidegate_sim::swarm::Swarm;
+use tidegate_sim::workload::{ClientAction, draw};
 use tidegate_sim::{SimulationOptions, SimulationVerdict, find_failure, shrink, simulate};
 
 fn with(mutant: Mutant) -> SimulationOptions {
@@ -55,39 +58,86 @@ fn assert_found(first: Mutant, count: usize, simulate: fn(u64) -> SimulationVerd
 
 /// Checks that each mutant trips the checker with the given title. What a seed draws changes with the simulator, so the
 /// given seed is only where the search starts.
-fn assert_found_by(cases: &[(Mutant, &str, u64)]) {
+fn assert_found_by(cases: &[(Mutant, &str, u64)], choose_options: fn(u64, Mutant) -> SimulationOptions) {
     for &(mutant, title, first) in cases {
-        let found = (first..first + 300).find(|seed| find_failure(*seed, &with(mutant), title).is_some());
+        let found = (first..first + 300)
+            .find(|seed| find_failure(*seed, &choose_options(*seed, mutant), title).is_some());
         println!("{mutant}: seed {}, {title}", found.unwrap_or_else(|| panic!("`{title}` misses {mutant}")));
     }
 }
 
 #[test]
 fn each_bug_of_sharing_is_found_by_its_checker() {
-    assert_found_by(&[
-        (Mutant::IgnoreRunQuota, "run quota is kept", 6),
-        (Mutant::SkipRunQuotaCheck, "run quota is rechecked", 6),
-        (Mutant::KeepRunCharge, "run quota is counted", 7),
-        (Mutant::IgnorePeople, "people take turns", 6),
-        (Mutant::NeverReclaim, "owners are served", 7),
-        (Mutant::PreemptOwners, "guarantees hold", 7),
-        (Mutant::ProtectGuests, "guests have no protection", 32),
-        (Mutant::StrandGpus, "GPUs keep their CPUs", 62),
-        (Mutant::SkipPoolLimits, "pool limits hold", 6),
-    ]);
+    assert_found_by(
+        &[
+            (Mutant::IgnoreRunQuota, "run quota is kept", 6),
+            (Mutant::SkipRunQuotaCheck, "run quota is rechecked", 6),
+            (Mutant::KeepRunCharge, "run quota is counted", 7),
+            (Mutant::IgnorePeople, "people take turns", 6),
+            (Mutant::NeverReclaim, "owners are served", 7),
+            (Mutant::PreemptOwners, "guarantees hold", 7),
+            (Mutant::ProtectGuests, "guests have no protection", 32),
+            (Mutant::StrandGpus, "GPUs keep their CPUs", 62),
+            (Mutant::SkipPoolLimits, "pool limits hold", 6),
+        ],
+        |_, mutant| with(mutant),
+    );
 }
 
 #[test]
 fn each_bug_of_reservations_and_moves_is_found_by_its_checker() {
-    assert_found_by(&[
-        (Mutant::ForgetClaim, "S10 freed capacity", 51),
-        (Mutant::ReserveEmptyNodes, "S2 backfill", 10),
-        (Mutant::ReserveWholeNodes, "L3 harmless runs", 15),
-        (Mutant::ForecastEarlyEnds, "S17 latest start", 1),
-        (Mutant::PreemptByAge, "S10 promotion", 19),
-        (Mutant::FallBackEarly, "moves are justified", 11),
-        (Mutant::MoveToFullPool, "moves are justified", 11),
-    ]);
+    assert_found_by(
+        &[
+            (Mutant::ForgetClaim, "S10 freed capacity", 51),
+            (Mutant::ReserveEmptyNodes, "S2 backfill", 10),
+            (Mutant::ReserveWholeNodes, "L3 harmless runs", 15),
+            (Mutant::ForecastEarlyEnds, "S17 latest start", 1),
+            (Mutant::PreemptByAge, "S10 promotion", 19),
+            (Mutant::FallBackEarly, "moves are justified", 11),
+            (Mutant::MoveToFullPool, "moves are justified", 11),
+        ],
+        |_, mutant| with(mutant),
+    );
+}
+
+/// Leaves out the pools and runs that have nothing to do with machines, which take most of a simulation's time.
+fn keep_machines(seed: u64, mutant: Mutant) -> SimulationOptions {
+    let is_kept = |pool: &str| ["lab", "servers", "gpu-servers", "gpu-vms"].contains(&pool);
+    let is_skipped = |action: &ClientAction| match action {
+        ClientAction::Command { command: ClientCommand::ApplyPool(pool), .. } => !is_kept(&pool.name),
+        ClientAction::Command { command, .. } => {
+            command.submission().is_some_and(|run| !run.pool.as_deref().is_some_and(is_kept))
+        }
+        _ => false,
+    };
+    let swarm = Swarm::draw(seed, &Default::default());
+    let skipped =
+        draw::plan(seed, &swarm.mix, swarm.safety).into_iter().filter(|one| is_skipped(&one.action));
+    SimulationOptions { skip_requests: skipped.map(|one| one.number).collect(), ..with(mutant) }
+}
+
+#[test]
+fn each_bug_of_gpus_bookings_and_yields_is_found_by_its_checker() {
+    let cases = [
+        (Mutant::UseSickGpu, "GPUs are usable", 4),
+        (Mutant::UseExcludedGpu, "GPUs are usable", 2),
+        (Mutant::MatchAnyPart, "GPUs are usable", 2),
+        (Mutant::MixGpuModels, "GPUs are usable", 19),
+        (Mutant::TakeForeignGpuFirst, "foreign GPUs come last", 57),
+        (Mutant::CrossBookings, "bookings are respected", 7),
+        (Mutant::IgnoreMaintenance, "maintenance is kept", 3),
+        (Mutant::KeepIntruders, "bookings are cleared", 7),
+        (Mutant::KeepBookingLent, "loans are recalled", 91),
+        (Mutant::LimitHolders, "holders are served", 3),
+        (Mutant::KeepFailedBookedGpus, "booked GPUs work", 19),
+        (Mutant::AcceptOverlap, "bookings do not overlap", 7),
+        (Mutant::BeginEarly, "earliest starts are kept", 1),
+        (Mutant::YieldAnyTime, "runs yield at checkpoints", 1),
+        (Mutant::YieldToAnyone, "runs yield to less service", 85),
+        (Mutant::YieldBeyondShare, "yields keep shares", 3),
+        (Mutant::MoveWithoutClaim, "moved runs start again", 80),
+    ];
+    assert_found_by(&cases, keep_machines);
 }
 
 #[test]
@@ -108,9 +158,7 @@ fn the_bugs_of_slow_disks_are_found() {
 #[test]
 fn the_bugs_of_rejections_are_found() {
     let has_fault = |seed: &u64| {
-        tidegate_sim::swarm::Swarm::draw(*seed, &Default::default())
-            .kinds
-            .contains(&tidegate_sim::FaultKind::Rejects)
+        Swarm::draw(*seed, &Default::default()).kinds.contains(&tidegate_sim::FaultKind::Rejects)
     };
     for mutant in [Mutant::ChargeRejection, Mutant::UseRejectingNode] {
         let mut verdicts = (1..100).filter(has_fault).map(|seed| simulate(seed, &with(mutant)).verdict);
