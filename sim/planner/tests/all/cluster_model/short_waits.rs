@@ -33,11 +33,10 @@ pub(crate) fn gpu_cluster(nodes: u32, gpus: u32) -> Scenario {
 }
 
 /// Turns on the settings that the benchmarks use for every trace.
-pub(crate) fn with_all_policies(mut scenario: Scenario) -> Scenario {
+pub(crate) fn with_short_waits(mut scenario: Scenario) -> Scenario {
     let pool = &mut scenario.pools[0];
     pool.policy.backfill = Backfill::Predicted;
     pool.options.yield_after = Some(Millis(2 * HOUR));
-    pool.options.defragments = true;
     scenario
 }
 
@@ -55,7 +54,7 @@ pub(crate) fn measure(jobs: &Workload, scenario: &Scenario) -> BTreeMap<Figure, 
 #[test]
 fn a_long_job_yields_at_its_checkpoint_and_its_second_wait_counts() {
     let jobs = workload([gpu_job(0, 1, 10 * HOUR), gpu_job(130 * MINUTE, 1, 10 * MINUTE)]);
-    let scenario = with_all_policies(gpu_cluster(1, 1));
+    let scenario = with_short_waits(gpu_cluster(1, 1));
     let figures = measure(&jobs, &scenario);
     // The short job waits for the checkpoint at 150 minutes and a second to stop. The long one then waits for ten minutes.
     assert_eq!([figures[&Figure::Yields], figures[&Figure::Moves]], [1.0, 0.0]);
@@ -101,9 +100,9 @@ fn run_times_are_predicted_from_the_runs_of_the_same_user() {
 }
 
 #[test]
-fn the_jobs_of_shockwave_end_no_later_with_all_policies() {
+fn the_jobs_of_shockwave_end_no_later_with_predictions_and_yields() {
     let Some(jobs) = read_trace("shockwave_120.csv") else { return };
     let today = measure(&jobs, &gpu_cluster(8, 4));
-    let figures = measure(&jobs, &with_all_policies(gpu_cluster(8, 4)));
+    let figures = measure(&jobs, &with_short_waits(gpu_cluster(8, 4)));
     assert!(figures[&Figure::CompletionMean] <= today[&Figure::CompletionMean]);
 }

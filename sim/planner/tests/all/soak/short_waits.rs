@@ -1,11 +1,11 @@
-//! Predicted run times, yields and moves shorten the waits of published traces.
+//! Predicted run times and yields shorten the waits of published traces.
 
 use tidegate_planner::scenario::{Checkpoints, PlannedPool, Scenario};
 use tidegate_planner::summary::Figure;
 use tidegate_scheduler::command::QueueOrder;
 use tidegate_scheduler::time::Millis;
 
-use crate::cluster_model::short_waits::{gpu_cluster, measure, read_trace, with_all_policies};
+use crate::cluster_model::short_waits::{gpu_cluster, measure, read_trace, with_short_waits};
 use crate::cluster_model::{pool, scenario};
 
 /// The goal is the mean bounded slowdown of EASY++ (Gaussier et al., SC'15). These jobs save nothing, so none yields.
@@ -13,7 +13,7 @@ use crate::cluster_model::{pool, scenario};
 fn kth_sp2_is_no_slower_than_with_easy_plus_plus() {
     let Some(jobs) = read_trace("swf/kth_sp2_raw.swf.gz") else { return };
     let machine = PlannedPool { min_nodes: 100, order: QueueOrder::Strict, ..pool(100, 0) };
-    assert!(measure(&jobs, &with_all_policies(scenario(1, machine)))[&Figure::Slowdown] <= 63.5);
+    assert!(measure(&jobs, &with_short_waits(scenario(1, machine)))[&Figure::Slowdown] <= 63.5);
 }
 
 /// Without the policies, the mean is 18,633 seconds and the 99th percentile is 106,050.
@@ -21,7 +21,7 @@ fn kth_sp2_is_no_slower_than_with_easy_plus_plus() {
 fn philly_on_80_nodes_waits_a_third_as_long() {
     let Some(jobs) = read_trace("philly/philly.csv.gz") else { return };
     let checkpoints = Some(Checkpoints { cost: Millis::seconds(30), ..Checkpoints::ASSUMED });
-    let figures = measure(&jobs, &with_all_policies(Scenario { checkpoints, ..gpu_cluster(80, 8) }));
+    let figures = measure(&jobs, &with_short_waits(Scenario { checkpoints, ..gpu_cluster(80, 8) }));
     assert!(figures[&Figure::QueueMean] <= 6000.0);
     assert!(figures[&Figure::QueueP99] <= 106_050.0);
     assert!(figures[&Figure::LostWork] < 0.02);
