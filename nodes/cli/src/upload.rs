@@ -194,16 +194,18 @@ fn note_default_ignores(ignored: &[IgnoredPath]) {
         }
     }
     note_credentials(&credentials);
-    if let Some(first) = others.first() {
-        let advice = match ignored.iter().find(|out| out.rule == VIRTUAL_ENVIRONMENT) {
-            Some(venv) => format!(
-                "runs on this machine can use {0} in place, with `--environment {0}`",
-                one_line(&venv.path)
-            ),
-            None => format!("to include it, {}", how_to_include(first)),
-        };
-        note(format_args!("not uploaded: {}; {advice}", first_few(&others)));
+    if others.is_empty() {
+        return;
     }
+    let is_environment =
+        |path: &str| ignored.iter().any(|out| out.path == path && out.rule == VIRTUAL_ENVIRONMENT);
+    let (environments, rest): (Vec<&str>, Vec<&str>) = others.iter().partition(|path| is_environment(path));
+    let include = rest.first().map(|path| format!("to include it, {}", how_to_include(path)));
+    let use_in_place = environments.first().map(|path| {
+        format!("runs on this machine can use {0} in place, with `--environment {0}`", one_line(path))
+    });
+    let advice: Vec<String> = include.into_iter().chain(use_in_place).collect();
+    note(format_args!("not uploaded: {}; {}", first_few(&others), advice.join("; ")));
 }
 
 /// Names the files that stay behind because they contain credentials.
