@@ -23,7 +23,10 @@ use std::{
     fmt, fs, io,
     net::{Ipv4Addr, TcpListener},
     path::PathBuf,
-    sync::{Arc, Mutex},
+    sync::{
+        Arc, Mutex,
+        atomic::{AtomicBool, Ordering},
+    },
 };
 
 use subtle::ConstantTimeEq;
@@ -40,6 +43,8 @@ use tidegate_os::locked;
 
 /// Above the ports that Linux gives out by itself, so that no other program gets the port while the agent restarts.
 const PORTS: std::ops::Range<u16> = 61_000..65_535;
+/// The file in the node's folder that holds the port and the key.
+const ACCESS_FILE: &str = "api";
 const FAILED_OWN: &str = "the script has ended its first MLflow run as FAILED, but that run is the job's own and has the job's state; \
                           to give each trial its own, nest them in one run";
 const DROPPED_TRACES: &str = "the run's MLflow traces were dropped, because Tidegate stores none; an evaluation keeps its metrics, \
@@ -69,6 +74,9 @@ struct PortAccess {
     key: String,
     /// The folder with the module that Python executes when it starts.
     hook: PathBuf,
+    port: u16,
+    /// Whether the port, the key and the hook are on disk.
+    is_saved: AtomicBool,
 }
 
 impl fmt::Debug for RunApi {
@@ -151,15 +159,28 @@ impl RunApi {
 }
 
 impl PortAccess {
+    /// Writes the port, the key and the hook, unless that has succeeded before. The disk may be full when the agent starts, so
+    /// each attempt tries again.
+    fn save(&self, node: &WorkerFolder) {
+        if self.is_saved.load(Ordering::Acquire) {
+            return;
+        }
+        let text = format!("{} {}", self.port, self.key);
+        let written = atomic_file::write(&node.root().join(ACCESS_FILE), text, PRIVATE, Durability::Unsynced);
+        match written.and_then(|()| variables::install_hook(&self.hook)) {
+            Ok(()) => self.is_saved.store(true, Ordering::Release),
+            Err(error) => tracing::warn!(%error, "cannot write the files with which runs log metrics"),
+        }
+    }
+
     fn token(&self, fence: Fence) -> String {
         format!("run-{}-{}", fence.0, Digest::of(format!("{} {:020}", self.key, fence.0).as_bytes()).hex())
     }
 }
 
 fn open_port(node: &WorkerFolder) -> io::Result<(tokio::net::TcpListener, PortAccess)> {
-    let file = node.root().join("api");
     // A file that a loss of power has left incomplete belongs to runs that are gone.
-    let stored = fs::read_to_string(&file).unwrap_or_default();
+    let stored = fs::read_to_string(node.root().join(ACCESS_FILE)).unwrap_or_default();
     let stored = stored.split_once(' ').filter(|(_, key)| key.len() == 64);
     let key = stored.map_or_else(|| Digest::from_bytes(rand::random()).hex(), |(_, key)| key.to_owned());
     let previous: Option<u16> = stored.and_then(|(port, _)| port.parse().ok());
@@ -167,15 +188,19 @@ fn open_port(node: &WorkerFolder) -> io::Result<(tokio::net::TcpListener, PortAc
     let addresses: Vec<std::net::SocketAddr> = ports.map(|port| (Ipv4Addr::LOCALHOST, port).into()).collect();
     let listener = TcpListener::bind(&addresses[..])?;
     let address = listener.local_addr()?;
-    if previous != Some(address.port()) {
-        if let Some(previous) = previous {
-            tracing::error!(
-                "another program has port {previous}: runs that have started already cannot log any more"
-            );
-        }
-        atomic_file::write(&file, format!("{} {key}", address.port()), PRIVATE, Durability::Unsynced)?;
+    if let Some(previous) = previous.filter(|previous| *previous != address.port()) {
+        tracing::error!(
+            "another program has port {previous}: runs that have started already cannot log any more"
+        );
     }
     listener.set_nonblocking(true)?;
-    let access = PortAccess { url: format!("http://{address}"), key, hook: variables::install_hook(node)? };
+    let access = PortAccess {
+        url: format!("http://{address}"),
+        key,
+        hook: node.programs().join("site"),
+        port: address.port(),
+        is_saved: AtomicBool::new(false),
+    };
+    access.save(node);
     Ok((tokio::net::TcpListener::from_std(listener)?, access))
 }

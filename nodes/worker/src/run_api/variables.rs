@@ -5,7 +5,7 @@ use std::{
     fs::{self, Permissions},
     io,
     os::unix::fs::PermissionsExt,
-    path::{Component, Path, PathBuf},
+    path::{Component, Path},
 };
 
 use tidegate_keeper::variables::CommandVariables;
@@ -19,19 +19,16 @@ use tidegate_os::{
 use tidegate_scheduler::message::Assignment;
 
 use super::{RunApi, known_runs::own_run_id};
-use crate::folder::WorkerFolder;
 
 /// The largest script that is searched for variables.
 const SCRIPT_BYTES: u64 = 1 << 20;
 
-/// Installs `sitecustomize.py`, and returns its folder, which all users can read.
-pub(super) fn install_hook(node: &WorkerFolder) -> io::Result<PathBuf> {
-    let folder = node.programs().join("site");
-    fs::create_dir_all(&folder)?;
-    fs::set_permissions(&folder, Permissions::from_mode(0o755))?;
+/// Installs `sitecustomize.py` in a folder that all users can read.
+pub(super) fn install_hook(folder: &Path) -> io::Result<()> {
+    fs::create_dir_all(folder)?;
+    fs::set_permissions(folder, Permissions::from_mode(0o755))?;
     let hook = include_str!("sitecustomize.py");
-    atomic_file::write(&folder.join("sitecustomize.py"), hook, SHARED, Durability::Unsynced)?;
-    Ok(folder)
+    atomic_file::write(&folder.join("sitecustomize.py"), hook, SHARED, Durability::Unsynced)
 }
 
 impl RunApi {
@@ -44,6 +41,7 @@ impl RunApi {
         work: &Path,
     ) {
         let Some(access) = self.access.as_ref().filter(|_| self.relay.is_understood()) else { return };
+        access.save(&self.node);
         let token = access.token(assignment.fence);
         all.set(TIDEGATE_RUN_API, &access.url);
         all.set(TIDEGATE_RUN_TOKEN, &token);
