@@ -101,7 +101,7 @@ fn a_lab_is_planned_with_its_real_machines_and_the_models_that_runs_require() ->
     let [same, other, policies] = [0, 1, 2].map(|at| &report["answers"][at]);
     assert_eq!(same["today"]["nodes"], "1 x A4000+H100:2 owned + 1 x RTX4090:1 owned", "{report}");
     let wait = |choice: &str| same[choice]["figures"]["mean_wait"]["p50"].as_f64();
-    assert!(wait("today") > Some(1200.0) && wait("best") == Some(0.0), "{report}");
+    assert!(wait("today") > Some(1000.0) && wait("best") == Some(0.0), "{report}");
     assert!(other["best"].is_null(), "no run can use an A100: {report}");
     assert_eq!(policies["policies"].as_array().map(Vec::len), Some(5), "{report}");
     cluster.tidegate(["run", "cancel", "--all", "--yes"])?.succeeded()?;

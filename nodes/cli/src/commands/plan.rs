@@ -14,7 +14,7 @@ use crate::duration::parse_duration_arg;
 use crate::error::CliError;
 use crate::global_options::GlobalOptions;
 use crate::output::OutputFormat;
-use clap::Args;
+use clap::{ArgGroup, Args};
 use nodes::NodeArgs;
 use operands::PlanOperands;
 pub(crate) use operands::escape_questions;
@@ -30,6 +30,7 @@ use trace::TraceArgs;
 
 #[derive(Debug, Args)]
 #[command(after_help = operands::help())]
+#[command(group = ArgGroup::new("workload").args(["against", "from_cluster", "trace", "asked"]).multiple(true))]
 pub(crate) struct PlanArgs {
     /// Scenario file (.yml), and questions such as `p90 wait < 1h`; `tidegate help plan` lists them all
     #[arg(value_name = "FILE|QUESTION")]
@@ -43,7 +44,7 @@ pub(crate) struct PlanArgs {
     from_cluster: Option<Duration>,
     /// Pool file to evaluate before you apply it, against a history, a trace or a scenario; compares waits, cost and
     /// interruptions by team
-    #[arg(long, value_name = "FILE")]
+    #[arg(long, value_name = "FILE", requires = "workload")]
     policy: Option<PathBuf>,
     /// Evaluate the policy against this much of the cluster's history, such as `7d`
     #[arg(long, value_name = "TIME", value_parser = parse_duration_arg, requires = "policy", conflicts_with_all = ["trace", "nodes"])]

@@ -55,8 +55,18 @@ impl BookingSubcommand {
 #[derive(Debug, Args)]
 pub(crate) struct BookingApplyArgs {
     /// Booking file, in place of the options
-    #[arg(value_name = "FILE", required_unless_present = "name", conflicts_with = "BookingOptions")]
+    #[arg(value_name = "FILE", required_unless_present_any = ["name", "file_option"], conflicts_with = "BookingOptions")]
     file: Option<PathBuf>,
+    /// Same as FILE, as in the `az` command line
+    #[arg(
+        short = 'f',
+        long = "file",
+        hide = true,
+        value_name = "FILE",
+        conflicts_with_all = ["file", "BookingOptions"],
+        id = "file_option"
+    )]
+    file_option: Option<PathBuf>,
     #[command(flatten)]
     options: BookingOptions,
     /// Check the booking and list the runs that it would stop
@@ -166,7 +176,7 @@ impl BookingOptions {
 
 impl BookingApplyArgs {
     fn run(self, format: OutputFormat, client: &Client) -> Result<(), CliError> {
-        let (name, keys) = match &self.file {
+        let (name, keys) = match self.file.as_ref().or(self.file_option.as_ref()) {
             Some(file) => read_file(file)?,
             None => self.options.into_keys()?,
         };
