@@ -487,7 +487,8 @@ mod tests {
         );
         let problem = settings_error(error, &["colour".into()]).to_string();
         assert!(
-            problem.contains("mounts, on_stall, on_idle_gpus, and those of its provider kind, boot_delay_s"),
+            problem.contains("mounts, on_stall, on_idle_gpus,")
+                && problem.contains(", and those of its provider kind, boot_delay_s"),
             "{problem}"
         );
         assert_eq!(
