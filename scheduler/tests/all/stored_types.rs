@@ -6,6 +6,7 @@ use serde_reflection::{
 use std::fmt::Write;
 use tidegate_scheduler::access::{AccessRole, Act, UserChange};
 use tidegate_scheduler::asset::{AssetKind, KeptBlob};
+use tidegate_scheduler::booking::{BookedResources, BookingCommand, BookingHolder};
 use tidegate_scheduler::command::{
     AssetChange, ClientCommand, Command, ConfigCommand, DependsOn, Entry, ExpectedAsset, Observation,
     OnDisconnect, PlanCommand, QueueOrder, ReleaseReason, RentalCommand, TreeCommand, WebhookCommand,
@@ -13,6 +14,7 @@ use tidegate_scheduler::command::{
 use tidegate_scheduler::consensus::{EntryKind, HardState, LogEntry, MembershipChange, Role, SnapshotPoint};
 use tidegate_scheduler::controllers::DesiredRole;
 use tidegate_scheduler::event::{Ending, Event, NodeChange, What};
+use tidegate_scheduler::gpu_record::GpuHealth;
 use tidegate_scheduler::ids::{ContentId, RequestKey};
 use tidegate_scheduler::job::{ResumeFrom, RunSetting};
 use tidegate_scheduler::machine::Admits;
@@ -53,6 +55,7 @@ fn trace_stored_types() -> Registry {
     trace!(NodeChange, Outcome, Refusal, ResumeFrom, RunSetting, Admits, RentalCommand);
     trace!(ConfigCommand, WebhookCommand, tidegate_scheduler::command::TrialVerdict, TreeCommand);
     trace!(StallKind, StallAction, OutcomeKind, GpuSource, PoolSelector, QuotaHolder, QuotaUnit);
+    trace!(BookedResources, BookingHolder, BookingCommand, GpuHealth);
     trace!(ClientCommand, PlanCommand, Observation, Command, What);
     trace!(Entry, State, Event, LogEntry, HardState, SnapshotPoint, MembershipChange);
     for name in UNSEEN {
