@@ -81,6 +81,23 @@ class KeepAnswer(TypedDict):
     keep_until: NotRequired[Timestamp | None]
 
 
+GpuState = Literal["unhealthy", "drained", "foreign", "busy", "unavailable", "free"]
+
+
+class GpuIssueView(TypedDict):
+    device: int
+    reason: NotRequired[str | None]
+    state: GpuState
+
+
+class BookingWindowView(TypedDict):
+    until: Timestamp
+
+
+class MaintenanceView(BookingWindowView):
+    booking: str
+
+
 class IncidentView(TypedDict):
     ended: NotRequired[Timestamp | None]
     run: str
@@ -114,33 +131,6 @@ class NodeUseView(TypedDict):
     vcpu: float
 
 
-class GpuHolderView(TypedDict):
-    element: NotRequired[int | None]
-    owner: str
-    run: str
-    share: float
-
-
-class GpuView(TypedDict):
-    device: int
-    free: float
-    holders: list[GpuHolderView]
-    index: NotRequired[int | None]
-    is_drained: bool
-    links: list[int]
-    load_percent: NotRequired[int | None]
-    machine: NotRequired[str | None]
-    memory_mib: NotRequired[int | None]
-    model: NotRequired[str | None]
-    node: str
-    pool: str
-    reason: NotRequired[str | None]
-    state: str
-    total_memory_mib: NotRequired[int | None]
-    uuid: NotRequired[str | None]
-    workspace: str
-
-
 class NodeView(TypedDict):
     address: NotRequired[str | None]
     age_seconds: float
@@ -150,15 +140,19 @@ class NodeView(TypedDict):
     free_gpus: float
     free_memory_mib: int
     free_vcpu: int
+    gpu_issues: NotRequired[list[GpuIssueView]]
     gpus: NotRequired[float]
     hourly_price: NotRequired[float | None]
     labels: NotRequired[dict[str, str]]
     machine: NotRequired[str | None]
+    maintenance: NotRequired[MaintenanceView | None]
     memory_mib: NotRequired[int]
     name: str
     pool: str
     quarantine: NotRequired[QuarantineView | None]
     reason: NotRequired[str | None]
+    reserved_gpus: NotRequired[float]
+    reserved_vcpu: NotRequired[float]
     runs: list[str]
     state: NodeState
     usage: NotRequired[NodeUseView | None]
@@ -318,7 +312,9 @@ class StallView(TypedDict):
 class RunSummary(TypedDict):
     children: NotRequired[ElementCounts | None]
     command: NotRequired[str | None]
+    command_inputs: NotRequired[dict[str, str]]
     count: int
+    deferred_until: NotRequired[Timestamp | None]
     display_name: NotRequired[str | None]
     elements: ElementCounts
     ended_at: NotRequired[Timestamp | None]
@@ -326,6 +322,7 @@ class RunSummary(TypedDict):
     experiment: str
     gpus: NotRequired[float | None]
     held: NotRequired[bool]
+    last_error: NotRequired[str | None]
     name: str
     owner: NotRequired[str]
     parent: NotRequired[str | None]
@@ -346,12 +343,16 @@ class RunSummary(TypedDict):
 
 
 class RunSettings(TypedDict):
+    begin: NotRequired[Timestamp | None]
     code_times: NotRequired[str | None]
+    cross_bookings: NotRequired[bool | None]
+    gpu_memory_mib: NotRequired[int | None]
     keep_files: NotRequired[int | None]
     keep_until: NotRequired[Timestamp | None]
     outputs_removed_after: NotRequired[Timestamp | None]
     removed_after: NotRequired[Timestamp | None]
     require: NotRequired[dict[str, str]]
+    same_gpu_model: NotRequired[bool]
     timeout: NotRequired[int | None]
 
 
@@ -451,6 +452,7 @@ class RunDetails(RunSummary, RunSettings):
     retries: int
     tags: dict[str, str | None]
     team: NotRequired[str | None]
+    unconfirmed_yields: NotRequired[int]
 
 
 class RunStatus(TypedDict):
@@ -513,6 +515,7 @@ BuildTool = Literal["uv", "conda", "containers"]
 
 class LocalPreparationView(TypedDict):
     packages: bool
+    search_path: NotRequired[str | None]
     serverless: bool
     tools: list[BuildTool]
 
@@ -622,6 +625,7 @@ class TrackedRun(TypedDict):
     experiment: str
     held: NotRequired[bool]
     id: str
+    input_params: NotRequired[list[str]]
     is_job: NotRequired[bool]
     job: NotRequired[str | None]
     job_tags: NotRequired[dict[str, str]]
@@ -634,6 +638,7 @@ class TrackedRun(TypedDict):
     state: NotRequired[RunState | None]
     status: str
     stopped_early: NotRequired[bool]
+    sweep: NotRequired[str | None]
     tags: dict[str, str]
     user: str
 

@@ -40,7 +40,9 @@ mod workspace_view;
 pub use crate::action::{SUBMIT, in_workspace, quoted};
 pub use advice::{Advice, Position, explain};
 pub use audience::Audience;
-pub use blocker::{Blocker, BookedPeriod, GpuOutageCause, GpuStock, MissingResource, PersonShare, ResourceKind, TeamShare};
+pub use blocker::{
+    Blocker, BookedPeriod, GpuOutageCause, GpuStock, MissingResource, PersonShare, ResourceKind, TeamShare,
+};
 pub use boot_times::BootTimes;
 pub use change::{Change, Raise, Resubmission, quota_command};
 pub use dry_run::{DryRun, Price, dry_run, dry_run_job};

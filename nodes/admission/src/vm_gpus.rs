@@ -61,7 +61,7 @@ pub(crate) async fn match_vm_gpus(
     let Some(pools) = load_pools(admission, submit).await? else { return Ok(Vec::new()) };
     if let Some(own) = &pools.own {
         check_stays_in_pool(submit, &wanted)?;
-        let gpus = fetch_gpus(admission, own, &wanted).await.map_err(refuse_rented)?;
+        let gpus = fetch_gpus(admission, own, &wanted).await?;
         let matching = count_matching(&gpus, &wanted, settings.gpus.is_uniform);
         if matching < count_needed(submit, own).min(gpus.len()) || (gpus.is_empty() && !wanted.is_empty()) {
             return Err(refuse_pool(admission, submit, own, &wanted, &gpus));
@@ -87,7 +87,7 @@ pub(crate) async fn match_vm_gpus(
             }
             Ok(_) => {}
             Err(failure) => {
-                warnings.push(format!("the run will not use pool {}, because {failure}", pool.name))
+                warnings.push(format!("the run will not use pool {}, because {}", pool.name, failure.cause))
             }
         }
     }
@@ -136,7 +136,7 @@ async fn fetch_gpus(
     admission: &Admission,
     pool: &VmPool,
     wanted: &WantedGpus,
-) -> Result<NodeGpuKinds, String> {
+) -> Result<NodeGpuKinds, AdmissionError> {
     let count = pool.size.capacity.gpu_milli.div_ceil(1000) as usize;
     if pool.size.name == THIS_MACHINE {
         let own = admission.config.own_gpus.iter().map(|gpu| (gpu.model.clone(), gpu.memory_mib));
@@ -147,7 +147,7 @@ async fn fetch_gpus(
     let account = admission.controller.accounts().get(&pool.region).cloned();
     if let Some(account) = account.filter(|_| count > 0 && !wanted.accepts_size(model.as_deref())) {
         let offers = on_thread(move || account.list_offers(&catalogue)).await.map_err(|failure| {
-            format!("provider {} cannot tell the pool's GPU model: {failure}", pool.region)
+            refuse_rented(format!("provider {} cannot tell the pool's GPU model: {failure}", pool.region))
         })?;
         let offer = offers.into_iter().find(|offer| offer.size.name == pool.size.name);
         model = offer.and_then(|offer| offer.gpu_model).or(model);

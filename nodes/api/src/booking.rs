@@ -80,7 +80,7 @@ pub struct BookingView {
     pub name: String,
     /// The workspace that owns the pool.
     pub workspace: String,
-    /// The pool.
+    /// The pool that has the booked machines or GPUs.
     pub pool: String,
     /// Whether it holds now.
     pub state: BookingState,

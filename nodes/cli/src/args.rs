@@ -206,18 +206,22 @@ pub(crate) enum CliCommand {
 impl Cli {
     pub(crate) fn run(self) -> Result<(), CliError> {
         let Cli { global, command } = self;
-        let format = global.output;
-        let client = || global.client();
-        let done = match command {
-            CliCommand::Up(up) => return up.run(format),
-            CliCommand::Down(down) => return down.run(format, &client()?),
+        Cli::dispatch(command, &global)?.map_err(|failure| other_servers::suggest(failure, &global))
+    }
+
+    /// Runs a command. Only the inner error may mean that the user has asked the wrong server.
+    fn dispatch(command: CliCommand, global: &GlobalOptions) -> Result<Result<(), CliError>, CliError> {
+        let (format, client) = (global.output, || global.client());
+        Ok(match command {
+            CliCommand::Up(up) => return up.run(format).map(Ok),
+            CliCommand::Down(down) => return down.run(format, &client()?).map(Ok),
             CliCommand::Spec(spec) => spec.run(format),
             CliCommand::Convert(convert) => convert.run(format),
-            CliCommand::Submit(submit) => submit.run(format, &global),
-            CliCommand::Sbatch(sbatch) => sbatch.run(format, &global),
-            CliCommand::Sweep(sweep) => sweep.run(format, &global),
-            CliCommand::Automl(automl) => automl.run(format, &global),
-            CliCommand::Apply(apply) => apply.run(format, &global),
+            CliCommand::Submit(submit) => submit.run(format, global),
+            CliCommand::Sbatch(sbatch) => sbatch.run(format, global),
+            CliCommand::Sweep(sweep) => sweep.run(format, global),
+            CliCommand::Automl(automl) => automl.run(format, global),
+            CliCommand::Apply(apply) => apply.run(format, global),
             CliCommand::Deploy(deploy) => deploy.run(format, &client()?),
             CliCommand::Run(run) => run.run(format, &client()?),
             CliCommand::Ui(ui) => ui.run(format, &client()?),
@@ -232,7 +236,7 @@ impl Cli {
             CliCommand::Provider(provider) => provider.run(format, &client()?),
             CliCommand::Cost(cost) => cost.run(format, &client()?),
             CliCommand::Workspace(workspace) => workspace.run(format, &client()?),
-            CliCommand::Asset(asset) => asset.run(format, &global),
+            CliCommand::Asset(asset) => asset.run(format, global),
             CliCommand::Secret(secret) => secret.run(format, &client()?),
             CliCommand::User(user) => user.run(format, &client()?),
             CliCommand::Team(team) => team.run(format, &client()?),
@@ -240,41 +244,40 @@ impl Cli {
             CliCommand::Usage(usage) => usage.run(format, &client()?),
             CliCommand::Audit(audit) => audit.run(format, &client()?),
             CliCommand::Token(token) => token.run(format, &client()?),
-            CliCommand::Worker(worker) => return worker.run(format),
-            CliCommand::Controller(controller) => controller.run(format, &global),
+            CliCommand::Worker(worker) => return worker.run(format).map(Ok),
+            CliCommand::Controller(controller) => controller.run(format, global),
             CliCommand::Config(config) => config.run(format, &client()?),
-            CliCommand::Login(login) => login.run(format, &global),
-            CliCommand::Logout => login::logout(&global),
-            CliCommand::Context(context) => context.run(format, &global),
+            CliCommand::Login(login) => login.run(format, global),
+            CliCommand::Logout => login::logout(global),
+            CliCommand::Context(context) => context.run(format, global),
             CliCommand::Azureml(azureml) => azureml.run(format, &client()?),
             CliCommand::Doctor => doctor::run(format, &client()?),
             CliCommand::Status => status::run(format, &client()?),
-            CliCommand::Backup(backup) => backup.run(format, &global),
+            CliCommand::Backup(backup) => backup.run(format, global),
             CliCommand::Drain(drain) => drain.run(format, &client()?),
             CliCommand::Resume => server_drain::resume(format, &client()?),
             CliCommand::Drill(drill) => drill.run(format, &client()?),
-            CliCommand::Plan(plan) => plan.run(format, &global),
+            CliCommand::Plan(plan) => plan.run(format, global),
             CliCommand::PlanForServer => plan::for_server::run(),
             CliCommand::Sim(sim) => sim.run(format),
             CliCommand::Progress(progress) => progress.run(format),
             CliCommand::Checkpoint => checkpoint::run(format),
-            CliCommand::Metric(metric) => return metric.run(format),
-            CliCommand::Tensorboard(board) => board.run(format, &global),
+            CliCommand::Metric(metric) => return metric.run(format).map(Ok),
+            CliCommand::Tensorboard(board) => board.run(format, global),
             CliCommand::Completions(completions) => completions.run(format, &mut help::build_documented()),
             CliCommand::Man(man) => man.run(format, &help::build_documented()),
             CliCommand::Help(help) => help.run(),
             CliCommand::Keeper(keeper) => keeper.run(),
-            CliCommand::SshConfig(config) => config.run(format, &global),
-            CliCommand::SshProxy(proxy) => proxy.run(&global),
-            CliCommand::Inside(inside) => return inside.run(),
-            CliCommand::AsSlurm(tool) => tool.run(&global),
+            CliCommand::SshConfig(config) => config.run(format, global),
+            CliCommand::SshProxy(proxy) => proxy.run(global),
+            CliCommand::Inside(inside) => return inside.run().map(Ok),
+            CliCommand::AsSlurm(tool) => tool.run(global),
             CliCommand::Ranks(ranks) => ranks.run(),
             CliCommand::Transfer(transfer) => transfer.run(),
             CliCommand::FindCredentials(find) => find.run(),
             CliCommand::CheckCuda => check_cuda::run(),
             CliCommand::Contained(contained) => contained.run(),
-        };
-        done.map_err(|failure| other_servers::suggest(failure, &global))
+        })
     }
 }
 

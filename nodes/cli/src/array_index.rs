@@ -34,7 +34,7 @@ impl<'a> ArrayNames<'a> {
         ArrayNames { client, known: BTreeMap::new() }
     }
 
-    /// Returns `NAME[INDEX]`.
+    /// Names an element as `NAME[INDEX]`.
     pub(crate) fn format_element(
         &mut self,
         workspace: &str,

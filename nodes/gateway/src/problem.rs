@@ -255,9 +255,7 @@ impl From<Refusal> for ApiError {
             BadRun { .. } => (422, "bad-run", "The run is invalid"),
             BadPool { .. } => (422, "bad-pool", "The pool is invalid"),
             BadBooking { .. } => (422, "bad-booking", "The booking is invalid"),
-            BookingConflict { .. } => {
-                (409, "booking-conflict", "The booking conflicts with others or exceeds its pool")
-            }
+            BookingConflict { .. } => (409, "booking-conflict", "The booking does not fit"),
             UnknownBooking(_) => (404, "unknown-booking", "There is no such booking"),
             BadQuota { .. } => (422, "bad-quota", "The quota is invalid"),
             TooManyRuns { .. } => (409, "too-many-runs", "The workspace has reached its limit of runs"),

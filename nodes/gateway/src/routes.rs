@@ -52,8 +52,7 @@ fn by_role() -> Vec<Route> {
     table::routes! {
         // These tell only whether the server is up and which program it is, or a secret or a signature proves the request.
         Open => [health::healthz, health::readyz, join::join, join::renew, join::leave, program::program],
-        User => [health::openapi, users::whoami, users::make_token],
-        User => [user_tokens::list, user_tokens::create, user_tokens::revoke],
+        User => [health::openapi, users::whoami, users::make_token, user_tokens::list, user_tokens::create, user_tokens::revoke],
         Open => [portal::sessions::redeem, sign_in::list_methods, sign_in::begin, sign_in::finish],
         User => [portal::sessions::create, portal::sessions::make_code, portal::sessions::create_ticket, sign_in::end],
         InWorkspace(Reader) => [
@@ -63,16 +62,14 @@ fn by_role() -> Vec<Route> {
         InWorkspace(Contributor) => [runs::many::cancel, runs::many::retry, runs::many::retry_elements],
         InWorkspaces(Reader) => [
             runs::many::count_runs, history::changes::follow, history::events::list, history::interruptions::report,
-            history::series::get_pool_series, pools::overview::map, pools::overview::list_holders, storage::list,
-            history::goodput::report,
+            history::series::get_pool_series, pools::overview::map, pools::overview::list_holders, storage::list, history::goodput::report,
         ],
         Anywhere(Reader) => [
             status::status, sizes::list, controllers::list, workspaces::list, quotas::list,
             blobs::get, blobs::head, nodes::show, providers::list_sizes,
         ],
         Anywhere(Contributor) => [
-            submit::submit_run, batch::submit_batch, dry_run::dry_run, blobs::missing, blobs::put, blobs::upload,
-            folders::upload,
+            submit::submit_run, batch::submit_batch, dry_run::dry_run, blobs::missing, blobs::put, blobs::upload, folders::upload,
         ],
         Anywhere(Operator) => [nodes::evict, nodes::drain, nodes::resume, nodes::revoke, tokens::delete],
         Anywhere(Reader) => [users::list],
@@ -94,11 +91,9 @@ fn by_role() -> Vec<Route> {
             change::cancel, change::retry, keep::keep, control::hold, control::release, control::set,
             control::delete, exec::exec, secrets::put, secrets::delete, secrets::store_shell, pools::dry_run, models::set,
             tracked::move_run, tracked::delete, schedules::pause, schedules::resume, schedules::remove,
-            schedules::run_now, assets::batch::invoke,
-            assets::data::files::copy, assets::data::files::remove,
+            schedules::run_now, assets::batch::invoke, assets::data::files::copy, assets::data::files::remove,
             endpoints::set_traffic, endpoints::create_key, endpoints::revoke_key, endpoints::remove,
-            endpoints::remove_deployment,
-            endpoints::rollback::roll_back,
+            endpoints::remove_deployment, endpoints::rollback::roll_back,
         ],
         InWorkspace(Operator) => [
             pools::put, pools::delete, pools::drain, pools::resume, tokens::create, webhooks::send_test,

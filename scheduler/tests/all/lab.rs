@@ -2,8 +2,8 @@
 
 mod bookings;
 mod devices;
-mod explanations;
 mod explained_resources;
+mod explanations;
 mod guarantees;
 mod limits;
 mod pool_rules;

@@ -45,7 +45,6 @@ mod obstacle;
 mod offers;
 mod owning;
 mod parse;
-mod policies;
 mod presentation;
 mod reply;
 mod search;
@@ -56,6 +55,7 @@ mod subject;
 mod target;
 mod text;
 
+pub use answer::policies::{PolicyEffect, WorseOff};
 pub use answer::{Answer, Choice, CurvePoint};
 pub use baseline::NeverStart;
 pub use commands::{QuotaRequest, SuggestedFile};
@@ -67,7 +67,6 @@ pub use largest::LargestRuns;
 pub use offers::OfferedSize;
 pub use owning::Owning;
 pub use parse::QuestionError;
-pub use policies::{PolicyEffect, WorseOff};
 pub use reply::{Inquiry, QuestionFailure, answer};
 pub use target::{JobsOf, Statistic, Target, TargetLimit};
 

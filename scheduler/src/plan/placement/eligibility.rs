@@ -23,9 +23,9 @@ pub(crate) struct Eligibility {
     pub(crate) run: RunId,
     pub(crate) has_requirement: bool,
     needs_gpus: bool,
-    /// See [`Demand::lead`].
+    /// The run's [`Demand::lead`].
     pub(crate) lead: Millis,
-    /// See [`Demand::may_cross`].
+    /// Whether the run may start where a booking will stop it.
     pub(crate) may_cross: bool,
     /// A hash of the only GPU model that may be used, if the search is for GPUs of one model.
     model: Option<u64>,

@@ -96,12 +96,9 @@ impl State {
             ClientCommand::SetQuota { key, allowance } => plain
                 .within(key.workspace.as_deref())
                 .with(&or_none(allowance.as_ref().map(allowance_values))),
-            ClientCommand::SetRunQuota(change) => {
-                let values = change.allowance.as_ref().map(allowance_values);
-                plain
-                    .within(change.key.scope.workspace.as_deref())
-                    .with(&or_none(values.map(|values| values.replace("vCPU-hours", "hours"))))
-            }
+            ClientCommand::SetRunQuota(change) => plain
+                .within(change.key.scope.workspace.as_deref())
+                .with(&or_none(change.allowance.as_ref().map(format_run_allowance))),
             ClientCommand::ChangeTeam(change) if change.deletes => plain,
             ClientCommand::ChangeTeam(change) => plain.with(&format_team_change(change)),
             ClientCommand::SetWorkspace { limits: RunLimits { max_running, max_open }, .. } => {
@@ -240,77 +237,72 @@ fn format_setting(setting: &RunSetting) -> String {
 }
 
 fn summary(command: &ClientCommand) -> Description {
+    use ClientCommand as Cmd;
     let (of, cluster) = (in_workspace, in_cluster);
     match command {
-        ClientCommand::Submit(submit) => of("run.submit", &submit.workspace, &submit.name),
-        ClientCommand::SubmitJob(job) => of("run.submit", &job.submit.workspace, &job.submit.name),
-        ClientCommand::Cancel(which) => of("run.cancel", &which.workspace, &which.run),
-        ClientCommand::Retry(which) => of("run.retry", &which.workspace, &which.run),
-        ClientCommand::Keep { workspace, run, .. } => of("run.keep", workspace, run),
-        ClientCommand::Hold { workspace, run, held: true } => of("run.hold", workspace, run),
-        ClientCommand::Hold { workspace, run, held: false } => of("run.release", workspace, run),
-        ClientCommand::SetRun { workspace, run, .. } => of("run.set", workspace, run),
-        ClientCommand::DeleteRun { workspace, run } => of("run.delete", workspace, run),
-        ClientCommand::ApplyPool(settings) | ClientCommand::ApplyMachinePool(settings) => {
-            of("pool.apply", &settings.workspace, &settings.name)
-        }
-        ClientCommand::Rental(command) => describe_rental(command),
-        ClientCommand::Configure(command) => describe_configuration(command),
-        ClientCommand::Webhook(_) => cluster("webhook.report", String::new()),
-        ClientCommand::Tree(_) | ClientCommand::Lend(_) | ClientCommand::ConfirmProgress { .. } => {
-            cluster("run.steer", String::new())
-        }
-        ClientCommand::ReportAccess(_) => cluster("access.report", String::new()),
-        ClientCommand::ReportStorage { workspace, .. } => of("workspace.report", workspace, ""),
-        ClientCommand::LimitStorage { workspace, max_bytes } => {
+        Cmd::Submit(submit) => of("run.submit", &submit.workspace, &submit.name),
+        Cmd::SubmitJob(job) => of("run.submit", &job.submit.workspace, &job.submit.name),
+        Cmd::Cancel(which) => of("run.cancel", &which.workspace, &which.run),
+        Cmd::Retry(which) => of("run.retry", &which.workspace, &which.run),
+        Cmd::Keep { workspace, run, .. } => of("run.keep", workspace, run),
+        Cmd::Hold { workspace, run, held: true } => of("run.hold", workspace, run),
+        Cmd::Hold { workspace, run, held: false } => of("run.release", workspace, run),
+        Cmd::SetRun { workspace, run, .. } => of("run.set", workspace, run),
+        Cmd::DeleteRun { workspace, run } => of("run.delete", workspace, run),
+        Cmd::ApplyPool(pool) | Cmd::ApplyMachinePool(pool) => of("pool.apply", &pool.workspace, &pool.name),
+        Cmd::Rental(command) => describe_rental(command),
+        Cmd::Configure(command) => describe_configuration(command),
+        Cmd::Webhook(_) => cluster("webhook.report", String::new()),
+        Cmd::Tree(_) | Cmd::Lend(_) | Cmd::ConfirmProgress { .. } => cluster("run.steer", String::new()),
+        Cmd::ReportAccess(_) => cluster("access.report", String::new()),
+        Cmd::ReportStorage { workspace, .. } => of("workspace.report", workspace, ""),
+        Cmd::LimitStorage { workspace, max_bytes } => {
             of("workspace.set", workspace, &format!("max_storage_bytes={}", or_none(*max_bytes)))
         }
-        ClientCommand::Track(_) => cluster("tracking.log", String::new()),
-        ClientCommand::DeletePool { workspace, pool, .. } => of("pool.delete", workspace, pool),
-        ClientCommand::DrainPool { workspace, pool, .. } => of("pool.drain", workspace, pool),
-        ClientCommand::ResumePool { workspace, pool } => of("pool.resume", workspace, pool),
-        ClientCommand::SetPoolOrigin { workspace, pool, .. } => of("pool.origin", workspace, pool),
-        ClientCommand::SetStallRules { workspace, pool, .. } => of("pool.stall-rules", workspace, pool),
-        ClientCommand::SetPoolOptions { workspace, pool, .. } => of("pool.options", workspace, pool),
-        ClientCommand::SetSecret { workspace, name, .. } => of("secret.set", workspace, name),
-        ClientCommand::DeleteSecret { workspace, name } => of("secret.delete", workspace, name),
-        ClientCommand::Asset(command) => describe_asset(command),
-        ClientCommand::AddEnvironment { workspace, name, version, .. } => {
+        Cmd::Track(_) => cluster("tracking.log", String::new()),
+        Cmd::DeletePool { workspace, pool, .. } => of("pool.delete", workspace, pool),
+        Cmd::DrainPool { workspace, pool, .. } => of("pool.drain", workspace, pool),
+        Cmd::ResumePool { workspace, pool } => of("pool.resume", workspace, pool),
+        Cmd::SetPoolOrigin { workspace, pool, .. } => of("pool.origin", workspace, pool),
+        Cmd::SetStallRules { workspace, pool, .. } => of("pool.stall-rules", workspace, pool),
+        Cmd::SetPoolOptions { workspace, pool, .. } => of("pool.options", workspace, pool),
+        Cmd::SetSecret { workspace, name, .. } => of("secret.set", workspace, name),
+        Cmd::DeleteSecret { workspace, name } => of("secret.delete", workspace, name),
+        Cmd::Asset(command) => describe_asset(command),
+        Cmd::AddEnvironment { workspace, name, version, .. } => {
             describe_asset(&AssetCommand::add_environment(workspace, name, version.as_deref(), &[]))
         }
-        ClientCommand::DeleteEnvironment { workspace, name, version } => {
+        Cmd::DeleteEnvironment { workspace, name, version } => {
             describe_asset(&AssetCommand::delete_environment(workspace, name, version))
         }
-        ClientCommand::SetWorkspace { workspace, .. } => of("workspace.set", workspace, ""),
-        ClientCommand::SetQuota { key, .. } => cluster("quota.set", key.to_string()),
-        ClientCommand::SetRunQuota(change) => cluster("quota.set", change.key.to_string()),
-        ClientCommand::ChangeTeam(change) => describe_team_change(change),
-        ClientCommand::Booking(command) => describe_booking(command),
-        ClientCommand::SetGpuDrain { node, device, reason } => {
-            describe_gpu_drain(*node, *device, reason.is_some())
-        }
-        ClientCommand::EvictNode { node, .. } => cluster("node.evict", node.to_string()),
-        ClientCommand::DrainNode { node, .. } => cluster("node.drain", node.to_string()),
-        ClientCommand::DrainNodeWithin { node, time, .. } => {
+        Cmd::SetWorkspace { workspace, .. } => of("workspace.set", workspace, ""),
+        Cmd::SetQuota { key, .. } => cluster("quota.set", key.to_string()),
+        Cmd::SetRunQuota(change) => cluster("quota.set", change.key.to_string()),
+        Cmd::ChangeTeam(change) => describe_team_change(change),
+        Cmd::Booking(command) => describe_booking(command),
+        Cmd::SetGpuDrain { node, device, reason } => describe_gpu_drain(*node, *device, reason.is_some()),
+        Cmd::EvictNode { node, .. } => cluster("node.evict", node.to_string()),
+        Cmd::DrainNode { node, .. } => cluster("node.drain", node.to_string()),
+        Cmd::DrainNodeWithin { node, time, .. } => {
             cluster("node.drain", format!("{node}: deadline={}s", time.0 / 1000))
         }
-        ClientCommand::ResumeNode { node } => cluster("node.resume", node.to_string()),
-        ClientCommand::RevokeMachine { node } => cluster("node.revoke", node.to_string()),
-        ClientCommand::MachineStopped { node } => cluster("node.stopped", node.to_string()),
-        ClientCommand::AddController { .. } => cluster("controller.invite", String::new()),
-        ClientCommand::JoinController { .. } => cluster("controller.join", String::new()),
-        ClientCommand::RemoveController { id } => cluster("controller.remove", id.to_string()),
-        ClientCommand::JoinMachine(machine) => cluster("node.join", machine.name.clone()),
-        ClientCommand::AddJoinToken { id, .. } => cluster("token.create", short(id)),
-        ClientCommand::RemoveJoinToken { id } => cluster("token.delete", short(id)),
-        ClientCommand::RenewAuthority(_) => cluster("authority.renew", String::new()),
-        ClientCommand::EndAuthorityRenewal { .. } => cluster("authority.end-renewal", String::new()),
-        ClientCommand::ChangeUser(change) => describe_user_change(change),
-        ClientCommand::Act(act) => describe_act(act),
-        ClientCommand::SetDrain(Some(_)) => cluster("cluster.drain", String::new()),
-        ClientCommand::SetDrain(None) => cluster("cluster.resume", String::new()),
-        ClientCommand::TakeOver => cluster("cluster.take-over", String::new()),
-        ClientCommand::Requested(request) => summary(&request.command),
+        Cmd::ResumeNode { node } => cluster("node.resume", node.to_string()),
+        Cmd::RevokeMachine { node } => cluster("node.revoke", node.to_string()),
+        Cmd::MachineStopped { node } => cluster("node.stopped", node.to_string()),
+        Cmd::AddController { .. } => cluster("controller.invite", String::new()),
+        Cmd::JoinController { .. } => cluster("controller.join", String::new()),
+        Cmd::RemoveController { id } => cluster("controller.remove", id.to_string()),
+        Cmd::JoinMachine(machine) => cluster("node.join", machine.name.clone()),
+        Cmd::AddJoinToken { id, .. } => cluster("token.create", short(id)),
+        Cmd::RemoveJoinToken { id } => cluster("token.delete", short(id)),
+        Cmd::RenewAuthority(_) => cluster("authority.renew", String::new()),
+        Cmd::EndAuthorityRenewal { .. } => cluster("authority.end-renewal", String::new()),
+        Cmd::ChangeUser(change) => describe_user_change(change),
+        Cmd::Act(act) => describe_act(act),
+        Cmd::SetDrain(Some(_)) => cluster("cluster.drain", String::new()),
+        Cmd::SetDrain(None) => cluster("cluster.resume", String::new()),
+        Cmd::TakeOver => cluster("cluster.take-over", String::new()),
+        Cmd::Requested(request) => summary(&request.command),
     }
 }
 
@@ -490,4 +482,8 @@ fn user_action(change: &UserChange) -> &'static str {
 /// Abbreviates a token's digest in the same way as the list of tokens.
 fn short(id: &ContentId) -> String {
     id.to_string().chars().take(12).collect()
+}
+
+fn format_run_allowance(allowance: &Allowance) -> String {
+    allowance_values(allowance).replace("vCPU-hours", "hours")
 }

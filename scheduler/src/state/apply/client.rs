@@ -19,16 +19,12 @@ use crate::state::quota::{self, Account, Allowance};
 use crate::state::runs::Run;
 use crate::time::WallMicros;
 use crate::version;
+use ClientCommand as Cmd;
 
 pub(super) type CommandReply = Result<Outcome, Refusal>;
 
 impl State {
-    pub(super) fn apply_client(
-        &mut self,
-        command: &ClientCommand,
-        context: &mut ApplyContext<'_>,
-    ) -> CommandReply {
-        use ClientCommand as Cmd;
+    pub(super) fn apply_client(&mut self, command: &Cmd, context: &mut ApplyContext<'_>) -> CommandReply {
         match command {
             Cmd::Submit(submit) => self.submit_without_settings(submit, context),
             Cmd::SubmitJob(job) => self.submit_job(job, context),

@@ -1,13 +1,15 @@
 //! What a question is answered with.
 
+pub(super) mod policies;
+
 use serde::Serialize;
 
+use self::policies::PolicyEffect;
 use super::baseline::NeverStart;
 use super::commands::{QuotaRequest, SuggestedFile};
 use super::figures::ChoiceFigures;
 use super::forms::Question;
 use super::owning::Owning;
-use super::policies::PolicyEffect;
 use super::target::Target;
 use crate::cluster::CostWindow;
 use crate::scenario::Scenario;

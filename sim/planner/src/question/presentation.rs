@@ -45,8 +45,7 @@ impl Presentation<'_> {
         let mut around =
             self.refine_choice(&mut simulations, &mut findings, &Sizing::of_nodes(&layout, &baseline))?;
         notes.append(&mut findings.notes);
-        let effort = simulations.effort;
-        let (targets, pools) = (&findings.targets, &baseline.pools);
+        let (effort, targets, pools) = (simulations.effort, &findings.targets, &baseline.pools);
         let few = effort.seeds_of_others;
         let best =
             self.build_choice(&mut simulations, findings.best.as_ref(), pools, targets, effort.seeds)?;

@@ -4,6 +4,7 @@ use std::collections::BTreeSet;
 
 use super::add_servers::{AddedServers, add_servers};
 use super::answer::Answer;
+use super::answer::policies::compare_policies;
 use super::baseline::{UnlimitedBaseline, measure_baseline, pools_with_jobs};
 use super::change_quota::ChangedQuota;
 use super::effort::{Halt, SearchEffort, SearchWatch};
@@ -12,7 +13,6 @@ use super::findings::Findings;
 use super::forms::{Question, QuestionKind};
 use super::kinds::layouts;
 use super::offers::OfferedSize;
-use super::policies::compare_policies;
 use super::presentation::Presentation;
 use super::simulations::Simulations;
 use super::subject::Subject;

@@ -116,20 +116,20 @@ pub(super) fn find_overlap(command: &ClientCommand, before: &State, after: &Stat
 /// Returns the effect of such a command, or an error if it is not exactly what was requested.
 pub(super) fn judge(command: &ClientCommand, differs: &Difference, before: &State, after: &State) -> Judged {
     let (is_refused, mut allowed) = (must_refuse(command, before), Difference::default());
-    let is_as_requested = match command {
-        ClientCommand::Booking(_) if is_refused => before.bookings().eq(after.bookings()),
-        ClientCommand::Booking(command) => {
+    let is_as_requested = if let ClientCommand::Booking(command) = command {
+        if is_refused {
+            before.bookings().eq(after.bookings())
+        } else {
             find_stored(command, after) == find_requested(command, before).as_ref()
         }
-        ClientCommand::SetGpuDrain { node, device, reason } => {
-            is_refused || after.gpu_drain(*node, (*device).into()) == reason.as_deref()
-        }
-        ClientCommand::ConfirmProgress { fence } => {
-            let run = before.attempt(*fence).and_then(|attempt| before.run(attempt.slot.run));
-            allowed.attempts.extend(run.iter().flat_map(|run| run.elements.placed()).map(|(_, fence)| fence));
-            after.attempt(*fence).is_none_or(|attempt| attempt.tries.yielded == 0)
-        }
-        _ => false,
+    } else if let ClientCommand::SetGpuDrain { node, device, reason } = command {
+        is_refused || after.gpu_drain(*node, (*device).into()) == reason.as_deref()
+    } else if let ClientCommand::ConfirmProgress { fence } = command {
+        let run = before.attempt(*fence).and_then(|attempt| before.run(attempt.slot.run));
+        allowed.attempts.extend(run.iter().flat_map(|run| run.elements.placed()).map(|(_, fence)| fence));
+        after.attempt(*fence).is_none_or(|attempt| attempt.tries.yielded == 0)
+    } else {
+        false
     };
     differs.no_more_than(&allowed)?;
     let effect = if is_refused { RequestEffect::Nothing } else { RequestEffect::Set };

@@ -3,6 +3,7 @@
 use super::difference::{Difference, Judged, RequestEffect};
 use super::lookup::{find, find_pool};
 use super::{assets, reasons};
+use ClientCommand as Cmd;
 use tidegate_scheduler::State;
 use tidegate_scheduler::command::ClientCommand;
 use tidegate_scheduler::ids::{NodeId, PoolId, RunId};
@@ -21,9 +22,7 @@ pub(super) fn judge(command: &ClientCommand, differs: &Difference, before: &Stat
 }
 
 fn judge_accepted(command: &ClientCommand, differs: &Difference, before: &State, after: &State) -> Judged {
-    use ClientCommand as Cmd;
-    let of_run =
-        |workspace, run, is_so: RunCheck<'_>| check_run_change(find(before, workspace, run), after, is_so);
+    let of_run = |of, run, is_so: RunCheck<'_>| check_run_change(find(before, of, run), after, is_so);
     let (allowed, is_so) = match command {
         Cmd::Hold { workspace, run, held } => {
             of_run(workspace, run, &|_, run| run.is_some_and(|run| run.elements.is_held() == *held))
@@ -89,7 +88,10 @@ fn judge_accepted(command: &ClientCommand, differs: &Difference, before: &State,
         | Cmd::RenewAuthority(_)
         | Cmd::EndAuthorityRenewal { .. } => return Err(judged_elsewhere(command)),
     };
-    differs.no_more_than(&allowed)?;
+    differs.no_more_than(&allowed).and_then(|()| require_effect(is_so, command))
+}
+
+fn require_effect(is_so: bool, command: &ClientCommand) -> Judged {
     is_so.then_some(RequestEffect::Set).ok_or_else(|| format!("the state is not as requested by {command:?}"))
 }
 

@@ -25,6 +25,7 @@ use tidegate_scheduler::time::WallMicros;
 pub(super) fn judge(command: &ClientCommand, before: &State, after: &State) -> Judged {
     use ClientCommand as Cmd;
     let differs = Difference::between(before, after);
+    let judge_sharing = || sharing::judge(command, &differs, before, after);
     match command {
         Cmd::Submit(submit) => {
             has_settings(check_submit(submit, &differs, before, after)?, &JobSettings::default(), after)
@@ -45,15 +46,11 @@ pub(super) fn judge(command: &ClientCommand, before: &State, after: &State) -> J
         Cmd::ApplyMachinePool(settings) => machines::check_pool_apply(settings, &differs, before, after),
         Cmd::JoinMachine(joining) => machines::check_join(joining, &differs, before, after),
         Cmd::AddJoinToken { .. } => differs.no_more_than(&Difference::default()).map(|()| RequestEffect::Set),
-        Cmd::ChangeUser(_) | Cmd::SetRunQuota(_) | Cmd::ChangeTeam(_) => {
-            sharing::judge(command, &differs, before, after)
-        }
+        Cmd::ChangeUser(_) | Cmd::SetRunQuota(_) | Cmd::ChangeTeam(_) => judge_sharing(),
         Cmd::SetGpuDrain { .. } | Cmd::Booking(_) | Cmd::ConfirmProgress { .. } => {
             bookings::judge(command, &differs, before, after)
         }
-        Cmd::SetQuota { .. } if sharing::find_run_allowance(command, before).is_some() => {
-            sharing::judge(command, &differs, before, after)
-        }
+        Cmd::SetQuota { .. } if sharing::find_run_allowance(command, before).is_some() => judge_sharing(),
         Cmd::SetQuota { key, allowance } => set_quota(key, *allowance, &differs, after),
         Cmd::SetWorkspace { workspace, limits } => set_workspace(workspace, *limits, &differs, after),
         Cmd::Keep { workspace, run, until } => check_keep(workspace, run, *until, &differs, before, after),

@@ -28,9 +28,7 @@ pub(super) fn may_refuse(command: &ClientCommand, state: &State) -> bool {
         Cmd::Cancel(which) => may_refuse_cancel(which, state),
         Cmd::Retry(which) => may_refuse_retry(which, state) || sharing::may_overfill_queue(which, state),
         Cmd::ApplyPool(settings) => may_refuse_pool(settings, state),
-        Cmd::DeletePool { workspace, pool, force } => {
-            may_refuse_pool_deletion(workspace, pool, *force, state)
-        }
+        Cmd::DeletePool { workspace: of, pool, force } => may_refuse_pool_deletion(of, pool, *force, state),
         Cmd::AddController { replaces, .. } => replaces.is_some_and(|id| is_last_voter(id, state)),
         Cmd::RemoveController { id } => is_last_voter(*id, state),
         Cmd::EvictNode { node, .. } => state.node(*node).is_none_or(|node| !node.is_ready()),
@@ -53,9 +51,7 @@ pub(super) fn may_refuse(command: &ClientCommand, state: &State) -> bool {
         | Cmd::SetPoolOptions { workspace, pool, .. } => {
             find_pool(state, workspace, pool).is_none_or(|(_, pool)| pool.deleting)
         }
-        Cmd::SetSecret { workspace, name, key, value } => {
-            may_refuse_secret(workspace, name, key, value, state)
-        }
+        Cmd::SetSecret { workspace: of, name, key, value } => may_refuse_secret(of, name, key, value, state),
         Cmd::DeleteSecret { workspace, name } => state.secrets().get(workspace, name).is_none(),
         Cmd::Asset(_)
         | Cmd::Rental(_)

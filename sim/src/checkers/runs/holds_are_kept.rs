@@ -3,6 +3,7 @@
 
 use crate::checkers::{AppliedEntry, Checker};
 use crate::coverage::{Coverage, Mark};
+use ClientCommand as Cmd;
 use std::collections::BTreeSet;
 use tidegate_scheduler::State;
 use tidegate_scheduler::command::{ClientCommand, Command};
@@ -29,7 +30,6 @@ fn set<T: Ord>(known: &mut BTreeSet<T>, what: Option<T>, is_in: bool) {
 impl HoldsAreKept {
     /// Notes a request that was accepted.
     fn note(&mut self, command: &ClientCommand, at: &AppliedEntry<'_>) {
-        use ClientCommand as Cmd;
         let find_run = |workspace: &str, name: &str| {
             let found = |state: &State| state.find_run(workspace, name).map(|(run, _)| run);
             found(at.before).or_else(|| found(at.after))

@@ -127,28 +127,27 @@ pub(super) fn add(
     let mut submitted = BTreeMap::new();
     for PlannedRequest { at, action, .. } in &mut planned {
         let ClientAction::Command { command, .. } = action else { continue };
-        match command {
-            ClientCommand::ApplyMachinePool(settings) if features.predicts => {
-                settings.policy.backfill = Backfill::Predicted;
+        if let ClientCommand::ApplyMachinePool(settings) = command
+            && features.predicts
+        {
+            settings.policy.backfill = Backfill::Predicted;
+        } else if let ClientCommand::SetPoolOptions { pool: name, options, .. } = command
+            && *name == pool
+        {
+            features.set_options(options);
+            has_options = true;
+        } else if let ClientCommand::JoinMachine(machine) = command {
+            machines.insert(machine.name.clone());
+            if features.has_gpu_records && machine.capacity.gpu_milli > 0 {
+                let label = GpuLayout::draw(seed, &machine.name).find_label();
+                machine.labels = label.map(|model| (GPU_LABEL.into(), model.into())).into_iter().collect();
             }
-            ClientCommand::SetPoolOptions { pool: name, options, .. } if *name == pool => {
-                features.set_options(options);
-                has_options = true;
-            }
-            ClientCommand::JoinMachine(machine) => {
-                machines.insert(machine.name.clone());
-                if features.has_gpu_records && machine.capacity.gpu_milli > 0 {
-                    let label = GpuLayout::draw(seed, &machine.name).find_label();
-                    machine.labels =
-                        label.map(|model| (GPU_LABEL.into(), model.into())).into_iter().collect();
-                }
-            }
-            ClientCommand::SubmitJob(job) if job.submit.pool.as_ref() == Some(&pool) => {
-                let at = *submitted.entry(job.submit.name.clone()).or_insert(*at);
-                let mut random = Random::stream(seed, &job.submit.name);
-                features.change_job(job, at, &mut random);
-            }
-            _ => {}
+        } else if let ClientCommand::SubmitJob(job) = command
+            && job.submit.pool.as_ref() == Some(&pool)
+        {
+            let at = *submitted.entry(job.submit.name.clone()).or_insert(*at);
+            let mut random = Random::stream(seed, &job.submit.name);
+            features.change_job(job, at, &mut random);
         }
     }
     let random = Random::stream(seed, &format!("requests for {pool}"));

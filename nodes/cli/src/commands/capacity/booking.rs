@@ -27,7 +27,7 @@ pub(crate) enum BookingSubcommand {
         /// Name of the booking
         name: String,
     },
-    /// Delete bookings
+    /// Delete one or more bookings
     Delete {
         /// Names of the bookings
         #[arg(value_name = "NAME", required = true)]

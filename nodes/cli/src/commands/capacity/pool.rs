@@ -317,7 +317,6 @@ fn pool_table(pool: &PoolView) -> String {
         1 => error.clone(),
         failures => format!("{failures} times in a row: {error}"),
     });
-    let on_or_off = |is_on| if is_on { "on" } else { "off" }.to_owned();
     let rental = pool.rental.as_ref();
     let of_vms = |text: String| (!has_machines(pool)).then_some(text);
     pairs([
@@ -381,6 +380,10 @@ fn pool_table(pool: &PoolView) -> String {
         ("drained", pool.drained.as_ref().map(|why| describe_drain(pool, why))),
         ("deleting", pool.deleting.then(|| "yes, when its nodes are released".to_owned())),
     ])
+}
+
+fn on_or_off(is_on: bool) -> String {
+    if is_on { "on" } else { "off" }.to_owned()
 }
 
 /// Why a pool is drained, and the command that ends it.

@@ -1,4 +1,4 @@
-// What is booked, for whom, and when is the next maintenance?
+// What is booked, for which holder, and when is the next maintenance?
 import {
   Action,
   Badge,

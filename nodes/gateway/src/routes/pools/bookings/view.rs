@@ -158,7 +158,7 @@ fn join(names: impl IntoIterator<Item = impl ToString>) -> String {
 
 fn warn_about_holder(state: &State, booking: &Booking) -> Option<String> {
     let BookingHolder::Team(team) = &booking.holder else { return None };
-    // No user has an empty name, so this checks what somebody without a team or a role may do.
+    // No user has an empty name, so this checks what a user without a team or a role may do.
     let problem = if state.check_team("", &booking.workspace, Some(team)).is_ok() {
         format!("anybody without a team can use this booking with `--team {team}`")
     } else if !is_known_team(state, &booking.workspace, team) {

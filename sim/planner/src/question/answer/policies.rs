@@ -1,4 +1,4 @@
-//! Simulates the same jobs with each policy that can shorten waits, and says what it gains and for whom it is worse.
+//! Simulates the same jobs with each policy that can shorten waits, and says what it gains and which users it makes wait longer.
 
 use std::fmt;
 
@@ -7,13 +7,13 @@ use tidegate_scheduler::policy::Backfill;
 use tidegate_scheduler::sorting::CompactSort;
 use tidegate_scheduler::time::Millis;
 
-use super::answer::Answer;
-use super::baseline::never_start;
-use super::effort::{SearchEffort, SearchProgress};
-use super::forms::Question;
-use super::reply::{Inquiry, QuestionFailure};
-use super::simulations::is_random;
-use super::subject::Subject;
+use crate::question::answer::Answer;
+use crate::question::baseline::never_start;
+use crate::question::effort::{SearchEffort, SearchProgress};
+use crate::question::forms::Question;
+use crate::question::reply::{Inquiry, QuestionFailure};
+use crate::question::simulations::is_random;
+use crate::question::subject::Subject;
 use crate::scenario::{Checkpoints, PlannedPool, Scenario, Seeds};
 use crate::study::{Case, Simulated, SimulatedBy, StudyError, simulate_cases};
 use crate::summary::text::{number, span, value};
@@ -71,7 +71,7 @@ pub struct WorseOff {
 }
 
 /// Answers which policies would shorten the waits of today's pools.
-pub(super) fn compare_policies(
+pub(in crate::question) fn compare_policies(
     question: &Question,
     inquiry: &Inquiry<'_>,
     subject: &Subject<'_>,
