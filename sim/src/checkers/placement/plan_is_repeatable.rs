@@ -116,9 +116,7 @@ impl Checker for PlanIsRepeatable {
         let dirty: BTreeSet<_> = at.before.pools().map(|(id, _)| id).collect();
         // The leader planned at the time of this entry, not at that of the state before it.
         let now = at.after.now();
-        let state = at.before;
-        let wall = at.after.wall();
-        let limits = at.limits;
+        let (state, wall, limits) = (at.before, at.after.wall(), at.limits);
         let input = PlanInput { state, now, wall, silent, drain: DrainMode::No, limits };
         let fresh = plan::plan(&input, &mut index, &dirty);
         if !fresh.unfinished.is_empty() || fresh.commands.len() >= at.limits.placements_per_pass {
