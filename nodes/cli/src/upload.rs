@@ -64,14 +64,14 @@ pub(crate) fn gather_files_as(
     options: CodeOptions<'_>,
 ) -> Result<GatheredFiles, CliError> {
     let command = job.command.clone();
-    let is_on_host = job.environment.is_host();
+    let runs_in_existing = job.environment.existing_path().is_some();
     let of_code = IgnoredCode::default();
     let (upload, earlier_job) = tidegate_client::gather_files_as(job, folder, options, &|event| {
         of_code.observe(&event);
         let UploadEvent::Ignored(ignored) = event else { return report(event, &OnceCell::new()) };
         warn_about_named(ignored, &command, options);
-        // A job with an environment does not miss the virtual environment in its directory.
-        let missed = ignored.iter().filter(|out| is_on_host || out.rule != VIRTUAL_ENVIRONMENT);
+        // A job that runs in an existing environment needs no advice about the one in its directory.
+        let missed = ignored.iter().filter(|out| !runs_in_existing || out.rule != VIRTUAL_ENVIRONMENT);
         note_default_ignores(&missed.cloned().collect::<Vec<_>>());
     })?;
     Ok(GatheredFiles { upload, earlier_job, ignored: of_code.paths.take() })
