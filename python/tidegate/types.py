@@ -827,3 +827,30 @@ class PoolShareView(TypedDict):
     pool: str
     teams: list[TeamShareView]
     workspace: str
+
+
+class GpuHolderView(TypedDict):
+    element: NotRequired[int | None]
+    owner: str
+    run: str
+    share: float
+
+
+class GpuView(TypedDict):
+    device: int
+    free: float
+    holders: list[GpuHolderView]
+    index: NotRequired[int | None]
+    is_drained: bool
+    links: list[int]
+    load_percent: NotRequired[int | None]
+    machine: NotRequired[str | None]
+    memory_mib: NotRequired[int | None]
+    model: NotRequired[str | None]
+    node: str
+    pool: str
+    reason: NotRequired[str | None]
+    state: GpuState
+    total_memory_mib: NotRequired[int | None]
+    uuid: NotRequired[str | None]
+    workspace: str

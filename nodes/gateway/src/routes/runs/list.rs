@@ -34,13 +34,13 @@ pub(crate) struct RunListQuery {
     /// Adds `command`, `command_inputs`, `steps`, `waits_for`, `wait_reason`, `warnings` and `total_cost`, which takes longer.
     #[serde(default)]
     details: bool,
-    /// Adds `last_error` to failed runs, which reads the end of their logs.
-    #[serde(default)]
-    last_errors: bool,
     /// Largest number of runs per page: 1 to 1000, 100 if absent.
     limit: Option<usize>,
     /// `next_cursor` of the previous page. Every page but the last one is full.
     cursor: Option<String>,
+    /// Adds `last_error` to failed runs, which reads the end of their logs.
+    #[serde(default)]
+    last_errors: bool,
 }
 
 /// Lists runs, newest first.

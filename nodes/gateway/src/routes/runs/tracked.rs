@@ -43,9 +43,6 @@ pub(crate) struct TrackedRunsQuery {
     experiment: Option<String>,
     /// Only the runs of this job: its own, those of its elements, and those that it has started.
     job: Option<String>,
-    /// If `job` is a sweep that has started trials, lists their runs in place of its own.
-    #[serde(default)]
-    trials: bool,
     /// Only runs whose name, or whose job's name, contains this text in any case.
     text: Option<String>,
     /// Only runs that match, such as `params.lr < 0.1 AND min(metrics.loss) < 0.3`.
@@ -58,6 +55,9 @@ pub(crate) struct TrackedRunsQuery {
     limit: Option<usize>,
     /// `next_cursor` of the previous page.
     cursor: Option<String>,
+    /// If `job` is a sweep that has started trials, lists their runs in place of its own.
+    #[serde(default)]
+    trials: bool,
 }
 
 /// Lists runs with their parameters, tags and latest metrics: jobs, and runs that were logged from elsewhere.
