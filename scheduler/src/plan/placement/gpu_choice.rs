@@ -1,4 +1,4 @@
-//! Chooses among the free GPUs of a node: those that nobody else uses, of one model, and linked to each other.
+//! Chooses among the free GPUs of a node. It prefers GPUs without foreign processes, of one model, and with links between them.
 
 use crate::gpu_record::GpuRecord;
 use crate::gpus::Devices;

@@ -101,7 +101,7 @@ impl MoveSearch<'_> {
         None
     }
 
-    /// Lists the emptiest nodes on which moves could free enough capacity, those that nobody else has a claim to first.
+    /// Lists the emptiest nodes on which moves could free enough capacity. Nodes without a reservation or booking come first.
     ///
     /// Every checkpoint causes a pass, and a search for victims on every node would take most of its time.
     fn list_candidate_nodes(&self) -> Vec<NodeId> {

@@ -35,12 +35,12 @@ pub(in crate::commands) fn warn_about_changed_code(client: &Client, name: &str, 
 /// The current directory, or a subdirectory such as the `src` of a job file, if it has most of the tree's files.
 fn find_origin(tree: &FolderTree) -> Option<PathBuf> {
     let sample: Vec<&str> = tree.files().map(|(path, ..)| path).take(SAMPLED_FILES).collect();
-    let has_most = |directory: &PathBuf| {
+    let has_majority = |directory: &PathBuf| {
         2 * sample.iter().filter(|path| directory.join(path).is_file()).count() > sample.len()
     };
     let entries = fs::read_dir(".").into_iter().flatten().flatten();
     let subdirectories = entries.map(|entry| PathBuf::from(entry.file_name())).filter(|path| path.is_dir());
-    [PathBuf::new()].into_iter().chain(subdirectories.take(MAX_SUBDIRECTORIES)).find(has_most)
+    [PathBuf::new()].into_iter().chain(subdirectories.take(MAX_SUBDIRECTORIES)).find(has_majority)
 }
 
 fn has_changed(path: &Path, digest: Digest, size: u64) -> bool {
