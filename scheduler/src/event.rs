@@ -207,6 +207,12 @@ pub enum What {
         fence: Fence,
         time: SpentTime,
     },
+    /// The number of elements of an elastic run changed while all of them waited. It rises just before the members start, and
+    /// returns to the run's minimum once all of them are queued again.
+    Resized {
+        run: RunId,
+        count: u32,
+    },
 }
 
 /// What happened to a node.

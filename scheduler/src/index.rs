@@ -35,6 +35,8 @@ pub struct Index {
     runs_with_deadline: PageMap<RunId, ()>,
     /// Runs that wait in another pool than the one that they were submitted to.
     waiting_guests: PageMap<RunId, ()>,
+    /// The elastic runs that have members on nodes, each with its pool.
+    running_elastic: PageMap<RunId, PoolId>,
     /// Pools that changed since they were last planned.
     dirty: BTreeSet<PoolId>,
 }
@@ -60,6 +62,7 @@ impl Index {
             queues: self.queues.clone(),
             runs_with_deadline: self.runs_with_deadline.clone(),
             waiting_guests: self.waiting_guests.clone(),
+            running_elastic: self.running_elastic.clone(),
             ..Index::default()
         }
     }
@@ -108,6 +111,7 @@ impl Index {
                 });
                 self.dirty.extend(below.map(|(id, _)| id));
                 self.dirty.extend(self.queues.keys());
+                self.dirty.extend(self.running_elastic.iter().map(|(_, pool)| pool));
             }
             IndexUpdate::Pool(id) => {
                 self.dirty.insert(id);
@@ -122,7 +126,8 @@ impl Index {
             }
             IndexUpdate::Workspace(workspace) => {
                 let of = |pool: &PoolId| state.pool(*pool).is_some_and(|pool| pool.workspace == workspace);
-                self.dirty.extend(self.queues.keys().copied().filter(of));
+                let growing = self.running_elastic.iter().map(|(_, pool)| pool);
+                self.dirty.extend(self.queues.keys().chain(growing).copied().filter(of));
             }
         }
     }
@@ -138,6 +143,10 @@ impl Index {
             self.waiting_guests.insert(id, ())
         } else {
             self.waiting_guests.remove(&id)
+        };
+        match run.filter(|run| run.elastic().is_some() && run.elements.counts().placed > 0) {
+            Some(run) => self.running_elastic.insert(id, run.pool),
+            None => self.running_elastic.remove(&id),
         };
         let Some(run) = run else { return };
         self.dirty.insert(run.pool);
@@ -197,6 +206,11 @@ impl Index {
         // Passes often come at round times, which must not all give the same point.
         let first = RunId(min + fnv1a(FNV_OFFSET, &now.0.to_le_bytes()) % (max - min + 1));
         guests.range(first..).chain(guests.range(..first)).map(|(run, ())| run)
+    }
+
+    /// Lists the elastic runs that have members on the nodes of a pool, in the order of their submission.
+    pub fn list_running_elastic(&self, pool: PoolId) -> Vec<RunId> {
+        self.running_elastic.iter().filter(|(_, own)| **own == pool).map(|(run, _)| run).collect()
     }
 
     pub(crate) fn nodes(&self) -> &Nodes {

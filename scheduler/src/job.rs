@@ -108,6 +108,30 @@ pub struct JobSettings {
     /// Whether the run serves requests, as an instance of a deployment does. Such a run never yields and is never moved.
     #[serde(default)]
     pub is_service: bool,
+    /// The sizes that a gang may have above its `count`, or `None` if its size is fixed.
+    #[serde(default)]
+    pub elasticity: Option<Elasticity>,
+}
+
+/// The sizes that an elastic gang may have. The `count` of its submission is its minimum.
+///
+/// The gang changes its size by restarting all members from their checkpoints. Its expected time is that at the minimum.
+#[derive(Clone, Copy, Debug, PartialEq, Eq, Serialize, Deserialize)]
+#[non_exhaustive]
+pub struct Elasticity {
+    /// The largest number of members.
+    pub max: u32,
+    /// The difference between two neighbouring sizes.
+    pub step: u32,
+    /// How long the program needs to stop, start again and load its checkpoint. The gang grows only if it gains more than that.
+    pub restart_time: Millis,
+}
+
+impl Elasticity {
+    /// Creates a range that has every size up to `max`, for a program that restarts in two minutes.
+    pub fn new(max: u32) -> Elasticity {
+        Elasticity { max, step: 1, restart_time: Millis::seconds(120) }
+    }
 }
 
 /// The settings that a job states, where [`Submit`] cannot tell them from its defaults.

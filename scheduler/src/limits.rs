@@ -167,6 +167,8 @@ pub mod agreed {
     pub const ASSUMED_RUN_TIME: Millis = Millis::seconds(24 * 3600);
     /// How long a run may wait after its yields, in total. From then on it yields no more, and any long run yields to it.
     pub const MAX_SETBACK: Millis = Millis::seconds(24 * 3600);
+    /// How often an elastic run may be stopped to grow or shrink within any hour.
+    pub const RESIZES_PER_HOUR: usize = 6;
     /// The maximum number of nodes of a pool.
     pub const INSTANCES: u32 = 100_000;
     /// The first pause after a VM could not be created. It doubles with each further failure.

@@ -129,14 +129,24 @@ pub enum StopCause {
     Yielded,
     /// It moves to another node, which lets a waiting run start.
     Relocated,
+    /// Its elastic gang restarts with more members.
+    Growing,
+    /// Its elastic gang restarts with fewer members, because a waiting run needs what the gang has borrowed.
+    Shrinking,
 }
 
 impl StopCause {
+    /// Returns whether the attempt is stopped so that its elastic gang can change its size.
+    pub fn is_resize(self) -> bool {
+        matches!(self, StopCause::Growing | StopCause::Shrinking)
+    }
+
     /// Returns the cause to send to an agent. Agents of earlier releases cannot decode the later causes.
     pub(crate) fn for_agent(self) -> StopCause {
         match self {
             StopCause::Drained | StopCause::Capped => StopCause::NodeLeaving,
             StopCause::Booked | StopCause::Yielded | StopCause::Relocated => StopCause::Preempted,
+            StopCause::Growing | StopCause::Shrinking => StopCause::Preempted,
             StopCause::Canceled
             | StopCause::Superseded
             | StopCause::NodeLeaving

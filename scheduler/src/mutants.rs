@@ -324,11 +324,21 @@ pub enum Mutant {
     YieldBeyondShare,
     /// A run that moves gets no claim on its new place.
     MoveWithoutClaim,
+    /// An elastic run keeps its borrowed members although a waiting run could use their places.
+    KeepBorrowed,
+    /// An elastic run borrows resources that are reserved or booked.
+    BorrowReserved,
+    /// An elastic run restarts to grow long after its last checkpoint.
+    GrowAnyTime,
+    /// An elastic run is resized any number of times in an hour.
+    ResizeWithoutLimit,
+    /// An elastic run that is resized gets no claim on the places of its minimum.
+    ResizeWithoutClaim,
 }
 
 impl Mutant {
     /// All mutants, in order of declaration.
-    pub const ALL: [Mutant; 160] = [
+    pub const ALL: [Mutant; 165] = [
         Mutant::DropFence,
         Mutant::AcknowledgeBeforeSync,
         Mutant::SkipRefund,
@@ -489,6 +499,11 @@ impl Mutant {
         Mutant::YieldToAnyone,
         Mutant::YieldBeyondShare,
         Mutant::MoveWithoutClaim,
+        Mutant::KeepBorrowed,
+        Mutant::BorrowReserved,
+        Mutant::GrowAnyTime,
+        Mutant::ResizeWithoutLimit,
+        Mutant::ResizeWithoutClaim,
     ];
 }
 

@@ -1,13 +1,14 @@
 //! What the leader decides: pure functions of state, index and time, bounded by steps and never by a clock.
 //!
 //! The stages, in order: shed nodes above a quota; clear booked resources; place queued runs on ready nodes; move runs away
-//! from pools that can get no node; release nodes that are not needed; let running attempts give way to waiting runs; request
-//! nodes for the remaining runs, and reclaim lent quota for them; drop runs that ended long ago.
+//! from pools that can get no node; release nodes that are not needed; let running attempts give way to waiting runs, or elastic runs
+//! grow; request nodes for the remaining runs, and reclaim lent quota for them; drop runs that ended long ago.
 
 pub mod admission;
 pub(crate) mod bookings;
 mod cluster;
 pub mod deadlocks;
+pub mod growth;
 mod moves;
 mod pass;
 mod placement;
@@ -17,7 +18,7 @@ mod scaling;
 mod stopping;
 
 use crate::ids::PoolId;
-use crate::index::{Index, TakenCapacity};
+use crate::index::{Index, Queue, TakenCapacity};
 /// The name of [`packing`](crate::packing) at release 0037fe1.
 #[doc(hidden)]
 pub use crate::packing as pack;
@@ -78,7 +79,7 @@ pub(crate) fn plan_ahead(
     quota::over_quota::shed_unpaid(input, index, &mut plan);
     placement::claims::release_unused(input, &mut plan);
     queue::deferred::begin_due_runs(input, &mut plan);
-    let first = input.state.turn(input.now);
+    let (first, empty_queue) = (input.state.turn(input.now), Queue::default());
     for id in dirty.range(first..).chain(dirty.range(..first)) {
         let Some(pool) = input.state.pool(*id) else {
             continue;
@@ -91,14 +92,17 @@ pub(crate) fn plan_ahead(
             continue;
         }
         let limit = limits.of(input, index, &mut growth, pool.workspace, &plan.over_quota);
+        let elastic = index.list_running_elastic(*id);
         let (queues, nodes) = index.parts_mut();
         let mut unplaced = Unplaced::default();
-        if let Some(queue) = queues.get(id).filter(|_| !pool.deleting) {
+        // Elastic runs may want more even if nothing waits.
+        let queue = queues.get(id).or((!elastic.is_empty()).then_some(&empty_queue));
+        if let Some(queue) = queue.filter(|_| !pool.deleting) {
             queue::band_promotion::promote(input, queue, &mut plan);
             let open = u32::try_from(growth.nodes(*id, pool)).unwrap_or(u32::MAX);
             let constraints = PoolConstraints::find(input, *id, &run_quota);
             let queued = QueuedPool { id: *id, pool, queue, growth: open, constraints, bookings };
-            unplaced = PoolPlacement::new(input, queued, nodes, &mut taken, limit).place(&mut plan);
+            unplaced = PoolPlacement::new(input, queued, nodes, &mut taken, limit).place(&elastic, &mut plan);
             unplaced = unplaced.within(input, pool, limit, !plan.unfinished.contains(id));
             unplaced.hand_over_quota(input, pool, &mut run_quota, &mut plan);
             let pools = PoolsView { queues, nodes };
@@ -106,10 +110,9 @@ pub(crate) fn plan_ahead(
         }
         let scaled = ScaledPool { id: *id, pool, nodes: nodes.pool(*id), growth: growth.nodes(*id, pool) };
         requests.extend(scaling::scale::scale(input, scaled, &unplaced, &mut plan));
-        // Runs give way only if the pool can get no node.
-        if growth.nodes(*id, pool) == 0 && !plan.unfinished.contains(id) {
+        if !plan.unfinished.contains(id) {
             let view = PoolInPass { input, id: *id, pool, nodes };
-            stopping::stop_for_waiting_runs(view, &unplaced, &taken, &mut plan);
+            stopping::stop_runs(view, &unplaced, &taken, &elastic, growth.nodes(*id, pool) > 0, &mut plan);
         }
         // Backfill, preemption and the growth of other pools also depend on time, so plan again even if nothing
         // happens.

@@ -9,6 +9,7 @@ pub mod claims;
 pub mod configuration;
 pub mod costs;
 pub mod deadline;
+pub mod elastic;
 pub mod elements;
 pub mod environments;
 pub mod failures;

@@ -245,6 +245,9 @@ pub const BOOKINGS: u32 = 5;
 /// Adds backfill by predicted run times, and runs that yield or move at a checkpoint.
 pub const YIELDING: u32 = 5;
 
+/// Adds gangs that have a range of sizes.
+pub const ELASTIC_RUNS: u32 = 5;
+
 /// The highest version that this build supports. It supports all earlier ones, too.
 pub const NEWEST: u32 = 5;
 

@@ -67,7 +67,10 @@ impl ClientCommand {
             ClientCommand::SubmitJob(job) => job_since(&job.settings),
             ClientCommand::SetStallRules { .. } => version::STALLS,
             ClientCommand::SetPoolOptions { .. } => version::POOL_OPTIONS,
-            ClientCommand::Tree(_) => version::TREES,
+            ClientCommand::Tree(command) => match &**command {
+                TreeCommand::Step { job, .. } if job.settings.elasticity.is_some() => version::ELASTIC_RUNS,
+                _ => version::TREES,
+            },
             ClientCommand::Lend(_) => version::LOANS,
             ClientCommand::SetRun { settings, .. } => {
                 settings.iter().map(setting_min_version).fold(version::HOLD_AND_DRAIN, u32::max)
@@ -126,6 +129,7 @@ fn job_since(settings: &JobSettings) -> u32 {
         (!settings.gpus.is_empty(), version::GPU_RECORDS),
         (settings.begin.is_some() || settings.crosses_bookings.is_some(), version::BOOKINGS),
         (settings.is_service, version::YIELDING),
+        (settings.elasticity.is_some(), version::ELASTIC_RUNS),
         (!settings.matching_pools.is_empty(), version::HOME_POOLS),
         (settings.stall_rules.is_some(), version::STALLS),
         (settings.spread.is_some(), version::NODE_SPREAD),

@@ -16,7 +16,7 @@ pub enum PlanCommand {
     },
     StartGang {
         run: RunId,
-        /// One placement for each element, in order.
+        /// One placement for each element, in order. An elastic run gets as many elements as there are placements.
         places: Vec<Place>,
     },
     RequestNode {
@@ -116,6 +116,12 @@ pub enum PlanCommand {
     /// Queues runs whose earliest start has come.
     Begin {
         runs: Vec<RunId>,
+    },
+    /// Stops all members of an elastic run, and keeps the places of its minimum for its restart.
+    Resize {
+        run: RunId,
+        /// The waiting run that needs the borrowed members' places or quota, or `None` if the run is to grow.
+        by: Option<RunId>,
     },
 }
 

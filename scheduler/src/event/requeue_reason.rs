@@ -7,7 +7,7 @@ pub(crate) const EVICTED_AT_ONCE: &str = "its VM was evicted";
 
 pub(crate) const CAPPED: &str = "stopped and held: `max_monthly_cost` is reached";
 
-const CAUSES: [(StopCause, &str); 10] = [
+const CAUSES: [(StopCause, &str); 12] = [
     (StopCause::Evicted, "stopped: its node was taken away"),
     (StopCause::Preempted, "stopped: a more entitled run needed its resources"),
     (StopCause::GangBroken, "stopped: its gang starts again"),
@@ -18,6 +18,8 @@ const CAUSES: [(StopCause, &str); 10] = [
     (StopCause::Booked, "stopped: its resources are booked for others or for maintenance"),
     (StopCause::Yielded, "stopped: it yielded at a checkpoint to a run that has had less time"),
     (StopCause::Relocated, "stopped: it moves to another node, which makes room for a waiting run"),
+    (StopCause::Growing, "stopped: it restarts with more instances"),
+    (StopCause::Shrinking, "stopped: it gives borrowed instances back to a waiting run"),
 ];
 
 /// The sentence for an attempt that has reported its end.

@@ -22,11 +22,13 @@ pub struct PreemptionClaim {
 }
 
 impl State {
-    /// Returns whether a run can have a claim: it waits, or it is stopping in order to move to the claimed node.
+    /// Returns whether a run can have a claim: it waits, or it is stopping in order to move or to be resized.
     pub fn may_claim(&self, run: &Run) -> bool {
         let is_moving =
             |fence| self.attempt(fence).is_some_and(|attempt| attempt.stopping == Some(StopCause::Relocated));
-        run.startable() > 0 || run.elements.placed().any(|(_, fence)| is_moving(fence))
+        run.startable() > 0
+            || self.is_resizing(run)
+            || run.elements.placed().any(|(_, fence)| is_moving(fence))
     }
 
     /// Returns the claim of a run for which other runs were stopped, until it starts.

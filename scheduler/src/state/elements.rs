@@ -159,6 +159,18 @@ impl Elements {
         self.count
     }
 
+    /// Changes the number of members of a gang, all of which have the same attempt counters. Returns `false` and changes
+    /// nothing if that is the number already, or if not all members wait.
+    pub(super) fn resize(&mut self, count: u32) -> bool {
+        let Some(ElementState::Waiting(tries)) = self.state(0) else { return false };
+        if count == self.count || self.counts().waiting != self.count {
+            return false;
+        }
+        let returned = (0..count).map(|element| (element, tries)).collect();
+        *self = Elements { next: count, returned, held: self.held, ..Elements::new(count) };
+        true
+    }
+
     /// The number of elements in each state.
     pub fn counts(&self) -> Counts {
         let ended = self.completed + self.failed + self.canceled;

@@ -42,7 +42,8 @@ impl RecentRunTimes {
 
 fn hash_request(run: &Run) -> u64 {
     let Resources { vcpu, memory_mib, gpu_milli } = run.need.on(&Resources::default());
-    let parts = [vcpu.into(), memory_mib, gpu_milli.into(), run.members().into(), run.expected_time().0];
+    let parts =
+        [vcpu.into(), memory_mib, gpu_milli.into(), run.demand().members.into(), run.expected_time().0];
     fnv1a(FNV_OFFSET, parts.map(u64::to_le_bytes).as_flattened())
 }
 

@@ -16,6 +16,7 @@ use crate::page_map::PageMap;
 pub use crate::policy::Band;
 use crate::policy::{Gang, Topology};
 use crate::resources::{Need, Resources};
+use crate::state::elastic::ElasticRun;
 use crate::state::elements::{Elements, Tries};
 use crate::state::failures::PastAttempts;
 use crate::state::loans::Loan;
@@ -108,6 +109,9 @@ pub struct RunExtras {
     pub predicted_time: Option<Millis>,
     #[serde(default)]
     pub service: RunService,
+    /// The range of an elastic gang, or `None` if the run has a fixed size.
+    #[serde(default)]
+    pub elastic: Option<Box<ElasticRun>>,
 }
 
 /// How much time a run has had in attempts that were interrupted. It is counted only in pools that yield or predict.
@@ -307,7 +311,7 @@ impl Run {
         let lead = self.assumed_time();
         Demand {
             need: self.need,
-            members: self.members(),
+            members: if self.gang().is_some() { self.submitted_count() } else { 1 },
             topology: self.gang().map_or(Topology::Any, |gang| gang.topology),
             time: rounded(self.planned_time()),
             require: self.terms.as_ref().map_or(0, |extras| extras.require),

@@ -105,6 +105,7 @@ layout!(RunExtras always {
     begin if begin.is_some(),
     predicted_time if predicted_time.is_some(),
     service if *service != Default::default(),
+    elastic if elastic.is_some(),
 });
 
 layout!(Attempt always { slot, node, resources, devices, tries, placed, until, saved, stopping } then {
@@ -141,6 +142,7 @@ layout!(JobSettings always { owner, keep_until, require, survives_silence } then
     begin if begin.is_some(),
     crosses_bookings if crosses_bookings.is_some(),
     is_service if *is_service,
+    elasticity if elasticity.is_some(),
 });
 
 layout!(Assignment always {

@@ -75,7 +75,9 @@ impl From<StopCause> for NoticeReason {
             | StopCause::Postponed
             | StopCause::Booked
             | StopCause::Yielded
-            | StopCause::Relocated => NoticeReason::Preempted,
+            | StopCause::Relocated
+            | StopCause::Growing
+            | StopCause::Shrinking => NoticeReason::Preempted,
             StopCause::GangBroken => NoticeReason::Gang,
             StopCause::Stalled => NoticeReason::Stalled,
         }

@@ -13,6 +13,7 @@ use crate::run_quota::QuotaUnit;
 use crate::run_rules::find_spare_capacity;
 use crate::state::pools::Pool;
 use crate::state::run_quota::{Holding, QuotaSubject, RunQuotas};
+use crate::state::runs::Attempt;
 use std::cell::OnceCell;
 use std::collections::{BTreeMap, BTreeSet};
 
@@ -207,7 +208,31 @@ impl<'a> PoolConstraints<'a> {
 
     /// Counts a run that starts the given number of elements on each of these nodes, or has a claim on them.
     pub(crate) fn charge(&mut self, run: RunId, need: Need, nodes: &[(NodeId, u32)]) {
-        let holdings = self.input.state.list_holdings(run, self.pool, need, nodes);
+        self.charge_holdings(run, need, nodes, true);
+    }
+
+    /// Counts further members of a gang whose start has been charged already.
+    pub(crate) fn charge_members(&mut self, run: RunId, need: Need, nodes: &[(NodeId, u32)]) {
+        self.charge_holdings(run, need, nodes, false);
+    }
+
+    /// Returns how many further members quota allows a gang, at most.
+    pub(crate) fn count_allowed_members(&self, run: RunId, need: Need) -> u32 {
+        let member = Holding { running: 0, ..self.find_holding(run, need, 1, None) };
+        let allowed = self.quota.count_allowed(&self.find_subject(run), &[member], self.input.moment());
+        u32::try_from(allowed).unwrap_or(u32::MAX)
+    }
+
+    /// Takes back the quota that a running attempt uses, as if it had ended.
+    pub(crate) fn refund_attempt(&mut self, attempt: &Attempt) {
+        if let Some((subject, holding)) = self.input.state.find_charge(attempt) {
+            self.quota.refund(&subject, &[holding], self.input.moment());
+        }
+    }
+
+    fn charge_holdings(&mut self, run: RunId, need: Need, nodes: &[(NodeId, u32)], is_new_run: bool) {
+        let mut holdings = self.input.state.list_holdings(run, self.pool, need, nodes);
+        holdings.iter_mut().for_each(|holding| holding.running *= u64::from(is_new_run));
         self.quota.charge(&self.find_subject(run), &holdings, self.input.moment());
         if self.find_spare(need).is_some()
             && let Some(spare) = self.spare.get_mut()

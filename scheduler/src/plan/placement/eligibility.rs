@@ -5,6 +5,7 @@
 
 use super::node_timeline::Window;
 use super::timeline::{PoolInPass, PoolTimeline};
+use crate::command::Place;
 use crate::demand::Demand;
 use crate::gpus::Devices;
 use crate::ids::{FNV_OFFSET, NodeId, RunId, fnv1a};
@@ -67,6 +68,12 @@ impl Eligibility {
         let by_model =
             self.is_uniform(view.input.state).then(|| self.split_by_model(view.input.state, nodes));
         by_model.filter(|by_model| by_model.len() > 1).unwrap_or_else(|| vec![self])
+    }
+
+    /// Narrows the eligibility to the GPU model of `place`, if all GPUs of the run must be of one model.
+    pub(crate) fn keep_to_model_of(self, state: &State, place: Place) -> Eligibility {
+        let device = place.devices.iter().next().filter(|_| self.is_uniform(state));
+        Eligibility { model: device.map(|device| hash_model(state, place.node, device)), ..self }
     }
 
     /// Returns a copy for each GPU model on these nodes, which may use only that model.

@@ -4,6 +4,7 @@
 //! once is done. It takes them from their trees branch by branch, and skips each branch that cannot matter.
 
 mod blocked;
+mod borrowing;
 mod choosing;
 mod claimants;
 mod holders;
@@ -60,6 +61,10 @@ pub(crate) struct PoolPlacement<'a, 'q> {
     holder_turn: Option<HolderTurn>,
     /// The runs of holders that wait for what is lent, each with the borrowers that must stop for it.
     recalls: Vec<(RunId, Vec<Fence>)>,
+    /// The runs that have started on their claims in this pass, and that the walk has not passed yet.
+    started_claimants: BTreeSet<RunId>,
+    /// The first elastic run that did not fit.
+    first_blocked_elastic: Option<RunId>,
     unplaced: Unplaced<'q>,
 }
 
@@ -123,6 +128,8 @@ impl<'a, 'q> PoolPlacement<'a, 'q> {
             is_owners_round: false,
             holder_turn: None,
             recalls: Vec::new(),
+            started_claimants: BTreeSet::new(),
+            first_blocked_elastic: None,
             unplaced,
         }
     }
@@ -183,16 +190,24 @@ impl<'a, 'q> PoolPlacement<'a, 'q> {
         without
     }
 
-    /// Places what fits, and returns the rest.
-    pub(crate) fn place(mut self, plan: &mut Plan) -> Unplaced<'q> {
+    /// Places what fits, and returns the rest. `elastic` has the pool's running elastic runs.
+    pub(crate) fn place(mut self, elastic: &[RunId], plan: &mut Plan) -> Unplaced<'q> {
         self.unplaced.excluded.extend(&plan.over_quota);
-        if self.serve_holders(plan) || self.serve_claims(plan) {
+        let (state, first) = (self.input.state, plan.commands.len());
+        let is_queue_outdated = self.serve_holders(plan) || self.serve_claims(plan);
+        // An elastic claimant may borrow only what the queue leaves, so the queue must have its turn in the same pass.
+        let is_elastic = |id: &RunId| state.run(*id).is_some_and(|run| run.elastic().is_some());
+        if !is_queue_outdated || self.started_claimants.iter().any(is_elastic) {
+            self.walk_queue(&|_| true, plan);
+            self.stop_borrowers(plan);
+            self.widen_starts(first, plan);
+        }
+        if is_queue_outdated {
             // The queue still lists the elements that have just started, so the rest is left to the next pass.
             plan.unfinished.insert(self.id);
             return Unplaced { constraints: self.unplaced.constraints, ..Unplaced::default() };
         }
-        self.walk_queue(&|_| true, plan);
-        self.stop_borrowers(plan);
+        self.plan_growth(elastic, plan);
         Unplaced { timeline: self.timeline, ..self.unplaced }
     }
 
@@ -233,6 +248,9 @@ impl<'a, 'q> PoolPlacement<'a, 'q> {
         plan: &mut Plan,
     ) -> PlaceResult {
         let demand @ Demand { need, members, .. } = group.demand;
+        if self.is_gathering(run, plan) {
+            return PlaceResult::Blocked(0);
+        }
         if members > 1 {
             let placed = self.place_gang(run, &demand, plan);
             return placed.map_or(PlaceResult::Blocked(0), |()| PlaceResult::Placed(members));

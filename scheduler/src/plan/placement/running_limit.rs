@@ -56,6 +56,11 @@ impl RunningLimit {
         }
     }
 
+    /// Counts running elements as if they had ended.
+    pub(crate) fn refund(&mut self, ended: u32) {
+        self.all = self.all.saturating_add(ended);
+    }
+
     /// Counts elements of a run that were placed.
     pub(crate) fn take(&mut self, run: RunId, placed: u32) {
         self.all -= placed;

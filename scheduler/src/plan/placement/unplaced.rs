@@ -16,6 +16,7 @@ use crate::resources::Need;
 use crate::state::State;
 use crate::state::pools::Pool;
 use crate::state::run_quota::RunQuotas;
+use crate::state::runs::Run;
 use std::collections::{BTreeMap, BTreeSet};
 
 /// For how many demands one pass works out what quota would allow on new nodes. Later passes see the rest.
@@ -86,9 +87,33 @@ pub(crate) struct Unplaced<'a> {
     pub(crate) excluded: BTreeSet<NodeId>,
     /// How many more elements the workspace may run; some may be reserved for a gang.
     pub(crate) limit: RunningLimit,
+    /// The elastic run that has just saved a checkpoint, and for which enough is free to grow.
+    pub(crate) growing: Option<RunId>,
+    /// How many nodes, including those that are booting, elastic runs could use above their present size or their minimum.
+    pub(crate) elastic_nodes: u64,
 }
 
 impl<'a> Unplaced<'a> {
+    /// Returns the queue with the quota and the workspace limit that it would have if these elastic runs shrank to their minimum.
+    pub(crate) fn without_borrowed_members(&self, state: &State, runs: &BTreeSet<RunId>) -> Unplaced<'a> {
+        let (mut constraints, mut limit) = (self.constraints.clone(), self.limit);
+        let fences = runs.iter().filter_map(|id| state.run(*id)).flat_map(Run::list_borrowed_members);
+        for attempt in fences.filter_map(|fence| state.attempt(fence)) {
+            constraints.iter_mut().for_each(|constraints| constraints.refund_attempt(attempt));
+            limit.refund(1);
+        }
+        Unplaced { queue: self.queue, constraints, limit, ..Unplaced::default() }
+    }
+
+    /// Returns whether quota and the workspace's limit allow a waiting run to start on `nodes`, or anywhere if that is empty.
+    pub(crate) fn allows(&self, state: &State, id: RunId, run: &Run, nodes: &[(NodeId, u32)]) -> bool {
+        let is_admitted = |constraints: &PoolConstraints<'_>| match nodes {
+            [] => constraints.count_allowed(id, &run.demand()) > 0,
+            nodes => constraints.admits(id, run.need, nodes),
+        };
+        run.members() <= self.limit.of(state, id) && self.constraints.as_ref().is_none_or(is_admitted)
+    }
+
     /// Counts placed elements that start one by one.
     pub(super) fn count_placed(&mut self, lane: &Lane, demand: &Demand, count: u32) {
         self.placed.add(demand.need, count.into());

@@ -164,7 +164,7 @@ fn plan_node_requests(
     let below = u64::from(min_nodes(pool, nodes).saturating_sub(serving));
     if open == 0
         || input.state.pool_drain(id).is_some()
-        || (below == 0 && unplaced.is_empty() && unplaced.scattered.is_none())
+        || (below == 0 && unplaced.is_empty() && unplaced.scattered.is_none() && unplaced.elastic_nodes == 0)
         || (serving > 0 && mutants::is(Mutant::GrowFromNoneAlone))
     {
         return Vec::new();
@@ -180,10 +180,13 @@ fn plan_node_requests(
     let extra = unplaced.scattered.map_or(0, |gang| count_extra_nodes(input, gang, &mut supply, plan));
     // Nodes that a gang requests beyond the present quota may never come, so they are not counted.
     let requested = open - supply.open;
-    let NodeSupply { coming: spare, open, limit, .. } = supply;
+    let NodeSupply { coming: spare, open, limit, growth: unclaimed } = supply;
     let max = open.min(max_grantable(input.state, pool, growth)) + spare;
-    let singles = unplaced.nodes_for_singles(input.state, pool, &limit, max).saturating_sub(spare);
-    let singles = singles.max(below.saturating_sub(requested)).min(open);
+    let needed = unplaced.nodes_for_singles(input.state, pool, &limit, max);
+    let singles = needed.saturating_sub(spare).max(below.saturating_sub(requested)).min(open);
+    // Elastic runs only get free quota, and only what the waiting runs leave of it.
+    let borrowed = unplaced.elastic_nodes.saturating_sub((spare + singles).saturating_sub(needed));
+    let extra = extra + borrowed.min(open.min(unclaimed.saturating_sub(extra)).saturating_sub(singles));
     let account = pool.account();
     let vcpu = u64::from(pool.capacity().vcpu);
     // Cordoned nodes hold quota, and count for a pool's share as they do for that of its owner.

@@ -6,6 +6,7 @@ use crate::demand::Demand;
 use crate::ids::{NodeId, RunId};
 use crate::index::Demands;
 use crate::plan::pass::Plan;
+use crate::plan::placement::constraints::PoolConstraints;
 use crate::plan::placement::eligibility::Eligibility;
 use crate::plan::placement::timeline::PoolInPass;
 use crate::plan::placement::unplaced::Unplaced;
@@ -77,8 +78,24 @@ pub(super) fn search_victims(
     list_victims: &dyn Fn(NodeId) -> Vec<Victim>,
     limit: Option<VictimLimit<'_>>,
 ) -> Option<VictimChoice> {
-    let (state, timeline, constraints) =
-        (view.input.state, &unplaced.timeline, unplaced.constraints.as_ref());
+    let (constraints, need) = (unplaced.constraints.as_ref(), view.input.state.run(id)?.need);
+    let choice = search_places(view, unplaced, constraints, id, nodes, list_victims, limit)?;
+    let is_admitted = constraints.is_none_or(|pool| pool.admits(id, need, &choice.nodes));
+    (is_admitted && !choice.victims.is_empty()).then_some(choice)
+}
+
+/// Chooses places for a waiting run among these nodes, with the attempts that must stop there, which may be none. Nodes that
+/// `constraints` forbid are left out, but the caller must check that they admit the whole choice.
+pub(super) fn search_places(
+    view: PoolInPass<'_>,
+    unplaced: &Unplaced<'_>,
+    constraints: Option<&PoolConstraints<'_>>,
+    id: RunId,
+    nodes: &mut dyn Iterator<Item = NodeId>,
+    list_victims: &dyn Fn(NodeId) -> Vec<Victim>,
+    limit: Option<VictimLimit<'_>>,
+) -> Option<VictimChoice> {
+    let (state, timeline) = (view.input.state, &unplaced.timeline);
     let demand = state.run(id)?.demand();
     let honoured: Vec<bool> = timeline.reservations().iter().map(|other| other.run != id).collect();
     let forbidden = constraints.map(|pool| pool.find_forbidden(id, demand.need)).unwrap_or_default();
@@ -87,7 +104,5 @@ pub(super) fn search_victims(
     };
     let nodes: Vec<NodeId> = nodes.filter(is_usable).take(NODES_CONSIDERED).collect();
     let who = Eligibility::new(id, &demand);
-    let search = VictimSearch { view, timeline, who, demand, honoured: &honoured, list_victims, limit };
-    let choice = search.choose(&nodes).filter(|choice| !choice.victims.is_empty())?;
-    constraints.is_none_or(|pool| pool.admits(id, demand.need, &choice.nodes)).then_some(choice)
+    VictimSearch { view, timeline, who, demand, honoured: &honoured, list_victims, limit }.choose(&nodes)
 }

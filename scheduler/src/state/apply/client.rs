@@ -350,6 +350,7 @@ impl State {
             context.touch(IndexUpdate::Run(id));
         }
         context.event(What::Retried { run: id, element });
+        self.restore_min_size(id, context);
         Ok(elements)
     }
 

@@ -13,7 +13,7 @@ use crate::mutants::{self, Mutant};
 use crate::policy::Scarcity;
 use crate::refusal::Refusal;
 use crate::state::nodes::{Draining, NodePhase};
-use crate::state::runs::Checkpoint;
+use crate::state::runs::{Attempt, Checkpoint};
 use crate::state::scarce::Source;
 use crate::time::Millis;
 use crate::version;
@@ -197,8 +197,7 @@ impl State {
     ) {
         let now = self.now;
         let Some(attempt) = self.attempts.get_mut(&fence) else { return };
-        let slot = attempt.slot;
-        let node = attempt.node;
+        let previous @ Attempt { slot, node, .. } = attempt.clone();
         let Some(run) = self.runs.get_mut(slot.run) else { return };
         let extras = run.terms.get_or_insert_default();
         // An agent may repeat a known checkpoint. Agents of earlier releases also report the checkpoint that they resume
@@ -224,6 +223,7 @@ impl State {
         if is_new {
             self.bill_attempt(fence);
             self.on_checkpoint_stored(slot.run, context);
+            self.record_elastic_checkpoint(&previous, context);
         }
     }
 

@@ -1,5 +1,7 @@
 //! Applies gangs: one command starts all members, and all start again when one is lost.
 
+pub(super) mod resizing;
+
 use super::outcome::AttemptVerdict;
 use super::{ApplyContext, State};
 use crate::command::Place;
@@ -25,8 +27,12 @@ impl State {
         context: &mut ApplyContext<'_>,
     ) -> Option<()> {
         let run = self.runs.get(id).filter(|run| run.gang().is_some())?;
-        let count = run.elements.count() as usize;
-        if run.startable() as usize != count || (places.len() != count && !mutants::is(Mutant::PartialGang)) {
+        let elastic = run.elastic().filter(|elastic| elastic.may_borrow(self.now));
+        let size = elastic.and_then(|elastic| elastic.round_down(places.len() as u32));
+        let count = size.unwrap_or(run.elements.count()) as usize;
+        if run.startable() != run.elements.count()
+            || (places.len() != count && !mutants::is(Mutant::PartialGang))
+        {
             return None;
         }
         let exceeds_limit = (self.workspaces.get(&run.workspace)?.room() as usize) < count;
@@ -51,6 +57,7 @@ impl State {
         if self.version >= version::INTERRUPTED_RESTARTS {
             self.end_gang_restart(id);
         }
+        self.set_gang_size(id, count as u32, context);
         let mut fences = Vec::with_capacity(count);
         for (element, place) in (0..).zip(places) {
             let fence = self.place(Slot { run: id, element }, *place, context);

@@ -48,7 +48,7 @@ fn verdict(
         (_, Some(StopCause::Yielded | StopCause::Relocated)) => {
             AttemptVerdict::Requeued(Tries { yielded: yielded.saturating_add(1), ..tries })
         }
-        (_, Some(StopCause::Booked)) => for_free(),
+        (_, Some(StopCause::Booked | StopCause::Growing | StopCause::Shrinking)) => for_free(),
         (_, Some(StopCause::Postponed | StopCause::Drained | StopCause::Capped | StopCause::NodeLeaving)) => {
             let earlier = earlier.saturating_add(u32::from(version >= version::PAST_ATTEMPTS));
             AttemptVerdict::Requeued(Tries { earlier, ..tries })
@@ -214,6 +214,7 @@ impl State {
         };
         context.event(What::Requeued { slot, fence, reason, report });
         self.end_gang_restart(slot.run);
+        self.restore_min_size(slot.run, context);
         if attempt.stopping == Some(StopCause::Postponed) {
             self.move_postponed(slot.run, context);
         }

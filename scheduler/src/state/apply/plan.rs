@@ -51,6 +51,7 @@ impl State {
             PlanCommand::AssignBooking { pool, name, revision, gpus } => {
                 self.assign_booking(*pool, name, *revision, gpus, context).is_some()
             }
+            PlanCommand::Resize { run, by } => self.resize(*run, *by, context).is_some(),
             PlanCommand::Begin { runs } => self.begin_runs(runs, context),
             PlanCommand::StopStalled { fence } => self.stop_stalled(*fence, context).is_some(),
         }

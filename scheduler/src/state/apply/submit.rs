@@ -1,6 +1,7 @@
 //! Applies submissions of runs.
 
 use super::client::CommandReply;
+use super::gangs::resizing::check_range;
 use super::machines::check_labels;
 use super::{ApplyContext, IndexUpdate, State};
 use crate::command::{DependsOn, Outcome, Scheduling, Submit};
@@ -11,6 +12,7 @@ use crate::limits::agreed;
 use crate::mutants::{self, Mutant};
 use crate::refusal::{BrokenRule, Refusal, check_limit};
 use crate::resources::Need;
+use crate::state::elastic::ElasticRun;
 use crate::state::elements::Elements;
 use crate::state::names::check_name;
 use crate::state::pools::Pool;
@@ -79,7 +81,7 @@ impl State {
         if let Some((run, known)) = self.runs.find(workspace, &submit.name)
             && !mutants::is(Mutant::ForgetNames)
         {
-            return if known.digest == submit.digest && known.elements.count() == submit.count {
+            return if known.digest == submit.digest && known.submitted_count() == submit.count {
                 Ok(Outcome::Submitted { run, known: true })
             } else {
                 Err(Refusal::NameConflict { name: submit.name.clone(), run })
@@ -92,7 +94,7 @@ impl State {
         }
         check_labels(&settings.require)?;
         let require = settings.requirement_hash();
-        if let Some(extras) = build_extras(submit, Vec::new(), require) {
+        if let Some(extras) = build_extras(submit, settings, Vec::new(), require) {
             check_extras(&submit.name, submit.count, &extras)?;
         }
         if kind == SubmittedAs::Run {
@@ -115,7 +117,7 @@ impl State {
         let ruled = self.admit_to_pool(pool_id, submit, settings, kind)?;
         let (submit, settings) =
             ruled.as_ref().map_or((submit, settings), |job| (&job.submit, &job.settings));
-        let extras = build_extras(submit, after, require);
+        let extras = build_extras(submit, settings, after, require);
         let run = self.runs.add(new_run(submit, workspace, pool_id, extras, self.now, context));
         let stated = self.keep_stated(pool_id, settings.stated);
         self.settings.add(run, &select_stored(settings, suitable_pools, stated));
@@ -339,7 +341,12 @@ fn new_run(
 }
 
 /// Rarely used settings; `None` for most runs.
-fn build_extras(submit: &Submit, after: Vec<(RunId, DependsOn)>, require: u64) -> Option<Box<RunExtras>> {
+fn build_extras(
+    submit: &Submit,
+    settings: &JobSettings,
+    after: Vec<(RunId, DependsOn)>,
+    require: u64,
+) -> Option<Box<RunExtras>> {
     let Scheduling {
         team,
         after: _,
@@ -355,8 +362,9 @@ fn build_extras(submit: &Submit, after: Vec<(RunId, DependsOn)>, require: u64) -
         team: team.as_deref().map(Box::from),
         after,
         max_concurrent: *max_concurrent,
-        // One element alone is no gang.
-        gang: gang.filter(|_| submit.count > 1),
+        // One element alone is no gang, unless more may join it.
+        gang: gang.filter(|_| submit.count > 1 || settings.elasticity.is_some()),
+        elastic: settings.elasticity.map(|range| Box::new(ElasticRun::new(submit.count, range))),
         expected_time: *expected_time,
         protected: *protected,
         dedicated_after: *dedicated_after,
@@ -393,7 +401,14 @@ fn check_amounts(submit: &Submit) -> Result<(), Refusal> {
 /// Refuses limits and times with which a run could never start.
 pub(super) fn check_extras(run: &str, count: u32, extras: &RunExtras) -> Result<(), Refusal> {
     let bad = |reason: &str| Err(Refusal::BadRun { run: run.to_owned(), reason: reason.into() });
-    if extras.gang.is_some() && extras.max_concurrent.is_some_and(|max| max < count) {
+    if let Some(elastic) = &extras.elastic {
+        if extras.gang.is_none() {
+            return bad("only a distributed run can have a range of instances");
+        }
+        check_range(run, elastic.min, &elastic.settings)?;
+    }
+    let members = extras.elastic.as_ref().map_or(count, |elastic| elastic.settings.max);
+    if extras.gang.is_some() && extras.max_concurrent.is_some_and(|max| max < members) {
         return bad(BrokenRule::GangAboveConcurrency.text());
     }
     if let Some(deadline) = extras.deadline {

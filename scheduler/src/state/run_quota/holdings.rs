@@ -197,6 +197,11 @@ impl State {
                     &self.list_holdings(id, pool, run.need, &claim.nodes),
                     now,
                 );
+            } else if let members @ 1.. = self.count_paused_members(id)
+                && let Some((run, pool)) = self.run(id).zip(self.pool(claim.pool))
+            {
+                let paused = Holding { running: 0, ..self.find_holding(id, pool, run.need, members, None) };
+                quota.charge(&self.find_subject(id, pool), &[paused], now);
             }
         }
         for meter in quota.meters.iter_mut().filter(|meter| meter.may_withhold()) {

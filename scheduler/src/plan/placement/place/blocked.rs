@@ -32,6 +32,9 @@ impl<'q> PoolPlacement<'_, 'q> {
             return false;
         }
         self.unplaced.has_blocked = true;
+        if self.input.state.run(run).is_some_and(|run| run.elastic().is_some()) {
+            self.first_blocked_elastic.get_or_insert(run);
+        }
         self.add_candidate(rank, group);
         let mut without = self.without_labels(run, &group.demand);
         without.append(&mut self.find_forbidden(run, &group.demand));

@@ -36,6 +36,7 @@ impl PoolPlacement<'_, '_> {
                     if is_waiting {
                         self.charge(claim.id, claim.run.need, claim.nodes);
                     }
+                    self.limit.take(claim.id, state.count_paused_members(claim.id).min(self.limit.all()));
                     let nodes: Vec<_> = claim.nodes.iter().map(|(node, _)| *node).collect();
                     self.unplaced.kept.extend(&nodes);
                     plan.kept.push(ReservedNodes { pool: self.id, run: claim.id, from, nodes });
@@ -61,6 +62,7 @@ impl PoolPlacement<'_, '_> {
             }
             _ => PlanCommand::StartGang { run, places },
         });
+        self.started_claimants.insert(run);
         Some(())
     }
 }

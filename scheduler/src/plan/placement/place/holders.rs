@@ -50,7 +50,9 @@ impl<'q> PoolPlacement<'_, 'q> {
             let outer =
                 std::mem::replace(&mut self.unplaced, Unplaced { singles, excluded, ..Unplaced::default() });
             self.holder_turn = Some(HolderTurn { booking, blocked_demands: 0 });
+            let first = plan.commands.len();
             self.walk_queue(&|run| state.is_booking_holder(run, &stored.booking), plan);
+            self.widen_starts(first, plan);
             self.holder_turn = None;
             self.unplaced = outer;
             self.known = KnownFits::default();

@@ -168,6 +168,12 @@ impl<'q> PoolPlacement<'_, 'q> {
     ) -> ControlFlow<()> {
         plan.steps += 1;
         let (run, lane, demand) = (rank.run(), group.lane, group.demand);
+        if self.started_claimants.remove(&run) {
+            if let Some(next) = group.skip_start(self.input.state, rank) {
+                walk.push(lane, next, WaitingPart::Group(group));
+            }
+            return ControlFlow::Continue(());
+        }
         let limit = self.limit.of(self.input.state, run);
         if demand.members > limit {
             // The workspace may not run it now, but may run a smaller or more urgent one. What is reserved for a
@@ -244,6 +250,13 @@ impl<'q> RunGroup<'q> {
         self.remaining = startable;
         self.elements = None;
         Some(rank)
+    }
+
+    /// Passes over one start of the current run, which has this rank, and returns the rank of the run whose turn is next.
+    fn skip_start(&mut self, state: &'q State, rank: Rank) -> Option<Rank> {
+        self.count -= 1;
+        self.next_element(state, rank.run(), false);
+        if self.demand.members == 1 && self.remaining > 0 { Some(rank) } else { self.next_run() }
     }
 
     /// Takes the next element of the current run.

@@ -1,0 +1,168 @@
+//! Decides whether a running [elastic run](crate::state::elastic) should grow, and when.
+//!
+//! A restart costs the run's `restart_time` and the work since its last checkpoint. The run grows only if the additional members
+//! make up for both, assuming that it scales linearly. Placement then finds out whether there is room for them.
+
+use crate::ids::RunId;
+use crate::mutants::{self, Mutant};
+use crate::state::State;
+use crate::state::elastic::ElasticRun;
+use crate::state::pools::Pool;
+use crate::state::runs::{Attempt, Run};
+use crate::time::Millis;
+
+/// A new size is expected to last for this long, or for as long as the present one has if that is longer.
+const MIN_HORIZON: Millis = Millis::seconds(3600);
+/// Idle nodes are kept for a checkpoint that is due within this time.
+const MAX_IDLE_WAIT: Millis = Millis::seconds(3600);
+
+/// The conditions under which a run can grow.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub struct GrowthChance {
+    /// The smallest size that is worth a restart.
+    pub min_size: u32,
+    /// Whether the run has just saved a checkpoint or has just started, so that it may be stopped now.
+    pub is_fresh: bool,
+    /// Whether the run will have another chance so soon that it should wait for nodes that are booting.
+    pub(crate) awaits_boots: bool,
+    /// The time from which nodes are requested, so that they are ready at the next checkpoint.
+    pub(crate) rent_from: Millis,
+    /// The time from which idle nodes are kept for the run.
+    pub(crate) keep_from: Millis,
+    /// The time at which the chance ends, unless the run saves a checkpoint before.
+    pub(crate) expires: Millis,
+}
+
+/// The reason for which a run cannot grow, whatever is free.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+#[non_exhaustive]
+pub enum GrowthObstacle {
+    /// The run is not elastic, or not all of its members are running.
+    NotRunning,
+    AtMaximum,
+    /// The run is held, and so would not start again.
+    Held,
+    /// The run has children that have not ended, which may be using its places.
+    HasChildren,
+    /// The run has been resized too often in the last hour.
+    TooManyResizes {
+        until: Millis,
+    },
+    /// The run has saved no checkpoint yet, or its next one is long overdue.
+    NoCheckpoint,
+    /// Even at its maximum, the run would gain less time than a restart costs.
+    NotWorthRestart,
+}
+
+/// Returns how long it can take until the nodes that a pool requests are ready. After a refusal, the pool probes with a single
+/// node first, so this allows for more than one boot.
+pub fn find_gathering_time(pool: &Pool) -> Millis {
+    Millis(pool.usual_boot_time().0.saturating_mul(2)).after(Millis::seconds(60))
+}
+
+/// Returns the conditions under which a run can grow at `now`.
+///
+/// # Errors
+/// Returns the obstacle if the run would not grow even into an empty pool.
+pub fn find_growth_chance(state: &State, id: RunId, now: Millis) -> Result<GrowthChance, GrowthObstacle> {
+    let run = state.run(id).ok_or(GrowthObstacle::NotRunning)?;
+    let (Some(elastic), Some(pool), Some(members)) =
+        (run.elastic(), state.pool(run.pool), state.list_steady_members(run))
+    else {
+        return Err(GrowthObstacle::NotRunning);
+    };
+    if run.elements.count() >= elastic.settings.max {
+        return Err(GrowthObstacle::AtMaximum);
+    } else if run.elements.is_held() {
+        return Err(GrowthObstacle::Held);
+    } else if state.trees.open_children(id) > 0 {
+        return Err(GrowthObstacle::HasChildren);
+    } else if let Some(until) = elastic.find_growth_pause(now) {
+        return Err(GrowthObstacle::TooManyResizes { until });
+    }
+    let placed = members.first().map_or(now, |member| member.placed);
+    let last_save = find_last_save(&members);
+    let (saved, lead) = (last_save.unwrap_or(placed), find_gathering_time(pool));
+    // Nodes that are rented together are ready one by one, so a start counts as a checkpoint while they arrive.
+    let is_starting = last_save.is_none() && !state.machines().has_pool(run.pool) && now < placed.after(lead);
+    let (due, expires) = match elastic.save_interval {
+        _ if is_starting => (placed, placed.after(lead)),
+        Some(interval) => (saved.after(interval), saved.after(interval).after(interval).after(lead)),
+        None => return Err(GrowthObstacle::NoCheckpoint),
+    };
+    if now >= expires {
+        return Err(GrowthObstacle::NoCheckpoint);
+    }
+    let interval = elastic.save_interval.unwrap_or_default();
+    let has_just_saved = last_save.is_some() && now.since(saved) <= find_fresh_time(interval);
+    let is_fresh = is_starting || has_just_saved;
+    let lost = if is_fresh { now.since(saved) } else { Millis(0) };
+    let horizon = find_horizon(run, elastic, now.since(placed), now.since(saved));
+    Ok(GrowthChance {
+        min_size: find_min_size(elastic, run.elements.count(), horizon, lost)
+            .ok_or(GrowthObstacle::NotWorthRestart)?,
+        is_fresh: is_fresh || mutants::is(Mutant::GrowAnyTime),
+        awaits_boots: is_starting || interval <= lead,
+        rent_from: due.since(lead),
+        keep_from: due.since(lead.max(MAX_IDLE_WAIT)),
+        expires,
+    })
+}
+
+/// Returns the time of the oldest among the latest checkpoints of the members that have saved in this attempt.
+fn find_last_save(members: &[&Attempt]) -> Option<Millis> {
+    members.iter().filter(|member| member.saved > member.placed).map(|member| member.saved).min()
+}
+
+/// Returns for how long after a checkpoint a run may grow. The members need different times to store their shards.
+fn find_fresh_time(save_interval: Millis) -> Millis {
+    Millis(save_interval.0 / 10).clamp(Millis::seconds(5), Millis::seconds(120))
+}
+
+/// Returns how long the run would go on at its present size. `age` is the running time of its attempt.
+///
+/// The expected time of an elastic run is its time at the minimum size. Once the run has exceeded that, it says nothing.
+fn find_horizon(run: &Run, elastic: &ElasticRun, age: Millis, unsaved: Millis) -> Millis {
+    let all_work = Millis(run.expected_time().0.saturating_mul(elastic.min.into()));
+    let remaining =
+        Millis(all_work.since(elastic.saved_work).0 / u64::from(run.elements.count())).since(unsaved);
+    if remaining.0 == 0 { age.max(MIN_HORIZON) } else { remaining.min(age.max(MIN_HORIZON)) }
+}
+
+/// Returns the smallest allowed size that does more work within `horizon` than the present `size`, despite the restart and the
+/// `lost` running time. Returns `None` if there is none.
+fn find_min_size(elastic: &ElasticRun, size: u32, horizon: Millis, lost: Millis) -> Option<u32> {
+    let work_to_beat = u128::from(size) * u128::from(horizon.after(lost).0);
+    let break_even = work_to_beat.checked_div(horizon.since(elastic.settings.restart_time).0.into())?;
+    let larger = elastic.round_down(u32::try_from(break_even).ok()?.max(size))? + elastic.settings.step;
+    Some(larger).filter(|larger| *larger <= elastic.settings.max)
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+    use crate::job::Elasticity;
+
+    #[test]
+    fn the_smallest_worthwhile_size_is_the_one_that_a_search_finds() {
+        for (min, max, step) in [(1, 8, 1), (2, 16, 2), (4, 64, 12), (2, 200, 1)] {
+            let elastic = ElasticRun::new(min, Elasticity { step, ..Elasticity::new(max) });
+            let sizes = || (min..=max).step_by(step as usize);
+            for (horizon, lost) in
+                [(60, 0), (120, 0), (240, 0), (600, 30), (3600, 0), (3600, 120), (86_400, 5)]
+            {
+                for size in sizes() {
+                    let work = |size: u32, seconds: i64| i64::from(size) * seconds;
+                    let gains =
+                        |new: &u32| work(*new, horizon - 120) - work(size, lost) > work(size, horizon);
+                    let [horizon, lost] = [horizon, lost].map(|seconds| Millis::seconds(seconds as u64));
+                    assert_eq!(
+                        find_min_size(&elastic, size, horizon, lost),
+                        sizes().find(gains),
+                        "{size} {horizon:?}"
+                    );
+                }
+            }
+        }
+    }
+}

@@ -1,0 +1,116 @@
+//! Applies changes to the size of [elastic runs](crate::state::elastic).
+//!
+//! Growing and shrinking are the same operation. All members are stopped, and the run claims the places of its minimum. It
+//! then starts like any elastic run, with everything that the waiting runs have left.
+
+use crate::event::What;
+use crate::ids::{Fence, NodeId, RunId, Slot};
+use crate::job::Elasticity;
+use crate::limits::agreed;
+use crate::message::StopCause;
+use crate::mutants::{self, Mutant};
+use crate::refusal::{BrokenRule, Refusal, check_limit};
+use crate::state::State;
+use crate::state::apply::{ApplyContext, IndexUpdate};
+use crate::state::runs::Attempt;
+use crate::time::Millis;
+use std::collections::BTreeMap;
+
+/// Refuses a range of instances that has no size other than `min`, or whose maximum is not one of its sizes.
+pub(in crate::state::apply) fn check_range(run: &str, min: u32, range: &Elasticity) -> Result<(), Refusal> {
+    let Elasticity { max, step, .. } = *range;
+    check_limit(BrokenRule::TooManyMembers.text(), max.into(), agreed::MEMBERS.into())?;
+    let reason = if max <= min {
+        format!(
+            "its maximum of {max} instances is not above its minimum of {min}; raise the maximum, or remove it"
+        )
+    } else if step == 0 || !(max - min).is_multiple_of(step) {
+        format!("steps of {step} instances do not lead from {min} to {max}; change the step or the maximum")
+    } else {
+        return Ok(());
+    };
+    Err(Refusal::BadRun { run: run.to_owned(), reason })
+}
+
+impl State {
+    /// Stops all members of an elastic run, so that it can grow, or so that the waiting run `by` gets its borrowed places.
+    pub(in crate::state::apply) fn resize(
+        &mut self,
+        id: RunId,
+        by: Option<RunId>,
+        context: &mut ApplyContext<'_>,
+    ) -> Option<()> {
+        let (run, now) = (self.run(id)?, self.now);
+        let (elastic, members) = (run.elastic()?, self.list_steady_members(run)?);
+        let is_valid = match by {
+            Some(by) => self.run(by)?.startable() > 0 && run.elements.count() > elastic.min,
+            // A client may have held the run since the plan, and it would then not start again.
+            None => elastic.find_growth_pause(now).is_none() && !run.elements.is_held(),
+        };
+        if !is_valid {
+            return None;
+        }
+        let mut kept: BTreeMap<NodeId, u32> = BTreeMap::new();
+        for attempt in members.iter().take(elastic.min as usize) {
+            *kept.entry(attempt.node).or_default() += 1;
+        }
+        let (min, members): (u32, Vec<(u32, Fence)>) = (elastic.min, run.elements.placed().collect());
+        for (element, fence) in members {
+            if let Some(by) = by.filter(|_| element >= min) {
+                context.event(What::Preempted { slot: Slot { run: id, element }, fence, by });
+            }
+            self.request_stop(
+                fence,
+                if by.is_some() { StopCause::Shrinking } else { StopCause::Growing },
+                context,
+            );
+        }
+        self.runs.get_mut(id)?.elastic_mut()?.record_resize(now);
+        // There is no claim if one of these nodes is being drained. The run then waits in the queue.
+        if !mutants::is(Mutant::ResizeWithoutClaim) {
+            self.add_claim(id, &Vec::from_iter(kept), context);
+        }
+        context.touch(IndexUpdate::Run(id));
+        Some(())
+    }
+
+    /// Changes the number of elements of an elastic run. Does nothing unless all of them wait.
+    pub(super) fn set_gang_size(&mut self, id: RunId, count: u32, context: &mut ApplyContext<'_>) {
+        if let Some(run) = self.runs.get_mut(id).filter(|run| run.elastic().is_some())
+            && run.elements.resize(count)
+        {
+            context.event(What::Resized { run: id, count });
+        }
+    }
+
+    /// Removes the borrowed elements of an elastic run once all its members wait.
+    pub(in crate::state::apply) fn restore_min_size(&mut self, id: RunId, context: &mut ApplyContext<'_>) {
+        if let Some(min) = self.run(id).and_then(|run| Some(run.elastic()?.min)) {
+            self.set_gang_size(id, min, context);
+        }
+    }
+
+    /// Records a new checkpoint of a member of an elastic run. `attempt` is the member as it was before that checkpoint.
+    pub(in crate::state::apply) fn record_elastic_checkpoint(
+        &mut self,
+        attempt: &Attempt,
+        context: &mut ApplyContext<'_>,
+    ) -> Option<()> {
+        let elapsed: Millis = self.now.since(attempt.saved);
+        let run = self.runs.get_mut(attempt.slot.run).filter(|run| run.elastic().is_some())?;
+        // The run may grow now.
+        context.touch(IndexUpdate::Pool(run.pool));
+        let (size, extras) = (run.elements.count(), run.terms.as_mut()?);
+        // In many gangs only some members save, so the first of those stands for the run.
+        if extras.checkpoints.keys().next() != Some(&attempt.slot.element) {
+            return None;
+        }
+        // Each member has inherited the files of the ranks that the run no longer has. After a member's second save, both its
+        // latest and its previous checkpoint contain all of them that the program has kept.
+        if attempt.saved > attempt.placed {
+            extras.checkpoints.retain(|rank, _| *rank < size);
+        }
+        extras.elastic.as_mut()?.record_checkpoint(elapsed, size, attempt.stopping.is_some());
+        Some(())
+    }
+}
