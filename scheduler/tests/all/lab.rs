@@ -2,6 +2,7 @@
 
 mod bookings;
 mod devices;
+mod elastic;
 mod explained_resources;
 mod explanations;
 mod guarantees;

@@ -1,0 +1,180 @@
+//! Elastic runs: they start with what is free, go on after a loss, grow at a checkpoint, and give back what they borrow.
+
+use super::support::{save, with_time};
+use super::{
+    A100, build_array, build_gang, build_job, complete, count_running, create_lab, list_attempts, set_quota,
+    submit, try_submit,
+};
+use crate::manual_cluster::{ManualCluster, limit, pool, run};
+use tidegate_scheduler::allowance::Allowance;
+use tidegate_scheduler::command::ClientCommand;
+use tidegate_scheduler::job::{Elasticity, Job};
+use tidegate_scheduler::limits::agreed;
+use tidegate_scheduler::policy::Gang;
+use tidegate_scheduler::resources::Need;
+use tidegate_scheduler::run_quota::{QuotaHolder, QuotaUnit};
+use tidegate_scheduler::time::Millis;
+
+const SECOND: Millis = Millis::seconds(1);
+
+fn with_range(mut job: Job, max: u32, step: u32) -> Job {
+    let mut range = Elasticity::new(max);
+    range.step = step;
+    job.settings.elasticity = Some(range);
+    job
+}
+
+/// Builds ann's run `train`, whose members need one GPU each.
+fn build_elastic(min: u32, max: u32, step: u32) -> Job {
+    with_range(build_gang("train", "ann", min, 1), max, step)
+}
+
+/// Lists the size of each start of `train`, as its rank 0 was told.
+fn list_sizes(cluster: &ManualCluster) -> Vec<u32> {
+    let starts = cluster.executions.iter().filter(|start| start.run == "train" && start.slot.element == 0);
+    let mut starts: Vec<_> = starts.map(|start| (start.attempt, start.count)).collect();
+    starts.dedup();
+    starts.into_iter().map(|(_, count)| count).collect()
+}
+
+fn save_and_restart(cluster: &mut ManualCluster) {
+    cluster.advance(SECOND);
+    save(cluster, "train");
+    cluster.end_stopped();
+    cluster.check();
+}
+
+#[test]
+fn a_run_starts_with_the_largest_size_that_is_free() {
+    for (min, max, step) in [(1, 8, 1), (2, 8, 2), (1, 7, 3), (2, 3, 1)] {
+        for free in 0..=8 {
+            let mut cluster = create_lab(&[(4, A100), (5, A100)]);
+            submit(&mut cluster, build_array("others", "ben", 9 - free));
+            submit(&mut cluster, build_elastic(min, max, step));
+            let largest = (min..=max).step_by(step as usize).filter(|size| *size <= free).max();
+            assert_eq!(list_sizes(&cluster), Vec::from_iter(largest), "{min} to {max} with {free} free");
+        }
+    }
+}
+
+#[test]
+fn a_range_that_steps_do_not_reach_is_refused() {
+    let mut cluster = create_lab(&[(8, A100)]);
+    for (job, reason) in
+        [(build_elastic(2, 7, 2), "do not lead from 2 to 7"), (build_elastic(2, 2, 1), "not above")]
+    {
+        let refusal = try_submit(&mut cluster, job).unwrap_err().to_string();
+        assert!(refusal.contains(reason), "{refusal}");
+    }
+}
+
+#[test]
+fn a_run_grows_only_just_after_a_checkpoint() {
+    let mut cluster = create_lab(&[(4, A100)]);
+    submit(&mut cluster, build_job("other", "ben", 2));
+    submit(&mut cluster, build_elastic(1, 4, 1));
+    save_and_restart(&mut cluster);
+    cluster.advance(Millis::seconds(10));
+    complete(&mut cluster, "other");
+    assert!(list_attempts(&cluster, true).is_empty(), "ten seconds of work would be lost");
+    save_and_restart(&mut cluster);
+    assert_eq!(list_sizes(&cluster), [2, 4]);
+    let resumed = cluster.executions.iter().filter(|start| start.count == 4);
+    assert!(resumed.map(|start| start.resume.members.len()).eq([1; 4]));
+}
+
+#[test]
+fn a_run_that_is_nearly_done_does_not_grow() {
+    for (seconds, sizes) in [(300, vec![3]), (3000, vec![3, 4])] {
+        let mut cluster = create_lab(&[(4, A100)]);
+        submit(&mut cluster, build_job("other", "ben", 1));
+        submit(&mut cluster, with_time(build_elastic(2, 4, 1), seconds));
+        complete(&mut cluster, "other");
+        save_and_restart(&mut cluster);
+        assert_eq!(list_sizes(&cluster), sizes);
+    }
+}
+
+#[test]
+fn any_waiting_run_gets_borrowed_places_but_never_the_minimum() {
+    let mut cluster = create_lab(&[(8, A100)]);
+    let mut job = build_elastic(2, 8, 1);
+    (job.submit.priority, job.submit.scheduling.protected) = (100, true);
+    submit(&mut cluster, job);
+    submit(&mut cluster, build_job("small", "ben", 3));
+    cluster.end_stopped();
+    assert_eq!((list_sizes(&cluster), count_running(&cluster, "small")), (vec![8, 5], 1));
+    submit(&mut cluster, build_job("large", "cem", 4));
+    assert!(list_attempts(&cluster, true).is_empty(), "it would not fit in three borrowed GPUs");
+    submit(&mut cluster, build_array("flood", "ben", 20));
+    cluster.crash();
+    cluster.end_stopped();
+    cluster.check();
+    assert_eq!((list_sizes(&cluster), count_running(&cluster, "flood")), (vec![8, 5, 2], 3));
+}
+
+#[test]
+fn borrowed_members_use_quota_and_give_it_back() {
+    let mut cluster = create_lab(&[(8, A100)]);
+    set_quota(&mut cluster, QuotaUnit::Gpus, QuotaHolder::EachUser, Allowance::capped(5));
+    submit(&mut cluster, build_elastic(2, 8, 1));
+    submit(&mut cluster, build_array("more", "ann", 20));
+    cluster.end_stopped();
+    cluster.check();
+    assert_eq!((list_sizes(&cluster), count_running(&cluster, "more")), (vec![5, 2], 3));
+}
+
+#[test]
+fn borrowed_members_delay_no_reservation() {
+    let mut cluster = create_lab(&[(8, A100)]);
+    submit(&mut cluster, with_time(build_job("running", "ben", 4), 60));
+    submit(&mut cluster, build_job("first", "cem", 6));
+    submit(&mut cluster, build_elastic(1, 4, 1));
+    complete(&mut cluster, "running");
+    assert_eq!((list_sizes(&cluster), count_running(&cluster, "first")), (vec![2], 1));
+}
+
+#[test]
+fn resizes_are_bounded_and_end_at_the_minimum() {
+    let mut cluster = create_lab(&[(4, A100)]);
+    submit(&mut cluster, build_elastic(1, 4, 1));
+    for number in 0..8 {
+        let name = format!("short-{number}");
+        submit(&mut cluster, build_job(&name, "ben", 2));
+        cluster.end_stopped();
+        complete(&mut cluster, &name);
+        save_and_restart(&mut cluster);
+    }
+    assert_eq!(list_sizes(&cluster), [4, 2, 4, 2, 4, 2]);
+    submit(&mut cluster, build_job("last", "ben", 3));
+    cluster.end_stopped();
+    assert_eq!(list_sizes(&cluster).len(), 1 + agreed::RESIZES_PER_HOUR);
+    assert_eq!((count_running(&cluster, "train"), count_running(&cluster, "last")), (1, 1));
+}
+
+#[test]
+fn a_pool_rents_towards_the_maximum_and_the_run_survives_an_eviction() {
+    let mut cluster = ManualCluster::new();
+    cluster.apply_pool(pool("main", 4, 0, 10));
+    cluster.execute(limit(Some(28))).unwrap();
+    let mut job = with_range(Job::from(run("train", 2, Need::WholeNode)), 8, 2);
+    job.submit.scheduling.gang = Some(Gang::default());
+    cluster.execute(ClientCommand::SubmitJob(Box::new(job))).unwrap();
+    assert_eq!(
+        (list_sizes(&cluster), cluster.provisioned.len()),
+        (vec![6], 6),
+        "a seventh node would be of no use"
+    );
+
+    cluster.automatic = false;
+    cluster.evict(cluster.attempt_of("train").0.0, Millis(0));
+    cluster.sync_all();
+    cluster.end_stopped();
+    cluster.sync_all();
+    assert_eq!(list_sizes(&cluster), [6, 4], "it does not wait for a replacement");
+    cluster.automatic = true;
+    cluster.run_effects();
+    cluster.end_stopped();
+    cluster.check();
+    assert_eq!((list_sizes(&cluster), cluster.provisioned.len()), (vec![6, 4, 6], 6));
+}
