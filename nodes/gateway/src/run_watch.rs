@@ -100,6 +100,7 @@ pub(crate) fn event_run(what: &What) -> Option<RunId> {
         | What::Incomplete { run, .. }
         | What::CancelRequested { run, .. }
         | What::Held { run, .. }
+        | What::Resized { run, .. }
         | What::RunSet { run, .. } => Some(*run),
         What::Started { slot, .. }
         | What::Ended { slot, .. }

@@ -78,6 +78,7 @@ pub(super) fn write(db: &Connection, position: u64, event: &Event) -> rusqlite::
         What::PrerequisiteNotMet { run, .. }
         | What::Promoted { run, .. }
         | What::Held { run, .. }
+        | What::Resized { run, .. }
         | What::RunSet { run, .. } => at.record_event(Some(*run), None, event),
         What::Requested { .. }
         | What::PoolApplied { .. }
