@@ -21,6 +21,7 @@ const BEFORE: RowRule = RowRule("it was submitted before the log begins");
 const ENDS_EARLY: RowRule = RowRule("it ended before it started, or its end is unknown");
 const NO_RUN_TIME: RowRule = RowRule("its run time is unknown");
 const HELD_BACK: RowRule = RowRule("it could not start before it was eligible; it counts as submitted then");
+const UNDER_A_SECOND: RowRule = RowRule("it ran for less than a second, which counts as one");
 const PART_OF_CPU: RowRule = RowRule("it asks for a part of a processor, which counts as a whole one");
 const NO_SIZE: RowRule = RowRule("it asks for no processor; each node counts with one");
 
@@ -152,7 +153,13 @@ impl JobReader<'_> {
             draft.unended = Some(Unended::Runs);
             draft.repair(STILL_RAN);
         } else if draft.job.runs.0 == 0 {
-            return Err(NEVER_RAN.into());
+            // `sacct` counts whole seconds. It also gives a start to a job that was cancelled in the queue, so the state decides.
+            let has_run = matches!(self.row.text(State), "COMPLETED" | "FAILED" | "OUT_OF_MEMORY");
+            if !has_run || self.system.format != TraceFormat::Sacct {
+                return Err(NEVER_RAN.into());
+            }
+            draft.job.runs = Micros::seconds(1);
+            draft.repair(UNDER_A_SECOND);
         }
         Ok(())
     }

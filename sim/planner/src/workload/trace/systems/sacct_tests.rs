@@ -49,6 +49,18 @@ fn jobs_are_read_and_steps_are_not() {
 }
 
 #[test]
+fn jobs_of_under_a_second_are_short_and_not_doubtful() {
+    let text = "\
+JobID|Submit|Start|Elapsed|State|NNodes|ReqTRES
+1|2026-05-01T10:00:00|2026-05-01T10:00:01|00:00:00|COMPLETED|1|cpu=1,node=1
+2|2026-05-01T10:00:02|2026-05-01T10:00:03|00:00:00|FAILED|1|cpu=1,node=1
+";
+    let workload = read_trace(text.as_bytes(), &TraceOptions::default()).unwrap();
+    assert_eq!(workload.jobs.iter().map(|job| job.runs).collect::<Vec<_>>(), [Micros::seconds(1); 2]);
+    assert!(!workload.rows.are_doubtful());
+}
+
+#[test]
 fn aligned_output_is_the_same_trace() {
     let rows = [
         ["JobID", "User", "Account", "Partition", "Submit", "Elapsed", "AllocCPUS", "ReqMem"],
