@@ -8,7 +8,7 @@ SOAK_SEED ?= $(shell date +%s)
 
 # Each of these parts runs the tests of nextest's profile `soak` that its filter selects.
 SOAK_PLACES := crashes faults replicas requests planner machines clouds environments training slurm-tools spark sweeps automl \
-	flaml-digits flaml-diabetes flaml-cancer
+	flaml-digits flaml-diabetes flaml-cancer slurm
 soak_modules = package(tidegate-tests) and test(/^($(1))::/)
 SOAK_FILTER.crashes := binary(soak) and not test(/::/)
 SOAK_FILTER.faults := $(call soak_modules,faults)
@@ -18,7 +18,8 @@ SOAK_FILTER.planner := binary(planner) or $(call soak_modules,capacity)
 SOAK_FILTER.machines := $(call soak_modules,machines|systemd|virtual_machine|datastores)
 SOAK_FILTER.clouds := $(call soak_modules,rented|clients::clouds)
 SOAK_FILTER.environments := $(call soak_modules,environments|azure_jobs)
-SOAK_FILTER.training := $(call soak_modules,language_model|mpi|ray|slurm|torch)
+SOAK_FILTER.training := $(call soak_modules,language_model|mpi|ray|torch)
+SOAK_FILTER.slurm := $(call soak_modules,slurm)
 SOAK_FILTER.slurm-tools := $(call soak_modules,slurm_tools)
 SOAK_FILTER.spark := $(call soak_modules,spark)
 SOAK_FILTER.sweeps := $(call soak_modules,sweeps)
@@ -68,7 +69,8 @@ soak-planner: ## Compare the planner with theory, published traces and a real cl
 soak-machines: $(STORES) $(SOAK_STORES) ## Test installed machines, systemd, power cuts, NFS and Azurite
 soak-clouds: $(PYTHON_TOOLS) ## Rent VMs from stand-ins for clouds, and from the example provider
 soak-environments: $(PYTHON_TOOLS) $(TOOLS)/bin/docker-registry ## Compare environments with pip and podman, and run Azure ML's public jobs
-soak-training: $(RAY) $(TOOLS)/slurm/installed ## Run PyTorch, MPI, Ray and Slurm's scripts, and fine-tune a language model
+soak-training: $(RAY) ## Run PyTorch, MPI and Ray, and fine-tune a language model
+soak-slurm: $(TOOLS)/slurm/installed ## Run the same cases and scripts under Debian's Slurm and under Tidegate
 soak-slurm-tools: $(TOOLS)/trainers/installed $(TOOLS)/slurm-tools/installed ## Run Lightning, torchrun, submitit, Hydra and Snakemake as under Slurm
 soak-spark: $(TOOLS)/spark/installed ## Run Spark and Dask on several machines
 soak-sweeps: $(OPTUNA) ## Compare the Bayesian sampler with Optuna's, and measure early stopping
@@ -79,7 +81,7 @@ soak-flaml-cancer: $(AUTOML_TOOLS) ## Compare them on the breast cancer data
 soak-others: ## Run the long tests that no other part has
 
 # The groups of .ci/needs that a part needs besides `test`.
-soak-machines soak-training: SOAK_NEEDS := clients soak
+soak-machines soak-training soak-slurm: SOAK_NEEDS := clients soak
 soak-clouds: SOAK_NEEDS := soak
 soak-environments: SOAK_NEEDS := clients
 soak-spark: SOAK_NEEDS := java
@@ -163,10 +165,12 @@ $(TOOLS)/nfs/installed:
 		for package in *.deb; do dpkg-deb --extract $$package .; done && ln -sfn usr/sbin bin && touch $@ || \
 		echo "Debian's programs for NFS cannot be fetched; their test is skipped" >&2
 
-# Debian's Slurm, unpacked for the machines of a test, and the last Lightning for Debian's PyTorch.
-$(TOOLS)/slurm/installed: | $(PYTHON_TOOLS)
+# Debian's Slurm with the database for `sacct`, unpacked for the machines of a test, and the last Lightning for Debian's PyTorch.
+$(TOOLS)/slurm/installed: tests/soak/slurm/node.sh | $(PYTHON_TOOLS)
+	rm -rf $(@D)
 	mkdir -p $(@D)
-	cd $(@D) && apt-get download -qq slurmctld slurmd slurm-client slurm-wlm-basic-plugins munge libmunge2 liblua5.1-0 && \
+	cd $(@D) && apt-get download -qq slurmctld slurmd slurm-client slurm-wlm-basic-plugins munge libmunge2 liblua5.1-0 \
+		slurmdbd slurm-wlm-mysql-plugin mariadb-server-core libmariadb3 liburing2 libpmem1 libndctl6 libdaxctl1 libnuma1 libkmod2 && \
 		for package in *.deb; do dpkg-deb --extract $$package .; done && ln -sfn usr/bin bin && \
 		for daemon in $$(find usr/sbin -name '*-wlm'); do mv $$daemon $${daemon%-wlm}; done && \
 		$(PYTHON_BIN)/$(PIP_INSTALL) --no-deps --target python lightning-fabric==2.2.5 lightning-utilities==0.11.9 \

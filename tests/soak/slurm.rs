@@ -1,4 +1,4 @@
-//! The scripts of `examples/slurm` on two machines: under Debian's Slurm, and under Tidegate.
+//! The cases of `slurm/cases.txt` and the scripts of `examples/slurm` on two machines: under Debian's Slurm, and under Tidegate.
 
 use std::{fs, path::Path, process::Command};
 
@@ -11,38 +11,63 @@ use tidegate_tests::{
 const NODES: [&str; 2] = ["w1", "w2"];
 const SCRIPTS: &str = "serial threads gpu array chain tasks steps mpirun mpi torchrun lightning";
 
-#[test]
-fn scripts_print_the_same_under_slurm_and_tidegate() -> Result<()> {
-    let test = "scripts_print_the_same_under_slurm_and_tidegate";
-    let Some(sbatch) = tool_in("slurm", test, "sbatch")? else { return Ok(()) };
-    let plan = LabPlan {
-        controllers: &["c1"],
-        spare: &NODES,
-        node: "cpus: 2, memory: 2Gi, gpus: 2",
-        lost_after: 60,
-        ..LabPlan::default()
-    };
-    let Some(lab) = Lab::start(test, plan)? else { return Ok(()) };
+fn share(lab: &Lab, from: &Path, to: &str) -> Result<()> {
+    ensure!(Command::new("cp").arg("-a").arg(from).arg(lab.machines().shared().join(to)).status()?.success());
+    Ok(())
+}
+
+/// Starts two machines that are nodes of both systems. `pool` has the settings of Tidegate's pool.
+fn start_both(test: &str, pool: &str) -> Result<Option<Lab>> {
+    let Some(sbatch) = tool_in("slurm", test, "sbatch")? else { return Ok(None) };
+    let plan =
+        LabPlan { controllers: &["c1"], spare: &NODES, node: pool, lost_after: 60, ..LabPlan::default() };
+    let Some(lab) = Lab::start(test, plan)? else { return Ok(None) };
     let machines = lab.machines();
-    let tests = Path::new(env!("CARGO_MANIFEST_DIR"));
-    for (from, to) in [
-        (sbatch.ancestors().nth(2).context("a directory")?.to_owned(), "slurm"),
-        (tests.join("../examples/slurm"), "theirs"),
-        (tests.join("../examples/slurm"), "ours"),
-        (tests.join("stories/clients/distributed/slurm/examples.sh"), "examples.sh"),
-        (tests.join("soak/slurm/node.sh"), "node.sh"),
-    ] {
-        ensure!(Command::new("cp").arg("-a").arg(from).arg(machines.shared().join(to)).status()?.success());
-    }
+    share(&lab, sbatch.ancestors().nth(2).context("a directory")?, "slurm")?;
+    share(&lab, &Path::new(env!("CARGO_MANIFEST_DIR")).join("soak/slurm"), "tests")?;
     let hosts: String =
         machines.all().iter().map(|machine| format!("{} {}\n", machine.address(), machine.name())).collect();
     fs::write(machines.shared().join("hosts"), hosts + "127.0.0.1 localhost\n")?;
-    lab.client()?.run("chmod 777 /shared/ours; umask 077; head -c 128 /dev/urandom > /shared/munge.key")?;
+    lab.client()?.run("umask 077; head -c 128 /dev/urandom > /shared/munge.key")?;
     let join = lab.worker_join_commands(NODES.len())?;
     for name in NODES {
-        machines.get(name)?.run(&format!("bash /shared/node.sh; {join}"))?;
+        machines.get(name)?.run(&format!("bash /shared/tests/node.sh; {join}"))?;
     }
     lab.wait_until_ready(&NODES)?;
+    Ok(Some(lab))
+}
+
+#[test]
+fn each_case_prints_what_it_records_under_slurm_and_tidegate() -> Result<()> {
+    let test = "each_case_prints_what_it_records_under_slurm_and_tidegate";
+    let Some(lab) = start_both(test, "cpus: 2, memory: 2Gi, gpus: 2, shared_directories: [/shared]")? else {
+        return Ok(());
+    };
+    let links = "for name in sbatch squeue sacct sinfo scancel scontrol srun salloc; do ln -s /usr/bin/tidegate /usr/local/bin/$name; done";
+    lab.client()?.run(links)?;
+    let mut wrong = String::new();
+    for (system, machine) in [("slurm", lab.machines().get("w1")?), ("tidegate", lab.client()?)] {
+        let output =
+            machine.output(&format!("bash /shared/tests/run-cases.sh {system} /shared/{system}-cases"))?;
+        if !output.status.success() {
+            wrong += &String::from_utf8_lossy(&[output.stdout, output.stderr].concat());
+        }
+    }
+    ensure!(wrong.is_empty(), "{wrong}");
+    lab.finish();
+    Ok(())
+}
+
+#[test]
+fn scripts_print_the_same_under_slurm_and_tidegate() -> Result<()> {
+    let test = "scripts_print_the_same_under_slurm_and_tidegate";
+    let Some(lab) = start_both(test, "cpus: 2, memory: 2Gi, gpus: 2")? else { return Ok(()) };
+    let machines = lab.machines();
+    let tests = Path::new(env!("CARGO_MANIFEST_DIR"));
+    share(&lab, &tests.join("../examples/slurm"), "theirs")?;
+    share(&lab, &tests.join("../examples/slurm"), "ours")?;
+    share(&lab, &tests.join("stories/clients/distributed/slurm/examples.sh"), "examples.sh")?;
+    lab.client()?.run("chmod 777 /shared/ours")?;
 
     let theirs =
         "cd /shared/theirs; fetch() { :; }; export OMPI_ALLOW_RUN_AS_ROOT=1 OMPI_ALLOW_RUN_AS_ROOT_CONFIRM=1";

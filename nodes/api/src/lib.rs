@@ -104,8 +104,8 @@ pub use run::stalls::{PoolStalls, RunStacks, StackFrame, StackGroup, StackProces
 pub use run::tree::{ChildView, StepPreview};
 pub use run::trials::{SweepView, TrialCounts, TrialOrder, TrialState, TrialView, TrialsQuery};
 pub use run::{
-    AfterView, AttemptView, BandName, DependsOnName, ElementCounts, ElementView, LoanAnswer, NeedView,
-    ProgressView, Reason, RunDetails, RunSettings, RunState, RunStatus, RunSummary, Touched,
+    AfterView, AttemptView, BandName, DependsOnName, ElementCounts, ElementView, JobNumbers, LoanAnswer,
+    NeedView, ProgressView, Reason, RunDetails, RunSettings, RunState, RunStatus, RunSummary, Touched,
 };
 pub use run_change::{DrainReason, RunChange};
 pub use run_name::{friendly_name, name_from_seed};

@@ -524,6 +524,13 @@ pub struct LoanAnswer {
     pub deadlocked: Vec<String>,
 }
 
+/// Consecutive numbers that are reserved for a Slurm job and its array tasks.
+#[derive(Clone, Copy, Debug, PartialEq, Eq, Serialize, Deserialize, ToSchema)]
+pub struct JobNumbers {
+    /// The first number, which is meant to be the name of the run.
+    pub first: u32,
+}
+
 /// Result of a request that changes elements of a run.
 #[derive(Clone, Debug, Default, PartialEq, Eq, Serialize, Deserialize, ToSchema)]
 pub struct Touched {

@@ -4,6 +4,7 @@ use crate::error::CliError;
 use crate::output::{OutputFormat, note};
 use crate::printable;
 use clap::Args;
+use std::path::Path;
 use tidegate_client::{Client, ClusterChoice};
 use tidegate_os::env_vars;
 
@@ -75,6 +76,19 @@ impl GlobalOptions {
         GlobalOptions { server, token, ..self.clone() }.client()
     }
 
+    /// The options for one of Slurm's commands. In a batch script, they use the run's token and no saved login, unless they
+    /// name a cluster, a token or another workspace.
+    pub(crate) fn for_slurm_command(&self) -> GlobalOptions {
+        let [workspace, server, token] =
+            [env_vars::TIDEGATE_WORKSPACE, env_vars::TIDEGATE_RUN_API, env_vars::TIDEGATE_RUN_TOKEN]
+                .map(|name| std::env::var(name).ok());
+        let is_named = self.server.is_some() || self.context.is_some() || self.token.is_some();
+        if is_named || !is_in_batch_script() || self.workspace != workspace {
+            return self.clone();
+        }
+        GlobalOptions { server, token, ..self.clone() }
+    }
+
     /// A client for the cluster that the options name, otherwise for that of the current context.
     pub(crate) fn client(&self) -> Result<Client, CliError> {
         let server = self.server.as_deref();
@@ -87,4 +101,16 @@ impl GlobalOptions {
             OutputFormat::Json | OutputFormat::Yaml => client,
         })
     }
+}
+
+/// Whether this process belongs to a batch script. The ranks of an MPI job have a launcher too, but it keeps no files for Slurm.
+pub(crate) fn is_in_batch_script() -> bool {
+    std::env::var_os(env_vars::TIDEGATE_RANKS_FOLDER)
+        .is_some_and(|folder| Path::new(&folder).join("slurm").is_dir())
+}
+
+/// Returns the run in which this process executes, if the client uses that run's token.
+pub(crate) fn find_calling_run(client: &Client) -> Option<String> {
+    let token = std::env::var(env_vars::TIDEGATE_RUN_TOKEN).ok()?;
+    std::env::var(env_vars::TIDEGATE_RUN).ok().filter(|_| client.token() == Some(token.as_str()))
 }

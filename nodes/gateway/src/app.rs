@@ -11,7 +11,7 @@ use crate::routes::runs::list::blocks::RunBlockCache;
 use std::net::SocketAddr;
 use std::ops::Deref;
 use std::path::PathBuf;
-use std::sync::Arc;
+use std::sync::{Arc, Mutex};
 use std::time::Duration;
 use tidegate_admission::AdmissionConfig;
 use tidegate_admission::shares::{budgets, on_thread};
@@ -38,6 +38,8 @@ pub(crate) struct App {
     pub(crate) listings: LastListings,
     pub(crate) waiting: WaitingAttempts,
     pub(crate) run_blocks: RunBlockCache,
+    /// The lowest ID for a Slurm job that this controller has not handed out.
+    pub(crate) next_job_number: Mutex<u32>,
     /// The URL for clients on this machine.
     pub(crate) url: String,
 }
@@ -73,6 +75,7 @@ impl App {
             listings: LastListings::default(),
             waiting: WaitingAttempts::default(),
             run_blocks: RunBlockCache::default(),
+            next_job_number: Mutex::default(),
             services,
             config,
         }

@@ -36,6 +36,7 @@ pub(crate) const IGNORED_BY: [&str; 29] = [
     "/api/v1/drain",
     "/api/v1/endpoints/{name}/keys",
     "/api/v1/folders",
+    "/api/v1/job-numbers",
     "/api/v1/resume",
     "/api/v1/runs/{name}/lend",
     "/api/v1/sessions",

@@ -59,7 +59,7 @@ fn by_role() -> Vec<Route> {
             runs::element_summary::get_summary, history::timeline::get_timeline, history::series::get_run_series, portal::plan::run_plan,
             runs::stacks::get_stacks, history::goodput::get_run_goodput,
         ],
-        InWorkspace(Contributor) => [runs::many::cancel, runs::many::retry, runs::many::retry_elements],
+        InWorkspace(Contributor) => [runs::many::cancel, runs::many::retry, runs::many::retry_elements, runs::job_numbers::reserve],
         InWorkspaces(Reader) => [
             runs::many::count_runs, history::changes::follow, history::events::list, history::interruptions::report,
             history::series::get_pool_series, pools::overview::map, pools::overview::list_holders, storage::list, history::goodput::report,

@@ -167,4 +167,8 @@ names! {
     OMPI_COMM_WORLD_RANK, OMPI_COMM_WORLD_LOCAL_RANK;
     /// Read: the number that `srun` gives a task.
     SLURM_PROCID;
+    /// Set for a batch script. Slurm's commands find the script's own job and nodes by them.
+    SLURM_JOB_ID, SLURM_ARRAY_JOB_ID, SLURM_ARRAY_TASK_ID, SLURM_JOB_NODELIST;
+    /// The default of `--format` for Slurm's command of that name.
+    SQUEUE_FORMAT, SACCT_FORMAT, SINFO_FORMAT;
 }

@@ -16,10 +16,11 @@ pub async fn admit_request(
     request: SubmitRequest,
     default_name: &(dyn Fn() -> String + Sync),
 ) -> ReconcileResult<AdmittedJob> {
+    let is_child = rights::attempt_of(caller).is_some() && !request.job["parent_job_name"].is_null();
     let mut request = submissions.parse(request, default_name)?;
     let (JobRequest::Command(head) | JobRequest::Pipeline { head, .. }) = &request;
     // A run that submits children would fail without them.
-    if rights::attempt_of(caller).is_none() && submissions.is_storage_full(&head.workspace).await? {
+    if !is_child && submissions.is_storage_full(&head.workspace).await? {
         storage::check_capacity(app, &head.workspace, Some(&head.name)).await?;
     }
     match &mut request {

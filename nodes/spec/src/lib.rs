@@ -56,8 +56,8 @@ pub use import::rest::{
     ResolveRest, RestBody, RestKind, RestReading, RestReference, read_rest, rest_body, write_rest,
 };
 pub use import::slurm::{
-    LimitSignal, SbatchCall, SlurmOption, SlurmOptionError, SlurmSettings, clock_time, is_batch_script,
-    parse_slurm_options, resolve_begin,
+    HostListError, LimitSignal, SbatchCall, SlurmOption, SlurmOptionError, SlurmSettings, clock_time,
+    compress_host_list, expand_host_list, is_batch_script, parse_slurm_options, resolve_begin,
 };
 pub use job::changes;
 pub use job::mltable::{TABLE_FILE, TableError, select_table_files};

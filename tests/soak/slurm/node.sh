@@ -1,5 +1,5 @@
 # Gives a machine of the lab two GPUs that only have names, Lightning, and Debian's Slurm, whose packages are unpacked in
-# /shared/slurm. w1 is also Slurm's controller.
+# /shared/slurm. w1 is also Slurm's controller, and has its accounting.
 set -eu
 cp -a /shared/slurm/usr/. /usr
 cp -a /shared/slurm/python/. "$(python3 -c 'import site; print(site.getsitepackages()[0])')"
@@ -25,7 +25,25 @@ MpiDefault=pmix
 GresTypes=gpu
 NodeName=w[1-2] CPUs=2 RealMemory=1000 Gres=gpu:2
 PartitionName=lab Nodes=ALL
+AccountingStorageType=accounting_storage/slurmdbd
+AccountingStorageHost=w1
+SchedulerParameters=batch_sched_delay=0,sched_interval=2
+KillWait=5
 END
 munged --force --key-file /shared/munge.key
-[ "$(hostname)" != w1 ] || slurmctld
+if [ "$(hostname)" = w1 ]; then
+  mkdir /var/lib/accounting
+  setsid mariadbd --no-defaults --user=root --datadir=/var/lib/accounting --socket=/run/accounting.sock --bind-address=127.0.0.1 \
+    --skip-grant-tables --innodb-log-file-size=16M > /var/log/mariadbd.log 2>&1 < /dev/null &
+  (umask 077; cat > /etc/slurm/slurmdbd.conf) <<END
+DbdHost=localhost
+SlurmUser=root
+LogFile=/var/log/slurmdbd.log
+StorageType=accounting_storage/mysql
+StorageHost=127.0.0.1
+StorageUser=root
+END
+  timeout 120 sh -c 'until [ -S /run/accounting.sock ]; do sleep 0.2; done; slurmdbd; until sacctmgr list cluster; do sleep 0.5; done' > /dev/null 2>&1
+  slurmctld
+fi
 slurmd

@@ -6,7 +6,7 @@ use tidegate_tests::TestCluster;
 use super::{assert_contains, run_stdout, sh};
 
 const LINKS: &str = r#"mkdir -p ../bin; PATH=$PWD/../bin:$PATH
-    for name in sbatch squeue sacct scancel sinfo srun; do ln -sf "$(command -v tidegate)" ../bin/$name; done"#;
+    for name in sbatch squeue sacct scancel sinfo scontrol srun salloc; do ln -sf "$(command -v tidegate)" ../bin/$name; done"#;
 
 #[test]
 fn a_script_works_in_place_with_the_shell_that_only_its_owner_can_use() -> Result<()> {
@@ -135,13 +135,58 @@ fn links_answer_what_submitit_and_snakemake_ask_and_refuse_the_rest() -> Result<
     assert_eq!(output.stdout, "flow (JobHeldUser)\nother (JobHeldUser)\nother\n");
     assert_contains(&output.stderr, &["other is no batch script", "$SBATCH_QOS has no effect"]);
     for (line, named) in [
-        ("squeue --start", "`--start`"),
-        ("squeue -o %Q", "`%Q`"),
-        ("sacct -o MaxRSS", "`MaxRSS`"),
-        ("scancel 1 --signal USR1", "`--signal`"),
-        ("srun true", "only within a batch script"),
+        ("squeue --json", "`--json`"),
+        ("squeue -o %W", "`%W`"),
+        ("sacct -o AveRSS", "`AveRSS`"),
+        ("scancel 1 --wckey a", "`--wckey`"),
+        ("scontrol show config", "`show config`"),
     ] {
         assert_contains(&sh(&cluster, &format!("{LINKS}\n{line}"))?.ended_with(2)?.stderr, &[named]);
     }
+    Ok(())
+}
+
+/// Asks about itself, submits its successor, and tries what its token must not do.
+const ASKS_AND_RESUBMITS: &str = r#"#!/bin/bash -e
+#SBATCH --time=10 --output=out --open-mode=append
+[ -z "$1" ] || exec echo "round 2 in ${PWD##*/}"
+scontrol show job $SLURM_JOB_ID | grep -o 'Command=.*' | sed "s|$PWD||"
+squeue -h -j $SLURM_JOB_ID -o '%T %l'; sinfo -h -o %R; sacct -o AveRSS 2>/dev/null
+scancel notebook 2>/dev/null || echo "not a notebook"
+scancel $THEIRS 2>/dev/null || echo "not the job of another"
+TIDEGATE_SERVER=$TIDEGATE_RUN_API TIDEGATE_TOKEN=$TIDEGATE_RUN_TOKEN tidegate submit -- true 2>/dev/null || echo "only scripts"
+sbatch --parsable --dependency=afterany:$SLURM_JOB_ID job.sh 2 > next
+scancel $SLURM_JOB_ID; sleep 600
+"#;
+
+#[test]
+fn a_script_asks_and_submits_with_its_token_and_controls_only_the_scripts_of_its_owner() -> Result<()> {
+    let cluster = TestCluster::up()?;
+    cluster.home().write("project/job.sh", ASKS_AND_RESUBMITS)?;
+    let lines = r#"ann=$(tidegate user create ann --role contributor -o json | python3 -c 'import json, sys; print(json.load(sys.stdin)["token"])')
+        export THEIRS=$(TIDEGATE_TOKEN=$ann sbatch --parsable --hold --wrap true)
+        tidegate submit -n notebook --set tidegate.hold=true -- true >&2
+        first=$(sbatch --parsable --wait job.sh || true); tidegate run wait $(cat next) >&2
+        grep -v CANCELLED out; sacct -nP -j $first,$(cat next) -o State
+        test $THEIRS -lt $first -a $first -lt $(cat next)
+        tidegate submit --stream -- 'TIDEGATE_SERVER=$TIDEGATE_RUN_API TIDEGATE_TOKEN=$TIDEGATE_RUN_TOKEN tidegate list || echo "no list"'"#;
+    let expected = "Command=/job.sh\nRUNNING 10:00\ndefault\nnot a notebook\nnot the job of another\nonly scripts\n\
+                    round 2 in project\nCANCELLED\nCOMPLETED\nno list\n";
+    assert_eq!(run_stdout(&cluster, &format!("{LINKS}\n{lines}"))?, expected);
+    Ok(())
+}
+
+#[test]
+fn srun_makes_a_job_and_scancel_signals_an_array_task_by_its_own_id() -> Result<()> {
+    let cluster = TestCluster::up()?;
+    let task = "trap 'kill $!; echo signal; exit 0' USR1; sleep 1000 & echo $SLURM_JOB_ID > started; wait";
+    cluster.home().write("project/task.sh", task)?;
+    let lines = r#"echo input | srun -J step --label sh -c 'cat; exit 7' || echo "code $?"; sacct -nP --name step -o State,ExitCode
+        mkfifo started; exec 3<>started
+        array=$(sbatch --parsable -a 4,9%1 -o out task.sh); read -u 3 own
+        squeue -h -j $own -o '%K %T'; scancel ${array}_9; scancel --batch --signal USR1 $own
+        tidegate run wait $array >&2 || true; cat out"#;
+    let expected = "0: input\ncode 7\nFAILED|7:0\n4 RUNNING\nsignal\n";
+    assert_eq!(run_stdout(&cluster, &format!("{LINKS}\n{lines}"))?, expected);
     Ok(())
 }

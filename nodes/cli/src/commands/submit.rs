@@ -54,6 +54,7 @@ use crate::output::{self, OutputFormat, note};
 use crate::reader_watch::exit_with_reader;
 use crate::{follow, interrupt, wait_reason};
 use clap::Args;
+use std::io::IsTerminal;
 use std::path::{Path, PathBuf};
 use tidegate_api::{ChildView, JobCopy, SubmitAnswer, SubmitRequest, friendly_name};
 use tidegate_spec::{
@@ -331,6 +332,11 @@ impl SubmitArgs {
         Ok(CheckedJob { job, without_effect })
     }
 
+    /// Programs and batch scripts that call `sbatch` expect nothing but the job's ID.
+    fn shows_hints(&self) -> bool {
+        !self.repeats_exit_code || std::io::stderr().is_terminal()
+    }
+
     fn warn(&self, client: &Client, response: &SubmitAnswer, job: &CommandJob) {
         run_warnings::warn(client, job);
         if let Ok(run) = client.clone().without_retries().run(&response.name, None) {
@@ -347,7 +353,7 @@ impl SubmitArgs {
             let workspace = client.workspace_option();
             note(format_args!("the run is held until `tidegate run release {name}{workspace}`"));
         }
-        if job.tidegate.slurm.is_some() && !self.stream {
+        if job.tidegate.slurm.is_some() && !self.stream && self.shows_hints() {
             let logs = format!("tidegate logs -f {}{}", response.name, client.workspace_option());
             note(format_args!("for its output: `{logs}`"));
         }
@@ -376,10 +382,18 @@ impl SubmitArgs {
         if response.known {
             note(format_args!("run {name} was accepted before; no new run was submitted"));
         }
-        note_page(format, client, name, job);
+        if self.shows_hints() {
+            note_page(format, client, name, job);
+        }
         if !self.wait && !self.stream {
+            // PSI/J reads both outputs of `sbatch` together, and takes the last word for the job's ID.
+            if self.repeats_exit_code {
+                self.warn(client, response, job);
+            }
             format.print(response, |_| format!("{}{name}", self.before_name))?;
-            self.warn(client, response, job);
+            if !self.repeats_exit_code {
+                self.warn(client, response, job);
+            }
             return Ok(());
         }
         if !self.stream && format == OutputFormat::Table {

@@ -6,9 +6,9 @@ use crate::request::{present, segment};
 use serde::de::DeserializeOwned;
 use serde_json::{Value, json};
 use tidegate_api::{
-    ChildView, ElementView, Explanation, JobCopy, KeepAnswer, KeepRequest, OutputList, Page, Preview,
-    RunChange, RunCounts, RunDetails, RunState, RunSummary, SubmitAnswer, SubmitRequest, SweepView, Touched,
-    TrialsQuery,
+    ChildView, ElementView, Explanation, JobCopy, JobNumbers, KeepAnswer, KeepRequest, OutputList, Page,
+    Preview, RunChange, RunCounts, RunDetails, RunState, RunSummary, SubmitAnswer, SubmitRequest, SweepView,
+    Touched, TrialsQuery,
 };
 use tidegate_spec::{JOB_KEYS, PipelineDocument};
 
@@ -75,6 +75,11 @@ impl Client {
     /// Queues a run. Its local files must be uploaded before: see [`Client::upload`].
     pub fn submit(&self, body: &SubmitRequest) -> Result<SubmitAnswer, ClientError> {
         self.post_job("/runs", body)
+    }
+
+    /// Reserves the IDs of a Slurm job with `count` array tasks.
+    pub fn reserve_job_numbers(&self, count: u32) -> Result<JobNumbers, ClientError> {
+        self.post("/job-numbers", &[("count", count.to_string())], &json!({}))
     }
 
     /// What a submission would do.

@@ -161,6 +161,7 @@ impl LocalRoutes {
     }
 
     async fn call(&self, call: RouteCall, body: Payload) -> Result<HttpResponse, ApiError> {
+        run_token::check_route(&self.app, call.request.caller.as_ref(), call.route).await?;
         call.route.check_query(call.request.path(), call.request.query())?;
         // The answer to a change is never refused, because the change was made.
         let reader = call.scope.only_reads.then(|| call.request.holder());

@@ -8,6 +8,8 @@ mod environment;
 mod files;
 mod node_names;
 mod script;
+mod session;
+mod signals;
 mod slots;
 mod srun;
 mod step;
@@ -64,8 +66,9 @@ enum SlurmError {
     Unreached(String),
 }
 
-/// Acts as one of the processes of a batch script: `script`, `srun`, `task`, `requeue`, or the `ssh` of `mpirun`. Blocks, and writes
-/// errors to the run's log. The caller must exit as the result says.
+/// Acts as one of the processes of a batch script: `script`, `srun`, `task`, `requeue`, `signal`, the `ssh` of `mpirun`, or
+/// `hold`, `attach` and `join` for an `srun` outside the job. Blocks, and writes errors
+/// to the run's log. The caller must exit as the result says.
 pub fn run_slurm_part(part: &str, args: &[String]) -> RankEnd {
     let run = || -> Result<RankEnd, SlurmError> {
         let job = SlurmAllocation::read()?;
@@ -74,6 +77,10 @@ pub fn run_slurm_part(part: &str, args: &[String]) -> RankEnd {
             ("script", []) => runtime.block_on(script::run(&job)),
             ("task", [srun, rank]) => runtime.block_on(task::run(&job, srun, rank)),
             ("srun", _) => runtime.block_on(srun::run(&job, step::JobStep::read(&job, args)?)),
+            ("hold", []) => runtime.block_on(session::hold(&job)),
+            ("attach", _) => runtime.block_on(session::attach(&job, args)),
+            ("join", _) => runtime.block_on(session::join(&job, args)),
+            ("signal", [number, target]) => signals::send(&job, number, target),
             ("requeue", _) => time_limit::requeue(&job, args),
             ("ssh", [host, line @ ..]) => {
                 runtime.block_on(srun::run(&job, step::JobStep::for_daemon(&job, host, line)?))

@@ -1,6 +1,7 @@
 //! Slurm's batch scripts as jobs.
 
 mod begin;
+mod host_list;
 mod job;
 mod options;
 mod script;
@@ -10,6 +11,7 @@ mod tests;
 mod values;
 
 pub use begin::resolve_begin;
+pub use host_list::{HostListError, compress_host_list, expand_host_list};
 pub use options::{SlurmOption, SlurmOptionError, parse_slurm_options};
 pub(crate) use script::convert;
 pub use script::{SbatchCall, is_batch_script};

@@ -137,6 +137,12 @@ impl NamedZone {
         format!("{weekday:.3} {} {}", format_clock(local), self.rules.find_abbreviation(to_seconds(time)))
     }
 
+    /// Formats a time to the second and without its zone, as in `2027-01-08T09:00:00`.
+    pub fn format_seconds(&self, time: WallMicros) -> String {
+        let time = to_calendar(self.to_local(to_seconds(time)));
+        format!("{}T{:02}:{:02}:{:02}", time.date(), time.hour(), time.minute(), time.second())
+    }
+
     /// Formats a time for use in a name, as in `20270108-0900`.
     pub fn format_compact(&self, time: WallMicros) -> String {
         let local = self.to_local(to_seconds(time));

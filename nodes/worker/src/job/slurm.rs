@@ -18,7 +18,8 @@ pub(super) fn slurm_plan(assignment: &Assignment, plan: &JobPlan) -> Option<Slur
     let job_id = number.map_or_else(|| slot.run.0.to_string(), |number| number.to_string());
     let id = match number {
         _ if !is_array => job_id.clone(),
-        Some(number) => (number + u64::from(slot.element)).to_string(),
+        // As in Slurm, the last task has the ID of the array itself. The server has reserved the IDs that follow it.
+        Some(number) => (number + u64::from((slot.element + 1) % (*count).max(1))).to_string(),
         None => format!("{job_id}{:07}", slot.element),
     };
     let gpus = u32::try_from(assignment.devices.iter().count()).unwrap_or(0);

@@ -1,151 +1,139 @@
-//! The `--format` of `squeue` and of `sacct`.
+//! The tables of `squeue`, `sinfo` and `sacct`, and the three notations in which their columns are chosen.
 
-use super::jobs::{SlurmJob, job_name};
 use crate::error::CliError;
-use crate::output;
-use tidegate_api::{RunState, Timestamp};
+use crate::output::print_line;
+use tidegate_client::ClientError;
 
-pub(super) const SQUEUE_FORMAT: &str = "%.18i %.9P %.8j %.8u %.2t %.10M %.6D %R";
-pub(super) const SACCT_FIELDS: &str = "JobID,JobName,Partition,State,ExitCode";
+/// Computes a cell. It may ask the server for what the row lacks so far.
+pub(super) type FieldValue<T> = fn(&T) -> Result<String, ClientError>;
+/// The codes of a field for `--format`, its names for `--Format`, its heading and its value.
+pub(super) type CodedField<T> = (&'static str, &'static str, &'static str, FieldValue<T>);
+/// The name, the default width and the value of a field of `sacct`.
+pub(super) type NamedField<T> = (&'static str, i16, FieldValue<T>);
 
-type FieldValue = fn(&SlurmJob) -> String;
+/// The width of a field of `--Format` that is given none.
+const LONG_FORMAT_WIDTH: i16 = -20;
 
-/// The letter, the heading and the value of each field of `squeue`.
-const OF_SQUEUE: [(char, &str, FieldValue); 10] = [
-    ('i', "JOBID", id),
-    ('j', "NAME", |job| job_name(&job.run).clone()),
-    ('P', "PARTITION", |job| job.run.pool.clone()),
-    ('u', "USER", |job| job.run.owner.clone()),
-    ('T', "STATE", |job| job.state()[0].to_owned()),
-    ('t', "ST", |job| job.state()[1].to_owned()),
-    ('M', "TIME", format_elapsed),
-    ('D', "NODES", |job| job.index.map_or(job.run.count, |_| 1).to_string()),
-    ('R', "NODELIST(REASON)", |job| job.element.node.clone().unwrap_or_else(|| format!("({})", reason(job)))),
-    ('N', "NODELIST", |job| job.element.node.clone().unwrap_or_default()),
-];
-
-/// The name, the usual width and the value of each field of `sacct`.
-const OF_SACCT: [(&str, i16, FieldValue); 11] = [
-    ("JobID", -16, id),
-    // Snakemake looks here for `JOB_INDEX`, and otherwise takes the state of one task for that of all.
-    ("JobIDRaw", -16, id),
-    ("JobName", 10, |job| job_name(&job.run).clone()),
-    ("Partition", 10, |job| job.run.pool.clone()),
-    ("User", 9, |job| job.run.owner.clone()),
-    // `--account` has no effect.
-    ("Account", 10, |_| String::new()),
-    ("State", 10, |job| job.state()[0].to_owned()),
-    ("ExitCode", 8, |job| {
-        format!("{}:0", job.element.exit_code.unwrap_or((job.element.state == RunState::Failed).into()))
-    }),
-    ("Elapsed", 10, format_elapsed),
-    ("NodeList", 15, |job| job.element.node.as_deref().unwrap_or("None assigned").to_owned()),
-    ("Reason", 22, reason),
-];
-
-fn id(job: &SlurmJob) -> String {
-    job.index.map_or_else(|| job.run.name.clone(), |index| format!("{}_{index}", job.run.name))
-}
-
-fn reason(job: &SlurmJob) -> String {
-    match &job.run.deferred_until {
-        _ if job.run.held => "JobHeldUser",
-        Some(_) => "BeginTime",
-        None => "None",
-    }
-    .to_owned()
-}
-
-fn format_elapsed(job: &SlurmJob) -> String {
-    let start = job.element.started_at.as_ref().and_then(Timestamp::micros);
-    let end = job.element.ended_at.clone().or_else(|| Timestamp::ago(0)).and_then(|end| end.micros());
-    match start.zip(end).map(|(start, end)| end.saturating_sub(start) / 1_000_000) {
-        // The list of an array's elements has no start for those that still run.
-        None if job.index.is_some() && job.element.node.is_some() => "N/A".to_owned(),
-        None => "00:00:00".to_owned(),
-        Some(seconds) => {
-            let days = if seconds < 86_400 { String::new() } else { format!("{}-", seconds / 86_400) };
-            format!("{days}{:02}:{:02}:{:02}", seconds / 3600 % 24, seconds / 60 % 60, seconds % 60)
-        }
-    }
-}
-
-struct SlurmColumn {
-    heading: &'static str,
-    value: FieldValue,
+pub(super) struct SlurmColumn<T> {
+    pub(super) heading: &'static str,
+    pub(super) value: FieldValue<T>,
     /// Negative if the text is aligned to the left, and 0 if it takes the room that it needs.
     width: i16,
     /// The text up to the next column.
     after: String,
 }
 
-pub(super) struct SlurmColumns {
+pub(super) struct SlurmColumns<T> {
     before: String,
-    columns: Vec<SlurmColumn>,
+    pub(super) columns: Vec<SlurmColumn<T>>,
     /// The table of `sacct` has a rule below its headings, and marks a text that was cut.
     is_ruled: bool,
 }
 
-fn unknown(field: &str, known: &str) -> CliError {
+fn refuse_field(field: &str, known: impl Iterator<Item = String>) -> CliError {
+    let known = known.collect::<Vec<_>>().join(" ");
     CliError::Usage(format!("the field `{field}` has no counterpart in Tidegate, which has {known}"))
 }
 
-impl SlurmColumns {
-    /// Reads a text with fields of the form `%[[.]WIDTH]LETTER`.
-    pub(super) fn parse_squeue(format: &str) -> Result<Self, CliError> {
-        let read = |part: &str| {
-            let rest = part.trim_start_matches(|c: char| c == '.' || c.is_ascii_digit());
-            let &(_, heading, value) = OF_SQUEUE.iter().find(|(c, ..)| rest.starts_with(*c))?;
-            let digits = part[..part.len() - rest.len()].trim_start_matches('.');
-            let width: i16 = if digits.is_empty() { 0 } else { digits.parse().ok()? };
-            let width = if part.starts_with('.') { width } else { -width };
-            Some(SlurmColumn { heading, value, width, after: rest[1..].to_owned() })
-        };
-        let known = OF_SQUEUE.map(|(c, ..)| format!("%{c}")).join(" ");
-        let mut parts = format.split('%');
-        let before = parts.next().unwrap_or_default().to_owned();
-        let columns =
-            parts.map(|part| read(part).ok_or_else(|| unknown(&format!("%{}", part.trim_end()), &known)));
-        Ok(Self { before, columns: columns.collect::<Result<_, _>>()?, is_ruled: false })
+/// Splits `[.][WIDTH]` off a text. The dot aligns to the right.
+fn split_width(text: &str) -> Option<(i16, &str)> {
+    let (sign, text) = text.strip_prefix('.').map_or((-1, text), |rest| (1, rest));
+    let (digits, rest) = text.split_at(text.bytes().take_while(u8::is_ascii_digit).count());
+    Some((if digits.is_empty() { 0 } else { sign * digits.parse::<i16>().ok()? }, rest))
+}
+
+impl<T> SlurmColumns<T> {
+    /// Reads `--format`: a text with fields of the form `%[[.]WIDTH]CODE`.
+    pub(super) fn parse_codes(fields: &[CodedField<T>], mut format: &str) -> Result<Self, CliError> {
+        let mut table = Self { before: String::new(), columns: Vec::new(), is_ruled: false };
+        loop {
+            let (text, rest) = format.split_once('%').unwrap_or((format, ""));
+            let between = table.columns.last_mut().map_or(&mut table.before, |last| &mut last.after);
+            between.push_str(text);
+            if rest.is_empty() {
+                return Ok(table);
+            }
+            if let Some(rest) = rest.strip_prefix('%') {
+                between.push('%');
+                format = rest;
+                continue;
+            }
+            let found = split_width(rest).and_then(|(width, rest)| {
+                let code = rest.chars().next()?;
+                Some((width, fields.iter().find(|(codes, ..)| codes.contains(code))?, &rest[1..]))
+            });
+            let Some((width, &(_, _, heading, value), rest)) = found else {
+                let end = rest.find(|c: char| c.is_ascii_alphabetic()).map_or(rest.len(), |at| at + 1);
+                let known =
+                    fields.iter().flat_map(|(codes, ..)| codes.chars()).map(|code| format!("%{code}"));
+                return Err(refuse_field(&format!("%{}", &rest[..end]), known));
+            };
+            table.columns.push(SlurmColumn { heading, value, width, after: String::new() });
+            format = rest;
+        }
     }
 
-    /// Reads a list of `NAME[%[-]WIDTH]`.
-    pub(super) fn parse_sacct(format: &str, is_parsable: bool) -> Result<Self, CliError> {
+    /// Reads `--Format`: a list of `NAME[:[.][WIDTH][SUFFIX]]`.
+    pub(super) fn parse_names(fields: &[CodedField<T>], format: &str) -> Result<Self, CliError> {
         let read = |part: &str| {
-            let (name, width) = part.split_once('%').unwrap_or((part, ""));
-            let &(heading, default_width, value) =
-                OF_SACCT.iter().find(|(known, ..)| known.eq_ignore_ascii_case(name))?;
-            let width = if width.is_empty() { default_width } else { width.parse().ok()? };
-            let (width, after) = if is_parsable { (0, "|") } else { (width, " ") };
+            let (name, (width, after)) = match part.split_once(':') {
+                Some((name, rest)) => (name, split_width(rest)?),
+                None => (part, (LONG_FORMAT_WIDTH, "")),
+            };
+            let has_name =
+                |names: &str| names.split_whitespace().any(|known| known.eq_ignore_ascii_case(name));
+            let &(_, _, heading, value) = fields.iter().find(|(_, names, ..)| has_name(names))?;
             Some(SlurmColumn { heading, value, width, after: after.to_owned() })
         };
-        let known = OF_SACCT.map(|(name, ..)| name).join(", ");
-        let columns = format.split(',').map(|part| read(part).ok_or_else(|| unknown(part, &known)));
+        let known = || fields.iter().flat_map(|(_, names, ..)| names.split_whitespace()).map(str::to_owned);
+        let columns =
+            format.split_terminator(',').map(|part| read(part).ok_or_else(|| refuse_field(part, known())));
+        Ok(Self { before: String::new(), columns: columns.collect::<Result<_, _>>()?, is_ruled: false })
+    }
+
+    /// Reads the `--format` of `sacct`: a list of `NAME[%[-]WIDTH]`, in which the start of a name is enough. With a delimiter,
+    /// texts are neither padded nor cut.
+    pub(super) fn parse_sacct(
+        fields: &[NamedField<T>],
+        format: &str,
+        delimiter: Option<&str>,
+        ends_with_delimiter: bool,
+    ) -> Result<Self, CliError> {
+        let read = |part: &str| {
+            let (name, width) = part.split_once('%').unwrap_or((part, ""));
+            let find =
+                |fits: &dyn Fn(&str) -> bool| fields.iter().find(|(known, ..)| fits(&known.to_lowercase()));
+            let name = name.to_lowercase();
+            let &(heading, default_width, value) =
+                find(&|known| known == name).or_else(|| find(&|known| known.starts_with(&name)))?;
+            let width = if width.is_empty() { default_width } else { width.parse().ok()? };
+            let (width, after) = delimiter.map_or((width, " "), |delimiter| (0, delimiter));
+            Some(SlurmColumn { heading, value, width, after: after.to_owned() })
+        };
+        let known = || fields.iter().map(|(name, ..)| (*name).to_owned());
+        let parts = format.split([',', ' ']).filter(|part| !part.is_empty());
+        let columns = parts.map(|part| read(part).ok_or_else(|| refuse_field(part, known())));
         let mut columns = columns.collect::<Result<Vec<_>, _>>()?;
-        if let Some(last) = columns.last_mut() {
+        if let Some(last) = columns.last_mut().filter(|_| !ends_with_delimiter) {
             last.after.clear();
         }
-        Ok(Self { before: String::new(), columns, is_ruled: !is_parsable })
+        Ok(Self { before: String::new(), columns, is_ruled: delimiter.is_none() })
     }
 
-    pub(super) fn has_nodes(&self) -> bool {
-        self.columns.iter().any(|column| column.heading.to_lowercase().starts_with("nodelist"))
-    }
-
-    pub(super) fn print(&self, jobs: &[SlurmJob], has_headings: bool) -> Result<(), CliError> {
+    pub(super) fn print(&self, rows: &[T], has_headings: bool) -> Result<(), CliError> {
         if has_headings {
-            self.print_line(&|column| column.heading.to_owned())?;
+            print_line(&self.format_line(&|column| Ok(column.heading.to_owned()))?)?;
         }
         if has_headings && self.is_ruled {
-            self.print_line(&|column| "-".repeat(column.width.unsigned_abs().into()))?;
+            print_line(&self.format_line(&|column| Ok("-".repeat(column.width.unsigned_abs().into())))?)?;
         }
-        jobs.iter().try_for_each(|job| self.print_line(&|column| (column.value)(job)))
+        rows.iter().try_for_each(|row| print_line(&self.format_line(&|column| (column.value)(row))?))
     }
 
-    fn print_line(&self, text_of: &dyn Fn(&SlurmColumn) -> String) -> Result<(), CliError> {
+    fn format_line(&self, text_of: &CellText<'_, T>) -> Result<String, ClientError> {
         let mut line = self.before.clone();
         for column in &self.columns {
-            let text = text_of(column);
+            let text = text_of(column)?;
             let width = usize::from(column.width.unsigned_abs());
             line += &match column.width {
                 0 => text,
@@ -155,6 +143,30 @@ impl SlurmColumns {
             };
             line += &column.after;
         }
-        output::print_line(&line)
+        Ok(line)
+    }
+}
+
+type CellText<'a, T> = dyn Fn(&SlurmColumn<T>) -> Result<String, ClientError> + 'a;
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    const FIELDS: &[CodedField<()>] =
+        &[("i", "JobID", "JOBID", |()| Ok("1".to_owned())), ("j", "Name", "NAME", |()| Ok("run".to_owned()))];
+
+    /// The expected lines are those of Slurm 22.05.
+    #[test]
+    fn widths_and_texts_between_fields_are_read_as_in_slurm() {
+        let format = |table: Result<SlurmColumns<()>, CliError>| {
+            table.unwrap().format_line(&|column| (column.value)(&())).unwrap()
+        };
+        assert_eq!(
+            format(SlurmColumns::parse_codes(FIELDS, r#""%i" %% %5j|%.5j|%.2j%"#)),
+            r#""1" % run  |  run|ru"#
+        );
+        let line = format(SlurmColumns::parse_names(FIELDS, "jobid,name:.8,name:2|,name:"));
+        assert_eq!(line, "1                        runru|run");
     }
 }

@@ -1,183 +1,138 @@
-//! Finds runs, and describes them as Slurm's jobs. Each element of an array is a job.
+//! Finds the jobs that a command names by their IDs, or selects by filters.
 
+use super::expand_lists;
+use super::machines::SlurmCluster;
+use super::record::{JobRun, STATES, SlurmJob, SlurmState};
+use super::times::{to_seconds, to_wall};
 use crate::commands::run::list::all_pages;
 use crate::error::CliError;
+use crate::global_options::find_calling_run;
 use clap::Args;
 use std::collections::BTreeMap;
+use std::env;
 use std::rc::Rc;
-use tidegate_api::{ElementView, RunDetails, RunState, RunSummary, Timestamp};
+use tidegate_api::{RunDetails, RunState, RunSummary, Timestamp, format_wall};
 use tidegate_client::{Client, ClientError, RunSelection};
-use tidegate_os::env_vars::USER;
-use tidegate_scheduler::message::End;
-use tidegate_spec::ArrayIndices;
+use tidegate_os::env_vars::{SLURM_ARRAY_JOB_ID, SLURM_ARRAY_TASK_ID, SLURM_JOB_ID, USER};
+use tidegate_scheduler::limits::agreed;
 
-/// The name and the code of one of Slurm's states.
-type SlurmState = [&'static str; 2];
-
-const PENDING: SlurmState = ["PENDING", "PD"];
-const RUNNING: SlurmState = ["RUNNING", "R"];
-const COMPLETING: SlurmState = ["COMPLETING", "CG"];
-const COMPLETED: SlurmState = ["COMPLETED", "CD"];
-const CANCELLED: SlurmState = ["CANCELLED", "CA"];
-const FAILED: SlurmState = ["FAILED", "F"];
-const TIMEOUT: SlurmState = ["TIMEOUT", "TO"];
-const OUT_OF_MEMORY: SlurmState = ["OUT_OF_MEMORY", "OOM"];
-const STATES: [SlurmState; 8] =
-    [PENDING, RUNNING, COMPLETING, COMPLETED, CANCELLED, FAILED, TIMEOUT, OUT_OF_MEMORY];
+/// The IDs that `sbatch` gives are at least this.
+const LOWEST_ID: u64 = 100_000_000;
+/// Filters may name these states of Slurm, in which no run ever is.
+const UNUSED_STATES: &str = "BF BOOT_FAIL CF CONFIGURING DL DEADLINE NF NODE_FAIL PR PREEMPTED RD RESV_DEL_HOLD RF REQUEUE_FED RH \
+    REQUEUE_HOLD RQ REQUEUED RS RESIZING RV REVOKED SI SIGNALING SE SPECIAL_EXIT SO STAGE_OUT ST STOPPED S SUSPENDED";
 
 #[derive(Debug, Args)]
 pub(super) struct SlurmClusters {
-    #[arg(short = 'M', long = "clusters", value_name = "NAME", value_parser = ["all", "tidegate"])]
+    #[arg(short = 'M', long = "clusters", alias = "cluster", value_name = "NAME", value_parser = ["all", "tidegate"])]
     _clusters: Option<String>,
 }
 
-#[derive(Debug, Args)]
-pub(super) struct SlurmJobFilter {
-    #[arg(short, long, alias = "job", value_delimiter = ',')]
-    jobs: Vec<String>,
-    #[arg(short, long)]
-    user: Option<String>,
-    #[command(flatten)]
-    _clusters: SlurmClusters,
-}
-
-/// `JOB` or `JOB_INDEX`.
-pub(super) struct SlurmJobId {
-    pub(super) run: String,
-    pub(super) index: Option<u32>,
-}
-
-impl SlurmJobId {
-    pub(super) fn read(text: &str) -> Self {
-        let task = text.split_once('_').filter(|(run, _)| run.parse::<u64>().is_ok());
-        match task.and_then(|(run, index)| Some((run, index.parse().ok()?))) {
-            Some((run, index)) => Self { run: run.to_owned(), index: Some(index) },
-            None => Self { run: text.to_owned(), index: None },
-        }
-    }
-}
-
-pub(super) struct SlurmJob {
-    pub(super) run: Rc<RunSummary>,
-    /// Its index in an array.
-    pub(super) index: Option<u32>,
-    /// Its state and its end. `node` lists all its nodes.
-    pub(super) element: ElementView,
-}
-
-impl SlurmJob {
-    pub(super) fn state(&self) -> SlurmState {
-        // The API tells the kinds of failures apart only by these words of the core.
-        let has_ended =
-            |end: End| self.element.result.as_ref().is_some_and(|result| result.contains(&end.to_string()));
-        match self.element.state {
-            RunState::Queued => PENDING,
-            RunState::Preparing | RunState::Starting | RunState::Running | RunState::NotResponding => RUNNING,
-            RunState::Finalizing | RunState::CancelRequested => COMPLETING,
-            RunState::Completed => COMPLETED,
-            RunState::Canceled => CANCELLED,
-            RunState::Failed if has_ended(End::TimedOut) => TIMEOUT,
-            RunState::Failed if has_ended(End::Signaled { signal: 9, out_of_memory: true }) => OUT_OF_MEMORY,
-            RunState::Failed => FAILED,
-        }
-    }
-
-    /// The job of a run that is no array.
-    fn whole(run: RunSummary, instances: &[ElementView]) -> Self {
-        let nodes: Vec<&str> = instances.iter().filter_map(|instance| instance.node.as_deref()).collect();
-        let failed = instances.iter().find(|instance| instance.state == RunState::Failed);
-        let element = ElementView {
-            element: 0,
-            state: run.state,
-            node: (!nodes.is_empty()).then(|| nodes.join(",")),
-            result: failed.map_or(&run.result, |failed| &failed.result).clone(),
-            exit_code: failed.map_or(run.exit_code, |failed| failed.exit_code),
-            started_at: run.started_at.clone(),
-            ended_at: run.ended_at.clone(),
-        };
-        Self { run: Rc::new(run), index: None, element }
-    }
-
-    fn fetch_all(client: &Client, run: RunDetails) -> Result<Vec<Self>, ClientError> {
-        let elements = all_pages(&|cursor| client.all_elements(&run.summary.name, cursor))?;
-        if run.gang.is_some() || run.summary.count == 1 && run.job["tidegate"]["array"].is_null() {
-            return Ok(vec![Self::whole(run.summary, &elements)]);
-        }
-        let indices = ArrayIndices::of_job(&run.job);
-        let run = Rc::new(run.summary);
-        let job = |element: ElementView| Self {
-            run: run.clone(),
-            index: Some(indices.index(element.element)),
-            element,
-        };
-        Ok(elements.into_iter().map(job).collect())
-    }
-}
-
-/// What a command lists unless it is given IDs.
-pub(super) struct SlurmListing<'a> {
-    pub(super) names: &'a [String],
+/// Which jobs a command is about. An empty list stands for any.
+#[derive(Default)]
+pub(super) struct JobFilter {
+    pub(super) ids: Vec<String>,
+    pub(super) users: Vec<String>,
+    /// Without IDs or users, only the caller's jobs are found.
     pub(super) is_only_own: bool,
-    /// `None` leaves out the jobs that have ended.
-    pub(super) since: Option<Timestamp>,
-    /// Nodes cost requests for each run.
-    pub(super) has_nodes: bool,
+    pub(super) names: Vec<String>,
+    pub(super) partitions: Vec<String>,
+    pub(super) states: Vec<String>,
+    pub(super) machines: Vec<String>,
+    pub(super) accounts: Vec<String>,
+    pub(super) qos: Vec<String>,
+    /// `None` leaves out the runs that have ended.
+    pub(super) history: Option<JobHistory>,
 }
 
-impl SlurmJobFilter {
-    pub(super) fn of_user(user: Option<String>) -> Self {
-        Self { jobs: Vec::new(), user, _clusters: SlurmClusters { _clusters: None } }
-    }
+/// Which ended runs are listed. The server can only search by the time of submission.
+#[derive(Clone, Copy)]
+pub(super) struct JobHistory {
+    pub(super) submitted_since: u64,
+    pub(super) ended_since: u64,
+}
 
-    pub(super) fn find(
-        &self,
-        client: &Client,
-        listing: &SlurmListing<'_>,
-    ) -> Result<Vec<SlurmJob>, ClientError> {
+impl JobFilter {
+    pub(super) fn find(&self, cluster: &Rc<SlurmCluster>) -> Result<Vec<SlurmJob>, CliError> {
+        check_states(&self.states)?;
         let mut jobs = Vec::new();
-        for SlurmJobId { run, index } in self.jobs.iter().map(|id| SlurmJobId::read(id)) {
-            let all = match client.run(&run, None) {
-                // Like sacct, list nothing for an unknown job, or for a step such as `JOB.0`.
-                Err(ClientError::Refused(problem)) if problem.status == 404 => continue,
-                run => SlurmJob::fetch_all(client, run?)?,
-            };
-            jobs.extend(all.into_iter().filter(|job| index.is_none() || job.index == index));
+        let mut finder = JobFinder::new(cluster);
+        for id in expand_lists(&self.ids)? {
+            jobs.extend(finder.find(&id)?.unwrap_or_default());
         }
-        if self.jobs.is_empty() {
-            for run in self.list(client, listing)? {
-                if run.count > 1 || listing.has_nodes && run.state != RunState::Queued {
-                    jobs.extend(SlurmJob::fetch_all(client, client.run(&run.name, None)?)?);
-                } else {
-                    jobs.push(SlurmJob::whole(run, &[]));
+        if self.ids.is_empty() {
+            for run in self.list_runs(&cluster.client)? {
+                let name = run.display_name.as_ref().unwrap_or(&run.name);
+                // The tasks of an array cost requests, so this is checked early too.
+                if self.names.is_empty() || self.names.contains(name) {
+                    jobs.extend(JobRun::from_list(cluster, run).into_jobs()?);
                 }
             }
         }
-        jobs.retain(|job| listing.names.is_empty() || listing.names.contains(job_name(&job.run)));
-        Ok(jobs)
+        self.select(jobs)
     }
 
-    /// The runs in the order of their submission.
-    fn list(&self, client: &Client, listing: &SlurmListing<'_>) -> Result<Vec<RunSummary>, ClientError> {
-        // People write `-u $USER`, whatever their name is on the server.
-        let owner = self.user.clone().filter(|user| std::env::var(USER).ok().as_ref() != Some(user));
-        let mine = owner.is_none() && (listing.is_only_own || self.user.is_some());
-        let all = RunSelection { owner, mine, ..RunSelection::default() };
-        let open = RunState::ALL.iter().filter(|state| !state.is_over()).map(RunState::to_string);
-        let open = RunSelection { states: open.collect(), ..all.clone() };
-        let selections = match (&listing.since, listing.names) {
-            (None, _) => vec![open],
-            (Some(since), []) => vec![open, RunSelection { since: Some(since.0.clone()), ..all }],
-            // A workflow must also see the end of a job that it has submitted long ago.
-            (Some(_), names) => {
-                names.iter().map(|name| RunSelection { text: Some(name.clone()), ..all.clone() }).collect()
-            }
+    /// Keeps the jobs that fit all filters but the IDs.
+    pub(super) fn select(&self, jobs: Vec<SlurmJob>) -> Result<Vec<SlurmJob>, CliError> {
+        check_states(&self.states)?;
+        let machines = expand_lists(&self.machines)?;
+        let allows = |list: &[String], value: &str| list.is_empty() || list.iter().any(|one| one == value);
+        let mut selected = Vec::new();
+        for job in jobs {
+            let RunSummary { owner, pool, .. } = job.summary();
+            let fits = allows(&self.names, job.name())
+                && (allows(&self.users, owner) || self.users.iter().any(|user| is_own_name(user)))
+                && (self.partitions.is_empty()
+                    || self.partitions.iter().any(|name| name.eq_ignore_ascii_case(pool)))
+                && (self.states.is_empty() || self.states.iter().any(|name| names_state(name, job.state())))
+                && (machines.is_empty() || job.list_machines()?.iter().any(|name| machines.contains(name)))
+                && (self.accounts.is_empty()
+                    || allows(&self.accounts, job.find_account()?.unwrap_or_default()))
+                && (self.qos.is_empty() || allows(&self.qos, job.find_qos()?));
+            selected.extend(fits.then_some(job));
+        }
+        Ok(selected)
+    }
+
+    /// Returns the runs in the order of their submission.
+    fn list_runs(&self, client: &Client) -> Result<Vec<RunSummary>, ClientError> {
+        let of_user = |user: &String| {
+            let mine = is_own_name(user);
+            RunSelection { owner: (!mine).then(|| user.clone()), mine, ..RunSelection::default() }
         };
-        let micros = |moment: &Option<Timestamp>| moment.as_ref().and_then(Timestamp::micros);
+        let mut owners: Vec<RunSelection> = self.users.iter().map(of_user).collect();
+        if owners.is_empty() {
+            owners.push(RunSelection { mine: self.is_only_own, ..RunSelection::default() });
+        }
+        let mut selections = Vec::new();
+        for all in owners {
+            match (self.history, &self.names[..]) {
+                (None, _) => {}
+                (Some(history), []) => {
+                    let since = Some(format_wall(to_wall(history.submitted_since)));
+                    selections.push(RunSelection { since, ..all.clone() });
+                }
+                // A workflow must also see the end of a job that it has submitted long ago.
+                (Some(_), names) => {
+                    selections.extend(
+                        names.iter().map(|name| RunSelection { text: Some(name.clone()), ..all.clone() }),
+                    );
+                }
+            }
+            // These come last, because they also say why runs wait.
+            let states =
+                RunState::ALL.iter().filter(|state| !state.is_over()).map(RunState::to_string).collect();
+            selections.push(RunSelection { states, details: true, ..all });
+        }
+        let ended_since = self.history.map_or(0, |history| history.ended_since);
         let mut runs = BTreeMap::new();
         for selection in &selections {
             for run in all_pages(&|cursor| client.runs(selection, 1000, cursor))? {
-                if run.ended_at.is_none() || micros(&run.ended_at) >= micros(&listing.since) {
-                    runs.insert((micros(&run.submitted_at), run.name.clone()), run);
+                if to_seconds(run.ended_at.as_ref()).is_none_or(|end| end >= ended_since) {
+                    runs.insert(
+                        (run.submitted_at.as_ref().and_then(Timestamp::micros), run.name.clone()),
+                        run,
+                    );
                 }
             }
         }
@@ -185,21 +140,95 @@ impl SlurmJobFilter {
     }
 }
 
-pub(super) fn job_name(run: &RunSummary) -> &String {
-    run.display_name.as_ref().unwrap_or(&run.name)
+/// People write `-u $USER`, whatever their name is on the server.
+fn is_own_name(user: &str) -> bool {
+    env::var(USER).is_ok_and(|own| own == user)
 }
 
-/// Keeps the jobs in one of these states, or all if none is named.
-pub(super) fn keep_states(jobs: &mut Vec<SlurmJob>, wanted: &[String]) -> Result<(), CliError> {
-    let means = |token: &str, state: SlurmState| {
-        state.iter().chain(&["all"]).any(|name| name.eq_ignore_ascii_case(token))
+fn names_state(name: &str, state: SlurmState) -> bool {
+    state.iter().chain(&["all"]).any(|known| known.eq_ignore_ascii_case(name))
+}
+
+fn check_states(names: &[String]) -> Result<(), CliError> {
+    let is_known = |name: &str| {
+        STATES.iter().any(|state| names_state(name, *state))
+            || UNUSED_STATES.split(' ').any(|known| known.eq_ignore_ascii_case(name))
     };
-    if let Some(unknown) = wanted.iter().find(|name| !STATES.iter().any(|state| means(name, *state))) {
-        let known = STATES.map(|[name, _]| name).join(", ");
-        return Err(CliError::Usage(format!(
-            "the state `{unknown}` has no counterpart in Tidegate, which has {known}"
-        )));
+    let Some(unknown) = names.iter().find(|name| !is_known(name)) else { return Ok(()) };
+    let known = STATES.map(|[name, _]| name).join(", ");
+    Err(CliError::Usage(format!("the state `{unknown}` has no counterpart in Tidegate, which has {known}")))
+}
+
+/// Finds jobs by ID. It fetches each run once, because tools name many tasks of one array.
+pub(super) struct JobFinder<'a> {
+    cluster: &'a Rc<SlurmCluster>,
+    runs: BTreeMap<String, Option<Vec<SlurmJob>>>,
+}
+
+impl<'a> JobFinder<'a> {
+    pub(super) fn new(cluster: &'a Rc<SlurmCluster>) -> JobFinder<'a> {
+        JobFinder { cluster, runs: BTreeMap::new() }
     }
-    jobs.retain(|job| wanted.is_empty() || wanted.iter().any(|name| means(name, job.state())));
-    Ok(())
+
+    /// Finds a job, all tasks of an array, or one task by `JOB_INDEX` or by its own number. `None` if the ID is unknown, as
+    /// that of a step is.
+    pub(super) fn find(&mut self, id: &str) -> Result<Option<Vec<SlurmJob>>, ClientError> {
+        let id = id.strip_suffix("_*").unwrap_or(id);
+        let task = id.split_once('_').filter(|(array, _)| array.parse::<u64>().is_ok());
+        let (mut name, mut index) =
+            match task.and_then(|(array, index)| Some((array, index.parse::<u32>().ok()?))) {
+                Some((array, index)) => (array.to_owned(), Some(index)),
+                None => (id.to_owned(), None),
+            };
+        // A run that is not named by a number gives its script other IDs.
+        let is_value_of = |variable: &str| env::var(variable).is_ok_and(|value| value == name);
+        let is_own_job = is_value_of(SLURM_JOB_ID) && !is_value_of(SLURM_ARRAY_JOB_ID);
+        if let Some(own) =
+            find_calling_run(&self.cluster.client).filter(|_| is_own_job || is_value_of(SLURM_ARRAY_JOB_ID))
+        {
+            name = own;
+            index = index.or(env::var(SLURM_ARRAY_TASK_ID)
+                .ok()
+                .filter(|_| is_own_job)
+                .and_then(|own| own.parse().ok()));
+        }
+        let has_index = |job: &SlurmJob| index.is_none() || job.task.as_ref().map(|task| task.index) == index;
+        if let Some(jobs) = self.fetch_run(&name)? {
+            return Ok(Some(jobs.iter().filter(|job| has_index(job)).cloned().collect()));
+        }
+        let Some(number) = id.parse::<u64>().ok().filter(|number| *number > LOWEST_ID) else {
+            return Ok(None);
+        };
+        let Some(array) = find_preceding_run(&self.cluster.client, number)? else { return Ok(None) };
+        let task = self.fetch_run(&array)?.into_iter().flatten().find(|job| job.number() == id);
+        Ok(task.map(|task| vec![task.clone()]))
+    }
+
+    fn fetch_run(&mut self, name: &str) -> Result<Option<&Vec<SlurmJob>>, ClientError> {
+        if !self.runs.contains_key(name) {
+            let to_jobs = |run: RunDetails| JobRun::from_details(self.cluster, run).into_jobs();
+            let jobs = match self.cluster.client.run(name, None) {
+                Err(ClientError::Refused(problem)) if problem.status == 404 => None,
+                run => Some(to_jobs(run?)?),
+            };
+            self.runs.insert(name.to_owned(), jobs);
+        }
+        Ok(self.runs[name].as_ref())
+    }
+}
+
+/// Finds the array that may have a task with this number. IDs rise, so it is the newest run with a lower one.
+fn find_preceding_run(client: &Client, number: u64) -> Result<Option<String>, ClientError> {
+    let candidates = number.saturating_sub(agreed::ELEMENTS.into())..number;
+    let mut cursor = None;
+    loop {
+        let page = client.runs(&RunSelection::default(), 1000, cursor)?;
+        // Jobs that are submitted at the same moment can arrive in another order than that of their IDs.
+        let numbers = page.items.iter().filter_map(|run| run.name.parse::<u64>().ok());
+        let found = numbers.filter(|first| candidates.contains(first)).max();
+        cursor = page.next_cursor;
+        if found.is_some() || cursor.is_none() {
+            return Ok(found.map(|first| first.to_string()));
+        }
+    }
 }

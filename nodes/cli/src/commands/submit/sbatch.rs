@@ -5,6 +5,7 @@ mod shell;
 
 use super::source::read_stdin;
 use super::{JobSource, SubmitArgs};
+use crate::commands::slurm_tools::SCRIPT_PROPERTY;
 use crate::error::CliError;
 use crate::global_options::GlobalOptions;
 use crate::output::OutputFormat;
@@ -45,6 +46,7 @@ impl SbatchArgs {
     }
 
     pub(crate) fn run(&self, format: OutputFormat, global: &GlobalOptions) -> Result<(), CliError> {
+        let global = &global.for_slurm_command();
         let (mut options, rest) =
             parse_slurm_options(&self.words, false).map_err(|error| CliError::Usage(error.to_string()))?;
         let mut take = |name: &str| options.extract_if(.., |option| option.name == name).last();
@@ -84,6 +86,9 @@ impl SbatchArgs {
         let shell =
             if take_export_all(&mut call, &text)? { shell::store(&client, submit.dry_run)? } else { None };
         let mut script = call.convert_text(&text, name)?;
+        if let Some(file) = rest.first() {
+            script.keys["properties"][SCRIPT_PROPERTY] = file.as_str().into();
+        }
         if let Some(address) = shell {
             // Nodes of earlier releases would refuse a new key of the job, but ignore a variable.
             script.keys["environment_variables"][TIDEGATE_SHELL] = address.into();
@@ -139,6 +144,11 @@ fn take_export_all(call: &mut SbatchCall, script: &str) -> Result<bool, SpecErro
 pub(super) fn job_number(client: &Client, job: &CommandJob) -> Option<String> {
     job.tidegate.slurm.as_ref()?;
     let client = client.clone().without_retries().notifying(drop);
+    let tasks = job.tidegate.array.as_ref().map_or(1, tidegate_spec::ArrayElements::count);
+    if let Ok(reserved) = client.reserve_job_numbers(tasks) {
+        return Some(reserved.first.to_string());
+    }
+    // A server of an earlier release reserves no numbers.
     let mut numbers =
         std::iter::repeat_with(|| rand::random_range(100_000_000..1_000_000_000_u32).to_string());
     // The submission reports a server that does not answer.

@@ -49,7 +49,7 @@ pub(crate) async fn cancel(
     query: web::Query<ChangeQuery>,
     scope: web::Query<WorkspaceQuery>,
 ) -> ApiResult {
-    run_token::check_below(&app, &caller, &scope.name(), Some(&name), false).await?;
+    run_token::check_control(&app, &caller, &scope.name(), &name).await?;
     let elements = touch(&app, &caller, key, ClientCommand::Cancel(selector(name, &query, &scope))).await?;
     Ok(HttpResponse::Ok().json(Touched { elements, ..Touched::default() }))
 }

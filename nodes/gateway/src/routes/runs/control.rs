@@ -2,6 +2,7 @@
 
 use crate::app::App;
 use crate::caller::Caller;
+use crate::guard::run_token;
 use crate::idempotency_key::IdempotencyKey;
 use crate::named_fields::JsonBody;
 use crate::problem::{ApiError, ApiResult, bad_request, internal};
@@ -55,6 +56,7 @@ async fn set_held(
     run: String,
     held: bool,
 ) -> ApiResult {
+    run_token::check_control(app, caller, &workspace, &run).await?;
     app.execute(caller, key, ClientCommand::Hold { workspace, run, held }).await?;
     Ok(HttpResponse::NoContent().finish())
 }
@@ -78,6 +80,10 @@ pub(crate) async fn set(
     let mut change = change.into_inner().0;
     let workspace = scope.name();
     let run = name.into_inner();
+    run_token::check_control(&app, &caller, &workspace, &run).await?;
+    if caller.attempt().is_some() && (change.priority.is_some() || change.team.is_some()) {
+        return Err(run_token::refusal());
+    }
     let is_of_command =
         change.timeout.is_some() || change.expected_time.is_some() || change.max_concurrent.is_some();
     if is_of_command && live_view::run(&app, workspace.clone(), run.clone()).await?.settings.tree.has_steps {

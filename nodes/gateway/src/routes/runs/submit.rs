@@ -43,8 +43,7 @@ pub(super) async fn submit(
     warnings: Vec<String>,
 ) -> ApiResult {
     let workspace = request.workspace.as_deref().unwrap_or_default();
-    let parent = request.job["parent_job_name"].as_str();
-    run_token::check_below(app, caller, workspace, parent, true).await?;
+    run_token::check_submission(app, caller, workspace, &request.job).await?;
     let submissions = Submissions::new(&app.admission, caller.user(), SubmitPurpose::Run);
     let mut admitted = admit_request(app, caller, &submissions, request, &|| key.run_name(0)).await?;
     admitted.warnings.extend(warnings);

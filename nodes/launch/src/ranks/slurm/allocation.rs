@@ -21,6 +21,9 @@ use crate::ranks::{
 
 const FOLDER: &str = "slurm";
 const FILE: &str = "allocation";
+/// The names under which a script finds `programs.sh`.
+const PROGRAMS: &str =
+    "srun sbatch salloc squeue sacct sinfo scancel scontrol sbcast seff sstat mpirun mpiexec";
 /// Where Lmod and Environment Modules define `module` for login shells.
 const MODULE_PROFILES: [&str; 3] =
     ["/etc/profile.d/z00_lmod.sh", "/etc/profile.d/lmod.sh", "/etc/profile.d/modules.sh"];
@@ -72,9 +75,16 @@ impl SlurmAllocation {
     }
 
     pub(super) fn read() -> io::Result<Self> {
+        // A command that enters the run lacks the variable, but starts in the working folder of the attempt.
+        let find_entered = || {
+            Some(env::current_dir().ok()?.parent()?.to_owned())
+                .filter(|attempt| attempt.join(FOLDER).is_dir())
+        };
         let attempt = env::var_os(TIDEGATE_RANKS_FOLDER)
+            .map(PathBuf::from)
+            .or_else(find_entered)
             .ok_or_else(|| io::Error::other("this works only within a batch script"))?;
-        plan::read(&Path::new(&attempt).join(FOLDER).join(FILE))
+        plan::read(&attempt.join(FOLDER).join(FILE))
     }
 
     pub(super) fn parse_key(&self) -> io::Result<Arc<SealingKey>> {
@@ -101,7 +111,7 @@ impl SlurmAllocation {
     fn add_programs(&mut self) -> io::Result<()> {
         let programs = self.folder.join("bin");
         fs::create_dir_all(&programs)?;
-        for name in ["srun", "sbcast", "scontrol", "seff", "sacct", "sstat", "mpirun", "mpiexec"] {
+        for name in PROGRAMS.split(' ') {
             // Other shells than bash drop the functions that a script has exported.
             fs::write(
                 programs.join(name),

@@ -2,19 +2,18 @@
 name=${0##*/}
 case $name in
   srun) exec "$TIDEGATE_RANKS_LAUNCHER" ranks slurm -- srun "$@" ;;
+  sbatch) exec "$TIDEGATE_RANKS_LAUNCHER" sbatch "$@" ;;
+  salloc | squeue | sacct | sinfo | scancel | scontrol)
+    # `requeue` stops the run at once, but its program must learn that the call has succeeded.
+    if [ "$name $1" = 'scontrol requeue' ]; then trap '' TERM; fi
+    exec "$TIDEGATE_RANKS_LAUNCHER" as-slurm -- "$name" "$@" ;;
   # Scripts end with these reports, and must not fail for them.
-  seff | sacct | sstat) echo "$name: there is no report here; see \`tidegate show $TIDEGATE_RUN\`" >&2 ;;
+  seff | sstat) echo "$name: there is no report here; see \`tidegate show $TIDEGATE_RUN\`" >&2 ;;
   sbcast)
     while case $1 in -[fp] | -fp | -pf | --force | --preserve) ;; *) false ;; esac; do shift; done
     [ $# = 2 ] || { echo 'sbcast: Tidegate has only `sbcast [-f] [-p] FILE TARGET`' >&2; exit 1; }
     exec "${0%/*}/srun" --overlap --mpi=none --ntasks-per-node=1 \
       sh -c 'new=$(mktemp "$0.XXXXXX") && cat > "$new" && chmod "$1" "$new" && mv -T "$new" "$0"' "$2" "$(stat -Lc %a "$1")" < "$1" ;;
-  scontrol)
-    # The run is stopped at once, but its program must learn that the call has succeeded.
-    if [ "$1" = requeue ]; then trap '' TERM; exec "$TIDEGATE_RANKS_LAUNCHER" ranks slurm -- "$@"; fi
-    case "$1 $2" in 'show hostname' | 'show hostnames') IFS=,; set -f; printf '%s\n' ${3:-$SLURM_JOB_NODELIST}; exit ;; esac
-    echo "scontrol: \`$*\` has no counterpart in Tidegate, which has only \`requeue\` and \`show hostnames\`; see \`tidegate run --help\`" >&2
-    [ "$1" = show ] ;;
   mpirun | mpiexec)
     # The working folder has another path on each node. The daemons are in it already.
     case "$SLURM_JOB_NUM_NODES $* " in '1 '* | *'-wdir '* | *'-wd '* | *'-version '*) ;; *) set -- -wdir /proc/self/cwd "$@" ;; esac

@@ -73,7 +73,7 @@ impl LimitSignal {
     pub(super) const EXPECTED: &str = "a signal and up to 65535 seconds, such as USR1@300 or B:TERM@60";
 
     /// Reads `[{R|B}:]SIGNAL[@SECONDS]`. `R` concerns Slurm's reservations.
-    pub(super) fn parse(text: &str) -> Option<LimitSignal> {
+    pub fn parse(text: &str) -> Option<LimitSignal> {
         let text = text.to_ascii_uppercase();
         let (flags, rest) = text.split_once(':').unwrap_or(("", &text));
         let (signal, seconds) = rest.split_once('@').unwrap_or((rest, "60"));

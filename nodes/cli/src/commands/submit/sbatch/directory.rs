@@ -2,6 +2,7 @@
 
 use crate::commands::run::names::in_one_workspace;
 use crate::error::CliError;
+use crate::global_options::find_calling_run;
 use crate::output::note;
 use anyhow::Context;
 use serde_json::Value;
@@ -43,6 +44,13 @@ pub(super) fn in_place(client: &Client, job: &Value) -> Result<Option<String>, C
 
 /// Whether local nodes are on this machine, and execute the caller's runs as the caller.
 fn is_own_server(client: &Client) -> Result<bool, CliError> {
+    if let Some(run) = find_calling_run(client) {
+        // The copy in which another script works is gone when that script ends.
+        let run = client.run(&run, None)?;
+        let is_in_place =
+            run.job["tidegate"]["slurm"]["chdir"].as_str().is_some_and(|path| path.starts_with('/'));
+        return Ok(is_in_place && client.pool(&run.summary.pool)?.provider == "local");
+    }
     Ok(client.data_folder()?.is_some_and(|data| data.exists())
         && client.whoami()?.unix_user.is_none_or(|user| std::env::var(USER).is_ok_and(|own| own == user)))
 }

@@ -2,11 +2,13 @@
 
 use crate::error::CliError;
 use crate::output::note;
-use std::collections::BTreeMap;
+use std::collections::{BTreeMap, BTreeSet};
+use std::path::Path;
 use tidegate_api::ShellCreate;
 use tidegate_client::{Client, ClientError};
 use tidegate_os::env_vars::{
-    MLFLOW_TRACKING_TOKEN, MLFLOW_TRACKING_URI, PREFIX, TIDEGATE_RUN, TIDEGATE_RUN_TOKEN, TIDEGATE_TOKEN,
+    MLFLOW_TRACKING_TOKEN, MLFLOW_TRACKING_URI, PATH, PREFIX, PYTHONPATH, TIDEGATE_RANKS_FOLDER,
+    TIDEGATE_RUN, TIDEGATE_RUN_TOKEN, TIDEGATE_TOKEN,
 };
 
 /// Every shell sets these for itself.
@@ -51,6 +53,16 @@ fn collect_variables(token: Option<&str>) -> BTreeMap<String, String> {
     if all.get(MLFLOW_TRACKING_TOKEN).is_some_and(|value| has_token(value)) {
         all.remove(MLFLOW_TRACKING_TOKEN);
         all.remove(MLFLOW_TRACKING_URI);
+    }
+    // Each job adds to these lists, so they would grow with each link of a chain of jobs.
+    let attempt = all.get(TIDEGATE_RANKS_FOLDER).cloned();
+    for name in [PATH, PYTHONPATH] {
+        if let Some((attempt, list)) = attempt.as_ref().zip(all.get_mut(name)) {
+            let mut seen = BTreeSet::new();
+            let kept =
+                list.split(':').filter(|entry| !Path::new(entry).starts_with(attempt) && seen.insert(*entry));
+            *list = kept.collect::<Vec<_>>().join(":");
+        }
     }
     let is_in_job = all.contains_key(TIDEGATE_RUN) || all.contains_key("SLURM_JOB_ID");
     all.retain(|name, _| {

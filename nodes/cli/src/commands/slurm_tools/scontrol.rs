@@ -1,0 +1,314 @@
+//! `scontrol` shows jobs, nodes, partitions and host lists, and holds, changes and requeues jobs.
+
+use super::expand_lists;
+use super::jobs::{JobFilter, JobFinder, SlurmClusters};
+use super::machines::{SlurmCluster, SlurmMachine};
+use super::record::{SlurmJob, or_null};
+use super::scancel::refuse_unknown_job;
+use super::sinfo::{find_time, format_names};
+use super::times::{UNLIMITED, format_long, format_time};
+use crate::error::CliError;
+use crate::global_options::{GlobalOptions, is_in_batch_script};
+use crate::output::print_line;
+use clap::Args;
+use std::rc::Rc;
+use tidegate_api::{PoolView, Problem, RunChange};
+use tidegate_client::ClientError;
+use tidegate_launch::ranks::run_slurm_part;
+use tidegate_os::env_vars::SLURM_JOB_NODELIST;
+use tidegate_spec::{SlurmOption, compress_host_list};
+
+const KNOWN: &str =
+    "`show job`, `node`, `partition`, `hostnames` and `hostlist`, `hold`, `release`, `requeue` and `update`";
+
+#[derive(Debug, Args)]
+pub(super) struct ScontrolArgs {
+    /// The command, such as `show job ID`
+    #[arg(required = true)]
+    words: Vec<String>,
+    /// Print each record on one line
+    #[arg(short, long)]
+    oneliner: bool,
+    /// All details are shown anyway
+    #[arg(short = 'd', long = "details", action = clap::ArgAction::Count)]
+    _details: u8,
+    /// No pool is hidden anyway
+    #[arg(short = 'a', long = "all")]
+    _all: bool,
+    #[command(flatten)]
+    _clusters: SlurmClusters,
+}
+
+impl ScontrolArgs {
+    pub(super) fn run(self, global: &GlobalOptions) -> Result<(), CliError> {
+        let rest = &self.words[1..];
+        match self.words[0].to_lowercase().as_str() {
+            "show" => self.show(global),
+            "requeue" if is_in_batch_script() => run_slurm_part("requeue", rest).repeat(),
+            verb @ ("hold" | "uhold" | "release" | "requeue") => {
+                let ids = rest
+                    .iter()
+                    .map(|word| word.split_once('=').map_or(word.as_str(), |(_, id)| id).to_owned());
+                let cluster = SlurmCluster::connect(global)?;
+                expand_lists(&ids.collect::<Vec<_>>())?.iter().try_for_each(|id| control(&cluster, verb, id))
+            }
+            "update" => update(&SlurmCluster::connect(global)?, rest),
+            _ => Err(self.refuse()),
+        }
+    }
+
+    fn refuse(&self) -> CliError {
+        let line = self.words.join(" ");
+        CliError::Usage(format!("scontrol: `{line}` has no counterpart in Tidegate, which has {KNOWN}"))
+    }
+
+    /// Slurm takes both `show job 7` and `show JobId=7`.
+    fn show(&self, global: &GlobalOptions) -> Result<(), CliError> {
+        let what = self.words.get(1).ok_or_else(|| self.refuse())?;
+        let (what, attached) =
+            what.split_once('=').map_or((what.as_str(), None), |(what, name)| (what, Some(name)));
+        let lists: Vec<String> =
+            attached.map(str::to_owned).into_iter().chain(self.words[2..].iter().cloned()).collect();
+        // An empty variable in quotes names nothing.
+        let names = expand_lists(&lists)?;
+        let records = match what.to_lowercase().as_str() {
+            "hostname" | "hostnames" => return print_host_names(names),
+            "hostlist" => return print_line(&compress_host_list(&names)),
+            "job" | "jobs" | "jobid" => describe_jobs(&SlurmCluster::connect(global)?, &names)?,
+            "node" | "nodes" | "nodename" => describe_machines(&*SlurmCluster::connect(global)?, &names)?,
+            "partition" | "partitions" | "partitionname" => {
+                describe_pools(&*SlurmCluster::connect(global)?, &names)?
+            }
+            _ => return Err(self.refuse()),
+        };
+        let format =
+            |lines: &[String]| if self.oneliner { lines.join(" ") } else { lines.join("\n   ") + "\n" };
+        records.iter().try_for_each(|lines| print_line(&format(lines)))
+    }
+}
+
+fn print_host_names(mut names: Vec<String>) -> Result<(), CliError> {
+    if names.is_empty() {
+        let own = std::env::var(SLURM_JOB_NODELIST)
+            .map_err(|_| CliError::Usage("scontrol: the host list is empty".to_owned()))?;
+        names = expand_lists(&[own])?;
+    }
+    names.iter().try_for_each(|name| print_line(name))
+}
+
+fn find_jobs(cluster: &Rc<SlurmCluster>, id: &str) -> Result<Vec<SlurmJob>, CliError> {
+    JobFinder::new(cluster).find(id)?.filter(|jobs| !jobs.is_empty()).ok_or_else(|| refuse_unknown_job(id))
+}
+
+/// Finds a job whose run is to be changed as a whole.
+fn find_whole_run(cluster: &Rc<SlurmCluster>, id: &str) -> Result<SlurmJob, CliError> {
+    let mut jobs = find_jobs(cluster, id)?;
+    if jobs[0].element().is_some() && jobs.len() < jobs[0].summary().count as usize {
+        let array = jobs[0].array_id();
+        return Err(CliError::Usage(format!(
+            "scontrol: only a whole array can be held or changed; name it as {array}"
+        )));
+    }
+    Ok(jobs.swap_remove(0))
+}
+
+fn control(cluster: &Rc<SlurmCluster>, verb: &str, id: &str) -> Result<(), CliError> {
+    let client = &cluster.client;
+    if verb != "requeue" {
+        let job = find_whole_run(cluster, id)?;
+        let name = &job.summary().name;
+        return Ok(if verb == "release" { client.release_run(name) } else { client.hold_run(name) }?);
+    }
+    for job in find_jobs(cluster, id)? {
+        if !job.is_over() || client.retry_run(&job.summary().name, job.element())?.elements == 0 {
+            return Err(CliError::Usage(format!(
+                "scontrol: job {} is {}; only its own script can requeue a job that has neither failed nor been cancelled",
+                job.id(),
+                job.state()[0]
+            )));
+        }
+    }
+    Ok(())
+}
+
+fn update(cluster: &Rc<SlurmCluster>, words: &[String]) -> Result<(), CliError> {
+    let refuse = |word: &str| {
+        let known = "`JobId` with `TimeLimit` and `ArrayTaskThrottle`";
+        CliError::Usage(format!(
+            "scontrol: `update {word}` has no counterpart in Tidegate, which has {known}"
+        ))
+    };
+    // Slurm also takes `job 7` for `JobId=7`.
+    let line = words.join(" ").replacen("job ", "job=", 1);
+    let pairs = line.split_whitespace().map(|word| word.split_once('=').ok_or_else(|| refuse(word)));
+    let pairs = pairs.collect::<Result<Vec<_>, _>>()?;
+    let is_id = |key: &str| key.eq_ignore_ascii_case("jobid") || key.eq_ignore_ascii_case("job");
+    let (_, id) = pairs.iter().find(|(key, _)| is_id(key)).ok_or_else(|| refuse(&line))?;
+    let job = find_whole_run(cluster, id)?;
+    let mut change = RunChange::default();
+    for (key, value) in pairs.iter().filter(|(key, _)| !is_id(key)) {
+        match key.to_lowercase().as_str() {
+            "timelimit" => change.timeout = Some(parse_time_limit(&job, value)?),
+            "timelimit+" | "timelimit-" => {
+                change.timeout = Some(parse_time_limit(&job, &format!("{}{value}", &key[9..]))?)
+            }
+            "arraytaskthrottle" => change.max_concurrent = Some(value.parse().map_err(|_| refuse(&line))?),
+            _ => return Err(refuse(key)),
+        }
+    }
+    Ok(cluster.client.change_run(&job.summary().name, &change)?)
+}
+
+/// Returns the new limit in seconds, or 0 for none. A sign changes the present limit.
+fn parse_time_limit(job: &SlurmJob, text: &str) -> Result<u64, CliError> {
+    let option = SlurmOption { name: "time", value: text.trim_start_matches(['+', '-']).to_owned() };
+    let seconds = option.parse_seconds().map_err(|error| CliError::Usage(format!("scontrol: {error}")))?;
+    let changed = match text.as_bytes().first() {
+        Some(b'+') => job.find_time_limit()?.map(|limit| limit + seconds),
+        Some(b'-') => {
+            job.find_time_limit()?.and_then(|limit| limit.checked_sub(seconds)).filter(|limit| *limit > 0)
+        }
+        _ => Some(seconds),
+    };
+    changed.ok_or_else(|| {
+        CliError::Usage(format!("scontrol: job {} has no time limit that can change by {text}", job.id()))
+    })
+}
+
+fn describe_jobs(cluster: &Rc<SlurmCluster>, ids: &[String]) -> Result<Vec<Vec<String>>, CliError> {
+    let mut jobs = if ids.is_empty() { JobFilter::default().find(cluster)? } else { Vec::new() };
+    for id in ids {
+        jobs.extend(find_jobs(cluster, id)?);
+    }
+    Ok(jobs.iter().map(describe_job).collect::<Result<_, _>>()?)
+}
+
+/// Scripts cut values out of these lines by position, so the keys share lines as they do in Slurm.
+fn describe_job(job: &SlurmJob) -> Result<Vec<String>, ClientError> {
+    let run = job.details()?;
+    let time = |time| format_time(time, "Unknown");
+    let task = job.task.as_ref().map(|task| format!("ArrayJobId={} ArrayTaskId={} ", task.array, task.index));
+    let limit = job.find_time_limit()?.map_or(UNLIMITED.to_owned(), format_long);
+    let (tasks, cpus_per_task) = (job.count_tasks()?, job.count_cpus_per_task()?);
+    let mut lines = vec![
+        format!("JobId={} {}JobName={}", job.number(), task.unwrap_or_default(), job.name()),
+        format!("UserId={}", job.summary().owner),
+        format!(
+            "Priority={} Nice=0 Account={} QOS={}",
+            run.priority,
+            or_null(job.find_account()?),
+            job.find_qos()?
+        ),
+        format!(
+            "JobState={} Reason={} Dependency={}",
+            job.state()[0],
+            job.find_reason()?,
+            or_null(job.format_dependencies()?)
+        ),
+        format!(
+            "Requeue=1 Restarts={} BatchFlag=1 Reboot=0 ExitCode={}",
+            job.count_restarts()?,
+            job.format_exit()
+        ),
+        format!("RunTime={} TimeLimit={limit} TimeMin=N/A", format_long(job.find_elapsed()?)),
+        format!("SubmitTime={}", time(job.submit_time())),
+        format!("StartTime={} EndTime={} Deadline=N/A", time(job.predict_start()?), time(job.predict_end()?)),
+        format!("Partition={}", job.summary().pool),
+        format!("NodeList={}", job.format_machines()?),
+    ];
+    lines.extend(job.list_machines()?.first().map(|first| format!("BatchHost={first}")));
+    lines.extend([
+        format!(
+            "NumNodes={} NumCPUs={} NumTasks={tasks} CPUs/Task={cpus_per_task}",
+            job.count_nodes(),
+            job.count_cpus()?
+        ),
+        format!("TRES={}", job.format_resources()?),
+        format!("MinCPUsNode={cpus_per_task} MinMemoryNode={}", job.format_memory(1)?),
+        format!("Command={}", or_null(job.format_command()?)),
+        format!("WorkDir={}", job.find_directory()?),
+    ]);
+    lines.extend(run.description.iter().map(|comment| format!("Comment={comment}")));
+    lines.push(format!("StdErr={}", job.format_output_path(true)?));
+    lines.push("StdIn=/dev/null".to_owned());
+    lines.push(format!("StdOut={}", job.format_output_path(false)?));
+    lines.extend(job.format_gpus()?.map(|gpus| format!("TresPerNode={gpus}")));
+    Ok(lines)
+}
+
+fn refuse_unknown(kind: &str, name: &str) -> CliError {
+    let detail = format!("{kind} {name} not found; `sinfo` lists them");
+    Problem::new(404, "not-found", "The name is unknown", detail).into()
+}
+
+fn describe_machines(cluster: &SlurmCluster, names: &[String]) -> Result<Vec<Vec<String>>, CliError> {
+    let machines = cluster.list_machines()?;
+    if names.is_empty() {
+        return Ok(machines.iter().map(|machine| describe_machine(machine, &machine.name)).collect());
+    }
+    let own_name = rustix::system::uname().nodename().to_string_lossy().into_owned();
+    let describe = |name: &String| {
+        // A script's list of nodes may have addresses, and has the host's name for the nodes of a local pool.
+        let is_local = |machine: &&SlurmMachine| {
+            machine.first().machine.is_none()
+                && machine.first().vm.is_none()
+                && (*name == own_name || name.starts_with("127."))
+        };
+        let named =
+            machines.iter().find(|machine| machine.name == *name || machine.format_address() == *name);
+        let found = named.or_else(|| machines.iter().find(is_local));
+        found.map(|machine| describe_machine(machine, name)).ok_or_else(|| refuse_unknown("Node", name))
+    };
+    names.iter().map(describe).collect()
+}
+
+fn describe_machine(machine: &SlurmMachine, name: &str) -> Vec<String> {
+    let (cpus, memory) = (machine.count_cpus(), machine.sum(|node| node.memory_mib));
+    let (used_cpus, used_memory) = (machine.count_allocated_cpus(), machine.count_allocated_memory());
+    let gpus = |count: u64| if count > 0 { format!(",gres/gpu={count}") } else { String::new() };
+    let mut lines = vec![
+        format!("NodeName={name}"),
+        format!("CPUAlloc={used_cpus} CPUEfctv={cpus} CPUTot={cpus}"),
+        format!("AvailableFeatures={}", machine.format_features()),
+        format!("ActiveFeatures={}", machine.format_features()),
+        format!("Gres={}", machine.format_gpus(false)),
+        format!("NodeAddr={} NodeHostName={name}", machine.format_address()),
+        format!("RealMemory={memory} AllocMem={used_memory}"),
+        format!("State={}", machine.find_state()[0].to_uppercase()),
+        format!("Partitions={}", machine.first().pool),
+        format!("CfgTRES=cpu={cpus},mem={memory}M{}", gpus(machine.sum(|node| node.gpus as u64))),
+        format!(
+            "AllocTRES=cpu={used_cpus},mem={used_memory}M{}",
+            gpus(machine.sum(|node| node.reserved_gpus.ceil() as u64))
+        ),
+    ];
+    lines.extend(machine.first().reason.iter().map(|reason| format!("Reason={reason}")));
+    lines
+}
+
+fn describe_pools(cluster: &SlurmCluster, names: &[String]) -> Result<Vec<Vec<String>>, CliError> {
+    let (pools, machines) = (cluster.client.pools()?.items, cluster.list_machines()?);
+    let describe = |pool: &PoolView| {
+        let own: Vec<SlurmMachine> =
+            machines.iter().filter(|machine| machine.first().pool == pool.name).cloned().collect();
+        let time = |key, absent: &str| find_time(pool, key).map_or(absent.to_owned(), format_long);
+        let state = if pool.drained.is_some() { "DOWN" } else { "UP" };
+        let cpus: u64 = own.iter().map(SlurmMachine::count_cpus).sum();
+        vec![
+            format!("PartitionName={}", pool.name),
+            format!("AllocNodes=ALL Default={}", if pool.is_default { "YES" } else { "NO" }),
+            format!("DefaultTime={}", time("defaults", "NONE")),
+            format!("MaxNodes=UNLIMITED MaxTime={}", time("limits", UNLIMITED)),
+            format!("Nodes={}", or_null(Some(format_names(&own)).filter(|list| !list.is_empty()))),
+            format!("State={state} TotalCPUs={cpus} TotalNodes={}", own.len()),
+        ]
+    };
+    if names.is_empty() {
+        return Ok(pools.iter().map(describe).collect());
+    }
+    let find = |name: &String| pools.iter().find(|pool| pool.name.eq_ignore_ascii_case(name));
+    names
+        .iter()
+        .map(|name| find(name).map(describe).ok_or_else(|| refuse_unknown("Partition", name)))
+        .collect()
+}

@@ -1,0 +1,242 @@
+//! `sinfo` lists pools as partitions, with their machines.
+
+use super::columns::{CodedField, SlurmColumns};
+use super::expand_lists;
+use super::jobs::SlurmClusters;
+use super::machines::{SlurmCluster, SlurmMachine};
+use super::times::{format_short, print_date};
+use crate::error::CliError;
+use clap::Args;
+use std::collections::HashMap;
+use std::rc::Rc;
+use tidegate_api::PoolView;
+use tidegate_client::ClientError;
+use tidegate_os::env_vars::SINFO_FORMAT;
+use tidegate_spec::compress_host_list;
+
+/// Machines of a pool that share a line. A pool without machines has a line too.
+struct MachineGroup {
+    pool: Rc<PoolView>,
+    machines: Vec<SlurmMachine>,
+}
+
+/// The headings of the fields that describe a whole group. Machines that differ in any other field get separate lines.
+const SUMS: [&str; 5] = ["NODELIST", "NODES", "NODES(A/I)", "NODES(A/I/O/T)", "CPUS(A/I/O/T)"];
+
+const FIELDS: &[CodedField<MachineGroup>] = &[
+    ("P", "Partition", "PARTITION", |group| {
+        Ok(format!("{}{}", group.pool.name, if group.pool.is_default { "*" } else { "" }))
+    }),
+    ("R", "PartitionName", "PARTITION", |group| Ok(group.pool.name.clone())),
+    ("a", "Available", "AVAIL", |group| {
+        Ok(if group.pool.drained.is_some() { "down" } else { "up" }.to_owned())
+    }),
+    ("l", "Time", "TIMELIMIT", |group| {
+        Ok(find_time(&group.pool, "limits").map_or("infinite".to_owned(), format_short))
+    }),
+    ("L", "DefaultTime", "DEFAULTTIME", |group| {
+        Ok(find_time(&group.pool, "defaults").map_or("n/a".to_owned(), format_short))
+    }),
+    ("N", "NodeList", "NODELIST", |group| Ok(format_names(&group.machines))),
+    ("D", "Nodes", "NODES", |group| Ok(group.machines.len().to_string())),
+    ("A", "NodeAI", "NODES(A/I)", |group| Ok(format_counts(&group.count_machines()[..2]))),
+    ("F", "NodeAIOT", "NODES(A/I/O/T)", |group| Ok(format_counts(&group.count_machines()))),
+    ("C", "CPUsState", "CPUS(A/I/O/T)", |group| Ok(format_counts(&group.count_cpus()))),
+    ("n", "NodeHost", "HOSTNAMES", |group| group.describe(|machine| machine.name.clone())),
+    ("o", "NodeAddr", "NODE_ADDR", |group| group.describe(SlurmMachine::format_address)),
+    ("t", "StateCompact", "STATE", |group| group.describe(|machine| machine.find_state()[1].to_owned())),
+    ("T", "StateLong", "STATE", |group| group.describe(|machine| machine.find_state()[0].to_owned())),
+    ("c", "CPUs", "CPUS", |group| group.describe(|machine| machine.count_cpus().to_string())),
+    ("m", "Memory", "MEMORY", |group| {
+        group.describe(|machine| machine.sum(|node| node.memory_mib).to_string())
+    }),
+    ("", "AllocMem", "ALLOCMEM", |group| {
+        group.describe(|machine| machine.count_allocated_memory().to_string())
+    }),
+    ("e", "FreeMem", "FREE_MEM", |group| group.describe(format_free_memory)),
+    ("G", "Gres", "GRES", |group| group.describe(|machine| machine.format_gpus(false))),
+    ("", "GresUsed", "GRES_USED", |group| group.describe(|machine| machine.format_gpus(true))),
+    ("f", "Features", "AVAIL_FEATURES", |group| group.describe(SlurmMachine::format_features)),
+    ("b", "features_act", "ACTIVE_FEATURES", |group| group.describe(SlurmMachine::format_features)),
+    ("E", "Reason", "REASON", |group| {
+        group.describe(|machine| machine.first().reason.clone().unwrap_or("none".to_owned()))
+    }),
+];
+
+#[derive(Debug, Args)]
+#[command(disable_help_flag = true)]
+pub(super) struct SinfoArgs {
+    #[arg(short, long, value_delimiter = ',')]
+    partition: Vec<String>,
+    #[arg(short, long)]
+    nodes: Vec<String>,
+    #[arg(short = 't', long, alias = "state", value_delimiter = ',')]
+    states: Vec<String>,
+    /// Print a line for each machine
+    #[arg(short = 'N', long = "Node")]
+    by_node: bool,
+    #[arg(short, long)]
+    summarize: bool,
+    #[arg(short, long)]
+    long: bool,
+    /// List the machines that are out of service, and why
+    #[arg(short = 'R', long)]
+    list_reasons: bool,
+    #[arg(short = 'o', long)]
+    format: Option<String>,
+    #[arg(short = 'O', long = "Format", value_name = "FIELDS")]
+    long_format: Option<String>,
+    #[arg(short = 'h', long)]
+    noheader: bool,
+    /// No pool is hidden anyway
+    #[arg(short = 'a', long = "all")]
+    _all: bool,
+    /// Machines that differ get separate lines anyway
+    #[arg(short = 'e', long = "exact")]
+    _exact: bool,
+    #[command(flatten)]
+    _clusters: SlurmClusters,
+    #[arg(long = "help", action = clap::ArgAction::Help)]
+    _help: Option<bool>,
+}
+
+impl SinfoArgs {
+    pub(super) fn run(self, cluster: &Rc<SlurmCluster>) -> Result<(), CliError> {
+        let rows = self.list_rows(cluster)?;
+        let columns = match (&self.long_format, &self.format) {
+            (Some(names), _) => SlurmColumns::parse_names(FIELDS, names)?,
+            (None, Some(format)) => SlurmColumns::parse_codes(FIELDS, format)?,
+            (None, None) => SlurmColumns::parse_codes(FIELDS, &self.choose_format(&rows))?,
+        };
+        let groups = if self.by_node { rows } else { merge_rows(rows, &columns)? };
+        if self.long && !self.noheader {
+            print_date()?;
+        }
+        columns.print(&groups, !self.noheader)
+    }
+
+    /// Returns a group for each machine, and for each pool without machines.
+    fn list_rows(&self, cluster: &SlurmCluster) -> Result<Vec<MachineGroup>, CliError> {
+        let names = expand_lists(&self.nodes)?;
+        let fits = |machine: &SlurmMachine| {
+            let has_state = |wanted: &String| {
+                let wanted = wanted.to_lowercase();
+                // As in Slurm, `alloc` includes machines that are partly in use.
+                let is_in_use = wanted.starts_with("alloc") && machine.find_state()[0] == "mixed";
+                wanted == "all"
+                    || is_in_use
+                    || machine.find_state().iter().any(|state| state.starts_with(&wanted))
+            };
+            (names.is_empty() || names.contains(&machine.name))
+                && (self.states.is_empty() || self.states.iter().any(has_state))
+                && (!self.list_reasons || machine.first().reason.is_some())
+        };
+        let machines = cluster.list_machines()?;
+        let mut rows = Vec::new();
+        for pool in cluster.client.pools()?.items.into_iter().map(Rc::new) {
+            if !self.partition.is_empty()
+                && !self.partition.iter().any(|name| name.eq_ignore_ascii_case(&pool.name))
+            {
+                continue;
+            }
+            let own: Vec<_> = machines
+                .iter()
+                .filter(|machine| machine.first().pool == pool.name && fits(machine))
+                .collect();
+            if own.is_empty() && !self.by_node && !self.list_reasons {
+                rows.push(MachineGroup { pool: pool.clone(), machines: Vec::new() });
+            }
+            rows.extend(
+                own.into_iter()
+                    .map(|machine| MachineGroup { pool: pool.clone(), machines: vec![machine.clone()] }),
+            );
+        }
+        Ok(rows)
+    }
+
+    /// Returns the format that the flags select, with room for the longest names.
+    fn choose_format(&self, rows: &[MachineGroup]) -> String {
+        let pool = rows.iter().map(|row| row.pool.name.len() + 1).fold(9, usize::max);
+        let node =
+            rows.iter().flat_map(|row| &row.machines).map(|machine| machine.name.len()).fold(8, usize::max);
+        match self {
+            SinfoArgs { list_reasons: true, .. } => "%20E %N".to_owned(),
+            SinfoArgs { summarize: true, .. } => format!("%{pool}P %.5a %.10l %.16F %N"),
+            SinfoArgs { by_node: true, long: true, .. } => {
+                format!("%{node}N %.6D %.{pool}P %.11T %4c %.6m %.8f %20E")
+            }
+            SinfoArgs { by_node: true, .. } => format!("%{node}N %.6D %.{pool}P %6t"),
+            SinfoArgs { long: true, .. } => format!("%{pool}P %.5a %.10l %.6D %.11T %N"),
+            _ => std::env::var(SINFO_FORMAT).unwrap_or_else(|_| format!("%{pool}P %.5a %.10l %.6D %.6t %N")),
+        }
+    }
+}
+
+/// Joins the rows that have the same text in all columns but the sums.
+fn merge_rows(
+    rows: Vec<MachineGroup>,
+    table: &SlurmColumns<MachineGroup>,
+) -> Result<Vec<MachineGroup>, ClientError> {
+    let has_pools = table.columns.iter().any(|column| column.heading == "PARTITION");
+    let has_machines = rows.iter().any(|row| !row.machines.is_empty());
+    let mut groups: Vec<MachineGroup> = Vec::new();
+    let mut positions = HashMap::new();
+    for row in rows.into_iter().filter(|row| has_pools || !has_machines || !row.machines.is_empty()) {
+        let cells = table
+            .columns
+            .iter()
+            .filter(|column| !SUMS.contains(&column.heading))
+            .map(|column| (column.value)(&row));
+        let at = *positions.entry(cells.collect::<Result<Vec<_>, _>>()?).or_insert(groups.len());
+        match groups.get_mut(at) {
+            Some(group) => group.machines.extend(row.machines),
+            None => groups.push(row),
+        }
+    }
+    Ok(groups)
+}
+
+impl MachineGroup {
+    fn describe(&self, describe: fn(&SlurmMachine) -> String) -> Result<String, ClientError> {
+        Ok(self.machines.first().map_or("n/a".to_owned(), describe))
+    }
+
+    /// Counts the machines that are in use, idle or out of service, and all.
+    fn count_machines(&self) -> [u64; 4] {
+        self.count(|machine| (machine.nodes.iter().any(|node| !node.runs.is_empty()).into(), 1))
+    }
+
+    fn count_cpus(&self) -> [u64; 4] {
+        self.count(|machine| (machine.count_allocated_cpus(), machine.count_cpus()))
+    }
+
+    fn count(&self, count_used_and_all: fn(&SlurmMachine) -> (u64, u64)) -> [u64; 4] {
+        let mut counts = [0; 4];
+        for machine in &self.machines {
+            let (used, all) = count_used_and_all(machine);
+            counts[0] += used;
+            counts[if machine.is_up() { 1 } else { 2 }] += all - used;
+            counts[3] += all;
+        }
+        counts
+    }
+}
+
+fn format_counts(counts: &[u64]) -> String {
+    counts.iter().map(u64::to_string).collect::<Vec<_>>().join("/")
+}
+
+fn format_free_memory(machine: &SlurmMachine) -> String {
+    let usage = machine.first().usage.as_ref();
+    usage
+        .map_or("N/A".to_owned(), |usage| usage.total_memory_mib.saturating_sub(usage.memory_mib).to_string())
+}
+
+pub(super) fn format_names(machines: &[SlurmMachine]) -> String {
+    compress_host_list(&machines.iter().map(|machine| machine.name.clone()).collect::<Vec<_>>())
+}
+
+/// Returns the seconds that a pool has under `limits` or `defaults`.
+pub(super) fn find_time(pool: &PoolView, key: &str) -> Option<u64> {
+    pool.tidegate[key]["time"].as_f64().map(|seconds| seconds as u64)
+}

@@ -1,0 +1,77 @@
+//! Times and durations as Slurm's commands read and print them. Times are seconds since 1970.
+
+use crate::error::CliError;
+use crate::local_time::DISPLAY_ZONE;
+use crate::output::print_line;
+use std::time::{SystemTime, UNIX_EPOCH};
+use tidegate_api::Timestamp;
+use tidegate_scheduler::time::WallMicros;
+use tidegate_spec::LocalTimeError;
+
+pub(super) const DAY: u64 = 86_400;
+pub(super) const UNLIMITED: &str = "UNLIMITED";
+
+pub(super) fn now() -> u64 {
+    SystemTime::now().duration_since(UNIX_EPOCH).unwrap_or_default().as_secs()
+}
+
+pub(super) fn to_seconds(time: Option<&Timestamp>) -> Option<u64> {
+    Some(time?.micros()? / 1_000_000)
+}
+
+pub(super) fn to_wall(seconds: u64) -> WallMicros {
+    WallMicros(seconds.saturating_mul(1_000_000))
+}
+
+/// Formats a time in the user's zone. `absent` stands for one that is not known.
+pub(super) fn format_time(time: Option<u64>, absent: &str) -> String {
+    time.map_or_else(|| absent.to_owned(), |seconds| DISPLAY_ZONE.format_seconds(to_wall(seconds)))
+}
+
+/// Formats a duration as `sacct` and `scontrol` do: `00:01:30` or `1-02:00:00`.
+pub(super) fn format_long(seconds: u64) -> String {
+    let days = if seconds < DAY { String::new() } else { format!("{}-", seconds / DAY) };
+    format!("{days}{:02}:{:02}:{:02}", seconds / 3600 % 24, seconds / 60 % 60, seconds % 60)
+}
+
+/// Formats a duration as `squeue` and `sinfo` do: `1:30`, `1:30:00` or `1-02:00:00`.
+pub(super) fn format_short(seconds: u64) -> String {
+    match seconds {
+        ..3600 => format!("{}:{:02}", seconds / 60, seconds % 60),
+        3600..DAY => format!("{}:{:02}:{:02}", seconds / 3600, seconds / 60 % 60, seconds % 60),
+        _ => format_long(seconds),
+    }
+}
+
+/// Prints the line with which the output of `--long` begins.
+pub(super) fn print_date() -> Result<(), CliError> {
+    print_line(&DISPLAY_ZONE.format_time(to_wall(now())))
+}
+
+/// Parses a time in the user's zone. `now-2hours` lies in the past, and a time of day is today's.
+pub(super) fn parse_time(text: &str) -> Result<u64, LocalTimeError> {
+    let now = now();
+    let parse = |text: &str| DISPLAY_ZONE.parse_time(text, to_wall(now)).map(|time| time.0 / 1_000_000);
+    match text.strip_prefix("now-") {
+        Some(span) => parse(&format!("now+{span}")).map(|later| (2 * now).saturating_sub(later)),
+        None => parse(&format!("today {text}")).or_else(|_| parse(text)),
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn durations_are_formatted_as_in_slurm() {
+        let seconds = [0, 594, 5400, 93_600];
+        assert_eq!(seconds.map(format_short), ["0:00", "9:54", "1:30:00", "1-02:00:00"]);
+        assert_eq!(seconds.map(format_long), ["00:00:00", "00:09:54", "01:30:00", "1-02:00:00"]);
+    }
+
+    #[test]
+    fn a_printed_time_is_read_back() {
+        assert_eq!(parse_time(&format_time(Some(1_799_999_999), "")), Ok(1_799_999_999));
+        assert!(parse_time("now-1day").unwrap() + DAY <= now() && parse_time("soon").is_err());
+    }
+}

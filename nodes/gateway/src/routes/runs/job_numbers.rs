@@ -1,0 +1,73 @@
+//! Hands out the rising numbers by which Slurm's commands know jobs and array tasks.
+
+use crate::app::App;
+use crate::problem::{ApiResult, bad_request};
+use crate::routes::parameters::WorkspaceQuery;
+use actix_web::{HttpResponse, post, web};
+use serde::Deserialize;
+use std::ops::Range;
+use tidegate_api::JobNumbers;
+use tidegate_controller::wall;
+use tidegate_os::locked;
+use tidegate_scheduler::State;
+use tidegate_scheduler::limits::agreed;
+use utoipa::IntoParams;
+
+/// Scripts expect a number of 31 bits. Dates and Unix times, which people use as names, lie outside this range.
+const NUMBERS: Range<u32> = 100_000_000..1_500_000_000;
+/// How many of the newest runs are searched for the number of the previous job.
+const SEARCHED_RUNS: usize = 1000;
+
+#[derive(Debug, Deserialize, IntoParams)]
+#[into_params(parameter_in = Query)]
+pub(crate) struct JobNumbersQuery {
+    /// How many numbers are needed: one for each task of an array; 1 if absent.
+    count: Option<u32>,
+}
+
+/// Reserves consecutive numbers for a Slurm job, as `tidegate sbatch` does.
+///
+/// They are higher than those of earlier jobs. Nothing is stored until a run takes the first number as its name.
+#[utoipa::path(operation_id = "reserve_job_numbers", tag = "runs", params(JobNumbersQuery, WorkspaceQuery), responses(
+    (status = 200, description = "The reserved numbers", body = JobNumbers),
+))]
+#[post("/api/v1/job-numbers")]
+pub(crate) async fn reserve(
+    app: web::Data<App>,
+    query: web::Query<JobNumbersQuery>,
+    scope: web::Query<WorkspaceQuery>,
+) -> ApiResult {
+    let count = query.count.unwrap_or(1);
+    if !(1..=agreed::ELEMENTS).contains(&count) {
+        return Err(bad_request(format!("`count` must be 1 to {}", agreed::ELEMENTS)).at("count"));
+    }
+    // The clock keeps the numbers rising when the runs of earlier jobs have been removed.
+    let by_clock =
+        NUMBERS.start + ((wall().0 / 1_000_000).saturating_sub(1_700_000_000) % 1_000_000_000) as u32;
+    let lowest = app.read(|core| find_number_after_newest(core.state())).await?.unwrap_or(0).max(by_clock);
+    {
+        let mut next = locked(&app.next_job_number);
+        *next = lowest.max(*next);
+    }
+    loop {
+        let first = {
+            let mut next = locked(&app.next_job_number);
+            // At the end of the range, the numbers begin again.
+            let first = if NUMBERS.contains(&*next) { *next } else { by_clock };
+            *next = first + count;
+            first
+        };
+        let workspace = scope.name();
+        if app.read(move |core| core.state().find_run(&workspace, &first.to_string()).is_none()).await? {
+            return Ok(HttpResponse::Ok().json(JobNumbers { first }));
+        }
+    }
+}
+
+/// Lets a controller that has just become the leader continue where the previous one has stopped.
+fn find_number_after_newest(state: &State) -> Option<u32> {
+    state.runs().iter().rev().take(SEARCHED_RUNS).find_map(|(_, run)| {
+        let number = run.name.parse::<u32>().ok().filter(|number| NUMBERS.contains(number))?;
+        Some(number + run.elements.count())
+    })
+}

@@ -1,0 +1,44 @@
+//! Delivers the signal of `scancel --signal` on one node.
+
+use std::io;
+
+use tidegate_keeper::procfs::{add_descendants, list_processes, read_text};
+
+use super::{SlurmAllocation, SlurmError, time_limit::send_signal};
+use crate::ranks::RankEnd;
+
+/// Signals the tasks of all steps if `target` is `steps`, the script if it is `batch`, and both with the script's other
+/// processes if it is `full`.
+pub(super) fn send(job: &SlurmAllocation, number: &str, target: &str) -> Result<RankEnd, SlurmError> {
+    let number = number.parse().map_err(io::Error::other)?;
+    let all = list_processes()?;
+    let list_children = |parent: i32| all.iter().filter(move |one| one.parent == parent).map(|one| one.pid);
+    let mut receivers = Vec::new();
+    for supervisor in list_children(job.launcher.cast_signed()) {
+        if target != "steps" && is_part(supervisor, "script") {
+            let mut processes: Vec<i32> = list_children(supervisor).collect();
+            if target == "full" {
+                add_descendants(&mut processes, &all);
+            }
+            receivers.extend(processes);
+        }
+        if target != "batch" {
+            // `mpirun` and its daemons stand between the launcher and the tasks of an MPI step.
+            let mut below = vec![supervisor];
+            add_descendants(&mut below, &all);
+            receivers.extend(below.into_iter().filter(|pid| is_part(*pid, "task")).flat_map(list_children));
+        }
+    }
+    receivers.sort_unstable();
+    receivers.dedup();
+    // `srun` would pass the signal on, and its tasks would get it twice.
+    receivers.retain(|pid| !["srun", "task", "signal"].iter().any(|part| is_part(*pid, part)));
+    receivers.into_iter().try_for_each(|pid| send_signal(Some(pid.cast_unsigned()), number))?;
+    Ok(RankEnd::SUCCESS)
+}
+
+/// Whether a process is this part of a batch script, as `run_slurm_part` names it.
+fn is_part(pid: i32, part: &str) -> bool {
+    let line = read_text(pid, "cmdline").unwrap_or_default();
+    line.split('\0').skip(1).filter(|arg| *arg != "--").take(3).eq(["ranks", "slurm", part])
+}
