@@ -4,6 +4,7 @@ use crate::error::AdmissionError;
 use crate::request::CommandRequest;
 use crate::serverless::suitable_sizes;
 use crate::wanted_gpus::WantedGpus;
+use std::collections::BTreeSet;
 use tidegate_cloud::SizeOffer;
 use tidegate_controller::{Controller, RentedSettings, on_thread};
 use tidegate_scheduler::command::PoolSettings;
@@ -96,14 +97,12 @@ impl RentedSizes {
         let offers = self.accounts.iter().flat_map(|(.., offers)| offers);
         let gpus = WantedGpus::of(&job.tidegate.for_core());
         let wanted: Vec<&SizeOffer> = offers.clone().filter(|offer| is_wanted(offer, job, &gpus)).collect();
-        let mut models = offers.filter_map(|offer| Some((offer.gpu_model.as_deref()?, 0)));
-        if !gpus.is_empty()
-            && self.failures.is_empty()
-            && !models.clone().any(|(model, _)| gpus.accepts(model, 0))
+        let models: BTreeSet<&str> = offers.filter_map(|offer| offer.gpu_model.as_deref()).collect();
+        if !gpus.is_empty() && self.failures.is_empty() && !models.iter().any(|model| gpus.accepts(model, 0))
         {
             return format!(
-                "no provider offers GPUs{gpus}; their sizes have {}",
-                gpus.describe_others(&mut models)
+                "no provider offers GPUs{gpus}; their sizes name {}",
+                gpus.describe_others(&mut models.iter().map(|model| (*model, 0)))
             );
         }
         if let Some(first) = wanted.first().filter(|_| wanted.iter().all(|offer| !offer.has_default_image)) {

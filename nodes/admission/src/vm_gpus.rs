@@ -190,7 +190,13 @@ fn refuse_pool(
     // Clients tell these two refusals apart by their problem types.
     if admission.controller.accounts().contains_key(&pool.region) && gpus.iter().any(|gpu| !gpu.0.is_empty())
     {
-        return refuse_rented(format!("{reason}, or `serverless`"));
+        let size = &pool.size.name;
+        return refuse_rented(match wanted.model.as_ref().filter(|_| wanted.min_memory_mib == 0) {
+            Some(model) if count_matching(gpus, wanted, false) == 0 => format!(
+                "the pool's size {size} has the GPU model {has}, not {model:.64}; name another pool, or `serverless`"
+            ),
+            _ => format!("{reason}, or `serverless`"),
+        });
     }
     Refusal::BadRun { run: submit.name.clone(), reason }.into()
 }
