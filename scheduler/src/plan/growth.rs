@@ -29,7 +29,7 @@ pub struct GrowthChance {
     pub(crate) rent_from: Millis,
     /// The time from which idle nodes are kept for the run.
     pub(crate) keep_from: Millis,
-    /// The time at which the chance ends, unless the run saves a checkpoint before.
+    /// The time at which these conditions end, unless the run saves a checkpoint before.
     pub(crate) expires: Millis,
 }
 
@@ -56,8 +56,14 @@ pub enum GrowthObstacle {
 
 /// Returns how long it can take until the nodes that a pool requests are ready. After a refusal, the pool probes with a single
 /// node first, so this allows for more than one boot.
-pub fn find_gathering_time(pool: &Pool) -> Millis {
+pub(crate) fn find_rental_lead(pool: &Pool) -> Millis {
     Millis(pool.usual_boot_time().0.saturating_mul(2)).after(Millis::seconds(60))
+}
+
+/// Returns for how long after its start a run on rented nodes may grow without a checkpoint. A provider's stock often returns
+/// in parts, so this allows for two rounds of requests.
+pub fn find_gathering_time(pool: &Pool) -> Millis {
+    Millis(find_rental_lead(pool).0.saturating_mul(2))
 }
 
 /// Returns the conditions under which a run can grow at `now`.
@@ -82,27 +88,42 @@ pub fn find_growth_chance(state: &State, id: RunId, now: Millis) -> Result<Growt
     }
     let placed = members.first().map_or(now, |member| member.placed);
     let last_save = find_last_save(&members);
-    let (saved, lead) = (last_save.unwrap_or(placed), find_gathering_time(pool));
-    // Nodes that are rented together are ready one by one, so a start counts as a checkpoint while they arrive.
-    let is_starting = last_save.is_none() && !state.machines().has_pool(run.pool) && now < placed.after(lead);
-    let (due, expires) = match elastic.save_interval {
-        _ if is_starting => (placed, placed.after(lead)),
-        Some(interval) => (saved.after(interval), saved.after(interval).after(interval).after(lead)),
-        None => return Err(GrowthObstacle::NoCheckpoint),
+    let (saved, lead) = (last_save.unwrap_or(placed), find_rental_lead(pool));
+    let (size, horizon) =
+        (run.elements.count(), find_horizon(run, elastic, now.since(placed), now.since(saved)));
+    let due = elastic.save_interval.map(|interval| saved.after(interval));
+    // Nodes that are rented together are ready one by one, so a start counts as a checkpoint while they arrive. The run then
+    // loses all its work since that start, and must make up for it before the checkpoint at which it could grow anyway.
+    let gathered = placed.after(find_gathering_time(pool));
+    let find_early_size = |at: Millis| {
+        let horizon = due.map_or(horizon, |due| horizon.min(due.since(at)));
+        let is_starting = last_save.is_none() && at < gathered && !state.machines().has_pool(run.pool);
+        find_min_size(elastic, size, horizon, at.since(placed)).filter(|_| is_starting)
     };
+    if let Some(min_size) = find_early_size(now) {
+        // A node that would be ready too late for this chance would stand idle until the next one.
+        let boot = pool.usual_boot_time();
+        let awaits_boots = find_early_size(now.after(boot)).is_some();
+        return Ok(GrowthChance {
+            min_size,
+            is_fresh: true,
+            awaits_boots,
+            rent_from: if awaits_boots { placed } else { due.map_or(gathered, |due| due.since(lead)) },
+            keep_from: placed,
+            expires: if awaits_boots { gathered.since(boot) } else { gathered },
+        });
+    }
+    let (interval, due) = elastic.save_interval.zip(due).ok_or(GrowthObstacle::NoCheckpoint)?;
+    let expires = due.after(interval).after(lead);
     if now >= expires {
         return Err(GrowthObstacle::NoCheckpoint);
     }
-    let interval = elastic.save_interval.unwrap_or_default();
-    let has_just_saved = last_save.is_some() && now.since(saved) <= find_fresh_time(interval);
-    let is_fresh = is_starting || has_just_saved;
+    let is_fresh = last_save.is_some() && now.since(saved) <= find_fresh_time(interval);
     let lost = if is_fresh { now.since(saved) } else { Millis(0) };
-    let horizon = find_horizon(run, elastic, now.since(placed), now.since(saved));
     Ok(GrowthChance {
-        min_size: find_min_size(elastic, run.elements.count(), horizon, lost)
-            .ok_or(GrowthObstacle::NotWorthRestart)?,
+        min_size: find_min_size(elastic, size, horizon, lost).ok_or(GrowthObstacle::NotWorthRestart)?,
         is_fresh: is_fresh || mutants::is(Mutant::GrowAnyTime),
-        awaits_boots: is_starting || interval <= lead,
+        awaits_boots: interval <= lead,
         rent_from: due.since(lead),
         keep_from: due.since(lead.max(MAX_IDLE_WAIT)),
         expires,

@@ -8,7 +8,7 @@ use crate::command::{Place, PlanCommand};
 use crate::demand::Demand;
 use crate::ids::{NodeId, RunId};
 use crate::mutants::{self, Mutant};
-use crate::plan::growth::{GrowthChance, GrowthObstacle, find_gathering_time, find_growth_chance};
+use crate::plan::growth::{GrowthChance, GrowthObstacle, find_growth_chance, find_rental_lead};
 use crate::plan::pass::Plan;
 use crate::plan::placement::eligibility::Eligibility;
 use crate::plan::placement::gang;
@@ -43,7 +43,7 @@ impl PoolPlacement<'_, '_> {
         else {
             return false;
         };
-        let until = run.queued.after(find_gathering_time(self.pool));
+        let until = run.queued.after(find_rental_lead(self.pool));
         let is_gathering = self.input.now < until
             && !self.input.state.machines().has_pool(self.id)
             && run.elements.state(0) == Some(ElementState::Waiting(Tries::default()))
@@ -203,7 +203,7 @@ impl PoolPlacement<'_, '_> {
         let in_reach = free.saturating_add(supply.saturating_mul(per_node)).min(vacancies.allowed);
         let target = elastic.round_down(size + in_reach).filter(|target| *target >= chance.min_size)?;
         let next_change =
-            [chance.keep_from, chance.rent_from, chance.expires].into_iter().find(|at| *at > now);
+            [chance.keep_from, chance.rent_from, chance.expires].into_iter().filter(|at| *at > now).min();
         next_change.into_iter().for_each(|at| plan.look_again_at(at));
         let missing = (target - size).saturating_sub(free).div_ceil(per_node.max(1));
         let is_booting = missing > 0 && self.nodes.pool(self.id)?.coming().len() > 0;
