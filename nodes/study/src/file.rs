@@ -1,5 +1,6 @@
 //! A scenario file as what is simulated: sizes come from the catalogue, and traces from their files.
 
+mod elastic;
 mod evictions;
 mod machines;
 mod run_quotas;
@@ -92,6 +93,7 @@ impl TraceCache<'_> {
             spec.error(&key, reason)
         })?;
         let mut jobs = self.load_jobs(spec)?;
+        elastic::check_matches(spec, &jobs.source)?;
         if let StudyWorkload::Trace(trace) = &mut jobs.source
             && let Some(cut) = trace.cut_for(&Vec::from_iter(&scenario.sizes), CutTo::WholeNode)
         {
@@ -119,6 +121,7 @@ impl TraceCache<'_> {
                 on_notice: checkpoints.on_notice,
                 restore: Millis(checkpoints.restore),
             }),
+            elastic: elastic::read(spec),
             operators: spec.operators.clone(),
             bookings: spec.bookings.iter().map(|booking| machines::convert_booking(booking, spec)).collect(),
             crosses_bookings: spec.cross_bookings,

@@ -76,7 +76,9 @@ impl Study {
         let source = file_name(path);
         let title = format!("Plan for {source}");
         let origin = StudyOrigin::Options(pool);
-        Ok(Study { title, source, origin, cases, sizes, seeds: Seeds::default(), assumptions })
+        let mut study = Study { title, source, origin, cases, sizes, seeds: Seeds::default(), assumptions };
+        study.assume_checkpoints();
+        Ok(study)
     }
 
     /// The runs of a cluster on its pools.
@@ -110,11 +112,17 @@ impl Study {
         Ok(())
     }
 
-    /// Lets recorded jobs save checkpoints if a policy depends on them. They then do so in every case, so that the cases can be
+    /// Lets recorded jobs save checkpoints if a policy or an elastic run depends on them. They then do so in every case, so that the cases can be
     /// compared. A scenario file says itself whether its jobs save.
     fn assume_checkpoints(&mut self) {
-        let needs_them =
-            |case: &Case| case.scenario.checkpoints.is_none() && case.scenario.depends_on_checkpoints();
+        let has_ranges = |case: &Case| match &case.jobs.source {
+            StudyWorkload::Trace(trace) => trace.jobs.iter().any(|job| job.range.is_some()),
+            StudyWorkload::Drawn(_) => false,
+        };
+        let needs_them = |case: &Case| {
+            case.scenario.checkpoints.is_none()
+                && (case.scenario.depends_on_checkpoints() || has_ranges(case))
+        };
         if !matches!(self.origin, StudyOrigin::File(_)) && self.cases.iter().any(needs_them) {
             self.cases.iter_mut().for_each(|case| case.scenario.checkpoints = Some(Checkpoints::ASSUMED));
             self.assumptions.push(Checkpoints::ASSUMPTION.to_owned());

@@ -57,6 +57,12 @@ impl PlanReport {
         self.plans.iter().filter(|plan| has_stops && plan.reference.is_none()).collect()
     }
 
+    /// Lists the plans of Tidegate's scheduler if any of them has elastic jobs, and otherwise none.
+    pub fn list_plans_with_elastic_jobs(&self) -> Vec<&PlanPart> {
+        let has_ranges = self.plans.iter().any(|plan| plan.figure(Figure::Resizes).is_some());
+        self.plans.iter().filter(|plan| has_ranges && plan.reference.is_none()).collect()
+    }
+
     /// What the costs a week mean: once for each window, since variations may have other jobs.
     pub fn windows(&self) -> Vec<String> {
         let windows = || self.plans.iter().filter_map(|plan| Some((plan, plan.window.as_ref()?)));

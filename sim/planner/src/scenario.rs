@@ -10,6 +10,7 @@ use tidegate_scheduler::time::Millis;
 
 pub mod booking;
 mod check;
+pub mod elastic;
 pub mod machines;
 pub mod market;
 pub mod pool;
@@ -18,6 +19,7 @@ pub mod run_quota;
 
 pub use booking::{ScenarioBooking, ScenarioResources};
 pub use check::ScenarioError;
+pub use elastic::{ElasticJobs, InstanceRange};
 pub use machines::{PlannedGpu, PlannedMachine};
 pub use market::{Evictions, HazardPhase, Spread, StockOuts, TraceStep};
 pub use pool::{Commitment, CommitmentKind, PlannedPool, PricedSize};
@@ -49,6 +51,9 @@ pub struct Scenario {
     /// Whether jobs may start where a booking will stop them. When absent, they may once they have a checkpoint.
     #[serde(skip_serializing_if = "Option::is_none")]
     pub crosses_bookings: Option<bool>,
+    /// The jobs that can have any size in a range; none when absent.
+    #[serde(skip_serializing_if = "Vec::is_empty")]
+    pub elastic: Vec<ElasticJobs>,
     /// How jobs save their work; when absent, a job that is stopped begins anew.
     pub checkpoints: Option<Checkpoints>,
     /// Whether a job is stopped once the time is over that its user had requested; true when absent. If not, that time is
@@ -116,6 +121,7 @@ impl Default for Scenario {
             operators: Vec::new(),
             bookings: Vec::new(),
             crosses_bookings: None,
+            elastic: Vec::new(),
             checkpoints: None,
             stops_at_requested: true,
             resolution: Millis(1),
@@ -185,7 +191,7 @@ impl Scenario {
             || self.pools.iter().any(|pool| pool.policy.backfill == Backfill::Predicted)
     }
 
-    /// Returns whether any decision of the core depends on when jobs save.
+    /// Returns whether any policy depends on when jobs save. The growth of an elastic job does in any case.
     pub fn depends_on_checkpoints(&self) -> bool {
         let may_cross = self.crosses_bookings.is_none() && !self.bookings.is_empty();
         may_cross

@@ -8,7 +8,7 @@ use super::machines::PlanBooking;
 use super::overlay::overlay;
 use super::pools::{PlanPool, PlanPrice, PlanQuota, PlanSize, parse_prices};
 use super::run_quotas::PlanRunQuota;
-use super::workload::PlanWorkload;
+use super::workload::{PlanElasticJobs, PlanWorkload};
 use crate::diagnostics::error::{SpecError, SpecProblem};
 use crate::diagnostics::suggestion::nearest;
 use crate::reader::fields::{Field, Fields, MapSchema};
@@ -49,6 +49,7 @@ pub struct PlanSpec {
     pub bookings: Vec<PlanBooking>,
     /// Whether jobs may start where a booking will stop them. When absent, they may once they have a checkpoint.
     pub cross_bookings: Option<bool>,
+    pub elastic: Vec<PlanElasticJobs>,
     pub checkpoints: Option<PlanCheckpoints>,
     pub stops_at_requested: bool,
     pub length: Option<u64>,
@@ -79,6 +80,7 @@ const KEYS: &[&str] = &[
     "operators",
     "bookings",
     "cross_bookings",
+    "elastic",
     "checkpoints",
     "stops_at_requested",
     "length",
@@ -212,6 +214,9 @@ impl PlanSpec {
                 .read("bookings", |field| read_items(field, PlanBooking::read))?
                 .unwrap_or_default(),
             cross_bookings: fields.read("cross_bookings", Field::boolean)?,
+            elastic: fields
+                .read("elastic", |field| read_items(field, PlanElasticJobs::read))?
+                .unwrap_or_default(),
             checkpoints: fields.read("checkpoints", PlanCheckpoints::read)?,
             stops_at_requested: fields.read("stops_at_requested", Field::boolean)?.unwrap_or(true),
             length: fields.read("length", millis)?,

@@ -1,6 +1,6 @@
 //! The jobs of a scenario: a trace, or how to draw them.
 
-use super::amounts::{parse_number, parse_percent};
+use super::amounts::{millis, parse_number, parse_percent};
 use crate::diagnostics::error::SpecError;
 use crate::job::{parse_memory, parse_vcpu};
 use crate::reader::fields::{Field, MapSchema};
@@ -69,6 +69,21 @@ pub struct PlanJobSize {
     pub gpus: u32,
 }
 
+/// The range of sizes that the jobs with this many `instances` get.
+#[derive(Debug, Clone, Copy, PartialEq, Eq)]
+pub struct PlanElasticJobs {
+    pub instances: u32,
+    pub min_instances: u32,
+    pub max_instances: u32,
+    pub instance_step: Option<u32>,
+    /// The cost of a restart that the job states, in milliseconds.
+    pub restart_time: Option<u64>,
+}
+
+const ELASTIC: MapSchema = MapSchema {
+    known: &["instances", "min_instances", "max_instances", "instance_step", "restart_time"],
+    read_only: &[],
+};
 const TRACE: MapSchema =
     MapSchema { known: &["trace", "format", "dates", "node_gpus", "columns", "load"], read_only: &[] };
 const DRAWN: MapSchema = MapSchema { known: &["generate", "load"], read_only: &[] };
@@ -170,6 +185,21 @@ impl PlanRunTimes {
             (None, Some(_), Some(_)) => Err(field.contradiction("`p90` must be longer than `median`")),
             _ => Err(field.contradiction("give either `mean`, or `median` and `p90`")),
         }
+    }
+}
+
+impl PlanElasticJobs {
+    pub(super) fn read(field: &Field<'_>) -> Result<PlanElasticJobs, SpecError> {
+        let fields = field.read_map(&ELASTIC)?;
+        let count = |key: &str| fields.read(key, |field| field.count(1));
+        let instances = fields.required("instances")?.count(1)?;
+        Ok(PlanElasticJobs {
+            instances,
+            min_instances: count("min_instances")?.unwrap_or(instances),
+            max_instances: count("max_instances")?.unwrap_or(instances),
+            instance_step: count("instance_step")?,
+            restart_time: fields.read("restart_time", millis)?,
+        })
     }
 }
 

@@ -89,6 +89,26 @@ fn a_variation_keeps_what_it_does_not_name() {
 }
 
 #[test]
+fn a_range_is_read_and_a_wrong_one_is_refused_with_a_remedy() {
+    let read =
+        |keys: &str| read_with("max_instances: 8", &format!("max_instances: 8\nelastic: [{{{keys}}}]"));
+    let cases = read("instances: 1, max_instances: 7, instance_step: 3, restart_time: 30s").unwrap().cases;
+    let range = cases[0].scenario.elastic[0].range;
+    assert_eq!((range.min, range.max, range.step, range.restart_time), (1, 7, 3, Millis::seconds(30)));
+    for (keys, remedy) in [
+        ("instances: 1", "1 to 1 is no range"),
+        ("instances: 1, min_instances: 2, max_instances: 4", "widen the range"),
+        ("instances: 1, max_instances: 4, instance_step: 2", "change the step"),
+        ("instances: 1, max_instances: 99999", "lower the maximum"),
+        ("instances: 4, min_instances: 2", "no job has this fixed number"),
+        ("instances: 1, max_instances: 2}, {instances: 1, max_instances: 3", "keep one"),
+    ] {
+        let error = read(keys).err().unwrap_or_else(|| panic!("{keys} is accepted"));
+        assert!(error.contains("plan.yml:7:") && error.contains(remedy), "{error}");
+    }
+}
+
+#[test]
 fn columns_are_a_map_a_list_or_a_text() {
     for columns in ["{duration: 'duration:min'}", "'duration=duration:min'", "[submit, 'duration:min', cpus]"]
     {

@@ -20,6 +20,7 @@ use super::waits::{Limit, WaitsByLimit};
 use super::window::CostWindow;
 use super::work::{AttemptWork, WorkDone};
 use crate::scenario::Scenario;
+use crate::scenario::elastic::scale_time;
 use crate::workload::{Workload, WorkloadJob};
 use tidegate_sim_base::Micros;
 
@@ -35,10 +36,8 @@ pub(super) struct Ledger<'a> {
     pub(super) vms: Vms<'a>,
     pub(super) window: CostWindow,
     pub(super) jobs: Vec<SimulatedJob>,
-    /// How long each job works in all.
+    /// How long each job works in all, with the number of instances that it has in the workload.
     work: Vec<u64>,
-    /// How much of each job is left to do.
-    left: Vec<u64>,
     /// The job of each run, from the first run on.
     of_run: Vec<u32>,
     pub(super) open: BTreeMap<u32, OpenJob>,
@@ -46,7 +45,8 @@ pub(super) struct Ledger<'a> {
     pub(super) held: u64,
     /// Runs that have ended.
     pub(super) ended: u64,
-    /// Whether the core is told of checkpoints. Each is a step of the simulation, so it is told only if a policy needs them.
+    /// Whether the core is told of the checkpoints of jobs with a fixed size. Each is a step of the simulation, so it is told only
+    /// if a policy needs them.
     reports_checkpoints: bool,
     now: Millis,
     /// When a job was last queued or started.
@@ -71,6 +71,12 @@ pub(super) struct OpenJob {
     pub(super) pool: usize,
     /// The part of a VM that an instance takes, in thousandths.
     part: u64,
+    /// The work that is left to do, summed over all instances.
+    left: u64,
+    /// The number of instances of its run in the core, which changes only for an elastic job.
+    size: u32,
+    /// The number of instances of its last attempt that has ended.
+    last_size: Option<u32>,
     /// When it was last queued, with the pool's clocks then.
     queued: (Millis, WaitsByLimit),
     pub(super) attempt: Option<JobAttempt>,
@@ -80,6 +86,8 @@ pub(super) struct OpenJob {
 #[derive(Debug)]
 pub(super) struct JobAttempt {
     started_at: Millis,
+    /// The number of its instances.
+    size: u32,
     work: AttemptWork,
     /// The VM of each instance, and `None` for one that has ended.
     vms: Vec<Option<NodeId>>,
@@ -94,6 +102,16 @@ pub(super) struct JobAttempt {
     cause: Option<StopCause>,
     /// When the VM was requested for which the job waited last, with the pool's clocks then.
     booted: Option<(Millis, WaitsByLimit)>,
+}
+
+impl JobAttempt {
+    /// Adds the attempt's time until `now` to the totals of its job. `last_size` is the size of the attempt before it.
+    fn record_size(&self, job: &mut SimulatedJob, last_size: Option<u32>, now: Millis) {
+        let span = now.since(self.started_at);
+        job.run_time = job.run_time.after(span);
+        job.instance_time = job.instance_time.after(Millis(span.0.saturating_mul(self.size.into())));
+        job.resizes += u32::from(last_size.is_some_and(|last| last != self.size));
+    }
 }
 
 impl<'a> Ledger<'a> {
@@ -116,7 +134,6 @@ impl<'a> Ledger<'a> {
             vms,
             window,
             jobs: vec![SimulatedJob::default(); workload.jobs.len()],
-            left: work.clone(),
             work,
             of_run: Vec::new(),
             open: BTreeMap::new(),
@@ -139,17 +156,16 @@ impl<'a> Ledger<'a> {
         self.of_run.get(run.0.checked_sub(1)? as usize).copied()
     }
 
-    /// `expected` is the time that the job has requested, or else the time limit that its pool has given it.
-    fn on_submitted(&mut self, job: u32, pool: usize, expected: Option<Millis>, now: Millis) {
+    /// `expected` is the time that the job has requested for `size` instances, or else the time limit that its pool has given it.
+    fn on_submitted(&mut self, job: u32, pool: usize, size: u32, expected: Option<Millis>, now: Millis) {
+        let (instances, work) = (self.workload.jobs[job as usize].instances, &mut self.work[job as usize]);
         if let Some(limit) = expected.filter(|_| self.scenario.stops_at_requested) {
-            let work = &mut self.work[job as usize];
-            *work = limit.0.clamp(1, *work);
-            self.left[job as usize] = *work;
+            *work = scale_time(limit.0, size, instances).clamp(1, *work);
         }
+        let (left, queued) = (scale_time(*work, instances, 1), (now, WaitsByLimit::default()));
         self.of_run.push(job);
         self.jobs[job as usize].fate = Fate::Waiting;
-        self.open
-            .insert(job, OpenJob { pool, part: 0, queued: (now, WaitsByLimit::default()), attempt: None });
+        self.open.insert(job, OpenJob { pool, part: 0, left, size, last_size: None, queued, attempt: None });
         self.queue(job, pool, now);
     }
 
@@ -191,15 +207,13 @@ impl<'a> Ledger<'a> {
         let Some(open) = self.open.get_mut(&number) else { return };
         self.vms.pools[open.pool].gauge.running += open.part;
         self.last_change = now;
-        let left = self.left[number as usize];
+        let (size, left) = (open.size, scale_time(open.left, 1, open.size));
+        let is_first = simulated.done == Millis(0);
         let attempt = open.attempt.get_or_insert_with(|| JobAttempt {
             started_at: now,
-            work: AttemptWork::new(
-                left,
-                left == self.work[number as usize],
-                self.scenario.checkpoints.as_ref(),
-            ),
-            vms: Vec::with_capacity(job.instances as usize),
+            size,
+            work: AttemptWork::new(left, is_first, self.scenario.checkpoints.as_ref()),
+            vms: Vec::with_capacity(size as usize),
             open: 0,
             held: 0,
             resources: HeldResources::default(),
@@ -211,7 +225,7 @@ impl<'a> Ledger<'a> {
         attempt.resources.add(job, &self.vms.find_capacity(vm, open.pool));
         attempt.open += 1;
         attempt.booted = attempt.booted.or(booted);
-        if attempt.open < job.instances {
+        if attempt.open < attempt.size {
             return;
         }
         simulated.outcome.started.get_or_insert(micros(now));
@@ -250,19 +264,20 @@ impl<'a> Ledger<'a> {
         let Some(attempt) = open.attempt.take() else { return };
         let pool = open.pool;
         let job = &self.workload.jobs[number as usize];
-        let left = &mut self.left[number as usize];
-        let progress = attempt.stopped.unwrap_or(WorkDone { kept: *left, lost: 0 });
-        *left -= progress.kept.min(*left);
-        let instances = u64::from(job.instances);
-        let kept = progress.kept * instances;
-        let lost = progress.lost * instances;
+        let progress = attempt.stopped.unwrap_or(WorkDone { kept: open.left, lost: 0 });
+        let kept = scale_time(progress.kept, attempt.size, 1).min(open.left);
+        let lost = scale_time(progress.lost, attempt.size, 1);
+        open.left -= kept;
         let time = TeamUse { work: kept, lost, checkpoints: attempt.held.saturating_sub(kept + lost) };
         self.vms.pools[pool].charge(self.teams.of_job(job), attempt.resources, time);
         let simulated = &mut self.jobs[number as usize];
         simulated.gpu_time += attempt.resources.to_resource_time(attempt.held)[1] as u64;
+        let loading = attempt.work.measure_loading(now.since(attempt.started_at));
         simulated.loading =
-            simulated.loading.after(attempt.work.measure_loading(now.since(attempt.started_at)));
-        simulated.lost = simulated.lost.after(Millis(progress.lost));
+            simulated.loading.after(Millis(scale_time(loading.0, attempt.size, job.instances)));
+        simulated.lost = simulated.lost.after(Millis(scale_time(lost, 1, job.instances)));
+        simulated.done = Millis(self.work[number as usize] - open.left / u64::from(job.instances.max(1)));
+        attempt.record_size(simulated, open.last_size.replace(attempt.size), now);
         if is_queued {
             simulated.stops += 1;
             simulated.yields += u32::from(attempt.cause == Some(StopCause::Yielded));
@@ -307,7 +322,11 @@ impl<'a> Ledger<'a> {
             let running = span.0 * u64::from(attempt.open);
             self.held += running;
             let [_, gpu_time] = attempt.resources.to_resource_time(attempt.held + running);
-            self.jobs[*number as usize].gpu_time += gpu_time as u64;
+            let simulated = &mut self.jobs[*number as usize];
+            simulated.gpu_time += gpu_time as u64;
+            let kept = attempt.stopped.unwrap_or_else(|| attempt.work.after(span, true)).kept;
+            simulated.done = simulated.done.after(Millis(scale_time(kept, attempt.size, job.instances)));
+            attempt.record_size(simulated, open.last_size, end);
             // What a running job has done counts as work, since nothing has taken it away.
             let time = TeamUse { work: attempt.held + running, ..TeamUse::default() };
             self.vms.pools[open.pool].charge(self.teams.of_job(job), attempt.resources, time);
@@ -380,9 +399,10 @@ impl DurationModel for Ledger<'_> {
         open.attempt.as_ref().map(|attempt| self.until_multiple(now, attempt.work.takes()))
     }
 
-    fn saves_in(&mut self, _: &State, attempt: &Attempt, now: Millis) -> Option<Millis> {
+    fn saves_in(&mut self, state: &State, attempt: &Attempt, now: Millis) -> Option<Millis> {
         // The first instance saves for all of them, as in most distributed trainings.
-        if !self.reports_checkpoints || attempt.slot.element > 0 {
+        let is_elastic = || state.run(attempt.slot.run).is_some_and(|run| run.elastic().is_some());
+        if attempt.slot.element > 0 || !(self.reports_checkpoints || is_elastic()) {
             return None;
         }
         let attempt = self.open.get(&self.job_of(attempt.slot.run)?)?.attempt.as_ref()?;
@@ -417,7 +437,12 @@ impl DurationModel for Ledger<'_> {
         match &event.what {
             What::Submitted { pool, submit, .. } => {
                 if let (Ok(job), Some(pool)) = (submit.name.parse(), pool_number(pool)) {
-                    self.on_submitted(job, pool, submit.scheduling.expected_time, now);
+                    self.on_submitted(job, pool, submit.count, submit.scheduling.expected_time, now);
+                }
+            }
+            What::Resized { run, count } => {
+                if let Some(open) = self.job_of(*run).and_then(|job| self.open.get_mut(&job)) {
+                    open.size = *count;
                 }
             }
             What::Started { slot, node, .. } => self.on_started(*slot, *node, now),

@@ -51,10 +51,19 @@ pub struct SimulatedJob {
     pub overtaken: Millis,
     /// The number of the pool in which it was last queued.
     pub pool: Option<u16>,
+    /// Work of each instance that was kept, or that nothing had taken away when the simulation ended. For an elastic job, this
+    /// and the next two times are converted to the number of instances that it has in the workload.
+    pub done: Millis,
     /// Work of each instance that was done more than once.
     pub lost: Millis,
     /// How long each instance spent on loading checkpoints.
     pub loading: Millis,
+    /// How long its attempts lasted.
+    pub run_time: Millis,
+    /// The sum of each attempt's duration times its number of instances.
+    pub instance_time: Millis,
+    /// How often an attempt had another number of instances than the one before it.
+    pub resizes: u32,
     /// How long it held GPUs in all attempts, in milliseconds times thousandths of a GPU.
     pub gpu_time: u64,
 }

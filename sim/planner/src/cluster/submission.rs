@@ -16,7 +16,7 @@ use super::node_kinds::{EqualNodes, GpuWish, choose_gpus};
 use super::outcome::Misfit;
 use super::set_up::configure;
 use super::teams::Teams;
-use crate::scenario::{PlannedPool, PricedSize, Scenario};
+use crate::scenario::{InstanceRange, PlannedPool, PricedSize, Scenario};
 use crate::workload::{Workload, WorkloadJob};
 
 /// The pools that jobs can go to, with what they can hold.
@@ -60,6 +60,7 @@ impl<'a> PoolChoice<'a> {
 
     /// The number of the pool for a job.
     pub(super) fn choose_pool(&self, job: &WorkloadJob) -> Result<usize, Misfit> {
+        let job = &*self.scenario.scale_to_minimum(job);
         if job.instances > agreed::MEMBERS {
             return Err(Misfit::TooManyInstances);
         }
@@ -103,10 +104,11 @@ impl<'a> PoolChoice<'a> {
         pool: usize,
         teams: &Teams<'_>,
     ) -> ClientCommand {
+        let job = &*self.scenario.scale_to_minimum(job);
         let mut submit = self.build_submit(number, job, pool);
         submit.scheduling.team = job.team.as_deref().map(|team| Teams::code(teams.number(team)));
         let pool = &self.pools[pool];
-        if !self.needs_owners && !pool.plan.has_machines() {
+        if !self.needs_owners && !pool.plan.has_machines() && job.range.is_none() {
             return ClientCommand::Submit(Box::new(submit));
         }
         let (mut settings, wish) = (build_settings(job, pool.plan), pool.choose_gpus(job));
@@ -119,7 +121,7 @@ impl<'a> PoolChoice<'a> {
 
     fn build_submit(&self, number: u32, job: &WorkloadJob, pool: usize) -> Submit {
         let scheduling = Scheduling {
-            gang: (job.instances > 1).then(Gang::default),
+            gang: (job.instances > 1 || job.range.is_some()).then(Gang::default),
             expected_time: find_requested_time(job),
             protected: job.is_protected,
             ..Scheduling::default()
@@ -146,6 +148,7 @@ fn build_settings(job: &WorkloadJob, pool: &PlannedPool) -> JobSettings {
     settings.class = pool.find_class(job).map(str::to_owned);
     settings.stated.time_limit = find_requested_time(job);
     settings.stated.priority = job.priority.is_some();
+    settings.elasticity = job.range.map(InstanceRange::to_elasticity);
     settings
 }
 

@@ -38,7 +38,10 @@ pub fn page(report: &PlanReport) -> String {
         page.push_str(&render_back_test(back_test));
     }
     page.push_str(&plans(report));
-    page.push_str(&render_interruptions(report));
+    let (interrupted, elastic) =
+        (report.list_plans_with_interruptions(), report.list_plans_with_elastic_jobs());
+    page.push_str(&render_figures("Interruptions", &interrupted, &Figure::OF_INTERRUPTIONS));
+    page.push_str(&render_figures("Elastic runs", &elastic, &Figure::OF_ELASTIC_JOBS));
     page.push_str(&costs::by_reason(report));
     page.push_str(&charts::supply(report));
     page.push_str(&charts::waits_by_limit(report));
@@ -154,17 +157,19 @@ fn plans(report: &PlanReport) -> String {
     )
 }
 
-fn render_interruptions(report: &PlanReport) -> String {
-    let plans = report.list_plans_with_interruptions();
+/// Renders a section with these figures of each plan, or nothing if there is no plan.
+fn render_figures(title: &str, plans: &[&PlanPart], figures: &[Figure]) -> String {
     if plans.is_empty() {
         return String::new();
     }
-    let row = |plan: &PlanPart| {
-        let cells = Figure::OF_INTERRUPTIONS.map(|figure| cell(report, figure, plan.figure(figure), None));
-        [vec![escape(&plan.name)], cells.to_vec()].concat()
+    let row = |plan: &&PlanPart| -> Vec<String> {
+        let cell =
+            |figure: &Figure| plan.figure(*figure).map_or("-".to_owned(), |band| with_range(*figure, band));
+        std::iter::once(escape(&plan.name)).chain(figures.iter().map(cell)).collect()
     };
-    let names = [headings(["plan"]), headings(Figure::OF_INTERRUPTIONS.map(Figure::label))].concat();
-    format!("<section><h2>Interruptions</h2>\n{}</section>\n", table(&names, plans.into_iter().map(row)))
+    let names = std::iter::once("plan").chain(figures.iter().map(|figure| figure.label()));
+    let names: Vec<String> = names.map(escape).collect();
+    format!("<section><h2>{title}</h2>\n{}</section>\n", table(&names, plans.iter().map(row)))
 }
 
 fn steps(report: &PlanReport) -> String {

@@ -94,6 +94,7 @@ impl Scenario {
         self.check_sharing()?;
         self.check_run_quotas()?;
         self.check_bookings()?;
+        self.check_elastic_jobs()?;
         if let Some(checkpoints) = &self.checkpoints {
             checkpoints.interval.map_or(Ok(()), |interval| mean("checkpoints.interval".into(), interval))?;
             time("checkpoints.cost".into(), checkpoints.cost)?;

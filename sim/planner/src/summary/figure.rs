@@ -83,6 +83,12 @@ pub enum Figure {
     Moves,
     /// The work that was done twice and the loading of checkpoints, as a part of the jobs' own work.
     LostWork,
+    /// The work that jobs have kept, in hours of nodes. Unfinished jobs count with what they had done at the end.
+    WorkDone,
+    /// The mean number of instances of distributed jobs while they ran. Absent if none ran.
+    MeanSize,
+    /// How often jobs started again with another number of instances. Absent if no job is elastic.
+    Resizes,
 }
 
 /// How a figure is written.
@@ -134,6 +140,10 @@ impl Figure {
     pub const OF_INTERRUPTIONS: [Figure; 6] =
         [Figure::QueueMean, Figure::QueueP99, Figure::Stops, Figure::Yields, Figure::Moves, Figure::LostWork];
 
+    /// What shows whether elastic jobs pay off.
+    pub const OF_ELASTIC_JOBS: [Figure; 5] =
+        [Figure::WorkDone, Figure::MeanSize, Figure::Resizes, Figure::Cost, Figure::HoursOfIdle];
+
     pub fn unit(self) -> Unit {
         match self {
             Figure::NeverFit
@@ -146,6 +156,7 @@ impl Figure {
             | Figure::Rejected
             | Figure::Yields
             | Figure::Moves
+            | Figure::Resizes
             | Figure::MostVms
             | Figure::Evictions => Unit::Count,
             Figure::WaitP50
@@ -160,14 +171,14 @@ impl Figure {
             | Figure::CompletionMean
             | Figure::CompletionWorst
             | Figure::Makespan => Unit::Seconds,
-            Figure::Slowdown | Figure::NodesOfWork => Unit::Times,
+            Figure::Slowdown | Figure::NodesOfWork | Figure::MeanSize => Unit::Times,
             Figure::Use
             | Figure::VcpuUse
             | Figure::GpuUse
             | Figure::Overload
             | Figure::WorkThatNeverFits
             | Figure::LostWork => Unit::Part,
-            Figure::VmHours | Figure::GpuHours => Unit::Hours,
+            Figure::VmHours | Figure::GpuHours | Figure::WorkDone => Unit::Hours,
             figure if Figure::WAITS_BY_LIMIT.contains(&figure) => Unit::Hours,
             figure if Figure::HOURS_BY_REASON.contains(&figure) => Unit::Hours,
             _ => Unit::Dollars,
@@ -226,6 +237,9 @@ impl Figure {
             Figure::Yields => "yields",
             Figure::Moves => "moves",
             Figure::LostWork => "lost work",
+            Figure::WorkDone => "work done",
+            Figure::MeanSize => "mean size",
+            Figure::Resizes => "resizes",
         }
     }
 }

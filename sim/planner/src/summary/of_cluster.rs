@@ -43,7 +43,10 @@ pub fn summarize_cluster(
         let size = simulated.pool.and_then(|pool| sizes[usize::from(pool)]);
         let width = size.map_or(0, |size| part_of_vm(job, &size.capacity) * u64::from(job.instances));
         let work = total_work(job, scenario);
-        groups(job, simulated).for_each(|group| sums.entry(group).or_default().add(simulated, width, work));
+        let is_distributed = job.instances > 1 || scenario.find_range(job).is_some();
+        for group in groups(job, simulated) {
+            sums.entry(group).or_default().add(simulated, width, work, is_distributed);
+        }
     }
     let simulated = |simulated: &SimulatedJob| !matches!(simulated.fate, Fate::Later | Fate::NeverFits(_));
     let later = arrival_jitter(scenario, outcome.seed);
@@ -55,9 +58,11 @@ pub fn summarize_cluster(
     });
     let waits = Figures::by_group(samples, span);
     let (mut all, has_rules) = (SimulationFigures::new(), scenario.has_rules_for_users());
+    let has_ranges = !scenario.elastic.is_empty() || workload.jobs.iter().any(|job| job.range.is_some());
     for (group, mut sums) in sums {
         let figures = all.entry(group.clone()).or_default();
         sums.write(figures);
+        figures.extend(has_ranges.then_some((Figure::Resizes, exactly(sums.resizes as f64))));
         if has_rules {
             figures.insert(Figure::Rejected, exactly(sums.rejected as f64));
         }
@@ -116,6 +121,12 @@ struct JobSums {
     /// The work of the jobs that started, and what they lost of it, in milliseconds times thousandths of a node.
     work: u128,
     lost: u128,
+    /// The work that was kept, in the same unit.
+    done: u128,
+    resizes: u64,
+    /// How long distributed jobs ran, and the same summed over their instances.
+    run_time: Millis,
+    instance_time: Millis,
     /// The seconds that each job spent in the queue.
     queue_times: Vec<f64>,
     /// Whether some job was still in the queue at the end.
@@ -124,7 +135,13 @@ struct JobSums {
 
 impl JobSums {
     /// Adds a job that takes `width` thousandths of a node, and needs them for `work` if nothing stops it.
-    fn add(&mut self, job: &SimulatedJob, width: u64, work: Millis) {
+    fn add(&mut self, job: &SimulatedJob, width: u64, work: Millis, is_distributed: bool) {
+        self.done += u128::from(width) * u128::from(job.done.0);
+        self.resizes += u64::from(job.resizes);
+        if is_distributed {
+            self.run_time = self.run_time.after(job.run_time);
+            self.instance_time = self.instance_time.after(job.instance_time);
+        }
         self.yields += u64::from(job.yields);
         self.moves += u64::from(job.moves);
         if job.outcome.started.is_some() {
@@ -159,6 +176,10 @@ impl JobSums {
         put(Figure::Yields, self.yields as f64);
         put(Figure::Moves, self.moves as f64);
         put(Figure::LostWork, self.lost as f64 / self.work.max(1) as f64);
+        put(Figure::WorkDone, self.done as f64 / 1000.0 / HOUR_MILLIS);
+        if self.run_time.0 > 0 {
+            put(Figure::MeanSize, self.instance_time.0 as f64 / self.run_time.0 as f64);
+        }
         let times = &mut self.queue_times;
         times.sort_unstable_by(f64::total_cmp);
         let Some((p99, worst)) = percentile(times, 99).zip(percentile(times, 100)) else { return };

@@ -4,6 +4,7 @@ mod behaviour;
 mod bills;
 mod bookings;
 mod determinism;
+pub(crate) mod elastic;
 pub(crate) mod machines;
 mod people;
 pub(crate) mod short_waits;

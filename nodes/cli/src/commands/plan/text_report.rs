@@ -66,6 +66,7 @@ pub(super) fn summary(report: &PlanReport) -> String {
         report.plans.iter().map(row),
     ));
     parts.extend(format_interruptions(report));
+    parts.extend(format_elastic_runs(report));
     parts.extend(bottlenecks(report));
     parts.push(costs(report));
     parts.extend(format_groups(report, "team", ("COST A WEEK", Figure::CostPerWeek)));
@@ -88,6 +89,18 @@ fn format_interruptions(report: &PlanReport) -> Option<String> {
     };
     let headings = ["PLAN", "MEAN IN QUEUE", "P99 IN QUEUE", "STOPS", "YIELDS", "MOVES", "LOST WORK"];
     let plans = report.list_plans_with_interruptions();
+    (!plans.is_empty()).then(|| format!("\n{}", table(headings, plans.iter().map(row))))
+}
+
+/// Lists the work, the sizes and the waste of each plan, if any plan has elastic runs.
+fn format_elastic_runs(report: &PlanReport) -> Option<String> {
+    let row = |plan: &&PlanPart| {
+        let [work, size, resizes, cost, idle] =
+            Figure::OF_ELASTIC_JOBS.map(|figure| cell(figure, plan.figure(figure)));
+        [plan.name.clone(), work, size, resizes, cost, idle]
+    };
+    let headings = ["PLAN", "WORK DONE", "MEAN SIZE", "RESIZES", "COST", "IDLE NODES"];
+    let plans = report.list_plans_with_elastic_jobs();
     (!plans.is_empty()).then(|| format!("\n{}", table(headings, plans.iter().map(row))))
 }
 

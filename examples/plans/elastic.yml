@@ -1,0 +1,22 @@
+# What a training on 16 spot nodes gains if it can go on with as few as 2:
+#   tidegate plan examples/plans/elastic.yml
+# Nodes are evicted one by one, and for three quarters of the time the provider has no replacement.
+title: A fixed and an elastic training on spot nodes
+name: fixed 16
+
+workload: {trace: training.csv}
+pools:
+  - name: spot
+    size: Standard_NC6s_v3
+    tier: low_priority
+    max_instances: 16
+    boot: [2min, 3min, 5min]
+    notice: 2min
+    evictions: 5%/h
+    stock_outs: {every: 1h, lasts: 3h}
+checkpoints: {interval: 30min, cost: 30s, restore: 1min, on_notice: true}
+length: 14d
+
+variations:
+  - name: 2 to 16
+    elastic: [{instances: 16, min_instances: 2}]
