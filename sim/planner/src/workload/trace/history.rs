@@ -16,17 +16,19 @@ use super::size::{ROUNDED, Size};
 use super::table::TableCell;
 use super::values::Values;
 use super::{RowRefusal, TraceError, TraceOptions};
+use crate::scenario::elastic::{InstanceRange, scale_time};
 use tidegate_sim_base::Micros;
 
 mod record;
 
-use record::{HistoryRecord, RecordedAttempt};
+use record::{HistoryRecord, RecordedAttempt, RecordedRange};
 
 const EXPECTED: RowRule = RowRule("it had yet to run; it counts with its expected time");
 const ELEMENTS: RowRule = RowRule("it has several elements, and a list does not say how long each ran");
 const ALIKE: RowRule =
     RowRule("it has several elements; all count with the run time of the one that is described");
 const RESTARTED: RowRule = RowRule("it was started more than once; its run times were added");
+const BAD_RANGE: RowRule = RowRule("its range of instances is invalid, or does not contain its size");
 
 pub(crate) struct HistoryJobs {
     drafts: Drafts,
@@ -140,7 +142,7 @@ impl HistoryJobs {
             waited: started.map(|started| Micros(between(submitted, started))),
             ..WorkloadJob::default()
         };
-        let mut draft = Draft::new(line, submitted, job);
+        let mut draft = Draft::new(line, submitted, add_range(job, record)?);
         if is_array {
             draft.elements = count;
             draft.repair(ALIKE);
@@ -191,7 +193,8 @@ impl HistoryJobs {
         Ok(draft)
     }
 
-    /// The run time of all attempts that have ended, and the start of the last one if it has not.
+    /// The run time of all attempts that have ended, and the start of the last one if it has not. The times of an elastic run
+    /// are converted to its last size.
     fn sum_attempts(
         &mut self,
         line: u64,
@@ -199,17 +202,34 @@ impl HistoryJobs {
     ) -> Result<(u64, Option<TraceTime>), RowRefusal> {
         let mut known = 0u64;
         let mut open = None;
+        let last_size = find_last_size(attempts);
         for attempt in attempts {
             let started = self.parse_time(line, "attempts.started", attempt.started.as_deref())?;
             let ended = self.parse_time(line, "attempts.ended", attempt.ended.as_deref())?;
             open = if ended.is_none() { started } else { None };
             if let (Some(started), Some(ended)) = (started, ended) {
                 let span = ended.micros().saturating_sub(started.micros()).max(0);
-                known = known.saturating_add(span.unsigned_abs());
+                let (size, last_size) = attempt.instances.zip(last_size).unwrap_or((1, 1));
+                known = known.saturating_add(scale_time(span.unsigned_abs(), size, last_size));
             }
         }
         Ok((known, open))
     }
+}
+
+fn find_last_size(attempts: &[RecordedAttempt]) -> Option<u32> {
+    attempts.iter().rev().find_map(|attempt| attempt.instances)
+}
+
+/// Gives the job of an elastic run its range. The job has the size of its last attempt, which may still be going on.
+fn add_range(job: WorkloadJob, record: &HistoryRecord) -> Result<WorkloadJob, RowRule> {
+    let Some(RecordedRange { min, max, step }) = record.instance_range else { return Ok(job) };
+    let range = InstanceRange { step, ..InstanceRange::new(min, max) };
+    let instances = find_last_size(&record.attempts).unwrap_or(job.instances);
+    range.check("instance_range", instances).map_err(|_| BAD_RANGE)?;
+    // The run has stated its expected time for its minimum.
+    let requested = job.requested.map(|time| Micros(scale_time(time.0, min, instances)));
+    Ok(WorkloadJob { instances, range: Some(range), requested, ..job })
 }
 
 /// What a run does now. `open` is the start of an attempt that has not ended.

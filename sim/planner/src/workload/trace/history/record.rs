@@ -21,6 +21,7 @@ pub(super) struct HistoryRecord {
     pub(super) held: bool,
     pub(super) count: Option<u32>,
     pub(super) gang: Option<String>,
+    pub(super) instance_range: Option<RecordedRange>,
     pub(super) need: Option<RecordedNeed>,
     pub(super) attempts: Vec<RecordedAttempt>,
     pub(super) expected_seconds: Option<f64>,
@@ -52,7 +53,16 @@ pub(super) struct RecordedAttempt {
     pub(super) started: Option<String>,
     #[serde(alias = "ended_at", alias = "end_time")]
     pub(super) ended: Option<String>,
+    /// Only the attempts of an elastic run have their own size.
+    pub(super) instances: Option<u32>,
     pub(super) detail: Vec<RecordedHost>,
+}
+
+#[derive(Clone, Copy, Debug, Deserialize)]
+pub(super) struct RecordedRange {
+    pub(super) min: u32,
+    pub(super) max: u32,
+    pub(super) step: u32,
 }
 
 #[derive(Debug, Default, Deserialize)]

@@ -65,6 +65,22 @@ fn pages_and_single_runs_may_follow_one_another() {
 }
 
 #[test]
+fn an_elastic_run_keeps_its_range_and_the_work_of_all_its_sizes() {
+    let run = r#"{"name": "a", "count": 4, "gang": "any", "expected_seconds": 3600,
+        "instance_range": {"min": 2, "max": 8, "step": 2},
+        "submitted_at": "2030-01-31T12:00:00Z", "started_at": "2030-01-31T12:00:00Z", "ended_at": "2030-01-31T12:25:00Z",
+        "attempts": [{"instances": 8, "started_at": "2030-01-31T12:00:00Z", "ended_at": "2030-01-31T12:10:00Z"},
+                     {"instances": 4, "started_at": "2030-01-31T12:20:00Z", "ended_at": "2030-01-31T12:25:00Z"}]}"#;
+    let damaged = run.replace(r#""step": 2"#, r#""step": 0"#);
+    let workload = read_text(&format!("[{run}, {damaged}]")).unwrap();
+    let [job] = &workload.jobs[..] else { panic!("{:?}", workload.jobs) };
+    assert_eq!(job.range, Some(InstanceRange { step: 2, ..InstanceRange::new(2, 8) }));
+    assert_eq!((job.instances, job.runs), (4, Micros::seconds((20 + 5) * 60)));
+    assert_eq!(job.requested, Some(Micros::seconds(1800)));
+    assert_eq!(workload.rows.left_out[&BAD_RANGE].count, 1);
+}
+
+#[test]
 fn runs_that_have_not_ended_count_within_the_watched_time() {
     let text = r#"[
         {"name": "old", "state": "Running", "submitted_at": "2030-01-31T08:00:00Z", "started_at": "2030-01-31T08:00:00Z",
