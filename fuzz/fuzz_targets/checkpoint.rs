@@ -20,6 +20,7 @@ fuzz_target!(|bytes: &[u8]| {
             is_inherited: false,
             object: None,
             observed_role: None,
+            origin: None,
         };
         let entries = line.split(' ').map(entry).collect();
         records[time as usize % 2].add(CheckpointSave { entries, ..CheckpointSave::default() });

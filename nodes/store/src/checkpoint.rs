@@ -12,4 +12,4 @@ mod save;
 pub use choice::{Resumable, resumable};
 pub use layout::{OUTPUTS, SavedRole, WORKING_COPY, is_reserved_name, step_directory};
 pub use record::{CheckpointRecord, DamagedCheckpoint};
-pub use save::{CheckpointSave, OTHER_RUN, SaveStatus, SavedEntry};
+pub use save::{CheckpointSave, EntryOrigin, OTHER_RUN, SaveStatus, SavedEntry};

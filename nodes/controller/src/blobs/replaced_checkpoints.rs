@@ -45,7 +45,8 @@ pub(crate) fn find_replaced(
             None => history.checkpoint(*slot)?.map(|row| row.tree),
             old => old,
         };
-        replaced.extend(old.map(|old| ReleasedFiles::Replaced { old, new }));
+        let departed = history.list_departed_checkpoints(slot.run)?;
+        replaced.extend(old.into_iter().chain(departed).map(|old| ReleasedFiles::Replaced { old, new }));
     }
     Ok(replaced)
 }

@@ -6,7 +6,8 @@ use std::cmp::Reverse;
 use std::collections::{BTreeMap, HashMap, HashSet};
 
 use super::layout::{
-    IncompleteStep, KnownSteps, find_mixed_saves, find_step, remove_remnants, step_directory,
+    IncompleteStep, KnownSteps, find_mixed_saves, find_step, remove_remnants, remove_stale_shards,
+    step_directory,
 };
 use super::{CheckpointRecord, CheckpointSave, OTHER_RUN, SaveStatus, SavedEntry};
 
@@ -104,11 +105,12 @@ fn choose<'a>(
         if is_final && candidates.is_empty() {
             joined.status = SaveStatus::Settled;
         } else if !matches!(joined.status, SaveStatus::Declared(_)) {
-            joined.judge(&known, is_merged);
+            joined.judge(&known, instances);
         }
         if is_merged {
             remove_remnants(&mut joined.entries);
         }
+        remove_stale_shards(&mut joined.entries, instances);
         candidates.push(joined);
     }
     let Some(newest) = candidates.first() else { return Default::default() };
@@ -233,12 +235,13 @@ impl<'a> JoinedSaves<'a> {
 
     /// Looks for signs of a save in progress. A merge leaves incomplete steps out, because instances that save often may never
     /// take their snapshots at the same step.
-    fn judge(&mut self, known: &KnownSteps<'a>, is_merged: bool) {
+    fn judge(&mut self, known: &KnownSteps<'a>, instances: u32) {
         self.incomplete = known.find_incomplete(&self.entries);
-        if is_merged {
+        if instances > 1 {
             let steps: HashSet<&str> = self.incomplete.iter().map(|step| step.path).collect();
             self.entries.retain(|entry| find_step(entry).is_none_or(|step| !steps.contains(step)));
-            self.mixed = find_mixed_saves(&self.entries);
+            self.mixed = find_mixed_saves(&self.entries, instances)
+                .or_else(|| known.find_missing_shard(&self.entries));
         }
         if let SaveStatus::Unfinished(path) = &self.status {
             self.mixed = Some(format!("`{path}` belongs to a save that did not end"));

@@ -127,6 +127,8 @@ struct StepFiles<'a> {
     /// Its state, by paths below it without the numbers of steps.
     names: BTreeSet<String>,
     writers: BTreeSet<u32>,
+    /// In an elastic run, the time of its newest file and the number of instances at that time.
+    written_at_size: Option<(i64, u32)>,
     /// The instance of rank 0 has it, even if it is empty.
     is_on_first: bool,
     /// The attempt has written there. What it has inherited was judged before.
@@ -148,12 +150,14 @@ fn group_series<'a>(entries: &[&'a SavedEntry]) -> BTreeMap<(&'a str, String), S
         let (pattern, numbers) = step_numbers(name);
         let step = all.entry((parent, pattern)).or_default().entry(numbers).or_default();
         step.path = path;
-        step.is_on_first |= entry.writer == 0;
+        step.is_on_first |= entry.original_writer() == 0;
         step.is_written |= !entry.is_inherited;
         step.has_content = filled.contains(path);
         if entry.is_state() && !split(&entry.path).1.contains(".tmp") {
             step.names.insert(step_numbers(&entry.path[path.len() + 1..]).0);
-            step.writers.insert(entry.writer);
+            step.writers.insert(entry.original_writer());
+            step.written_at_size =
+                step.written_at_size.max(entry.origin.map(|origin| (entry.modified, origin.instances)));
         }
     }
     all
@@ -168,13 +172,40 @@ pub(super) struct IncompleteStep<'a> {
 /// What the steps of a run look like, from all saves of all its instances.
 pub(super) struct KnownSteps<'a> {
     series: BTreeMap<(&'a str, String), StepSeries<'a>>,
+    /// The families to which every instance contributed while an elastic run had another size.
+    sharded: BTreeSet<FamilyKey<'a>>,
     instances: u32,
 }
 
 impl<'a> KnownSteps<'a> {
     pub(super) fn of(mut entries: Vec<&'a SavedEntry>, instances: u32) -> Self {
         entries.retain(|entry| !entry.path.ends_with(INCOMPLETE_MARKER));
-        Self { series: group_series(&entries), instances }
+        let mut ranks: BTreeMap<(FamilyKey<'a>, u32), BTreeSet<u32>> = BTreeMap::new();
+        for entry in entries.iter().copied() {
+            let origin =
+                entry.origin.filter(|origin| origin.instances != instances && entry.is_part_of_save());
+            if let Some(origin) = origin {
+                ranks.entry((find_family(entry), origin.instances)).or_default().insert(origin.rank);
+            }
+        }
+        ranks.retain(|(_, size), ranks| *size > 1 && ranks.len() == *size as usize);
+        let sharded = ranks.into_keys().map(|(family, _)| family).collect();
+        Self { series: group_series(&entries), sharded, instances }
+    }
+
+    /// Finds shards that some instances have saved since a resize, and others have not. The times of files cannot show that,
+    /// because a new rank has no earlier shard.
+    pub(super) fn find_missing_shard(&self, entries: &[&'a SavedEntry]) -> Option<String> {
+        if self.sharded.is_empty() {
+            return None;
+        }
+        let written = entries.iter().copied().filter(|entry| !entry.is_inherited);
+        let mut families = group_families(written).into_iter().filter(|(key, _)| self.sharded.contains(key));
+        families.find_map(|(_, family)| {
+            let writers: BTreeSet<u32> = family.iter().map(|entry| entry.writer).collect();
+            let absent = (0..self.instances).find(|rank| !writers.contains(rank))?;
+            Some(format!("`{}` belongs to a save that instance {absent} has not stored", family[0].path))
+        })
     }
 
     /// Finds the newest steps as far as they are incomplete.
@@ -211,11 +242,16 @@ impl<'a> KnownSteps<'a> {
             return Some("it lacks `trainer_state.json`".to_owned());
         }
         let is_of_all_ranks = has(".distcp") || step.names.iter().any(|name| name.starts_with("rng_state_"));
-        let absent = match before.filter(|before| before.writers.contains(&0)) {
-            Some(before) => before.writers.difference(&step.writers).next().copied(),
-            None if is_of_all_ranks => (0..self.instances).find(|rank| !step.writers.contains(rank)),
-            None => None,
+        let size_of = |step: &StepFiles<'_>| step.written_at_size.map_or(self.instances, |(_, size)| size);
+        // What a single instance has written does not show which ranks of a larger run write.
+        let before = before.filter(|before| before.writers.contains(&0) && size_of(before) > 1);
+        let is_expected = |rank: &u32| match before {
+            Some(before) => {
+                before.writers.contains(rank) || (0..size_of(before)).all(|old| before.writers.contains(&old))
+            }
+            None => is_of_all_ranks,
         };
+        let absent = (0..self.instances).filter(|rank| !step.writers.contains(rank)).find(is_expected);
         absent.filter(|_| self.instances > 1).map(|rank| format!("it lacks the files of instance {rank}"))
     }
 }
@@ -240,31 +276,63 @@ fn remnants<'a>(series: &StepSeries<'a>, whole: &StepFiles<'_>) -> Vec<&'a str> 
         .collect()
 }
 
-/// Finds files that are overwritten at each save, and that are from different saves.
-pub(super) fn find_mixed_saves(entries: &[&SavedEntry]) -> Option<String> {
-    let mut families: BTreeMap<(&str, String), Vec<&SavedEntry>> = BTreeMap::new();
-    for entry in entries.iter().copied().filter(|entry| entry.is_part_of_save() && entry.writer != OTHER_RUN)
-    {
-        let step = find_step(entry).unwrap_or_default();
-        let rest = &entry.path[step.len()..];
-        // The index of `torch.distributed.checkpoint` belongs to its shards.
-        let family = match split(rest) {
-            (directory, name) if name == ".metadata" || name.ends_with(".distcp") => format!("{directory}/"),
-            _ => strip_digits(rest),
-        };
-        families.entry((step, family)).or_default().push(entry);
+/// Removes the shards of departed ranks from directories whose index `torch.distributed.checkpoint` has written anew. Nothing
+/// reads or overwrites them any more. Other files of departed ranks stay, because nothing proves that they are obsolete.
+pub(super) fn remove_stale_shards(entries: &mut Vec<&SavedEntry>, instances: u32) {
+    let written = entries.iter().copied().filter(|entry| !entry.is_inherited).map(|entry| split(&entry.path));
+    let indexed: BTreeSet<&str> =
+        written.filter(|(_, name)| *name == ".metadata").map(|(directory, _)| directory).collect();
+    entries.retain(|entry| {
+        let is_departed = entry.is_of_departed_rank(instances) && entry.path.ends_with(".distcp");
+        !is_departed || !indexed.contains(split(&entry.path).0)
+    });
+}
+
+/// Identifies files that are saved together: their step, and their path below it without digits.
+type FamilyKey<'a> = (&'a str, String);
+
+fn find_family(entry: &SavedEntry) -> FamilyKey<'_> {
+    let step = find_step(entry).unwrap_or_default();
+    let rest = &entry.path[step.len()..];
+    // The index of `torch.distributed.checkpoint` belongs to its shards.
+    match split(rest) {
+        (directory, name) if name == ".metadata" || name.ends_with(".distcp") => {
+            (step, format!("{directory}/"))
+        }
+        _ => (step, strip_digits(rest)),
     }
-    families.values().find_map(|family| {
+}
+
+fn group_families<'a>(
+    entries: impl Iterator<Item = &'a SavedEntry>,
+) -> BTreeMap<FamilyKey<'a>, Vec<&'a SavedEntry>> {
+    let mut families: BTreeMap<_, Vec<_>> = BTreeMap::new();
+    for entry in entries.filter(|entry| entry.is_part_of_save()) {
+        families.entry(find_family(entry)).or_default().push(entry);
+    }
+    families
+}
+
+/// Finds files that are overwritten at each save, and that are from different saves.
+pub(super) fn find_mixed_saves(entries: &[&SavedEntry], instances: u32) -> Option<String> {
+    let has_present_writer =
+        |entry: &&SavedEntry| entry.original_writer() != OTHER_RUN && !entry.is_of_departed_rank(instances);
+    group_families(entries.iter().copied().filter(has_present_writer)).values().find_map(|family| {
         let newest = family.iter().filter(|entry| !entry.is_inherited).max_by_key(|entry| entry.modified)?;
         let halfway = newest.replaced?.midpoint(newest.modified);
-        let has_saved =
-            |rank: u32| family.iter().any(|entry| entry.writer == rank && entry.modified >= halfway);
+        let has_saved = |rank: u32| {
+            family.iter().any(|entry| entry.original_writer() == rank && entry.modified >= halfway)
+        };
         let stale = family.iter().find(|entry| {
-            entry.modified < halfway && (split(&entry.path).1 == ".metadata" || !has_saved(entry.writer))
+            entry.modified < halfway
+                && (split(&entry.path).1 == ".metadata" || !has_saved(entry.original_writer()))
         })?;
         Some(format!(
             "`{}` of instance {} is from a later save than `{}` of instance {}",
-            newest.path, newest.writer, stale.path, stale.writer
+            newest.path,
+            newest.writer,
+            stale.path,
+            stale.original_writer()
         ))
     })
 }

@@ -67,6 +67,18 @@ impl CheckpointRecord {
         self.all().chain(&self.set_aside).flat_map(|save| &save.entries)
     }
 
+    /// Takes over the inherited entries that an elastic run has written at another size than `instances`.
+    ///
+    /// They then belong to no rank. So every record keeps their contents, which makes those of departed ranks unnecessary, and
+    /// any rank can replace them, as it does if the program divides its files anew.
+    pub fn adopt_other_sizes(&mut self, instances: u32) {
+        for entry in self.earlier.iter_mut().chain(&mut self.set_aside).flat_map(|save| &mut save.entries) {
+            if entry.origin.is_some_and(|origin| origin.instances != instances) {
+                entry.writer = OTHER_RUN;
+            }
+        }
+    }
+
     /// Whether the attempt has saved its state. Many programs write a small file of settings before they load their
     /// checkpoint, so a first write counts only if it has half the size of the step that the attempt resumed from.
     pub fn has_saved(&self) -> bool {
@@ -219,7 +231,9 @@ impl CheckpointRecord {
             let mut record: Self = rmp_serde::from_slice(description.unwrap_or_default())?;
             if rank == OTHER_RUN {
                 let saves = record.saves.iter_mut().chain(&mut record.earlier).chain(&mut record.set_aside);
-                saves.flat_map(|save| &mut save.entries).for_each(|entry| entry.writer = OTHER_RUN);
+                for entry in saves.flat_map(|save| &mut save.entries) {
+                    (entry.writer, entry.origin) = (OTHER_RUN, None);
+                }
             }
             return record.check(stored, rank).map(|()| record);
         }
@@ -281,5 +295,6 @@ fn plain_entry(entry: &TreeEntry, modified: i64, writer: u32) -> SavedEntry {
         is_inherited: false,
         object: None,
         observed_role: None,
+        origin: None,
     }
 }

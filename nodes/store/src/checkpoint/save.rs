@@ -7,7 +7,7 @@ use serde::{Deserialize, Serialize};
 use super::layout::{OUTPUTS, SavedRole, WORKING_COPY};
 use crate::{Digest, FileTimes, FolderTree, TreeEntry, TreeError, TreeKind, tree};
 
-/// In place of a rank: the writer of what a job brings from another run.
+/// In place of a rank: the writer of what a job brings from another run, and of what an elastic run has written at another size.
 pub const OTHER_RUN: u32 = u32::MAX;
 
 /// The path, the modification time and the content of an entry.
@@ -31,9 +31,30 @@ pub struct SavedEntry {
     /// Set for a log or database that is known by its use, and not by its name.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub observed_role: Option<SavedRole>,
+    /// Set only in an elastic run. Unlike `writer`, it stays when the run changes its size.
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    pub origin: Option<EntryOrigin>,
+}
+
+/// The instance of an elastic run that wrote an entry.
+#[derive(Debug, Clone, Copy, PartialEq, Eq, Serialize, Deserialize)]
+pub struct EntryOrigin {
+    pub rank: u32,
+    /// The size of the run at that time.
+    pub instances: u32,
 }
 
 impl SavedEntry {
+    /// Returns the rank that wrote the entry at whatever size, or [`OTHER_RUN`].
+    pub(super) fn original_writer(&self) -> u32 {
+        self.origin.map_or(self.writer, |origin| origin.rank)
+    }
+
+    /// Returns whether the entry is from a rank that a run of this size no longer has.
+    pub(super) fn is_of_departed_rank(&self, instances: u32) -> bool {
+        self.origin.is_some_and(|origin| origin.rank >= instances)
+    }
+
     /// The digest and the size of a file.
     pub fn content(&self) -> Option<(Digest, u64)> {
         match self.kind {

@@ -20,6 +20,10 @@ pub struct CheckpointRow {
 const NOT_COMPLETED: &str = "NOT EXISTS (SELECT 1 FROM elements e
     WHERE e.run = c.run AND e.element = c.element AND e.ending = 'Completed')";
 
+/// The condition that a checkpoint of the run `?1` is that of a rank above its present size.
+pub(super) const OF_DEPARTED_RANKS: &str =
+    "run = ?1 AND element >= (SELECT elements FROM runs WHERE run = ?1)";
+
 impl RunHistory {
     /// The newest checkpoint of an element.
     ///
@@ -32,6 +36,18 @@ impl RunHistory {
                 Ok(CheckpointRow { wall: WallMicros(row.get(0)?), tree: Digest::from_bytes(row.get(1)?) })
             };
             db.prepare_cached(query)?.query_row((slot.run.0, slot.element), row).optional()
+        })?)
+    }
+
+    /// Lists the checkpoints of the ranks that an elastic run no longer has. The run's next checkpoint replaces them.
+    ///
+    /// # Errors
+    /// When the database cannot be read.
+    pub fn list_departed_checkpoints(&self, run: RunId) -> Result<Vec<Digest>, HistoryError> {
+        let query = format!("SELECT content FROM checkpoints WHERE {OF_DEPARTED_RANKS}");
+        Ok(self.inner.readers.read(|db| {
+            let content = |row: &rusqlite::Row<'_>| Ok(Digest::from_bytes(row.get(0)?));
+            db.prepare_cached(&query)?.query_map([run.0], content)?.collect()
         })?)
     }
 

@@ -11,6 +11,7 @@ use tidegate_scheduler::event::{Ending, Event, What};
 use tidegate_scheduler::ids::{ContentId, Fence, NodeId, RunId, Slot};
 use tidegate_scheduler::message::Report;
 
+use super::checkpoints::OF_DEPARTED_RANKS;
 use super::query::integer;
 use super::rows::{self, ending_name, pack};
 use super::tombstones::{self, RemovedRows};
@@ -75,10 +76,13 @@ pub(super) fn write(db: &Connection, position: u64, event: &Event) -> rusqlite::
             at.record_move(*run, pool)?;
             at.record_event(Some(*run), None, event)
         }
+        What::Resized { run, count } => {
+            at.record_resize(*run, *count)?;
+            at.record_event(Some(*run), None, event)
+        }
         What::PrerequisiteNotMet { run, .. }
         | What::Promoted { run, .. }
         | What::Held { run, .. }
-        | What::Resized { run, .. }
         | What::RunSet { run, .. } => at.record_event(Some(*run), None, event),
         What::Requested { .. }
         | What::PoolApplied { .. }
@@ -147,7 +151,7 @@ impl EventWriter<'_> {
         Ok(())
     }
 
-    /// Replaces the element's previous checkpoint, which is no longer needed.
+    /// Replaces the element's previous checkpoint, and those of the ranks that an elastic run no longer has.
     fn record_checkpoint(&self, slot: Slot, content: ContentId) -> SqlResult {
         self.db
             .prepare_cached(
@@ -155,7 +159,27 @@ impl EventWriter<'_> {
                  VALUES (?1, ?2, ?3, ?4, ?5)",
             )?
             .execute((slot.run.0, slot.element, self.index, self.wall, content.0))?;
-        Ok(())
+        let departed: Vec<u32> = self
+            .db
+            .prepare_cached(&format!("DELETE FROM checkpoints WHERE {OF_DEPARTED_RANKS} RETURNING element"))?
+            .query_map([slot.run.0], |row| row.get(0))?
+            .collect::<Result<_, _>>()?;
+        departed.into_iter().min().map_or(Ok(()), |rank| {
+            tombstones::record(self.db, self.index, slot.run, RemovedRows::CheckpointsFrom(rank))
+        })
+    }
+
+    /// Sets the number of elements. All of them wait, so the results of those that completed before a retry are void.
+    fn record_resize(&self, run: RunId, count: u32) -> SqlResult {
+        self.db
+            .prepare_cached("UPDATE OR FAIL runs SET elements = ?2, changed = ?3 WHERE run = ?1")?
+            .execute((run.0, count, self.index))?;
+        let ended: Vec<u32> = self
+            .db
+            .prepare_cached("SELECT element FROM elements WHERE run = ?1")?
+            .query_map([run.0], |row| row.get(0))?
+            .collect::<Result<_, _>>()?;
+        ended.into_iter().try_for_each(|element| self.record_retry(run, Some(element)))
     }
 
     fn record_move(&self, run: RunId, pool: &str) -> SqlResult {

@@ -1,5 +1,7 @@
 //! Queries that read many rows, for summaries.
 
+use std::collections::BTreeMap;
+
 use rusqlite::params_from_iter;
 use tidegate_scheduler::event::Event;
 use tidegate_scheduler::ids::RunId;
@@ -80,6 +82,20 @@ impl RunHistory {
                 visit(row?);
             }
             Ok(())
+        })?)
+    }
+
+    /// Counts the instances of each attempt of a distributed run, by the attempt's number.
+    ///
+    /// # Errors
+    /// When the database cannot be read.
+    pub fn count_instances(&self, run: RunId) -> Result<BTreeMap<u32, u32>, HistoryError> {
+        Ok(self.inner.readers.read(|db| {
+            db.prepare_cached(
+                "SELECT attempt, max(element) + 1 FROM attempts WHERE run = ?1 GROUP BY attempt",
+            )?
+            .query_map([run.0], |row| Ok((row.get(0)?, row.get(1)?)))?
+            .collect()
         })?)
     }
 

@@ -19,7 +19,12 @@ pub(super) enum RemovedRows {
     Tracked,
     /// One row of a metric's points, which were withdrawn. The row's id stands in place of the run's.
     Points,
+    /// The checkpoints of the ranks from this one on, which an elastic run no longer has.
+    CheckpointsFrom(u32),
 }
+
+/// The value of `gone.element` for the checkpoints from rank 0 on. Those of higher ranks count down from it.
+const CHECKPOINTS_FROM_ZERO: i64 = -1000;
 
 impl RemovedRows {
     /// The value of the column `gone.element`.
@@ -30,6 +35,7 @@ impl RemovedRows {
             Self::Run => -2,
             Self::Tracked => -3,
             Self::Points => -4,
+            Self::CheckpointsFrom(rank) => CHECKPOINTS_FROM_ZERO - i64::from(rank),
         }
     }
 
@@ -40,6 +46,9 @@ impl RemovedRows {
             -2 => Some(Self::Run),
             -3 => Some(Self::Tracked),
             -4 => Some(Self::Points),
+            ..=CHECKPOINTS_FROM_ZERO => {
+                u32::try_from(CHECKPOINTS_FROM_ZERO - column).ok().map(Self::CheckpointsFrom)
+            }
             element => u32::try_from(element).ok().map(Self::Element),
         }
     }
@@ -71,6 +80,12 @@ pub(super) fn replay(db: &Connection, index: i64, run: i64, rows: RemovedRows) -
             .execute((run, index))?;
             db.prepare_cached("DELETE FROM canceled WHERE run = ?1 AND changed <= ?2")?
                 .execute((run, index))?;
+        }
+        RemovedRows::CheckpointsFrom(rank) => {
+            db.prepare_cached(
+                "DELETE FROM checkpoints WHERE run = ?1 AND element >= ?2 AND log_index <= ?3",
+            )?
+            .execute((run, rank, index))?;
         }
         RemovedRows::Run => drop_run(db, run)?,
         RemovedRows::Tracked => drop_tracked(db, run)?,

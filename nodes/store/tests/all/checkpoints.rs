@@ -3,8 +3,8 @@
 use std::collections::BTreeMap;
 
 use tidegate_store::checkpoint::{
-    CheckpointRecord, CheckpointSave, DamagedCheckpoint, OTHER_RUN, SaveStatus, SavedEntry, SavedRole,
-    resumable,
+    CheckpointRecord, CheckpointSave, DamagedCheckpoint, EntryOrigin, OTHER_RUN, SaveStatus, SavedEntry,
+    SavedRole, resumable,
 };
 use tidegate_store::{Digest, FolderTree, TreeKind};
 
@@ -13,7 +13,7 @@ type Records = BTreeMap<u32, CheckpointRecord>;
 /// In place of a save: the attempt fails, and asks for another checkpoint.
 const FAILS: &str = "fails";
 
-fn add(record: &mut CheckpointRecord, writer: u32, text: &str) {
+fn add(record: &mut CheckpointRecord, writer: u32, origin: Option<EntryOrigin>, text: &str) {
     let (status, text) = text.split_once(':').unwrap_or(("", text));
     let status = match status {
         "" => SaveStatus::Unknown,
@@ -37,6 +37,7 @@ fn add(record: &mut CheckpointRecord, writer: u32, text: &str) {
                 is_inherited: false,
                 object: None,
                 observed_role: path.ends_with(".db").then_some(SavedRole::Database),
+                origin,
             },
         }
     };
@@ -48,21 +49,33 @@ fn add(record: &mut CheckpointRecord, writer: u32, text: &str) {
 
 /// The records after one more attempt, in which each instance has stored these saves.
 fn attempt(before: &Records, instances: &[&[&str]]) -> Records {
-    let mut after = before.clone();
+    run_attempt(before, instances, false)
+}
+
+/// The same for an elastic run, whose size is the number of `instances`.
+fn resize(before: &Records, instances: &[&[&str]]) -> Records {
+    run_attempt(before, instances, true)
+}
+
+fn run_attempt(before: &Records, instances: &[&[&str]], is_elastic: bool) -> Records {
+    let (mut after, size) = (before.clone(), instances.len() as u32);
+    after.retain(|rank, _| *rank < size);
     for (rank, saves) in (0..).zip(instances).filter(|(_, saves)| !saves.is_empty()) {
         let resumed = resumable(before, rank);
         let mut record = CheckpointRecord {
             attempt: before.values().map(|record| record.attempt).max().unwrap_or(0) + 1,
-            instances: instances.len() as u32,
+            instances: size,
             earlier: resumed.checkpoints,
             set_aside: resumed.set_aside,
             ..CheckpointRecord::default()
         };
+        record.adopt_other_sizes(size);
         for save in *saves {
             if *save == FAILS {
                 record.has_failed_to_resume = true;
             } else {
-                add(&mut record, rank, save);
+                let origin = is_elastic.then_some(EntryOrigin { rank, instances: size });
+                add(&mut record, rank, origin, save);
             }
         }
         let (tree, blobs) = record.encode(rank).unwrap();
@@ -211,4 +224,66 @@ fn a_record_cannot_name_content_that_its_tree_lacks() {
     let rest = tree.entries().iter().filter(|entry| entry.path != "secret").cloned().collect();
     let decoded = CheckpointRecord::decode(&FolderTree::new(rest).unwrap(), Some(&blobs[0]), OTHER_RUN);
     assert!(matches!(decoded, Err(DamagedCheckpoint::Foreign(_))), "{decoded:?}");
+}
+
+/// A step that three instances of an elastic run have saved.
+const STEP_OF_THREE: &str = "step-1/a0@10 step-1/a1@10 step-1/a2@10";
+
+fn save_with_three() -> Records {
+    resize(&Records::new(), &[&["step-1/a0@10"], &["step-1/a1@10"], &["step-1/a2@10"]])
+}
+
+#[test]
+fn a_smaller_run_keeps_the_contents_of_departed_ranks_until_it_deletes_them() {
+    let of_departed = Digest::of(b"step-1/a2@10");
+    let is_kept = |records: &Records| records[&0].encode(0).unwrap().0.contents().contains(&of_departed);
+    let both = format!("{STEP_OF_THREE} step-2/a0@20");
+    let alone = resize(&save_with_three(), &[&[&both]]);
+    assert!(is_kept(&alone));
+    assert_eq!(found(&alone, 2), [both.as_str(), STEP_OF_THREE]);
+    let later = resize(&alone, &[&["step-2/a0@20 step-3/a0@30", "step-3/a0@30 step-4/a0@40"]]);
+    assert!(!is_kept(&later));
+    assert_eq!(found(&later, 2)[0], "step-3/a0@30 step-4/a0@40");
+}
+
+#[test]
+fn a_step_needs_the_ranks_of_its_own_size() {
+    let with_second = |rank: u32| format!("{STEP_OF_THREE} step-2/a{rank}@20");
+    let [zero, one, two] = [0, 1, 2].map(with_second);
+    let shrunk = resize(&save_with_three(), &[&[&zero], &[&one]]);
+    assert_eq!(found(&shrunk, 1)[0], format!("{zero} step-2/a1@20"));
+    let grown = resize(&save_with_three(), &[&[&zero], &[&one], &[&two], &[]]);
+    assert_eq!(found(&grown, 3)[0], STEP_OF_THREE);
+    assert!(resumable(&grown, 0).notes[0].contains("it lacks the files of instance 3"));
+}
+
+#[test]
+fn a_run_in_which_only_the_first_rank_saves_can_grow() {
+    let grown = resize(&resize(&Records::new(), &[&["step-1/a@10"]]), &[&["step-1/a@10 step-2/a@20"], &[]]);
+    assert_eq!(found(&grown, 1)[0], "step-1/a@10 step-2/a@20");
+}
+
+#[test]
+fn overwritten_shards_follow_the_size() {
+    let old = "c/.metadata@10 c/0.distcp@10 c/1.distcp@10 c/2.distcp@10";
+    let three =
+        resize(&Records::new(), &[&["c/.metadata@10 c/0.distcp@10"], &["c/1.distcp@10"], &["c/2.distcp@10"]]);
+    let first = "c/.metadata@20 c/0.distcp@20 c/1.distcp@10 c/2.distcp@10";
+    let second = "c/.metadata@10 c/0.distcp@10 c/1.distcp@20 c/2.distcp@10";
+    assert_eq!(found(&resize(&three, &[&[first], &[]]), 0)[0], old);
+    let two = resize(&three, &[&[first], &[second]]);
+    let new = "c/.metadata@20 c/0.distcp@20 c/1.distcp@20";
+    assert_eq!(found(&two, 2)[0], new);
+    // The new rank has no earlier shard whose time could show that it is behind.
+    let saves = ["c/.metadata@30 c/0.distcp@30 c/1.distcp@20", "c/.metadata@20 c/0.distcp@20 c/1.distcp@30"];
+    assert_eq!(found(&resize(&two, &[&[saves[0]], &[saves[1]], &[]]), 2)[0], new);
+}
+
+#[test]
+fn any_rank_replaces_a_file_of_another_size() {
+    let three = resize(&Records::new(), &[&["a@10"], &["b@10"], &["c@10"]]);
+    let two = resize(&three, &[&["a@10 b@20 c@10"], &["a@10 b@10 c@20"]]);
+    for rank in 0..3 {
+        assert_eq!(found(&two, rank)[0], "a@10 b@20 c@20");
+    }
 }

@@ -40,6 +40,9 @@ pub(super) struct CheckpointDatastore {
     pub(super) root: RemotePath,
     /// The directory of the instance below it.
     directory: String,
+    /// The directories of ranks that an elastic run no longer has. Rank 0 cleans them up.
+    #[serde(default)]
+    departed: BTreeSet<String>,
     attempt: u32,
     allowed: AllowedPlaces,
     rclone: Option<PathBuf>,
@@ -64,6 +67,7 @@ impl CheckpointDatastore {
         let account = found.map_err(|error| End::CannotStart { reason: error.to_string() })?;
         Ok(Some(Self {
             directory: format!("{}/{}", stable_name(&preparer.config.cluster, assignment), rank(assignment)),
+            departed: BTreeSet::new(),
             attempt: assignment.attempt,
             allowed: data.allowed.clone(),
             rclone: if root.store.needs_rclone() {
@@ -75,6 +79,16 @@ impl CheckpointDatastore {
             user: account.map(|account| account.rights.clone()),
             root,
         }))
+    }
+
+    /// Makes this instance delete the unused contents of the ranks from `instances` on, as far as `records` show any.
+    pub(super) fn take_over_departed(&mut self, records: &BTreeMap<u32, CheckpointRecord>, instances: u32) {
+        let run = self.directory.split('/').next().unwrap_or_default();
+        let objects =
+            records.values().flat_map(CheckpointRecord::entries).filter_map(|entry| entry.object.as_ref());
+        let find_rank = |object: &String| object.strip_prefix(run)?.split('/').nth(1)?.parse::<u32>().ok();
+        let departed = objects.filter_map(find_rank).filter(|rank| *rank >= instances);
+        self.departed = departed.map(|rank| format!("{run}/{rank}")).collect();
     }
 
     /// The name under which this attempt stores a content.
@@ -155,7 +169,7 @@ impl CheckpointDatastore {
 
     /// Deletes what an acknowledged record does not name, including what lost attempts have left.
     pub(super) async fn delete_unused(
-        &self,
+        &mut self,
         preparer: &Preparer,
         fence: Fence,
         record: &CheckpointRecord,
@@ -165,17 +179,27 @@ impl CheckpointDatastore {
         let access = self.access(preparer, fence).await?;
         let this = self.clone();
         let used: BTreeSet<String> = record.entries().filter_map(|entry| entry.object.clone()).collect();
-        let delete = move || {
-            let remote = Remote::open(&this.root.join(&this.directory), &access)?;
-            let listing = match remote.list(ListDepth::One) {
-                Err(error) if matches!(error.fault, RemoteFault::Missing) => return Ok(()),
-                listing => listing?,
-            };
-            let is_unused = |name: &String| this.may_delete(name) && !used.contains(&this.object(name));
-            remote
-                .delete(&listing.files().map(|file| file.path.clone()).filter(is_unused).collect::<Vec<_>>())
+        let is_in_use = |directory: &&String| {
+            used.iter().any(|object| object.rsplit_once('/').is_some_and(|(parent, _)| parent == *directory))
         };
-        Ok(run_detached(delete).await??)
+        let remaining = self.departed.iter().filter(is_in_use).cloned().collect();
+        let delete = move || {
+            this.departed.iter().chain([&this.directory]).try_for_each(|directory| {
+                let remote = Remote::open(&this.root.join(directory), &access)?;
+                let listing = match remote.list(ListDepth::One) {
+                    Err(error) if matches!(error.fault, RemoteFault::Missing) => return Ok(()),
+                    listing => listing?,
+                };
+                let is_unused =
+                    |name: &String| this.may_delete(name) && !used.contains(&format!("{directory}/{name}"));
+                remote.delete(
+                    &listing.files().map(|file| file.path.clone()).filter(is_unused).collect::<Vec<_>>(),
+                )
+            })
+        };
+        run_detached(delete).await??;
+        self.departed = remaining;
+        Ok(())
     }
 
     fn may_delete(&self, name: &str) -> bool {

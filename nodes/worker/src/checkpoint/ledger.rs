@@ -7,7 +7,7 @@ use tidegate_os::atomic_file::{self, Durability, PRIVATE};
 use tidegate_scheduler::{ids::ContentId, message::Assignment};
 use tidegate_store::{
     Digest,
-    checkpoint::{CheckpointRecord, DamagedCheckpoint},
+    checkpoint::{CheckpointRecord, DamagedCheckpoint, EntryOrigin},
 };
 use tidegate_wire::usage::SaveTimes;
 
@@ -38,6 +38,9 @@ pub(super) struct CheckpointLedger {
     /// That directory, for the one instance that records it.
     #[serde(default)]
     pub(super) shared_directory: Option<PathBuf>,
+    /// What the entries of an elastic run note about this instance.
+    #[serde(default)]
+    pub(super) origin: Option<EntryOrigin>,
 }
 
 impl CheckpointLedger {

@@ -123,6 +123,7 @@ impl CheckpointSaver {
                 modified: stamp.modified,
                 replaced: before.map(|before| before.modified),
                 is_inherited: false,
+                origin: self.ledger.origin,
                 path,
                 kind,
                 writer,

@@ -18,7 +18,7 @@ use tidegate_scheduler::{
 use tidegate_spec::{OutputMode, RemoteStore};
 use tidegate_store::{
     BlobStore, Digest, FileMode, FolderTree, MAX_TREE_BYTES, StoreError, TreeEntry, TreeKind,
-    checkpoint::{CheckpointRecord, CheckpointSave, OTHER_RUN, SavedRole, resumable},
+    checkpoint::{CheckpointRecord, CheckpointSave, EntryOrigin, OTHER_RUN, SavedRole, resumable},
 };
 use tidegate_wire::note::Note;
 
@@ -75,6 +75,8 @@ impl FetchedCheckpoint {
         fetched.ledger.keeps_hidden = job.spec.tidegate.checkpoint_hidden == Some(true);
         if job.spec.tidegate.checkpoint_shared == Some(true) {
             fetched.open_shared_directory(preparer, assignment).await?;
+        } else if job.spec.elasticity().is_some() {
+            fetched.ledger.origin = Some(EntryOrigin { rank: rank(assignment), instances: assignment.count });
         }
         let chosen = fetched.choose(preparer, job, assignment).await;
         chosen.map_err(|error| classify_fetch_error(assignment, &error))?;
@@ -171,6 +173,9 @@ impl FetchedCheckpoint {
         let records: BTreeMap<u32, CheckpointRecord> =
             stored.iter().map(|(rank, _)| *rank).zip(records).collect();
         self.ledger.record.startup_millis = records.get(&rank(assignment)).and_then(|own| own.startup_millis);
+        if let Some(datastore) = self.ledger.datastore.as_mut().filter(|_| rank(assignment) == 0) {
+            datastore.take_over_departed(&records, assignment.count);
+        }
         let mut found = resumable(&records, rank(assignment));
         // The program finds a shared directory as it is, whichever save is chosen for its outputs.
         let notes = found.notes.iter().filter(|_| self.shared.is_none());
@@ -202,6 +207,7 @@ impl FetchedCheckpoint {
         }
         self.ledger.record.earlier = found.checkpoints;
         self.ledger.record.set_aside = found.set_aside;
+        self.ledger.record.adopt_other_sizes(assignment.count);
         if self.shared.is_some() {
             self.assign_shared_entries(rank(assignment));
         }
@@ -282,6 +288,7 @@ impl FetchedCheckpoint {
             || ledger.datastore.is_some()
             || ledger.working_copy.is_some()
             || ledger.keeps_hidden
+            || ledger.origin.is_some()
         {
             ledger.write(folder).map_err(in_folder)?;
         }

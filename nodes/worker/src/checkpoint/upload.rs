@@ -234,7 +234,7 @@ impl SaverTurn<'_> {
             (self.announce)(content);
         }
         let Some(saver) = self.saver.as_mut() else { return Ok(()) };
-        let Some(datastore) = &saver.ledger.datastore else { return Ok(()) };
+        let Some(datastore) = &mut saver.ledger.datastore else { return Ok(()) };
         let is_kept = timeout(ACKNOWLEDGE_WITHIN, self.kept.wait_for(|kept| *kept == content)).await.is_ok();
         if is_kept
             && let Err(error) = datastore.delete_unused(self.preparer, self.fence, &saver.ledger.record).await

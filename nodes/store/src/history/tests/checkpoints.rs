@@ -2,6 +2,12 @@
 
 use std::time::Duration;
 
+use tidegate_scheduler::command::Place;
+use tidegate_scheduler::job::{Elasticity, Job};
+use tidegate_scheduler::policy::Gang;
+use tidegate_scheduler::version::ELASTIC_RUNS;
+
+use super::copy::{HistoryReplica, copy, rows};
 use super::*;
 use crate::{FolderTree, TreeEntry, TreeKind};
 
@@ -54,4 +60,37 @@ fn a_replaced_checkpoint_is_freed_unless_a_client_counts_on_its_content() {
     drop(backup);
     assert_eq!(fixture.history().free_blobs(&mut candidates).unwrap(), [unused[0]]);
     assert_eq!(Vec::from_iter(candidates), [wanted[0]]);
+}
+
+#[test]
+fn the_first_checkpoint_of_a_smaller_gang_replaces_those_of_departed_ranks() {
+    let mut fixture = HistoryFixture::new();
+    let blobs = fixture.history().inner.blobs.clone();
+    fixture.apply(vec![Command::Plan(PlanCommand::RaiseVersion { to: ELASTIC_RUNS })]);
+    let mut job = Job::from(submission("train", 1, "{}"));
+    job.submit.scheduling.gang = Some(Gang::default());
+    job.settings.elasticity = Some(Elasticity::new(3));
+    fixture.apply(vec![client(ClientCommand::SubmitJob(Box::new(job)))]);
+    let run = fixture.state.find_run("default", "train").unwrap().0;
+    let start = |fixture: &mut HistoryFixture, size: usize| -> Vec<Fence> {
+        let places = vec![Place { node: NodeId(1), devices: Default::default() }; size];
+        fixture.apply(vec![Command::Plan(PlanCommand::StartGang { run, places })]);
+        fixture.state.run(run).unwrap().elements.placed().map(|(_, fence)| fence).collect()
+    };
+    let large = start(&mut fixture, 3);
+    let saved: Vec<_> =
+        large.iter().map(|fence| save(&mut fixture, &blobs, *fence, &fence.to_string())[1]).collect();
+    large.into_iter().for_each(|fence| fixture.end(fence, End::System { reason: "lost".into() }));
+    let small = start(&mut fixture, 2);
+    assert_eq!(fixture.history().list_departed_checkpoints(run).unwrap(), [saved[2]]);
+    let replica = HistoryReplica::new();
+    copy(fixture.history(), fixture.state.applied(), replica.history(), 1 << 20);
+
+    save(&mut fixture, &blobs, small[1], "after the resize");
+    let find_tree =
+        |element| fixture.history().checkpoint(Slot { run, element }).unwrap().map(|row| row.tree);
+    assert_eq!([find_tree(0), find_tree(2)], [Some(saved[0]), None]);
+    assert_eq!(Vec::from_iter(fixture.history().count_instances(run).unwrap()), [(1, 3), (2, 2)]);
+    copy(fixture.history(), fixture.state.applied(), replica.history(), 1 << 20);
+    assert_eq!(replica.rows(), rows(&fixture));
 }

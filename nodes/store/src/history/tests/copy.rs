@@ -47,7 +47,7 @@ pub(super) fn rows(fixture: &HistoryFixture) -> String {
 }
 
 /// Copies a whole history with at most `full` bytes per piece. Returns the pieces.
-fn copy(from: &RunHistory, complete: u64, to: &RunHistory, full: usize) -> Vec<CopyChunk> {
+pub(super) fn copy(from: &RunHistory, complete: u64, to: &RunHistory, full: usize) -> Vec<CopyChunk> {
     from.mark_applied(complete).unwrap();
     let mut chunks = Vec::new();
     loop {

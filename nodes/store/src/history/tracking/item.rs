@@ -250,10 +250,9 @@ pub(super) fn find_own_element(
     run: RunId,
     element: u32,
 ) -> rusqlite::Result<Option<Option<u32>>> {
-    let mut query = db.prepare_cached("SELECT submit FROM runs WHERE run = ?1")?;
+    let mut query = db.prepare_cached("SELECT submit FROM runs WHERE run = ?1 AND ?2 < elements")?;
     let submit: Option<tidegate_scheduler::command::Submit> =
-        query.query_row([integer(run.0)], |row| crate::history::rows::unpack(row, 0)).optional()?;
-    let submit = submit.filter(|submit| element < submit.count);
+        query.query_row((integer(run.0), element), |row| crate::history::rows::unpack(row, 0)).optional()?;
     Ok(submit.map(|submit| (submit.count > 1 && submit.scheduling.gang.is_none()).then_some(element)))
 }
 

@@ -101,14 +101,11 @@ impl State {
         // The run may grow now.
         context.touch(IndexUpdate::Pool(run.pool));
         let (size, extras) = (run.elements.count(), run.terms.as_mut()?);
+        // Every checkpoint of this attempt includes the files of the ranks that the run no longer has. History drops theirs too.
+        extras.checkpoints.retain(|rank, _| *rank < size);
         // In many gangs only some members save, so the first of those stands for the run.
         if extras.checkpoints.keys().next() != Some(&attempt.slot.element) {
             return None;
-        }
-        // Each member has inherited the files of the ranks that the run no longer has. After a member's second save, both its
-        // latest and its previous checkpoint contain all of them that the program has kept.
-        if attempt.saved > attempt.placed {
-            extras.checkpoints.retain(|rank, _| *rank < size);
         }
         extras.elastic.as_mut()?.record_checkpoint(elapsed, size, attempt.stopping.is_some());
         Some(())
