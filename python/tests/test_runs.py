@@ -135,6 +135,9 @@ def test_options_take_the_values_of_python(client):
     assert [first.logs(element=index) for index in range(2)] == ["a,b unset\n", "2 unset\n"]
     given = job(array=range(1, 8, 3), time=timedelta(days=1), memory=64 << 20, after=[first])
     assert given == job(array="1-7:3", time="1d", memory="64Mi", after=first.name)
+    elastic = job(nodes=range(2, 9, 2))
+    assert elastic == job(nodes="2-8:2")
+    assert (elastic["resources"], elastic["tidegate"]["instance_step"]) == ({"instance_count": 2, "max_instance_count": 8}, 2)
     assert job(array=[1, 5], time=1.5) == job(array="1,5", time="2s")
     for since in [timedelta(days=1), datetime.now().astimezone() - timedelta(hours=1)]:
         assert client.runs(since=since, text=first.name)

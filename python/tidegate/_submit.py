@@ -32,7 +32,7 @@ class SubmitOptions(TypedDict, total=False):
     gpus: float | str | None
     gpu_memory: str | int | None
     same_gpu_model: bool | None
-    nodes: int | None
+    nodes: int | str | range | None
     time: str | float | timedelta | None
     retries: int | None
     priority: int | str | None
@@ -100,7 +100,7 @@ def _format_value(key: str, value: Any) -> Any:
     # A smaller number was not meant as bytes, so the program asks for its unit.
     if key in ("memory", "gpu_memory") and isinstance(value, int | float) and value >= 1 << 20:
         return f"{math.ceil(value)}B"
-    if key == "array" and isinstance(value, range) and value and value.step > 0:
+    if key in ("array", "nodes") and isinstance(value, range) and value and value.step > 0:
         return f"{value[0]}-{value[-1]}:{value.step}"
     return value
 

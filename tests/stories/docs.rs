@@ -221,6 +221,7 @@ pages! {
     guides_checkpoints: "docs/guides/checkpoints.md",
     guides_data: "docs/guides/data.md",
     guides_distributed: "docs/guides/distributed.md",
+    guides_elastic: "docs/guides/elastic.md",
     guides_endpoints: "docs/guides/endpoints.md",
     guides_environments: "docs/guides/environments.md",
     guides_existing_project: "docs/guides/existing-project.md",

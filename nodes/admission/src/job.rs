@@ -48,6 +48,7 @@ pub(crate) fn convert(
     }
     let references = list_references(&job);
     let mut settings = job.tidegate.for_core();
+    settings.elasticity = job.elasticity();
     settings.locality = crate::locality::keys(&job);
     // The core keeps the parent, and agents of earlier releases would refuse it.
     settings.tree.parent = job.parent_job_name.take();
@@ -75,7 +76,7 @@ pub(crate) fn convert(
         workspace: request.workspace,
         experiment,
         pool: job.pool().map(str::to_owned),
-        count: count(elements, job.instance_count())?,
+        count: count(elements, &job)?,
         need,
         priority: job.priority(),
         scheduling: build_scheduling(&job, serverless),
@@ -121,7 +122,7 @@ fn record_stated(job: &CommandJob, settings: &mut JobSettings) {
 /// agents of earlier releases. The same job loses them when it is submitted again with more elements.
 fn set_single_array_vars(job: &mut CommandJob, elements: Option<u32>) {
     let variables = [(TIDEGATE_ARRAY_INDEX, 0), (TIDEGATE_ARRAY_VALUE, 0), (TIDEGATE_ARRAY_COUNT, 1)];
-    let is_one = elements == Some(1) && job.tidegate.array.is_none() && job.instance_count() == 1;
+    let is_one = elements == Some(1) && job.tidegate.array.is_none() && job.max_instance_count() == 1;
     for (name, value) in variables.map(|(name, value)| (name, Literal::Int(value))) {
         if is_one {
             job.environment_variables.entry(name.to_owned()).or_insert(value);
@@ -132,11 +133,11 @@ fn set_single_array_vars(job: &mut CommandJob, elements: Option<u32>) {
 }
 
 /// The number of elements or instances. A run cannot have both.
-fn count(elements: Option<u32>, instances: u32) -> Result<u32, AdmissionError> {
-    match (elements, instances) {
-        (None | Some(1), _) => Ok(instances),
+fn count(elements: Option<u32>, job: &CommandJob) -> Result<u32, AdmissionError> {
+    match (elements, job.max_instance_count()) {
+        (None | Some(1), _) => Ok(job.instance_count()),
         (Some(elements), 1) => Ok(elements),
-        (Some(elements), _) => {
+        (Some(elements), instances) => {
             Err(AdmissionError::new(AdmissionFault::ArrayOfGangs { instances, elements }, "count"))
         }
     }
@@ -170,7 +171,8 @@ fn build_scheduling(job: &CommandJob, serverless: Option<Serverless>) -> Schedul
             .map(|after| After { run: after.run.clone(), on: on(after.on) })
             .collect(),
         max_concurrent: settings.max_concurrent,
-        gang: (job.instance_count() > 1).then(|| Gang { topology: settings.topology.unwrap_or_default() }),
+        gang: (job.max_instance_count() > 1)
+            .then(|| Gang { topology: settings.topology.unwrap_or_default() }),
         expected_time: job.expected_time().map(Millis::seconds),
         protected: settings.preemptible == Some(false),
         dedicated_after: settings.dedicated_after,

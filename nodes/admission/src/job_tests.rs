@@ -188,7 +188,8 @@ fn only_content_addresses_are_accepted() {
 #[test]
 fn unsupported_jobs_are_refused_with_the_wrong_key() {
     for (extra, key, is_unsupported) in [
-        (json!({"resources": {"max_instance_count": 2}}), "job.resources.max_instance_count", true),
+        (json!({"resources": {"locations": ["westus"]}}), "job.resources.locations", true),
+        (json!({"resources": {"max_instance_count": 20_000}}), "job.resources.max_instance_count", false),
         (json!({"comand": "x"}), "job.comand", false),
         (json!({"command": "echo ${{inputs.nope}}"}), "job.command", false),
         (json!({"tidegate": {"after": [{"run": "a", "on": "done"}]}}), "job.tidegate.after[0].on", false),

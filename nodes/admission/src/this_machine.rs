@@ -35,7 +35,12 @@ pub(crate) async fn choose_this_machine(
     if names_other || submit.scheduling.serverless.is_some() {
         return Ok(None);
     }
-    let members = if submit.scheduling.gang.is_some() { u64::from(submit.count) } else { 1 };
+    let members = match (submit.scheduling.gang, submit.need) {
+        (None, _) => 1,
+        // An elastic run with a minimum of one wants whole nodes too, and not the share of a plain run.
+        (Some(_), Need::WholeNode) => u64::from(submit.count).max(2),
+        (Some(_), Need::Part(_)) => u64::from(submit.count),
+    };
     let workspace = submit.workspace.clone();
     let need = submit.need;
     let names_pool = submit.pool.is_some();

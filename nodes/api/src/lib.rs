@@ -95,7 +95,7 @@ pub use quota::shares::{
 };
 pub use quota::{QuotaAllowance, QuotaBudget, QuotaPeriod, QuotaPut, QuotaView};
 pub use resource_use::{AttemptUseView, GaugeView, GpuUseView, NodeGpuView, NodeUseView, TopItem};
-pub use run::goodput::{GoodputReport, GoodputView, GroupGoodput, RunGoodput, SaveAdvice};
+pub use run::goodput::{AttemptGoodput, GoodputReport, GoodputView, GroupGoodput, RunGoodput, SaveAdvice};
 pub use run::many::{
     ChosenElements, ChosenRuns, ElementRange, ElementSummary, FailureGroup, FailuresOnNode, RefusedRun,
     RunCounts, TouchedRuns,
@@ -104,8 +104,9 @@ pub use run::stalls::{PoolStalls, RunStacks, StackFrame, StackGroup, StackProces
 pub use run::tree::{ChildView, StepPreview};
 pub use run::trials::{SweepView, TrialCounts, TrialOrder, TrialState, TrialView, TrialsQuery};
 pub use run::{
-    AfterView, AttemptView, BandName, DependsOnName, ElementCounts, ElementView, JobNumbers, LoanAnswer,
-    NeedView, ProgressView, Reason, RunDetails, RunSettings, RunState, RunStatus, RunSummary, Touched,
+    AfterView, AttemptView, BandName, DependsOnName, ElementCounts, ElementView, InstanceRange, JobNumbers,
+    LoanAnswer, NeedView, ProgressView, Reason, RunDetails, RunSettings, RunState, RunStatus, RunSummary,
+    Touched,
 };
 pub use run_change::{DrainReason, RunChange};
 pub use run_name::{friendly_name, name_from_seed};

@@ -247,6 +247,9 @@ pub struct RunDetails {
     /// (`any`, `preferred` or `required`).
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub gang: Option<String>,
+    /// The sizes that an elastic run may have. `count` is its present size, and its minimum while it waits.
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    pub instance_range: Option<InstanceRange>,
     /// Expected duration in seconds, if the job gives one.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub expected_seconds: Option<f64>,
@@ -304,6 +307,24 @@ pub struct RunDetails {
     pub datastores: Vec<String>,
     /// Messages for the user, such as why the run was cancelled in the queue, or which results were not kept.
     pub notes: Vec<String>,
+}
+
+impl RunDetails {
+    /// Returns how many elements or instances the run can have. Only an elastic run can have more than it has now.
+    pub fn max_count(&self) -> u32 {
+        self.instance_range.map_or(self.summary.count, |range| range.max)
+    }
+}
+
+/// The numbers of instances that an elastic run may have.
+#[derive(Clone, Copy, Debug, PartialEq, Eq, Serialize, Deserialize, ToSchema)]
+pub struct InstanceRange {
+    /// The smallest number.
+    pub min: u32,
+    /// The largest number.
+    pub max: u32,
+    /// The difference between two neighbouring numbers.
+    pub step: u32,
 }
 
 /// How long a run is kept, the labels that it requires, and further settings.
@@ -412,6 +433,9 @@ pub struct AttemptView {
     pub fence: String,
     /// The node that executed the attempt.
     pub node: String,
+    /// How many instances the run had in this attempt. Only for an elastic run.
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    pub instances: Option<u32>,
     /// State of the attempt.
     pub state: RunState,
     /// When the command started.

@@ -40,10 +40,10 @@ pub(crate) fn resolve_rank_log<'a>(
 pub(crate) fn find_rank_instance(client: &Client, name: &str, rank: u32) -> Result<(u32, u32), CliError> {
     let run = client.run(name, None)?;
     let processes = processes_per_instance(&run);
-    let instances = if run.gang.is_some() { run.summary.count } else { 1 };
+    let instances = if run.gang.is_some() { run.max_count() } else { 1 };
     let all = processes.saturating_mul(instances);
     // An array with one process an element has used this option for elements.
-    if rank >= all && (processes > 1 || run.summary.count == 1) {
+    if rank >= all && (processes > 1 || run.max_count() == 1) {
         return Err(CliError::Usage(format!(
             "run {name} has no rank {rank}: its ranks are 0 to {}",
             all - 1
@@ -120,11 +120,16 @@ pub(crate) fn note_other_logs(client: &Client, target: LogTarget<'_>) -> Result<
             "this is {one} {which} of {count}; use `{logs} --{option} N` for another one, or --all"
         ));
     }
+    if run.element >= count && run.summary.state != tidegate_api::RunState::Queued {
+        let last = run.attempts.last().map(|last| format!("was last part of attempt {}", last.attempt));
+        let last = last.unwrap_or_else(|| "has not been part of any attempt".to_owned());
+        output::note(format_args!("instance {} of this elastic run {last}", run.element));
+    }
     if let [_, .., last] = run.attempts.as_slice()
         && target.attempts == LogAttempts::Latest
     {
         let last = last.attempt;
-        let part = match (target.rank, target.element.filter(|_| count > 1)) {
+        let part = match (target.rank, target.element.filter(|_| run.max_count() > 1)) {
             (Some(rank), _) => format!(" --rank {rank}"),
             (None, Some(element)) => {
                 format!(" --{} {}", part_name(&run), ArrayIndices::of_job(&run.job).index(element))

@@ -67,6 +67,8 @@ pub(crate) async fn queue_notes(app: &App, run: RunId) -> Result<Vec<String>, Ap
                 _ => {}
             }
         }
+        // An elastic run has an event for each instance that it gives back.
+        lines.dedup();
         lines.reverse();
         lines.extend(idle_nodes.note());
         Ok(lines)
@@ -93,6 +95,7 @@ fn describe_stop(history: &RunHistory, slot: Slot, fence: Fence, by: RunId) -> R
         Some(StopCause::Relocated) => {
             format!("{subject} was moved to another node to make room for run {name}")
         }
+        Some(StopCause::Shrinking) => format!("the run gave borrowed instances back for run {name}"),
         _ => format!("{subject} was stopped for run {name} and queued again"),
     })
 }

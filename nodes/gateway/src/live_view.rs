@@ -74,6 +74,14 @@ pub(crate) async fn load_position(app: &App, slot: Slot) -> Result<ElementPositi
             },
             None => ElementPosition::Waiting,
         },
+        // An elastic run may get this rank later.
+        None if core
+            .state()
+            .run(slot.run)
+            .is_some_and(|run| run.elastic().is_some() && run.ended.is_none()) =>
+        {
+            ElementPosition::Waiting
+        }
         Some(ElementState::Ended(_)) | None => ElementPosition::Over,
     })
     .await

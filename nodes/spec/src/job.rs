@@ -4,6 +4,7 @@ pub mod changes;
 mod container_options;
 mod distribution;
 mod edit;
+mod elasticity;
 mod environment;
 mod extension;
 mod identity;
@@ -307,7 +308,7 @@ impl CommandJob {
         })
     }
 
-    /// The number of instances of the run.
+    /// The number of instances of the run, which is the minimum of an elastic one.
     pub fn instance_count(&self) -> u32 {
         self.resources.as_ref().and_then(|resources| resources.instance_count).unwrap_or(1)
     }

@@ -2,6 +2,7 @@
 
 import copy
 import os
+import re
 from collections.abc import Iterator, Mapping
 from pathlib import Path
 from typing import Any
@@ -48,6 +49,8 @@ def step_keys(step: str, options: Mapping[str, Any]) -> Iterator[tuple[str, obje
             yield from {"tidegate.require.gpu": model, KEYS[name]: count or 1}.items()
         elif name == "priority" and isinstance(value, str) and value.isalpha():
             yield "queue_settings.priority", value
+        elif name == "nodes" and isinstance(value, str | range):
+            yield from _parse_nodes(step, _format_value(name, value))
         elif name in ("env", "require"):
             yield KEYS[name], {key: str(item) for key, item in value.items() if item is not None}
         elif name in KEYS:
@@ -55,6 +58,15 @@ def step_keys(step: str, options: Mapping[str, Any]) -> Iterator[tuple[str, obje
         else:
             raise TypeError(f"step {step} cannot have the option {name!r}; the options are {', '.join([*KEYS, *OTHERS])}")
     yield from (options.get("set") or {}).items()
+
+
+def _parse_nodes(step: str, written: object) -> Iterator[tuple[str, object]]:
+    """Reads a number or a range as `tidegate submit --nodes` does."""
+    numbers = re.fullmatch(r"(\d+)(?:-(\d+)(?::(\d+))?)?", str(written))
+    if not numbers or int(numbers[2] or numbers[1]) < int(numbers[1]):
+        raise TypeError(f"step {step} cannot have nodes={written!r}; give a number, or a range such as '2-8' or range(2, 9, 2)")
+    keys = (KEYS["nodes"], "resources.max_instance_count", "tidegate.instance_step")
+    yield from ((key, int(number)) for key, number in zip(keys, numbers.groups(), strict=True) if number)
 
 
 class EnvironmentFile(os.PathLike[str]):

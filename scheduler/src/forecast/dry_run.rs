@@ -154,8 +154,11 @@ fn price(state: &State, run: RunId) -> Option<Price> {
     let settings = &pool.settings;
     let elements_per_node = min.unwrap_or_else(|| elements_per_node(pool.capacity(), &run.need));
     let max = run.terms.as_ref().and_then(|settings| settings.max_concurrent).unwrap_or(u32::MAX);
-    let elements = run.elements.count();
-    let nodes = elements.min(max).div_ceil(elements_per_node);
+    // An elastic run may grow as far as its pool allows. Its total is that of its minimum, to which its expected time refers.
+    let elements = run.submitted_count();
+    let places = settings.max_instances.saturating_mul(elements_per_node);
+    let largest = run.elastic().and_then(|elastic| elastic.round_down(places)).unwrap_or(elements);
+    let nodes = largest.min(max).div_ceil(elements_per_node);
     // A gang has all of its nodes or none.
     let nodes = if run.gang().is_some() { nodes } else { nodes.min(settings.max_instances.max(1)) };
     let nodes = if large > 0 { nodes.min(large) } else { nodes };

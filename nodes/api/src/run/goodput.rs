@@ -37,6 +37,20 @@ pub struct RunGoodput {
     /// For an array, the element of the last attempt that has stalled and ended.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub stalled_element: Option<u32>,
+    /// The attempts of an elastic run, the oldest first. Their times add up to `time`.
+    #[serde(default, skip_serializing_if = "Vec::is_empty")]
+    pub attempts: Vec<AttemptGoodput>,
+}
+
+/// The goodput of one attempt of an elastic run.
+#[derive(Clone, Debug, PartialEq, Serialize, Deserialize, ToSchema)]
+pub struct AttemptGoodput {
+    /// Number of the attempt, from 1.
+    pub attempt: u32,
+    /// How many instances it had. For an attempt that still waits, the run's minimum.
+    pub instances: u32,
+    /// The mean of those instances.
+    pub time: GoodputView,
 }
 
 /// How often a run should save a checkpoint.

@@ -8,6 +8,7 @@ pub(super) mod download;
 pub(super) mod exec;
 pub(super) mod explain;
 mod goodput;
+mod instances;
 mod keep;
 pub(super) mod list;
 mod logs;

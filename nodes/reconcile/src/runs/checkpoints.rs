@@ -29,7 +29,7 @@ pub struct RunCheckpoints {
 impl RunCheckpoints {
     pub async fn of(app: &Services, run: &LiveRun, element: u32) -> ReconcileResult<RunCheckpoints> {
         let (elements, rank) =
-            if run.gang.is_some() { (0..run.count, element) } else { (element..element + 1, 0) };
+            if run.gang.is_some() { (0..run.max_count(), element) } else { (element..element + 1, 0) };
         let run = run.id;
         let rows = history::query(app, move |history| {
             Ok(elements

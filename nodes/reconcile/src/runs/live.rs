@@ -4,7 +4,7 @@ use crate::error::ReconcileResult;
 use crate::runs::states;
 use crate::services::Services;
 use crate::trees::explain::UnknownName;
-use tidegate_api::{BandName, ElementCounts, RunState, StallView, Timestamp};
+use tidegate_api::{BandName, ElementCounts, InstanceRange, RunState, StallView, Timestamp};
 use tidegate_scheduler::command::TrialVerdict;
 use tidegate_scheduler::duration::span;
 use tidegate_scheduler::ids::{Fence, RunId, Slot};
@@ -48,6 +48,8 @@ pub struct LiveRun {
     pub grace: Millis,
     /// How close the nodes of a distributed run must be. `None` for other runs.
     pub gang: Option<Topology>,
+    /// The sizes that an elastic run may have. `count` is the present one.
+    pub instance_range: Option<InstanceRange>,
     pub expected: Option<Millis>,
     pub protected: bool,
     pub dedicated_after: Option<u16>,
@@ -125,6 +127,7 @@ impl LiveRun {
             retries: run.retries,
             grace: run.grace,
             gang: run.gang().map(|gang| gang.topology),
+            instance_range: find_instance_range(run),
             expected: options.and_then(|options| options.expected_time),
             protected: run.is_protected(),
             dedicated_after: options.and_then(|options| options.dedicated_after),
@@ -137,6 +140,11 @@ impl LiveRun {
             submitted: run.submitted,
             started: started(core, run).or_else(|| Some(state.run(first_step?)?.submitted)),
         }
+    }
+
+    /// Returns how many elements the run can have. The ranks that an elastic run has given up keep their attempts and logs.
+    pub fn max_count(&self) -> u32 {
+        self.instance_range.map_or(self.count, |range| range.max)
     }
 
     /// How an attempt of the run ended, as text.
@@ -162,6 +170,11 @@ impl LiveRun {
             (self.rules.defaults.time == Some(limit)).then(|| format!("the default of {place} is {time}"))
         }
     }
+}
+
+fn find_instance_range(run: &Run) -> Option<InstanceRange> {
+    let elastic = run.elastic()?;
+    Some(InstanceRange { min: elastic.min, max: elastic.settings.max, step: elastic.settings.step })
 }
 
 /// Progress of a single or distributed run. Arrays have no overall progress.
@@ -212,9 +225,9 @@ pub async fn run(app: &Services, workspace: String, name: String) -> ReconcileRe
 /// Checks the index of an element; `None` means element 0.
 pub fn check_element(run: &LiveRun, element: Option<u32>) -> ReconcileResult<Slot> {
     let element = element.unwrap_or(0);
-    if element < run.count {
+    if element < run.max_count() {
         Ok(Slot { run: run.id, element })
     } else {
-        Err(Refusal::UnknownElement { name: run.name.clone(), element, count: run.count }.into())
+        Err(Refusal::UnknownElement { name: run.name.clone(), element, count: run.max_count() }.into())
     }
 }

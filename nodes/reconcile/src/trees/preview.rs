@@ -29,6 +29,7 @@ pub async fn as_array(
     let Submit { workspace, name, .. } = parent.submit.clone();
     let mut job = step::admit_below(submissions, &parent.submit, &name, trial.job.clone()).await?.job;
     if job.submit.count > 1
+        || job.submit.scheduling.gang.is_some()
         || app.read(move |core| core.state().find_run(&workspace, &name).is_some()).await?
     {
         return Ok(None);

@@ -101,7 +101,7 @@ pub(super) async fn admit(
     }
     let (record, result) = reuse::look_up(check, plan, position, &job, &pinned).await?;
     if result.is_some() {
-        take_off_queue(&mut job.submit);
+        take_off_queue(&mut job);
     }
     Ok((job, record, result))
 }
@@ -119,7 +119,9 @@ pub(super) async fn admit_below(
 }
 
 /// A run that is reused needs no node.
-pub(super) fn take_off_queue(submit: &mut Submit) {
+pub(super) fn take_off_queue(job: &mut Job) {
+    job.settings.elasticity = None;
+    let submit = &mut job.submit;
     submit.scheduling = Scheduling { team: submit.scheduling.team.take(), ..Scheduling::default() };
     submit.count = 1;
     submit.pool = None;

@@ -10,7 +10,7 @@ pub(crate) const NO_LOGIN: &str = "`tidegate run exec` and `tidegate ssh-config`
 
 /// The keys of a job that have no effect, each as an error at its key.
 pub fn ignored(job: &CommandJob) -> Vec<SpecError> {
-    [find_ignored_environment(job), find_ignored_access(job)].concat()
+    [find_ignored_environment(job), find_ignored_access(job), job.find_ignored_range_keys()].concat()
 }
 
 /// The same for a pool.

@@ -63,6 +63,7 @@ pub fn find_unsupported(job: &CommandJob) -> Vec<SpecError> {
         errors.push(job.source_map.error("command", problem));
     }
     errors.extend(zero_bytes(job));
+    errors.extend(job.find_range_error());
     errors.extend(crate::job::spark::misfit(job));
     errors.extend(job.template().err());
     errors.extend(job.parse_preparation().err());
@@ -212,14 +213,6 @@ fn check_output(key: &str, output: &JobOutput, findings: &mut UnsupportedKeys) {
 }
 
 fn check_resources(resources: &JobResources, has_pool: bool, findings: &mut UnsupportedKeys) {
-    if resources.max_instance_count.is_some_and(|max| max > resources.instance_count.unwrap_or(1)) {
-        let advice = Some("set `instance_count` to the number of instances that the run needs");
-        findings.add(
-            "resources.max_instance_count",
-            "a number of instances that changes during the run",
-            advice,
-        );
-    }
     if resources.instance_type.is_some() && has_pool {
         let advice = Some("remove `compute`, or name a pool of that size");
         findings.add("resources.instance_type", "another VM size than that of its pool", advice);
@@ -255,7 +248,7 @@ fn check_placement(job: &CommandJob, findings: &mut UnsupportedKeys) {
     }
     let has_mpirun = |distribution: &Distribution| {
         matches!(distribution.kind, DistributionKind::Mpi { .. })
-            && distribution.processes_per_instance().max(job.instance_count()) > 1
+            && distribution.processes_per_instance().max(job.max_instance_count()) > 1
     };
     if job.tidegate.own_mpirun == Some(true) && !job.distribution.as_ref().is_some_and(has_mpirun) {
         findings.add(

@@ -103,6 +103,14 @@ job_keys! {
         #[key(TOPOLOGY, changes = Run, default = "`any`")]
         pub topology: Option<Topology>,
 
+        /// The difference between the sizes that an [elastic run](distributed.md#elastic-runs) may have.
+        #[key(at_least(1), changes = Result, default = "1")]
+        pub instance_step: Option<u32>,
+
+        /// How long an elastic run needs to stop, start again and load its checkpoint. It grows only if it gains more than that.
+        #[key(DURATION_OR_ZERO, changes = Run, default = "2 minutes")]
+        pub restart_time: Option<u64>,
+
         /// Moves the run to a dedicated pool, if there is one, after this many evictions.
         #[key(between(1, 1000), changes = Run, default = "never")]
         pub dedicated_after: Option<u16>,

@@ -25,8 +25,8 @@ job_keys! {
         #[key(TEXT, changes = Result)]
         pub instance_type: Option<String>,
 
-        /// Accepted only if it does not exceed `instance_count`.
-        #[key(at_least(1), changes = Result)]
+        /// Makes the run [elastic](distributed.md#elastic-runs): it gets up to this many instances, and at least `instance_count`.
+        #[key(at_least(1), changes = Result, default = "`instance_count`")]
         pub max_instance_count: Option<u32>,
 
         /// Regions in which the run may start.

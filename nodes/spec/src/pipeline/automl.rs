@@ -11,7 +11,7 @@ use super::expression::StepPorts;
 use super::search_space::parse_number;
 use super::{PipelineDocument, not_yet, present, read_entries};
 use crate::azure_environments::AUTOML;
-use crate::diagnostics::error::SpecError;
+use crate::diagnostics::error::{SpecError, SpecProblem};
 use crate::job::malformed;
 use crate::reader::fields::{Field, Fields, MapSchema};
 use crate::reader::tree::{YamlNode, shorten};
@@ -200,6 +200,10 @@ fn add_search(
     let cores = limit("max_cores_per_trial").map(|field| field.integer(-1, 4096)).transpose()?;
     if let Some(cores) = cores.filter(|cores| *cores > 0) {
         insert(sweep, "resources", "cpus", json!(cores));
+    }
+    if sweep["resources"]["max_instance_count"].as_u64().is_some_and(|max| max > 1) {
+        let what = "each trial of AutoML has one node; set `limits.max_concurrent_trials` instead".to_owned();
+        return Err(SpecError::at_key("resources.max_instance_count", SpecProblem::Contradiction { what }));
     }
     // Azure spreads the trials over so many nodes. Each trial here has one.
     if let Some(Value::Object(resources)) = sweep.get_mut("resources")

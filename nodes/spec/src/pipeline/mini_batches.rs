@@ -94,8 +94,15 @@ impl MiniBatchTask {
         let text = redirect_outputs(&text, outputs).replace("\\\n", " ").replace('\n', " ");
         let _ = write!(shard_command, " -- {}", text.trim());
         let resources = present(&step, "resources").map(|field| Fields::of(&field)).transpose()?;
-        let count = resources.and_then(|resources| present(&resources, "instance_count"));
-        let shards = count.map_or(Ok(1), |count| count.integer(1, MAX_SHARDS))?;
+        let find_resource = |key: &str| present(resources.as_ref()?, key);
+        if let Some(max) = find_resource("max_instance_count")
+            && max.count(1)? > 1
+        {
+            return Err(max.contradiction(
+                "the shards of a parallel step already start as nodes become free; set only `instance_count`",
+            ));
+        }
+        let shards = find_resource("instance_count").map_or(Ok(1), |count| count.integer(1, MAX_SHARDS))?;
         Ok(MiniBatchTask { shards, input, shard_command, merge_command })
     }
 }

@@ -1,7 +1,8 @@
 //! The goodput in `tidegate run show`.
 
 use crate::output::note;
-use crate::table::span;
+use crate::table::{count, span};
+use std::collections::BTreeMap;
 use tidegate_api::{GoodputView, RunDetails, RunGoodput};
 use tidegate_client::{Client, ClientError};
 
@@ -23,7 +24,21 @@ pub(super) fn fetch(client: &Client, details: &RunDetails) -> Option<RunGoodput>
     }
 }
 
-pub(super) fn line(time: &GoodputView) -> String {
+/// Describes the goodput of the whole run. An elastic run also gets a line for each of its sizes.
+pub(super) fn describe(goodput: &RunGoodput) -> Option<String> {
+    let mut sizes: BTreeMap<u32, (f64, f64)> = BTreeMap::new();
+    for attempt in &goodput.attempts {
+        let (kept, total) = sizes.entry(attempt.instances).or_default();
+        *kept += attempt.time.kept_seconds;
+        *total += attempt.time.total_seconds;
+    }
+    let lines = sizes.into_iter().map(|(size, (kept, total))| {
+        format!("\nwith {}: {} kept of {}", count(size as usize, "instance"), span(kept), span(total))
+    });
+    Some(line(goodput.time.as_ref()?) + &lines.collect::<String>())
+}
+
+fn line(time: &GoodputView) -> String {
     let parts = [
         (time.queue_seconds, "queued"),
         (time.start_seconds, "starting"),

@@ -3,7 +3,7 @@
 use super::download::list_remote_outputs;
 use super::metrics::format_paragraphs;
 use super::tracked::{is_own, is_unknown_run, seconds, state};
-use super::{goodput, stacks, tree};
+use super::{goodput, instances, stacks, tree};
 use crate::array_index::resolve_element;
 use crate::commands::submit::describe_commit;
 use crate::error::CliError;
@@ -12,7 +12,7 @@ use crate::follow::trials;
 use crate::log::failure::{last_lines, suggest_remedies};
 use crate::output::OutputFormat;
 use crate::printable::one_line;
-use crate::table::{between, count, elements, labels, mib, pairs, span, table};
+use crate::table::{between, count, elements, labels, mib, pairs, span, table_without_empty};
 use crate::use_text::attempt_lines;
 use clap::Args;
 use serde::Serialize;
@@ -241,7 +241,7 @@ fn page(details: &RunDetails, spent: Option<&RunGoodput>) -> String {
         ("part of", run.parent.clone()),
         ("progress", run.progress.as_ref().map(progress).or_else(|| of_children(details))),
         ("result", run.result.clone().or_else(|| element_result.cloned())),
-        ("instances", details.gang.as_ref().map(|near| instances(run.count, near))),
+        ("instances", instances::describe(details)),
         ("elements", (run.count > 1).then(|| elements(run.count, &run.elements))),
         ("experiment", Some(one_line(&run.experiment).into_owned())),
         ("pool", Some(run.pool.clone())),
@@ -277,7 +277,7 @@ fn page(details: &RunDetails, spent: Option<&RunGoodput>) -> String {
         ("deadline", moment(&details.due_at)),
         ("moves", details.dedicated_after.map(describe_move)),
         ("interrupted", interruptions(details)),
-        ("goodput", spent.and_then(|spent| spent.time.as_ref()).map(goodput::line)),
+        ("goodput", spent.and_then(goodput::describe)),
         ("advice", spent.and_then(|spent| Some(spent.advice.as_ref()?.text.clone()))),
         ("cost", details.cost.as_ref().map(crate::commands::capacity::cost::format_run_cost)),
         ("checkpoint", details.checkpointed_at.as_ref().map(|at| format!("{} ago", between(Some(at), None)))),
@@ -304,7 +304,7 @@ pub(crate) fn format_defaults(details: &RunDetails) -> String {
 }
 
 fn format_attempts(details: &RunDetails) -> String {
-    let of = if details.summary.count > 1 {
+    let of = if details.max_count() > 1 {
         let one = if details.gang.is_some() { "instance" } else { "element" };
         format!("attempts of {one} {}", ArrayIndices::of_job(&details.job).index(details.element))
     } else {
@@ -394,16 +394,6 @@ fn describe_retention(settings: &RunSettings) -> Option<String> {
     })
 }
 
-/// The number of instances in a gang, and how close together they must be.
-fn instances(count: u32, near: &str) -> String {
-    let place = match near {
-        "preferred" => ", close together if possible",
-        "required" => ", in one domain",
-        _ => "",
-    };
-    format!("{count}, all at once{place}")
-}
-
 /// How often the run was interrupted by evictions, preemptions and yields.
 fn interruptions(details: &RunDetails) -> Option<String> {
     let times = |times: u16| if times == 1 { "once".to_owned() } else { format!("{times} times") };
@@ -446,6 +436,7 @@ fn attempts(attempts: &[AttemptView]) -> String {
     let row = |attempt: &AttemptView| {
         [
             attempt.attempt.to_string(),
+            attempt.instances.map_or_else(|| "-".to_owned(), |instances| instances.to_string()),
             attempt.node.clone(),
             attempt.state.to_string(),
             attempt.started_at.as_ref().map_or_else(|| "-".to_owned(), |at| at.0.clone()),
@@ -458,9 +449,10 @@ fn attempts(attempts: &[AttemptView]) -> String {
             attempt.result.clone().unwrap_or_else(|| "-".to_owned()),
         ]
     };
-    table(
-        ["ATTEMPT", "NODE", "STATE", "STARTED", "DURATION", "CPU", "MEMORY", "RESULT"],
-        attempts.iter().map(row),
+    table_without_empty(
+        ["ATTEMPT", "INSTANCES", "NODE", "STATE", "STARTED", "DURATION", "CPU", "MEMORY", "RESULT"],
+        attempts.iter().map(row).collect(),
+        &["INSTANCES"],
     )
 }
 

@@ -34,9 +34,9 @@ pub(super) struct JobKeyOptions {
     /// Require that all GPUs of the run are of one model
     #[arg(long)]
     same_gpu_model: bool,
-    /// Number of nodes for a distributed run
-    #[arg(short = 'N', long, value_name = "N", value_parser = clap::value_parser!(u32).range(1..), aliases = ["num-nodes", "instances", "instance-count"])]
-    nodes: Option<u32>,
+    /// Number of nodes for a distributed run, or a range for an elastic one, such as `2-8` or `2-8:2`
+    #[arg(short = 'N', long, value_name = "N", value_parser = parse_nodes, aliases = ["num-nodes", "instances", "instance-count"])]
+    nodes: Option<NodeRange>,
     /// Time limit per attempt, such as `90m` or `01:30:00`
     #[arg(short, long, value_name = "TIME", alias = "time-limit")]
     time: Option<String>,
@@ -76,13 +76,26 @@ pub(super) struct JobKeyOptions {
     each_line: Option<PathBuf>,
 }
 
+/// The value of `--nodes`.
+#[derive(Debug, Clone, Copy, PartialEq, Eq)]
+struct NodeRange {
+    min: u32,
+    /// `None` if the number is fixed.
+    max: Option<u32>,
+    step: Option<u32>,
+}
+
+const MAX_NODES_KEY: &str = "resources.max_instance_count";
+
 /// An option, the key that it sets, and the key's new value.
 type KeyChange = (&'static str, &'static str, Value);
 
 impl JobKeyOptions {
     /// Removes the options from which the other amounts of a batch script follow, and returns them as those of `sbatch`.
     pub(super) fn take_for_script(&mut self) -> Vec<SlurmOption> {
-        let counts = [("nodes", self.nodes.take()), ("cpus-per-task", self.cpus.take())];
+        // A range stays, and is refused with the job. Slurm's would silently mean its minimum.
+        let nodes = self.nodes.take_if(|nodes| nodes.max.is_none()).map(|nodes| nodes.min);
+        let counts = [("nodes", nodes), ("cpus-per-task", self.cpus.take())];
         counts
             .into_iter()
             .filter_map(|(name, count)| Some(SlurmOption { name, value: count?.to_string() }))
@@ -91,6 +104,10 @@ impl JobKeyOptions {
 
     pub(super) fn apply(&self, mut job: CommandJob) -> Result<CommandJob, CliError> {
         for (option, key, new) in self.collect_changes()? {
+            // Removing a maximum that has no effect would make this another job than the one that a taken name has.
+            if key == MAX_NODES_KEY && new.is_null() && job.elasticity().is_none() {
+                continue;
+            }
             let mut value = serde_json::to_value(&job).map_err(anyhow::Error::from)?;
             set(&mut value, key, new).map_err(anyhow::Error::from)?;
             job = CommandJob::from_json(&value)
@@ -127,7 +144,9 @@ impl JobKeyOptions {
             ("--gpus", "tidegate.require.gpu", model.flatten().map(Value::from)),
             ("--gpu-memory", "tidegate.gpu_memory", self.gpu_memory.map(|memory| memory.to_string().into())),
             ("--same-gpu-model", "tidegate.same_gpu_model", self.same_gpu_model.then_some(true.into())),
-            ("--nodes", "resources.instance_count", self.nodes.map(Value::from)),
+            ("--nodes", "resources.instance_count", self.nodes.map(|nodes| nodes.min.into())),
+            ("--nodes", MAX_NODES_KEY, self.nodes.map(|nodes| json!(nodes.max))),
+            ("--nodes", "tidegate.instance_step", self.nodes.and_then(|nodes| nodes.step).map(Value::from)),
             (
                 "--time",
                 "limits.timeout",
@@ -155,6 +174,23 @@ impl JobKeyOptions {
 /// The text before a separator, and that after it if there is one.
 fn cut_at(text: &str, separator: char) -> (&str, Option<&str>) {
     text.split_once(separator).map_or((text, None), |(before, after)| (before, Some(after)))
+}
+
+fn parse_nodes(text: &str) -> Result<NodeRange, InvalidArgument> {
+    let parse = |text: &str| {
+        let expected = InvalidArgument::Expected(
+            "a number from 1, a range such as 2-8, or one with a step such as 2-8:2",
+        );
+        text.parse::<u32>().ok().filter(|number| *number > 0).ok_or(expected)
+    };
+    let (min, rest) = cut_at(text, '-');
+    let (max, step) = rest.map(|rest| cut_at(rest, ':')).unzip();
+    let (min, max, step) = (parse(min)?, max.map(parse).transpose()?, step.flatten().map(parse).transpose()?);
+    if max.is_some_and(|max| max < min) {
+        return Err(InvalidArgument::Expected("the smaller number first, as in 2-8"));
+    }
+    let max = max.filter(|max| *max > min);
+    Ok(NodeRange { min, max, step: max.and(step) })
 }
 
 fn tag(text: &str) -> Result<(String, Option<String>), InvalidArgument> {
@@ -192,4 +228,25 @@ fn read_lines(file: &Path) -> Result<Value, CliError> {
         return Err(CliError::Usage(format!("--each-line: {} is too long; {advice}", file.display())));
     }
     Ok(text.trim_start_matches('\u{feff}').lines().filter(|line| !line.trim().is_empty()).collect())
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn nodes_replace_the_range_of_a_job() {
+        let apply = |nodes: &str| {
+            let job = json!({"command": "x", "resources": {"instance_count": 2, "max_instance_count": 6}});
+            let options =
+                JobKeyOptions { nodes: Some(parse_nodes(nodes).unwrap()), ..JobKeyOptions::default() };
+            let job = options.apply(CommandJob::from_json(&job).unwrap()).unwrap();
+            (job.instance_count(), job.elasticity().map(|range| (range.max, range.step)))
+        };
+        assert_eq!([apply("4"), apply("3-3")], [(4, None), (3, None)]);
+        assert_eq!([apply("1-8"), apply("4-8:2")], [(1, Some((8, 1))), (4, Some((8, 2)))]);
+        for wrong in ["0", "0-4", "8-2", "2-", "-4", "2-8:0", "2:2", "2-4-8"] {
+            assert!(parse_nodes(wrong).is_err(), "{wrong}");
+        }
+    }
 }

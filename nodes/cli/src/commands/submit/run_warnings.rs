@@ -36,7 +36,7 @@ pub(super) fn warn(client: &Client, job: &CommandJob) {
 
 /// Says so if a gang was moved from the machine's one node to imitated ones.
 pub(super) fn note_imitated_nodes(run: &RunDetails, job: &CommandJob) {
-    let nodes = job.instance_count();
+    let nodes = job.max_instance_count();
     if nodes > 1
         && job.serverless().is_none()
         && job.pool().is_none_or(|pool| pool == DEFAULT_POOL)

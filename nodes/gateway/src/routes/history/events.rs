@@ -24,7 +24,7 @@ use utoipa::IntoParams;
 /// The most events that one request looks at.
 const MAX_EXAMINED: usize = 50_000;
 const KINDS: &str = "canceled cancel_requested retried held released changed moved promoted preempted incomplete \
-    prerequisite_not_met requested ready failed evicted reclaimed gives_way stays lost leaving gone drained resumed";
+    prerequisite_not_met requested ready failed evicted reclaimed gives_way stays lost leaving gone drained resumed resized";
 
 #[derive(Debug, Deserialize, IntoParams)]
 #[into_params(parameter_in = Query)]
@@ -114,8 +114,8 @@ fn build_views(history: &RunHistory, state: &State, events: &[Event]) -> ApiResu
     let mut arrays: BTreeMap<RunId, ArrayIndices> = BTreeMap::new();
     let mut items = Vec::new();
     for event in events {
-        let array =
-            event_run(&event.what).filter(|id| state.run(*id).is_some_and(|run| run.elements.count() > 1));
+        let array = event_run(&event.what)
+            .filter(|id| state.run(*id).is_some_and(|run| run.elements.count() > 1 && run.gang().is_none()));
         let indices = match array {
             Some(id) => match arrays.entry(id) {
                 Entry::Occupied(known) => known.get().clone(),
@@ -181,6 +181,10 @@ fn describe_run_event(
         What::Retried { element, .. } => ("retried", format!("queued again{}", of(*element))),
         What::Held { held: true, .. } => ("held", "held".to_owned()),
         What::Held { held: false, .. } => ("released", "released".to_owned()),
+        What::Resized { run, count: size } if state.run(*run)?.submitted_count() == *size => {
+            ("resized", "queued again with its minimum of instances".to_owned())
+        }
+        What::Resized { count: size, .. } => ("resized", format!("starts with {size} instances")),
         What::RunSet { .. } => ("changed", "its settings were changed".to_owned()),
         What::Moved { pool, .. } => ("moved", format!("moved to pool {pool}")),
         What::Promoted { .. } => ("promoted", "raised by a priority band after a long wait".to_owned()),

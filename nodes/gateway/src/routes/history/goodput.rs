@@ -13,7 +13,7 @@ use actix_web::{HttpResponse, get, web};
 use division::TimeParts;
 use reader::GoodputReader;
 use std::collections::BTreeMap;
-use tidegate_api::{GoodputReport, GroupGoodput, RunGoodput, format_wall};
+use tidegate_api::{AttemptGoodput, GoodputReport, GroupGoodput, RunGoodput, format_wall};
 use tidegate_scheduler::access::principal;
 
 /// Divides the time of a run into kept work, queue, start, lost work, stalls and storing.
@@ -31,6 +31,7 @@ pub(crate) async fn get_run_goodput(
     let goodput = history_view::query(&app, move |history| {
         let mut sum = TimeParts::default();
         let mut saving = advice::SavingRecord::default();
+        let mut by_attempt = AttemptTimes::new();
         let mut runs = vec![run.id];
         while let Some(id) = runs.pop() {
             if reader.state.has_steps(id) {
@@ -39,6 +40,11 @@ pub(crate) async fn get_run_goodput(
             reader.divide(history, id, &mut |attempt, parts| {
                 sum += parts;
                 saving.add(attempt, parts);
+                if run.instance_range.is_some() {
+                    let (instances, time) = by_attempt.entry(attempt.number).or_default();
+                    *instances += 1;
+                    *time += parts;
+                }
             })?;
         }
         let instances = if run.gang.is_some() { run.count } else { 1 };
@@ -46,9 +52,24 @@ pub(crate) async fn get_run_goodput(
         let is_array = run.count > 1 && run.gang.is_none();
         let stalled_element =
             if is_array { stall_view::find_last_stalled(history, run.id, None)? } else { None };
-        Ok(RunGoodput { time: sum.view(instances), advice, stalled_element })
+        let (mean, attempts) = average_attempts(&by_attempt);
+        let time = if by_attempt.is_empty() { sum.view(instances) } else { mean.view(1) };
+        Ok(RunGoodput { time, advice, stalled_element, attempts })
     });
     Ok(HttpResponse::Ok().json(goodput.await?))
+}
+
+/// The number of instances and their summed time, by the number of the attempt.
+type AttemptTimes = BTreeMap<u32, (u32, TimeParts)>;
+
+/// Returns the mean of the instances of each attempt of an elastic run, and the sum of those means.
+fn average_attempts(by_attempt: &AttemptTimes) -> (TimeParts, Vec<AttemptGoodput>) {
+    let (mut sum, mut attempts) = (TimeParts::default(), Vec::new());
+    for (&attempt, &(instances, time)) in by_attempt {
+        sum += time.divide(instances);
+        attempts.extend(time.view(instances).map(|time| AttemptGoodput { attempt, instances, time }));
+    }
+    (sum, attempts)
 }
 
 /// Reports the goodput of each pool and team, over the runs that are still kept.

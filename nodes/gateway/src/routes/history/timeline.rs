@@ -50,7 +50,7 @@ pub(crate) async fn get_timeline(
             if let Some(started) = run.started {
                 line.start_span(started, SpanKind::Running, None);
             }
-        } else if attempts.last().is_none_or(|last| last.ended.is_some()) {
+        } else if slot.element < run.count && attempts.last().is_none_or(|last| last.ended.is_some()) {
             line.wait(end, None);
         }
         Ok(line.spans(end))

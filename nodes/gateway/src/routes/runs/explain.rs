@@ -1,5 +1,6 @@
 //! Explains why a run waits.
 
+use super::growth::explain_growth;
 use crate::app::{App, run_blocking};
 use crate::caller::Caller;
 use crate::live_view::blockage_notes;
@@ -69,6 +70,7 @@ pub(crate) async fn explain(
     };
     let TreeExplanation { holder, mut notes } = trees::explain::explain(&app, fork.state(), id).await?;
     notes.extend(blockage_notes(&app, &scope.name(), &name));
+    notes.extend(app.read(move |core| explain_growth(core, id)).await?);
     let (id, held_up_by, summary) =
         holder.map_or((id, None, summary), |(run, name, summary)| (run, Some(name), summary));
     let cluster = fork.state().fork();

@@ -1,6 +1,7 @@
 //! Shows a run in full.
 
 use super::defaults::list_defaults;
+use super::growth::explain_growth;
 use crate::app::App;
 use crate::history_view::{self, HistoryAttempt};
 use crate::live_view::{self, ElementPosition, LiveRun};
@@ -88,6 +89,9 @@ pub(crate) async fn show(
     details.notes.extend(live_view::blockage_notes(&app, &run.workspace, &run.name));
     details.notes.extend(app.read(move |core| stall_view::notes(core.state(), slot)).await?);
     details.notes.extend(over_reservation::build_notes(&app, &run).await?);
+    if run.instance_range.is_some() {
+        add_sizes(&app, run.id, &mut details).await?;
+    }
     if let ElementPosition::Placed { fence, node, .. } = position
         && let Some(attempt) = details.attempts.iter_mut().find(|attempt| attempt.fence == fence.to_string())
     {
@@ -96,6 +100,16 @@ pub(crate) async fn show(
     let mut details = serde_json::to_value(details).map_err(crate::problem::internal)?;
     tidegate_spec::hide_passwords_in(&mut details);
     Ok(HttpResponse::Ok().json(details))
+}
+
+/// Adds the size of each attempt of an elastic run, and what keeps the run from growing.
+async fn add_sizes(app: &App, run: RunId, details: &mut RunDetails) -> ApiResult<()> {
+    let sizes = history_view::query(app, move |history| Ok(history.count_instances(run)?)).await?;
+    for attempt in &mut details.attempts {
+        attempt.instances = sizes.get(&attempt.attempt).copied();
+    }
+    details.notes.extend(app.read(move |core| explain_growth(core, run)).await?);
+    Ok(())
 }
 
 /// What is missing or doubtful in the results of a pipeline's steps. Nobody watches the steps of a scheduled pipeline.
@@ -174,6 +188,7 @@ fn details(
         after: Vec::new(),
         max_concurrent: run.max_concurrent,
         gang: run.gang.map(vocabulary::topology),
+        instance_range: run.instance_range,
         expected_seconds: run.expected.map(|span| span.0 as f64 / 1000.0),
         protected: run.protected,
         dedicated_after: run.dedicated_after,
@@ -283,6 +298,7 @@ fn view(run: &LiveRun, attempt: &HistoryAttempt, position: ElementPosition) -> A
         attempt: attempt.attempt,
         fence: attempt.fence.to_string(),
         node: attempt.node.to_string(),
+        instances: None,
         state: live.unwrap_or_else(|| attempt.state()),
         started_at: attempt.started.or(running_since).and_then(Timestamp::of),
         ended_at: attempt.ended.and_then(Timestamp::of),

@@ -1,5 +1,5 @@
 // The share of a run's time that was kept work, and what took the rest.
-import { Card, duration, hasEnded, Meter, route, type Schema, Sentence, Show, Swatch, useGet } from "../../parts";
+import { Card, duration, hasEnded, Meter, route, type Schema, Sentence, Show, Swatch, Table, useGet } from "../../parts";
 
 const PARTS = [
   ["kept_seconds", "Kept work", "busy"],
@@ -28,7 +28,7 @@ export function Goodput({ run }: { run: Schema<"RunDetails"> }) {
   return (
     <Card title={time ? `Goodput: ${Math.round(time.goodput * 100)}%` : "Goodput"}>
       <Show of={goodput}>
-        {({ advice }) => (
+        {({ advice, attempts }) => (
           <>
             <Meter parts={parts} label={parts.map(({ title, value }) => `${title} ${duration(value)}`).join(", ")} />
             <div class="legend">
@@ -39,6 +39,19 @@ export function Goodput({ run }: { run: Schema<"RunDetails"> }) {
                 </span>
               ))}
             </div>
+            {attempts && attempts.length > 1 && (
+              <Table
+                label="Goodput of each attempt"
+                rows={attempts}
+                rowKey={({ attempt }) => attempt}
+                columns={[
+                  { title: "Attempt", cell: ({ attempt }) => attempt },
+                  { title: "Instances", kind: "number", cell: ({ instances }) => instances },
+                  { title: "Kept work", kind: "number", cell: ({ time }) => duration(time.kept_seconds) },
+                  { title: "Goodput", kind: "number", cell: ({ time }) => `${Math.round(time.goodput * 100)}%` },
+                ]}
+              />
+            )}
             {advice && <Sentence text={advice.text} />}
           </>
         )}

@@ -135,6 +135,9 @@ function Attempts({ run }: Props) {
         columns={[
           { title: "Log", cell: ({ attempt }) => <a href={linkWithParams({ tab: "logs", attempt })}>Attempt {attempt}</a> },
           { title: "State", cell: ({ state }) => <RunBadge state={state} /> },
+          ...(run.instance_range
+            ? [{ title: "Instances", kind: "number" as const, cell: ({ instances }: Schema<"AttemptView">) => instances }]
+            : []),
           { title: "Node", minor: true, cell: ({ node }) => <a href={link(route`/nodes/${node}`)}>{node}</a> },
           { title: "Result", kind: "text", cell: ({ result }) => <Sentence text={result ?? ""} /> },
           { title: "Duration", kind: "number", minor: true, cell: formatRunDuration },
@@ -230,6 +233,7 @@ function About({ run }: Props) {
             "Resources",
             run.pool && `${need.whole_node ? "a whole node" : sizes.filter(Boolean).join(", ")}${run.count > 1 ? ", each" : ""}`,
           ],
+          ["Instances", run.instance_range && `${run.count} (elastic: ${run.instance_range.min} to ${run.instance_range.max})`],
           ["Priority", `${run.priority} (${run.band})`],
           ["Class", run.class],
           [

@@ -215,7 +215,7 @@ impl AdmittedTrial {
             }
         }
         if result.is_some() {
-            step::take_off_queue(&mut job.submit);
+            step::take_off_queue(&mut job);
         }
         Ok(TreeCommand::Step { parent: parent.id, job, record, result })
     }

@@ -55,7 +55,6 @@ const REFUSED: &[(&str, &str)] = &[
     ("inputs: {a: {path: x, datastore: d}}", "inputs.a.datastore"),
     ("outputs: {a: {path: ./here}}", "outputs.a.path"),
     ("outputs: {a: {mode: direct}}", "outputs.a.mode"),
-    ("resources: {max_instance_count: 2}", "resources.max_instance_count"),
     ("compute: p\nresources: {instance_type: Standard_D2}", "resources.instance_type"),
     ("resources: {shm_size: large}", "resources.shm_size"),
     ("resources: {docker_args: --privileged}", "resources.docker_args"),

@@ -54,6 +54,13 @@ impl AddAssign for TimeParts {
 }
 
 impl TimeParts {
+    /// Returns the mean time of so many instances.
+    pub(super) fn divide(self, instances: u32) -> Self {
+        let all = [self.kept, self.queue, self.start, self.lost, self.stalled, self.storing];
+        let [kept, queue, start, lost, stalled, storing] = all.map(|micros| micros / u64::from(instances));
+        Self { kept, queue, start, lost, stalled, storing }
+    }
+
     /// The mean time per instance; `None` if no time was spent.
     pub(super) fn view(self, instances: u32) -> Option<GoodputView> {
         let total = self.kept + self.queue + self.start + self.lost + self.stalled + self.storing;

@@ -129,10 +129,12 @@ impl GoodputReader {
         events: &GoodputEvents,
     ) -> ApiResult<Vec<AttemptMoments>> {
         let mut all = Vec::new();
+        // A rank that an elastic run has only in some attempts did not wait during the others. Rank 0 comes first.
+        let mut requeues: BTreeMap<u32, WallMicros> = BTreeMap::new();
         for element in rows.chunk_by(|one, next| one.slot == next.slot) {
             let Some(last) = element.last() else { continue };
             let waits = last.ended.is_some() && self.is_waiting(last.slot);
-            let mut queued = first_queued;
+            let (mut queued, mut previous) = (first_queued, 0);
             for row in element {
                 let mut attempt = match row.ended {
                     Some(ended) => ended_moments(row, ended, events)?,
@@ -141,6 +143,11 @@ impl GoodputReader {
                 if attempt.fate == AttemptFate::Kept && (waits || row.fence != last.fence) {
                     attempt.fate = AttemptFate::Failed;
                 }
+                let of_first = *requeues.entry(row.attempt).or_insert(queued);
+                if previous + 1 < row.attempt {
+                    queued = of_first;
+                }
+                previous = row.attempt;
                 all.push(AttemptMoments { number: row.attempt, queued, placed: row.placed, ..attempt });
                 queued = events.find_requeue_time(row).unwrap_or(self.now);
             }

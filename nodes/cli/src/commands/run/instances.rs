@@ -1,0 +1,18 @@
+//! The instances of a distributed run in `tidegate run show`.
+
+use tidegate_api::{InstanceRange, RunDetails};
+
+/// Says how many instances a gang has or may have, and how close together they must be. Returns `None` for other runs.
+pub(super) fn describe(details: &RunDetails) -> Option<String> {
+    let place = match details.gang.as_deref()? {
+        "preferred" => ", close together if possible",
+        "required" => ", in one domain",
+        _ => "",
+    };
+    let range = match details.instance_range {
+        Some(InstanceRange { min, max, step: 1 }) => format!(" (elastic: {min} to {max})"),
+        Some(InstanceRange { min, max, step }) => format!(" (elastic: {min} to {max} in steps of {step})"),
+        None => String::new(),
+    };
+    Some(format!("{}{range}, all at once{place}", details.summary.count))
+}
