@@ -112,7 +112,7 @@ pub(crate) fn plan_ahead(
         requests.extend(scaling::scale::scale(input, scaled, &unplaced, &mut plan));
         if !plan.unfinished.contains(id) {
             let view = PoolInPass { input, id: *id, pool, nodes };
-            stopping::stop_runs(view, &unplaced, &taken, &elastic, growth.nodes(*id, pool) > 0, &mut plan);
+            stopping::stop_runs(view, &unplaced, &taken, &elastic, growth.nodes(*id, pool), &mut plan);
         }
         // Backfill, preemption and the growth of other pools also depend on time, so plan again even if nothing
         // happens.

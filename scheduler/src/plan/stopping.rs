@@ -22,15 +22,15 @@ use crate::mutants::{self, Mutant};
 use shrinking::Shrinking;
 
 /// Makes at most one decision that stops runs of a pool. Waiting runs first get what `elastic` runs have borrowed. Other
-/// attempts give way only if the pool can get no node, as `can_grow` says. If no run is stopped for another, an elastic run may restart to grow.
+/// attempts give way only if the pool can get no node. If no run is stopped for another, an elastic run may restart to grow.
 ///
-/// `taken` has the runs that this pass has started.
+/// `taken` has the runs that this pass has started, and `growth` is the number of nodes that the pool could request now.
 pub(super) fn stop_runs(
     view: PoolInPass<'_>,
     unplaced: &Unplaced<'_>,
     taken: &[TakenCapacity],
     elastic: &[RunId],
-    can_grow: bool,
+    growth: u64,
     plan: &mut Plan,
 ) {
     // The holder's run that waits for its borrowers must not stop other runs as well.
@@ -38,13 +38,13 @@ pub(super) fn stop_runs(
         return;
     }
     let undecided = plan.commands.len();
-    if let Some(shrinking) = Shrinking::find(view, unplaced, elastic, can_grow, plan)
+    if let Some(shrinking) = Shrinking::find(view, unplaced, elastic, growth, plan)
         && !mutants::is(Mutant::KeepBorrowed)
         && (has_started(view, taken) || shrinking.take_back(plan))
     {
         return;
     }
-    if !can_grow {
+    if growth == 0 {
         stop_for_waiting_runs(view, unplaced, taken, plan);
     }
     if let Some(run) = unplaced.growing.filter(|_| plan.commands.len() == undecided) {

@@ -98,10 +98,15 @@ impl<'a> Unplaced<'a> {
     pub(crate) fn without_borrowed_members(&self, state: &State, runs: &BTreeSet<RunId>) -> Unplaced<'a> {
         let (mut constraints, mut limit) = (self.constraints.clone(), self.limit);
         let fences = runs.iter().filter_map(|id| state.run(*id)).flat_map(Run::list_borrowed_members);
+        let mut ended: u32 = 0;
         for attempt in fences.filter_map(|fence| state.attempt(fence)) {
             constraints.iter_mut().for_each(|constraints| constraints.refund_attempt(attempt));
-            limit.refund(1);
+            ended += 1;
         }
+        // A limit that was lowered below what runs gives no room until the excess has ended.
+        let workspace = runs.first().and_then(|id| state.workspace_of(state.run(*id)?.workspace));
+        let excess = workspace.and_then(|own| own.running.checked_sub(own.limits.max_running?));
+        limit.refund(ended.saturating_sub(excess.unwrap_or(0)));
         Unplaced { queue: self.queue, constraints, limit, ..Unplaced::default() }
     }
 

@@ -9,8 +9,10 @@ use crate::command::PlanCommand;
 use crate::ids::{Fence, NodeId, RunId};
 use crate::index::PoolNodes;
 use crate::plan::pass::Plan;
+use crate::plan::placement::gang;
 use crate::plan::placement::timeline::PoolInPass;
 use crate::plan::placement::unplaced::Unplaced;
+use crate::plan::scaling::node_count::elements_per_node;
 use crate::policy::Backfill;
 use crate::state::runs::{Attempt, Run};
 use std::collections::BTreeSet;
@@ -23,8 +25,8 @@ pub(super) struct Shrinking<'a, 'q> {
     view: PoolInPass<'a>,
     unplaced: &'a Unplaced<'q>,
     borrowers: BTreeSet<RunId>,
-    /// Whether the pool has nodes on their way or can request some, so that a lack of places is no reason to shrink.
-    has_supply: bool,
+    /// How many nodes the pool has on their way or can request.
+    supply: u64,
     /// Whether a resize is under way, which may already free the quota that a run waits for.
     is_resizing: bool,
 }
@@ -35,7 +37,7 @@ impl<'a, 'q> Shrinking<'a, 'q> {
         view: PoolInPass<'a>,
         unplaced: &'a Unplaced<'q>,
         running: &[RunId],
-        can_grow: bool,
+        growth: u64,
         plan: &mut Plan,
     ) -> Option<Shrinking<'a, 'q>> {
         unplaced.queue.filter(|queue| queue.runs() > 0)?;
@@ -53,8 +55,8 @@ impl<'a, 'q> Shrinking<'a, 'q> {
                 borrowers.insert(id);
             }
         }
-        let has_supply = can_grow || view.nodes.pool(view.id)?.coming().len() > 0;
-        (!borrowers.is_empty()).then_some(Shrinking { view, unplaced, borrowers, has_supply, is_resizing })
+        let supply = growth.saturating_add(view.nodes.pool(view.id)?.coming().len() as u64);
+        (!borrowers.is_empty()).then_some(Shrinking { view, unplaced, borrowers, supply, is_resizing })
     }
 
     /// Shrinks the runs that are in the way of the first waiting run for which that is enough. Returns whether there is one.
@@ -91,8 +93,9 @@ impl<'a, 'q> Shrinking<'a, 'q> {
         let is_allowed = self.unplaced.allows(state, id, run, &choice.nodes);
         let shrunk =
             if is_allowed { in_the_way } else { self.choose_for_quota(id, run, &choice.nodes, &in_the_way)? };
-        let is_helped_anyway = if is_allowed { self.has_supply } else { self.is_resizing };
-        if shrunk.is_empty() || is_helped_anyway {
+        let is_futile =
+            if is_allowed { self.gets_new_nodes(run) } else { self.is_resizing || self.is_queue_closed() };
+        if shrunk.is_empty() || is_futile {
             return None;
         }
         plan.commands.extend(shrunk.into_iter().map(|run| PlanCommand::Resize { run, by: Some(id) }));
@@ -101,6 +104,26 @@ impl<'a, 'q> Shrinking<'a, 'q> {
             plan.commands.push(PlanCommand::Claim { run: id, nodes: choice.nodes });
         }
         Some(())
+    }
+
+    /// Returns whether new nodes will make room for a waiting run, so that a lack of places is no reason to shrink.
+    fn gets_new_nodes(&self, run: &Run) -> bool {
+        let hosts = self
+            .view
+            .nodes
+            .pool(self.view.id)
+            .map(|nodes| gang::hosts(nodes, &run.need, &self.unplaced.excluded));
+        let free = gang::members_that_fit(&hosts.unwrap_or_default());
+        let on_new_nodes =
+            self.supply.saturating_mul(elements_per_node(self.view.pool.capacity(), &run.need).into());
+        on_new_nodes >= run.members().saturating_sub(free).max(1).into()
+    }
+
+    /// Returns whether a blocked owner may keep a run without a claim from its turn, whatever quota becomes free.
+    fn is_queue_closed(&self) -> bool {
+        self.view.pool.settings.policy.backfill == Backfill::None
+            && self.unplaced.has_blocked
+            && self.unplaced.constraints.as_ref().is_some_and(|constraints| constraints.has_owners())
     }
 
     /// Chooses the runs that must shrink so that quota allows a start on `nodes`. Those in `in_the_way` shrink in any case.

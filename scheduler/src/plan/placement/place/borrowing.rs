@@ -12,6 +12,7 @@ use crate::plan::growth::{GrowthChance, GrowthObstacle, find_growth_chance, find
 use crate::plan::pass::Plan;
 use crate::plan::placement::eligibility::Eligibility;
 use crate::plan::placement::gang;
+use crate::plan::placement::timeline::PoolTimeline;
 use crate::plan::scaling::node_count::elements_per_node;
 use crate::policy::Topology;
 use crate::state::elements::{ElementState, Tries};
@@ -57,7 +58,8 @@ impl PoolPlacement<'_, '_> {
     /// Adds borrowed members to the starts of elastic runs among the plan's commands from position `first` on.
     pub(super) fn widen_starts(&mut self, first: usize, plan: &mut Plan) {
         let state = self.input.state;
-        let mut starts = Vec::new();
+        // If the walk has run out of steps, it is unknown what the queue leaves.
+        let (mut starts, has_seen_queue) = (Vec::new(), !plan.unfinished.contains(&self.id));
         for command in &mut plan.commands[first..] {
             // The walk takes a gang with a minimum of one for a single run.
             if let PlanCommand::Start { slot, node, devices } = *command
@@ -66,10 +68,15 @@ impl PoolPlacement<'_, '_> {
                 *command = PlanCommand::StartGang { run: slot.run, places: vec![Place { node, devices }] };
             }
             if let PlanCommand::StartGang { run, places } = command
+                && has_seen_queue
                 && state.run(*run).and_then(Run::elastic).is_some_and(|run| run.may_borrow(self.input.now))
             {
                 starts.push((*run, places));
             }
+        }
+        if !starts.is_empty() && mutants::is(Mutant::BorrowReserved) {
+            self.timeline = PoolTimeline::new(std::mem::take(&mut self.timeline.bookings));
+            self.openings.clear();
         }
         // Runs that start together get equal parts. What one of them cannot use goes to the others in the second round.
         let count = starts.len();
@@ -109,11 +116,12 @@ impl PoolPlacement<'_, '_> {
     fn find_vacancies(&mut self, who: Eligibility, run: &Run, size: u32, first: Place) -> Option<Vacancies> {
         let (state, id, demand) = (self.input.state, who.run, run.demand());
         let key = self.load_openings(&who, &demand);
-        let mut hosts = self.nodes.pool(self.id)?.hosts(&run.need);
+        let hosts = self.openings[&key].limit_hosts(&run.need, self.nodes.pool(self.id)?.hosts(&run.need));
         let who = who.keep_to_model_of(state, first);
-        if !mutants::is(Mutant::BorrowReserved) {
-            hosts = self.openings[&key].limit_hosts(&run.need, hosts);
-            hosts = self.timeline.narrow_hosts(self.view(), &who, &demand, &hosts);
+        let mut hosts = self.timeline.narrow_hosts(self.view(), &who, &demand, &hosts);
+        if who.is_uniform(state) && first.devices.is_empty() {
+            // The first member has a whole machine without GPUs, so there is no model to which the others could keep.
+            hosts.retain(|(node, _)| state.node(*node).is_some_and(|node| node.gpus.free().is_empty()));
         }
         let domain = |node: NodeId| state.node(node).map(|node| &node.domain);
         hosts.retain(|(node, _)| {
@@ -142,7 +150,10 @@ impl PoolPlacement<'_, '_> {
         }
         let mut is_restarting = false;
         for (id, run) in running.iter().filter_map(|id| Some((*id, state.run(*id)?))) {
-            match find_growth_chance(state, id, self.input.now) {
+            let chance = find_growth_chance(state, id, self.input.now);
+            // The gain of a restart changes with time, and so does what the pool may request.
+            plan.waits |= matches!(chance, Ok(_) | Err(GrowthObstacle::NotWorthRestart));
+            match chance {
                 Ok(chance) => {
                     self.plan_next_size(id, run, &chance, &mut supply, plan);
                 }
@@ -202,6 +213,9 @@ impl PoolPlacement<'_, '_> {
         let free = vacancies.count_free();
         let in_reach = free.saturating_add(supply.saturating_mul(per_node)).min(vacancies.allowed);
         let target = elastic.round_down(size + in_reach).filter(|target| *target >= chance.min_size)?;
+        if who.within.is_none() && !self.may_restart(id) {
+            return None;
+        }
         let next_change =
             [chance.keep_from, chance.rent_from, chance.expires].into_iter().filter(|at| *at > now).min();
         next_change.into_iter().for_each(|at| plan.look_again_at(at));
@@ -210,8 +224,7 @@ impl PoolPlacement<'_, '_> {
         let grows = chance.is_fresh
             && elastic.round_down(size + free)? >= chance.min_size
             && !(is_booting && chance.awaits_boots)
-            && self.unplaced.growing.is_none()
-            && (who.within.is_some() || self.may_restart(id));
+            && self.unplaced.growing.is_none();
         if grows {
             self.unplaced.growing = Some(id);
         } else if now >= chance.rent_from {
