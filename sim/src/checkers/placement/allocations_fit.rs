@@ -158,6 +158,7 @@ impl Checker for AllocationsFit {
                 | What::Tracked(_)
                 | What::OwnerRenamed { .. }
                 | What::Spent { .. }
+                | What::Resized { .. }
                 | What::Concluded { .. }
                 | What::Moved { .. }
                 | What::Incomplete { .. }

@@ -62,6 +62,7 @@ fn collect_starts(commands: &[Command], state: &State) -> BTreeMap<PoolId, VecDe
             | PlanCommand::Displace { .. }
             | PlanCommand::AssignBooking { .. }
             | PlanCommand::Begin { .. }
+            | PlanCommand::Resize { .. }
             | PlanCommand::Forget { .. } => {}
         }
     }

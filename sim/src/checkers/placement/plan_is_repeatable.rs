@@ -47,6 +47,7 @@ fn find_pool(command: &PlanCommand, state: &State) -> Option<PoolId> {
         | PlanCommand::Displace { .. }
         | PlanCommand::AssignBooking { .. }
         | PlanCommand::Begin { .. }
+        | PlanCommand::Resize { .. }
         | PlanCommand::StopStalled { .. } => None,
     }
 }
@@ -86,6 +87,7 @@ fn due(command: &PlanCommand) -> DecisionDeadline {
         | PlanCommand::Displace { .. }
         | PlanCommand::AssignBooking { .. }
         | PlanCommand::Begin { .. }
+        | PlanCommand::Resize { .. }
         | PlanCommand::Move { .. } => DecisionDeadline::Soon,
         PlanCommand::Forget { .. }
         | PlanCommand::Vacate { .. }

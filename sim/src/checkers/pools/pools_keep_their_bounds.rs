@@ -68,6 +68,7 @@ fn collect_decisions(commands: &[Command], state: &State) -> BTreeMap<PoolId, Po
             | PlanCommand::Displace { .. }
             | PlanCommand::AssignBooking { .. }
             | PlanCommand::Begin { .. }
+            | PlanCommand::Resize { .. }
             | PlanCommand::ReclaimNode { .. }
             | PlanCommand::GiveWay { .. }
             | PlanCommand::Stay { .. }

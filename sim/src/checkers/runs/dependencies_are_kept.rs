@@ -172,6 +172,7 @@ impl DependenciesAreKept {
             | What::Tracked(_)
             | What::OwnerRenamed { .. }
             | What::Spent { .. }
+            | What::Resized { .. }
             | What::Concluded { .. }
             | What::Moved { .. }
             | What::Incomplete { .. }

@@ -147,6 +147,13 @@ impl StatesFollowTheGraph {
         self.retry(run, element);
     }
 
+    fn resize(&mut self, run: RunId, count: u32, index: u64, problems: &mut Vec<String>) {
+        let earlier = self.runs.insert(run, vec![ElementStage::Waiting; count as usize]);
+        if earlier.as_ref().is_none_or(|stages| stages.iter().any(|stage| *stage != ElementStage::Waiting)) {
+            problems.push(format!("S6 graph: entry {index}: {run} is resized with the elements {earlier:?}"));
+        }
+    }
+
     fn forgotten(&mut self, runs: &[RunId], index: u64, problems: &mut Vec<String>) {
         for run in runs {
             self.runs.remove(run);
@@ -203,6 +210,7 @@ impl StatesFollowTheGraph {
             What::RunEnded { run, ending } => self.run_ended(*run, *ending, index, problems),
             What::Retried { run, element } => self.check_retry(*run, *element, at, coverage, problems),
             What::Forgotten { runs } => self.forgotten(runs, index, problems),
+            What::Resized { run, count } => self.resize(*run, *count, index, problems),
             What::CancelRequested { .. }
             | What::Promoted { .. }
             | What::ReportedLate { .. }

@@ -195,6 +195,7 @@ impl TriesAreCounted {
             | What::Tracked(_)
             | What::OwnerRenamed { .. }
             | What::Spent { .. }
+            | What::Resized { .. }
             | What::Concluded { .. }
             | What::Moved { .. }
             | What::Incomplete { .. }
