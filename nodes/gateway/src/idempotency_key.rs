@@ -22,7 +22,7 @@ pub(crate) const DESCRIPTION: &str = "A unique key of 1 to 255 visible ASCII cha
 /// Describes the key of requests that need none.
 pub(crate) const IGNORED: &str = "Accepted and ignored: the request does the same when it is sent again";
 /// Paths of requests that do the same when they are sent again. They ignore the key.
-pub(crate) const IGNORED_BY: [&str; 29] = [
+pub(crate) const IGNORED_BY: [&str; 30] = [
     "/api/v1/providers/{name}/delete-vms",
     "/api/v1/authority/end-renewal",
     "/api/v1/authority/renew",
