@@ -5,7 +5,7 @@
 
 use crate::gpu_record::GpuRequirement;
 use crate::ids::{ContentId, FNV_OFFSET, PoolId, fnv1a};
-use crate::machine::{Labels, requirement_hash};
+use crate::machine::{Labels, MachineChoice, requirement_hash};
 use crate::policy::{Gang, Serverless};
 use crate::resources::{Need, Resources};
 use crate::stall::StallRules;
@@ -111,6 +111,29 @@ pub struct JobSettings {
     /// The sizes that a gang may have above its `count`, or `None` if its size is fixed.
     #[serde(default)]
     pub elasticity: Option<Elasticity>,
+    /// The machines that the run may use, and whether its members may share one.
+    #[serde(default)]
+    pub machines: MachineChoice,
+    /// What must happen in other runs before this one starts, beside the ends in [`Scheduling::after`].
+    #[serde(default)]
+    pub milestones: Vec<AfterMilestone>,
+}
+
+/// A dependency that can be met while the other run goes on.
+#[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
+pub struct AfterMilestone {
+    /// The name of a run of the same workspace.
+    pub run: String,
+    pub milestone: Milestone,
+}
+
+/// A point in the life of a run for which another run can wait.
+#[derive(Clone, Copy, Debug, PartialEq, Eq, Serialize, Deserialize)]
+pub enum Milestone {
+    /// Each of its elements has started or was cancelled.
+    Started,
+    /// The element at this position has ended as `on` requires. If it ends otherwise, the dependent run is cancelled.
+    ElementEnded { element: u32, on: DependsOn },
 }
 
 /// The sizes that an elastic gang may have. The `count` of its submission is its minimum.
@@ -152,6 +175,12 @@ impl JobSettings {
         self.attempts.time_limit.or(self.stated.time_limit)
     }
 
+    /// Returns whether the VMs of a pool count as having the labels, the GPUs and the names that the run requires.
+    pub(crate) fn accepts_vms(&self, pool: PoolId) -> bool {
+        let has_only_choice = !self.machines.is_empty() && self.require.is_empty() && self.gpus.is_empty();
+        self.machines.allows(None) && (has_only_choice || self.matching_pools.contains(&pool))
+    }
+
     /// Lets the queue group runs by the machines that they can use. It is 0 if any will do.
     pub(crate) fn requirement_hash(&self) -> u64 {
         let extend = |parts: &[u64]| {
@@ -163,6 +192,9 @@ impl JobSettings {
         }
         if !self.gpus.is_empty() {
             hash = extend(&[hash, self.gpus.min_memory_mib, self.gpus.is_uniform.into()]);
+        }
+        if !self.machines.is_empty() {
+            hash = extend(&[hash, self.machines.to_hash()]);
         }
         hash
     }

@@ -145,6 +145,8 @@ pub mod agreed {
     pub const LABEL_BYTES: usize = 255;
     /// The maximum number of runs that one run can depend on.
     pub const PREREQUISITES: usize = 1000;
+    /// The machines that a run may name, to use or to avoid them.
+    pub const NAMED_MACHINES: usize = 1000;
     /// The maximum number of ancestors of a run.
     pub const TREE_DEPTH: u64 = 16;
     /// How long a run waits until it rises to the next band.

@@ -5,7 +5,7 @@ use crate::ids::{ContentId, ControllerId, FNV_OFFSET, fnv1a};
 use crate::resources::Resources;
 use crate::time::WallMicros;
 use serde::{Deserialize, Serialize};
-use std::collections::BTreeMap;
+use std::collections::{BTreeMap, BTreeSet};
 
 /// The label that names a machine's GPU model.
 pub const GPU_LABEL: &str = "gpu";
@@ -15,6 +15,43 @@ pub const DOMAIN_LABEL: &str = "tidegate.domain";
 
 /// Names with values, such as `gpu: NVIDIA A100-SXM4-40GB`.
 pub type Labels = BTreeMap<String, String>;
+
+/// Which machines a run may use, by their names.
+#[derive(Clone, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
+#[non_exhaustive]
+pub struct MachineChoice {
+    /// The only machines that the run may use. If this is empty, any machine or VM will do.
+    pub only: BTreeSet<String>,
+    /// The machines that the run must not use.
+    pub except: BTreeSet<String>,
+    /// Whether each member of a gang needs a node of its own. On VMs this is only preferred, so that it never rents one.
+    pub is_distinct: bool,
+}
+
+impl MachineChoice {
+    /// Returns whether the run may go anywhere.
+    pub fn is_empty(&self) -> bool {
+        !self.has_names() && !self.is_distinct
+    }
+
+    /// Returns whether the run names machines to use or to avoid.
+    pub fn has_names(&self) -> bool {
+        !self.only.is_empty() || !self.except.is_empty()
+    }
+
+    /// Returns whether the run may use the machine of this name. `None` stands for a VM.
+    pub fn allows(&self, machine: Option<&str>) -> bool {
+        let is_among = |names: &BTreeSet<String>| machine.is_some_and(|name| names.contains(name));
+        (self.only.is_empty() || is_among(&self.only)) && !is_among(&self.except)
+    }
+
+    pub(crate) fn to_hash(&self) -> u64 {
+        let lists = [(b"+", &self.only), (b"-", &self.except)];
+        let names = lists.into_iter().flat_map(|(sign, names)| names.iter().map(move |name| (sign, name)));
+        let parts = names.flat_map(|(sign, name)| [sign.as_slice(), name.as_bytes(), b"\0"]);
+        parts.fold(fnv1a(FNV_OFFSET, &[self.is_distinct.into()]), fnv1a)
+    }
+}
 
 /// What a join token permits. The state holds it by the digest of the token's secret.
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]

@@ -298,6 +298,10 @@ pub enum Mutant {
     MatchAnyPart,
     /// A run that requires GPUs of one model gets several.
     MixGpuModels,
+    /// A run starts on a machine that it excludes, or that is not among those that it names.
+    IgnoreMachineNames,
+    /// The members of a gang share a machine although the run forbids it.
+    ShareDistinctNodes,
     /// A GPU with foreign use is taken although another one is free.
     TakeForeignGpuFirst,
     /// Any run may start on resources that are booked before it ends.
@@ -338,7 +342,7 @@ pub enum Mutant {
 
 impl Mutant {
     /// All mutants, in order of declaration.
-    pub const ALL: [Mutant; 165] = [
+    pub const ALL: [Mutant; 167] = [
         Mutant::DropFence,
         Mutant::AcknowledgeBeforeSync,
         Mutant::SkipRefund,
@@ -486,6 +490,8 @@ impl Mutant {
         Mutant::UseExcludedGpu,
         Mutant::MatchAnyPart,
         Mutant::MixGpuModels,
+        Mutant::IgnoreMachineNames,
+        Mutant::ShareDistinctNodes,
         Mutant::TakeForeignGpuFirst,
         Mutant::CrossBookings,
         Mutant::IgnoreMaintenance,

@@ -48,6 +48,7 @@ pub use crate::ids::DEFAULT_WORKSPACE;
 use crate::ids::{ControllerId, Fence, NodeId, PoolId, RequestKey, RunId, WorkspaceId};
 use crate::job::{AttemptSettings, JobSettings};
 use crate::machine::GPU_LABEL;
+use crate::mutants::{self, Mutant};
 use crate::page_map::PageMap;
 use crate::policy::PoolOptions;
 use crate::time::{Millis, WallMicros};
@@ -403,9 +404,9 @@ impl State {
         largest
     }
 
-    /// Returns whether a node has the labels and the capacity that a run requires, and any GPU that suits it.
+    /// Returns whether a node has the name, the labels and the capacity that a run requires, and any GPU that suits it.
     pub(crate) fn fulfils(&self, node: NodeId, run: RunId) -> bool {
-        let Some(JobSettings { require, least_machine: min_machine, matching_pools, .. }) =
+        let Some(JobSettings { require, least_machine: min_machine, matching_pools, machines, .. }) =
             self.settings(run)
         else {
             return true;
@@ -418,14 +419,31 @@ impl State {
         let has_labels = require.iter().all(has_label)
             || self.node(node).is_some_and(|node| matching_pools.contains(&node.pool));
         has_labels
+            && (machines.allows(self.find_machine_name(node)) || mutants::is(Mutant::IgnoreMachineNames))
             && min_machine.as_ref().is_none_or(|min| capacity().is_some_and(|all| all.fits(min)))
             && !self.find_matching_gpus(node, run).is_empty()
+    }
+
+    /// Returns the name of a node's machine, or `None` for a node that a provider made.
+    pub(crate) fn find_machine_name(&self, node: NodeId) -> Option<&str> {
+        self.machines.node(node).map(|machine| &*machine.name)
+    }
+
+    /// Returns whether a run asks for a node of its own for each member.
+    pub(crate) fn wants_distinct_nodes(&self, run: RunId) -> bool {
+        self.settings(run).is_some_and(|settings| settings.machines.is_distinct)
+            && !mutants::is(Mutant::ShareDistinctNodes)
+    }
+
+    /// Returns whether a node may hold only one member of a run.
+    pub(crate) fn holds_one_member(&self, node: NodeId, run: RunId) -> bool {
+        self.wants_distinct_nodes(run) && self.machines.node(node).is_some()
     }
 
     /// Whether every VM of a pool has the labels and the capacity that a run requires, including those not yet requested.
     pub(crate) fn matches_vms(&self, id: PoolId, run: RunId) -> bool {
         self.settings(run).zip(self.pool(id)).is_some_and(|(settings, pool)| {
-            settings.matching_pools.contains(&id)
+            settings.accepts_vms(id)
                 && settings.least_machine.as_ref().is_none_or(|min| pool.capacity().fits(min))
         })
     }

@@ -248,6 +248,9 @@ pub const YIELDING: u32 = 5;
 /// Adds gangs that have a range of sizes.
 pub const ELASTIC_RUNS: u32 = 5;
 
+/// Adds runs that name their machines or need distinct ones, and dependencies on a start or on one element.
+pub const MACHINE_CHOICES: u32 = 5;
+
 /// The highest version that this build supports. It supports all earlier ones, too.
 pub const NEWEST: u32 = 5;
 

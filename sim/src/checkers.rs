@@ -46,6 +46,7 @@ pub(crate) fn all() -> Vec<Box<dyn Checker>> {
     vec![
         // These come first, so that a failure is reported by its effect rather than as a difference from a model.
         Box::new(gpus::gpus_are_usable::GpusAreUsable),
+        Box::new(placement::machine_choices_are_kept::MachineChoicesAreKept),
         Box::new(gpus::best_gpus_are_taken::BestGpusAreTaken),
         Box::new(bookings::bookings_are_respected::BookingsAreRespected::default()),
         Box::new(bookings::bookings_are_cleared::BookingsAreCleared::default()),

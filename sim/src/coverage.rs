@@ -128,6 +128,7 @@ marks! {
     DrainDeadline = "a run was stopped at the deadline of a drain", true;
     StartedBesideGpuOutage = "a run started beside a GPU that was out of service", true;
     StartedBesideOtherModel = "a run started beside a GPU that did not suit it", true;
+    StartedOnChosenMachine = "a run with a choice of machines started", false;
     KeptToOneGpuModel = "a run kept to one model on a machine with several", true;
     ForeignGpuJudged = "the choice between a foreign GPU and others was checked", true;
     LinkedGpusJudged = "the choice of a linked pair of GPUs was checked", true;

@@ -6,6 +6,7 @@ pub(crate) mod capacity;
 pub(crate) mod constraints;
 pub(crate) mod demand;
 pub(crate) mod gpus;
+pub(crate) mod machines;
 pub(crate) mod node;
 pub(crate) mod pass;
 pub(crate) mod quota;

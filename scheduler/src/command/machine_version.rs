@@ -69,6 +69,9 @@ impl ClientCommand {
             ClientCommand::SetPoolOptions { .. } => version::POOL_OPTIONS,
             ClientCommand::Tree(command) => match &**command {
                 TreeCommand::Step { job, .. } if job.settings.elasticity.is_some() => version::ELASTIC_RUNS,
+                TreeCommand::Step { job, .. } if !job.settings.machines.is_empty() => {
+                    version::MACHINE_CHOICES
+                }
                 _ => version::TREES,
             },
             ClientCommand::Lend(_) => version::LOANS,
@@ -130,6 +133,7 @@ fn job_since(settings: &JobSettings) -> u32 {
         (settings.begin.is_some() || settings.crosses_bookings.is_some(), version::BOOKINGS),
         (settings.is_service, version::YIELDING),
         (settings.elasticity.is_some(), version::ELASTIC_RUNS),
+        (!settings.machines.is_empty() || !settings.milestones.is_empty(), version::MACHINE_CHOICES),
         (!settings.matching_pools.is_empty(), version::HOME_POOLS),
         (settings.stall_rules.is_some(), version::STALLS),
         (settings.spread.is_some(), version::NODE_SPREAD),

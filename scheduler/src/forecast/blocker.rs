@@ -2,6 +2,7 @@
 
 use crate::allowance::Allowance;
 use crate::command::After;
+use crate::job::AfterMilestone;
 use crate::plan::MoveObstacle;
 use crate::run_quota::{QuotaUnit, RunQuotaKey};
 use crate::state::rentals::SpendingKind;
@@ -519,5 +520,18 @@ pub enum Blocker {
         others: u64,
         /// Milliseconds until the first of them has had its pool's `yield_after`.
         left_ms: u64,
+    },
+    /// The run names the only machines that it may use, or those that it must not use.
+    #[non_exhaustive]
+    NamedMachines {
+        only: Vec<String>,
+        except: Vec<String>,
+        /// Whether that leaves no machine of its pool.
+        leaves_none: bool,
+    },
+    /// The run waits for the start of other runs, or for the end of single elements.
+    #[non_exhaustive]
+    Milestones {
+        awaited: Vec<AfterMilestone>,
     },
 }

@@ -5,7 +5,7 @@ use super::booking_blockers::{find_bookings_in_the_way, find_deferral, find_own_
 use super::change::quota_command;
 use super::fork::IndexedFork;
 use super::gpu_blockers::{describe_mixed_models, find_gpu_outages};
-use super::misfits::{find_misfits, list_required_labels};
+use super::misfits::{describe_named_machines, find_misfits, list_required_labels};
 use super::quota_blockers::{find_quota_blockers, list_suitable_nodes};
 use super::sharing_blockers::{
     find_gpu_reserve, find_order_blockers, find_preemption_blocker, find_yield_blocker,
@@ -41,13 +41,13 @@ pub fn reasons(present: &mut IndexedFork, run: RunId) -> Vec<Blocker> {
         return Vec::new();
     };
     let Some(pool) = state.pool(found.pool) else {
-        return if state.has_steps(run) { parent_reasons(&state, found) } else { Vec::new() };
+        return if state.has_steps(run) { parent_reasons(&state, run, found) } else { Vec::new() };
     };
     if let Some(halt) = find_halt(present, found, pool) {
         return vec![halt];
     }
     let mut reasons = Vec::new();
-    run_limits(&state, found, &mut reasons);
+    run_limits(&state, (run, found), &mut reasons);
     let limited = !reasons.is_empty();
     let misfits = find_misfits(&state, run, found, pool);
     if let Some(deferral) = find_deferral(&present.fork.plan_input(), found) {
@@ -171,7 +171,7 @@ fn find_victims(state: &State, run: RunId) -> Option<Blocker> {
 }
 
 /// Why a parent submits no steps.
-fn parent_reasons(state: &State, run: &Run) -> Vec<Blocker> {
+fn parent_reasons(state: &State, id: RunId, run: &Run) -> Vec<Blocker> {
     if state.is_standby() {
         return vec![Blocker::Standby];
     }
@@ -179,8 +179,8 @@ fn parent_reasons(state: &State, run: &Run) -> Vec<Blocker> {
         return vec![Blocker::Held { run: run.name.to_string() }];
     }
     let mut reasons = Vec::new();
-    run_limits(state, run, &mut reasons);
-    reasons.retain(|reason| matches!(reason, Blocker::Dependency { .. }));
+    run_limits(state, (id, run), &mut reasons);
+    reasons.retain(|reason| matches!(reason, Blocker::Dependency { .. } | Blocker::Milestones { .. }));
     reasons
 }
 
@@ -204,15 +204,17 @@ fn team_shares(present: &IndexedFork, run: &Run, pool: &Pool) -> Blocker {
 }
 
 /// Reasons for which the run may not start, whatever capacity is free.
-fn run_limits(state: &State, run: &Run, reasons: &mut Vec<Blocker>) {
+fn run_limits(state: &State, (id, run): (RunId, &Run), reasons: &mut Vec<Blocker>) {
+    let awaited = state.list_awaited_milestones(id);
+    reasons.extend((!awaited.is_empty()).then_some(Blocker::Milestones { awaited }));
     if let Some(settings) = &run.terms {
         if run.pending > 0 {
             let open = |(run, on): &(RunId, DependsOn)| match state.prerequisite(*run)? {
                 (name, None) => Some(After { run: name.to_owned(), on: *on }),
                 (_, Some(_)) => None,
             };
-            let open = settings.after.iter().filter_map(open).collect();
-            reasons.push(Blocker::Dependency { runs: open });
+            let runs: Vec<After> = settings.after.iter().filter_map(open).collect();
+            reasons.extend((!runs.is_empty()).then_some(Blocker::Dependency { runs }));
         }
         let placed = run.elements.counts().placed;
         if let Some(max) = settings.max_concurrent.filter(|max| placed >= *max) {
@@ -306,6 +308,7 @@ fn explain_missing_nodes(
         } else {
             add_shortage(&capacity, &suitable, &hosts, reasons);
         }
+        reasons.extend(describe_named_machines(state, id, false));
         reasons.extend(find_gpu_outages(&capacity, &suitable));
         reasons.extend(find_bookings_in_the_way(&capacity, run, &suitable));
         reasons.extend(find_own_booking(&capacity, &suitable));
@@ -342,6 +345,12 @@ fn add_shortage(
         let is_idle = |(node, _): &&(NodeId, u32)| state.node(*node).is_some_and(|node| node.is_idle());
         let idle = hosts.iter().filter(is_idle).count() as u64;
         let hour_micros = pool.settings.size.hourly_price_micros.saturating_mul(idle);
+        let is_distinct = suitable.iter().any(|node| state.holds_one_member(*node, capacity.who.run));
+        let need = if is_distinct && demand.need != Need::WholeNode {
+            format!("{need} of a separate machine")
+        } else {
+            need
+        };
         Blocker::Gang { pool: name.clone(), members, need, room: count_places(hosts), idle, hour_micros }
     } else {
         let amounts = open.iter().map(|(_, free)| to_resources(free));

@@ -1,4 +1,4 @@
-//! Finds why no node of a pool could hold a run even if all were empty: their sizes, their labels or their GPUs.
+//! Finds why no node of a pool could hold a run even if all were empty: their sizes, their names, their labels or their GPUs.
 
 use super::blocker::{Blocker, GpuStock};
 use super::gpu_blockers::count_gpu_stock;
@@ -10,6 +10,7 @@ use crate::resources::Need;
 use crate::state::State;
 use crate::state::pools::Pool;
 use crate::state::runs::Run;
+use std::fmt;
 
 /// Returns the reasons for which a run fits no node of its pool, or none if it only has to wait for one.
 pub(super) fn find_misfits(state: &State, id: RunId, run: &Run, pool: &Pool) -> Vec<Blocker> {
@@ -19,8 +20,14 @@ pub(super) fn find_misfits(state: &State, id: RunId, run: &Run, pool: &Pool) -> 
     if run.demand().require == 0 || (state.matches_vms(run.pool, id) && !pool.is_this_machine()) {
         return Vec::new();
     }
-    let nodes: Vec<NodeId> =
-        state.nodes().filter(|(_, node)| node.pool == run.pool).map(|(node, _)| node).collect();
+    let choice = state.settings(id).map(|settings| &settings.machines);
+    let is_allowed =
+        |node: &NodeId| choice.is_none_or(|choice| choice.allows(state.find_machine_name(*node)));
+    let of_pool = state.nodes().filter(|(_, node)| node.pool == run.pool).map(|(node, _)| node);
+    let nodes: Vec<NodeId> = of_pool.filter(is_allowed).collect();
+    if let Some(named) = describe_named_machines(state, id, true).filter(|_| nodes.is_empty()) {
+        return vec![named];
+    }
     let of_gpus = find_gpu_misfit(state, (id, run), pool, &nodes);
     // A GPU of the right model with too little memory has the label.
     let has_model = matches!(&of_gpus, Some(Blocker::NoSuchGpus { model, .. })
@@ -31,7 +38,41 @@ pub(super) fn find_misfits(state: &State, id: RunId, run: &Run, pool: &Pool) -> 
         && !state.matches_vms(run.pool, id)
         && !nodes.iter().any(|node| state.fulfils(*node, id));
     let of_labels = lacks_labels.then(|| Blocker::Labels { pool: pool.settings.name.clone(), labels });
-    of_labels.into_iter().chain(of_gpus).collect()
+    let mut misfits: Vec<Blocker> = of_labels.into_iter().chain(of_gpus).collect();
+    if !misfits.is_empty() {
+        misfits.extend(describe_named_machines(state, id, false));
+    }
+    misfits
+}
+
+/// Tells which machines a run names, since the other reasons count only those that it may use.
+pub(super) fn describe_named_machines(state: &State, id: RunId, leaves_none: bool) -> Option<Blocker> {
+    let choice = state.settings(id).map(|settings| &settings.machines).filter(|choice| choice.has_names())?;
+    let (only, except) = (choice.only.iter().cloned().collect(), choice.except.iter().cloned().collect());
+    Some(Blocker::NamedMachines { only, except, leaves_none })
+}
+
+/// Writes a [`Blocker::NamedMachines`] as a sentence.
+pub(super) fn write_named_machines(
+    f: &mut fmt::Formatter<'_>,
+    only: &[String],
+    except: &[String],
+    leaves_none: bool,
+) -> fmt::Result {
+    let list = |names: &[String]| match names {
+        [one] => format!("machine {one}"),
+        [first, second, third, _, _, ..] => {
+            format!("machines {first}, {second}, {third} and {} others", names.len() - 3)
+        }
+        _ => format!("machines {}", names.join(", ")),
+    };
+    let allowed: Vec<String> = only.iter().filter(|name| !except.contains(name)).cloned().collect();
+    if allowed.is_empty() {
+        write!(f, "it must not use {}", list(except))?;
+    } else {
+        write!(f, "it may use only {}", list(&allowed))?;
+    }
+    f.write_str(if leaves_none { ", which leaves no machine of its pool" } else { "" })
 }
 
 /// Lists the labels that a run requires.

@@ -91,14 +91,15 @@ pub(super) fn count_missing_machines(state: &State, id: RunId, run: &Run, pool: 
         node.pool == run.pool && node.phase == NodePhase::Ready && state.fulfils(*node_id, id)
     };
     let mut missing = u64::from(run.members());
+    let max = if state.wants_distinct_nodes(id) { 1 } else { u32::MAX };
     for (_, node) in state.nodes().filter(is_usable) {
         let size = node.size.as_ref().unwrap_or(pool.capacity());
-        missing = missing.saturating_sub(elements_on(size, &run.need).into());
+        missing = missing.saturating_sub(elements_on(size, &run.need).min(max).into());
         if missing == 0 {
             break;
         }
     }
-    missing.div_ceil(elements_per_node(pool.capacity(), &run.need).into())
+    missing.div_ceil(elements_per_node(pool.capacity(), &run.need).min(max).into())
 }
 
 /// Writes a [`Blocker::Shortage`] as a sentence.

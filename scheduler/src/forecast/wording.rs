@@ -10,6 +10,7 @@ use super::workspace_view::{OTHER_POOL, OTHER_RUN};
 use crate::action::{Hint, UserAction};
 use crate::command::{After, DependsOn};
 use crate::duration::format_span;
+use crate::job::{AfterMilestone, Milestone};
 use crate::resources::Resources;
 use crate::state::rentals::SpendingKind;
 use std::fmt;
@@ -19,14 +20,28 @@ fn format_awaited(runs: &[After]) -> String {
     let groups = [DependsOn::Completed, DependsOn::Failed, DependsOn::Ended].map(|on| {
         let names: Vec<&str> =
             runs.iter().filter(|after| after.on == on).map(|after| after.run.as_str()).collect();
-        let end = match on {
-            DependsOn::Completed => "completed",
-            DependsOn::Failed => "failed or been canceled",
-            DependsOn::Ended => "ended in any way",
-        };
-        (!names.is_empty()).then(|| format!("{} {end}", list_names(&names)))
+        (!names.is_empty()).then(|| format!("{} {}", list_names(&names), describe_end(on)))
     });
     groups.into_iter().flatten().collect::<Vec<_>>().join(", and ")
+}
+
+fn describe_end(on: DependsOn) -> &'static str {
+    match on {
+        DependsOn::Completed => "completed",
+        DependsOn::Failed => "failed or been canceled",
+        DependsOn::Ended => "ended in any way",
+    }
+}
+
+fn format_milestones(awaited: &[AfterMilestone]) -> String {
+    let named = awaited.iter().take(3).map(|AfterMilestone { run, milestone }| match milestone {
+        Milestone::Started => format!("run {run} has started"),
+        Milestone::ElementEnded { element, on } => {
+            format!("element {element} of run {run} has {}", describe_end(*on))
+        }
+    });
+    let rest = (awaited.len() > 3).then(|| format!("{} more of its conditions hold", awaited.len() - 3));
+    named.chain(rest).collect::<Vec<_>>().join(", and ")
 }
 
 /// A few names, and how many more there are.
@@ -144,6 +159,10 @@ impl Blocker {
             }
             Blocker::FallbackNotDue { pools, left_ms } => super::fallbacks::write_delay(f, pools, *left_ms),
             Blocker::CannotMove { pools, obstacle } => super::fallbacks::write_obstacle(f, pools, *obstacle),
+            Blocker::NamedMachines { only, except, leaves_none } => {
+                super::misfits::write_named_machines(f, only, except, *leaves_none)
+            }
+            Blocker::Milestones { awaited } => write!(f, "it starts once {}", format_milestones(awaited)),
             Blocker::Standby => write!(f, "the cluster was restored, and touches no worker and no VM"),
             Blocker::Provider { provider, problem } => write!(f, "provider {provider}: {problem}"),
             Blocker::Spending { limit_of, kind, limit, used } => {

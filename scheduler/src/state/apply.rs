@@ -148,7 +148,7 @@ impl State {
         self.keys.expire(self.now, entry.commands.iter().filter(keyed).count());
         let mut changes = Changes::default();
         for (position, command) in entry.commands.iter().enumerate() {
-            let touched_before = changes.touched.len();
+            let (touched_before, events_before) = (changes.touched.len(), changes.events.len());
             let mut context = ApplyContext { index, changes: &mut changes, wall: entry.wall, by: None };
             match command {
                 Command::Client { key, command } => {
@@ -162,6 +162,7 @@ impl State {
                 }
                 Command::Observed(observation) => self.apply_observed(observation, &mut context),
             }
+            self.settle_milestones(events_before, &mut context);
             self.settle_dependents(&mut context);
             self.count_queue_changes(&changes.touched[touched_before..]);
         }

@@ -143,6 +143,8 @@ layout!(JobSettings always { owner, keep_until, require, survives_silence } then
     crosses_bookings if crosses_bookings.is_some(),
     is_service if *is_service,
     elasticity if elasticity.is_some(),
+    machines if !machines.is_empty(),
+    milestones if !milestones.is_empty(),
 });
 
 layout!(Assignment always {

@@ -7,6 +7,8 @@ mod explained_resources;
 mod explanations;
 mod guarantees;
 mod limits;
+mod machine_choices;
+mod milestones;
 mod pool_rules;
 mod shares;
 mod support;

@@ -55,7 +55,7 @@ fn trace_stored_types() -> Registry {
     trace!(NodeChange, Outcome, Refusal, ResumeFrom, RunSetting, Admits, RentalCommand);
     trace!(ConfigCommand, WebhookCommand, tidegate_scheduler::command::TrialVerdict, TreeCommand);
     trace!(StallKind, StallAction, OutcomeKind, GpuSource, PoolSelector, QuotaHolder, QuotaUnit);
-    trace!(BookedResources, BookingHolder, BookingCommand, GpuHealth);
+    trace!(BookedResources, BookingHolder, BookingCommand, GpuHealth, tidegate_scheduler::job::Milestone);
     trace!(ClientCommand, PlanCommand, Observation, Command, What);
     trace!(Entry, State, Event, LogEntry, HardState, SnapshotPoint, MembershipChange);
     for name in UNSEEN {

@@ -8,6 +8,7 @@ pub(super) mod freed_capacity_is_kept;
 pub(super) mod harmless_runs_start;
 pub(super) mod late_runs_move;
 pub(super) mod latest_starts_are_met;
+pub(super) mod machine_choices_are_kept;
 pub(super) mod moves_are_justified;
 pub(super) mod order_is_kept;
 pub(super) mod placement_matches_naive_pass;

@@ -2,6 +2,7 @@
 
 use super::capacity::NodeCounts;
 use super::demand::NaiveDemand;
+use super::machines::count_allowed;
 use super::node::NaiveFree;
 use crate::vm::{GPU_MODELS, SimulatedGpuModel};
 use std::collections::BTreeSet;
@@ -102,7 +103,7 @@ pub(crate) fn list_places(state: &State, id: RunId, nodes: &[(NodeId, NaiveFree)
                 if free.gpus.is_empty() && is_selective(state, id) {
                     0
                 } else {
-                    free.count_fitting(&run.need)
+                    free.count_fitting(&run.need).min(count_allowed(state, id, *node))
                 },
             )
         };

@@ -10,7 +10,7 @@ use tidegate_scheduler::ids::PoolId;
 use tidegate_scheduler::time::WallMicros;
 
 /// Returns whether a pool has a booking with a window to come, a GPU that is out of service, a waiting run that requires
-/// certain GPUs, or a run that is stopping in order to move.
+/// certain GPUs or machines, or a run that is stopping in order to move.
 pub(crate) fn is_restricted(state: &State, pool: PoolId, wall: WallMicros) -> bool {
     if !state.machines().has_pool(pool) {
         return false;

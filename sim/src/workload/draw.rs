@@ -5,6 +5,7 @@ mod controls;
 mod fallbacks;
 pub(crate) mod lab_features;
 mod lending;
+mod machine_choices;
 mod machines;
 mod people;
 pub(super) mod shared_nodes;
@@ -47,6 +48,7 @@ pub fn plan(seed: u64, mix: &WorkloadMix, span: Micros) -> Vec<PlannedRequest> {
     planned.extend(stalls::draw(seed, mix, span));
     planned.extend(fallbacks::draw(seed, mix, span));
     planned.extend(lab_features::add(seed, mix, span, shared_nodes::draw(seed, mix, span)));
+    machine_choices::add(seed, &mut planned);
     planned.compact_sort_by_key(|planned| planned.at);
     for (number, planned) in planned.iter_mut().enumerate() {
         planned.number = number as u32;

@@ -123,6 +123,8 @@ fn each_bug_of_gpus_bookings_and_yields_is_found_by_its_checker() {
         (Mutant::UseExcludedGpu, "GPUs are usable", 2),
         (Mutant::MatchAnyPart, "GPUs are usable", 2),
         (Mutant::MixGpuModels, "GPUs are usable", 19),
+        (Mutant::IgnoreMachineNames, "machine choices are kept", 1),
+        (Mutant::ShareDistinctNodes, "machine choices are kept", 1),
         (Mutant::TakeForeignGpuFirst, "foreign GPUs come last", 57),
         (Mutant::CrossBookings, "bookings are respected", 7),
         (Mutant::IgnoreMaintenance, "maintenance is kept", 3),

@@ -119,6 +119,9 @@ impl PoolTimeline {
     ) -> Window {
         let state = view.input.state;
         let mut window = window.keep_gpus(who.select_gpus(state, node, window.gpus()));
+        if who.has_requirement && state.holds_one_member(node, who.run) {
+            window = window.keep_one_place();
+        }
         for (at, booking) in self.bookings.iter().enumerate() {
             let is_own = who.within == Some(at);
             window = match booking.parts.get(&node) {

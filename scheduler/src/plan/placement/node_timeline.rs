@@ -90,6 +90,8 @@ pub(crate) struct Window {
     is_empty: bool,
     /// The GPUs that the run may use once they are free.
     gpus: Devices,
+    /// Whether the run may have only one member on the node.
+    is_for_one: bool,
 }
 
 impl Window {
@@ -99,6 +101,7 @@ impl Window {
             free: Some(NodeAmount::from_free(free)),
             is_empty,
             gpus: Devices::first(free.gpus.free().len()),
+            is_for_one: false,
         }
     }
 
@@ -139,6 +142,12 @@ impl Window {
         Window { free: None, is_empty: false, ..self }
     }
 
+    /// Leaves out all places but one.
+    #[must_use]
+    pub(crate) fn keep_one_place(self) -> Window {
+        Window { is_for_one: true, ..self }
+    }
+
     /// Returns how many elements with this need fit at once.
     pub(crate) fn count_fitting(&self, need: &Need) -> u32 {
         match need {
@@ -146,7 +155,8 @@ impl Window {
             Need::Part(part) => self
                 .free
                 .zip(packing::task_shape(part))
-                .map_or(0, |(free, shape)| free.to_free().times(&shape)),
+                .map_or(0, |(free, shape)| free.to_free().times(&shape))
+                .min(if self.is_for_one { 1 } else { u32::MAX }),
         }
     }
 
@@ -221,7 +231,7 @@ impl NodeTimeline {
     pub(crate) fn find_window(&self, holds: &[Hold], from: Millis, to: Millis) -> Window {
         let overlapping = || holds.iter().filter(|hold| hold.overlaps(from, to));
         if overlapping().any(|hold| hold.amount.is_none()) {
-            return Window { free: None, is_empty: false, gpus: self.list_gpus() };
+            return Window { free: None, is_empty: false, gpus: self.list_gpus(), is_for_one: false };
         }
         let free_at = |time: Millis| {
             let unreserved = self.find_step(time).map_or(self.free_now, |(_, free)| *free);
@@ -236,16 +246,17 @@ impl NodeTimeline {
             free: Some(free),
             is_empty: is_vacated && overlapping().next().is_none(),
             gpus: self.list_gpus(),
+            is_for_one: false,
         }
     }
 
     /// Like [`NodeTimeline::find_window`] from `now`, but an attempt that is due to end now still has its resources.
     pub(crate) fn find_opening(&self, holds: &[Hold], now: Millis, to: Millis) -> Window {
-        let Window { free, is_empty, gpus } = self.find_window(holds, now, to);
+        let window = self.find_window(holds, now, to);
         Window {
-            free: free.map(|free| free.min(&self.free_now)),
-            is_empty: is_empty && self.steps.is_empty(),
-            gpus,
+            free: window.free.map(|free| free.min(&self.free_now)),
+            is_empty: window.is_empty && self.steps.is_empty(),
+            ..window
         }
     }
 

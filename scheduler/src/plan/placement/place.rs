@@ -328,7 +328,13 @@ impl<'a, 'q> PoolPlacement<'a, 'q> {
             self.openings[&key].limit_hosts(&demand.need, self.nodes.pool(self.id)?.hosts(&demand.need));
         let forbidden = self.find_forbidden(run, demand);
         hosts.retain(|(node, _)| !forbidden.contains(node));
-        let choose = |hosts| self.choose_gang_nodes(who, demand, hosts);
+        // VMs may hold several members of a run that asks for distinct nodes, but only if too few of them have room.
+        let prefers_distinct = who.has_requirement && self.input.state.wants_distinct_nodes(run);
+        let choose = |hosts: Vec<(NodeId, u32)>| {
+            let distinct = prefers_distinct.then(|| hosts.iter().map(|(node, _)| (*node, 1)).collect());
+            let found = distinct.and_then(|distinct| self.choose_gang_nodes(who, demand, distinct));
+            found.or_else(|| self.choose_gang_nodes(who, demand, hosts))
+        };
         let elsewhere = self.find_avoided_nodes(run, &BTreeSet::new()).and_then(|avoided| {
             choose(hosts.iter().copied().filter(|(node, _)| !avoided.contains(node)).collect())
         });

@@ -192,10 +192,14 @@ impl PoolTimeline {
         let reserved = self.holds.keys().copied().filter(|node| self.is_restricted(*node, now, time));
         let excluding = self.bookings.iter().filter(|booking| booking.excludes(state, who, now));
         let booked = excluding.flat_map(|booking| booking.parts.keys().copied());
-        // The index knows neither the models of GPUs nor the bounds of a booking.
+        // The index knows neither the models of GPUs, nor the bounds of a booking, nor which members must be apart.
         let ready = view.nodes.pool(view.id).filter(|_| who.has_requirement || who.within.is_some());
         let ready = ready.into_iter().flat_map(PoolNodes::free).map(|(_, node)| node);
-        let uneven = ready.filter(|node| who.within.is_some() || state.find_gpu_names(*node).is_mixed());
+        let uneven = ready.filter(|node| {
+            who.within.is_some()
+                || state.find_gpu_names(*node).is_mixed()
+                || state.holds_one_member(*node, who.run)
+        });
         let mut limited = BTreeMap::new();
         for node in reserved.chain(booked).chain(uneven) {
             if barred.insert(node)

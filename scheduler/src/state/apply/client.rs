@@ -304,7 +304,8 @@ impl State {
         let nothing = || Refusal::NothingToRetry(name.clone());
         self.check_pool_remains(run)?;
         let after = run.terms.as_ref().map(|extras| extras.after.clone()).unwrap_or_default();
-        if let Some(unmet) = self.first_unmet(&after).and_then(|run| self.runs.get(run)) {
+        let unmet = self.first_unmet(&after).or_else(|| self.find_missed_milestone(id));
+        if let Some(unmet) = unmet.and_then(|run| self.runs.get(run)) {
             let run = name.clone();
             let after = unmet.name.to_string();
             return Err(Refusal::PrerequisiteNotMet { run, after });

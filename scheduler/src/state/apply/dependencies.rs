@@ -4,13 +4,105 @@ use super::{ApplyContext, IndexUpdate, State};
 use crate::command::{After, DependsOn};
 use crate::event::{Ending, What};
 use crate::ids::{RunId, WorkspaceId};
+use crate::job::{AfterMilestone, Milestone};
 use crate::limits::agreed;
 use crate::mutants::{self, Mutant};
 use crate::refusal::{BrokenRule, Refusal, check_limit};
+use crate::state::elements::ElementState;
+use crate::state::runs::Run;
 use crate::version;
 use std::collections::BTreeSet;
 
+/// Returns whether a run has reached a milestone or has missed it, or `None` while that is open.
+fn judge_milestone(run: &Run, milestone: Milestone) -> Option<bool> {
+    match milestone {
+        Milestone::Started => (run.elements.counts().waiting == 0).then_some(true),
+        Milestone::ElementEnded { element, on } => match run.elements.state(element) {
+            Some(ElementState::Waiting(_) | ElementState::Placed(_)) => None,
+            Some(ElementState::Ended(ending)) => Some(on.is_met_by(ending)),
+            None => Some(false),
+        },
+    }
+}
+
 impl State {
+    /// Refuses a submission with a milestone that can never be reached.
+    pub(super) fn check_milestones(
+        &self,
+        workspace: WorkspaceId,
+        name: &str,
+        milestones: &[AfterMilestone],
+    ) -> Result<(), Refusal> {
+        let limit = agreed::PREREQUISITES as u64;
+        check_limit(BrokenRule::TooManyPrerequisites.text(), milestones.len() as u64, limit)?;
+        for AfterMilestone { run, milestone } in milestones {
+            let unknown = || Refusal::UnknownRun(run.chars().take(300).collect());
+            let (_, first) = self.runs.find(workspace, run).ok_or_else(unknown)?;
+            if let Milestone::ElementEnded { element, .. } = *milestone
+                && element >= first.submitted_count()
+            {
+                let last = first.submitted_count().saturating_sub(1);
+                let reason = format!("it waits for element {element} of {run}, whose last element is {last}");
+                return Err(Refusal::BadRun { run: name.to_owned(), reason });
+            }
+            if judge_milestone(first, *milestone) == Some(false) {
+                return Err(Refusal::PrerequisiteNotMet { run: name.to_owned(), after: run.clone() });
+            }
+        }
+        Ok(())
+    }
+
+    /// Lists the milestones of a run, each with the run that must reach it and with what has become of it.
+    fn list_milestones(&self, id: RunId) -> impl Iterator<Item = (RunId, &AfterMilestone, Option<bool>)> {
+        self.settings(id).into_iter().flat_map(|settings| &settings.milestones).filter_map(move |after| {
+            let (first, run) = self.runs.find(self.runs.get(id)?.workspace, &after.run)?;
+            // A later run may have taken the name of a deleted one.
+            (first < id).then(|| (first, after, judge_milestone(run, after.milestone)))
+        })
+    }
+
+    /// Lists the milestones for which a run still waits.
+    pub fn list_awaited_milestones(&self, id: RunId) -> Vec<AfterMilestone> {
+        let open = self
+            .list_milestones(id)
+            .filter(|(first, _, verdict)| verdict.is_none() && self.dependents.contains(&(*first, id)));
+        open.map(|(_, after, _)| after.clone()).collect()
+    }
+
+    /// Returns the first run that has missed a milestone of this one.
+    pub(super) fn find_missed_milestone(&self, id: RunId) -> Option<RunId> {
+        self.list_milestones(id).find(|(.., verdict)| *verdict == Some(false)).map(|(first, ..)| first)
+    }
+
+    /// Releases or cancels the runs whose milestones were decided by the events from `first_event` on.
+    pub(super) fn settle_milestones(&mut self, first_event: usize, context: &mut ApplyContext<'_>) {
+        if self.dependents.is_empty() {
+            return;
+        }
+        let changed = context.changes.events[first_event..].iter().filter_map(|event| match event.what {
+            What::Started { slot, .. } | What::Ended { slot, .. } | What::Abandoned { slot, .. } => {
+                Some(slot.run)
+            }
+            What::Canceled { run, .. } => Some(run),
+            _ => None,
+        });
+        for first in changed.collect::<BTreeSet<_>>() {
+            let is_decided = |id: &RunId| {
+                let verdicts = || self.list_milestones(*id).filter(|(run, ..)| *run == first);
+                verdicts().any(|(.., verdict)| verdict == Some(false))
+                    || (verdicts().next().is_some()
+                        && verdicts().all(|(.., verdict)| verdict.is_some())
+                        && self.required_ends(*id, first).next().is_none())
+            };
+            let waiting = self.dependents.range((first, RunId(0))..=(first, RunId(u64::MAX)));
+            let decided: Vec<RunId> = waiting.map(|((_, run), ())| run).filter(is_decided).collect();
+            for dependent in decided {
+                self.dependents.remove(&(first, dependent));
+                self.settle_dependent(dependent, first, context);
+            }
+        }
+    }
+
     /// Looks up the runs that a submission depends on.
     pub(super) fn resolve_prerequisites(
         &self,
@@ -41,7 +133,9 @@ impl State {
         let after = run.terms.as_ref().map(|extras| extras.after.clone()).unwrap_or_default();
         let open = |run: &RunId| self.runs.get(*run).is_some_and(|run| run.ended.is_none());
         // A run that is named twice with different conditions is waited for once.
-        let open: BTreeSet<RunId> = after.into_iter().map(|(run, _)| run).filter(open).collect();
+        let awaited = self.list_milestones(id).filter(|(.., verdict)| verdict.is_none()).map(|(run, ..)| run);
+        let open: BTreeSet<RunId> =
+            after.into_iter().map(|(run, _)| run).chain(awaited).filter(open).collect();
         for prerequisite in &open {
             self.dependents.insert((*prerequisite, id), ());
         }
@@ -55,7 +149,8 @@ impl State {
         let Some(run) = self.runs.get_mut(id).filter(|run| run.pending > 0) else { return };
         run.pending = 0;
         let after = run.terms.as_ref().map(|extras| extras.after.clone()).unwrap_or_default();
-        for (prerequisite, _) in after {
+        let awaited: Vec<RunId> = self.list_milestones(id).map(|(run, ..)| run).collect();
+        for prerequisite in after.into_iter().map(|(run, _)| run).chain(awaited) {
             self.dependents.remove(&(prerequisite, id));
         }
     }
@@ -84,7 +179,8 @@ impl State {
 
     fn settle_dependent(&mut self, id: RunId, ended: RunId, context: &mut ApplyContext<'_>) {
         let Some(first) = self.runs.get(ended) else { return };
-        let met = self.required_ends(id, ended).all(|on| first.meets(on) == Some(true));
+        let met = self.required_ends(id, ended).all(|on| first.meets(on) == Some(true))
+            && self.list_milestones(id).all(|(run, _, verdict)| run != ended || verdict == Some(true));
         // The run is not needed if it handles a failure that did not occur, or depends on a run that was not needed.
         let not_needed = first.is_not_needed()
             || self

@@ -78,7 +78,7 @@ impl State {
             let known = left.get(&place.node).copied();
             let Some(after) = self.capacity_after(run, place, known) else { return false };
             left.insert(place.node, after);
-            true
+            known.is_none() || !self.holds_one_member(place.node, run)
         })
     }
 

@@ -93,6 +93,7 @@ impl State {
             check_limit("the number of elements of a run that is never placed", submit.count.into(), 1)?;
         }
         check_labels(&settings.require)?;
+        check_machine_choice(&submit.name, settings)?;
         let require = settings.requirement_hash();
         if let Some(extras) = build_extras(submit, settings, Vec::new(), require) {
             check_extras(&submit.name, submit.count, &extras)?;
@@ -106,6 +107,7 @@ impl State {
             let after = unmet.name.to_string();
             return Err(Refusal::PrerequisiteNotMet { run, after });
         }
+        self.check_milestones(workspace, &submit.name, &settings.milestones)?;
         if require != 0 && has_pool {
             self.check_pool_has_labels(workspace, submit, settings)?;
         }
@@ -220,12 +222,15 @@ impl State {
         settings: &JobSettings,
     ) -> Result<(), Refusal> {
         let is_serverless = submit.pool.is_none() && submit.scheduling.serverless.is_some();
-        let has_labels = |pool| self.machines.has_pool(pool) || settings.matching_pools.contains(&pool);
+        let has_labels = |pool| self.machines.has_pool(pool) || settings.accepts_vms(pool);
         if !is_serverless && has_labels(self.resolve_pool(workspace, submit)?) {
             return Ok(());
         }
-        let reason = "it requires labels, which only machines that joined have; name a pool of such machines as `compute`";
-        Err(Refusal::BadRun { run: submit.name.clone(), reason: reason.into() })
+        let what = if settings.machines.only.is_empty() { "labels" } else { "machine names" };
+        let reason = format!(
+            "it requires {what}, which only machines that joined have; name a pool of such machines as `compute`"
+        );
+        Err(Refusal::BadRun { run: submit.name.clone(), reason })
     }
 
     /// Refuses a run beyond the workspace's `max_open`.
@@ -373,6 +378,23 @@ fn build_extras(
         ..RunExtras::default()
     };
     (extras != RunExtras::default()).then(|| Box::new(extras))
+}
+
+/// Refuses a choice of machines that is too large or that no pool could meet.
+fn check_machine_choice(run: &str, settings: &JobSettings) -> Result<(), Refusal> {
+    let choice = &settings.machines;
+    let count = choice.only.len() + choice.except.len();
+    check_limit("the number of named machines", count as u64, agreed::NAMED_MACHINES as u64)?;
+    let longest = choice.only.iter().chain(&choice.except).map(String::len).max().unwrap_or(0);
+    check_limit("the length of a machine's name in bytes", longest as u64, agreed::LABEL_BYTES as u64)?;
+    let reason = if !choice.only.is_empty() && choice.only.is_subset(&choice.except) {
+        "it excludes every machine that it names; change `machines` or `exclude_machines`"
+    } else if choice.is_distinct && settings.elasticity.is_some() {
+        "a run with a range of instances cannot have `distinct_machines`; ask for whole nodes instead"
+    } else {
+        return Ok(());
+    };
+    Err(Refusal::BadRun { run: run.to_owned(), reason: reason.into() })
 }
 
 /// Refuses submissions that are too large or could never start.
