@@ -16,6 +16,7 @@ mod purity;
 mod reference;
 mod retired_words;
 mod skips;
+mod slurm_differences;
 mod stable_literals;
 mod tree;
 mod type_names;
