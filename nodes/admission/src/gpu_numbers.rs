@@ -15,6 +15,12 @@ pub(crate) fn gpu_warning(job: &CommandJob) -> Option<String> {
     }
     let mut set = job.command.split(VARIABLE).skip(1).filter_map(|rest| rest.strip_prefix('='));
     if set.any(|value| value.trim_start_matches(['"', '\'']).starts_with(|c: char| c.is_ascii_digit())) {
+        if job.tidegate.slurm.is_some() {
+            return Some(format!(
+                "the script sets {VARIABLE} to GPUs of the machine, which other jobs may have; remove that line. Only the tasks \
+                 of `srun` get the job's own GPUs in any case"
+            ));
+        }
         return Some(format!(
             "the command sets {VARIABLE} to GPUs of the machine, which other runs may have; remove it, or set it with --env or in \
              `environment_variables`, where the numbers count within the run's own GPUs"

@@ -8,7 +8,7 @@ use std::collections::BTreeSet;
 use tidegate_os::env_vars::{TIDEGATE_ARRAY_COUNT, TIDEGATE_ARRAY_INDEX, TIDEGATE_ARRAY_VALUE};
 use tidegate_scheduler::command::{After, DependsOn, OnDisconnect, Scheduling, Submit};
 use tidegate_scheduler::ids::ContentId;
-use tidegate_scheduler::job::JobSettings;
+use tidegate_scheduler::job::{AfterMilestone, JobSettings, Milestone};
 use tidegate_scheduler::limits::agreed;
 use tidegate_scheduler::policy::{Gang, Serverless};
 use tidegate_scheduler::resources::{Need, Resources};
@@ -53,6 +53,7 @@ pub(crate) fn convert(
     // The core keeps the parent, and agents of earlier releases would refuse it.
     settings.tree.parent = job.parent_job_name.take();
     settings.tree.has_own_priority = settings.tree.parent.is_some() && job.states_priority();
+    settings.milestones = job.tidegate.after.iter().filter_map(to_milestone).collect();
     record_stated(&job, &mut settings);
     let code_times = job.tidegate.code_times.take().and_then(|address| ContentAddress::parse_blob(&address));
     settings.attempts.code_times = code_times.map(ContentId::from);
@@ -156,19 +157,31 @@ fn need(job: &CommandJob) -> Need {
     })
 }
 
+fn to_required_end(on: tidegate_spec::DependsOn) -> Option<DependsOn> {
+    match on {
+        tidegate_spec::DependsOn::Completed => Some(DependsOn::Completed),
+        tidegate_spec::DependsOn::Failed => Some(DependsOn::Failed),
+        tidegate_spec::DependsOn::Ended => Some(DependsOn::Ended),
+        tidegate_spec::DependsOn::Started => None,
+    }
+}
+
+/// Returns `None` for a dependency on the end of a whole run.
+fn to_milestone(after: &tidegate_spec::After) -> Option<AfterMilestone> {
+    let milestone = match to_required_end(after.on) {
+        Some(on) => Milestone::ElementEnded { element: after.element?, on },
+        None => Milestone::Started,
+    };
+    Some(AfterMilestone { run: after.run.clone(), milestone })
+}
+
 fn build_scheduling(job: &CommandJob, serverless: Option<Serverless>) -> Scheduling {
     let settings = &job.tidegate;
-    let on = |on| match on {
-        tidegate_spec::DependsOn::Completed => DependsOn::Completed,
-        tidegate_spec::DependsOn::Failed => DependsOn::Failed,
-        tidegate_spec::DependsOn::Ended => DependsOn::Ended,
-    };
+    let of_whole_runs = settings.after.iter().filter(|after| after.element.is_none());
     Scheduling {
         team: settings.team.clone(),
-        after: settings
-            .after
-            .iter()
-            .map(|after| After { run: after.run.clone(), on: on(after.on) })
+        after: of_whole_runs
+            .filter_map(|after| Some(After { run: after.run.clone(), on: to_required_end(after.on)? }))
             .collect(),
         max_concurrent: settings.max_concurrent,
         gang: (job.max_instance_count() > 1)

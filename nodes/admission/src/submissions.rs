@@ -5,16 +5,15 @@ use crate::data::job_paths;
 use crate::earlier_job::EarlierJob;
 use crate::environment::{KnownEnvironments, complete_environment};
 use crate::error::{AdmissionError, AdmissionFault, PathError};
-use crate::exclusive::reserve_whole_nodes;
 use crate::gpu_numbers::{gpu_warning, warn_if_no_gpu};
 use crate::image_digest::ImageDigests;
 use crate::job::{self, CheckedSubmission};
 use crate::once_cache::OnceCache;
 use crate::passwords::password_warning;
+use crate::pool_fit::{MachineRequest, apply_default_cpus, choose_machines, reserve_whole_nodes};
 use crate::reference::ContentReference;
 use crate::rented_sizes::RentedSizes;
 use crate::request::{CommandRequest, JobRequest};
-use crate::script_cpus::apply_default_cpus;
 use crate::shares::{TakenShare, budgets};
 use crate::this_machine::{MachineChoices, choose_this_machine};
 use crate::unmet_requirements::{MachineSearches, warn_if_unmet};
@@ -216,6 +215,7 @@ impl<'a> Submissions<'a> {
             Box::pin(RentedSizes::of(controller, &request)).await?
         };
         let name = request.name.clone();
+        let machines = MachineRequest::take(&mut request.job);
         let mut other_accounts = Vec::new();
         let choices = |job: &_, tier, need: &_| {
             let (cheapest, others) =
@@ -239,6 +239,12 @@ impl<'a> Submissions<'a> {
         if pinned.has_implied_cpus() {
             Box::pin(apply_default_cpus(controller, &pinned, &mut submit, &settings)).await?;
         }
+        if let Some(request) = machines {
+            let has_pool = imitated.is_none() && submit.scheduling.serverless.is_none();
+            warnings.extend(
+                Box::pin(choose_machines(controller, request, (&submit, has_pool), &mut settings)).await?,
+            );
+        }
         if !settings.require.is_empty() || !settings.gpus.is_empty() {
             warnings.extend(Box::pin(self.check_requirements(&submit, &mut settings)).await?);
         }
@@ -253,13 +259,22 @@ impl<'a> Submissions<'a> {
         for reference in &references {
             warnings.extend(self.check_content(reference).await?.filter(|_| !is_step));
         }
+        warnings.extend(self.drop_newer_settings(&mut settings).await?);
+        Ok(AdmittedCommand { job: Box::new(Job::new(submit, settings)), pinned, warnings })
+    }
+
+    /// Drops the optional settings that some controller could not read yet. Returns a warning if the user may miss one.
+    async fn drop_newer_settings(
+        &self,
+        settings: &mut JobSettings,
+    ) -> Result<Option<String>, AdmissionError> {
         if !settings.locality.is_empty() && self.load_machine_version().await? < version::LOCALITY {
             settings.locality.clear();
         }
-        if !settings.attempts.is_empty() {
-            warnings.extend(Box::pin(self.check_attempt_settings(&mut settings.attempts)).await?);
+        if settings.attempts.is_empty() {
+            return Ok(None);
         }
-        Ok(AdmittedCommand { job: Box::new(Job::new(submit, settings)), pinned, warnings })
+        Box::pin(self.check_attempt_settings(&mut settings.attempts)).await
     }
 
     /// Finds out where a run gets the labels and the GPUs that it requires. Returns warnings.

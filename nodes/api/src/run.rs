@@ -343,6 +343,15 @@ pub struct RunSettings {
     /// Labels that a machine must have to execute the run.
     #[serde(default, skip_serializing_if = "BTreeMap::is_empty")]
     pub require: BTreeMap<String, String>,
+    /// The only machines that the run may use.
+    #[serde(default, skip_serializing_if = "Vec::is_empty")]
+    pub machines: Vec<String>,
+    /// The machines that the run must not use.
+    #[serde(default, skip_serializing_if = "Vec::is_empty")]
+    pub exclude_machines: Vec<String>,
+    /// `true` if each instance needs a machine of its own.
+    #[serde(default, skip_serializing_if = "std::ops::Not::not")]
+    pub distinct_machines: bool,
     /// The memory that each of the run's GPUs must have, in MiB. A serverless run has this in its job instead.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub gpu_memory_mib: Option<u64>,
@@ -376,6 +385,9 @@ impl From<&JobSettings> for RunSettings {
             removed_after: None,
             outputs_removed_after: None,
             require: settings.require.clone(),
+            machines: settings.machines.only.iter().cloned().collect(),
+            exclude_machines: settings.machines.except.iter().cloned().collect(),
+            distinct_machines: settings.machines.is_distinct,
             gpu_memory_mib: Some(settings.gpus.min_memory_mib).filter(|mib| *mib > 0),
             same_gpu_model: settings.gpus.is_uniform,
             class: settings.class.clone(),

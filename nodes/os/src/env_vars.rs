@@ -169,6 +169,8 @@ names! {
     SLURM_PROCID;
     /// Set for a batch script. Slurm's commands find the script's own job and nodes by them.
     SLURM_JOB_ID, SLURM_ARRAY_JOB_ID, SLURM_ARRAY_TASK_ID, SLURM_JOB_NODELIST;
+    /// Internal: in the job of `tidegate sbatch`, what the script may inherit from the process that has submitted it.
+    SLURM_SUBMIT_USER, SLURM_SUBMIT_HOME, SLURM_UMASK, SLURM_RLIMIT_STACK, SLURM_RLIMIT_NOFILE;
     /// The default of `--format` for Slurm's command of that name.
     SQUEUE_FORMAT, SACCT_FORMAT, SINFO_FORMAT;
 }

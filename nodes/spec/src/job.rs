@@ -215,12 +215,16 @@ impl CommandJob {
         job.experiment_name = job.experiment_name.or_else(|| folder.and_then(default_experiment));
         job.source_map = SourceMap::of(root);
         // In a batch script, `{inputs.shape}` is the script's own text, and not Azure ML's deprecated form of an expression.
-        if job.tidegate.slurm.is_some() && job.inputs.is_empty() && job.outputs.is_empty() {
+        if job.is_verbatim()
+            || (job.tidegate.slurm.is_some() && job.inputs.is_empty() && job.outputs.is_empty())
+        {
             job.command = fields.required("command")?.text()?;
         }
         // Like the Azure ML client, refuse unknown inputs while reading. `CommandJob::template` reports other errors in
         // expressions before the job runs.
-        if let Ok(template) = expand::Template::parse_parts(&job.command) {
+        if !job.is_verbatim()
+            && let Ok(template) = expand::Template::parse_parts(&job.command)
+        {
             let inputs = job.inputs.keys().map(String::as_str);
             template.check_inputs(inputs).map_err(|error| job.source_map.command_error(error))?;
         }
@@ -357,7 +361,14 @@ impl CommandJob {
     /// # Errors
     /// When an expression is malformed or refers to an unknown name. The error has its position and a suggestion.
     pub fn template(&self) -> Result<expand::Template, SpecError> {
+        if self.is_verbatim() {
+            return Ok(expand::Template::from_text(&self.command));
+        }
         self.parse(&self.command).map_err(|error| self.source_map.command_error(error))
+    }
+
+    fn is_verbatim(&self) -> bool {
+        self.tidegate.slurm.as_ref().is_some_and(|slurm| slurm.verbatim)
     }
 
     /// The same for the script that runs on each node before the command, if there is one.

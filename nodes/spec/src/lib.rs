@@ -56,8 +56,9 @@ pub use import::rest::{
     ResolveRest, RestBody, RestKind, RestReading, RestReference, read_rest, rest_body, write_rest,
 };
 pub use import::slurm::{
-    HostListError, LimitSignal, SbatchCall, SlurmOption, SlurmOptionError, SlurmSettings, clock_time,
-    compress_host_list, expand_host_list, is_batch_script, parse_slurm_options, resolve_begin,
+    GpuBinding, HostListError, LimitSignal, SPLIT_ARRAY_LIMIT, SbatchCall, SlurmDependency, SlurmOption,
+    SlurmOptionError, SlurmSettings, clock_time, compress_host_list, expand_host_list, format_slurm_now,
+    is_batch_script, parse_slurm_options, resolve_begin, split_exports,
 };
 pub use job::changes;
 pub use job::mltable::{TABLE_FILE, TableError, select_table_files};

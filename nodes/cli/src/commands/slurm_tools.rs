@@ -19,6 +19,7 @@ use crate::global_options::{GlobalOptions, is_in_batch_script};
 use crate::output::{note, print_line};
 use clap::error::{ContextKind, ErrorKind};
 use clap::{Args, Parser};
+pub(crate) use jobs::{JobReference, find_job_references};
 use machines::SlurmCluster;
 use std::ffi::OsString;
 use std::path::Path;

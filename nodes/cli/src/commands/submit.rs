@@ -122,8 +122,8 @@ pub(crate) struct SubmitArgs {
     /// Experiment that the run belongs to
     #[arg(long, value_name = "NAME")]
     experiment: Option<String>,
-    /// Start after this run has completed; `RUN:failed` waits for it to fail or be cancelled, and `RUN:ended` for any
-    /// result; can be repeated
+    /// Start after this run has completed; `RUN:failed` waits for it to fail or be cancelled, `RUN:ended` for any
+    /// result, and `RUN:started` for its start; can be repeated
     #[arg(long, value_name = "RUN")]
     after: Vec<AfterArg>,
     /// Team that the run counts for [default: your first team]
@@ -156,6 +156,12 @@ pub(crate) struct SubmitArgs {
     /// A failed run gives this process the exit code of its command.
     #[arg(skip)]
     repeats_exit_code: bool,
+    /// The name of the run is not printed.
+    #[arg(skip)]
+    is_quiet: bool,
+    /// The arrays for whose corresponding tasks those of a script wait.
+    #[arg(skip)]
+    counterparts: Vec<sbatch::CorrespondingArray>,
     /// The ranges of a sweep were printed as they were typed.
     #[arg(skip)]
     has_printed_ranges: bool,
@@ -171,10 +177,13 @@ impl SubmitArgs {
         let script = match file {
             Some(file) if is_batch_script(file) => {
                 let options = self.keys.take_for_script();
-                let mut call = SbatchCall { options, arguments: self.words.clone(), classes: Vec::new() };
+                let mut call = SbatchCall { options, arguments: self.words.clone(), ..SbatchCall::default() };
                 let as_written = call.convert_file(file)?;
                 sbatch::fetch_classes(&mut call, &as_written, self.keys.pool.as_deref(), global)?;
-                Some(if call.classes.is_empty() { as_written } else { call.convert_file(file)? })
+                let dependencies = sbatch::resolve_dependencies(&mut call, &as_written, global)?;
+                let mut script = call.convert_file(file)?;
+                self.counterparts = dependencies.add_to(&mut script);
+                Some(script)
             }
             Some(file) if let Some(command) = command_line::mistaken_for_file(file) => {
                 return Err(CliError::Usage(format!(
@@ -239,6 +248,9 @@ impl SubmitArgs {
             resolve_name(&client, &mut after.run, NameUse::Change)?;
         }
         let earlier_job = self.upload_code(&client, &mut job, source, unused_environment)?;
+        if let Some(array) = sbatch::SplitArray::find(&job, &self.counterparts)? {
+            return array.submit(self, format, &client);
+        }
         let request = self.request(&client, &job, count)?;
         if self.dry_run {
             dry_run::run(format, &client, &request, obstacle.as_deref())?;
@@ -334,7 +346,7 @@ impl SubmitArgs {
 
     /// Programs and batch scripts that call `sbatch` expect nothing but the job's ID.
     fn shows_hints(&self) -> bool {
-        !self.repeats_exit_code || std::io::stderr().is_terminal()
+        !self.repeats_exit_code || (!self.is_quiet && std::io::stderr().is_terminal())
     }
 
     fn warn(&self, client: &Client, response: &SubmitAnswer, job: &CommandJob) {
@@ -370,6 +382,27 @@ impl SubmitArgs {
         }
     }
 
+    /// Prints the name of a run for which this command does not wait.
+    fn announce(
+        &self,
+        format: OutputFormat,
+        client: &Client,
+        response: &SubmitAnswer,
+        job: &CommandJob,
+    ) -> Result<(), CliError> {
+        // PSI/J reads both outputs of `sbatch` together, and takes the last word for the job's ID.
+        if self.repeats_exit_code {
+            self.warn(client, response, job);
+        }
+        if !self.is_quiet {
+            format.print(response, |_| format!("{}{}", self.before_name, response.name))?;
+        }
+        if !self.repeats_exit_code {
+            self.warn(client, response, job);
+        }
+        Ok(())
+    }
+
     fn finish(
         &self,
         format: OutputFormat,
@@ -386,17 +419,9 @@ impl SubmitArgs {
             note_page(format, client, name, job);
         }
         if !self.wait && !self.stream {
-            // PSI/J reads both outputs of `sbatch` together, and takes the last word for the job's ID.
-            if self.repeats_exit_code {
-                self.warn(client, response, job);
-            }
-            format.print(response, |_| format!("{}{name}", self.before_name))?;
-            if !self.repeats_exit_code {
-                self.warn(client, response, job);
-            }
-            return Ok(());
+            return self.announce(format, client, response, job);
         }
-        if !self.stream && format == OutputFormat::Table {
+        if !self.stream && !self.is_quiet && format == OutputFormat::Table {
             output::print_line(&format!("{}{name}", self.before_name))?;
         }
         self.warn(client, response, job);
@@ -463,8 +488,7 @@ impl SubmitArgs {
         response: &SubmitAnswer,
         status: &tidegate_api::RunStatus,
     ) -> Result<(), CliError> {
-        let code = status.exit_code.and_then(|code| u8::try_from(code).ok());
-        let code = code.filter(|code| self.repeats_exit_code && *code > 0);
+        let code = if self.repeats_exit_code { sbatch::find_exit_code(client, status)? } else { None };
         let result = follow::conclude(client, status, !self.stream);
         if response.known && result.is_err() {
             let retry = format!("tidegate retry {}{}", response.name, client.workspace_option());

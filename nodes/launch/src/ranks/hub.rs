@@ -75,6 +75,11 @@ impl Hub {
         (0..self.count).filter(|instance| !self.present.contains_key(instance)).collect()
     }
 
+    /// Lists the nodes of the instances that have come, in their order.
+    pub(super) fn list_nodes(&self) -> Vec<String> {
+        self.present.values().map(|present| present.host.clone()).collect()
+    }
+
     /// The messages to send, each with the instance that gets it.
     pub(super) fn take_messages(&mut self) -> Vec<(u32, FromHub)> {
         std::mem::take(&mut self.outbox)

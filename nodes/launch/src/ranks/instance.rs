@@ -39,9 +39,11 @@ pub(super) async fn run(mut plan: RanksPlan, files: &RanksFiles) -> io::Result<R
         Ok(gang) => gang,
         Err(error) => return abort_start(files, error.to_string()),
     };
+    let mut hosts = Vec::new();
     loop {
         tokio::select! {
             message = gang.recv() => match message {
+                FromHub::Nodes(nodes) => hosts = nodes.iter().map(|node| find_host(node).to_owned()).collect(),
                 FromHub::Begin => break,
                 FromHub::Broken(cause) => {
                     gang.close().await;
@@ -55,9 +57,14 @@ pub(super) async fn run(mut plan: RanksPlan, files: &RanksFiles) -> io::Result<R
             }
         }
     }
-    let mut work = InstanceWork::begin(plan, gang, node, files, started)?;
+    let mut work = InstanceWork::begin(plan, gang, (node, &hosts), files, started)?;
     work.run(&mut terminate).await;
     settle(work, &mut terminate, files).await
+}
+
+/// Returns the host name in the description of a node, such as `n7 (gpu01)`. Launchers of all releases send that form.
+fn find_host(node: &str) -> &str {
+    node.split_once(" (").and_then(|(_, host)| host.strip_suffix(')')).unwrap_or(node)
 }
 
 /// The end of an instance that has not begun. The run starts again.

@@ -65,4 +65,7 @@ pub(super) enum FromHub {
     NearLimit,
     /// End all processes: the run is to be queued again.
     Requeue,
+    /// What each instance has called its node in [`ToHub::Here`]. Only the first instance gets this, just before `Begin`, so
+    /// it never reaches a launcher of an earlier release.
+    Nodes(Vec<String>),
 }

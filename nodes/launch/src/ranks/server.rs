@@ -165,6 +165,9 @@ impl Switch {
     fn deliver(&mut self) {
         for (instance, message) in self.hub.take_messages() {
             if let Some(end) = self.ends.get(&instance) {
+                if instance == 0 && message == FromHub::Begin {
+                    let _gone = end.send(FromHub::Nodes(self.hub.list_nodes()));
+                }
                 // One that is gone is reported by `HubEvent::Left`.
                 let _gone = end.send(message);
             }

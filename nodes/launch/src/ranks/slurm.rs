@@ -6,6 +6,7 @@
 mod allocation;
 mod environment;
 mod files;
+mod last_line;
 mod node_names;
 mod script;
 mod session;
@@ -13,6 +14,7 @@ mod signals;
 mod slots;
 mod srun;
 mod step;
+mod submitter;
 mod task;
 mod time_limit;
 
@@ -23,6 +25,7 @@ use tidegate_spec::{SlurmOptionError, SlurmSettings};
 
 use super::RankEnd;
 pub(super) use allocation::SlurmAllocation;
+pub use submitter::find_own_user_name;
 pub(super) use time_limit::LimitAlarm;
 
 /// How long output may follow after a process has ended. Those that it left behind may hold its output open.
@@ -60,6 +63,8 @@ enum SlurmError {
         "the step needs more nodes, CPUs or GPUs than the run has; ask for them with `#SBATCH`, or share CPUs with --overcommit"
     )]
     TooLarge,
+    #[error("--gpu-bind names more GPUs than the {0} that the step has on a node")]
+    GpuBinding(u32),
     #[error("cannot use {path}: {error}")]
     Path { path: String, error: io::Error },
     #[error("not all tasks have reached {0}; let the nodes connect to each other at any TCP port")]

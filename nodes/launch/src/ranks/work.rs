@@ -66,7 +66,8 @@ pub(super) struct InstanceWork {
 }
 
 impl InstanceWork {
-    /// Starts what this instance has to start. Its time limit counts from `started`.
+    /// Starts what this instance has to start. Its time limit counts from `started`. Only the first instance knows
+    /// the `hosts` of all.
     ///
     /// # Errors
     ///
@@ -74,7 +75,7 @@ impl InstanceWork {
     pub(super) fn begin(
         plan: RanksPlan,
         gang: InstanceLink,
-        node: String,
+        (node, hosts): (String, &[String]),
         files: &RanksFiles,
         started: Instant,
     ) -> io::Result<Self> {
@@ -92,7 +93,7 @@ impl InstanceWork {
         };
         let mut alarm = None;
         if let (RankStarter::Slurm(slurm), Some((mpi, _))) = (&plan.framework, &mpi) {
-            SlurmAllocation::prepare(&plan, slurm, files.folder(), mpi)?;
+            SlurmAllocation::prepare(&plan, slurm, hosts, files.folder(), mpi)?;
             alarm = LimitAlarm::new(slurm, files, started);
         }
         let mut work = Self {
@@ -307,7 +308,12 @@ impl InstanceWork {
                     let _gone = reply.send(RankEnd::Code(code));
                 }
             }
-            FromHub::FirstServing | FromHub::AllServing | FromHub::Begin | FromHub::Try | FromHub::Check => {}
+            FromHub::FirstServing
+            | FromHub::AllServing
+            | FromHub::Begin
+            | FromHub::Try
+            | FromHub::Check
+            | FromHub::Nodes(_) => {}
         }
     }
 
@@ -426,7 +432,7 @@ mod tests {
             let mut work = InstanceWork::begin(
                 plan,
                 gang,
-                "n1".to_owned(),
+                ("n1".to_owned(), &[]),
                 &RanksFiles::new(temp.path()),
                 Instant::now(),
             )

@@ -1,6 +1,8 @@
 //! Slurm's batch scripts as jobs.
 
 mod begin;
+mod dependency;
+mod gpu_binding;
 mod host_list;
 mod job;
 mod options;
@@ -10,10 +12,12 @@ mod settings;
 mod tests;
 mod values;
 
-pub use begin::resolve_begin;
+pub use begin::{format_slurm_now, resolve_begin};
+pub use dependency::SlurmDependency;
+pub use gpu_binding::GpuBinding;
 pub use host_list::{HostListError, compress_host_list, expand_host_list};
 pub use options::{SlurmOption, SlurmOptionError, parse_slurm_options};
 pub(crate) use script::convert;
 pub use script::{SbatchCall, is_batch_script};
-pub use settings::SlurmSettings;
-pub use values::{LimitSignal, clock_time};
+pub use settings::{SPLIT_ARRAY_LIMIT, SlurmSettings};
+pub use values::{LimitSignal, clock_time, split_exports};

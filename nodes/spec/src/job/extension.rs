@@ -20,7 +20,8 @@ use super::remote_data::{MOUNTS, MountRequest, RemoteData};
 use crate::diagnostics::error::SpecError;
 use crate::import::slurm::SlurmSettings;
 use crate::keys::types::{
-    BOOLEAN, DURATION, DURATION_OR_ZERO, KeyType, SIZE, TEXT, at_least, between, keywords, map, object, text,
+    BOOLEAN, DURATION, DURATION_OR_ZERO, KeyType, SIZE, TEXT, TEXTS, at_least, between, keywords, map,
+    object, text,
 };
 use crate::keys::{DeclaredKeys, KeyShape, KeySlot, job_keys};
 use crate::pool::sharing::parse_gpu_variable;
@@ -61,7 +62,7 @@ job_keys! {
         pub class: Option<String>,
 
         /// Up to 1000 runs that must finish first. Each entry is a name or `{run: NAME, on: completed}`. `on` can also be
-        /// `failed`, which includes cancelled runs, or `ended`.
+        /// `failed`, which includes cancelled runs, `ended` or `started`. With `element: 3`, only the fourth element of an array counts.
         #[key(after::DEPENDENCIES, changes = Run, of_parent)]
         pub after: Vec<After>,
 
@@ -132,6 +133,18 @@ job_keys! {
         /// sizes and the server's own machine.
         #[key(REQUIRED_LABELS, changes = Result)]
         pub require: Labels,
+
+        /// The names of the only [machines](machines.md#choosing-machines) that the run may use.
+        #[key(TEXTS, changes = Nothing, default = "any")]
+        pub machines: Vec<String>,
+
+        /// The names of machines that the run must not use.
+        #[key(TEXTS, changes = Nothing)]
+        pub exclude_machines: Vec<String>,
+
+        /// Gives each instance [a machine of its own](machines.md#choosing-machines), even if several would fit on one.
+        #[key(BOOLEAN, changes = Nothing, default = "`false`, except for a batch script")]
+        pub distinct_machines: Option<bool>,
 
         /// The [memory that each GPU must have](gpu-models.md#memory), such as `40Gi`.
         #[key(SIZE, changes = Result)]
@@ -287,6 +300,8 @@ impl TidegateSettings {
         settings.begin = self.begin.as_deref().and_then(parse_with_offset).map(to_wall);
         settings.crosses_bookings = self.cross_bookings;
         settings.require = self.require.clone();
+        settings.machines.only = self.machines.iter().cloned().collect();
+        settings.machines.except = self.exclude_machines.iter().cloned().collect();
         settings.gpus.min_memory_mib = self.gpu_memory.map_or(0, MemorySize::mib);
         settings.gpus.is_uniform = self.same_gpu_model == Some(true);
         settings.class = self.class.clone();

@@ -69,6 +69,11 @@ impl Template {
         })
     }
 
+    /// Creates a template that has nothing to fill in.
+    pub(crate) fn from_text(text: &str) -> Template {
+        Template { parts: vec![TemplatePart::Text(text.to_owned())] }
+    }
+
     pub(crate) fn parse_parts(command: &str) -> Result<Template, TemplateError> {
         let mut parts = Vec::new();
         let mut at = 0;

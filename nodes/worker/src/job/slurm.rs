@@ -1,10 +1,18 @@
 //! What the launcher of a batch script has to know: its settings, and the variables that name the job.
 
 use tidegate_launch::ranks::SlurmPlan;
+use tidegate_os::env_vars::{SLURM_ARRAY_JOB_ID, SLURM_JOB_ID};
 use tidegate_scheduler::message::Assignment;
-use tidegate_spec::ArrayElements;
+use tidegate_spec::{ArrayElements, CommandJob};
 
 use super::JobPlan;
+
+/// Returns the ID of an array task that is a run of its own. A copy of such a run has another name, and so gets its own ID.
+fn find_task_id(assignment: &Assignment, job: &CommandJob) -> Option<String> {
+    let get = |name: &str| Some(job.environment_variables.get(name)?.to_text());
+    let (array, _) = assignment.run.split_once('_')?;
+    get(SLURM_JOB_ID).filter(|_| get(SLURM_ARRAY_JOB_ID).is_some_and(|id| id == array))
+}
 
 /// `None` if the job is no batch script.
 pub(super) fn slurm_plan(assignment: &Assignment, plan: &JobPlan) -> Option<SlurmPlan> {
@@ -17,7 +25,7 @@ pub(super) fn slurm_plan(assignment: &Assignment, plan: &JobPlan) -> Option<Slur
     let number = assignment.run.parse::<u32>().ok().map(u64::from);
     let job_id = number.map_or_else(|| slot.run.0.to_string(), |number| number.to_string());
     let id = match number {
-        _ if !is_array => job_id.clone(),
+        _ if !is_array => find_task_id(assignment, job).unwrap_or_else(|| job_id.clone()),
         // As in Slurm, the last task has the ID of the array itself. The server has reserved the IDs that follow it.
         Some(number) => (number + u64::from((slot.element + 1) % (*count).max(1))).to_string(),
         None => format!("{job_id}{:07}", slot.element),

@@ -255,6 +255,7 @@ fn page(details: &RunDetails, spent: Option<&RunGoodput>) -> String {
         ("data", Some(crate::commands::assets::data::describe_data(details))),
         ("resources", (!run.pool.is_empty()).then(|| need(&details.need, &details.job))),
         ("requires", Some(labels(&details.settings.require))),
+        ("machines", Some(describe_machines(&details.settings))),
         ("GPU memory", details.settings.gpu_memory_mib.map(|min| format!("at least {}", mib(min)))),
         ("GPU models", details.settings.same_gpu_model.then(|| "all the same".to_owned())),
         ("concurrency", details.max_concurrent.map(|max| format!("at most {max} elements"))),
@@ -288,6 +289,15 @@ fn page(details: &RunDetails, spent: Option<&RunGoodput>) -> String {
         ("notes", Some(details.notes.join("\n"))),
     ]);
     if details.attempts.is_empty() { head } else { format!("{head}\n\n{}", format_attempts(details)) }
+}
+
+fn describe_machines(settings: &RunSettings) -> String {
+    let describe = |word: &str, names: &[String]| {
+        (!names.is_empty()).then(|| format!("{word} {}", tidegate_spec::compress_host_list(names)))
+    };
+    let distinct = settings.distinct_machines.then(|| "one for each instance".to_owned());
+    let parts = [describe("only", &settings.machines), describe("not", &settings.exclude_machines), distinct];
+    parts.into_iter().flatten().collect::<Vec<_>>().join("; ")
 }
 
 fn describe_crossing(may_cross: bool) -> String {

@@ -2,11 +2,11 @@
 
 use super::expand_lists;
 use super::machines::SlurmCluster;
-use super::record::{JobRun, STATES, SlurmJob, SlurmState};
+use super::record::{COMPLETED, JobRun, STATES, SlurmJob, SlurmState, split_task_name};
 use super::times::{to_seconds, to_wall};
 use crate::commands::run::list::all_pages;
 use crate::error::CliError;
-use crate::global_options::find_calling_run;
+use crate::global_options::{GlobalOptions, find_calling_run};
 use clap::Args;
 use std::collections::BTreeMap;
 use std::env;
@@ -159,6 +159,30 @@ fn check_states(names: &[String]) -> Result<(), CliError> {
     Err(CliError::Usage(format!("the state `{unknown}` has no counterpart in Tidegate, which has {known}")))
 }
 
+/// Where the job or one of the array tasks that an ID names is kept.
+#[derive(Debug)]
+pub(crate) struct JobReference {
+    pub(crate) run: String,
+    /// Its element, if the run has several tasks.
+    pub(crate) element: Option<u32>,
+    pub(crate) index: Option<u32>,
+    /// Whether it has ended in another way than by completing.
+    pub(crate) has_failed: bool,
+}
+
+/// Looks up a job's ID for a dependency. The list is empty if the ID is unknown.
+pub(crate) fn find_job_references(global: &GlobalOptions, id: &str) -> Result<Vec<JobReference>, CliError> {
+    let cluster = SlurmCluster::connect(global)?;
+    let jobs = JobFinder::new(&cluster).find(id)?.unwrap_or_default();
+    let to_reference = |job: SlurmJob| JobReference {
+        run: job.summary().name.clone(),
+        element: job.element().filter(|_| job.summary().count > 1),
+        index: job.task.as_ref().map(|task| task.index),
+        has_failed: job.is_over() && job.state() != COMPLETED,
+    };
+    Ok(jobs.into_iter().map(to_reference).collect())
+}
+
 /// Finds jobs by ID. It fetches each run once, because tools name many tasks of one array.
 pub(super) struct JobFinder<'a> {
     cluster: &'a Rc<SlurmCluster>,
@@ -186,7 +210,9 @@ impl<'a> JobFinder<'a> {
         if let Some(own) =
             find_calling_run(&self.cluster.client).filter(|_| is_own_job || is_value_of(SLURM_ARRAY_JOB_ID))
         {
-            name = own;
+            let is_own_array = |array: &&str| env::var(SLURM_ARRAY_JOB_ID).is_ok_and(|id| id == *array);
+            name =
+                split_task_name(&own).map(|(array, _)| array).filter(is_own_array).unwrap_or(&own).to_owned();
             index = index.or(env::var(SLURM_ARRAY_TASK_ID)
                 .ok()
                 .filter(|_| is_own_job)
@@ -208,12 +234,27 @@ impl<'a> JobFinder<'a> {
         if !self.runs.contains_key(name) {
             let to_jobs = |run: RunDetails| JobRun::from_details(self.cluster, run).into_jobs();
             let jobs = match self.cluster.client.run(name, None) {
-                Err(ClientError::Refused(problem)) if problem.status == 404 => None,
+                Err(ClientError::Refused(problem)) if problem.status == 404 => {
+                    self.fetch_split_array(name)?
+                }
                 run => Some(to_jobs(run?)?),
             };
             self.runs.insert(name.to_owned(), jobs);
         }
         Ok(self.runs[name].as_ref())
+    }
+
+    /// Finds the tasks of an array that was submitted as one run for each.
+    fn fetch_split_array(&self, id: &str) -> Result<Option<Vec<SlurmJob>>, ClientError> {
+        let selection = RunSelection { text: Some(format!("{id}_")), ..RunSelection::default() };
+        let mut jobs = Vec::new();
+        for run in all_pages(&|cursor| self.cluster.client.runs(&selection, 1000, cursor))? {
+            if split_task_name(&run.name).is_some_and(|(array, _)| array == id) {
+                jobs.extend(JobRun::from_list(self.cluster, run).into_jobs()?);
+            }
+        }
+        jobs.sort_by_key(|job| job.task.as_ref().map(|task| task.index));
+        Ok(Some(jobs).filter(|jobs| !jobs.is_empty()))
     }
 }
 
@@ -224,7 +265,9 @@ fn find_preceding_run(client: &Client, number: u64) -> Result<Option<String>, Cl
     loop {
         let page = client.runs(&RunSelection::default(), 1000, cursor)?;
         // Jobs that are submitted at the same moment can arrive in another order than that of their IDs.
-        let numbers = page.items.iter().filter_map(|run| run.name.parse::<u64>().ok());
+        let numbers = page.items.iter().filter_map(|run| {
+            split_task_name(&run.name).map_or(run.name.as_str(), |(array, _)| array).parse::<u64>().ok()
+        });
         let found = numbers.filter(|first| candidates.contains(first)).max();
         cursor = page.next_cursor;
         if found.is_some() || cursor.is_none() {

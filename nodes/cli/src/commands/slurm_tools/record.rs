@@ -21,7 +21,7 @@ pub(super) type SlurmState = [&'static str; 2];
 pub(super) const PENDING: SlurmState = ["PENDING", "PD"];
 pub(super) const RUNNING: SlurmState = ["RUNNING", "R"];
 const COMPLETING: SlurmState = ["COMPLETING", "CG"];
-const COMPLETED: SlurmState = ["COMPLETED", "CD"];
+pub(super) const COMPLETED: SlurmState = ["COMPLETED", "CD"];
 const CANCELLED: SlurmState = ["CANCELLED", "CA"];
 const FAILED: SlurmState = ["FAILED", "F"];
 const TIMEOUT: SlurmState = ["TIMEOUT", "TO"];
@@ -31,7 +31,7 @@ pub(super) const STATES: [SlurmState; 8] =
 
 /// Slurm's reason for the kinds of reasons that a run's explanation has, the most telling first. The rest are `Resources`.
 const REASONS: [(&str, &str); 5] = [
-    ("dependency singleton", "Dependency"),
+    ("dependency milestones", "Dependency"),
     ("concurrency", "JobArrayTaskLimit"),
     (
         "quota quota_lent quota_withheld run_quota run_budget budget workspace_limit",
@@ -71,6 +71,12 @@ pub(super) struct SlurmJob {
     attempt: OnceCell<Option<AttemptView>>,
 }
 
+/// Splits the name of an array task that is a run of its own into the array's ID and the index.
+pub(super) fn split_task_name(name: &str) -> Option<(&str, u32)> {
+    let (array, index) = name.split_once('_').filter(|(array, _)| array.parse::<u64>().is_ok())?;
+    Some((array, index.parse().ok()?))
+}
+
 impl JobRun {
     pub(super) fn from_list(cluster: &Rc<SlurmCluster>, summary: RunSummary) -> JobRun {
         let waits_for = summary.waits_for.clone().into();
@@ -88,6 +94,24 @@ impl JobRun {
 
     /// Returns the run's one job, or the tasks of an array.
     pub(super) fn into_jobs(self) -> Result<Vec<SlurmJob>, ClientError> {
+        let Some((array, index)) = split_task_name(&self.summary.name) else { return self.list_jobs() };
+        let own_id = self.fetch_details()?.job["environment_variables"]["SLURM_JOB_ID"].as_str();
+        let task = own_id.and_then(|id| id.parse().ok()).map(|number| ArrayTask {
+            array: array.to_owned(),
+            index,
+            number: Some(number),
+            element: None,
+        });
+        let mut jobs = self.list_jobs()?;
+        if let [job] = jobs.as_mut_slice()
+            && task.is_some()
+        {
+            job.task = task;
+        }
+        Ok(jobs)
+    }
+
+    fn list_jobs(self) -> Result<Vec<SlurmJob>, ClientError> {
         let run = Rc::new(self);
         let RunSummary { name, count, .. } = &run.summary;
         let has_indices =

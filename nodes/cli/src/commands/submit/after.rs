@@ -1,4 +1,4 @@
-//! Parses the values of `--after`: `RUN`, `RUN:failed` or `RUN:ended`.
+//! Parses the values of `--after`: `RUN`, `RUN:failed`, `RUN:ended` or `RUN:started`.
 
 use crate::invalid_argument::InvalidArgument;
 use std::str::FromStr;
@@ -16,14 +16,14 @@ impl FromStr for AfterArg {
             Some((run, keyword)) => {
                 let on = DependsOn::named(keyword).ok_or_else(|| InvalidArgument::Keyword {
                     keyword: keyword.to_owned(),
-                    expected: "a result of a run; use `completed`, `failed` or `ended`",
+                    expected: "a result of a run; use `completed`, `failed`, `ended` or `started`",
                 })?;
                 (run, on)
             }
         };
         match run {
             "" => Err(InvalidArgument::NoRun),
-            run => Ok(AfterArg(After { run: run.to_owned(), on })),
+            run => Ok(AfterArg(After { run: run.to_owned(), on, element: None })),
         }
     }
 }

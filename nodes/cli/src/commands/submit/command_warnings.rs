@@ -54,7 +54,6 @@ pub(super) fn command_warnings(
                            `tidegate submit --environment`";
             warnings.push(modules.to_owned());
         }
-        warnings.extend(slurm_client(&job.command));
     } else if let Some(code) = code {
         let tokens = job.command.split(|c: char| c.is_whitespace() || "'\";".contains(c));
         warnings
@@ -188,25 +187,4 @@ pub(super) fn directives(script: &Path, name: &str) -> Option<String> {
          --cpus, --memory, --gpus. An element of an array finds its index in {TIDEGATE_ARRAY_INDEX}",
         found.trim_end_matches([' ', '-'])
     ))
-}
-
-/// A script that submits its successor would fail only at its end, hours later.
-fn slurm_client(script: &str) -> Option<String> {
-    let lines = script.lines().filter(|line| !line.trim_start().starts_with('#'));
-    let mut tokens = lines.flat_map(|line| line.split([' ', '\t', ';', '(', '`', '\'', '&', '|']));
-    let found = tokens.find(|token| ["sbatch", "squeue", "scancel", "sinfo"].contains(token))?;
-    Some(format!(
-        "the script names `{found}`, which needs a link and a login on the node; otherwise submit a chain from outside, with `--dependency`"
-    ))
-}
-
-#[cfg(test)]
-mod tests {
-    use super::*;
-
-    #[test]
-    fn a_script_that_calls_slurm_gets_a_warning() {
-        assert!(slurm_client("next=$(sbatch job.sh)").is_some_and(|warning| warning.contains("`sbatch`")));
-        assert_eq!(slurm_client("# start it by sbatch\nsrun cat job.sbatch"), None);
-    }
 }

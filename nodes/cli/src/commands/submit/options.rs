@@ -37,6 +37,15 @@ pub(super) struct JobKeyOptions {
     /// Number of nodes for a distributed run, or a range for an elastic one, such as `2-8` or `2-8:2`
     #[arg(short = 'N', long, value_name = "N", value_parser = parse_nodes, aliases = ["num-nodes", "instances", "instance-count"])]
     nodes: Option<NodeRange>,
+    /// Use only these machines, such as `gpu[01-03],big`
+    #[arg(long, value_name = "NAMES")]
+    machines: Option<String>,
+    /// Do not use these machines
+    #[arg(long, value_name = "NAMES")]
+    exclude_machines: Option<String>,
+    /// Put each node of a distributed run on a machine of its own
+    #[arg(long)]
+    distinct_machines: bool,
     /// Time limit per attempt, such as `90m` or `01:30:00`
     #[arg(short, long, value_name = "TIME", alias = "time-limit")]
     time: Option<String>,
@@ -152,6 +161,17 @@ impl JobKeyOptions {
                 "limits.timeout",
                 self.time.as_deref().map(parse_time_limit).transpose()?.map(Value::from),
             ),
+            ("--machines", "tidegate.machines", parse_machines(self.machines.as_deref())?),
+            (
+                "--exclude-machines",
+                "tidegate.exclude_machines",
+                parse_machines(self.exclude_machines.as_deref())?,
+            ),
+            (
+                "--distinct-machines",
+                "tidegate.distinct_machines",
+                self.distinct_machines.then_some(true.into()),
+            ),
             ("--retries", "tidegate.retries", self.retries.map(Value::from)),
             // A number in the file would override a word.
             ("--priority", "tidegate.priority", level.map(|level| json!(level.ok()))),
@@ -208,6 +228,11 @@ fn model_and_count(text: &str) -> (Option<&str>, &str) {
         (model, None) if is_model(model) => (Some(model), "1"),
         (count, None) => (None, count),
     }
+}
+
+fn parse_machines(list: Option<&str>) -> Result<Option<Value>, CliError> {
+    let names = list.map(tidegate_spec::expand_host_list).transpose();
+    Ok(names.map_err(|error| CliError::Usage(error.to_string()))?.map(Value::from))
 }
 
 fn parse_time_limit(text: &str) -> Result<u64, CliError> {

@@ -1,10 +1,18 @@
 //! `tidegate sbatch` submits a script with the command line of Slurm's `sbatch`.
 
+mod dependencies;
 mod directory;
 mod shell;
+mod split_array;
+mod spread;
+
+pub(super) use dependencies::{CorrespondingArray, resolve_dependencies};
+pub(super) use split_array::SplitArray;
 
 use super::source::read_stdin;
 use super::{JobSource, SubmitArgs};
+use crate::commands::run::list::all_pages;
+use crate::commands::run::names::in_one_workspace;
 use crate::commands::slurm_tools::SCRIPT_PROPERTY;
 use crate::error::CliError;
 use crate::global_options::GlobalOptions;
@@ -12,11 +20,13 @@ use crate::output::OutputFormat;
 use clap::Args;
 use std::ffi::OsString;
 use std::path::Path;
+use tidegate_api::{RunState, RunStatus};
 use tidegate_client::{Client, ClientError};
 use tidegate_os::env_vars::TIDEGATE_SHELL;
 use tidegate_scheduler::state::DEFAULT_WORKSPACE;
 use tidegate_spec::{
     CommandJob, Converted, SbatchCall, SlurmOption, SpecError, compute_name, parse_slurm_options,
+    split_exports,
 };
 
 const NAME: &str = "sbatch";
@@ -49,17 +59,9 @@ impl SbatchArgs {
         let global = &global.for_slurm_command();
         let (mut options, rest) =
             parse_slurm_options(&self.words, false).map_err(|error| CliError::Usage(error.to_string()))?;
-        let mut take = |name: &str| options.extract_if(.., |option| option.name == name).last();
-        let submit = SubmitArgs {
-            wait: take("wait").is_some(),
-            dry_run: take("test-only").is_some(),
-            before_name: if take("parsable").is_some() { "" } else { "Submitted batch job " },
-            repeats_exit_code: true,
-            ..SubmitArgs::default()
-        };
-        let wrapped = take("wrap");
-        let mut call =
-            SbatchCall { options, arguments: rest.iter().skip(1).cloned().collect(), classes: Vec::new() };
+        let wrapped = options.extract_if(.., |option| option.name == "wrap").last();
+        let arguments = rest.iter().skip(1).cloned().collect();
+        let mut call = SbatchCall { options, arguments, classes: Vec::new(), is_sbatch: true };
         let (text, name) = match (wrapped, rest.first()) {
             (Some(_), Some(_)) => return Err(CliError::Usage("give either --wrap or a script".to_owned())),
             (Some(line), None) => (format!("#!/bin/sh\n{}\n", line.value), "wrap"),
@@ -68,6 +70,16 @@ impl SbatchArgs {
         };
         // Mistakes are reported without a server.
         let as_written = call.convert_text(&text, name)?;
+        let has = |name: &str| call.find_option(&text, name).map(|value| value.is_some());
+        let is_parsable = has("parsable")?;
+        let mut submit = SubmitArgs {
+            wait: has("wait")?,
+            dry_run: has("test-only")?,
+            before_name: if is_parsable { "" } else { "Submitted batch job " },
+            is_quiet: has("quiet")? && !is_parsable,
+            repeats_exit_code: true,
+            ..SubmitArgs::default()
+        };
         for (name, _) in std::env::vars_os().filter(|(name, _)| name.to_string_lossy().starts_with("SBATCH_"))
         {
             crate::output::note(format_args!(
@@ -77,7 +89,14 @@ impl SbatchArgs {
         }
         fetch_classes(&mut call, &as_written, None, global)?;
         let client = global.client()?;
-        if let Some(value) = directory::in_place(&client, &as_written.keys)? {
+        let dependencies = resolve_dependencies(&mut call, &as_written, global)?;
+        let pools = in_one_workspace(&client).pools()?.items;
+        let pool = directory::find_pool(&client, &pools, &as_written.keys);
+        if let Some(pool) = &pool {
+            spread::add_nodes(&mut call, &as_written, pool, &client)?;
+        }
+        if let Some(value) = directory::in_place(&client, &as_written.keys, pool.as_ref(), &pools)? {
+            directory::warn_about_output(&as_written.keys, Path::new(&value));
             if !submit.dry_run {
                 directory::make_expected(&text, Path::new(&value))?;
             }
@@ -86,6 +105,12 @@ impl SbatchArgs {
         let shell =
             if take_export_all(&mut call, &text)? { shell::store(&client, submit.dry_run)? } else { None };
         let mut script = call.convert_text(&text, name)?;
+        submit.counterparts = dependencies.add_to(&mut script);
+        for (name, value) in
+            shell::describe_submitter().chain(pool.map(|pool| ("SLURM_JOB_PARTITION", pool.name)))
+        {
+            script.keys["environment_variables"][name] = value.into();
+        }
         if let Some(file) = rest.first() {
             script.keys["properties"][SCRIPT_PROPERTY] = file.as_str().into();
         }
@@ -132,9 +157,9 @@ fn text_of(script: &Converted) -> String {
 /// Whether the script is to get all variables of this shell. If so, leaves only the assignments in its `--export`.
 fn take_export_all(call: &mut SbatchCall, script: &str) -> Result<bool, SpecError> {
     let Some(list) = call.find_option(script, "export")? else { return Ok(true) };
-    let has_all = list.split(',').any(|item| item.eq_ignore_ascii_case("all"));
+    let has_all = split_exports(&list).any(|item| item.eq_ignore_ascii_case("all"));
     if has_all {
-        let assignments: Vec<&str> = list.split(',').filter(|item| item.contains('=')).collect();
+        let assignments: Vec<&str> = split_exports(&list).filter(|item| item.contains('=')).collect();
         call.options.push(SlurmOption { name: "export", value: assignments.join(",") });
     }
     Ok(has_all)
@@ -153,6 +178,17 @@ pub(super) fn job_number(client: &Client, job: &CommandJob) -> Option<String> {
         std::iter::repeat_with(|| rand::random_range(100_000_000..1_000_000_000_u32).to_string());
     // The submission reports a server that does not answer.
     numbers.find(|name| client.run_status(name).is_err())
+}
+
+/// Returns the exit code of `sbatch --wait` for a run that has failed. Of several tasks or nodes, the highest counts.
+pub(super) fn find_exit_code(client: &Client, status: &RunStatus) -> Result<Option<u8>, ClientError> {
+    let mut code = status.exit_code;
+    if status.count > 1 && status.state == RunState::Failed {
+        let elements = all_pages(&|cursor| client.all_elements(&status.name, cursor))?;
+        let failed = elements.iter().filter(|element| element.state == RunState::Failed);
+        code = failed.filter_map(|element| element.exit_code).max();
+    }
+    Ok(code.and_then(|code| u8::try_from(code).ok()).filter(|code| *code > 0))
 }
 
 /// Suggests `--nodes` after a refusal, because Slurm would have spread the tasks over several nodes by itself.

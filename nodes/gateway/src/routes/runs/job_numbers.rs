@@ -11,6 +11,7 @@ use tidegate_controller::wall;
 use tidegate_os::locked;
 use tidegate_scheduler::State;
 use tidegate_scheduler::limits::agreed;
+use tidegate_spec::SPLIT_ARRAY_LIMIT;
 use utoipa::IntoParams;
 
 /// Scripts expect a number of 31 bits. Dates and Unix times, which people use as names, lie outside this range.
@@ -67,7 +68,11 @@ pub(crate) async fn reserve(
 /// Lets a controller that has just become the leader continue where the previous one has stopped.
 fn find_number_after_newest(state: &State) -> Option<u32> {
     state.runs().iter().rev().take(SEARCHED_RUNS).find_map(|(_, run)| {
-        let number = run.name.parse::<u32>().ok().filter(|number| NUMBERS.contains(number))?;
-        Some(number + run.elements.count())
+        // The tasks of an array can be separate runs, named `JOB_INDEX`.
+        let (id, count) = run
+            .name
+            .split_once('_')
+            .map_or((&*run.name, run.elements.count()), |(id, _)| (id, SPLIT_ARRAY_LIMIT));
+        Some(id.parse::<u32>().ok().filter(|number| NUMBERS.contains(number))? + count)
     })
 }

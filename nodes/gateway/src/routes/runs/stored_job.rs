@@ -66,6 +66,12 @@ fn restore_command(run: &LiveRun, body: &[u8]) -> ApiResult<Value> {
         run.settings.attempts.code_times.map(|blob| ContentAddress::Blob(blob.into()).to_string());
     job.tidegate.keep_files = settings.keep_files.and_then(|bytes| format!("{bytes}B").parse().ok());
     job.tidegate.class = settings.class;
+    // These include what the constraint of a batch script has become.
+    job.tidegate.require.extend(settings.require);
+    job.tidegate.machines = settings.machines;
+    job.tidegate.exclude_machines = settings.exclude_machines;
+    job.tidegate.distinct_machines =
+        (settings.distinct_machines && job.tidegate.slurm.is_none()).then_some(true);
     job.tidegate.cross_bookings = settings.cross_bookings;
     if let Some(mib) = settings.gpu_memory_mib {
         job.tidegate.gpu_memory = Some(format!("{mib}Mi").parse().map_err(internal)?);

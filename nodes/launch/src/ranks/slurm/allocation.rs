@@ -12,7 +12,7 @@ use tidegate_os::env_vars::{self, MODULE_FUNCTION, TIDEGATE_RANKS_FOLDER};
 use tidegate_os::search_path::shell_program;
 use tidegate_transport::tls::SealingKey;
 
-use super::{SlurmPlan, environment::Variables, node_names};
+use super::{SlurmPlan, environment::Variables, node_names, submitter};
 use crate::ranks::{
     interface,
     mpi::{self, MpiInstance},
@@ -47,6 +47,7 @@ impl SlurmAllocation {
     pub(in crate::ranks) fn prepare(
         plan: &RanksPlan,
         slurm: &SlurmPlan,
+        hosts: &[String],
         attempt: &Path,
         mpi: &MpiInstance,
     ) -> io::Result<()> {
@@ -57,7 +58,7 @@ impl SlurmAllocation {
         let work = env::current_dir()?;
         let shown = env::var_os(env_vars::PWD).map_or(work.clone(), PathBuf::from);
         let mut job = SlurmAllocation {
-            nodes: node_names::list_for_instances(&plan),
+            nodes: node_names::list_for_instances(&plan, hosts),
             plan,
             slurm: slurm.clone(),
             folder: attempt.join(FOLDER),
@@ -68,9 +69,10 @@ impl SlurmAllocation {
         };
         job.add_programs()?;
         job.add_variables();
-        let hosts = job.folder.join("hosts");
-        fs::write(&hosts, mpi::hosts_with_slots(&job.tasks()))?;
-        job.variables.extend(mpi.for_scripts(&hosts, &job.plan)?);
+        job.variables.extend(submitter::choose_home(&job).map(|home| (env_vars::HOME.to_owned(), home)));
+        let host_file = job.folder.join("hosts");
+        fs::write(&host_file, mpi::hosts_with_slots(&job.tasks()))?;
+        job.variables.extend(mpi.for_scripts(&host_file, &job.plan)?);
         plan::write(&job.folder.join(FILE), &job)
     }
 
@@ -84,7 +86,15 @@ impl SlurmAllocation {
             .map(PathBuf::from)
             .or_else(find_entered)
             .ok_or_else(|| io::Error::other("this works only within a batch script"))?;
-        plan::read(&attempt.join(FOLDER).join(FILE))
+        let mut job: Self = plan::read(&attempt.join(FOLDER).join(FILE))?;
+        // Only the first instance knows the host names, but a task on another one has got them from `srun`.
+        if let Ok(list) = env::var(env_vars::SLURM_JOB_NODELIST)
+            && job.plan.instance > 0
+            && list.split(',').count() == job.nodes.len()
+        {
+            job.nodes = list.split(',').map(str::to_owned).collect();
+        }
+        Ok(job)
     }
 
     pub(super) fn parse_key(&self) -> io::Result<Arc<SealingKey>> {
@@ -160,6 +170,8 @@ impl SlurmAllocation {
             ("JOB_GPUS", env::var(env_vars::CUDA_VISIBLE_DEVICES).ok().filter(|_| self.slurm.gpus > 0)),
             ("PROCID LOCALID NODEID GTIDS", number(0)),
             ("JOB_USER", Some(user.clone())),
+            ("JOB_UID", number(uid.as_raw())),
+            ("JOB_GID", number(nix::unistd::getgid().as_raw())),
             ("CLUSTER_NAME", Some("tidegate".to_owned())),
             ("SUBMIT_DIR", Some(self.paths[0].clone())),
             ("TMPDIR", Some(env::temp_dir().display().to_string())),

@@ -9,7 +9,7 @@ use rustix::{
 use serde::{Deserialize, Serialize};
 use tidegate_os::env_vars::{LOCAL_RANK, LOCAL_WORLD_SIZE, NODE_RANK, RANK, WORLD_SIZE};
 
-use super::SlurmAllocation;
+use super::{SlurmAllocation, submitter};
 
 pub(super) type Variables = BTreeMap<String, String>;
 
@@ -56,7 +56,8 @@ impl ScriptStart {
         let all = text.split('\0').filter_map(|entry| entry.split_once('='));
         // Drop the variables that number instances, which programs would prefer to Slurm's task numbers.
         let kept = all
-            .filter(|(name, _)| ![RANK, LOCAL_RANK, NODE_RANK, WORLD_SIZE, LOCAL_WORLD_SIZE].contains(name));
+            .filter(|(name, _)| ![RANK, LOCAL_RANK, NODE_RANK, WORLD_SIZE, LOCAL_WORLD_SIZE].contains(name))
+            .filter(|(name, _)| !submitter::VARIABLES.contains(name));
         let variables = kept
             .map(|(name, value)| (name.to_owned(), value.to_owned()))
             .chain(job.variables.clone())

@@ -4,23 +4,33 @@ use std::{
     env,
     fs::{self, File},
     io::{self, PipeReader, Read, Write},
+    time::Duration,
 };
 
-use futures_util::{FutureExt, future::join_all};
+use futures_util::future::join_all;
 use tidegate_os::env_vars::{PATH, PWD};
 use tokio::{
-    process::Command,
-    signal::unix::{SignalKind, signal},
+    process::{Child, Command},
+    signal::unix::{Signal, SignalKind, signal},
     task::spawn_blocking,
-    time::timeout,
+    time::{Instant, timeout},
 };
 
-use super::{REST, SlurmAllocation, SlurmError, environment::ScriptStart, files, time_limit};
-use crate::ranks::RankEnd;
+use super::{
+    REST, SlurmAllocation, SlurmError, environment::ScriptStart, files, last_line, submitter, time_limit,
+};
+use crate::ranks::{RankEnd, server::sleep_until};
+
+/// The longest time for which the last line waits for the end of a script that was told to stop.
+const LAST_LINE_DELAY: Duration = Duration::from_secs(5);
+/// How much later than the script this process may get the signal that stops the run.
+const SIGNAL_DELAY: Duration = Duration::from_millis(100);
 
 pub(super) async fn run(job: &SlurmAllocation) -> Result<RankEnd, SlurmError> {
     // The script gets the signal itself, and may print more.
     let mut terminate = signal(SignalKind::terminate())?;
+    let started = Instant::now();
+    submitter::adopt_limits()?;
     let settings = &job.slurm.settings;
     let mut variables = ScriptStart::read(job)?.variables;
     let mut output = settings.output.as_deref();
@@ -38,6 +48,7 @@ pub(super) async fn run(job: &SlurmAllocation) -> Result<RankEnd, SlurmError> {
     let error = settings.error.as_deref().filter(|error| Some(*error) != output);
     let output_file = open(output);
     let error_file = open(error);
+    let for_last_line = error_file.as_ref().or(output_file.as_ref()).map(File::try_clone).transpose()?;
     let ((stdout, to_stdout), (stderr, to_stderr)) = (io::pipe()?, io::pipe()?);
     // One pipe keeps the order of the lines in the file.
     let to_stderr =
@@ -51,27 +62,89 @@ pub(super) async fn run(job: &SlurmAllocation) -> Result<RankEnd, SlurmError> {
         .stdout(to_stdout)
         .stderr(to_stderr)
         .spawn();
-    let mut child = child.map_err(|error| SlurmError::Path { path: program.clone(), error })?;
-    let mut copies = join_all([
+    let child = child.map_err(|error| SlurmError::Path { path: program.clone(), error })?;
+    let copies = join_all([
         spawn_blocking(|| copy(stdout, io::stdout(), output_file)),
         spawn_blocking(|| copy(stderr, io::stderr(), error_file)),
     ]);
-    let wants_signal = settings.limit_signal().is_some_and(|signal| signal.is_for_script);
-    let status = loop {
-        tokio::select! {
-            status = child.wait() => break status?,
-            Some(number) = time_limit::next_signal(), if wants_signal => time_limit::send_signal(child.id(), number)?,
-        }
+    let mut stop = ScriptStop {
+        job,
+        started,
+        terminate: &mut terminate,
+        file: for_last_line,
+        line: None,
+        write_at: None,
     };
-    let copied = match timeout(REST, &mut copies).await {
+    let end = stop.wait_for(supervise(job, child)).await?;
+    if end == RankEnd::Signal(libc::SIGTERM) {
+        let _is_not_stopped = timeout(SIGNAL_DELAY, stop.receive()).await;
+    }
+    let mut copies = std::pin::pin!(copies);
+    let copied = match stop.wait_for(timeout(REST, &mut copies)).await {
         Ok(copied) => copied,
-        // A shell ends at once when the run is stopped, but its programs have the grace period. Its end may be known here
-        // before the signal is.
-        Err(_) if terminate.recv().now_or_never().is_some() => copies.await,
+        // A shell ends at once when the run is stopped, but its programs have the grace period.
+        Err(_) if stop.line.is_some() => stop.wait_for(copies).await,
         Err(_) => Vec::new(),
     };
+    stop.write_line();
     copied.into_iter().try_for_each(|result| result?)?;
-    Ok(status.into())
+    Ok(end)
+}
+
+async fn supervise(job: &SlurmAllocation, mut child: Child) -> io::Result<RankEnd> {
+    let wants_signal = job.slurm.settings.limit_signal().is_some_and(|signal| signal.is_for_script);
+    loop {
+        tokio::select! {
+            status = child.wait() => return Ok(status?.into()),
+            Some(number) = time_limit::next_signal(), if wants_signal => time_limit::send_signal(child.id(), number)?,
+        }
+    }
+}
+
+/// Notices that the run is being stopped, and says why after the script's output, or in any case before this process is killed.
+struct ScriptStop<'a> {
+    job: &'a SlurmAllocation,
+    started: Instant,
+    terminate: &'a mut Signal,
+    /// `None` once the line is written, or if the script has no output file.
+    file: Option<File>,
+    /// Is set when the signal has come.
+    line: Option<String>,
+    write_at: Option<Instant>,
+}
+
+impl ScriptStop<'_> {
+    /// Waits for the signal, unless it has come. Safe to cancel.
+    async fn receive(&mut self) {
+        if self.line.is_none() {
+            self.terminate.recv().await;
+            self.line = Some(last_line::format(self.job, self.started.elapsed()));
+            let grace = Duration::from_millis(self.job.plan.grace_ms);
+            self.write_at = Some(Instant::now() + LAST_LINE_DELAY.min(grace / 2));
+        }
+    }
+
+    async fn wait_for<T>(&mut self, work: impl Future<Output = T>) -> T {
+        let mut work = std::pin::pin!(work);
+        loop {
+            let (is_stopped, write_at) = (self.line.is_some(), self.write_at);
+            tokio::select! {
+                biased;
+                () = self.receive(), if !is_stopped => {}
+                () = sleep_until(write_at) => self.write_line(),
+                result = &mut work => return result,
+            }
+        }
+    }
+
+    fn write_line(&mut self) {
+        self.write_at = None;
+        if let Some(line) = &self.line
+            && let Some(Err(error)) = self.file.take().map(|mut file| file.write_all(line.as_bytes()))
+        {
+            eprintln!("tidegate: cannot write the output file: {error}");
+        }
+    }
 }
 
 /// The agent has made a shell's command line of the script, unless that is a single simple command.

@@ -7,6 +7,8 @@ use std::{
     time::Duration,
 };
 
+use tidegate_spec::GpuBinding;
+
 use super::{SlurmAllocation, SlurmError, step::JobStep};
 
 const PAUSE: Duration = Duration::from_millis(50);
@@ -21,11 +23,17 @@ pub(super) struct NodeShare {
 }
 
 impl NodeShare {
-    /// Which of the instance's GPUs a task sees; none stands for all.
-    pub(super) fn task_gpus(&self, task: u32, step: &JobStep) -> Vec<u32> {
-        let each = step.gpus_per_task as usize;
-        let all = self.gpus.iter().map(|(number, _)| *number);
-        if each == 0 { all.collect() } else { all.skip(task as usize * each).take(each).collect() }
+    /// Returns which of the instance's `gpus` a task sees. An empty list stands for all.
+    pub(super) fn task_gpus(&self, task: u32, step: &JobStep, gpus: u32) -> Result<Vec<u32>, SlurmError> {
+        let mut all: Vec<u32> = self.gpus.iter().map(|(number, _)| *number).collect();
+        let by_count = (step.gpus_per_task > 0).then_some(GpuBinding::PerTask(step.gpus_per_task));
+        let Some(binding) = step.gpu_binding.as_ref().or(by_count.as_ref()) else { return Ok(all) };
+        if all.is_empty() {
+            all.extend(0..gpus);
+        }
+        let count = all.len() as u32;
+        let positions = binding.select(task, count).ok_or(SlurmError::GpuBinding(count))?;
+        Ok(positions.into_iter().map(|position| all[position as usize]).collect())
     }
 }
 

@@ -103,42 +103,54 @@ fn describe(
     id: u64,
     shares: &[NodeShare],
     limits: ShellLimits,
-) -> io::Result<Vec<StepTask>> {
+) -> Result<Vec<StepTask>, SlurmError> {
     let start = ScriptStart::read(job)?;
     let names: Vec<&str> = shares.iter().map(|share| job.nodes[share.instance as usize].as_str()).collect();
     let counts = format_counts(&shares.iter().map(|share| share.tasks).collect::<Vec<_>>());
+    let order = order_tasks(step, shares);
+    let mut ranks_by_node = vec![Vec::new(); shares.len()];
+    order.iter().enumerate().for_each(|(rank, (node, _))| ranks_by_node[*node].push(rank.to_string()));
     let mut tasks = Vec::new();
-    for (node, share) in shares.iter().enumerate() {
-        let ranks: Vec<String> =
-            (tasks.len()..).take(share.tasks as usize).map(|rank| rank.to_string()).collect();
-        for (local, rank) in (0..).zip(&ranks) {
-            let place = make_variables([
-                ("PROCID", Some(rank.clone())),
-                ("LOCALID", Some(format!("{local}"))),
-                ("NODEID", Some(node.to_string())),
-                ("GTIDS", Some(ranks.join(","))),
-                ("NTASKS NPROCS STEP_NUM_TASKS", Some(step.tasks.to_string())),
-                ("NTASKS_PER_NODE", step.tasks_per_node.map(|each| each.to_string())),
-                ("NNODES STEP_NUM_NODES", Some(shares.len().to_string())),
-                ("TASKS_PER_NODE STEP_TASKS_PER_NODE", Some(counts.clone())),
-                ("STEP_NODELIST", Some(names.join(","))),
-                ("STEP_ID STEPID", Some(id.to_string())),
-                ("LAUNCH_NODE_IPADDR SRUN_COMM_HOST", Some(job.plan.own_address().to_owned())),
-            ]);
-            tasks.push(StepTask {
-                command: step.command.clone(),
-                folder: step.folder.display().to_string(),
-                variables: step.variables.clone(),
-                start: start.clone(),
-                place: place.chain([("SLURMD_NODENAME".to_owned(), names[node].to_owned())]).collect(),
-                limits,
-                gpus: share.task_gpus(local, step),
-                is_mpi: step.is_mpi == Some(true),
-                is_daemon: step.is_daemon,
-            });
-        }
+    for (rank, (node, local)) in order.into_iter().enumerate() {
+        let place = make_variables([
+            ("PROCID", Some(rank.to_string())),
+            ("LOCALID", Some(local.to_string())),
+            ("NODEID", Some(node.to_string())),
+            ("GTIDS", Some(ranks_by_node[node].join(","))),
+            ("NTASKS NPROCS STEP_NUM_TASKS", Some(step.tasks.to_string())),
+            ("NTASKS_PER_NODE", step.tasks_per_node.map(|each| each.to_string())),
+            ("NNODES STEP_NUM_NODES", Some(shares.len().to_string())),
+            ("TASKS_PER_NODE STEP_TASKS_PER_NODE", Some(counts.clone())),
+            ("STEP_NODELIST", Some(names.join(","))),
+            // The other instances do not know the host names.
+            ("JOB_NODELIST NODELIST", Some(job.nodes.join(","))),
+            ("STEP_ID STEPID", Some(id.to_string())),
+            ("LAUNCH_NODE_IPADDR SRUN_COMM_HOST", Some(job.plan.own_address().to_owned())),
+        ]);
+        tasks.push(StepTask {
+            command: step.command.clone(),
+            folder: step.folder.display().to_string(),
+            variables: step.variables.clone(),
+            start: start.clone(),
+            place: place.chain([("SLURMD_NODENAME".to_owned(), names[node].to_owned())]).collect(),
+            limits,
+            gpus: shares[node].task_gpus(local, step, job.slurm.gpus)?,
+            is_mpi: step.is_mpi == Some(true),
+            is_daemon: step.is_daemon,
+        });
     }
     Ok(tasks)
+}
+
+/// Returns, for each rank, the position of its share and its number among the tasks there.
+fn order_tasks(step: &JobStep, shares: &[NodeShare]) -> Vec<(usize, u32)> {
+    let by_node =
+        shares.iter().enumerate().flat_map(|(node, share)| (0..share.tasks).map(move |local| (node, local)));
+    let mut order: Vec<(usize, u32)> = by_node.collect();
+    if step.is_cyclic {
+        order.sort_by_key(|(_, local)| *local);
+    }
+    order
 }
 
 /// Starts a supervisor for each task. Returns the process of `mpirun` if the step uses MPI.
@@ -150,7 +162,8 @@ fn start_supervisors(
     srun: &str,
 ) -> io::Result<Option<Child>> {
     if step.is_mpi != Some(true) {
-        let instances = shares.iter().flat_map(|share| (0..share.tasks).map(|_| share.instance)).collect();
+        let instances =
+            order_tasks(step, shares).into_iter().map(|(node, _)| shares[node].instance).collect();
         return match stand_in::send_request(&StandInRequest::Tasks { srun: srun.to_owned(), instances })? {
             RankEnd::SUCCESS => Ok(None),
             _ => Err(io::Error::other("the run is being stopped, so no step can start")),

@@ -8,7 +8,8 @@ use std::{
 };
 
 use tidegate_os::env_vars::PATH;
-use tidegate_spec::{SlurmOption, parse_slurm_options};
+use tidegate_os::search_path::is_executable;
+use tidegate_spec::{GpuBinding, SlurmOption, expand_host_list, parse_slurm_options, split_exports};
 
 use super::{
     SlurmAllocation, SlurmError,
@@ -18,12 +19,20 @@ use super::{
 use crate::ranks::{mpi, own_variables};
 
 /// Options that are accepted silently: every step behaves so anyway, or Slurm too ignores them within a job.
-const AS_ALWAYS: &str =
-    "exact exclusive unbuffered quiet verbose job-name partition account qos jobid external-launcher";
+const AS_ALWAYS: &str = "exact exclusive unbuffered quiet verbose job-name partition account qos jobid external-launcher quit-on-interrupt";
 /// Options on which no result depends.
 const WITHOUT_EFFECT: &str = "cpu-bind cpu_bind mem-bind gpu-bind hint distribution threads-per-core ntasks-per-core \
     ntasks-per-socket cpu-freq gpu-freq gres-flags mem mem-per-cpu mem-per-gpu cpus-per-gpu whole pty no-kill propagate \
     constraint network preserve-env comment accel-bind mem_bind tres-bind";
+/// The variables that set options, in the order in which they override each other.
+const DEFAULTS: [(&str, &str); 4] = [
+    ("SRUN_CPUS_PER_TASK", "cpus-per-task"),
+    ("SLURM_MPI_TYPE", "mpi"),
+    ("SLURM_NTASKS_PER_GPU", "ntasks-per-gpu"),
+    ("SLURM_GPU_BIND", "gpu-bind"),
+];
+/// Names the program of `--task-prolog` for the supervisor of each task.
+pub(super) const TASK_PROLOG: &str = "SLURM_TASK_PROLOG";
 /// A program names its libraries within so many bytes.
 const HEAD_BYTES: u64 = 4 << 20;
 
@@ -41,6 +50,9 @@ pub(super) struct JobStep {
     pub(super) gpus_per_task: u32,
     pub(super) gpus_per_node: u32,
     pub(super) gpus: u32,
+    pub(super) gpu_binding: Option<GpuBinding>,
+    /// The ranks go round the nodes, and do not fill one after the other.
+    pub(super) is_cyclic: bool,
     /// It does not wait for the CPUs and GPUs of other steps.
     pub(super) overlaps: bool,
     pub(super) overcommits: bool,
@@ -76,7 +88,7 @@ impl JobStep {
             variables,
             ..JobStep::default()
         };
-        for (variable, name) in [("SRUN_CPUS_PER_TASK", "cpus-per-task"), ("SLURM_MPI_TYPE", "mpi")] {
+        for (variable, name) in DEFAULTS {
             if let Some(value) = step.variables.get(variable).filter(|value| !value.is_empty()).cloned() {
                 step.take(job, &SlurmOption { name, value })?;
             }
@@ -86,7 +98,13 @@ impl JobStep {
             let nodes = step.nodes.unwrap_or(step.candidates.len() as u32);
             step.tasks = step.tasks_per_node.map_or(settings.tasks(nodes), |each| each.saturating_mul(nodes));
         }
-        step.is_mpi = step.is_mpi.or_else(|| Some(uses_open_mpi(command)));
+        // Many scripts write `--mpi=pmix` before programs that use only NCCL, and so run on nodes without any MPI.
+        let asked = step.is_mpi.filter(|is_mpi| !is_mpi || has_mpirun());
+        step.is_mpi = asked.or_else(|| Some(uses_open_mpi(command)));
+        if step.is_cyclic && step.is_mpi == Some(true) {
+            eprintln!("srun: warning: --distribution has no effect on an MPI program in Tidegate");
+            step.is_cyclic = false;
+        }
         Ok(step)
     }
 
@@ -115,7 +133,6 @@ impl JobStep {
         let number = || value.parse::<u32>().map_err(|_| option.invalid("a whole number"));
         let file =
             (value != "all").then(|| if value == "none" { "/dev/null".to_owned() } else { value.clone() });
-        let is_among = |names: &str| names.split(' ').any(|known| known == *name);
         match *name {
             "nodes" => self.nodes = Some(option.count()?),
             "ntasks" => self.tasks = option.count()?,
@@ -128,11 +145,12 @@ impl JobStep {
             "gres" | "gpus-per-node" => self.gpus_per_node = option.parse_gpus()?.1,
             "gpus" => self.gpus = option.parse_gpus()?.1,
             "nodelist" => {
-                self.candidates = resolve_instances(job, value)?;
-                self.nodes.get_or_insert(value.split(',').count().min(self.candidates.len()) as u32);
+                let names = parse_hosts(option)?;
+                self.candidates = resolve_instances(job, &names.join(","))?;
+                self.nodes.get_or_insert(names.len().min(self.candidates.len()) as u32);
             }
             "exclude" => {
-                for name in value.split(',') {
+                for name in &parse_hosts(option)? {
                     // Of instances that share a host, each mention excludes one.
                     let first = resolve_instances(job, name)?
                         .into_iter()
@@ -157,15 +175,31 @@ impl JobStep {
                     .map_err(|error| SlurmError::Path { path: value.clone(), error })?;
             }
             "mpi" => self.is_mpi = Some(value != "none"),
+            _ => self.take_task_option(job, option)?,
+        }
+        Ok(())
+    }
+
+    /// Takes the options that decide what each task starts with.
+    fn take_task_option(&mut self, job: &SlurmAllocation, option: &SlurmOption) -> Result<(), SlurmError> {
+        let SlurmOption { name, value } = option;
+        let is_among = |names: &str| names.split(' ').any(|known| known == *name);
+        match *name {
             "export" => {
-                if !value.split(',').any(|item| item.eq_ignore_ascii_case("all")) {
+                if !split_exports(value).any(|item| item.eq_ignore_ascii_case("all")) {
                     let start = ScriptStart::read(job)?.variables;
                     self.variables.retain(|name, _| {
-                        start.contains_key(name) || value.split(',').any(|item| item == name)
+                        start.contains_key(name) || split_exports(value).any(|item| item == name)
                     });
                 }
-                let set = value.split(',').filter_map(|item| item.split_once('='));
+                let set = split_exports(value).filter_map(|item| item.split_once('='));
                 self.variables.extend(set.map(|(name, value)| (name.to_owned(), value.to_owned())));
+            }
+            "ntasks-per-gpu" => self.gpu_binding = Some(GpuBinding::Single(option.count()?)),
+            "gpu-bind" if let Some(binding) = option.parse_gpu_binding()? => self.gpu_binding = Some(binding),
+            "distribution" if value == "block" || value == "cyclic" => self.is_cyclic = value == "cyclic",
+            "task-prolog" => {
+                self.variables.insert(TASK_PROLOG.to_owned(), value.clone());
             }
             "cpu-bind" | "cpu_bind" if ["q", "quiet", "no", "none"].contains(&value.as_str()) => {}
             _ if is_among(AS_ALWAYS) => {}
@@ -174,6 +208,17 @@ impl JobStep {
         }
         Ok(())
     }
+}
+
+fn parse_hosts(option: &SlurmOption) -> Result<Vec<String>, SlurmError> {
+    Ok(expand_host_list(&option.value).map_err(|_| option.invalid("hosts such as gpu[01-03],login"))?)
+}
+
+/// Returns whether the `PATH` has an `mpirun` other than the one in a script's own folder of programs.
+fn has_mpirun() -> bool {
+    let path = env::var_os(PATH).unwrap_or_default();
+    env::split_paths(&path)
+        .any(|folder| is_executable(&folder.join("mpirun")) && !folder.join("../allocation").exists())
 }
 
 fn resolve_instances(job: &SlurmAllocation, list: &str) -> Result<Vec<u32>, SlurmError> {

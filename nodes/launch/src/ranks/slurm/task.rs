@@ -18,7 +18,9 @@ use tokio::{
 use super::{
     REST, SlurmAllocation, SlurmError,
     environment::{ScriptStart, ShellLimits, Variables},
-    node_names, time_limit,
+    node_names,
+    step::TASK_PROLOG,
+    time_limit,
 };
 use crate::ranks::{
     RankEnd,
@@ -88,7 +90,8 @@ pub(super) async fn run(job: &SlurmAllocation, srun: &str, rank: &str) -> Result
             Ok(child) => watch_task(child, chunks, &to, Duration::from_millis(job.plan.grace_ms)).await?,
             Err(error) => {
                 let program = &task.command[0];
-                let node = &job.nodes[job.plan.instance as usize];
+                let node =
+                    task.place.get("SLURMD_NODENAME").unwrap_or(&job.nodes[job.plan.instance as usize]);
                 let text = format!("srun: error: cannot start {program} on {node}: {error}\n").into_bytes();
                 send(&to, FromTask::Output { is_error: true, text }).await?;
                 RankEnd::Code(error.raw_os_error().unwrap_or(1))
@@ -140,17 +143,55 @@ fn start(job: &SlurmAllocation, task: &StepTask) -> io::Result<Child> {
     if task.is_mpi {
         variables.extend(mpi::rank_variables(own_variables(), &job.plan));
     }
-    // The other two variables choose among the GPUs that ROCr shows, so its own is narrowed only if it is the only one.
-    let inner = [CUDA_VISIBLE_DEVICES, HIP_VISIBLE_DEVICES];
-    let has_inner = inner.iter().any(|name| here.variables.contains_key(*name));
-    for name in inner.into_iter().chain((!has_inner).then_some(ROCR_VISIBLE_DEVICES)) {
-        let Some(all) = here.variables.get(name).filter(|_| !task.gpus.is_empty()) else { continue };
-        let own: Vec<&str> =
-            task.gpus.iter().filter_map(|number| all.split(',').nth(*number as usize)).collect();
-        variables.insert(name.to_owned(), own.join(","));
+    if !task.is_daemon {
+        if job.slurm.gpus > 0 {
+            set_gpus(&mut variables, &here.variables, &task.gpus);
+        }
+        if let Some(prolog) = variables.remove(TASK_PROLOG) {
+            run_prolog(&here.adopt_text(&task.start, &prolog), &folder, &mut variables)?;
+        }
     }
     command.args(args).env_clear().envs(variables).env(PWD, &folder).current_dir(&folder);
     command.stdin(Stdio::piped()).stdout(Stdio::piped()).stderr(Stdio::piped()).spawn()
+}
+
+/// Shows a task its GPUs, whatever the script has set: numbers of the machine could name those of another job. `of_job` has the
+/// variables with which the instance has started, and an empty `own` stands for all its GPUs.
+fn set_gpus(variables: &mut Variables, of_job: &Variables, own: &[u32]) {
+    let inner = [CUDA_VISIBLE_DEVICES, HIP_VISIBLE_DEVICES];
+    let has_inner = inner.iter().any(|name| of_job.contains_key(*name));
+    for name in [ROCR_VISIBLE_DEVICES, HIP_VISIBLE_DEVICES, CUDA_VISIBLE_DEVICES] {
+        let Some(all) = of_job.get(name) else { continue };
+        // The other two variables choose among the GPUs that ROCr shows, so its own is narrowed only if it is the only one.
+        let value = if own.is_empty() || (has_inner && name == ROCR_VISIBLE_DEVICES) {
+            all.clone()
+        } else {
+            own.iter().filter_map(|number| all.split(',').nth(*number as usize)).collect::<Vec<_>>().join(",")
+        };
+        variables.insert("SLURM_STEP_GPUS".to_owned(), value.clone());
+        variables.insert(name.to_owned(), value);
+    }
+}
+
+/// Runs the program of `--task-prolog`. As in Slurm, it can print `export NAME=VALUE` and `unset NAME`.
+fn run_prolog(program: &str, folder: &str, variables: &mut Variables) -> io::Result<()> {
+    let mut prolog = std::process::Command::new(program);
+    prolog.env_clear().envs(&*variables).current_dir(folder).stdin(Stdio::null()).stderr(Stdio::inherit());
+    let output =
+        prolog.output().map_err(|error| io::Error::other(format!("--task-prolog={program}: {error}")))?;
+    if !output.status.success() {
+        return Err(io::Error::other(format!("--task-prolog={program} has ended with {}", output.status)));
+    }
+    for line in String::from_utf8_lossy(&output.stdout).lines().map(str::trim) {
+        if let Some((name, value)) = line.strip_prefix("export ").and_then(|rest| rest.split_once('=')) {
+            variables.insert(name.trim().to_owned(), value.to_owned());
+        } else if let Some(name) = line.strip_prefix("unset ") {
+            variables.remove(name.trim());
+        } else if let Some(text) = line.strip_prefix("print ") {
+            println!("{text}");
+        }
+    }
+    Ok(())
 }
 
 async fn send(to: &Mutex<SealedSender>, message: FromTask) -> io::Result<()> {

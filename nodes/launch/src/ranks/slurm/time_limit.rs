@@ -103,7 +103,9 @@ pub(super) fn send_signal(process: Option<u32>, number: i32) -> io::Result<()> {
 
 /// `scontrol requeue`, for the job or the array task that calls it.
 pub(super) fn requeue(job: &SlurmAllocation, args: &[String]) -> Result<RankEnd, SlurmError> {
-    let get = |name: &str| job.slurm.variables.get(name).cloned().unwrap_or_default();
+    // An array task that is a run of its own has the variables of its array from its job.
+    let get =
+        |name: &str| job.slurm.variables.get(name).cloned().or(std::env::var(name).ok()).unwrap_or_default();
     let own = get("SLURM_JOB_ID");
     let task = format!("{}_{}", get("SLURM_ARRAY_JOB_ID"), get("SLURM_ARRAY_TASK_ID"));
     let named = args.join(" ").to_lowercase();

@@ -21,11 +21,20 @@ pub(super) fn resolve_slurm_begin(text: &str) -> Result<String, LocalTimeError> 
     resolve_locally(text, |zone, now| rewrite_dates(text, zone.to_local(to_seconds(now))))
 }
 
+/// Formats the present as Slurm does, in this machine's zone, or in UTC if that is unknown.
+pub fn format_slurm_now() -> String {
+    NamedZone::find_local().unwrap_or_else(|_| NamedZone::utc()).format_seconds(read_clock())
+}
+
+fn read_clock() -> WallMicros {
+    WallMicros(SystemTime::now().duration_since(UNIX_EPOCH).unwrap_or_default().as_micros() as u64)
+}
+
 fn resolve_locally(
     text: &str,
     rewrite: impl Fn(&NamedZone, WallMicros) -> String,
 ) -> Result<String, LocalTimeError> {
-    let now = WallMicros(SystemTime::now().duration_since(UNIX_EPOCH).unwrap_or_default().as_micros() as u64);
+    let now = read_clock();
     let zone = NamedZone::find_local().or_else(|error| {
         let needs_zone = !text.starts_with("now") && parse_with_offset(text).is_none();
         if needs_zone { Err(error) } else { Ok(NamedZone::utc()) }

@@ -1,13 +1,17 @@
 //! Translates the options of a batch script into the keys of a job.
 
+use std::collections::BTreeSet;
+
 use serde_json::{Value, json};
 use tidegate_scheduler::sorting::CompactSort;
 
 use super::begin::resolve_slurm_begin;
+use super::dependency::SlurmDependency;
+use super::host_list::expand_host_list;
 use super::options::{SlurmOption, SlurmOptionError};
 use super::script::{BatchScript, OptionPlace, SbatchCall, current_folder};
 use super::settings::SlurmSettings;
-use super::values::LimitSignal;
+use super::values::{LimitSignal, split_exports};
 use crate::diagnostics::error::SpecError;
 use crate::import::conversion::Converted;
 
@@ -18,9 +22,8 @@ const WITHOUT_EFFECT: [(&str, &str); 9] = [
     ("qos", "only `tidegate submit` and `tidegate sbatch` use it, if the pool has a class of that name"),
     ("nice priority deadline time-min", "see `tidegate submit --priority`"),
     (
-        "constraint prefer nodelist nodefile exclude reservation clusters cluster-constraint batch contiguous switches network \
-         spread-job",
-        "choose machines with `tidegate submit --pool` and `--require`",
+        "prefer nodefile reservation clusters cluster-constraint batch contiguous switches network spread-job",
+        "choose machines with --partition, --constraint, --nodelist and --exclude",
     ),
     (
         "hint threads-per-core cores-per-socket sockets-per-node extra-node-info ntasks-per-core ntasks-per-socket distribution \
@@ -36,8 +39,7 @@ const WITHOUT_EFFECT: [(&str, &str); 9] = [
 ];
 
 const OWN_COPY: &str = "works in its own copy of this directory; to share files, give --chdir the absolute path of a directory that all nodes have";
-const UNBOUND_GPUS: &str =
-    "--ntasks-per-gpu: each task sees all GPUs of its node; --gpus-per-task gives it its own";
+const NAME_EXPRESSION: &str = "`sbatch` leaves `${{name}}` as it is; for the job's ID use $SLURM_JOB_ID, or submit the script with `tidegate submit`";
 
 /// What an amount is given for.
 #[derive(Clone, Copy, PartialEq, Eq)]
@@ -51,10 +53,12 @@ enum AmountPer {
 
 pub(super) struct ScriptJob<'a> {
     script: BatchScript<'a>,
-    classes: &'a [String],
+    call: &'a SbatchCall,
     keys: Value,
     settings: SlurmSettings,
     nodes: Option<u32>,
+    /// How many nodes `--nodelist` names.
+    listed_nodes: u32,
     gpus: Option<(u32, AmountPer)>,
     mebibytes: Option<(u64, AmountPer)>,
     cpus_per_gpu: u32,
@@ -72,10 +76,11 @@ impl<'a> ScriptJob<'a> {
         let options = std::mem::take(&mut script.options);
         let mut job = ScriptJob {
             script,
-            classes: &call.classes,
+            call,
             keys: json!({"type": "command", "display_name": source.name.rsplit('/').next()}),
             settings: SlurmSettings { arguments: call.arguments.clone(), ..SlurmSettings::default() },
             nodes: None,
+            listed_nodes: 0,
             gpus: None,
             mebibytes: None,
             cpus_per_gpu: 0,
@@ -91,6 +96,9 @@ impl<'a> ScriptJob<'a> {
         let nodes = job.count_nodes()?;
         job.reserve(nodes);
         job.choose_folder(code, nodes)?;
+        if call.is_sbatch {
+            job.keep_verbatim();
+        }
         job.keys["tidegate"]["slurm"] = json!(job.settings);
         job.keys["command"] = json!(source.text);
         job.script.notes.compact_sort_by_key(|note| note.place().line.unwrap_or(usize::MAX));
@@ -114,7 +122,7 @@ impl<'a> ScriptJob<'a> {
             "ntasks-per-node" => self.settings.ntasks_per_node = Some(option.count()?),
             "ntasks-per-gpu" => {
                 self.tasks_per_gpu = Some(option.count()?);
-                self.script.warn(place, UNBOUND_GPUS);
+                self.set_variable(name, value);
             }
             "cpus-per-task" => self.settings.cpus_per_task = Some(option.count()?),
             "cpus-per-gpu" => self.cpus_per_gpu = option.count()?,
@@ -140,7 +148,8 @@ impl<'a> ScriptJob<'a> {
                 self.settings.signal = Some(value.clone());
             }
             "qos"
-                if let Some(class) = self.classes.iter().find(|class| class.eq_ignore_ascii_case(value)) =>
+                if let Some(class) =
+                    self.call.classes.iter().find(|class| class.eq_ignore_ascii_case(value)) =>
             {
                 self.keys["tidegate"]["class"] = json!(class)
             }
@@ -153,6 +162,34 @@ impl<'a> ScriptJob<'a> {
             "open-mode" => return Err(option.invalid("`append` or `truncate`")),
             "chdir" => self.settings.chdir = Some(value.clone()),
             "export" => self.take_variables(value, place),
+            _ => self.take_other(option, place)?,
+        }
+        Ok(())
+    }
+
+    /// Takes the options that are not about amounts or files.
+    fn take_other(&mut self, option: &SlurmOption, place: &OptionPlace) -> Result<(), SlurmOptionError> {
+        let SlurmOption { name, value } = option;
+        match *name {
+            "nodelist" | "exclude" if !value.contains('/') => {
+                let names =
+                    expand_host_list(value).map_err(|_| option.invalid("hosts such as gpu[01-03],login"))?;
+                if *name == "nodelist" {
+                    self.listed_nodes = names.iter().collect::<BTreeSet<_>>().len() as u32;
+                }
+                let key = if *name == "nodelist" { "machines" } else { "exclude_machines" };
+                self.keys["tidegate"][key] = json!(names);
+            }
+            "nodelist" | "exclude" => self
+                .script
+                .warn(place, format!("--{name} has no effect with a file; give the names themselves")),
+            "constraint" => self.settings.constraint = Some(value.clone()).filter(|value| !value.is_empty()),
+            "gpu-bind" if option.parse_gpu_binding()?.is_some() => self.set_variable(name, value),
+            "account" => {
+                self.set_variable("job-account", value);
+                self.report_untranslated(name, place);
+            }
+            "wait" | "parsable" | "quiet" | "test-only" if self.call.is_sbatch => {}
             // Every run is like that.
             "requeue" | "wait-all-nodes" | "use-min-nodes" | "ignore-pbs" => {}
             "begin" if value == "now" => {}
@@ -215,25 +252,25 @@ impl<'a> ScriptJob<'a> {
         Ok(())
     }
 
+    /// The command line resolves the conditions that depend on other jobs, and hands none of them to the conversion.
     fn take_dependency(&mut self, option: &SlurmOption, place: &OptionPlace) -> Result<(), SlurmOptionError> {
         let mut after = Vec::new();
-        let mut kind = "afterany";
-        for condition in option.value.split_terminator(',') {
-            let runs;
-            (kind, runs) = condition.split_once(':').unwrap_or((kind, condition));
-            let kinds = [("afterok", "completed"), ("afternotok", "failed"), ("afterany", "ended")];
-            let known = kinds
-                .iter()
-                .find(|(known, _)| *known == kind && runs != "singleton" && !runs.contains(['?', '+']));
-            let Some((_, on)) = known else {
-                let advice = "use `afterok`, `afternotok` and `afterany`, joined by commas";
-                self.script.refuse(place, format!("--dependency={condition}"), advice);
-                continue;
-            };
-            if runs.split(':').any(str::is_empty) {
-                return Err(option.invalid("names of runs, as in `afterok:NAME`"));
+        let by_sbatch = "submit the script itself, with `tidegate sbatch`";
+        for condition in option.parse_dependencies()? {
+            match condition {
+                SlurmDependency::Job { id, on } => after.push(json!({"run": id, "on": on})),
+                SlurmDependency::Corresponding(id) => {
+                    self.script.refuse(place, format!("--dependency=aftercorr:{id} in a job file"), by_sbatch)
+                }
+                SlurmDependency::Singleton => {
+                    self.script.refuse(place, "--dependency=singleton in a job file", by_sbatch)
+                }
+                SlurmDependency::Unsupported(written) => {
+                    let advice = "use `after`, `afterok`, `afternotok`, `afterany`, `aftercorr` and `singleton`, joined by \
+                                  commas and without a delay";
+                    self.script.refuse(place, format!("--dependency={written}"), advice);
+                }
             }
-            after.extend(runs.split(':').map(|run| json!({"run": run, "on": on})));
         }
         if !after.is_empty() {
             self.keys["tidegate"]["after"] = json!(after);
@@ -242,7 +279,7 @@ impl<'a> ScriptJob<'a> {
     }
 
     fn take_variables(&mut self, list: &str, place: &OptionPlace) {
-        for item in list.split_terminator(',') {
+        for item in split_exports(list) {
             match (item.split_once('='), item.to_uppercase().as_str()) {
                 (Some((name, value)), _) => self.keys["environment_variables"][name] = json!(value),
                 (None, "NONE" | "NIL") => {}
@@ -258,6 +295,16 @@ impl<'a> ScriptJob<'a> {
         }
     }
 
+    /// Nodes of earlier releases refuse the key, so only a script that would be rewritten gets it.
+    fn keep_verbatim(&mut self) {
+        let text = &self.script.source.text;
+        self.settings.verbatim = text.contains("${{") || text.contains("$[[");
+        let is_name = |rest: &str| rest.split_once("}}").is_some_and(|(inner, _)| inner.trim() == "name");
+        if text.split("${{").skip(1).any(is_name) {
+            self.script.warn(&None, NAME_EXPRESSION);
+        }
+    }
+
     /// Also settles the number of tasks, where it follows from that of GPUs.
     fn count_nodes(&mut self) -> Result<u32, SpecError> {
         let settings = &mut self.settings;
@@ -267,9 +314,9 @@ impl<'a> ScriptJob<'a> {
                 if per == AmountPer::Job { &mut settings.ntasks } else { &mut settings.ntasks_per_node };
             *count = tasks.or(settings.gpus_per_task.map(|each| gpus.div_ceil(each)));
         }
-        let Some(tasks) = settings.ntasks else { return Ok(self.nodes.unwrap_or(1)) };
+        let Some(tasks) = settings.ntasks else { return Ok(self.nodes.unwrap_or(self.listed_nodes.max(1))) };
         let min = settings.ntasks_per_node.map_or(1, |each| tasks.div_ceil(each));
-        let nodes = self.nodes.unwrap_or(min);
+        let nodes = self.nodes.unwrap_or(min.max(self.listed_nodes));
         if nodes < min {
             return Err(self.script.error(
                 &None,

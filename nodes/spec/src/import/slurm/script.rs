@@ -21,6 +21,8 @@ pub struct SbatchCall {
     pub arguments: Vec<String>,
     /// The classes of the pool, of which `--qos` selects one.
     pub classes: Vec<String>,
+    /// The caller is `sbatch`, which never rewrites a script, and obeys its `--wait`, `--parsable` and `--quiet`.
+    pub is_sbatch: bool,
 }
 
 impl SbatchCall {

@@ -8,6 +8,9 @@ use crate::keys::job_keys;
 use crate::keys::types::{BOOLEAN, TEXT, TEXTS, at_least, text};
 use crate::reader::fields::Field;
 
+/// The most tasks of an array that is submitted as one run for each task. This is also Slurm's default for all arrays.
+pub const SPLIT_ARRAY_LIMIT: u32 = 1001;
+
 job_keys! {
     /// With these settings, the command runs once, on the first instance, and has Slurm's variables and `srun`.
     #[derive(Debug, Clone, Default, PartialEq, Eq, Serialize, Deserialize)]
@@ -56,6 +59,14 @@ job_keys! {
         /// A signal before the time limit: `USR1@300` for the tasks of `srun`, or `B:USR1@300` for the script.
         #[key(text(read_signal), changes = Result)]
         pub signal: Option<String>,
+
+        /// The [features](slurm.md#machines) that the machines must have, such as `a100|h100`.
+        #[key(TEXT, changes = Result)]
+        pub constraint: Option<String>,
+
+        /// The script has no expressions, so `${{...}}` and `$[[...]]` are its own text.
+        #[key(BOOLEAN, changes = Result)]
+        pub verbatim: bool,
     }
 }
 

@@ -41,6 +41,13 @@ fn options_become_keys() {
         ("--mem=0", "/tidegate/slurm", json!({"exclusive": true})),
         ("-a 1-9:2%3", "/tidegate/max_concurrent", json!(3)),
         ("-d afterok:a:b,afternotok:c", "/tidegate/after/2", json!({"run": "c", "on": "failed"})),
+        ("-d after:a", "/tidegate/after/0", json!({"run": "a", "on": "started"})),
+        ("-w n[1-2] -x n3", "/tidegate/machines", json!(["n1", "n2"])),
+        ("-w n[1-2] -x n3", "/tidegate/exclude_machines", json!(["n3"])),
+        ("-w n[1-2]", "/resources/instance_count", json!(2)),
+        ("-C 'a100|h100'", "/tidegate/slurm", json!({"constraint": "a100|h100"})),
+        ("--gpu-bind=single:1", "/environment_variables", json!({"SLURM_GPU_BIND": "single:1"})),
+        (r#"--export='L="a,b",M=c'"#, "/environment_variables", json!({"L": "\"a,b\"", "M": "c"})),
         ("--export=NONE,A=b=c", "/environment_variables", json!({"A": "b=c"})),
     ] {
         let job = convert(options).unwrap();
@@ -54,7 +61,7 @@ fn what_has_no_counterpart_is_named_with_its_line() {
     for (options, is_refused) in [
         ("--mail-type=END", false),
         ("--gres=ssd:1", false),
-        ("--ntasks-per-gpu=1", false),
+        ("--gpu-bind=closest", false),
         ("--input=data", true),
         ("--dependency=singleton", true),
         ("--uid=0", true),
@@ -76,6 +83,21 @@ fn single_braces_in_a_script_are_left_alone() {
     let crate::Document::Command(job) = read_str(&text, "job.sh", ".").unwrap() else { panic!("a job") };
     assert_eq!(job.command, text);
     assert!(crate::find_unsupported(&job).is_empty());
+}
+
+#[test]
+fn only_sbatch_leaves_expressions_alone() {
+    let text = script("--wait") + "echo '${{name}} ${{inputs.x}} $[[ ${{'\n";
+    let converted =
+        SbatchCall { is_sbatch: true, ..SbatchCall::default() }.convert_text(&text, "job.sh").unwrap();
+    assert!(converted.notes.len() == 1 && converted.notes[0].to_string().contains("$SLURM_JOB_ID"));
+    let crate::Document::Command(job) = converted.document("job.sh", Path::new(".")).unwrap() else {
+        panic!("a job")
+    };
+    assert_eq!(job.template().unwrap().render(|_| None).unwrap(), text);
+    let submitted = read_str(&(script("-c1") + "echo ${{name}}\n"), "job.sh", ".").unwrap();
+    let crate::Document::Command(job) = submitted else { panic!("a job") };
+    assert_eq!(job.template().unwrap().references().count(), 1);
 }
 
 #[test]
@@ -114,7 +136,7 @@ fn qos_selects_a_known_class_and_otherwise_has_no_effect() {
 fn the_command_line_overrides_the_script() {
     let args = ["-c3", "--mem-per-cpu", "10", "job.sh", "-c4"].map(str::to_owned);
     let (options, rest) = parse_slurm_options(&args, false).unwrap();
-    let job = SbatchCall { options, arguments: rest[1..].to_vec(), classes: Vec::new() }
+    let job = SbatchCall { options, arguments: rest[1..].to_vec(), ..SbatchCall::default() }
         .convert_text(&script("-n2 -c1 --mem=1G"), "job.sh")
         .unwrap();
     assert_eq!(job.keys["resources"], json!({"instance_count": 1, "cpus": 6, "memory": "60Mi"}));

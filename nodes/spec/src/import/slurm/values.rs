@@ -56,6 +56,20 @@ impl SlurmOption {
     }
 }
 
+/// Splits the value of `--export` at the commas outside of quotes. As in Slurm, the quotes stay part of a value.
+pub fn split_exports(list: &str) -> impl Iterator<Item = &str> {
+    let mut quote = None;
+    let items = list.split(move |c: char| {
+        match quote {
+            Some(open) if c == open => quote = None,
+            None if c == '"' || c == '\'' => quote = Some(c),
+            _ => {}
+        }
+        c == ',' && quote.is_none()
+    });
+    items.filter(|item| !item.is_empty())
+}
+
 /// The signals of Linux, in the order of their numbers.
 const SIGNAL_NAMES: &str = "HUP INT QUIT ILL TRAP ABRT BUS FPE KILL USR1 SEGV USR2 PIPE ALRM TERM STKFLT CHLD CONT STOP TSTP \
     TTIN TTOU URG XCPU XFSZ VTALRM PROF WINCH IO PWR SYS";

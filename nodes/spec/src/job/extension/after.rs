@@ -4,7 +4,7 @@ use serde::ser::{Serialize, SerializeStruct, Serializer};
 use std::fmt;
 
 use crate::diagnostics::error::SpecError;
-use crate::keys::types::KeyType;
+use crate::keys::types::{IntegerKeyType, KeyType, at_least};
 use crate::keys::{JobKey, KeyMap, KeyShape};
 use crate::reader::fields::Field;
 use crate::reader::tree::Value;
@@ -14,6 +14,8 @@ use crate::reader::tree::Value;
 pub struct After {
     pub run: String,
     pub on: DependsOn,
+    /// The position of the only element whose end counts.
+    pub element: Option<u32>,
 }
 
 /// How a run must end before the run that depends on it starts.
@@ -25,6 +27,8 @@ pub enum DependsOn {
     Failed,
     /// In any way.
     Ended,
+    /// It need not end, but each of its elements must have started or been cancelled.
+    Started,
 }
 
 impl DependsOn {
@@ -39,18 +43,22 @@ impl fmt::Display for DependsOn {
             DependsOn::Completed => "completed",
             DependsOn::Failed => "failed",
             DependsOn::Ended => "ended",
+            DependsOn::Started => "started",
         })
     }
 }
 
 impl Serialize for After {
     fn serialize<S: Serializer>(&self, serializer: S) -> Result<S::Ok, S::Error> {
-        if self.on == DependsOn::Completed {
+        if self.on == DependsOn::Completed && self.element.is_none() {
             return serializer.serialize_str(&self.run);
         }
-        let mut map = serializer.serialize_struct("After", 2)?;
+        let mut map = serializer.serialize_struct("After", 2 + usize::from(self.element.is_some()))?;
         map.serialize_field("run", &self.run)?;
         map.serialize_field("on", &self.on.to_string())?;
+        if let Some(element) = &self.element {
+            map.serialize_field("element", element)?;
+        }
         map.end()
     }
 }
@@ -66,25 +74,45 @@ pub(super) const DEPENDENCIES: KeyType<Vec<After>> = KeyType {
 
 const KEYS: &KeyMap = &KeyMap::new(&[&[
     JobKey::new("run", KeyShape::Text, "The run's name.").required(true),
-    JobKey::new("on", KeyShape::Text, "How the run must end: `completed`, `failed` or `ended`.")
-        .default("`completed`"),
+    JobKey::new(
+        "on",
+        KeyShape::Text,
+        "How the run must end: `completed`, `failed` or `ended`. With `started`, it need only start.",
+    )
+    .default("`completed`"),
+    JobKey::new(
+        "element",
+        ELEMENT.shape(),
+        "The only element of an array whose end counts, numbered from 0.",
+    )
+    .default("the whole run"),
 ]])
 .schema("JobAfterEnd")
 .description("A run that must end in a certain way.");
 
-const KEYWORDS: [(&str, DependsOn); 3] =
-    [("completed", DependsOn::Completed), ("failed", DependsOn::Failed), ("ended", DependsOn::Ended)];
+const ELEMENT: IntegerKeyType = at_least(0);
+
+const KEYWORDS: [(&str, DependsOn); 4] = [
+    ("completed", DependsOn::Completed),
+    ("failed", DependsOn::Failed),
+    ("ended", DependsOn::Ended),
+    ("started", DependsOn::Started),
+];
 
 fn read(field: &Field<'_>) -> Result<After, SpecError> {
     const NAME: &str = "the name of a run";
     match &field.node.value {
         Value::Text(_) | Value::Bool(_) | Value::Int(_) | Value::Float(_) => {
-            Ok(After { run: field.name(NAME)?, on: DependsOn::default() })
+            Ok(After { run: field.name(NAME)?, on: DependsOn::default(), element: None })
         }
         Value::Map(_) => {
             let fields = field.read_declared(KEYS)?;
             let on = fields.read("on", |field| field.parse_choice(&KEYWORDS, str::to_lowercase))?;
-            Ok(After { run: fields.required("run")?.name(NAME)?, on: on.unwrap_or_default() })
+            let element: Option<u32> = fields.read("element", |field| ELEMENT.read(field))?;
+            if element.is_some() && on == Some(DependsOn::Started) {
+                return Err(field.contradiction("`on: started` is about a whole run; remove `element`"));
+            }
+            Ok(After { run: fields.required("run")?.name(NAME)?, on: on.unwrap_or_default(), element })
         }
         Value::Null | Value::List(_) => {
             Err(field.wrong_type("the name of a run, or a map with `run` and `on`"))

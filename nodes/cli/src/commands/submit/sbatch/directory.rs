@@ -1,6 +1,5 @@
 //! Finds out whether a script can work in the current directory itself, as under Slurm.
 
-use crate::commands::run::names::in_one_workspace;
 use crate::error::CliError;
 use crate::global_options::find_calling_run;
 use crate::output::note;
@@ -11,25 +10,51 @@ use tidegate_api::PoolView;
 use tidegate_client::Client;
 use tidegate_os::env_vars::USER;
 
+/// Finds the pool of a script among those of the workspace.
+pub(super) fn find_pool(client: &Client, pools: &[PoolView], job: &Value) -> Option<PoolView> {
+    match job["compute"].as_str() {
+        // The server knows other names of pools. The submission reports one that it does not know.
+        Some(name) => {
+            let listed = pools.iter().find(|pool| pool.name.eq_ignore_ascii_case(name));
+            listed.cloned().or_else(|| client.pool(name).ok())
+        }
+        None => pools.iter().find(|pool| pool.is_default).cloned(),
+    }
+}
+
+/// Under Slurm, a job whose output file lies in a missing directory fails without a word, so people may rely on its existence.
+pub(super) fn warn_about_output(job: &Value, directory: &Path) {
+    for key in ["output", "error"] {
+        let parent = job["tidegate"]["slurm"][key].as_str().and_then(|file| Path::new(file).parent());
+        if let Some(parent) = parent.filter(|parent| !parent.to_string_lossy().contains('%'))
+            && !directory.join(parent).exists()
+        {
+            return note(format_args!(
+                "warning: {} does not exist, so the job creates it for --{key}",
+                parent.display()
+            ));
+        }
+    }
+}
+
 /// The absolute path of the directory in which the script of this job starts, if all nodes that it can get have it. `None` also
 /// if the script names such a path itself.
-pub(super) fn in_place(client: &Client, job: &Value) -> Result<Option<String>, CliError> {
+pub(super) fn in_place(
+    client: &Client,
+    job: &Value,
+    pool: Option<&PoolView>,
+    pools: &[PoolView],
+) -> Result<Option<String>, CliError> {
     let named = Path::new(job["tidegate"]["slurm"]["chdir"].as_str().unwrap_or("."));
     if named.is_absolute() {
         return Ok(None);
     }
     let here = std::env::current_dir().context("cannot find the current directory")?;
     let directory: PathBuf = here.join(named).components().collect();
-    let pools = in_one_workspace(client).pools()?.items;
     let find = |name: &str| pools.iter().find(|pool| pool.name.eq_ignore_ascii_case(name));
-    let pool = match job["compute"].as_str() {
-        // The server knows other names of pools. The submission reports one that it does not know.
-        Some(name) => find(name).cloned().or_else(|| client.pool(name).ok()),
-        None => pools.iter().find(|pool| pool.is_default).cloned(),
-    };
     let Some(pool) = pool else { return Ok(None) };
     let is_own_server = is_own_server(client)?;
-    let mut possible = [&pool].into_iter().chain(pool.fallbacks.iter().filter_map(|name| find(name)));
+    let mut possible = [pool].into_iter().chain(pool.fallbacks.iter().filter_map(|name| find(name)));
     let has_it = |pool: &PoolView| is_own_server && pool.provider == "local" || declares(pool, &directory);
     let Some(without) = possible.find(|pool| !has_it(pool)) else {
         return Ok(Some(directory.display().to_string()));

@@ -2,13 +2,16 @@
 
 use crate::error::CliError;
 use crate::output::note;
+use rustix::fs::Mode;
+use rustix::process::{Resource, getrlimit, umask};
 use std::collections::{BTreeMap, BTreeSet};
 use std::path::Path;
 use tidegate_api::ShellCreate;
 use tidegate_client::{Client, ClientError};
 use tidegate_os::env_vars::{
-    MLFLOW_TRACKING_TOKEN, MLFLOW_TRACKING_URI, PATH, PREFIX, PYTHONPATH, TIDEGATE_RANKS_FOLDER,
-    TIDEGATE_RUN, TIDEGATE_RUN_TOKEN, TIDEGATE_TOKEN,
+    HOME, LOCAL_RANK, MASTER_ADDR, MLFLOW_TRACKING_TOKEN, MLFLOW_TRACKING_URI, PATH, PREFIX, PYTHONPATH,
+    RANK, SLURM_RLIMIT_NOFILE, SLURM_RLIMIT_STACK, SLURM_SUBMIT_HOME, SLURM_SUBMIT_USER, SLURM_UMASK,
+    TIDEGATE_RANKS_FOLDER, TIDEGATE_RUN, TIDEGATE_RUN_TOKEN, TIDEGATE_TOKEN, WORLD_SIZE,
 };
 
 /// Every shell sets these for itself.
@@ -33,6 +36,21 @@ pub(super) fn store(client: &Client, is_dry_run: bool) -> Result<Option<String>,
         );
     }
     Ok(address)
+}
+
+/// Returns the variables of the job that tell its nodes about this process: its host, user, home, umask and limits.
+pub(super) fn describe_submitter() -> impl Iterator<Item = (&'static str, String)> {
+    let mask = umask(Mode::empty());
+    umask(mask);
+    let format_limit = |resource| getrlimit(resource).current.unwrap_or(u64::MAX).to_string();
+    let known = [
+        ("SLURM_SUBMIT_HOST", rustix::system::uname().nodename().to_string_lossy().into_owned()),
+        (SLURM_SUBMIT_USER, tidegate_launch::ranks::find_own_user_name()),
+        (SLURM_UMASK, format!("{:04o}", mask.as_raw_mode())),
+        (SLURM_RLIMIT_STACK, format_limit(Resource::Stack)),
+        (SLURM_RLIMIT_NOFILE, format_limit(Resource::Nofile)),
+    ];
+    known.into_iter().chain(std::env::var(HOME).ok().map(|home| (SLURM_SUBMIT_HOME, home)))
 }
 
 fn collect_variables(token: Option<&str>) -> BTreeMap<String, String> {
@@ -65,6 +83,12 @@ fn collect_variables(token: Option<&str>) -> BTreeMap<String, String> {
         }
     }
     let is_in_job = all.contains_key(TIDEGATE_RUN) || all.contains_key("SLURM_JOB_ID");
+    for name in [MASTER_ADDR, RANK, LOCAL_RANK, WORLD_SIZE]
+        .iter()
+        .filter(|name| !is_in_job && all.contains_key(**name))
+    {
+        note(format_args!("warning: the script does not get ${name} of this shell; export it in the script"));
+    }
     all.retain(|name, _| {
         let is_of_job = is_in_job && OF_ONE_JOB.split(' ').any(|start| name.starts_with(start));
         !is_of_job && !name.starts_with(PREFIX) && !OF_ONE_SHELL.contains(&name.as_str())

@@ -1,0 +1,10 @@
+//! Adapts what a job asks for to what its pool has, mostly for batch scripts that were written for another site.
+
+mod exclusive;
+mod features;
+mod machine_choice;
+mod script_cpus;
+
+pub(crate) use exclusive::reserve_whole_nodes;
+pub(crate) use machine_choice::{MachineRequest, choose_machines};
+pub(crate) use script_cpus::apply_default_cpus;

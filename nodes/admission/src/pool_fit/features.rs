@@ -1,0 +1,114 @@
+//! Translates Slurm's `--constraint` into labels, GPU models and names of machines.
+
+use std::collections::BTreeSet;
+use tidegate_scheduler::State;
+use tidegate_scheduler::ids::NodeId;
+use tidegate_scheduler::job::JobSettings;
+use tidegate_scheduler::machine::GPU_LABEL;
+use tidegate_scheduler::state::machines::MachineNode;
+
+/// The machines among which features are looked up.
+pub(super) struct PoolFeatures<'a> {
+    pub(super) state: &'a State,
+    pub(super) pool: &'a str,
+    pub(super) machines: &'a [(NodeId, &'a MachineNode)],
+}
+
+/// Returns the label that gives a machine a feature: `NAME=VALUE`, a value alone, or the name of a label that is `true`.
+fn find_label<'a>(machine: &'a MachineNode, feature: &str) -> Option<(&'a String, &'a String)> {
+    machine.labels.iter().filter(|(name, _)| *name != GPU_LABEL).find(|(name, value)| {
+        feature.split_once('=') == Some((name.as_str(), value.as_str()))
+            || value.eq_ignore_ascii_case(feature)
+            || (name.eq_ignore_ascii_case(feature) && ["true", "yes"].contains(&value.as_str()))
+    })
+}
+
+impl PoolFeatures<'_> {
+    /// A model has a number. A word without one, such as `ib` or `amd`, would match any part of a model's name.
+    fn has_model(&self, node: NodeId, feature: &str) -> bool {
+        feature.contains(|c: char| c.is_ascii_digit())
+            && !self.state.select_gpus(node, Some(feature), 0).is_empty()
+    }
+
+    fn has_feature(&self, (node, machine): (NodeId, &MachineNode), feature: &str) -> bool {
+        find_label(machine, feature).is_some() || self.has_model(node, feature)
+    }
+
+    /// Adds a constraint to the settings of a run. Returns warnings about the parts that have no effect, or `None` if no machine
+    /// has all of its features.
+    pub(super) fn require(
+        &self,
+        constraint: &str,
+        has_gpus: bool,
+        settings: &mut JobSettings,
+    ) -> Option<Vec<String>> {
+        if constraint.contains(['(', '*']) {
+            return Some(vec![format!(
+                "--constraint={constraint:.100} has no effect here: join features with `|` and `&`, without counts or parentheses"
+            )]);
+        }
+        let mut warnings = Vec::new();
+        for term in constraint.split(['&', ',']).filter(|term| !term.is_empty()) {
+            let is_known =
+                |feature: &&str| self.machines.iter().any(|machine| self.has_feature(*machine, feature));
+            let (known, unknown): (Vec<&str>, Vec<&str>) =
+                term.trim_matches(['[', ']']).split('|').partition(is_known);
+            if !unknown.is_empty() {
+                warnings.push(format!(
+                    "--constraint={:.100} has no effect here: no machine of pool {} has such a label or GPU model",
+                    unknown.join("|"),
+                    self.pool
+                ));
+            }
+            if known.is_empty() {
+                continue;
+            }
+            let is_by_model = has_gpus && self.require_model(&known, settings);
+            if !is_by_model && !self.require_label(&known, settings) {
+                self.require_names(&known, settings)?;
+            }
+            // Brackets ask for the same alternative on all nodes.
+            if term.starts_with('[') && known.len() > 1 {
+                settings.gpus.is_uniform |= is_by_model;
+                warnings.extend((!is_by_model).then(|| {
+                    format!("the nodes of --constraint={term:.100} may differ in which of these features they have")
+                }));
+            }
+        }
+        Some(warnings)
+    }
+
+    fn require_model(&self, features: &[&str], settings: &mut JobSettings) -> bool {
+        let is_label =
+            |feature: &&str| self.machines.iter().any(|(_, machine)| find_label(machine, feature).is_some());
+        let is_possible = !settings.require.contains_key(GPU_LABEL) && !features.iter().any(is_label);
+        if is_possible {
+            settings.require.insert(GPU_LABEL.to_owned(), features.join(","));
+        }
+        is_possible
+    }
+
+    fn require_label(&self, features: &[&str], settings: &mut JobSettings) -> bool {
+        let [feature] = features else { return false };
+        let holders = self.machines.iter().filter(|machine| self.has_feature(**machine, feature));
+        let labels: BTreeSet<_> = holders.map(|(_, machine)| find_label(machine, feature)).collect();
+        match labels.first() {
+            Some(Some((name, value))) if labels.len() == 1 && !settings.require.contains_key(*name) => {
+                settings.require.insert((*name).clone(), (*value).clone());
+                true
+            }
+            _ => false,
+        }
+    }
+
+    /// Expresses what no label can, at the price that machines which join later are not used.
+    fn require_names(&self, features: &[&str], settings: &mut JobSettings) -> Option<()> {
+        let suitable = self.machines.iter().filter(|machine| {
+            settings.machines.allows(Some(&*machine.1.name))
+                && features.iter().any(|feature| self.has_feature(**machine, feature))
+        });
+        let names: BTreeSet<String> = suitable.map(|(_, machine)| machine.name.to_string()).collect();
+        settings.machines.only = Some(names).filter(|names| !names.is_empty())?;
+        Some(())
+    }
+}

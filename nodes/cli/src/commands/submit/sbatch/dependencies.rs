@@ -1,0 +1,103 @@
+//! Resolves the conditions of `--dependency` that name array tasks, or no job at all, into dependencies on runs.
+
+use crate::commands::run::list::all_pages;
+use crate::commands::run::names::in_one_workspace;
+use crate::commands::slurm_tools::{JobReference, find_job_references};
+use crate::error::CliError;
+use crate::global_options::GlobalOptions;
+use serde_json::json;
+use tidegate_api::RunState;
+use tidegate_client::RunSelection;
+use tidegate_spec::{After, Converted, DependsOn, SbatchCall, SlurmDependency, SlurmOption};
+
+/// The tasks of an array that `aftercorr` names.
+#[derive(Debug)]
+pub(in crate::commands::submit) struct CorrespondingArray(pub(super) Vec<JobReference>);
+
+#[derive(Default)]
+pub(in crate::commands::submit) struct ResolvedDependencies {
+    after: Vec<After>,
+    counterparts: Vec<CorrespondingArray>,
+}
+
+impl ResolvedDependencies {
+    /// Adds the dependencies of the whole job to a script, and returns those that differ between its tasks.
+    pub(in crate::commands::submit) fn add_to(self, script: &mut Converted) -> Vec<CorrespondingArray> {
+        if !self.after.is_empty() {
+            script.keys["tidegate"]["after"] = json!(self.after);
+        }
+        self.counterparts
+    }
+}
+
+/// Returns the dependencies on the whole of these jobs: one for each run.
+pub(super) fn depend_on_runs(jobs: &[JobReference], on: DependsOn) -> Vec<After> {
+    let mut after: Vec<After> =
+        jobs.iter().map(|job| After { run: job.run.clone(), on, element: None }).collect();
+    after.dedup();
+    after
+}
+
+/// Looks up the jobs that a script depends on, and takes `--dependency` out of the call. A form without a counterpart stays, so
+/// that the conversion reports it with its line.
+pub(in crate::commands::submit) fn resolve_dependencies(
+    call: &mut SbatchCall,
+    script: &Converted,
+    global: &GlobalOptions,
+) -> Result<ResolvedDependencies, CliError> {
+    let mut resolved = ResolvedDependencies::default();
+    let Some(value) = call.find_option(&super::text_of(script), "dependency")? else { return Ok(resolved) };
+    let conditions = SlurmOption { name: "dependency", value }.parse_dependencies();
+    let mut unsupported = Vec::new();
+    for condition in conditions.map_err(|error| CliError::Usage(error.to_string()))? {
+        match condition {
+            SlurmDependency::Job { id, on } => {
+                let on = DependsOn::named(on).unwrap_or_default();
+                resolved.after.extend(depend_on(&id, &find_job_references(global, &id)?, on)?);
+            }
+            SlurmDependency::Corresponding(id) => {
+                let jobs = find_job_references(global, &id)?;
+                if script.keys["tidegate"]["array"].is_string() && jobs.iter().any(|job| job.index.is_some())
+                {
+                    resolved.counterparts.push(CorrespondingArray(jobs));
+                } else {
+                    resolved.after.extend(depend_on(&id, &jobs, DependsOn::Completed)?);
+                }
+            }
+            SlurmDependency::Singleton => resolved.after.extend(depend_on_namesakes(script, global)?),
+            SlurmDependency::Unsupported(written) => unsupported.push(written),
+        }
+    }
+    if unsupported.is_empty() {
+        call.options.push(SlurmOption { name: "dependency", value: String::new() });
+    }
+    Ok(resolved)
+}
+
+fn depend_on(id: &str, jobs: &[JobReference], on: DependsOn) -> Result<Vec<After>, CliError> {
+    let refuse = |what: &str| Err(CliError::Usage(format!("--dependency: {what}")));
+    match jobs {
+        // The submission reports an unknown job.
+        [] => Ok(vec![After { run: id.to_owned(), on, element: None }]),
+        [JobReference { element: Some(_), .. }] if on == DependsOn::Started => {
+            refuse(&format!("`after` cannot wait for the start of the single task {id}; name its array"))
+        }
+        [JobReference { run, element, .. }] => Ok(vec![After { run: run.clone(), on, element: *element }]),
+        [first, .., last] if first.run != last.run && on == DependsOn::Failed => refuse(&format!(
+            "the tasks of {id} are separate runs, so `afternotok` must name one of them; or use `afterany`"
+        )),
+        _ => Ok(depend_on_runs(jobs, on)),
+    }
+}
+
+/// Returns dependencies on the caller's runs that have the script's name and have not ended.
+fn depend_on_namesakes(script: &Converted, global: &GlobalOptions) -> Result<Vec<After>, CliError> {
+    let name = script.keys["display_name"].as_str();
+    let states = RunState::ALL.iter().filter(|state| !state.is_over()).map(RunState::to_string).collect();
+    let selection =
+        RunSelection { states, mine: true, text: name.map(str::to_owned), ..RunSelection::default() };
+    let client = in_one_workspace(&global.client()?);
+    let runs = all_pages(&|cursor| client.runs(&selection, 1000, cursor))?;
+    let namesakes = runs.into_iter().filter(|run| run.display_name.as_deref() == name);
+    Ok(namesakes.map(|run| After { run: run.name, on: DependsOn::Ended, element: None }).collect())
+}
