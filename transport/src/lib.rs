@@ -9,7 +9,7 @@
 //!     ▼
 //!  version handshake                        hello
 //!     ▼
-//!  Link ── send / recv by Class             link     messages, ordered, bounded
+//!  Link ── send / recv by MessageClass      link     messages, ordered, bounded
 //!       └─ open_bulk / accept_bulk          bulk     large data, one stream per request
 //! ```
 

@@ -6,15 +6,15 @@
 //! forms, target, duration, parse     what can be asked
 //! reply                              answers a question
 //! offers, kinds                      what can be bought, and the sizes and pools that are worth simulating
-//! survey, demand                     what the jobs would use without limits, and where a search begins
+//! baseline, demand                   what the jobs would use without limits, and where a search begins
 //! find_nodes, find_mix, find_low_priority, change_nodes, change_quota     what to simulate for each form
-//! add_servers, policies              what other servers or other policies would change
+//! add_servers                        what other servers would change
 //! search, settle                     the fewest nodes that keep targets, also with fresh seeds
 //! sizing, low_priority               scenarios with other nodes
-//! simulations, effort, lost          as few simulations as are needed, each ended once its target is lost
+//! simulations, effort, early_exit    as few simulations as are needed, each ended once its target is lost
 //! subject, measure                   the jobs in question, and their figures
 //! findings, obstacle                 what was found, or why nothing was
-//! presentation, answer, figures, owning, commands, headline, words     the answer, with commands that can be run
+//! presentation, answer, figures, owning, commands, headline, text      the answer, with commands that can be run
 //! ```
 
 use tidegate_scheduler::allowance::Period;
