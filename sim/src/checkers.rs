@@ -1,6 +1,7 @@
 //! The promises, one file each. They are checked after every applied entry unless a file says otherwise.
 
 mod bookings;
+mod elastic;
 mod gpus;
 mod overdue;
 pub(crate) mod placement;
@@ -10,6 +11,7 @@ pub(crate) mod replication;
 pub(crate) mod requests;
 mod runs;
 mod sharing;
+mod stops_cease;
 
 pub(crate) use replication::index_is_derived::compare as compare_index;
 
@@ -54,6 +56,10 @@ pub(crate) fn all() -> Vec<Box<dyn Checker>> {
         Box::new(bookings::booked_gpus_work::BookedGpusWork::default()),
         Box::new(runs::earliest_starts_are_kept::EarliestStartsAreKept::default()),
         Box::new(sharing::yields_are_justified::YieldsAreJustified::default()),
+        Box::new(elastic::sizes_are_in_range::SizesAreInRange::default()),
+        Box::new(elastic::resizes_are_justified::ResizesAreJustified::default()),
+        Box::new(elastic::resizes_have_effect::ResizesHaveEffect::default()),
+        Box::new(elastic::borrowed_members_are_returned::BorrowedMembersAreReturned::default()),
         Box::new(placement::fitting_runs_start::FittingRunsStart::default()),
         Box::new(placement::freed_capacity_is_kept::FreedCapacityIsKept::default()),
         Box::new(placement::backfill_delays_nothing::BackfillDelaysNothing),
@@ -102,6 +108,7 @@ pub(crate) fn all() -> Vec<Box<dyn Checker>> {
         Box::new(pools::pools_do_not_flap::PoolsDoNotFlap::default()),
         Box::new(replication::state_is_consistent::StateIsConsistent),
         Box::new(replication::old_releases_can_read::OldReleasesCanRead),
+        Box::new(stops_cease::StopsCease::default()),
     ]
 }
 

@@ -150,6 +150,15 @@ marks! {
     ProgressConfirmed = "the progress of a run that had yielded was confirmed", true;
     /// Few seeds leave their servers fragmented for so long that a move pays.
     Relocated = "a run moved to make room for another", false;
+    BorrowedAtStart = "an elastic run started with more than its minimum", true;
+    BorrowedBesideReservation = "an elastic run borrowed while resources were reserved", true;
+    Grew = "an elastic run restarted with more members", true;
+    ShrankForPlaces = "an elastic run shrank for a run that lacked places", true;
+    ShrankForQuota = "an elastic run shrank for a run that lacked quota", true;
+    ShrinkJudged = "the outcome of a shrink was checked", true;
+    ContinuedAfterLoss = "an elastic run went on with fewer members after it had lost a node", true;
+    ResizesUsedUp = "an elastic run was resized so often that it could not grow", true;
+    SettlingJudged = "a stop in an undisturbed copy of the cluster was checked for cycles", true;
     NeverFits = "a run that fits nowhere was refused", true;
     Forgotten = "an old run was forgotten", true;
     PlanRefused = "a planned command no longer fitted", false;

@@ -5,6 +5,7 @@ pub(crate) mod bookings;
 pub(crate) mod capacity;
 pub(crate) mod constraints;
 pub(crate) mod demand;
+pub(crate) mod elastic;
 pub(crate) mod gpus;
 pub(crate) mod machines;
 pub(crate) mod node;

@@ -15,3 +15,13 @@ pub(super) mod tries_are_counted;
 pub(super) mod waiting_times_restart;
 pub(super) mod work_is_counted;
 pub(super) mod work_is_resumed;
+
+use super::AppliedEntry;
+use tidegate_scheduler::command::Submit;
+use tidegate_scheduler::ids::RunId;
+
+/// Returns whether an entry has submitted a run as a gang. One element is no gang, unless more may join it.
+fn is_submitted_gang(at: &AppliedEntry<'_>, run: RunId, submit: &Submit) -> bool {
+    let is_elastic = at.after.settings(run).is_some_and(|settings| settings.elasticity.is_some());
+    submit.scheduling.gang.is_some() && (submit.count > 1 || is_elastic)
+}

@@ -72,6 +72,8 @@ pub(crate) struct NaivePass<'a> {
     claimants: BTreeSet<RunId>,
     /// Whether a run has started on its claim, after which the queue waits for the next pass.
     has_redeemed: bool,
+    /// Whether an elastic run has started on its claim. It borrows what the queue leaves, so the queue has its turn after all.
+    has_elastic_claimant: bool,
     /// How many more elements the workspace may run.
     running_limit: NaiveRunningLimit,
     /// The first run that did not fit.
@@ -126,6 +128,7 @@ impl<'a> NaivePass<'a> {
             claims,
             claimants: BTreeSet::new(),
             has_redeemed: false,
+            has_elastic_claimant: false,
             state,
             id,
             pool,
@@ -193,10 +196,11 @@ impl<'a> NaivePass<'a> {
         while let Some(run) = self.claims.pop() {
             if let Some(start) = self.serve_claim(run) {
                 self.has_redeemed = true;
+                self.has_elastic_claimant |= self.waiting[start.at].run.elastic().is_some();
                 return Some(start);
             }
         }
-        while self.running_limit.all > 0 && !self.has_redeemed {
+        while self.running_limit.all > 0 && (!self.has_redeemed || self.has_elastic_claimant) {
             let Some(at) = self.next_waiting(preferred) else {
                 std::mem::take(&mut self.is_owners_round).then_some(())?;
                 continue;
@@ -384,7 +388,10 @@ impl<'a> NaivePass<'a> {
         self.running_limit.take(next_start.run, next_start.demand.members);
         let size = self.pool.capacity();
         let part = next_start.demand.need.on(size).dominant_part(size);
-        self.order.charge(next_start.at, u128::from(part) * u128::from(next_start.demand.members));
+        // A start on a claim counts for the shares from the next pass on.
+        if !next_start.is_claimed {
+            self.order.charge(next_start.at, u128::from(part) * u128::from(next_start.demand.members));
+        }
         self.constraints.charge(next_start.run, next_start.demand.need, nodes);
     }
 }

@@ -3,6 +3,7 @@
 //! The checkers that count with free amounts alone stand aside for these. Those in `checkers/gpus/` and `checkers/bookings/`,
 //! and `fitting_runs_start`, judge them instead.
 
+use super::elastic::{is_resizing, list_elastic, may_gather};
 use super::gpus::{count_gpus, find_outage};
 use super::runs::startable;
 use tidegate_scheduler::State;
@@ -10,10 +11,11 @@ use tidegate_scheduler::ids::PoolId;
 use tidegate_scheduler::time::WallMicros;
 
 /// Returns whether a pool has a booking with a window to come, a GPU that is out of service, a waiting run that requires
-/// certain GPUs or machines, or a run that is stopping in order to move.
+/// certain GPUs or machines, a run that is stopping in order to move or to be resized, or an elastic run that may be waiting
+/// for more nodes than its minimum.
 pub(crate) fn is_restricted(state: &State, pool: PoolId, wall: WallMicros) -> bool {
     if !state.machines().has_pool(pool) {
-        return false;
+        return list_elastic(state, pool).any(|run| may_gather(state, run) || is_resizing(state, run));
     }
     let mut bookings = state.bookings().filter(|stored| stored.pool == pool);
     let mut nodes = state.nodes().filter(|(_, node)| node.pool == pool && node.is_ready());

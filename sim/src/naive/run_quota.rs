@@ -2,6 +2,7 @@
 //! state's ledger; checkers of their own judge those.
 
 use super::demand::NaiveDemand;
+use super::elastic::is_resizing;
 use super::gpus::{count_gpus, find_model_name, is_mixed, is_suitable};
 use super::runs::{count_elements, is_gang, startable};
 use std::collections::BTreeMap;
@@ -425,7 +426,18 @@ impl<'a> NaiveRunQuota<'a> {
         self.add(state, run, nodes, None);
     }
 
-    /// Counts the claim of a run, if it has one for which it still waits.
+    /// Counts one further member of a gang that is counted as a run already.
+    pub(crate) fn charge_member(&mut self, state: &State, id: RunId, node: Option<NodeId>) {
+        let Some((run, pool)) = state.run(id).and_then(|run| Some((run, state.pool(run.pool)?))) else {
+            return;
+        };
+        let part = find_part(state, pool, run.need, node);
+        for meter in self.meters.iter_mut().filter(|meter| meter.counts_run(id, pool)) {
+            meter.add(id, meter.measure_resource(Some(id), pool, &[part]), None);
+        }
+    }
+
+    /// Counts the claim of a run, if it has one for which it still waits. A run that is being resized keeps the quota of its minimum.
     pub(crate) fn charge_claim(&mut self, state: &State, id: RunId) {
         let claim = state
             .claim(id)
@@ -433,6 +445,8 @@ impl<'a> NaiveRunQuota<'a> {
             .filter(|(claim, run)| claim.pool == run.pool && startable(run) > 0);
         if let Some((claim, _)) = claim {
             self.add(state, id, &list_member_nodes(&claim.nodes), Some(id));
+        } else if let Some(run) = state.run(id).filter(|run| is_resizing(state, run)) {
+            (count_elements(run).1..run.submitted_count()).for_each(|_| self.charge_member(state, id, None));
         }
     }
 

@@ -2,6 +2,7 @@
 
 use super::capacity::open;
 use super::demand::{NaiveDemand, PassContext};
+use super::elastic::is_resizing;
 use super::restrictions::is_restricted;
 use super::run_quota::NaiveRunQuota;
 use super::runs::{self, is_gang, startable};
@@ -17,7 +18,7 @@ use tidegate_scheduler::state::runs::Run;
 pub(crate) struct NaiveRunningLimit {
     pub(crate) all: u32,
     kept: Option<GangReservation>,
-    /// False if the gang for which elements are held back may be one in a restricted pool.
+    /// False if the gang for which elements are held back may be one in a restricted pool, or one that is being resized.
     pub(crate) is_exact: bool,
 }
 
@@ -62,7 +63,8 @@ impl NaiveRunningLimit {
                     && state.pool(run.pool).is_some_and(is_allowed)
             };
             is_exact =
-                !gangs.iter().filter(is_overdue).any(|(_, run)| is_restricted(state, run.pool, context.wall));
+                !gangs.iter().filter(is_overdue).any(|(_, run)| is_restricted(state, run.pool, context.wall))
+                    && !state.claims().filter_map(|(id, _)| state.run(id)).any(|run| is_resizing(state, run));
             let first = gangs.iter().filter(is_first).filter(is_overdue).filter(possible);
             first.min_by_key(|(id, run)| (Reverse(run.band as u8), run.queued, *id)).copied()
         });

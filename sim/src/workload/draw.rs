@@ -2,6 +2,7 @@
 
 mod capacity;
 mod controls;
+pub(super) mod elastic;
 mod fallbacks;
 pub(crate) mod lab_features;
 mod lending;
@@ -38,6 +39,7 @@ pub fn plan(seed: u64, mix: &WorkloadMix, span: Micros) -> Vec<PlannedRequest> {
         draw.draw_action();
     }
     let mut planned = draw.planned;
+    elastic::add_ranges(seed, &mut planned);
     planned.extend(people::draw_order_changes(seed, &planned));
     planned.extend(controls::draw(seed, mix, span, &draw.runs));
     // One lab is enough for a simulation, which gets slower with each machine and each waiting run.
@@ -47,6 +49,7 @@ pub fn plan(seed: u64, mix: &WorkloadMix, span: Micros) -> Vec<PlannedRequest> {
     planned.extend(lending::draw(seed, mix, span));
     planned.extend(stalls::draw(seed, mix, span));
     planned.extend(fallbacks::draw(seed, mix, span));
+    planned.extend(elastic::draw(seed, mix, span));
     planned.extend(lab_features::add(seed, mix, span, shared_nodes::draw(seed, mix, span)));
     machine_choices::add(seed, &mut planned);
     planned.compact_sort_by_key(|planned| planned.at);

@@ -100,9 +100,9 @@ fn each_bug_of_reservations_and_moves_is_found_by_its_checker() {
     );
 }
 
-/// Leaves out the pools and runs that have nothing to do with machines, which take most of a simulation's time.
+/// Leaves out the pools and runs that have nothing to do with machines or elastic runs, which take most of a simulation's time.
 fn keep_machines(seed: u64, mutant: Mutant) -> SimulationOptions {
-    let is_kept = |pool: &str| ["lab", "servers", "gpu-servers", "gpu-vms"].contains(&pool);
+    let is_kept = |pool: &str| ["lab", "servers", "gpu-servers", "gpu-vms", "elastic"].contains(&pool);
     let is_skipped = |action: &ClientAction| match action {
         ClientAction::Command { command: ClientCommand::ApplyPool(pool), .. } => !is_kept(&pool.name),
         ClientAction::Command { command, .. } => {
@@ -138,6 +138,18 @@ fn each_bug_of_gpus_bookings_and_yields_is_found_by_its_checker() {
         (Mutant::YieldToAnyone, "runs yield to less service", 85),
         (Mutant::YieldBeyondShare, "yields keep shares", 3),
         (Mutant::MoveWithoutClaim, "moved runs start again", 80),
+    ];
+    assert_found_by(&cases, keep_machines);
+}
+
+#[test]
+fn each_bug_of_elastic_runs_is_found_by_its_checker() {
+    let cases = [
+        (Mutant::KeepBorrowed, "borrowed members are returned", 1),
+        (Mutant::BorrowReserved, "S2 placement", 1),
+        (Mutant::GrowAnyTime, "runs grow at checkpoints", 1),
+        (Mutant::ResizeWithoutLimit, "resizes are bounded", 1),
+        (Mutant::ResizeWithoutClaim, "resized runs start again", 1),
     ];
     assert_found_by(&cases, keep_machines);
 }

@@ -81,7 +81,9 @@ fn find_fitting_run(
 
 impl Checker for FittingRunsStart {
     fn check_entry(&mut self, at: &AppliedEntry<'_>, coverage: &mut Coverage, problems: &mut Vec<String>) {
-        let restricted = at.before.pools().filter(|(id, _)| is_restricted(at.before, *id, at.after.wall()));
+        // A pool of VMs is restricted only while an elastic run keeps free nodes for itself.
+        let of_machines = at.before.pools().filter(|(id, _)| at.before.machines().has_pool(*id));
+        let restricted = of_machines.filter(|(id, _)| is_restricted(at.before, *id, at.after.wall()));
         let fitting = restricted.filter_map(|(id, pool)| find_fitting_run(at, id, pool, coverage));
         let owed = fitting.map(|run| format!("{run} has fitted, and nothing has started")).collect();
         problems.extend(self.overdue.find(at, owed).map(|what| format!("L3 fitting runs: {what}")));

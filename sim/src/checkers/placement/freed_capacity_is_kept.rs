@@ -8,9 +8,10 @@ use crate::coverage::{Coverage, Mark};
 use crate::naive::bookings::list_upcoming;
 use crate::naive::constraints::{NaiveConstraints, is_constrained};
 use crate::naive::demand::NaiveDemand;
+use crate::naive::elastic::is_resizing;
 use crate::naive::gpus::{count_gpus, find_model_name, find_outage};
 use crate::naive::run_quota::{NaiveRunQuota, list_member_nodes};
-use crate::naive::runs;
+use crate::naive::runs::{self, is_particular};
 use std::collections::{BTreeMap, BTreeSet};
 use tidegate_scheduler::State;
 use tidegate_scheduler::command::ReleaseReason;
@@ -160,6 +161,15 @@ impl PreemptionPromise {
     }
 }
 
+/// Returns whether the place of a victim is kept for the run `by`. After a shrink for quota it is not. Neither is it certain if
+/// the GPUs matter, because the elastic run chooses its own anew.
+fn is_promised(at: &AppliedEntry<'_>, by: RunId, victim: &Attempt) -> bool {
+    let Some(shrunk) = at.after.run(victim.slot.run).filter(|run| is_resizing(at.after, run)) else {
+        return true;
+    };
+    at.after.claim(by).is_some() && !is_particular(shrunk) && !at.after.run(by).is_some_and(is_particular)
+}
+
 impl FreedCapacityIsKept {
     /// Opens a promise for each preemption, and closes it when its run starts.
     fn follow_events(&mut self, at: &AppliedEntry<'_>, coverage: &mut Coverage) {
@@ -169,6 +179,9 @@ impl FreedCapacityIsKept {
                     let (Some(run), Some(victim)) = (at.before.run(by), at.before.attempt(fence)) else {
                         continue;
                     };
+                    if !is_promised(at, by, victim) {
+                        continue;
+                    }
                     let promise = self.promises.entry(by).or_insert_with(|| PreemptionPromise::new(at, run));
                     promise.victims.insert(fence);
                     promise.nodes.insert(victim.node);

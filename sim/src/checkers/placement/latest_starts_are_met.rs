@@ -9,6 +9,7 @@ use super::steady_pool::{find_first, is_budget_spent, is_steady, list_waiting};
 use crate::checkers::{AppliedEntry, Checker};
 use crate::coverage::{Coverage, Mark};
 use crate::naive::demand::NaiveDemand;
+use crate::naive::elastic::list_elastic;
 use std::collections::BTreeMap;
 use tidegate_scheduler::event::What;
 use tidegate_scheduler::forecast::{Fork, explain};
@@ -85,10 +86,10 @@ impl Wait {
     }
 }
 
-/// Returns whether runs may yield or move in a pool, which depends on when they save.
+/// Returns whether runs may yield, move or grow in a pool, which depends on when they save.
 fn gives_way(state: &State, pool: PoolId) -> bool {
     let options = state.pool_options(pool);
-    options.yield_after.is_some() || options.defragments
+    options.yield_after.is_some() || options.defragments || list_elastic(state, pool).next().is_some()
 }
 
 /// Finds the first run of a pool if it is blocked, and only the ends of attempts in that pool decide for how long.

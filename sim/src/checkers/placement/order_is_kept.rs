@@ -5,6 +5,7 @@
 use crate::checkers::{AppliedEntry, Checker};
 use crate::coverage::Coverage;
 use crate::naive::demand::NaiveDemand;
+use crate::naive::elastic::may_gather;
 use crate::naive::runs;
 use crate::naive::shares::NaiveLane;
 use std::collections::BTreeMap;
@@ -48,6 +49,7 @@ impl Checker for OrderIsKept {
                         || NaiveLane::of(at.before, *other, entry) == NaiveLane::of(at.before, *id, run))
                     && runs::queue_position(of, *other, entry) < runs::queue_position(of, *id, run)
                     && still(runs::startable(entry))
+                    && !may_gather(at.before, entry)
                     && at.after.run(*other).is_some_and(|now| runs::startable(now) > 0)
             });
             if let Some((other, _)) = passed_over {

@@ -5,7 +5,7 @@
 //! goes to the fullest node on which it fits, a run that needs a whole node to the one that became idle last,
 //! and a gang as near together as required. Any free GPU is accepted. Of unequal machines, a run without GPUs
 //! gets one with as few GPUs as possible, and the smallest if it needs a whole one. Passes in a [restricted](crate::naive::restrictions)
-//! pool are left to other checkers.
+//! pool are left to other checkers. The members that elastic runs borrow must fit in what the walk and its reservations leave.
 
 use crate::checkers::{AppliedEntry, Checker};
 use crate::coverage::{Coverage, Mark};
@@ -110,18 +110,22 @@ fn fits(pass: &mut NaivePass<'_>, next_start: &NextStart, places: &[Place], now:
 
 /// Walks over a pool along with the starts that were planned for it; describes the first difference.
 fn follow(
+    state: &State,
     pass: &mut NaivePass<'_>,
     mut starts: VecDeque<PlannedStart>,
     may_stop: bool,
     now: Millis,
     coverage: &mut Coverage,
 ) -> Option<String> {
+    let mut borrowed = Vec::new();
     while let Some(next_start) = pass.next_preferring(starts.front().map(|(run, ..)| *run)) {
-        let Some((run, element, places)) = starts.pop_front() else {
+        let Some((run, element, mut places)) = starts.pop_front() else {
             // The number of steps in a pass is limited: it may have stopped early.
-            return (!may_stop)
+            return (!may_stop || !borrowed.is_empty())
                 .then(|| format!("{next_start:?} could start, and does not: {}", pass.describe()));
         };
+        let more = places.split_off(count_own_members(state, run, &places));
+        borrowed.extend(more.into_iter().map(|place| (run, next_start.demand, place)));
         let nodes: Vec<NodeId> = places.iter().map(|place| place.node).collect();
         if (run, element) != (next_start.run, next_start.element)
             || !pass.constraints.admits(run, next_start.demand.need, &nodes)
@@ -140,11 +144,24 @@ fn follow(
         }
         pass.start(&next_start, &nodes);
     }
-    let (run, element, places) = starts.pop_front()?;
-    Some(format!(
-        "element {element} of {run} starts on {places:?}, although no run can start: {}",
-        pass.describe()
-    ))
+    if let Some((run, element, places)) = starts.pop_front() {
+        return Some(format!(
+            "element {element} of {run} starts on {places:?}, although no run can start: {}",
+            pass.describe()
+        ));
+    }
+    if !borrowed.is_empty() && pass.has_reservations() {
+        coverage.mark(Mark::BorrowedBesideReservation);
+    }
+    let (run, _, place) =
+        borrowed.into_iter().find(|(_, demand, place)| !pass.capacity.take(place, demand, now))?;
+    Some(format!("{run} borrows {place:?}, which is reserved or not free: {}", pass.describe()))
+}
+
+/// Returns how many of the places of a start are not borrowed.
+fn count_own_members(state: &State, run: RunId, places: &[Place]) -> usize {
+    let elastic = state.run(run).and_then(|run| run.elastic());
+    elastic.map_or(places.len(), |elastic| places.len().min(elastic.min as usize))
 }
 
 fn mark_order(pool: &Pool, pass: &NaivePass<'_>, coverage: &mut Coverage) {
@@ -192,7 +209,7 @@ fn judge<'a>(
                 Some(pass) if !pass.is_exact() || (has_served_holder && is_constrained(state, id)) => None,
                 Some(mut pass) => {
                     mark_order(pool, &pass, coverage);
-                    follow(&mut pass, starts.clone(), planned >= budget, now, coverage)
+                    follow(state, &mut pass, starts.clone(), planned >= budget, now, coverage)
                 }
             };
             broken.extend(wrong.map(|what| format!("for {id}: {what}")));
@@ -201,7 +218,8 @@ fn judge<'a>(
             has_served_holder |=
                 bookings.iter().any(|booking| booking.shelters(run, places[0].node, places[0].devices));
             let nodes: Vec<NodeId> = places.iter().map(|place| place.node).collect();
-            if state.claim(run).is_some_and(|claim| list_member_nodes(&claim.nodes) == nodes) {
+            let own = &nodes[..count_own_members(state, run, &places)];
+            if state.claim(run).is_some_and(|claim| list_member_nodes(&claim.nodes) == own) {
                 quota.refund_claim(run);
             }
             quota.charge(state, run, &nodes);

@@ -2,6 +2,7 @@
 
 use crate::checkers::{AppliedEntry, Checker};
 use crate::coverage::Coverage;
+use crate::naive::elastic::count_missing_members;
 use crate::naive::run_quota::NaiveRunQuota;
 use std::collections::{BTreeMap, BTreeSet};
 use tidegate_scheduler::State;
@@ -57,6 +58,12 @@ fn shares_run_quota(state: &State, id: PoolId) -> bool {
     let quota = NaiveRunQuota::of(state, state.moment());
     let mut meters = state.pool(id).into_iter().flat_map(|pool| quota.list_meters(pool));
     meters.any(|meter| state.pools().any(|(other, pool)| other != id && meter.covers(&pool.settings)))
+}
+
+/// Returns whether the quota of VMs is held for a run, or an elastic run on VMs could use more of it.
+fn is_quota_contested(state: &State, fresh: &plan::Plan) -> bool {
+    let mut of_vms = state.pools().filter(|(id, _)| !state.machines().has_pool(*id));
+    !fresh.holds.is_empty() || of_vms.any(|(id, _)| count_missing_members(state, id) > 0)
 }
 
 /// When a decision must be made.
@@ -125,12 +132,12 @@ impl Checker for PlanIsRepeatable {
             return;
         }
         // Free quota may come and go with other pools, and may be held for an earlier run: requests for nodes
-        // are then not due at once.
+        // are then not due at once. An elastic run may begin to want that quota at any moment between two passes.
         let is_request = |plan: &PlanCommand| {
             matches!(plan, PlanCommand::RequestNode { .. } | PlanCommand::RequestNodes { .. })
         };
         let is_due = |plan: &PlanCommand| {
-            due(plan) == DecisionDeadline::Now && (fresh.holds.is_empty() || !is_request(plan))
+            due(plan) == DecisionDeadline::Now && !(is_request(plan) && is_quota_contested(state, &fresh))
         };
         let all = |commands: &[PlanCommand]| {
             let mut by_pool: BTreeMap<Option<PoolId>, Vec<PlanCommand>> = BTreeMap::new();

@@ -4,6 +4,7 @@
 
 use crate::naive::constraints::is_constrained;
 use crate::naive::demand::PassContext;
+use crate::naive::elastic::count_kept_nodes;
 use crate::naive::pass::NaivePass;
 use crate::naive::quota::{NaiveQuota, over_quota};
 use crate::naive::run_quota::NaiveRunQuota;
@@ -191,7 +192,8 @@ fn surplus_node(state: &State, id: PoolId, pool: &Pool, context: &ScanContext<'_
     let is_due = |node: &Node| {
         node.is_idle() && node.since.after(pool.settings.idle_time_before_scale_down) <= context.now
     };
-    nodes(state, id).find(|(id, node)| is_due(node) && !(context.silent)(*id)).map(|(node, _)| node)
+    let mut due = nodes(state, id).filter(|(id, node)| is_due(node) && !(context.silent)(*id));
+    due.nth(count_kept_nodes(state, id, pool, context.now) as usize).map(|(node, _)| node)
 }
 
 /// What could be done for a pool and is not.

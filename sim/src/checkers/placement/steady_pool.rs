@@ -55,21 +55,50 @@ pub(super) fn find_first<'a>(waiting: &[WaitingRun<'a>]) -> Option<WaitingRun<'a
     (!left.any(competes)).then_some(first)
 }
 
-/// Lists the elements that the plan of an entry starts, in order.
-pub(crate) fn list_starts(at: &AppliedEntry<'_>) -> Vec<(RunId, Place)> {
-    let mut starts = Vec::new();
+/// One element, the members of a gang up to its minimum, or the members that an elastic gang borrows.
+pub(crate) struct StartStep {
+    pub(crate) run: RunId,
+    pub(crate) places: Vec<Place>,
+    pub(crate) is_borrowed: bool,
+}
+
+/// Lists what the plan of an entry starts, in the order of the decisions. Borrowed members come after all other starts in their pool.
+pub(crate) fn list_start_steps(at: &AppliedEntry<'_>) -> Vec<StartStep> {
+    let (mut steps, mut borrowed, mut pool) = (Vec::new(), Vec::new(), None);
     for command in at.commands {
-        match command {
+        let (run, mut places) = match command {
             Command::Plan(PlanCommand::Start { slot, node, devices }) => {
-                starts.push((slot.run, Place { node: *node, devices: *devices }));
+                (slot.run, vec![Place { node: *node, devices: *devices }])
             }
-            Command::Plan(PlanCommand::StartGang { run, places }) => {
-                starts.extend(places.iter().map(|place| (*run, *place)));
-            }
-            _ => {}
+            Command::Plan(PlanCommand::StartGang { run, places }) => (*run, places.clone()),
+            _ => continue,
+        };
+        let found = at.before.run(run);
+        if pool != found.map(|run| run.pool) {
+            pool = found.map(|run| run.pool);
+            steps.append(&mut borrowed);
         }
+        if let Some(elastic) =
+            found.and_then(Run::elastic).filter(|elastic| places.len() > elastic.min as usize)
+        {
+            borrowed.push(StartStep {
+                run,
+                places: places.split_off(elastic.min as usize),
+                is_borrowed: true,
+            });
+        }
+        steps.push(StartStep { run, places, is_borrowed: false });
     }
-    starts
+    steps.append(&mut borrowed);
+    steps
+}
+
+/// Lists the elements that the plan of an entry starts, in the order of the decisions.
+pub(crate) fn list_starts(at: &AppliedEntry<'_>) -> Vec<(RunId, Place)> {
+    let steps = list_start_steps(at).into_iter();
+    steps
+        .flat_map(|StartStep { run, places, .. }| places.into_iter().map(move |place| (run, place)))
+        .collect()
 }
 
 /// Returns whether the pass of an entry may have stopped before it had looked at every run.

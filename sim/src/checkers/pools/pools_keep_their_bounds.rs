@@ -5,6 +5,7 @@ use crate::checkers::{AppliedEntry, Checker};
 use crate::coverage::{Coverage, Mark};
 use crate::naive::constraints::is_constrained;
 use crate::naive::demand::PassContext;
+use crate::naive::elastic::count_missing_members;
 use crate::naive::quota::over_quota;
 use crate::naive::run_quota::NaiveRunQuota;
 use crate::naive::running::NaiveRunningLimit;
@@ -25,6 +26,8 @@ pub(crate) struct PoolsKeepTheirBounds;
 #[derive(Default)]
 struct PoolDecisions {
     starts: u64,
+    /// How many of the starts are borrowed members, which did not wait.
+    borrowed: u64,
     /// Nodes on which a run starts.
     busy: BTreeSet<NodeId>,
     requests: u32,
@@ -47,6 +50,7 @@ fn collect_decisions(commands: &[Command], state: &State) -> BTreeMap<PoolId, Po
                 if let Some(run) = state.run(*run) {
                     let of_pool = decided.entry(run.pool).or_default();
                     of_pool.starts += places.len() as u64;
+                    of_pool.borrowed += (places.len() as u64).saturating_sub(run.submitted_count().into());
                     of_pool.busy.extend(places.iter().map(|place| place.node));
                 }
             }
@@ -163,7 +167,7 @@ fn judge(commands: &[Command], state: &State, context: &PassContext<'_>, wall: W
             *all_starts.entry(pool.workspace).or_default() += starts;
         }
     }
-    for (id, PoolDecisions { starts, busy, requests, releases }) in decided {
+    for (id, PoolDecisions { starts, borrowed, busy, requests, releases }) in decided {
         let Some(pool) = state.pool(id) else { continue };
         let nodes: Vec<&Node> = state.nodes().map(|(_, node)| node).filter(|node| node.pool == id).collect();
         let serving = nodes.iter().filter(|node| serves(node)).count() as u32;
@@ -182,7 +186,7 @@ fn judge(commands: &[Command], state: &State, context: &PassContext<'_>, wall: W
         let count =
             |runs: &[(_, &Run)]| runs.iter().map(|(_, run)| u64::from(runs::startable(run))).sum::<u64>();
         let waiting = count(&singles) + count(&gangs);
-        let left = waiting.saturating_sub(starts).min(limit.saturating_sub(starts));
+        let left = waiting.saturating_sub(starts - borrowed).min(limit.saturating_sub(starts));
         let all_taken = limit <= all_starts.get(&pool.workspace).copied().unwrap_or_default();
         let min = runs::nodes_to_keep(state, id, pool, &busy);
         // A waiting gang may hold up other runs, and has no use for single nodes. Constraints may bar a run from any node.
@@ -199,6 +203,7 @@ fn judge(commands: &[Command], state: &State, context: &PassContext<'_>, wall: W
             pool_state.serving -= u32::from(serves(entry));
         }
         let missing = u64::from(min.saturating_sub(pool_state.serving)).max(left);
+        let missing = missing + u64::from(count_missing_members(state, id));
         let max = pool.settings.max_instances.saturating_sub(nodes.len() as u32);
         let failed = pool.boot_failures > 0 || state.scarce().of(pool).is_some();
         let is_closed = pool.deleting || state.pool_drain(id).is_some();

@@ -44,10 +44,12 @@ struct PoolIndexView {
     coming: BTreeSet<(Millis, NodeId)>,
     unusable: BTreeSet<NodeId>,
     leaving: usize,
+    running_elastic: Vec<RunId>,
 }
 
 fn by_index(index: &Index, pool: PoolId) -> PoolIndexView {
-    let mut seen = PoolIndexView::default();
+    let mut seen =
+        PoolIndexView { running_elastic: index.list_running_elastic(pool), ..PoolIndexView::default() };
     // One user can have several lanes.
     let mut ranked: BTreeMap<_, Vec<_>> = BTreeMap::new();
     for lane in index.queue(pool).into_iter().flat_map(|queue| queue.lanes()) {
@@ -75,6 +77,8 @@ fn by_index(index: &Index, pool: PoolId) -> PoolIndexView {
 fn by_walk(state: &State, pool: PoolId) -> PoolIndexView {
     let mut seen = PoolIndexView::default();
     let mut runs: Vec<_> = state.runs().iter().filter(|(_, run)| run.pool == pool).collect();
+    let running = runs.iter().filter(|(_, run)| run.elastic().is_some() && runs::count_elements(run).1 > 0);
+    seen.running_elastic.extend(running.map(|(id, _)| *id));
     if let Some(pool) = state.pool(pool) {
         runs.sort_by_key(|(id, run)| runs::queue_position(&pool.settings, *id, run));
     }

@@ -4,7 +4,7 @@ use crate::checkers::{AppliedEntry, Checker};
 use crate::coverage::Coverage;
 use tidegate_scheduler::command::{Command, Observation, PlanCommand};
 use tidegate_scheduler::event::{NodeChange, What};
-use tidegate_scheduler::version::{BOOKINGS, CLAIMS, GPU_RECORDS, JOB_SETTINGS, STALLS};
+use tidegate_scheduler::version::{BOOKINGS, CLAIMS, ELASTIC_RUNS, GPU_RECORDS, JOB_SETTINGS, STALLS};
 
 pub(crate) struct OldReleasesCanRead;
 
@@ -23,6 +23,7 @@ fn unreadable<'a>(
         Command::Plan(
             PlanCommand::Displace { .. } | PlanCommand::AssignBooking { .. } | PlanCommand::Begin { .. },
         ) => version < BOOKINGS,
+        Command::Plan(PlanCommand::Resize { .. }) => version < ELASTIC_RUNS,
         Command::Observed(Observation::GpusReported { .. }) => version < GPU_RECORDS,
         Command::Plan(_) | Command::Observed(_) => false,
     };
@@ -30,6 +31,9 @@ fn unreadable<'a>(
     let events = events.filter(|what| {
         if matches!(what, What::Spent { .. }) {
             return version < STALLS;
+        }
+        if matches!(what, What::Resized { .. }) {
+            return version < ELASTIC_RUNS;
         }
         version < JOB_SETTINGS
             && matches!(

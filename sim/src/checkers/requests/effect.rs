@@ -133,7 +133,7 @@ pub(super) fn is_as_requested(submit: &Submit, run: &Run, state: &State) -> bool
     there
         && *run.name == *submit.name
         && state.workspace_name(run.workspace) == submit.workspace
-        && run.elements.count() == submit.count
+        && run.submitted_count() == submit.count
         && (run.need, run.priority, run.retries) == (submit.need, submit.priority, submit.retries)
         && (run.on_disconnect, run.grace) == (submit.on_disconnect, submit.grace)
         && run.digest == submit.digest
@@ -149,11 +149,11 @@ fn has_submitted_team(submit: &Submit, run: &Run, state: &State) -> bool {
     run.team() == requested.unwrap_or_default() || is_inherited()
 }
 
-/// Whether the run has the requested scheduling terms. A single element is no gang.
+/// Whether the run has the requested scheduling terms. A single element is no gang, unless more may join it.
 fn has_submitted_settings(submit: &Submit, run: &Run) -> bool {
     let Scheduling { max_concurrent, gang, expected_time, protected, dedicated_after, deadline, .. } =
         submit.scheduling;
-    let gang = gang.filter(|_| submit.count > 1);
+    let gang = gang.filter(|_| submit.count > 1 || run.elastic().is_some());
     match run.terms.as_deref() {
         Some(settings) => {
             (settings.max_concurrent, settings.gang) == (max_concurrent, gang)
@@ -243,6 +243,12 @@ fn check_requeue(slot: Slot, before: &State, after: &State) -> Result<bool, Stri
         // All members of a gang restart.
         (Some(ElementState::Ended(Ending::Completed)), Some(ElementState::Waiting(tries)))
             if is_fresh(tries) && before.run(slot.run).is_some_and(is_gang) =>
+        {
+            Ok(true)
+        }
+        // An elastic gang returns to its minimum.
+        (Some(ElementState::Ended(_)), None)
+            if before.run(slot.run).is_some_and(|run| slot.element >= run.submitted_count()) =>
         {
             Ok(true)
         }

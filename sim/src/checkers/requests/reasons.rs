@@ -160,7 +160,8 @@ pub(super) fn may_refuse_change(run: &Run, settings: &[RunSetting]) -> bool {
             deadline.is_some_and(|deadline| time.is_none_or(|time| time > deadline))
         }
         RunSetting::MaxConcurrent(max) => {
-            max.is_some_and(|max| max == 0 || is_gang(run) && max < run.elements.count())
+            let members = run.elastic().map_or(run.elements.count(), |elastic| elastic.settings.max);
+            max.is_some_and(|max| max == 0 || is_gang(run) && max < members)
         }
     };
     run.ended.is_some() || settings.iter().any(is_odd)

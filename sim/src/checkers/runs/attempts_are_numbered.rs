@@ -18,6 +18,12 @@ impl Checker for AttemptsAreNumbered {
         for event in at.changes.events.iter().filter(|_| at.before.version() >= PAST_ATTEMPTS) {
             if let What::Submitted { run, .. } = &event.what {
                 self.runs.insert(*run, BTreeMap::new());
+            } else if let What::Resized { run, count } = &event.what
+                && let Some(run) = self.runs.get_mut(run)
+            {
+                // A rank that was absent goes on with the number of its gang.
+                let last = run.get(&0).copied().unwrap_or(0);
+                run.extend((1..*count).map(|rank| (rank, last)));
             } else if let What::Started { slot, attempt, .. } = &event.what
                 && let Some(run) = self.runs.get_mut(&slot.run)
                 && let last = run.insert(slot.element, *attempt).unwrap_or(0)

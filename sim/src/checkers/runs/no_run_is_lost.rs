@@ -105,6 +105,9 @@ impl Checker for NoRunIsLost {
             {
                 problems.push(format!("S5 no run is lost: entry {}: {run} was submitted twice", at.index));
             }
+            if let What::Resized { run, count } = event.what {
+                self.runs.entry(run).and_modify(|known| *known = count);
+            }
             if let What::Forgotten { runs } = &event.what {
                 coverage.mark(Mark::Forgotten);
                 self.runs.retain(|run, _| !runs.contains(run));

@@ -6,6 +6,7 @@
 //! ```
 //!
 //! The members of a gang go back together: completed members wait again when another one is lost or retried.
+//! An elastic gang gains or loses elements only while all of them wait.
 
 use crate::checkers::{AppliedEntry, Checker, is_due};
 use crate::coverage::{Coverage, Mark};
@@ -175,7 +176,7 @@ impl StatesFollowTheGraph {
         match what {
             What::Submitted { run, submit, .. } => {
                 self.runs.insert(*run, vec![ElementStage::Waiting; submit.count as usize]);
-                if submit.scheduling.gang.is_some() && submit.count > 1 {
+                if super::is_submitted_gang(at, *run, submit) {
                     self.gangs.insert(*run);
                 }
             }

@@ -54,11 +54,18 @@ fn is_of_the_program(report: Option<&Report>) -> Option<bool> {
     }
 }
 
-/// A run that is ahead of its deadline, or whose node is drained or booked, continues elsewhere: this is no failure.
+/// A run that is ahead of its deadline or resized, or whose node is drained or booked, continues elsewhere: this is no failure.
 fn moves(attempt: &Attempt) -> bool {
     matches!(
         attempt.stopping,
-        Some(StopCause::Postponed | StopCause::Drained | StopCause::NodeLeaving | StopCause::Booked)
+        Some(
+            StopCause::Postponed
+                | StopCause::Drained
+                | StopCause::NodeLeaving
+                | StopCause::Booked
+                | StopCause::Growing
+                | StopCause::Shrinking
+        )
     )
 }
 
@@ -147,7 +154,7 @@ impl TriesAreCounted {
     fn follow(&mut self, what: &What, at: &AppliedEntry<'_>) -> Option<String> {
         match what {
             What::Submitted { run, submit, .. } => {
-                let is_gang = submit.scheduling.gang.is_some() && submit.count > 1;
+                let is_gang = super::is_submitted_gang(at, *run, submit);
                 self.runs.insert(*run, RunTries { retries: submit.retries, is_gang, ..RunTries::default() });
             }
             What::Started { slot, fence, node, .. } => {

@@ -1,6 +1,6 @@
 //! S11: an attempt continues from the newest checkpoint of its element that was acknowledged to an agent. A gang
 //! member without a checkpoint continues from that of the first member, and each is told those of all. A completed element
-//! leaves no checkpoint, unless it is in a gang.
+//! leaves no checkpoint, unless it is in a gang. A new checkpoint of an elastic gang replaces those of the ranks that it no longer has.
 
 use crate::checkers::{AppliedEntry, Checker};
 use crate::coverage::{Coverage, Mark};
@@ -36,8 +36,10 @@ impl Checker for WorkIsResumed {
     fn check_entry(&mut self, at: &AppliedEntry<'_>, coverage: &mut Coverage, problems: &mut Vec<String>) {
         for (_, message) in &at.changes.sends {
             let ToWorker::CheckpointKept { fence, content } = message else { continue };
-            if let Some(attempt) = at.before.attempt(*fence) {
-                self.kept.insert(attempt.slot, *content);
+            let Some(slot) = at.before.attempt(*fence).map(|attempt| attempt.slot) else { continue };
+            let is_new = self.kept.insert(slot, *content) != Some(*content);
+            if let Some(run) = at.before.run(slot.run).filter(|run| is_new && run.elastic().is_some()) {
+                self.kept.retain(|other, _| other.run != slot.run || other.element < run.elements.count());
             }
         }
         for event in &at.changes.events {

@@ -20,7 +20,7 @@ impl Checker for GpusKeepTheirCpus {
             held.fold(Resources::default(), |sum, (_, attempt)| sum.plus(&attempt.resources))
         };
         let mut held: BTreeMap<NodeId, Resources> = BTreeMap::new();
-        for (id, nodes) in list_planned_starts(at) {
+        for (id, nodes, _) in list_planned_starts(at) {
             let Some(run) = state.run(id).filter(|run| is_without_gpus(&run.need)) else { continue };
             let Some((share, pool)) = find_share_of_gpu(state, run.pool).zip(state.pool(run.pool)) else {
                 continue;

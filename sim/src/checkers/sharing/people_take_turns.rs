@@ -56,7 +56,7 @@ fn find_passed_run(at: &AppliedEntry<'_>, id: RunId, nodes: &[NodeId]) -> Option
 
 impl Checker for PeopleTakeTurns {
     fn check_entry(&mut self, at: &AppliedEntry<'_>, _: &mut Coverage, problems: &mut Vec<String>) {
-        if let Some((run, nodes)) = list_planned_starts(at).first()
+        if let Some((run, nodes, false)) = list_planned_starts(at).first()
             && let Some(passed) = find_passed_run(at, *run, nodes)
         {
             problems.push(format!(

@@ -3,33 +3,44 @@
 //!
 //! A limit may also be lowered between a plan and its entry. That is rare, so plans are applied once more after such a change.
 
-use super::list_planned_starts;
+use super::{PlannedStart, list_planned_starts};
 use crate::checkers::placement::steady_pool::list_starts;
 use crate::checkers::{AppliedEntry, Checker};
 use crate::coverage::{Coverage, Mark};
 use crate::naive::run_quota::{NaiveRunQuota, find_part, group_attempts};
 use tidegate_scheduler::State;
 use tidegate_scheduler::command::{ClientCommand, Command, Entry};
-use tidegate_scheduler::ids::{NodeId, RunId};
+use tidegate_scheduler::ids::RunId;
 use tidegate_scheduler::run_quota::{QuotaHolder, QuotaUnit, RunQuotaChange, RunQuotaKey};
 use tidegate_scheduler::state::quota::Allowance;
 
 pub(crate) struct RunQuotaIsKept;
 
 /// Describes the first of these starts that quota forbids.
-fn find_excess(
-    at: &AppliedEntry<'_>,
-    starts: &[(RunId, Vec<NodeId>)],
-    coverage: &mut Coverage,
-) -> Option<String> {
+fn find_excess(at: &AppliedEntry<'_>, starts: &[PlannedStart], coverage: &mut Coverage) -> Option<String> {
     let state = at.before;
     let mut quota = NaiveRunQuota::of(state, at.after.moment()).with_lending();
     // A team keeps nothing back beside its claim, which is paid for by the runs that are stopping.
     let mut with_claims = NaiveRunQuota::for_pass(state, at.after.moment());
-    for (id, nodes) in starts {
+    for (id, nodes, is_borrowed) in starts {
         let run = state.run(*id)?;
         let pool = state.pool(run.pool)?;
         let parts: Vec<_> = nodes.iter().map(|node| find_part(state, pool, run.need, Some(*node))).collect();
+        if *is_borrowed {
+            for (node, part) in nodes.iter().zip(parts) {
+                if [&quota, &with_claims]
+                    .iter()
+                    .all(|quota| quota.count_members_allowed(*id, pool, part) == 0)
+                {
+                    return Some(format!(
+                        "{id} borrows {nodes:?}, but has no quota left for a member on {node}"
+                    ));
+                }
+                quota.charge_member(state, *id, Some(*node));
+                with_claims.charge_member(state, *id, Some(*node));
+            }
+            continue;
+        }
         with_claims.refund_claim(*id);
         if let Some(meter) = quota.find_obstacle(*id, pool, &parts)
             && with_claims.find_obstacle(*id, pool, &parts).is_some()
@@ -76,13 +87,13 @@ fn find_unchecked_start(at: &AppliedEntry<'_>, run: RunId) -> Option<String> {
 impl Checker for RunQuotaIsKept {
     fn check_entry(&mut self, at: &AppliedEntry<'_>, coverage: &mut Coverage, problems: &mut Vec<String>) {
         let starts = if at.before.run_quota().is_empty() { Vec::new() } else { list_planned_starts(at) };
-        let Some((first, _)) = starts.first() else { return };
+        let Some((first, ..)) = starts.first() else { return };
         if let Some(excess) = find_excess(at, &starts, coverage) {
             problems.push(format!("run quota is kept: entry {}: {excess}", at.index));
         }
         // A sample is enough, since the check in `apply` does not depend on the entry. It spares starts within a booking.
         if at.index.is_multiple_of(8)
-            && starts.iter().map(|(_, nodes)| nodes.len()).sum::<usize>() == list_starts(at).len()
+            && starts.iter().map(|(_, nodes, _)| nodes.len()).sum::<usize>() == list_starts(at).len()
             && let Some(start) = find_unchecked_start(at, *first)
         {
             problems.push(format!("run quota is rechecked: entry {}: {start}", at.index));

@@ -1,4 +1,4 @@
-//! Adds any mix of GPU records, bookings, earliest starts, predictions, yields and moves to a pool of machines.
+//! Adds any mix of GPU records, bookings, earliest starts, predictions, yields, moves and elastic runs to a pool of machines.
 //!
 //! It changes the requests that were drawn for the pool and adds no run, so a simulation gets little dearer. It has generators
 //! of its own, so it shifts no other draw.
@@ -35,6 +35,7 @@ pub(crate) struct LabFeatures {
     predicts: bool,
     yield_after: Option<Millis>,
     defragments: bool,
+    has_elastic_runs: bool,
 }
 
 impl LabFeatures {
@@ -52,6 +53,7 @@ impl LabFeatures {
             predicts: random.below(3) == 0,
             yield_after: (random.below(5) < 2).then(|| Millis::seconds(random.scale(4..=30))),
             defragments: random.below(5) < 2,
+            has_elastic_runs: random.flip(),
         }
     }
 
@@ -147,6 +149,9 @@ pub(super) fn add(
         {
             let at = *submitted.entry(job.submit.name.clone()).or_insert(*at);
             let mut random = Random::stream(seed, &job.submit.name);
+            if features.has_elastic_runs {
+                super::elastic::change_lab_job(seed, job);
+            }
             features.change_job(job, at, &mut random);
         }
     }
