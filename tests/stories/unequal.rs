@@ -41,6 +41,47 @@ fn an_exclusive_script_gets_a_whole_machine_with_its_gpus() -> Result<()> {
 }
 
 #[test]
+fn scripts_and_jobs_get_the_machines_that_they_choose() -> Result<()> {
+    let cluster = TestCluster::up()?;
+    let _old =
+        FolderMachine::join_with_models(&cluster, "old", 4, &["Tesla V100"], &["--label", "disk=fast"])?;
+    let _new = FolderMachine::join_with_models(&cluster, "new", 4, &["NVIDIA A100"], &[])?;
+    let project = cluster
+        .home()
+        .write("project/job.sbatch", "#SBATCH -p lab\nsrun printenv TIDEGATE_NODE | sort | xargs\n")?;
+    let run = |line: &str| {
+        CommandResult::run(cluster.command().current_dir(project.with_file_name("")).args(line.split(' ')))
+    };
+    let find_node = |machine: &str| -> Result<String> {
+        let output = run(&format!("submit job.sbatch --stream --machines {machine}"))?.succeeded()?;
+        Ok(output.stdout.trim().to_owned())
+    };
+    let (old, new) = (find_node("old")?, find_node("new")?);
+    assert_ne!(old, new);
+    let both = format!("{old} {new}");
+    for (options, expected, warning) in [
+        ("--exclude=old,gone", &new, "--exclude=gone has no effect"),
+        ("--nodelist=new", &new, ""),
+        ("-G1 --constraint=a100|h100", &new, "--constraint=h100 has no effect"),
+        ("--constraint=fast&v100", &old, ""),
+        ("--nodes=2", &both, ""),
+        ("--gpus=2", &both, ""),
+    ] {
+        let submitted = run(&format!("sbatch --parsable --wait {options} job.sbatch"))?.succeeded()?;
+        assert!(submitted.stderr.contains(warning), "{options}: {submitted}");
+        assert_eq!(
+            cluster.tidegate(["logs", submitted.stdout.trim()])?.stdout.trim(),
+            expected.as_str(),
+            "{options}"
+        );
+    }
+    let shared = run("sbatch --hold --nodes=3 job.sbatch")?.succeeded()?;
+    assert!(shared.stderr.contains("some of them share a machine"), "{shared}");
+    run("sbatch --nodelist=new --constraint=v100 job.sbatch")?.ended_with(3)?;
+    Ok(())
+}
+
+#[test]
 fn mixed_runs_fill_unequal_machines_and_one_that_fits_none_is_told_so() -> Result<()> {
     let cluster = TestCluster::up()?;
     cluster.apply("{type: amlcompute, name: lab, tidegate: {provider: static}}")?;

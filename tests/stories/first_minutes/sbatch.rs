@@ -190,3 +190,32 @@ fn srun_makes_a_job_and_scancel_signals_an_array_task_by_its_own_id() -> Result<
     assert_eq!(run_stdout(&cluster, &format!("{LINKS}\n{lines}"))?, expected);
     Ok(())
 }
+
+#[test]
+fn chains_wait_for_namesakes_counterparts_and_earlier_tasks() -> Result<()> {
+    let cluster = TestCluster::up()?;
+    let lines = r#"first=$(sbatch --parsable -J long --hold --wrap true); next=$(sbatch --parsable -J long -d singleton --wrap true)
+        squeue -h -j $next -o %E | sed "s/$first/FIRST/"; scancel $next $first
+        made=$(sbatch --parsable --hold -a 1-3 --wrap '[ $SLURM_ARRAY_TASK_ID != 2 ]')
+        used=$(sbatch --parsable -a 1-3 -d aftercorr:$made --wrap true); scontrol release $made
+        sbatch -Q --wait -d afterany:$used,afterok:${made}_3,after:$made --wrap true; sacct -nP -j $used -o JobID,State | sed "s/$used/U/"
+        sbatch -Q --wait -N2 -a 4,5%1 -o out --open-mode=append --wrap 'srun printenv SLURM_ARRAY_TASK_ID; exit $SLURM_ARRAY_TASK_ID' \
+          || echo "code $?"
+        xargs < out"#;
+    let expected =
+        "afterany:FIRST(unfulfilled)\nU_1|COMPLETED\nU_2|CANCELLED\nU_3|COMPLETED\ncode 5\n4 4 5 5\n";
+    assert_eq!(run_stdout(&cluster, &format!("{LINKS}\n{lines}"))?, expected);
+    Ok(())
+}
+
+#[test]
+fn a_script_keeps_its_text_and_limits_and_is_told_why_it_ends() -> Result<()> {
+    let cluster = TestCluster::up()?;
+    let script = "#!/bin/bash\n#SBATCH --wait -Q -o out -A lab\necho '${{name}}' $(umask) $(ulimit -s) $SLURM_JOB_ACCOUNT\n\
+                  scancel $SLURM_JOB_ID; sleep 600\n";
+    cluster.home().write("project/job.sh", script)?;
+    let lines = "umask 027; ulimit -Ss 4321; sbatch job.sh || true; stat -c %a out; sed -E 's/JOB .* CANCELLED AT [^ ]*/CANCELLED/' out";
+    let expected = "640\n${{name}} 0027 4321 lab\nslurmstepd: error: *** CANCELLED ***\n";
+    assert_eq!(run_stdout(&cluster, &format!("{LINKS}\n{lines}"))?, expected);
+    Ok(())
+}
