@@ -100,6 +100,10 @@ pub(super) fn integer(number: u64) -> i64 {
     i64::try_from(number).unwrap_or(i64::MAX)
 }
 
+/// The condition that an attempt of the run `?1` was accepted, and is not that of a rank which an elastic run has given up since.
+const IS_RESULT: &str =
+    "ended IS NOT NULL AND reason IS NULL AND element < (SELECT elements FROM runs WHERE run = ?1)";
+
 impl RunHistory {
     /// Reads one run.
     ///
@@ -171,7 +175,7 @@ impl RunHistory {
     ) -> Result<Vec<AttemptRow>, HistoryError> {
         let query = format!(
             "SELECT {} FROM attempts WHERE fence IN (SELECT max(fence) FROM attempts WHERE run = ?1 \
-             AND (attempt = ?2 OR ?2 IS NULL AND ended IS NOT NULL AND reason IS NULL) GROUP BY element) ORDER BY element",
+             AND (attempt = ?2 OR ?2 IS NULL AND {IS_RESULT}) GROUP BY element) ORDER BY element",
             rows::ATTEMPT_COLUMNS
         );
         Ok(self
@@ -206,8 +210,7 @@ impl RunHistory {
             .map(|pattern| format!("instr(report, CAST('{pattern}' AS BLOB)) > 0"))
             .collect();
         let query = format!(
-            "SELECT {} FROM attempts WHERE run = ?1 AND ended IS NOT NULL AND reason IS NULL AND ({}) \
-             ORDER BY element LIMIT ?2",
+            "SELECT {} FROM attempts WHERE run = ?1 AND {IS_RESULT} AND ({}) ORDER BY element LIMIT ?2",
             rows::ATTEMPT_COLUMNS,
             matches.join(" OR ")
         );

@@ -80,9 +80,11 @@ fn the_first_checkpoint_of_a_smaller_gang_replaces_those_of_departed_ranks() {
     let large = start(&mut fixture, 3);
     let saved: Vec<_> =
         large.iter().map(|fence| save(&mut fixture, &blobs, *fence, &fence.to_string())[1]).collect();
-    large.into_iter().for_each(|fence| fixture.end(fence, End::System { reason: "lost".into() }));
+    fixture.end(large[2], End::Succeeded);
+    large[..2].iter().for_each(|fence| fixture.end(*fence, End::System { reason: "lost".into() }));
     let small = start(&mut fixture, 2);
     assert_eq!(fixture.history().list_departed_checkpoints(run).unwrap(), [saved[2]]);
+    assert!(fixture.history().attempt_of_each_element(run, None).unwrap().is_empty(), "rank 2 has no result");
     let replica = HistoryReplica::new();
     copy(fixture.history(), fixture.state.applied(), replica.history(), 1 << 20);
 
