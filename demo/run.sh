@@ -1,6 +1,7 @@
 #!/usr/bin/env bash
-# Takes a model from data to endpoint on a local cluster: run `make demo`, or `demo/run.sh path/to/tidegate`. Everything
-# happens in a temporary folder, which is removed at the end. With KEEP=1 the server stays up until Ctrl-C.
+# Takes a model from data to endpoint on a local cluster, and then shares simulated GPUs between two people. Run
+# `make demo`, or `demo/run.sh path/to/tidegate`. Everything happens in a temporary folder, which is removed at the end.
+# With KEEP=1 the server stays up until Ctrl-C.
 set -euo pipefail
 cd "$(dirname "$0")/.."
 tidegate=$(realpath "${1:?the path of the program is missing; usage: demo/run.sh target/release/tidegate}")
@@ -9,7 +10,7 @@ command -v python3 >/dev/null || { echo "the demo needs python3" >&2; exit 1; }
 source demo/tell.sh
 
 home=$(mktemp -d "${TMPDIR:-/tmp}/tidegate-demo.XXXXXX")
-server=''
+server='' worker=''
 
 # The user's contexts and settings are neither used nor changed.
 for variable in "${!TIDEGATE_@}"; do unset "$variable"; done
@@ -34,7 +35,16 @@ stop_server() {
   server=''
 }
 
+# Leaving also stops the machine's runs, for which the server would otherwise wait.
+stop_worker() {
+  [ -n "$worker" ] || return 0
+  run_worker leave >>"$home/worker.log" 2>&1 || echo "the demo's machine cannot leave the cluster: $(tail -n 1 "$home/worker.log")" >&2
+  within 10 bash -c "! kill -0 $worker" || true
+  worker=''
+}
+
 clean_up() {
+  stop_worker
   stop_server
   local left
   left=$(demo_processes)
@@ -109,6 +119,10 @@ answer=$("$tidegate" plan --from-cluster 1h --details "$question") || fail "the 
 awk '!NF { gaps++ } gaps < 2 || /^back-test/ { print "    " $0 }' <<<"$answer"
 check "today's two nodes stand beside the answer, with their cost" grep -qE ' 2 x .*\(today\) +[$][0.]*[1-9]' <<<"$answer"
 
+heading "7. Two people share four GPUs, and an urgent run preempts"
+# shellcheck source=demo/lab/scene.sh
+source demo/lab/scene.sh
+
 heading "All $checks checks passed in $SECONDS seconds"
 if [ -n "${KEEP:-}" ]; then
   say "The server stays up until Ctrl-C. For commands in another terminal:"
@@ -116,6 +130,7 @@ if [ -n "${KEEP:-}" ]; then
   show ui --print
   wait "$server"
 else
+  stop_worker
   stop_server
   check "no process of the demo is left" test -z "$(demo_processes)"
   say "The portal was at http://$address/. \`make demo KEEP=1\` leaves it up, and signs you in."

@@ -11,12 +11,16 @@ checks=0
 
 heading() { printf '\n%s%s%s\n' "$bold" "$1" "$plain"; }
 say() { printf '  %s\n' "$1"; }
-typed() { printf '  %s$ %s%s\n' "$dim" "$1" "$plain"; }
+typed() { printf '  %s%s$ %s%s\n' "$dim" "${prompt_user:-}" "$1" "$plain"; }
 
 # Each part needs those before it, so the first failure ends the demo.
 fail() {
   printf '  %s✗ %s%s\nThe last lines of the log of the server:\n' "$red" "$1" "$plain" >&2
   tail -n 30 "$home/server.log" >&2
+  if [ -e "$home/worker.log" ]; then
+    echo "The last lines of the log of the worker:" >&2
+    tail -n 15 "$home/worker.log" >&2
+  fi
   exit 1
 }
 
