@@ -65,7 +65,7 @@ program: ## Build the debug program, which the demo and the stories start: targe
 	.ci/needs
 	cargo build --locked --workspace --bin tidegate --test tidy
 
-demo: ## Take a model from data to endpoint on a local cluster, through faults (KEEP=1 leaves the server up; PROGRAM=... saves the build)
+demo: ## Take a model from data to endpoint through faults, and share simulated GPUs (KEEP=1 leaves the server up; PROGRAM=... saves the build)
 	@program=$$(demo/find-program.sh '$(NAMED_PROGRAM)') || exit; \
 	if [ -z "$$program" ]; then \
 		$(MAKE) --no-print-directory program && .ci/needs python || exit; program=$(TARGET)/debug/tidegate; \
