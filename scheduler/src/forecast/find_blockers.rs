@@ -332,25 +332,26 @@ fn add_shortage(
 ) {
     let (state, pool, demand) = (capacity.view.input.state, capacity.view.pool, &capacity.demand);
     let (name, members) = (&pool.settings.name, demand.members);
-    let open: Vec<_> = suitable.iter().filter_map(|node| Some((*node, capacity.find_free(*node)?))).collect();
+    let mut open: Vec<_> =
+        suitable.iter().filter_map(|node| Some((*node, capacity.find_free(*node)?))).collect();
     if open.is_empty() && !suitable.is_empty() {
         // Bookings close all nodes, and their own reasons say so.
         return;
     }
+    let is_distinct = suitable.iter().any(|node| state.holds_one_member(*node, capacity.who.run));
     let (need, closest) = match &demand.need {
         Need::WholeNode => (demand.need.to_string(), None),
+        Need::Part(part) if is_distinct && members > 1 => {
+            // A node that holds one member has no room for another, however much is free there.
+            open.retain(|(node, _)| !hosts.iter().any(|(host, _)| host == node));
+            (format!("{} of a separate machine", amount(part)), ClosestNode::find(&open, part))
+        }
         Need::Part(part) => (amount(part), ClosestNode::find(&open, part)),
     };
     reasons.push(if members > 1 {
         let is_idle = |(node, _): &&(NodeId, u32)| state.node(*node).is_some_and(|node| node.is_idle());
         let idle = hosts.iter().filter(is_idle).count() as u64;
         let hour_micros = pool.settings.size.hourly_price_micros.saturating_mul(idle);
-        let is_distinct = suitable.iter().any(|node| state.holds_one_member(*node, capacity.who.run));
-        let need = if is_distinct && demand.need != Need::WholeNode {
-            format!("{need} of a separate machine")
-        } else {
-            need
-        };
         Blocker::Gang { pool: name.clone(), members, need, room: count_places(hosts), idle, hour_micros }
     } else {
         let amounts = open.iter().map(|(_, free)| to_resources(free));

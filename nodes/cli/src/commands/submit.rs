@@ -56,7 +56,7 @@ use crate::{follow, interrupt, wait_reason};
 use clap::Args;
 use std::io::IsTerminal;
 use std::path::{Path, PathBuf};
-use tidegate_api::{ChildView, JobCopy, SubmitAnswer, SubmitRequest, friendly_name};
+use tidegate_api::{ChildView, JobCopy, RunState, SubmitAnswer, SubmitRequest, friendly_name};
 use tidegate_spec::{
     CommandJob, PipelineDocument, SbatchCall, SpecError, find_unsupported, ignored, inputs_from_addresses,
     is_batch_script,
@@ -156,7 +156,7 @@ pub(crate) struct SubmitArgs {
     /// A failed run gives this process the exit code of its command.
     #[arg(skip)]
     repeats_exit_code: bool,
-    /// The name of the run is not printed.
+    /// Only warnings and errors are printed.
     #[arg(skip)]
     is_quiet: bool,
     /// The arrays for whose corresponding tasks those of a script wait.
@@ -360,7 +360,7 @@ impl SubmitArgs {
         if !self.wait && !self.stream {
             run_warnings::warn_about_gang(client, &response.name, job);
         }
-        if job.tidegate.hold == Some(true) && !response.known {
+        if job.tidegate.hold == Some(true) && !response.known && !self.is_quiet {
             let name = &response.name;
             let workspace = client.workspace_option();
             note(format_args!("the run is held until `tidegate run release {name}{workspace}`"));
@@ -488,6 +488,9 @@ impl SubmitArgs {
         response: &SubmitAnswer,
         status: &tidegate_api::RunStatus,
     ) -> Result<(), CliError> {
+        if self.is_quiet && status.state == RunState::Completed {
+            return Ok(());
+        }
         let code = if self.repeats_exit_code { sbatch::find_exit_code(client, status)? } else { None };
         let result = follow::conclude(client, status, !self.stream);
         if response.known && result.is_err() {

@@ -54,6 +54,7 @@ fn a_gang_on_distinct_machines_waits_for_the_second_and_keeps_its_place_on_both(
         "pair",
         "its 2 instances must start together, each on 1 GPU of a separate machine",
     );
+    assert_reason(&cluster, "pair", "it lacks GPUs: node n1 on machine m1 comes closest");
     submit(&mut cluster, build_job("whole", "ann", 2));
     assert_eq!(count_running(&cluster, "whole"), 0);
     complete(&mut cluster, "first");
