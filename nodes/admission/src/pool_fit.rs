@@ -6,5 +6,5 @@ mod machine_choice;
 mod script_cpus;
 
 pub(crate) use exclusive::reserve_whole_nodes;
-pub(crate) use machine_choice::{MachineRequest, choose_machines};
+pub(crate) use machine_choice::{RequestedMachines, choose_machines};
 pub(crate) use script_cpus::apply_default_cpus;

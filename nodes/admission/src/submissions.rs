@@ -10,7 +10,7 @@ use crate::image_digest::ImageDigests;
 use crate::job::{self, CheckedSubmission};
 use crate::once_cache::OnceCache;
 use crate::passwords::password_warning;
-use crate::pool_fit::{MachineRequest, apply_default_cpus, choose_machines, reserve_whole_nodes};
+use crate::pool_fit::{RequestedMachines, apply_default_cpus, choose_machines, reserve_whole_nodes};
 use crate::reference::ContentReference;
 use crate::rented_sizes::RentedSizes;
 use crate::request::{CommandRequest, JobRequest};
@@ -215,7 +215,7 @@ impl<'a> Submissions<'a> {
             Box::pin(RentedSizes::of(controller, &request)).await?
         };
         let name = request.name.clone();
-        let machines = MachineRequest::take(&mut request.job);
+        let machines = RequestedMachines::take(&mut request.job);
         let mut other_accounts = Vec::new();
         let choices = |job: &_, tier, need: &_| {
             let (cheapest, others) =

@@ -15,15 +15,15 @@ const COMMON_VCPU: [u32; 8] = [2, 4, 8, 16, 32, 48, 64, 96];
 
 /// Where a run goes that names no VM size or tier, and no pool but `default`.
 #[derive(Clone)]
-pub(crate) enum MachineChoice {
+pub(crate) enum LocalPoolChoice {
     AsRequested,
     Pool(String),
     Share(Resources),
     Imitated(Serverless),
 }
 
-/// Caches [`MachineChoice`] by workspace, pool, requested resources and size of the gang.
-pub(crate) type MachineChoices = OnceCache<(String, Option<String>, Need, u64), MachineChoice>;
+/// Caches [`LocalPoolChoice`] by workspace, pool, requested resources and size of the gang.
+pub(crate) type MachineChoices = OnceCache<(String, Option<String>, Need, u64), LocalPoolChoice>;
 
 /// Gives a run its pool, or its share of the machine. Returns imitated nodes for a run that the machine's one node cannot hold.
 pub(crate) async fn choose_this_machine(
@@ -51,44 +51,44 @@ pub(crate) async fn choose_this_machine(
             Some((id, pool)) if pool.has_alias(THIS_MACHINE) => {
                 in_one_pool(pool, &state.find_run_rules(id, None), need, members)
             }
-            _ if names_pool => MachineChoice::AsRequested,
+            _ if names_pool => LocalPoolChoice::AsRequested,
             _ => choose_machine_pool(state, &workspace, need, members)
-                .map_or(MachineChoice::AsRequested, MachineChoice::Pool),
+                .map_or(LocalPoolChoice::AsRequested, LocalPoolChoice::Pool),
         }
     };
     match known.get(question, || controller.read(choose)).await? {
-        MachineChoice::AsRequested => {}
-        MachineChoice::Pool(pool) => submit.pool = Some(pool),
-        MachineChoice::Share(share) => submit.need = Need::Part(share),
-        MachineChoice::Imitated(nodes) => {
+        LocalPoolChoice::AsRequested => {}
+        LocalPoolChoice::Pool(pool) => submit.pool = Some(pool),
+        LocalPoolChoice::Share(share) => submit.need = Need::Part(share),
+        LocalPoolChoice::Imitated(nodes) => {
             return Ok(controller.settings().allows_local_nodes().then_some(nodes));
         }
     }
     Ok(None)
 }
 
-fn in_one_pool(machine: &Pool, rules: &RunRules, need: Need, members: u64) -> MachineChoice {
+fn in_one_pool(machine: &Pool, rules: &RunRules, need: Need, members: u64) -> LocalPoolChoice {
     let settings = &machine.settings;
     // A run that may move to another pool must ask there for what its job says.
     if !settings.policy.fallbacks.is_empty() {
-        return MachineChoice::AsRequested;
+        return LocalPoolChoice::AsRequested;
     }
     if need == Need::WholeNode && members == 1 {
         // The job states no amounts, so it must not be refused for taking what the pool keeps for its GPUs.
         let spare = find_spare_capacity(machine.capacity(), &rules.find_share_of_gpu().unwrap_or_default());
         let share = plain_share(machine.capacity());
         let (vcpu, memory_mib) = (share.vcpu.min(spare.vcpu), share.memory_mib.min(spare.memory_mib));
-        return MachineChoice::Share(Resources { vcpu, memory_mib, ..share });
+        return LocalPoolChoice::Share(Resources { vcpu, memory_mib, ..share });
     }
     let size = imitate_size(&settings.size);
     let at_once = machine.capacity().times(&need.on(machine.capacity()));
     let is_held = at_once.saturating_mul(settings.max_instances.max(1).into()) >= members;
     if is_held || !size.capacity.fits(&need.on(&size.capacity)) {
-        return MachineChoice::AsRequested;
+        return LocalPoolChoice::AsRequested;
     }
     let region = settings.region.clone();
     let provider = settings.provider.clone();
-    MachineChoice::Imitated(Serverless { tier: settings.tier, region, sizes: vec![size], provider })
+    LocalPoolChoice::Imitated(Serverless { tier: settings.tier, region, sizes: vec![size], provider })
 }
 
 /// The machine without its GPUs. It offers no less than the common VM size with as many cores, on which earlier releases ran jobs.

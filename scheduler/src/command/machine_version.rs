@@ -67,13 +67,7 @@ impl ClientCommand {
             ClientCommand::SubmitJob(job) => job_since(&job.settings),
             ClientCommand::SetStallRules { .. } => version::STALLS,
             ClientCommand::SetPoolOptions { .. } => version::POOL_OPTIONS,
-            ClientCommand::Tree(command) => match &**command {
-                TreeCommand::Step { job, .. } if job.settings.elasticity.is_some() => version::ELASTIC_RUNS,
-                TreeCommand::Step { job, .. } if !job.settings.machines.is_empty() => {
-                    version::MACHINE_CHOICES
-                }
-                _ => version::TREES,
-            },
+            ClientCommand::Tree(command) => find_tree_version(command),
             ClientCommand::Lend(_) => version::LOANS,
             ClientCommand::SetRun { settings, .. } => {
                 settings.iter().map(setting_min_version).fold(version::HOLD_AND_DRAIN, u32::max)
@@ -122,6 +116,17 @@ impl ClientCommand {
                 version::AUTHORITY_RENEWAL
             }
         }
+    }
+}
+
+fn find_tree_version(command: &TreeCommand) -> u32 {
+    let TreeCommand::Step { job, .. } = command else { return version::TREES };
+    if job.settings.elasticity.is_some() {
+        version::ELASTIC_RUNS
+    } else if job.settings.machines.is_empty() {
+        version::TREES
+    } else {
+        version::MACHINE_CHOICES
     }
 }
 

@@ -24,7 +24,7 @@ pub struct GrowthChance {
     /// Whether the run has just saved a checkpoint or has just started, so that it may be stopped now.
     pub is_fresh: bool,
     /// Whether the run will have another chance so soon that it should wait for nodes that are booting.
-    pub(crate) awaits_boots: bool,
+    pub(crate) waits_for_boots: bool,
     /// The time from which nodes are requested, so that they are ready at the next checkpoint.
     pub(crate) rent_from: Millis,
     /// The time from which idle nodes are kept for the run.
@@ -103,14 +103,14 @@ pub fn find_growth_chance(state: &State, id: RunId, now: Millis) -> Result<Growt
     if let Some(min_size) = find_early_size(now) {
         // A node that would be ready too late for this chance would stand idle until the next one.
         let boot = pool.usual_boot_time();
-        let awaits_boots = find_early_size(now.after(boot)).is_some();
+        let waits_for_boots = find_early_size(now.after(boot)).is_some();
         return Ok(GrowthChance {
             min_size,
             is_fresh: true,
-            awaits_boots,
-            rent_from: if awaits_boots { placed } else { due.map_or(gathered, |due| due.since(lead)) },
+            waits_for_boots,
+            rent_from: if waits_for_boots { placed } else { due.map_or(gathered, |due| due.since(lead)) },
             keep_from: placed,
-            expires: if awaits_boots { gathered.since(boot) } else { gathered },
+            expires: if waits_for_boots { gathered.since(boot) } else { gathered },
         });
     }
     let (interval, due) = elastic.save_interval.zip(due).ok_or(GrowthObstacle::NoCheckpoint)?;
@@ -123,7 +123,7 @@ pub fn find_growth_chance(state: &State, id: RunId, now: Millis) -> Result<Growt
     Ok(GrowthChance {
         min_size: find_min_size(elastic, size, horizon, lost).ok_or(GrowthObstacle::NotWorthRestart)?,
         is_fresh: is_fresh || mutants::is(Mutant::GrowAnyTime),
-        awaits_boots: interval <= lead,
+        waits_for_boots: interval <= lead,
         rent_from: due.since(lead),
         keep_from: due.since(lead.max(MAX_IDLE_WAIT)),
         expires,

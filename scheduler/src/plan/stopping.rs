@@ -19,7 +19,7 @@ use crate::command::PlanCommand;
 use crate::ids::RunId;
 use crate::index::TakenCapacity;
 use crate::mutants::{self, Mutant};
-use shrinking::Shrinking;
+use shrinking::ShrinkSearch;
 
 /// Makes at most one decision that stops runs of a pool. Waiting runs first get what `elastic` runs have borrowed. Other
 /// attempts give way only if the pool can get no node. If no run is stopped for another, an elastic run may restart to grow.
@@ -38,7 +38,7 @@ pub(super) fn stop_runs(
         return;
     }
     let undecided = plan.commands.len();
-    if let Some(shrinking) = Shrinking::find(view, unplaced, elastic, growth, plan)
+    if let Some(shrinking) = ShrinkSearch::find(view, unplaced, elastic, growth, plan)
         && !mutants::is(Mutant::KeepBorrowed)
         && (has_started(view, taken) || shrinking.take_back(plan))
     {

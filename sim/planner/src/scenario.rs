@@ -19,7 +19,7 @@ pub mod run_quota;
 
 pub use booking::{ScenarioBooking, ScenarioResources};
 pub use check::ScenarioError;
-pub use elastic::{ElasticJobs, InstanceRange};
+pub use elastic::{ElasticJobs, ElasticRange};
 pub use machines::{PlannedGpu, PlannedMachine};
 pub use market::{Evictions, HazardPhase, Spread, StockOuts, TraceStep};
 pub use pool::{Commitment, CommitmentKind, PlannedPool, PricedSize};

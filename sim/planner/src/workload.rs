@@ -5,7 +5,7 @@ use std::sync::Arc;
 use tidegate_scheduler::resources::Resources;
 use tidegate_scheduler::time::WallMicros;
 
-use crate::scenario::InstanceRange;
+use crate::scenario::ElasticRange;
 use tidegate_sim_base::Micros;
 
 pub mod cutting;
@@ -55,7 +55,7 @@ pub struct WorkloadJob {
     /// Instances of a distributed job: all of them start, or none.
     pub instances: u32,
     /// The sizes that the job may have instead, if it was submitted as an elastic run.
-    pub range: Option<InstanceRange>,
+    pub range: Option<ElasticRange>,
     /// What each instance needs.
     pub needs: Resources,
     /// The model of its GPUs, in the [spelling of the catalogue](tidegate_scheduler::gpu_model::canonical).

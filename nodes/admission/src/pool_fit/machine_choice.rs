@@ -19,7 +19,7 @@ use tidegate_scheduler::{Core, Refusal, State, version};
 use tidegate_spec::{CommandJob, compress_host_list};
 
 /// What a job says about its machines beside their names.
-pub(crate) struct MachineRequest {
+pub(crate) struct RequestedMachines {
     is_script: bool,
     constraint: Option<String>,
     /// Whether the job has several instances that are to be on distinct machines.
@@ -28,13 +28,13 @@ pub(crate) struct MachineRequest {
     is_default: bool,
 }
 
-impl MachineRequest {
+impl RequestedMachines {
     /// Takes the constraint out of the job, because agents of earlier releases would refuse it. Returns `None` if the job may
     /// run anywhere.
-    pub(crate) fn take(job: &mut CommandJob) -> Option<MachineRequest> {
+    pub(crate) fn take(job: &mut CommandJob) -> Option<RequestedMachines> {
         let is_gang = job.instance_count() > 1;
         let keys = &mut job.tidegate;
-        let request = MachineRequest {
+        let request = RequestedMachines {
             is_script: keys.slurm.is_some(),
             constraint: keys.slurm.as_mut().and_then(|slurm| slurm.constraint.take()),
             is_distinct: is_gang && keys.distinct_machines.unwrap_or(keys.slurm.is_some()),
@@ -48,7 +48,7 @@ impl MachineRequest {
 /// Records the choice in `settings`, and returns warnings. `has_pool` is false if the run gets VMs of a size.
 pub(crate) async fn choose_machines(
     controller: &Controller,
-    request: MachineRequest,
+    request: RequestedMachines,
     (submit, has_pool): (&Submit, bool),
     settings: &mut JobSettings,
 ) -> Result<Vec<String>, AdmissionError> {
@@ -77,7 +77,7 @@ pub(crate) async fn choose_machines(
 }
 
 struct MachineChooser {
-    request: MachineRequest,
+    request: RequestedMachines,
     need: Need,
     /// How many instances start together.
     members: usize,

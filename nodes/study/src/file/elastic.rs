@@ -1,14 +1,14 @@
 //! The jobs that a scenario file makes elastic.
 
-use tidegate_planner::scenario::{ElasticJobs, InstanceRange};
+use tidegate_planner::scenario::{ElasticJobs, ElasticRange};
 use tidegate_planner::study::StudyWorkload;
 use tidegate_scheduler::time::Millis;
 use tidegate_spec::{PlanSpec, SpecError};
 
 pub(super) fn read(spec: &PlanSpec) -> Vec<ElasticJobs> {
     let rules = spec.elastic.iter().map(|jobs| {
-        let plain = InstanceRange::new(jobs.min_instances, jobs.max_instances);
-        let range = InstanceRange {
+        let plain = ElasticRange::new(jobs.min_instances, jobs.max_instances);
+        let range = ElasticRange {
             step: jobs.instance_step.unwrap_or(plain.step),
             restart_time: jobs.restart_time.map_or(plain.restart_time, Millis),
             ..plain

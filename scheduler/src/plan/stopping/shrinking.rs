@@ -21,7 +21,7 @@ use std::collections::BTreeSet;
 const RUNS_PER_PASS: usize = 16;
 
 /// The elastic runs of one pool that could shrink, and the queue for which they might have to.
-pub(super) struct Shrinking<'a, 'q> {
+pub(super) struct ShrinkSearch<'a, 'q> {
     view: PoolInPass<'a>,
     unplaced: &'a Unplaced<'q>,
     borrowers: BTreeSet<RunId>,
@@ -31,7 +31,7 @@ pub(super) struct Shrinking<'a, 'q> {
     is_resizing: bool,
 }
 
-impl<'a, 'q> Shrinking<'a, 'q> {
+impl<'a, 'q> ShrinkSearch<'a, 'q> {
     /// Returns `None` if no run waits, or if none of the `running` elastic runs has members that could be taken back now.
     pub(super) fn find(
         view: PoolInPass<'a>,
@@ -39,7 +39,7 @@ impl<'a, 'q> Shrinking<'a, 'q> {
         running: &[RunId],
         growth: u64,
         plan: &mut Plan,
-    ) -> Option<Shrinking<'a, 'q>> {
+    ) -> Option<ShrinkSearch<'a, 'q>> {
         unplaced.queue.filter(|queue| queue.runs() > 0)?;
         let state = view.input.state;
         let (mut borrowers, mut is_resizing) = (BTreeSet::new(), false);
@@ -56,7 +56,7 @@ impl<'a, 'q> Shrinking<'a, 'q> {
             }
         }
         let supply = growth.saturating_add(view.nodes.pool(view.id)?.coming().len() as u64);
-        (!borrowers.is_empty()).then_some(Shrinking { view, unplaced, borrowers, supply, is_resizing })
+        (!borrowers.is_empty()).then_some(ShrinkSearch { view, unplaced, borrowers, supply, is_resizing })
     }
 
     /// Shrinks the runs that are in the way of the first waiting run for which that is enough. Returns whether there is one.

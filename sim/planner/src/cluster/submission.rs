@@ -16,7 +16,7 @@ use super::node_kinds::{EqualNodes, GpuWish, choose_gpus};
 use super::outcome::Misfit;
 use super::set_up::configure;
 use super::teams::Teams;
-use crate::scenario::{InstanceRange, PlannedPool, PricedSize, Scenario};
+use crate::scenario::{ElasticRange, PlannedPool, PricedSize, Scenario};
 use crate::workload::{Workload, WorkloadJob};
 
 /// The pools that jobs can go to, with what they can hold.
@@ -148,7 +148,7 @@ fn build_settings(job: &WorkloadJob, pool: &PlannedPool) -> JobSettings {
     settings.class = pool.find_class(job).map(str::to_owned);
     settings.stated.time_limit = find_requested_time(job);
     settings.stated.priority = job.priority.is_some();
-    settings.elasticity = job.range.map(InstanceRange::to_elasticity);
+    settings.elasticity = job.range.map(ElasticRange::to_elasticity);
     settings
 }
 

@@ -15,7 +15,7 @@ use crate::workload::WorkloadJob;
 /// The sizes that an elastic job may have. The job's run time is that with its own number of instances.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, Serialize, Deserialize)]
 #[serde(deny_unknown_fields)]
-pub struct InstanceRange {
+pub struct ElasticRange {
     pub min: u32,
     pub max: u32,
     /// The difference between two neighbouring sizes.
@@ -30,14 +30,14 @@ pub struct InstanceRange {
 pub struct ElasticJobs {
     /// The number of instances that these jobs have in the workload.
     pub instances: u32,
-    pub range: InstanceRange,
+    pub range: ElasticRange,
 }
 
-impl InstanceRange {
+impl ElasticRange {
     /// Creates a range with the step and the restart time that a job has by default.
-    pub fn new(min: u32, max: u32) -> InstanceRange {
+    pub fn new(min: u32, max: u32) -> ElasticRange {
         let Elasticity { step, restart_time, .. } = Elasticity::new(max);
-        InstanceRange { min, max, step, restart_time }
+        ElasticRange { min, max, step, restart_time }
     }
 
     pub(crate) fn to_elasticity(self) -> Elasticity {
@@ -48,7 +48,7 @@ impl InstanceRange {
 
     /// Refuses a range that the core would refuse, or that does not contain `instances`. The error names `field`.
     pub(crate) fn check(self, field: &str, instances: u32) -> Result<(), ScenarioError> {
-        let InstanceRange { min, max, step, .. } = self;
+        let ElasticRange { min, max, step, .. } = self;
         let reason = if min == 0 || max <= min {
             format!("{min} to {max} is no range; give a minimum of at least 1, and a maximum above it")
         } else if max > agreed::MEMBERS {
@@ -66,7 +66,7 @@ impl InstanceRange {
 
 impl Scenario {
     /// Returns the range of a job, or `None` if its size is fixed. A range that the job was recorded with comes first.
-    pub(crate) fn find_range(&self, job: &WorkloadJob) -> Option<InstanceRange> {
+    pub(crate) fn find_range(&self, job: &WorkloadJob) -> Option<ElasticRange> {
         job.range.or_else(|| Some(self.elastic.iter().find(|jobs| jobs.instances == job.instances)?.range))
     }
 

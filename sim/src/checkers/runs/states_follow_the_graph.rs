@@ -181,13 +181,8 @@ impl StatesFollowTheGraph {
                 }
             }
             What::Started { slot, fence, .. } => {
-                self.transition(
-                    *slot,
-                    |from| from == ElementStage::Waiting,
-                    ElementStage::Placed(*fence),
-                    index,
-                    problems,
-                );
+                let waits = |from| from == ElementStage::Waiting;
+                self.transition(*slot, waits, ElementStage::Placed(*fence), index, problems);
             }
             What::Ended { slot, ending, report, .. } => {
                 let placed = ElementStage::Placed(report.fence);

@@ -223,7 +223,7 @@ impl PoolPlacement<'_, '_> {
         let is_booting = missing > 0 && self.nodes.pool(self.id)?.coming().len() > 0;
         let grows = chance.is_fresh
             && elastic.round_down(size + free)? >= chance.min_size
-            && !(is_booting && chance.awaits_boots)
+            && !(is_booting && chance.waits_for_boots)
             && self.unplaced.growing.is_none();
         if grows {
             self.unplaced.growing = Some(id);

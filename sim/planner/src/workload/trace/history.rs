@@ -16,7 +16,7 @@ use super::size::{ROUNDED, Size};
 use super::table::TableCell;
 use super::values::Values;
 use super::{RowRefusal, TraceError, TraceOptions};
-use crate::scenario::elastic::{InstanceRange, scale_time};
+use crate::scenario::elastic::{ElasticRange, scale_time};
 use tidegate_sim_base::Micros;
 
 mod record;
@@ -224,7 +224,7 @@ fn find_last_size(attempts: &[RecordedAttempt]) -> Option<u32> {
 /// Gives the job of an elastic run its range. The job has the size of its last attempt, which may still be going on.
 fn add_range(job: WorkloadJob, record: &HistoryRecord) -> Result<WorkloadJob, RowRule> {
     let Some(RecordedRange { min, max, step }) = record.instance_range else { return Ok(job) };
-    let range = InstanceRange { step, ..InstanceRange::new(min, max) };
+    let range = ElasticRange { step, ..ElasticRange::new(min, max) };
     let instances = find_last_size(&record.attempts).unwrap_or(job.instances);
     range.check("instance_range", instances).map_err(|_| BAD_RANGE)?;
     // The run has stated its expected time for its minimum.

@@ -4,7 +4,7 @@ use std::collections::BTreeMap;
 
 use tidegate_planner::cluster::Fate;
 use tidegate_planner::scenario::{
-    Checkpoints, ElasticJobs, Evictions, InstanceRange, PlannedPool, Scenario, TraceStep,
+    Checkpoints, ElasticJobs, ElasticRange, Evictions, PlannedPool, Scenario, TraceStep,
 };
 use tidegate_planner::summary::Figure;
 use tidegate_scheduler::time::Millis;
@@ -14,7 +14,7 @@ use super::short_waits::measure;
 use super::{HOUR, MINUTE, job, pool, scenario, simulated, spans, workload};
 
 /// Gives the jobs with this many instances a range.
-pub(crate) fn with_range(scenario: Scenario, instances: u32, range: InstanceRange) -> Scenario {
+pub(crate) fn with_range(scenario: Scenario, instances: u32, range: ElasticRange) -> Scenario {
     Scenario { elastic: vec![ElasticJobs { instances, range }], ..scenario }
 }
 
@@ -26,7 +26,7 @@ fn create_fixed_pool() -> Scenario {
 
 /// Measures 200 minutes of a long job of four instances, on nodes that boot in a minute. The provider has four nodes at first,
 /// and then the `stock` from each of its minutes on.
-fn measure_on_spot(range: Option<InstanceRange>, stock: &[(u64, u32)]) -> BTreeMap<Figure, f64> {
+fn measure_on_spot(range: Option<ElasticRange>, stock: &[(u64, u32)]) -> BTreeMap<Figure, f64> {
     let step = |&(minute, available): &(u64, u32)| TraceStep { from: Millis(minute * MINUTE), available };
     let steps = [(0, 4)].iter().chain(stock).map(step).collect();
     let trace = Evictions::Trace { steps, length: Millis(100 * HOUR), times: 1, begins: Some(Millis(0)) };
@@ -50,7 +50,7 @@ fn work_proceeds_in_proportion_to_the_size() {
         [(2, 1, 4, 1, 4), (2, 1, 5, 2, 3), (6, 2, 8, 1, 4), (1, 1, 2, 1, 2)]
     {
         let jobs = workload([job(0, instances, 12 * HOUR / u64::from(instances))]);
-        let range = InstanceRange { step, ..InstanceRange::new(min, max) };
+        let range = ElasticRange { step, ..ElasticRange::new(min, max) };
         let figures = measure(&jobs, &with_range(create_fixed_pool(), instances, range));
         let found = [Figure::MeanSize, Figure::Makespan, Figure::WorkDone, Figure::StoppedAtLimit];
         let expected = [f64::from(size), 12.0 * 3600.0 / f64::from(size), 12.0, 0.0];
@@ -62,7 +62,7 @@ fn work_proceeds_in_proportion_to_the_size() {
 fn a_time_limit_bounds_the_work_at_any_size() {
     let mut jobs = workload([job(0, 2, 6 * HOUR)]);
     jobs.jobs[0].requested = Some(Micros::millis(2 * HOUR));
-    jobs.jobs[0].range = Some(InstanceRange::new(1, 4));
+    jobs.jobs[0].range = Some(ElasticRange::new(1, 4));
     let outcome = simulated(&jobs, &create_fixed_pool(), 1);
     assert_eq!((outcome.jobs[0].fate, spans(&jobs, &outcome)[0].1), (Fate::StoppedAtLimit, HOUR));
 }
@@ -70,7 +70,7 @@ fn a_time_limit_bounds_the_work_at_any_size() {
 #[test]
 fn shrinking_loses_unsaved_work_and_each_restart_costs_its_time() {
     let jobs = workload([job(0, 4, 2 * HOUR), job(40 * MINUTE, 2, 10 * MINUTE)]);
-    let outcome = simulated(&jobs, &with_range(create_fixed_pool(), 4, InstanceRange::new(1, 4)), 1);
+    let outcome = simulated(&jobs, &with_range(create_fixed_pool(), 4, ElasticRange::new(1, 4)), 1);
     // Four instances save 120 of the 480 minutes, and lose ten minutes each. Two save 60 more, and four need 75 minutes for the
     // rest. Each stop takes a second, and each restart a minute.
     let attempts = [(4, 40 * MINUTE + 1000), (2, 31 * MINUTE + 1000), (4, 76 * MINUTE)];
@@ -86,21 +86,21 @@ fn shrinking_loses_unsaved_work_and_each_restart_costs_its_time() {
 fn after_an_eviction_an_elastic_job_uses_the_nodes_that_a_fixed_one_leaves_idle() {
     // Both jobs have saved 4 x 90 minutes. The elastic one then works on three nodes from minute 101 on.
     assert_eq!(round_to_minutes(&measure_on_spot(None, &[(100, 3)])), [360.0, 300.0]);
-    let elastic = measure_on_spot(Some(InstanceRange::new(2, 4)), &[(100, 3)]);
+    let elastic = measure_on_spot(Some(ElasticRange::new(2, 4)), &[(100, 3)]);
     assert_eq!(round_to_minutes(&elastic), [360.0 + 3.0 * 99.0, 0.0]);
     assert_eq!(elastic[&Figure::Resizes], 1.0);
 }
 
 #[test]
 fn nodes_are_rented_shortly_before_the_checkpoint_at_which_a_job_grows() {
-    let figures = measure_on_spot(Some(InstanceRange::new(2, 4)), &[(100, 2), (115, 4)]);
+    let figures = measure_on_spot(Some(ElasticRange::new(2, 4)), &[(100, 2), (115, 4)]);
     // The new nodes are ready in minutes 128 and 129. The job saves in minute 131, and goes on a minute later.
     assert_eq!(round_to_minutes(&figures), [360.0 + 2.0 * 30.0 + 4.0 * 68.0, 3.0 + 2.0]);
 }
 
 #[test]
 fn a_job_that_has_just_restarted_grows_as_soon_as_the_stock_is_back() {
-    let figures = measure_on_spot(Some(InstanceRange::new(2, 4)), &[(100, 2), (104, 4)]);
+    let figures = measure_on_spot(Some(ElasticRange::new(2, 4)), &[(100, 2), (104, 4)]);
     // The pool probes within a minute. The two nodes then boot one after the other, and the job loads for a minute.
     let [work, idle] = round_to_minutes(&figures);
     assert!(work >= 360.0 + 4.0 * 92.0 && idle <= 1.0, "{work} minutes of work, and {idle} idle ones");

@@ -4,7 +4,7 @@ use std::fs::File;
 use std::io::BufReader;
 
 use tidegate_planner::scenario::{
-    Checkpoints, Evictions, InstanceRange, PlannedPool, Scenario, Spread, StockOuts, TraceStep,
+    Checkpoints, ElasticRange, Evictions, PlannedPool, Scenario, Spread, StockOuts, TraceStep,
 };
 use tidegate_planner::summary::Figure;
 use tidegate_planner::workload::read_spot;
@@ -27,7 +27,7 @@ fn compare(evictions: Evictions, stock_outs: Option<StockOuts>, length: Millis) 
     let checkpoints = Checkpoints { cost: Millis::seconds(30), on_notice: true, ..Checkpoints::ASSUMED };
     let fixed = Scenario { checkpoints: Some(checkpoints), length: Some(length), ..scenario(1, nodes) };
     let jobs = workload([job(0, 16, 17 * 24 * HOUR)]);
-    let elastic = measure(&jobs, &with_range(fixed.clone(), 16, InstanceRange::new(2, 16)));
+    let elastic = measure(&jobs, &with_range(fixed.clone(), 16, ElasticRange::new(2, 16)));
     let idle = elastic[&Figure::HoursOfIdle] / elastic[&Figure::VmHours];
     assert!(idle < 0.03, "{idle} of the rented time is idle");
     elastic[&Figure::WorkDone] / measure(&jobs, &fixed)[&Figure::WorkDone]

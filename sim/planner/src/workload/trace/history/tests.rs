@@ -74,7 +74,7 @@ fn an_elastic_run_keeps_its_range_and_the_work_of_all_its_sizes() {
     let damaged = run.replace(r#""step": 2"#, r#""step": 0"#);
     let workload = read_text(&format!("[{run}, {damaged}]")).unwrap();
     let [job] = &workload.jobs[..] else { panic!("{:?}", workload.jobs) };
-    assert_eq!(job.range, Some(InstanceRange { step: 2, ..InstanceRange::new(2, 8) }));
+    assert_eq!(job.range, Some(ElasticRange { step: 2, ..ElasticRange::new(2, 8) }));
     assert_eq!((job.instances, job.runs), (4, Micros::seconds((20 + 5) * 60)));
     assert_eq!(job.requested, Some(Micros::seconds(1800)));
     assert_eq!(workload.rows.left_out[&BAD_RANGE].count, 1);
