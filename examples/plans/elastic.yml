@@ -16,6 +16,7 @@ pools:
     stock_outs: {every: 1h, lasts: 3h}
 checkpoints: {interval: 30min, cost: 30s, restore: 1min, on_notice: true}
 length: 14d
+seeds: 3
 
 variations:
   - name: 2 to 16

@@ -19,7 +19,7 @@ pools:
       series: availability/16-node/aws-08-27-2023/us-east-2b_v100_1
 checkpoints: {interval: 30min, cost: 30s, restore: 1min, on_notice: true}
 length: 974100s
-seeds: 5
+seeds: 3
 
 variations:
   - name: us-east-2b, 2 to 16
