@@ -87,7 +87,7 @@ pub fn find_growth_chance(state: &State, id: RunId, now: Millis) -> Result<Growt
         return Err(GrowthObstacle::TooManyResizes { until });
     }
     let placed = members.first().map_or(now, |member| member.placed);
-    let last_save = find_last_save(&members);
+    let last_save = find_last_save(&members, elastic.save_interval.unwrap_or_default());
     let (saved, lead) = (last_save.unwrap_or(placed), find_rental_lead(pool));
     let (size, horizon) =
         (run.elements.count(), find_horizon(run, elastic, now.since(placed), now.since(saved)));
@@ -130,9 +130,13 @@ pub fn find_growth_chance(state: &State, id: RunId, now: Millis) -> Result<Growt
     })
 }
 
-/// Returns the time of the oldest among the latest checkpoints of the members that have saved in this attempt.
-fn find_last_save(members: &[&Attempt]) -> Option<Millis> {
-    members.iter().filter(|member| member.saved > member.placed).map(|member| member.saved).min()
+/// Returns the time of the oldest among the latest checkpoints of the members that save regularly in this attempt.
+///
+/// A member that has missed two of the others' saves does not count. It may only have written a file when it started.
+fn find_last_save(members: &[&Attempt], save_interval: Millis) -> Option<Millis> {
+    let saves = || members.iter().filter(|member| member.saved > member.placed).map(|member| member.saved);
+    let oldest_regular = saves().max()?.since(save_interval).since(save_interval);
+    saves().filter(|saved| *saved >= oldest_regular).min()
 }
 
 /// Returns for how long after a checkpoint a run may grow. The members need different times to store their shards.

@@ -6,10 +6,13 @@ use super::{
     submit, try_submit,
 };
 use crate::manual_cluster::{ManualCluster, limit, pool, run};
+use tidegate_scheduler::Input;
 use tidegate_scheduler::allowance::Allowance;
 use tidegate_scheduler::command::ClientCommand;
+use tidegate_scheduler::ids::ContentId;
 use tidegate_scheduler::job::{Elasticity, Job};
 use tidegate_scheduler::limits::agreed;
+use tidegate_scheduler::message::FromWorker;
 use tidegate_scheduler::policy::Gang;
 use tidegate_scheduler::resources::Need;
 use tidegate_scheduler::run_quota::{QuotaHolder, QuotaUnit};
@@ -81,6 +84,21 @@ fn a_run_grows_only_just_after_a_checkpoint() {
     assert_eq!(list_sizes(&cluster), [2, 4]);
     let resumed = cluster.executions.iter().filter(|start| start.count == 4);
     assert!(resumed.map(|start| start.resume.members.len()).eq([1; 4]));
+}
+
+#[test]
+fn a_member_that_has_saved_only_at_its_start_does_not_prevent_growth() {
+    let mut cluster = create_lab(&[(4, A100)]);
+    submit(&mut cluster, build_job("other", "ben", 2));
+    submit(&mut cluster, build_elastic(2, 4, 1));
+    cluster.advance(SECOND);
+    let (node, fence) = *cluster.running().last().unwrap();
+    cluster
+        .step(Input::Worker { node, message: FromWorker::Checkpoint { fence, content: ContentId([9; 32]) } });
+    (0..8).for_each(|_| save_and_restart(&mut cluster));
+    complete(&mut cluster, "other");
+    save_and_restart(&mut cluster);
+    assert_eq!(list_sizes(&cluster), [2, 4]);
 }
 
 #[test]

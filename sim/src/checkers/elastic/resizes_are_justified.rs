@@ -29,11 +29,12 @@ pub(crate) struct ResizesAreJustified {
 
 fn judge_growth(at: &AppliedEntry<'_>, run: &Run) -> Option<BrokenPromise> {
     let (state, now) = (at.before, at.after.now());
+    let interval = run.elastic()?.save_interval.unwrap_or_default();
     let savers = list_members(state, run).filter(|member| member.saved > member.placed);
-    let is_fresh = match savers.map(|member| member.saved).min() {
-        Some(saved) => {
-            now.since(saved) <= FRESH.max(Millis(run.elastic()?.save_interval.unwrap_or_default().0 / 10))
-        }
+    let saves: Vec<Millis> = savers.map(|member| member.saved).collect();
+    let is_regular = |saved: &&Millis| saves.iter().all(|other| other.since(**saved).0 <= 2 * interval.0);
+    let is_fresh = match saves.iter().filter(is_regular).min() {
+        Some(saved) => now.since(*saved) <= FRESH.max(Millis(interval.0 / 10)),
         None => {
             let age = now.since(list_members(state, run).next()?.placed);
             !state.machines().has_pool(run.pool) && age < find_gathering_time(state.pool(run.pool)?)
