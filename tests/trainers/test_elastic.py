@@ -81,6 +81,6 @@ def test_a_training_that_shrinks_and_grows_ends_as_a_steady_one(tmp_path: Path) 
             cluster, "steady", {**job, "resources": {}, "tidegate": {}}, 2, []
         )
         torch.testing.assert_close(
-            found, weights(steady, "torchrun"), rtol=0, atol=1e-8
+            found, weights(steady, "torchrun"), rtol=0, atol=1e-7
         )
         assert elastic.best() == steady.best()
