@@ -426,7 +426,7 @@ impl State {
 
     /// Returns the name of a node's machine, or `None` for a node that a provider made.
     pub(crate) fn find_machine_name(&self, node: NodeId) -> Option<&str> {
-        self.machines.node(node).map(|machine| &*machine.name)
+        self.machines.node(node).filter(|_| self.is_own_machine(node)).map(|machine| &*machine.name)
     }
 
     /// Returns whether a run asks for a node of its own for each member.
@@ -435,9 +435,9 @@ impl State {
             && !mutants::is(Mutant::ShareDistinctNodes)
     }
 
-    /// Returns whether a node may hold only one member of a run.
+    /// Returns whether a node may hold only one member of a run. A VM may hold more, since scaling counts on that.
     pub(crate) fn holds_one_member(&self, node: NodeId, run: RunId) -> bool {
-        self.wants_distinct_nodes(run) && self.machines.node(node).is_some()
+        self.wants_distinct_nodes(run) && self.is_own_machine(node)
     }
 
     /// Whether every VM of a pool has the labels and the capacity that a run requires, including those not yet requested.

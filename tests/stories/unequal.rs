@@ -65,6 +65,7 @@ fn scripts_and_jobs_get_the_machines_that_they_choose() -> Result<()> {
         ("-G1 --constraint=a100|h100", &new, "--constraint=h100 has no effect"),
         ("--constraint=fast&v100", &old, ""),
         ("--nodes=2", &both, ""),
+        ("--nodes=2 --nodelist=new", &both, "so the job is bound to new,old"),
         ("--gpus=2", &both, ""),
     ] {
         let submitted = run(&format!("sbatch --parsable --wait {options} job.sbatch"))?.succeeded()?;

@@ -17,7 +17,8 @@ pub(super) fn find_misfits(state: &State, id: RunId, run: &Run, pool: &Pool) -> 
     if let Some(too_large) = find_size_misfit(state, id, run, pool) {
         return vec![too_large];
     }
-    if run.demand().require == 0 || (state.matches_vms(run.pool, id) && !pool.is_this_machine()) {
+    let is_met_by_vms = state.matches_vms(run.pool, id) && !state.machines().has_pool(run.pool);
+    if run.demand().require == 0 || (is_met_by_vms && !pool.is_this_machine()) {
         return Vec::new();
     }
     let choice = state.settings(id).map(|settings| &settings.machines);
@@ -35,7 +36,7 @@ pub(super) fn find_misfits(state: &State, id: RunId, run: &Run, pool: &Pool) -> 
     let labels = list_required_labels(state, id);
     let lacks_labels = !labels.is_empty()
         && !has_model
-        && !state.matches_vms(run.pool, id)
+        && !is_met_by_vms
         && !nodes.iter().any(|node| state.fulfils(*node, id));
     let of_labels = lacks_labels.then(|| Blocker::Labels { pool: pool.settings.name.clone(), labels });
     let mut misfits: Vec<Blocker> = of_labels.into_iter().chain(of_gpus).collect();

@@ -6,6 +6,7 @@
 use super::features::PoolFeatures;
 use crate::error::AdmissionError;
 use crate::target_pool::{list_reachable_pools, target_pool};
+use std::cmp::Reverse;
 use std::collections::BTreeSet;
 use tidegate_controller::Controller;
 use tidegate_scheduler::command::Submit;
@@ -103,10 +104,17 @@ impl MachineChooser {
         // A run in a pool of VMs can avoid the machines of a fallback, but cannot insist on them.
         let choices = if is_on_machines { machines.as_slice() } else { &[] };
         self.check_names(pool_name, choices, &machines);
+        // A `--nodelist` with fewer names than nodes must be part of the job's machines, and does not restrict the others.
+        let is_short = self.request.is_script && self.settings.machines.only.len() < self.members;
+        let listed =
+            if is_short { std::mem::take(&mut self.settings.machines.only) } else { BTreeSet::new() };
         if let Some(constraint) = self.request.constraint.take() {
             let has_gpus = !matches!(self.need, Need::Part(part) if part.gpu_milli == 0);
             let features = PoolFeatures { state, pool: pool_name, machines: choices };
             self.warnings.extend(features.require(&constraint, has_gpus, &mut self.settings)?);
+        }
+        if let Some(pool) = pool.filter(|_| !listed.is_empty()) {
+            self.complete_list(state, pool, choices, listed);
         }
         let is_elastic_script = self.request.is_default && self.settings.elasticity.is_some();
         if self.request.is_distinct && self.need != Need::WholeNode && !is_elastic_script {
@@ -159,13 +167,6 @@ impl MachineChooser {
                 )
             });
         }
-        if is_script && (1..self.members).contains(&choice.only.len()) {
-            let list = format_names(&std::mem::take(&mut choice.only));
-            self.warnings.push(format!(
-                "--nodelist={list} has no effect here: it must name a machine for each of the {} nodes",
-                self.members
-            ));
-        }
         if choice.has_names()
             && !choices.is_empty()
             && !choices.iter().any(|(_, one)| choice.allows(Some(&*one.name)))
@@ -177,7 +178,7 @@ impl MachineChooser {
     }
 
     fn is_suitable(&self, state: &State, pool: &Pool, (id, machine): (NodeId, &MachineNode)) -> bool {
-        let JobSettings { require, gpus, machines, .. } = &self.settings;
+        let JobSettings { require, gpus, machines, least_machine, .. } = &self.settings;
         let Some(capacity) = state.node(id).filter(|node| node.is_ready()).map(|node| node.capacity(pool))
         else {
             return false;
@@ -186,10 +187,40 @@ impl MachineChooser {
         let matching = state.select_gpus(id, require.get(GPU_LABEL).map(String::as_str), gpus.min_memory_mib);
         machines.allows(Some(&*machine.name))
             && capacity.fits(&need)
+            && least_machine.as_ref().is_none_or(|min| capacity.fits(min))
             && require
                 .iter()
                 .all(|(name, value)| name == GPU_LABEL || machine.labels.get(name) == Some(value))
             && matching.count() >= need.gpu_milli.div_ceil(1000) as usize
+    }
+
+    /// Adds the emptiest suitable machines to a list, so that the run needs all of them. The core cannot require only some.
+    fn complete_list(
+        &mut self,
+        state: &State,
+        (id, pool): (PoolId, &Pool),
+        machines: &[(NodeId, &MachineNode)],
+        mut listed: BTreeSet<String>,
+    ) {
+        let suitable = machines.iter().filter(|machine| self.is_suitable(state, pool, **machine));
+        let by_free_capacity: BTreeSet<_> = suitable
+            .filter_map(|(node, machine)| {
+                let free = state.node(*node).filter(|node| node.pool == id)?.free;
+                Some((Reverse((free.gpu_milli, free.vcpu)), &*machine.name))
+            })
+            .collect();
+        let named = format_names(&listed);
+        for (_, name) in by_free_capacity {
+            if listed.len() < self.members {
+                listed.insert(name.to_owned());
+            }
+        }
+        self.warnings.push(format!(
+            "--nodelist={named} names fewer machines than the job's {} nodes, so the job is bound to {}",
+            self.members,
+            format_names(&listed)
+        ));
+        self.settings.machines.only = listed;
     }
 
     fn keep_apart(

@@ -39,6 +39,12 @@ fn a_run_uses_only_the_machines_that_it_allows() {
     assert_eq!(nodes, [vec![2], vec![2], vec![], vec![], vec![1]]);
     assert_reason(&cluster, "waits", "it must not use machine m1");
     assert_reason(&cluster, "lost", "it may use only machine m9, which leaves no machine of its pool");
+    submit(&mut cluster, with_machines(build_job("nowhere", "ann", 1), &[], &["m1", "m2"]));
+    assert_reason(
+        &cluster,
+        "nowhere",
+        "it must not use machines m1, m2, which leaves no machine of its pool",
+    );
     let refused = try_submit(&mut cluster, with_machines(build_job("never", "ann", 1), &["m1"], &["m1"]));
     assert!(matches!(refused, Err(Refusal::BadRun { .. })), "{refused:?}");
 }
