@@ -1,7 +1,7 @@
 //! The tables of `squeue`, `sinfo` and `sacct`, and the three notations in which their columns are chosen.
 
 use crate::error::CliError;
-use crate::output::print_line;
+use crate::output::write_bytes;
 use tidegate_client::ClientError;
 
 /// Computes a cell. It may ask the server for what the row lacks so far.
@@ -28,6 +28,11 @@ pub(super) struct SlurmColumns<T> {
     pub(super) columns: Vec<SlurmColumn<T>>,
     /// The table of `sacct` has a rule below its headings, and marks a text that was cut.
     is_ruled: bool,
+}
+
+/// Prints a row even if it is empty, because scripts count the lines.
+fn print_line(line: &str) -> Result<(), CliError> {
+    write_bytes(format!("{line}\n").as_bytes(), &mut std::io::stdout().lock())
 }
 
 fn refuse_field(field: &str, known: impl Iterator<Item = String>) -> CliError {

@@ -37,7 +37,7 @@ const REASONS: [(&str, &str); 5] = [
         "quota quota_lent quota_withheld run_quota run_budget budget workspace_limit",
         "AssociationResourceLimit",
     ),
-    ("labels machines nodes_drained pool_drained", "ReqNodeNotAvail"),
+    ("labels machines named_machines nodes_drained pool_drained", "ReqNodeNotAvail"),
     ("queue share personal_share", "Priority"),
 ];
 

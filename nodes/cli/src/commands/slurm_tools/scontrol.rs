@@ -187,6 +187,7 @@ fn describe_jobs(cluster: &Rc<SlurmCluster>, ids: &[String]) -> Result<Vec<Vec<S
 fn describe_job(job: &SlurmJob) -> Result<Vec<String>, ClientError> {
     let run = job.details()?;
     let time = |time| format_time(time, "Unknown");
+    let hosts = |names: &[String]| or_null((!names.is_empty()).then(|| compress_host_list(names)));
     let task = job.task.as_ref().map(|task| format!("ArrayJobId={} ArrayTaskId={} ", task.array, task.index));
     let limit = job.find_time_limit()?.map_or(UNLIMITED.to_owned(), format_long);
     let (tasks, cpus_per_task) = (job.count_tasks()?, job.count_cpus_per_task()?);
@@ -214,6 +215,11 @@ fn describe_job(job: &SlurmJob) -> Result<Vec<String>, ClientError> {
         format!("SubmitTime={}", time(job.submit_time())),
         format!("StartTime={} EndTime={} Deadline=N/A", time(job.predict_start()?), time(job.predict_end()?)),
         format!("Partition={}", job.summary().pool),
+        format!(
+            "ReqNodeList={} ExcNodeList={}",
+            hosts(&run.settings.machines),
+            hosts(&run.settings.exclude_machines)
+        ),
         format!("NodeList={}", job.format_machines()?),
     ];
     lines.extend(job.list_machines()?.first().map(|first| format!("BatchHost={first}")));

@@ -100,7 +100,8 @@ fn unset_variables(job: &CommandJob, is_array: bool) -> Vec<String> {
         };
         Some(format!("the run has no variable {name}, so it is empty; {advice}"))
     };
-    names.into_iter().filter(|name| !is_set_or_optional(name)).filter_map(warning).collect()
+    // Searching the command for each of its words would take seconds for a long script.
+    names.into_iter().filter_map(|name| warning(name).filter(|_| !is_set_or_optional(name))).collect()
 }
 
 /// Variables of this shell that a batch script reads. Only `tidegate sbatch` passes on all.
