@@ -155,6 +155,11 @@ impl PoolPlacement<'_, '_> {
             plan.waits |= matches!(chance, Ok(_) | Err(GrowthObstacle::NotWorthRestart));
             match chance {
                 Ok(chance) => {
+                    // A pool that backs off after a refusal seems unable to rent, so nothing else asks for its next try.
+                    let retry_at = state.retry_at(self.pool);
+                    if retry_at > self.input.now {
+                        plan.look_again_at(retry_at);
+                    }
                     self.plan_next_size(id, run, &chance, &mut supply, plan);
                 }
                 Err(GrowthObstacle::TooManyResizes { until }) => plan.look_again_at(until),
