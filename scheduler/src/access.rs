@@ -1,4 +1,4 @@
-//! Users, and the roles that say what each may do.
+//! Users, and the roles that determine what each user may do.
 
 mod people;
 pub mod principal;
@@ -16,24 +16,25 @@ use std::collections::{BTreeMap, BTreeSet};
 use std::fmt;
 use std::str::FromStr;
 
-/// The built-in user of the server token, which the first controller creates. It owns the cluster until that token is
-/// revoked.
+/// The name of the built-in user that the server token authenticates. The first controller creates the token, and this
+/// user owns the cluster until the token is revoked.
 pub const SERVER_USER: &str = "admin";
 
-/// Marks the name of a former user, as in `sam~412`. No user can have such a name, so it has no role and no token.
+/// The character that marks the name of a removed user, as in `sam~412`. No real user can have a name that contains it,
+/// so a marked name has no role and no token.
 pub(crate) const REMOVED_USER_MARKER: char = '~';
 
-/// What a user may do. Each role includes those before it.
+/// A level of access that determines what a user may do. Each role includes the rights of the roles declared before it.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord, Hash, Serialize, Deserialize)]
 #[serde(rename_all = "snake_case")]
 pub enum AccessRole {
-    /// Reads everything but secrets.
+    /// May read everything except secrets.
     Reader,
-    /// Submits runs, changes its own runs, and stores secrets.
+    /// May submit runs, change the user's own runs, and store secrets.
     Contributor,
-    /// Changes all runs, pools and nodes. An operator of the whole cluster also sets quotas.
+    /// May change all runs, pools and nodes. An operator of the whole cluster may also set quotas.
     Operator,
-    /// Grants and revokes roles. An owner of the whole cluster also adds and removes controllers.
+    /// May grant and revoke roles. An owner of the whole cluster may also add and remove controllers.
     Owner,
 }
 
@@ -42,7 +43,7 @@ impl AccessRole {
     pub const ALL: [AccessRole; 4] =
         [AccessRole::Reader, AccessRole::Contributor, AccessRole::Operator, AccessRole::Owner];
 
-    /// The name that users write.
+    /// Returns the role's name as users write it, such as `reader`.
     pub fn name(self) -> &'static str {
         match self {
             AccessRole::Reader => "reader",
@@ -79,18 +80,19 @@ pub struct Roles {
 }
 
 impl Roles {
-    /// The effective role in a workspace, which is at least the cluster-wide role. `None` returns the cluster-wide role.
+    /// Returns the user's effective role in `workspace`, which is at least the cluster-wide role. If `workspace` is
+    /// `None`, returns the cluster-wide role.
     pub fn within(&self, workspace: Option<&str>) -> Option<AccessRole> {
         let here = workspace.and_then(|workspace| self.workspaces.get(workspace)).copied();
         here.max(self.cluster)
     }
 
-    /// The highest role in any workspace or for the cluster.
+    /// Returns the user's highest role, whether cluster-wide or in any workspace, or `None` if the user has no role.
     pub fn highest(&self) -> Option<AccessRole> {
         self.workspaces.values().copied().max().max(self.cluster)
     }
 
-    /// Where the user has a role; `None` is the whole cluster.
+    /// Returns the scopes in which the user has a role. Each item is a workspace name, or `None` for the whole cluster.
     pub fn scopes(&self) -> impl Iterator<Item = Option<&str>> {
         let cluster = self.cluster.map(|_| None);
         cluster.into_iter().chain(self.workspaces.keys().map(|workspace| Some(workspace.as_str())))
@@ -105,7 +107,7 @@ impl Roles {
     }
 }
 
-/// Such as `reader, owner in vision`.
+/// Formats the roles as a list, such as `reader, owner in vision`.
 impl fmt::Display for Roles {
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
         let cluster = self.cluster.map(|role| role.to_string());
@@ -121,12 +123,12 @@ pub struct User {
     pub token: ContentId,
     pub roles: Roles,
     pub created: WallMicros,
-    /// The user's rate limit; unlimited when absent.
+    /// The user's rate limit, or `None` for no limit.
     pub requests_per_second: Option<u32>,
-    /// When the token expires; never when absent.
+    /// The time at which the default token expires, or `None` if it never does.
     #[serde(default)]
     pub expires: Option<WallMicros>,
-    /// See [`User::home`]. An empty set stands for all workspaces in which the user has a role.
+    /// The user's home workspaces; see [`User::home`]. An empty set means all workspaces in which the user has a role.
     #[serde(default)]
     pub(crate) home: BTreeSet<String>,
     #[serde(default)]
@@ -152,9 +154,11 @@ impl User {
         }
     }
 
-    /// The user's home workspaces. An owner of all of them can replace the user's token and delete the user. A role granted
-    /// by the owner of another workspace does not extend the home, and revoking the last role does not clear it.
-    /// A person has no home, because groups can give roles anywhere.
+    /// Returns the user's home workspaces.
+    ///
+    /// An owner of all of these workspaces can replace the user's token and delete the user. A role granted by the
+    /// owner of another workspace does not extend the home, and revoking the last role does not clear it. A `Person`
+    /// has no home, because groups can grant roles anywhere.
     pub fn home(&self) -> BTreeSet<String> {
         if self.person.is_some() {
             return BTreeSet::new();
@@ -172,7 +176,7 @@ pub struct Requester {
     pub from: String,
 }
 
-/// A change of users or their roles.
+/// A change to a user or to a user's roles.
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
 pub enum UserChange {
     Add {
@@ -181,10 +185,10 @@ pub enum UserChange {
         token: ContentId,
         roles: Roles,
         requests_per_second: Option<u32>,
-        /// As in [`UserChange::SetUnixUser`]; `None` changes nothing.
+        /// The Unix user for the user's runs, as in [`UserChange::SetUnixUser`]. `None` leaves the setting unchanged.
         #[serde(default)]
         unix_user: Option<String>,
-        /// How long the token is valid; for ever when absent.
+        /// How long the token is valid, or `None` if it never expires.
         #[serde(default, skip_serializing_if = "Option::is_none")]
         lifetime: Option<Millis>,
     },
@@ -192,15 +196,15 @@ pub enum UserChange {
     SetRole {
         name: String,
         workspace: Option<String>,
-        /// `None` takes the role away.
+        /// The new role, or `None` to revoke the current one.
         role: Option<AccessRole>,
     },
     /// Replaces a user's default token, which revokes the previous one.
     SetToken {
         name: String,
         token: ContentId,
-        /// How long the token is valid, or [`Millis::NEVER`]. `None` keeps the expiry of the previous token. It is not
-        /// serialized, so that all releases compute the same digest of the command.
+        /// How long the token is valid, or [`Millis::NEVER`]. `None` keeps the expiry of the previous token, and is
+        /// omitted when serializing so that all releases compute the same digest of the command.
         #[serde(default, skip_serializing_if = "Option::is_none")]
         lifetime: Option<Millis>,
     },
@@ -211,10 +215,10 @@ pub enum UserChange {
     Remove {
         name: String,
     },
-    /// Names the Unix user under which the runs of a user execute.
+    /// Sets the Unix user under which a user's runs execute.
     SetUnixUser {
         name: String,
-        /// With `None`, runs execute as the same user as the node's agent.
+        /// The name of the Unix user. With `None`, runs execute as the same user as the node's agent.
         unix_user: Option<String>,
     },
     /// Revokes the server token, which was created with the cluster.
@@ -222,7 +226,7 @@ pub enum UserChange {
         /// Digest of the token.
         token: ContentId,
     },
-    /// Gives a user one more [`NamedToken`].
+    /// Adds a [`NamedToken`] to a user.
     AddToken {
         name: String,
         token_name: String,
@@ -236,13 +240,14 @@ pub enum UserChange {
         token_name: String,
     },
     SignIn(Box<NewSignIn>),
-    /// Stores the issuer's answer to the renewal of a [`SignIn`].
+    /// Stores the issuer's response to the renewal of a [`SignIn`].
     RenewSignIn {
         name: String,
         token_name: String,
         #[serde(with = "serde_bytes")]
         refresh_token: Vec<u8>,
-        /// `None` if the issuer has replaced the refresh token, but has not confirmed the person.
+        /// How long the renewed token is valid, or `None` if the issuer has replaced the refresh token without
+        /// confirming the person.
         lifetime: Option<Millis>,
     },
     /// Replaces the roles and teams of a person whose groups have changed.
@@ -254,7 +259,7 @@ pub enum UserChange {
 }
 
 impl UserChange {
-    /// The name of the user that changes.
+    /// Returns the name of the user that the change affects.
     pub fn name(&self) -> &str {
         match self {
             UserChange::Add { name, .. }
@@ -273,7 +278,7 @@ impl UserChange {
     }
 }
 
-/// An act that changes nothing in the state, but needs a role and is part of the audit log.
+/// An operation that does not change the state, but requires a role and is recorded in the audit log.
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
 pub enum Act {
     /// Starts a command inside a run, or copies files into it or out of it.
@@ -283,13 +288,13 @@ pub enum Act {
         /// The program, without its arguments, which may contain secrets.
         program: String,
     },
-    /// Gives leadership to another controller.
+    /// Transfers leadership to another controller.
     TransferLeadership { to: String },
     /// Drains the whole cluster, or ends the drain.
     DrainCluster { ends: bool },
     /// Deletes the VMs that another cluster has left in a provider account.
     DeleteVms { provider: String, cluster: String },
-    /// Copies the whole cluster, with its keys.
+    /// Creates a backup of the whole cluster, including its keys.
     CreateBackup,
 }
 

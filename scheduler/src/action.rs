@@ -1,5 +1,7 @@
-//! What a user can do about a refusal or a wait, as values. This is the only file of the core that knows the command line: a
-//! [`UserAction`] is displayed as its shell command.
+//! Actions that a user can take to resolve a refusal or a waiting run.
+//!
+//! This is the only file of the core that depends on the syntax of the command line: a [`UserAction`] is displayed as
+//! its shell command.
 
 use crate::access::AccessRole;
 use crate::allowance::Allowance;
@@ -35,29 +37,29 @@ pub struct Hint {
 }
 
 impl Hint {
-    /// Advice that no command carries out.
+    /// Creates a hint that has only text and no command to carry it out.
     pub fn plain(text: impl Into<String>) -> Hint {
         Hint { text: text.into(), action: None }
     }
 
-    /// A hint with the action's command between two texts.
+    /// Creates a hint whose text is the command for `action`, in backticks, between `before` and `after`.
     pub fn around(before: &str, action: UserAction, after: &str) -> Hint {
         Hint { text: format!("{before}`{action}`{after}"), action: Some(action) }
     }
 }
 
-/// One step that a user can take. Without a field `workspace`, it is meant for the workspace of the request.
+/// One step that a user can take. A variant without a `workspace` field applies to the workspace of the request.
 #[derive(Clone, Debug, PartialEq, Eq, Serialize)]
 #[serde(tag = "kind", rename_all = "snake_case")]
 #[non_exhaustive]
 pub enum UserAction {
     ShowStatus,
     ResumeCluster,
-    /// `of` is a noun of the command line, such as `pool`.
+    /// Lists the objects of one kind. `of` is a noun of the command line, such as `pool`.
     List {
         of: String,
     },
-    /// Makes a pool or an asset from a file.
+    /// Creates a pool or an asset from a file.
     Apply {
         of: String,
     },
@@ -71,7 +73,7 @@ pub enum UserAction {
         pool: String,
     },
     DrainNode,
-    /// Without `node`, the user chooses one.
+    /// Resumes a cordoned node. If `node` is `None`, the user chooses the node.
     ResumeNode {
         node: Option<String>,
     },
@@ -83,7 +85,8 @@ pub enum UserAction {
     SetSecret {
         name: String,
     },
-    /// `admits` is `worker` or `controller`. The pool `NAME` stands for one that the user chooses.
+    /// Creates a join token. `admits` is `worker` or `controller`. The pool name `NAME` is a placeholder for a pool
+    /// that the user chooses.
     CreateJoinToken {
         admits: Option<String>,
         pool: Option<String>,
@@ -91,11 +94,11 @@ pub enum UserAction {
     CreateOwner,
     RenewToken {
         user: String,
-        /// The user must also choose how long it is valid.
+        /// Whether the token has expired, in which case the user must also choose how long the new one is valid.
         #[serde(skip_serializing_if = "std::ops::Not::not")]
         has_expired: bool,
     },
-    /// For the whole cluster if `workspace` is absent.
+    /// Grants a role in `workspace`, or for the whole cluster if `workspace` is `None`.
     GrantRole {
         user: String,
         role: String,
@@ -110,11 +113,11 @@ pub enum UserAction {
         max_running: u32,
     },
     SetQuota(Box<NewQuota>),
-    /// Submits the job of the dry run, with other values for these dotted keys.
+    /// Submits the job of the dry run, overriding the dotted keys in `set` with the given values.
     Submit {
         set: Vec<(String, String)>,
     },
-    /// Submits a copy of the job of the run `like`, with other values for these dotted keys.
+    /// Submits a copy of the job of the run `like`, overriding the dotted keys in `set` with the given values.
     SubmitLike {
         like: String,
         name: String,
@@ -122,11 +125,11 @@ pub enum UserAction {
     },
     /// Lets a restored cluster use its workers and VMs.
     TakeOver,
-    /// Repeats the request in one of these workspaces.
+    /// Repeats the request in one of `workspaces`.
     ChooseWorkspace {
         workspaces: Vec<String>,
     },
-    /// Sets an allowance of what runs hold.
+    /// Sets a run quota, which limits the resources that runs may hold.
     #[non_exhaustive]
     SetRunQuota {
         key: Box<RunQuotaKey>,
@@ -139,7 +142,7 @@ pub enum UserAction {
         node: String,
         device: u8,
     },
-    /// States how long a run should take. `time` is a duration such as `1h30m`.
+    /// Sets a run's expected duration. `time` is a duration such as `1h30m`.
     SetExpectedTime {
         run: String,
         time: String,
@@ -170,7 +173,7 @@ impl UserAction {
         }
     }
 
-    /// The shell command, with `--workspace` if it must act outside the default workspace.
+    /// Returns the action's shell command, adding `--workspace` if the command must act outside the default workspace.
     pub(crate) fn command_in(&self, workspace: &str) -> String {
         let is_scoped = matches!(
             self,
@@ -272,7 +275,7 @@ fn format_run_quota(RunQuotaKey { scope, holder }: &RunQuotaKey, allowance: &All
     format!("quota set {}{amounts}{holder}{scope}", quoted(unit))
 }
 
-/// Returns the arguments that set an allowance, which are only a number if it equals `plain`.
+/// Returns the command-line arguments that set `allowance`. If `allowance` equals `plain`, they are just a number.
 fn format_allowance(allowance: &Allowance, plain: Allowance) -> String {
     if *allowance == plain {
         return format!(" {}", allowance.most().unwrap_or(0));
@@ -291,7 +294,7 @@ fn option(name: &str, value: Option<impl fmt::Display>) -> String {
     value.map(|value| format!(" --{name} {value}")).unwrap_or_default()
 }
 
-/// Quotes a word for a shell, if necessary: some names of VM families have spaces.
+/// Quotes `arg` for a shell, if necessary. For example, some names of VM families contain spaces.
 pub fn quoted(arg: &str) -> Cow<'_, str> {
     let is_plain = |c: char| c.is_ascii_alphanumeric() || "-_./:=,".contains(c);
     if arg.chars().all(is_plain) {
@@ -301,7 +304,8 @@ pub fn quoted(arg: &str) -> Cow<'_, str> {
     }
 }
 
-/// Adds `--workspace` to the commands in backticks that need it. Without it they would act on a namesake in `default`.
+/// Adds `--workspace` to each command in backticks in `text` that needs it. Without the option, the command would act
+/// on an object of the same name in the `default` workspace.
 pub fn in_workspace(text: &str, workspace: &str) -> String {
     const START: &str = "`tidegate ";
     let mut parts = text.split(START);

@@ -10,13 +10,14 @@ use serde::{Deserialize, Serialize};
 #[derive(Clone, Copy, Debug, PartialEq, Eq, Serialize, Deserialize)]
 #[serde(deny_unknown_fields)]
 pub struct Allowance {
-    /// Owned vCPU. Requests within `nominal` come before all requests that borrow.
+    /// The number of vCPUs that the account owns. Requests within `nominal` take precedence over all requests that
+    /// borrow.
     pub nominal: u64,
-    /// vCPU that the account may borrow beyond `nominal`; no limit when absent.
+    /// The number of vCPUs that the account may borrow beyond `nominal`, or `None` for no limit.
     pub borrowing_limit: Option<u64>,
-    /// vCPU of `nominal` that others may borrow; all when absent.
+    /// The number of vCPUs out of `nominal` that other accounts may borrow, or `None` for all of them.
     pub lending_limit: Option<u64>,
-    /// Weight among siblings when quota is borrowed; an account with weight 0 borrows last.
+    /// The account's weight among its siblings when quota is borrowed. An account with weight 0 borrows last.
     pub weight: u32,
     pub budget: Option<Budget>,
 }
@@ -28,22 +29,22 @@ impl Default for Allowance {
 }
 
 impl Allowance {
-    /// At most `limit` vCPU, all owned and none borrowed.
+    /// Creates an allowance that owns `limit` vCPUs and may borrow none.
     pub fn limited(limit: u64) -> Allowance {
         Allowance { nominal: limit, borrowing_limit: Some(0), ..Allowance::default() }
     }
 
-    /// At most `limit` vCPU, all borrowed.
+    /// Creates an allowance that owns no vCPUs and may borrow up to `limit`.
     pub fn capped(limit: u64) -> Allowance {
         Allowance { borrowing_limit: Some(limit), ..Allowance::default() }
     }
 
-    /// Whether the allowance has a budget but sets no amount of vCPU.
+    /// Returns `true` if the allowance has a budget but sets no number of vCPUs.
     pub fn is_without_amount(&self) -> bool {
         self.budget.is_some() && self.nominal == 0 && self.borrowing_limit.is_none()
     }
 
-    /// The most vCPU that the account may ever have; `None` without a borrowing limit.
+    /// Returns the maximum number of vCPUs that the account may ever have, or `None` if there is no borrowing limit.
     pub fn most(&self) -> Option<u64> {
         self.borrowing_limit.map(|more| self.nominal.saturating_add(more))
     }
@@ -69,7 +70,7 @@ pub enum Period {
 const DAY: u64 = 24 * 3600 * 1_000_000;
 
 impl Period {
-    /// Start of the period that contains `wall`, and start of the next one.
+    /// Returns the start of the period that contains `wall`, and the start of the next period.
     pub fn around(self, wall: WallMicros) -> (WallMicros, WallMicros) {
         let day = wall.0 / DAY;
         let (from, to) = match self {
@@ -88,7 +89,7 @@ impl Period {
         (WallMicros(from * DAY), WallMicros(to * DAY))
     }
 
-    /// Time from `wall` until the next period.
+    /// Returns the time from `wall` until the next period starts.
     pub fn remaining(self, wall: WallMicros) -> Millis {
         let (_, next) = self.around(wall);
         Millis((next.0 - wall.0).div_ceil(1000))
@@ -105,9 +106,9 @@ impl std::fmt::Display for Period {
     }
 }
 
-/// Year and month (from 1) of a day counted from 1970-01-01, in the proleptic Gregorian calendar.
+/// Converts a number of days since 1970-01-01 to a year and a month (from 1) in the proleptic Gregorian calendar.
 ///
-/// Years are counted from March: the leap day comes last, and one formula gives the lengths of all months.
+/// Internally, years are counted from March: the leap day comes last, and one formula gives the lengths of all months.
 fn year_and_month(day: u64) -> (u64, u64) {
     let from_0000_03_01 = day + 719_468;
     let era = from_0000_03_01 / 146_097;
@@ -119,7 +120,7 @@ fn year_and_month(day: u64) -> (u64, u64) {
     (era * 400 + year_of_era + u64::from(month <= 2), month)
 }
 
-/// The first day of a month, counted from 1970-01-01.
+/// Returns the first day of a month, as the number of days since 1970-01-01.
 fn first_day(year: u64, month: u64) -> u64 {
     let (year, month_from_march) = if month > 2 { (year, month - 3) } else { (year - 1, month + 9) };
     let era = year / 400;

@@ -18,9 +18,9 @@ pub struct Booking {
     pub pool: String,
     pub holder: BookingHolder,
     pub resources: BookedResources,
-    /// The periods in which the booking holds, in ascending order and without overlap.
+    /// The periods in which the booking is active, in ascending order and without overlap.
     pub windows: Vec<BookingWindow>,
-    /// What the driver needs to show the booking and to compute later windows. The core does not read it.
+    /// Data that the driver needs to display the booking and to compute later windows. The core does not read it.
     #[serde(with = "serde_bytes")]
     pub definition: Vec<u8>,
 }
@@ -48,12 +48,12 @@ impl Booking {
         self.list_windows_from(wall).first().is_some_and(|window| window.from <= wall)
     }
 
-    /// Returns whether any window overlaps this one.
+    /// Returns whether any of the booking's windows overlaps `other`.
     pub fn overlaps(&self, other: BookingWindow) -> bool {
         self.list_windows_from(other.from).first().is_some_and(|window| window.from < other.until)
     }
 
-    /// Returns whether no run may use the resources.
+    /// Returns whether the booking is for maintenance, so that no run may use its resources.
     pub fn is_maintenance(&self) -> bool {
         self.holder == BookingHolder::Nobody
     }
@@ -66,7 +66,7 @@ pub struct BookingWindow {
     pub until: WallMicros,
 }
 
-/// Whose runs may use a booking.
+/// The holder of a booking, which determines whose runs may use it.
 #[derive(Clone, Debug, PartialEq, Eq, PartialOrd, Ord, Serialize, Deserialize)]
 #[non_exhaustive]
 pub enum BookingHolder {
@@ -78,18 +78,18 @@ pub enum BookingHolder {
     Users(BTreeSet<String>),
 }
 
-/// What a booking holds of its pool.
+/// The resources of a pool that a booking reserves.
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
 #[non_exhaustive]
 pub enum BookedResources {
     /// All nodes of the machines with these names, also after a machine has joined again.
     Machines(BTreeSet<String>),
-    /// These nodes, for as long as they exist. VMs have no names, so this is how they get maintenance.
+    /// These nodes, for as long as they exist. VMs have no names, so this is how maintenance is booked for a VM.
     Nodes(BTreeSet<NodeId>),
     /// Every node that the pool has during a window. A pool that rents VMs cannot be booked in this way.
     WholePool,
-    /// This many GPUs, each with its share of its node's CPUs and memory. The planner chooses them, and replaces those
-    /// that fail.
+    /// `count` GPUs, each with its share of its node's CPUs and memory. The planner chooses the GPUs, and replaces
+    /// those that fail.
     Gpus {
         count: u32,
         /// The model that the GPUs must [match](crate::gpu_model::matches), or `None` if any will do.
@@ -97,7 +97,7 @@ pub enum BookedResources {
     },
 }
 
-/// A change of the bookings of a workspace.
+/// A change to the bookings of a workspace.
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
 #[non_exhaustive]
 pub enum BookingCommand {
@@ -107,7 +107,7 @@ pub enum BookingCommand {
         workspace: String,
         name: String,
     },
-    /// Replaces the windows of a booking. It does nothing if the booking has changed since it had this revision.
+    /// Replaces the windows of a booking. Does nothing if the booking has changed since `revision`.
     Extend {
         workspace: String,
         name: String,

@@ -30,7 +30,8 @@ use serde::{Deserialize, Serialize};
 /// One log entry: commands that are applied in order.
 #[derive(Clone, Debug, PartialEq, Serialize, Deserialize)]
 pub struct Entry {
-    /// The cluster's time. `State::now` becomes this value, but never goes back.
+    /// The cluster time of the entry. Applying the entry advances `State::now` to this value, but never moves it
+    /// backwards.
     pub now: Millis,
     /// The leader's wall clock, for records, budget periods and `keep_until`.
     pub wall: WallMicros,
@@ -45,7 +46,7 @@ impl Entry {
         data
     }
 
-    /// Reads an entry from the log.
+    /// Deserializes an entry from its bytes in the log.
     ///
     /// # Errors
     /// The bytes are damaged, or hold a command that this release does not know.
@@ -54,7 +55,7 @@ impl Entry {
     }
 }
 
-/// One change of the replicated state.
+/// One change to the replicated state.
 #[derive(Clone, Debug, PartialEq, Serialize, Deserialize)]
 pub enum Command {
     Client {
@@ -63,6 +64,6 @@ pub enum Command {
         command: ClientCommand,
     },
     Plan(PlanCommand),
-    /// Reported by an agent, a provider or the leader.
+    /// A fact reported by an agent, a provider or the leader.
     Observed(Observation),
 }

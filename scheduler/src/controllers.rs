@@ -1,23 +1,24 @@
-//! The table of controllers with their desired roles and addresses, and surveys of the files and history that each is
-//! missing.
+//! The table of controllers with their desired roles and addresses, and scans for the files and history that each
+//! controller is missing.
 
 use crate::ids::{ContentId, ControllerId};
 use serde::{Deserialize, Serialize};
 use std::collections::BTreeMap;
 use std::fmt;
 
-/// A controller's addresses and supported version, as it reports them.
+/// A controller's addresses and supported machine version, as reported by that controller.
 #[derive(Clone, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
 pub struct ControllerCard {
-    /// `ip:port` for other controllers and agents; empty until reported.
+    /// The `ip:port` to which other controllers and agents connect. Empty until reported.
     pub address: String,
-    /// Base URL of its HTTP server; empty if it has none.
+    /// The base URL of the controller's HTTP server. Empty if it has none.
     pub http: String,
-    /// The highest machine version that it supports; 0 until reported, and for releases that do not report it.
+    /// The highest machine version that the controller supports. It is 0 until reported, and for releases that do not
+    /// report it.
     #[serde(default)]
     pub supports: u32,
-    /// The renewed CA that this controller has stored. Older releases cannot read this field, so it stays absent until all
-    /// controllers are upgraded.
+    /// The id of the renewed CA that the controller has stored. Older releases cannot read this field, so it stays
+    /// `None` until all controllers are upgraded.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub authority: Option<ContentId>,
 }
@@ -26,11 +27,11 @@ pub struct ControllerCard {
 #[derive(Clone, Copy, Debug, PartialEq, Eq, Serialize, Deserialize)]
 #[serde(rename_all = "snake_case")]
 pub enum DesiredRole {
-    /// It votes once it has caught up.
+    /// The controller becomes a voter once it has caught up.
     Voter,
-    /// It follows without a vote.
+    /// The controller replicates the log but does not vote.
     Learner,
-    /// It is to be removed.
+    /// The controller is to be removed from the group.
     Leaving,
 }
 
@@ -39,14 +40,15 @@ pub enum DesiredRole {
 pub struct Controller {
     pub card: ControllerCard,
     pub wish: DesiredRole,
-    /// The controller that this one replaces. It leaves once this one votes.
+    /// The controller that this controller replaces, if any. The replaced controller leaves once its replacement is a
+    /// voter.
     pub replaces: Option<ControllerId>,
 }
 
-/// The members of the group at one time. A survey holds only as long as they stay the same.
+/// The members of the Raft group at one point in time. A `FileSurvey` is valid only as long as its roster is unchanged.
 #[derive(Clone, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
 pub struct Roster {
-    /// The term in which this controller leads; `None` if it does not.
+    /// The term in which this controller is the leader, or `None` if it is not the leader.
     pub term: Option<u64>,
     pub voters: Vec<u64>,
     pub learners: Vec<u64>,
@@ -57,36 +59,36 @@ pub struct Roster {
 }
 
 impl Roster {
-    /// Voters and learners.
+    /// Returns the ids of all voters and learners.
     pub fn members(&self) -> impl Iterator<Item = u64> {
         self.voters.iter().chain(&self.learners).copied()
     }
 }
 
-/// What the leader's driver has found on the disks of the controllers.
+/// The result of a scan by the leader's driver for files and history that are missing from the controllers' disks.
 #[derive(Clone, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
 pub struct FileSurvey {
-    /// The members when the survey began.
+    /// The members of the group when the scan started.
     pub roster: Roster,
-    /// What each controller that has answered still lacks.
+    /// The data that is still missing from each controller that has responded.
     pub missing: BTreeMap<ControllerId, Missing>,
     /// The number of files that runs refer to but no controller has. They do not block a membership change.
     pub lost: u64,
 }
 
-/// What one controller lacks.
+/// The data that is missing from one controller.
 #[derive(Clone, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
 pub struct Missing {
-    /// Files that another controller has.
+    /// The number of missing files that another controller has.
     pub files: u64,
-    /// Whether it lacks a part of run history.
+    /// Whether a part of the run history is missing.
     pub history: bool,
-    /// Why files cannot be copied to it.
+    /// The reason why files cannot be copied to the controller, if any.
     pub error: Option<String>,
 }
 
 impl Missing {
-    /// Whether the controller has everything.
+    /// Returns `true` if nothing is missing and there is no error.
     pub fn is_nothing(&self) -> bool {
         *self == Missing::default()
     }

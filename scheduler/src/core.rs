@@ -1,7 +1,8 @@
-//! The scheduler core of one controller: consensus, state, index, planner and node monitor, driven by values alone.
+//! The scheduler core of one controller, which combines consensus, state, index, planner and node monitor, and does no
+//! I/O.
 //!
-//! `step` takes an input. Then call `poll_effect` until it returns `None`, and step again at `next_wakeup`
-//! at the latest.
+//! A driver passes each input to `step`, then calls `poll_effect` until it returns `None`. The driver must call `step`
+//! again at `next_wakeup` at the latest.
 
 mod applying;
 mod authority;
@@ -51,9 +52,10 @@ use std::collections::{BTreeMap, BTreeSet, VecDeque};
 /// A controller's identity in the Raft group.
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
 pub struct Member {
-    /// From 1; never reused for another controller.
+    /// The controller's id. Ids start at 1, and are never reused for another controller.
     pub id: u64,
-    /// The voters when the group was created. They are the same on every controller, also on those that joined later.
+    /// The voters when the group was created. The list is the same on every controller, including those that joined
+    /// later.
     pub founders: Vec<u64>,
 }
 
@@ -62,46 +64,49 @@ pub struct Core {
     pub(crate) limits: Limits,
     /// The revision of the shared configuration that `limits` reflects.
     config_revision: u64,
-    /// When that revision took effect, on the driver's clock.
+    /// The time at which `config_revision` took effect, on the driver's clock.
     configured_at: Millis,
     pub(crate) id: u64,
     pub(crate) consensus: Consensus,
     pub(crate) state: State,
     pub(crate) index: Index,
-    /// Undo records for the last plan while it is not applied. The index contains the plan already.
+    /// Undo records for the last plan, kept until the plan is applied. The index already includes the plan.
     planned: Vec<TakenCapacity>,
     pub(crate) watch: NodeMonitor,
     pub(crate) effects: VecDeque<Effect>,
     pub(crate) moment: Moment,
-    /// Member info that controllers have sent to this one.
+    /// The latest `ControllerCard` that each controller has sent to this controller.
     pub(crate) member_info: BTreeMap<ControllerId, ControllerCard>,
     pub(crate) reads: PendingReads,
     pub(crate) snapshots: SnapshotSchedule,
     /// The commands for the next entries, each with the client that awaits its reply.
     waiting: VecDeque<(Command, Option<ClientToken>)>,
-    /// Our entries that are not applied yet, by index and term, with the clients that wait for them.
+    /// The entries that this controller has proposed but not yet applied, by index and term, with the clients that wait
+    /// for them.
     in_flight: BTreeMap<(u64, u64), Vec<(usize, ClientToken)>>,
-    /// Machines that the entry in flight declares lost.
+    /// The nodes of machines that the entry in flight declares lost.
     losing: BTreeSet<NodeId>,
     leading: Option<LeaderClock>,
     leader_seen: Option<LeaderSeen>,
-    /// Absent if this controller leads, and until it has asked the leader.
+    /// The status last received from the leader. `None` if this controller is the leader, or has not queried the leader
+    /// yet.
     followed: Option<FollowedLeader>,
     replan_at: Option<Millis>,
-    /// Pools that the next pass must include, as the last plan says.
+    /// The pools that the next planning pass must include, according to the last plan.
     holds: BTreeSet<PoolId>,
-    /// The drain of this process alone, which is about to stop.
+    /// The drain mode of this process alone, which is set when the process is about to stop.
     drain: DrainMode,
     pressure: Option<String>,
     disk_space: DiskSpaceReports,
-    /// The driver's last survey, which may predate the current membership.
+    /// The driver's last scan for missing files, which may predate the current membership.
     file_scan: FileSurvey,
-    /// This controller was removed, or met an entry that it cannot read. It ignores all input from then on.
+    /// Whether this controller was removed, or encountered an entry that it cannot read. A stopped controller ignores
+    /// all input.
     stopped: bool,
 }
 
 impl Core {
-    /// Starts from what was read back from the disk. A sole voter elects itself at once.
+    /// Creates the core from the state and log that were read back from disk. A sole voter elects itself immediately.
     ///
     /// # Errors
     /// The state was written by a later release, or the data is inconsistent.
@@ -150,7 +155,8 @@ impl Core {
         Ok(core)
     }
 
-    /// Handles one input. If `moment.elapsed` goes back, the core's clock stands still.
+    /// Handles one input. If `moment.elapsed` is earlier than in a previous call, the core's clock keeps its current
+    /// value.
     pub fn step(&mut self, moment: Moment, input: Input) {
         self.moment.elapsed = self.moment.elapsed.max(moment.elapsed);
         self.moment.wall = moment.wall;
@@ -162,12 +168,14 @@ impl Core {
         self.advance();
     }
 
-    /// The next effect to carry out; `None` until the next step.
+    /// Removes and returns the next effect for the driver to carry out. Returns `None` if no effects remain until the
+    /// next `step`.
     pub fn poll_effect(&mut self) -> Option<Effect> {
         self.effects.pop_front()
     }
 
-    /// When to step again even without input, on the driver's clock.
+    /// Returns the time, on the driver's clock, at which `step` must be called even without input, or `None` if no
+    /// timer is pending.
     pub fn next_wakeup(&self) -> Option<Millis> {
         if self.stopped {
             return None;
@@ -185,27 +193,27 @@ impl Core {
         [tick, planned, watch, self.reads.resend_at()].into_iter().flatten().min()
     }
 
-    /// The number of this controller.
+    /// Returns the id of this controller.
     pub fn id(&self) -> ControllerId {
         ControllerId(self.id)
     }
 
-    /// The limits that this controller works with.
+    /// Returns the limits that this controller currently uses.
     pub fn limits(&self) -> &Limits {
         &self.limits
     }
 
-    /// The replicated state as of the last applied entry.
+    /// Returns the replicated state as of the last applied entry.
     pub fn state(&self) -> &State {
         &self.state
     }
 
-    /// The index of the state, as if the last plan were already applied.
+    /// Returns the index of the state, as if the last plan were already applied.
     pub fn index(&self) -> &Index {
         &self.index
     }
 
-    /// The index of the state as it is applied, without the last plan.
+    /// Returns the index of the applied state, without the effects of a plan that is not applied yet.
     pub fn settled_index(&self) -> Cow<'_, Index> {
         if self.planned.is_empty() {
             return Cow::Borrowed(&self.index);
@@ -215,43 +223,45 @@ impl Core {
         Cow::Owned(index)
     }
 
-    /// The leader's observations of nodes and attempts; on a follower, as the leader has told them last.
+    /// Returns the leader's observations of nodes and attempts. On a follower, these are the observations last received
+    /// from the leader.
     pub fn watch(&self) -> &NodeMonitor {
         &self.watch
     }
 
-    /// Whether this controller leads and has applied all earlier entries.
+    /// Returns `true` if this controller is the leader and has applied all entries of earlier terms.
     pub fn is_leading(&self) -> bool {
         self.leading.is_some()
     }
 
-    /// The leader, as far as this controller knows.
+    /// Returns the id of the leader, or `None` if this controller knows of none.
     pub fn leader(&self) -> Option<ControllerId> {
         self.consensus.leader().map(ControllerId)
     }
 
-    /// The members of the group as of the last applied entry.
+    /// Returns the members of the Raft group as of the last applied entry.
     pub fn members(&self) -> &Members {
         self.consensus.members()
     }
 
-    /// The current Raft term.
+    /// Returns the current Raft term.
     pub fn term(&self) -> u64 {
         self.consensus.term()
     }
 
-    /// A follower's replication progress; `None` unless this controller leads.
+    /// Returns the replication progress of the follower `of`, or `None` if this controller is not the leader or `of` is
+    /// not a member.
     pub fn progress(&self, of: ControllerId) -> Option<crate::consensus::Progress> {
         self.consensus.progress(of.0)
     }
 
-    /// Why new runs are refused, if the disk under the log has no space.
+    /// Returns the reason why new runs are refused if the disk that holds the log has no space, otherwise `None`.
     pub fn pressure(&self) -> Option<&str> {
         self.pressure.as_deref()
     }
 
-    /// The cluster's time: the present on the leader and on followers that have asked it, otherwise that of the last applied
-    /// entry.
+    /// Returns the cluster time. This is the current time on the leader and on followers that have queried the leader,
+    /// and otherwise the time of the last applied entry.
     pub fn cluster_now(&self) -> Millis {
         match &self.leading {
             Some(leading) => leading.cluster.after(self.moment.elapsed.since(leading.elapsed)),
@@ -262,7 +272,8 @@ impl Core {
         }
     }
 
-    /// Whether the state has a drain, or the core has received [`Input::Drain`] and no [`Input::Resume`] since.
+    /// Returns `true` if the state records a cluster drain, or the core has received [`Input::Drain`] and no
+    /// [`Input::Resume`] since.
     pub fn is_draining(&self) -> bool {
         self.drain_mode() > DrainMode::No
     }
@@ -271,7 +282,7 @@ impl Core {
         self.drain.max(self.state.drain.map_or(DrainMode::No, |drain| DrainMode::of(drain.force)))
     }
 
-    /// Whether a drain is complete: the only nodes left are idle machines that joined.
+    /// Returns `true` if a drain is complete, which is when the only nodes left are idle machines that joined.
     pub fn is_drained(&self) -> bool {
         let stays = |(id, node): (NodeId, &Node)| self.state.is_own_machine(id) && node.attempts.is_empty();
         self.is_draining() && (self.state.is_standby() || self.state.nodes().all(stays))
@@ -296,7 +307,7 @@ impl Core {
         self.handle_output(released);
     }
 
-    /// Processes everything that needs no further input.
+    /// Does all the work that is possible without further input.
     fn advance(&mut self) {
         loop {
             if self.stopped {
@@ -317,7 +328,8 @@ impl Core {
         }
     }
 
-    /// Handles output of consensus; returns whether an entry was applied.
+    /// Turns the output of consensus into effects, and applies its committed entries. Returns `true` if an entry was
+    /// applied.
     fn handle_output(&mut self, output: ConsensusOutput) -> bool {
         self.effects.extend(output.persist.into_iter().map(Effect::Persist));
         for message in output.messages {

@@ -1,4 +1,4 @@
-//! Constructors that fill in the usual settings of runs and pools.
+//! Constructors that fill in the default settings of runs and pools.
 
 use crate::command::{OnDisconnect, PoolSettings, QueueOrder, Scheduling, Submit};
 use crate::ids::ContentId;
@@ -8,7 +8,8 @@ use crate::state::DEFAULT_WORKSPACE;
 use crate::time::Millis;
 
 impl Submit {
-    /// One run for the default pool, with medium priority and 60 s between SIGTERM and SIGKILL.
+    /// Creates a submission of a single run for the default pool, with medium priority and 60 s between SIGTERM and
+    /// SIGKILL.
     ///
     /// `digest` identifies what the run does. Submitting the same name and digest again adds nothing.
     pub fn new(name: impl Into<String>, need: Need, digest: ContentId) -> Submit {
@@ -31,7 +32,8 @@ impl Submit {
 }
 
 impl PoolSettings {
-    /// A pool of the default workspace that grows from 0 nodes. Idle nodes are released after two minutes.
+    /// Creates the settings of a pool in the default workspace that scales from 0 to `max_instances` nodes. Idle nodes
+    /// are released after two minutes.
     pub fn new(name: impl Into<String>, size: VmSize, max_instances: u32) -> PoolSettings {
         PoolSettings {
             workspace: DEFAULT_WORKSPACE.into(),

@@ -1,4 +1,6 @@
-//! What a run demands of its pool. Equal demands are planned as one, so the queue is kept by demand and not by run.
+//! Defines `Demand`, the requirements that a run places on its pool.
+//!
+//! Runs with equal demands are planned together, so the queue is organised by demand and not by run.
 
 use crate::limits::agreed;
 use crate::policy::Topology;
@@ -6,27 +8,29 @@ use crate::resources::Need;
 use crate::time::Millis;
 use std::fmt;
 
-/// What a run demands of its pool.
+/// The requirements that a run places on its pool. Runs with equal demands are planned together.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord, Hash)]
 pub struct Demand {
     pub need: Need,
-    /// Elements that start at once; 1 unless the run is a gang.
+    /// The number of elements that must start together. It is 1 unless the run is a gang.
     pub members: u32,
     pub topology: Topology,
-    /// The expected or predicted time of an element, rounded up; `NEVER` if unknown.
+    /// The expected or predicted duration of one element, rounded up, or `Millis::NEVER` if it is unknown.
     pub time: Millis,
-    /// Equal for runs that require the same labels; 0 for those that require none.
+    /// A key for the node labels that the run requires. It is equal for runs that require the same labels, and 0 for
+    /// runs that require none.
     pub require: u64,
-    /// How long before a booking for others the run must start to use its resources. This never rests on a prediction.
+    /// The time by which the run must start ahead of a booking for others in order to use the booked resources. It is
+    /// never based on a prediction.
     pub lead: Millis,
-    /// Whether the run may be stopped for a booking, and so may borrow what a holder leaves idle.
+    /// Whether the run may be stopped for a booking, and so may borrow booked resources that the holder leaves idle.
     pub may_cross: bool,
-    /// The [level](crate::state::runs::RunService::level) of the time that the run has had.
+    /// The [level](crate::state::runs::RunService::level) of the execution time that the run has received so far.
     pub service_level: u8,
 }
 
 impl Demand {
-    /// The demand of a run without a gang and without an `expected_time`.
+    /// Creates the demand of a run that is not a gang and has no `expected_time`.
     pub fn plain(need: Need) -> Demand {
         Demand {
             need,

@@ -1,4 +1,4 @@
-//! Durations as text, for tables and for sentences.
+//! Formats durations as text, for tables and for sentences.
 
 const MINUTE: u64 = 60;
 const HOUR: u64 = 60 * MINUTE;
@@ -17,7 +17,8 @@ pub fn span(seconds: f64) -> String {
     }
 }
 
-/// Like [`span`], but rounds to the second and keeps the sign. Use it for computed figures, such as means and differences.
+/// Formats a duration like [`span`], but rounds to the second and keeps the sign. Use it for computed figures, such as
+/// means and differences.
 pub fn rounded_span(seconds: f64) -> String {
     let sign = if seconds < 0.0 { "-" } else { "" };
     match seconds.abs() {
@@ -27,7 +28,8 @@ pub fn rounded_span(seconds: f64) -> String {
     }
 }
 
-/// Formats a duration without rounding it to one unit, as files and flags spell it: `1d12h`.
+/// Formats `millis` with as many units as needed, in the syntax of files and flags, such as `1d12h`. The duration is
+/// rounded up to whole seconds.
 pub(crate) fn format_exact(millis: u64) -> String {
     let mut seconds = millis.div_ceil(1000);
     let mut text = String::new();
@@ -40,7 +42,7 @@ pub(crate) fn format_exact(millis: u64) -> String {
     if text.is_empty() { "0s".to_owned() } else { text }
 }
 
-/// Milliseconds in one unit, for a sentence: `3 minutes`.
+/// Formats `millis` for a sentence, rounded to a single unit, such as `3 minutes`.
 pub(crate) fn format_span(millis: u64) -> String {
     let seconds = millis / 1000;
     let (name, unit) = match seconds {

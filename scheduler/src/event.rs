@@ -16,14 +16,14 @@ use serde::{Deserialize, Serialize};
 /// One event, with its position in the log.
 #[derive(Clone, Debug, PartialEq, Serialize, Deserialize)]
 pub struct Event {
-    /// The entry that caused the event. Events of one entry come in order.
+    /// The index of the log entry that caused the event. The events of one entry are emitted in order.
     pub index: u64,
-    /// The leader's wall clock in that entry.
+    /// The leader's wall clock, as recorded in the entry that caused the event.
     pub wall: WallMicros,
     pub what: What,
 }
 
-/// What an event reports.
+/// The content of an `Event`: what happened.
 #[derive(Clone, Debug, PartialEq, Serialize, Deserialize)]
 pub enum What {
     Submitted {
@@ -37,14 +37,14 @@ pub enum What {
         slot: Slot,
         fence: Fence,
         node: NodeId,
-        /// Counted from 1.
+        /// The number of the attempt, counted from 1.
         attempt: u32,
     },
     /// An attempt ended, and its result was accepted for the element.
     Ended {
         slot: Slot,
         node: NodeId,
-        /// Counted from 1.
+        /// The number of the attempt, counted from 1.
         attempt: u32,
         ending: Ending,
         report: Box<Report>,
@@ -90,7 +90,7 @@ pub enum What {
         node: NodeId,
         /// How long the node was idle, in milliseconds.
         idle_ms: u64,
-        /// Cost of the idle time, in millionths of a US dollar.
+        /// The cost of the idle time, in millionths of a US dollar.
         cost_micros: u64,
     },
     /// An attempt is stopped so that another run can start. Its element is queued again.
@@ -116,15 +116,15 @@ pub enum What {
         workspace: String,
         limits: RunLimits,
     },
-    /// Ended elements were queued again, for a client or because their gang restarts.
+    /// Ended elements were queued again, at a client's request or because their gang restarts.
     Retried {
         run: RunId,
-        /// `None` for all that did not complete.
+        /// The index of the retried element, or `None` for all elements that did not complete.
         element: Option<u32>,
     },
     CancelRequested {
         run: RunId,
-        /// `None` for all elements.
+        /// The index of the element to cancel, or `None` for all elements.
         element: Option<u32>,
     },
     /// A pool was created or changed.
@@ -143,7 +143,7 @@ pub enum What {
     },
     QuotaSet {
         key: QuotaKey,
-        /// `None` if the allowance was removed.
+        /// The new allowance, or `None` if the allowance was removed.
         allowance: Option<Allowance>,
     },
     /// A node changed its phase.
@@ -166,20 +166,20 @@ pub enum What {
         run: RunId,
         settings: Vec<RunSetting>,
     },
-    /// A user's request was carried out. For the audit log.
+    /// A user's request was carried out. This event is for the audit log.
     Requested {
         user: String,
         /// The address that the request came from.
         from: String,
-        /// Such as `run.cancel`.
+        /// The name of the action, such as `run.cancel`.
         action: String,
-        /// `None` for what belongs to no workspace.
+        /// The workspace of the target, or `None` if the target belongs to no workspace.
         workspace: Option<String>,
         /// The name of the run, pool, node or user; may be empty.
         target: String,
     },
-    /// A report on an attempt that has ended before, usually because it was lost. It changes no result; history takes its
-    /// logs and its start time, if the attempt was on this node.
+    /// A report arrived for an attempt that had already ended, usually because it was lost. The report changes no
+    /// result; history takes the logs and the start time from it, if the attempt was on `node`.
     ReportedLate {
         node: NodeId,
         report: Box<Report>,
@@ -201,7 +201,8 @@ pub enum What {
         from: String,
         to: String,
     },
-    /// Precedes the end of an attempt that has saved a checkpoint or has stalled.
+    /// A breakdown of how an attempt spent its time. It is emitted just before the end of an attempt that has saved a
+    /// checkpoint or has stalled.
     Spent {
         slot: Slot,
         fence: Fence,
@@ -215,7 +216,7 @@ pub enum What {
     },
 }
 
-/// What happened to a node.
+/// A change in a node's life cycle, as reported by `What::Node`.
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
 pub enum NodeChange {
     Requested,
@@ -225,7 +226,7 @@ pub enum NodeChange {
     Failed {
         reason: String,
     },
-    /// The provider takes the VM away.
+    /// The provider is evicting the VM.
     Evicted {
         /// The time until the node is gone.
         notice_ms: u64,
@@ -243,7 +244,7 @@ pub enum NodeChange {
     },
     /// The fair-share drain ended, and runs may start on the node again.
     Stays,
-    /// Silent for longer than `Limits::lost_after`.
+    /// The node was silent for longer than `Limits::lost_after`.
     Lost,
     Released {
         reason: ReleaseReason,
@@ -251,7 +252,7 @@ pub enum NodeChange {
     Gone,
     /// A client drained the node or its pool: no run starts there until a client resumes it.
     Cordoned {
-        /// As the client gave it; may be empty.
+        /// The reason that the client gave. May be empty.
         reason: String,
     },
     /// A client resumed the node: runs may start there again.

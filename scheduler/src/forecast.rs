@@ -1,8 +1,9 @@
-//! Forecasts: what would happen, and why a run waits. They are computed on forks, and change nothing.
+//! Forecasts what would happen, and explains why a run waits. Forecasts are computed on forks of the state, and change
+//! nothing.
 //!
-//! [`Fork::of`] is cheap and runs on the core's thread; everything else takes long and belongs on another one.
-//! [`explain`] is for a waiting run, [`dry_run`] for one that is not submitted yet. Both use [`Simulation`], which
-//! simulates a fork in virtual time.
+//! [`Fork::of`] is cheap and runs on the core's thread; everything else is slow and belongs on another thread.
+//! [`explain`] is for a waiting run, and [`dry_run`] for a run that is not submitted yet. Both use [`Simulation`],
+//! which simulates a fork in virtual time.
 
 mod advice;
 mod audience;
@@ -60,6 +61,6 @@ pub use suggest::Suggestion;
 pub use troubles::changed_troubles;
 pub use wording::money;
 pub use workspace_view::OTHER_RUN;
-/// The names at release 0037fe1.
+/// Aliases for the names that these types had at release 0037fe1.
 #[doc(hidden)]
 pub use {blocker::Blocker as Blocked, change::Resubmission as Instead, dry_run::DryRun as Preview};

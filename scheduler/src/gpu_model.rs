@@ -19,18 +19,19 @@ const KNOWN_CHIPS: &[(&str, u16)] = &[
     ("MI350", 288), ("MI355", 288), ("V520", 8), ("V620", 32), ("V710", 28),
 ];
 
-/// Names of makers and product lines, which do not tell models apart.
+/// Names of manufacturers and product lines, which do not distinguish models.
 const BRANDS: [&str; 6] = ["NVIDIA", "TESLA", "GEFORCE", "QUADRO", "AMD", "INSTINCT"];
-/// Tokens that say how a chip is built in. A generation may follow them, as in `SXM4`.
+/// Tokens that name a chip's form factor. A generation may follow them, as in `SXM4`.
 const FORMS: [&str; 4] = ["SXM", "PCIE", "NVL", "HBM"];
 /// Tokens after a chip's number that make it a variant of that chip, as in `L40S`.
 const VARIANTS: [&str; 7] = ["A", "G", "S", "X", "TI", "SUPER", "ADA"];
-/// Longer names are cut, since reports quote them.
+/// The maximum length of a model name, in characters. Longer names are truncated, since reports quote them.
 const MAX_NAME_CHARS: usize = 32;
-/// How much less than its nominal memory a GPU may report. Error correction takes a sixteenth of some models.
+/// The percentage by which a GPU's reported memory may fall short of its nominal memory. Error correction takes a
+/// sixteenth on some models.
 const MEMORY_TOLERANCE_PERCENT: u64 = 7;
 
-/// How well the GPUs of a VM size match those that a job had.
+/// The degree to which the GPUs of a VM size match those that a job had.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord)]
 pub enum GpuMatch {
     /// The models differ, or one of them is unknown.
@@ -127,7 +128,8 @@ impl GpuName {
     }
 }
 
-/// Parses an amount of memory. A number up to 8 is a generation or counts slices, as in `SXM4` and `3g.20gb`.
+/// Parses `token` as an amount of memory in GB. Returns `None` for a number up to 8, which is a generation or counts
+/// slices, as in `SXM4` and `3g.20gb`.
 fn parse_gigabytes(token: &str) -> Option<u16> {
     token.parse().ok().filter(|memory| (9..1000).contains(memory))
 }
@@ -136,11 +138,12 @@ fn to_mebibytes(gigabytes: u16) -> u64 {
     u64::from(gigabytes) << 10
 }
 
-/// Returns whether a GPU is of a model that a job or a quota names. `memory_mib` is what the GPU reports, or 0 if that is
-/// unknown.
+/// Returns whether the GPU model `reported` matches the model `wanted`, which a job or a quota names. `memory_mib` is
+/// the memory that the GPU reports, or 0 if that is unknown.
 ///
-/// `wanted` may list alternatives, separated by `,` or `|`. A known chip matches only as a whole, so `A10` is no `A100`,
-/// but it includes its variants, such as `A10G`. Any other text matches as a part of the name, in any case.
+/// `wanted` may list alternatives, separated by `,` or `|`. A known chip matches only as a whole, so `A10` does not
+/// match `A100`, but it does match its variants, such as `A10G`. Any other text matches as a substring of the name,
+/// ignoring case.
 pub fn matches(reported: &str, memory_mib: u64, wanted: &str) -> bool {
     let (name, lowercase) = (GpuName::parse(reported), reported.to_lowercase());
     let is_match = |wanted: &str| {
@@ -159,26 +162,29 @@ pub fn matches(reported: &str, memory_mib: u64, wanted: &str) -> bool {
     wanted.is_empty() || wanted.split([',', '|']).map(str::trim).filter(|name| !name.is_empty()).any(is_match)
 }
 
-/// Returns the memory that a name states or implies, or `None` if the model is unknown or sold with several sizes.
+/// Returns the memory that the model `name` states or implies, or `None` if the model is unknown or sold with several
+/// sizes.
 pub fn find_memory_mib(name: &str) -> Option<u64> {
     GpuName::parse(name).find_memory().map(to_mebibytes)
 }
 
-/// Returns whether a GPU has at least `min_mib` of memory. `memory_mib` is what it reports; if that is 0, its name decides.
+/// Returns whether a GPU has at least `min_mib` of memory. `memory_mib` is the memory that the GPU reports; if that is
+/// 0, the memory is derived from the model `name`.
 ///
-/// A GPU reports a little less than it is sold with, so one with 81,559 MiB has 80 GiB.
+/// A GPU reports a little less than its nominal memory, so one with 81,559 MiB counts as having 80 GiB.
 pub fn has_memory(name: &str, memory_mib: u64, min_mib: u64) -> bool {
     let known = || Some(memory_mib).filter(|reported| *reported > 0).or_else(|| find_memory_mib(name));
     min_mib == 0 || known().is_some_and(|memory| memory >= min_mib - min_mib / 100 * MEMORY_TOLERANCE_PERCENT)
 }
 
-/// Returns a name as the catalogue spells it: `nvidia_a100-sxm4-80gb` is `A100-80GB`. `|` separates alternatives.
+/// Converts model names to the spelling of the catalogue: `nvidia_a100-sxm4-80gb` becomes `A100-80GB`. `|` separates
+/// alternatives.
 pub fn canonical(names: &str) -> String {
     let all = names.split([',', '|']).map(|name| GpuName::parse(name).to_canonical());
     all.filter(|name| !name.is_empty()).collect::<Vec<_>>().join("|")
 }
 
-/// Compares two [canonical] names, to tell whether the offered model can stand in for the wanted one.
+/// Compares two [canonical] names to determine whether the `offered` model can substitute for the `wanted` one.
 pub fn compare(wanted: &str, offered: &str) -> GpuMatch {
     fn split(name: &str) -> (&str, Option<u16>) {
         name.split_once('-')

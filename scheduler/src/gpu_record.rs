@@ -1,4 +1,4 @@
-//! What an agent reports about each GPU of its node, and what jobs and pools can ask of GPUs.
+//! The record that an agent reports for each GPU of its node, and the GPU settings of jobs and pools.
 
 use crate::gpus::Devices;
 use serde::{Deserialize, Serialize};
@@ -9,16 +9,17 @@ use serde::{Deserialize, Serialize};
 #[derive(Clone, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
 #[non_exhaustive]
 pub struct GpuRecord {
-    /// The driver's identifier, or an empty string if it gives none. It need not be unique across nodes.
+    /// The GPU driver's identifier for the GPU, or an empty string if it provides none. It need not be unique across
+    /// nodes.
     pub uuid: String,
     /// The model as the driver names it, or an empty string if that is unknown.
     pub model: String,
     /// The GPU's total memory, or 0 if that is unknown.
     pub memory_mib: u64,
-    /// The other GPUs of the node to which it has a direct link, such as NVLink.
+    /// The other GPUs of the node to which this GPU has a direct link, such as NVLink.
     pub links: Devices,
     pub health: GpuHealth,
-    /// Describes the process outside Tidegate that holds the GPU's memory, if there is one.
+    /// A description of the process outside Tidegate that holds the GPU's memory, if there is one.
     pub foreign_use: Option<String>,
 }
 
@@ -26,7 +27,7 @@ pub struct GpuRecord {
 #[derive(Clone, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
 #[non_exhaustive]
 pub enum GpuHealth {
-    /// No check gave a result. The GPU gets runs.
+    /// No check gave a result. Runs are still placed on the GPU.
     #[default]
     Unknown,
     Healthy,
@@ -34,7 +35,7 @@ pub enum GpuHealth {
     Unhealthy(String),
 }
 
-/// Why a GPU gets no new run.
+/// The reason why no new run is placed on a GPU.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 #[non_exhaustive]
 pub enum GpuOutage<'a> {
@@ -42,11 +43,12 @@ pub enum GpuOutage<'a> {
     Unhealthy(&'a str),
     /// An operator has drained the GPU for this reason, which may be empty.
     Drained(&'a str),
-    /// This process outside Tidegate uses the GPU, and the pool [excludes](GpuPolicy::excludes_foreign) such GPUs.
+    /// The named process outside Tidegate uses the GPU, and the pool [excludes](GpuPolicy::excludes_foreign) such GPUs.
     Foreign(&'a str),
 }
 
-/// What a job requires of its GPUs, beside the model in [`JobSettings::require`](crate::job::JobSettings::require).
+/// A job's requirements on its GPUs, in addition to the model in
+/// [`JobSettings::require`](crate::job::JobSettings::require).
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
 #[non_exhaustive]
 pub struct GpuRequirement {
@@ -59,23 +61,25 @@ pub struct GpuRequirement {
 }
 
 impl GpuRequirement {
-    /// Returns whether any GPUs will do.
+    /// Returns `true` if there is no requirement, so that any GPUs are acceptable.
     pub fn is_empty(&self) -> bool {
         *self == GpuRequirement::default()
     }
 }
 
-/// How a pool hands out its GPUs.
+/// A pool's settings for assigning its GPUs to runs.
 #[derive(Clone, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
 #[non_exhaustive]
 pub struct GpuPolicy {
-    /// Whether a GPU with [foreign use](GpuRecord::foreign_use) gets no run. Otherwise it is taken last.
+    /// Whether a GPU with [foreign use](GpuRecord::foreign_use) is excluded from placement. Otherwise it is chosen
+    /// last.
     #[serde(default)]
     pub excludes_foreign: bool,
     /// Whether agents deny each run the device files of the GPUs that it was not given.
     #[serde(default)]
     pub is_isolated: bool,
-    /// The only environment variable with which agents name a run's GPUs, or `None` for all that suit the vendor.
+    /// The only environment variable in which agents list a run's GPUs, or `None` to set all variables that suit the
+    /// vendor.
     #[serde(default)]
     pub variable: Option<String>,
 }

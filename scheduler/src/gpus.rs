@@ -1,8 +1,8 @@
-//! The GPUs of a node: the free capacity of each, and what a run takes.
+//! Types for the free capacity of each GPU of a node, sets of GPUs, and the GPUs that a run needs.
 
 use serde::{Deserialize, Serialize};
 
-/// Free thousandths of each GPU of a node, in device order.
+/// The free capacity of each GPU of a node, in thousandths of a GPU and in device order.
 #[derive(Clone, Copy, PartialEq, Eq, PartialOrd, Ord, Hash, Default, Serialize, Deserialize)]
 pub struct Gpus {
     count: u8,
@@ -24,7 +24,7 @@ pub enum GpuNeed {
 }
 
 impl GpuNeed {
-    /// The number of GPUs, and the thousandths needed of each.
+    /// Returns the number of GPUs needed, and the thousandths needed of each.
     pub fn parts(self) -> (usize, u16) {
         match self {
             GpuNeed::None => (0, 0),
@@ -33,7 +33,7 @@ impl GpuNeed {
         }
     }
 
-    /// The total need in thousandths of a GPU.
+    /// Returns the total need, in thousandths of a GPU.
     pub fn milli(self) -> u32 {
         let (count, each) = self.parts();
         count as u32 * u32::from(each)
@@ -51,7 +51,7 @@ impl Devices {
         Devices::one(count).map_or(Devices::ALL, |next| Devices(next.0 - 1))
     }
 
-    /// Device `n` alone; `None` if no node has that many.
+    /// Returns the set that contains only device `n`, or `None` if `n` is too large for any node.
     pub fn one(n: usize) -> Option<Devices> {
         (n < Gpus::COUNT).then(|| Devices(1 << n))
     }
@@ -74,7 +74,7 @@ impl Devices {
         Devices(self.0 & !other.0)
     }
 
-    /// Returns whether `other` has all of these devices.
+    /// Returns whether every device in this set is also in `other`.
     pub fn is_subset(self, other: Devices) -> bool {
         self.difference(other).is_empty()
     }
@@ -89,12 +89,12 @@ impl Devices {
         self.0.count_ones() as usize
     }
 
-    /// Returns whether the set has the device with this number.
+    /// Returns whether the set contains the device number `device`.
     pub fn contains(self, device: usize) -> bool {
         Devices::one(device).is_some_and(|one| self.0 & one.0 != 0)
     }
 
-    /// The device numbers in ascending order.
+    /// Returns an iterator over the device numbers, in ascending order.
     pub fn iter(self) -> impl Iterator<Item = usize> {
         let mut left = self.0;
         std::iter::from_fn(move || {
@@ -106,7 +106,7 @@ impl Devices {
     }
 }
 
-/// Collects device numbers. Those that no node can have are left out.
+/// Collects device numbers into a set, ignoring numbers that are too large for any node.
 impl FromIterator<usize> for Devices {
     fn from_iter<I: IntoIterator<Item = usize>>(devices: I) -> Devices {
         devices.into_iter().filter_map(Devices::one).fold(Devices::NONE, Devices::union)
@@ -119,60 +119,62 @@ impl Gpus {
     /// The free thousandths of an unused GPU.
     pub const WHOLE: u16 = 1000;
 
-    /// GPUs with these free thousandths; `None` if there are too many, or one has more than 1000.
+    /// Creates a `Gpus` from the free thousandths of each GPU. Returns `None` if there are more than `Gpus::COUNT`
+    /// values, or one exceeds 1000.
     pub fn new(free: &[u16]) -> Option<Gpus> {
         let mut gpus = Gpus { count: free.len() as u8, ..Gpus::default() };
         gpus.free.get_mut(..free.len())?.copy_from_slice(free);
         free.iter().all(|free| *free <= Gpus::WHOLE).then_some(gpus)
     }
 
-    /// `count` unused GPUs; `None` if that is too many.
+    /// Creates `count` unused GPUs. Returns `None` if `count` exceeds `Gpus::COUNT`.
     pub fn idle(count: usize) -> Option<Gpus> {
         Gpus::new([Gpus::WHOLE; Gpus::COUNT].get(..count)?)
     }
 
-    /// The free thousandths of each GPU.
+    /// Returns the free thousandths of each GPU, in device order.
     pub fn free(&self) -> &[u16] {
         &self.free[..self.count.into()]
     }
 
-    /// The free thousandths of all GPUs together.
+    /// Returns the free thousandths of all GPUs together.
     pub fn milli(&self) -> u32 {
         self.free().iter().map(|free| u32::from(*free)).sum()
     }
 
-    /// How many GPUs have at least `each` thousandths free, and the sum of their free thousandths.
+    /// Returns the number of GPUs that have at least `each` thousandths free, and the sum of their free thousandths.
     pub fn with(&self, each: u16) -> (usize, u32) {
         let with = self.free().iter().filter(|free| **free >= each);
         with.fold((0, 0), |(count, milli), free| (count + 1, milli + u32::from(*free)))
     }
 
-    /// The first device with exactly `level` thousandths free.
+    /// Returns the first device with exactly `level` thousandths free, or `None` if there is none.
     pub fn at_level(&self, level: u16) -> Option<Devices> {
         Devices::one(self.free().iter().position(|free| *free == level)?)
     }
 
-    /// The first `count` unused devices; `None` if there are fewer.
+    /// Returns the first `count` unused devices, or `None` if there are fewer.
     pub fn unused(&self, count: usize) -> Option<Devices> {
         let unused = (0..self.free().len()).filter(|device| self.free[*device] == Gpus::WHOLE).take(count);
         let (found, devices) = unused.fold((0, 0), |(found, bits), device| (found + 1, bits | 1 << device));
         (found == count).then_some(Devices(devices))
     }
 
-    /// The free capacity after `need` is taken from these devices; `None` if it does not fit, or their
-    /// number is wrong.
+    /// Returns the free capacity after `need` is taken from `devices`. Returns `None` if `need` does not fit, or the
+    /// number of devices does not match it.
     pub fn minus(mut self, need: GpuNeed, devices: Devices) -> Option<Gpus> {
         self.change(need, devices, |free, each| free.checked_sub(each))?;
         Some(self)
     }
 
-    /// The free capacity after `need` is returned to these devices; `None` if it cannot have been taken from them.
+    /// Returns the free capacity after `need` is given back to `devices`. Returns `None` if `need` cannot have been
+    /// taken from them.
     pub fn plus(mut self, need: GpuNeed, devices: Devices) -> Option<Gpus> {
         self.change(need, devices, |free, each| free.checked_add(each).filter(|free| *free <= Gpus::WHOLE))?;
         Some(self)
     }
 
-    /// Returns the free capacity if these devices count as full.
+    /// Returns the free capacity with `devices` counted as full.
     pub(crate) fn without(mut self, devices: Devices) -> Gpus {
         devices.iter().for_each(|device| self.free[device] = 0);
         self

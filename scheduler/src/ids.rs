@@ -37,31 +37,31 @@ macro_rules! id {
 }
 
 id!(
-    /// The number of a workspace.
+    /// The numeric id of a workspace.
     WorkspaceId(u32), "w");
 id!(
-    /// The number of a pool.
+    /// The numeric id of a pool.
     PoolId(u32), "p");
 id!(
-    /// The number of a node; never reused.
+    /// The numeric id of a node. Ids are never reused.
     NodeId(u64), "n");
 id!(
-    /// The number of a run, in order of submission. An array has one number.
+    /// The numeric id of a run. Ids are assigned in order of submission, and all elements of an array share one.
     RunId(u64), "r");
 id!(
-    /// Identifies a client that waits for an answer from this process; never replicated.
+    /// Identifies a client that waits for a response from this process. Tokens are never replicated.
     ClientToken(u64), "t");
 id!(
-    /// The number of a controller; never reused.
+    /// The numeric id of a controller. Ids are never reused.
     ControllerId(u64), "c");
 
 impl PoolId {
-    /// The pool of runs that are never placed. No pool has this number.
+    /// The placeholder pool of runs that are never placed. No real pool has this id.
     pub const NONE: PoolId = PoolId(0);
 }
 
 impl NodeId {
-    /// In history, the node of a result that no attempt has produced. No node has this number.
+    /// The placeholder node that history records for a result that no attempt has produced. No real node has this id.
     pub const NONE: NodeId = NodeId(0);
 }
 
@@ -78,13 +78,13 @@ impl Fence {
     /// entry.
     pub const POSITIONS: usize = 1 << 16;
 
-    /// The number of attempt `position` of the entry at `index`.
+    /// Creates the fencing number for the attempt at `position` in the log entry at `index`.
     pub fn new(index: u64, position: usize) -> Fence {
         debug_assert!(position < Fence::POSITIONS);
         Fence((index << 16) | position as u64)
     }
 
-    /// The log entry that created the attempt.
+    /// Returns the index of the log entry that created the attempt.
     pub fn index(self) -> u64 {
         self.0 >> 16
     }
@@ -106,12 +106,12 @@ impl fmt::Display for Fence {
 #[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord, Hash, Serialize, Deserialize)]
 pub struct Slot {
     pub run: RunId,
-    /// From 0; always 0 for a run that is not an array.
+    /// The index of the element, counted from 0. It is always 0 for a run that is not an array.
     pub element: u32,
 }
 
-/// Idempotency key, chosen by a client for one request that changes something. The same request with the same key
-/// gets the same answer.
+/// An idempotency key, chosen by a client for one request that changes the state. Repeating the request with the same
+/// key returns the same response.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord, Hash, Serialize, Deserialize)]
 pub struct RequestKey(#[serde(with = "serde_bytes")] pub [u8; 16]);
 

@@ -1,4 +1,6 @@
-//! The planner's index: derived from the state on every replica, from what `apply` touched.
+//! The planner's index of queued runs and free nodes.
+//!
+//! Every replica derives the index from the state, and updates it with the changes that `apply` reports.
 
 mod demands;
 mod lane;
@@ -26,14 +28,14 @@ use crate::time::Millis;
 use lane::LaneKey;
 use std::collections::{BTreeMap, BTreeSet};
 
-/// The queued runs by pool and demand, and the nodes by pool and free capacity.
+/// An index of the state for the planner: the queued runs by pool and demand, and the nodes by pool and free capacity.
 #[derive(Clone, Debug, Default, PartialEq)]
 pub struct Index {
     queues: BTreeMap<PoolId, Queue>,
     nodes: Nodes,
     /// Runs with a deadline that have not ended.
     runs_with_deadline: PageMap<RunId, ()>,
-    /// Runs that wait in another pool than the one that they were submitted to.
+    /// The runs that wait in a pool other than the one that they were submitted to.
     waiting_guests: PageMap<RunId, ()>,
     /// The elastic runs that have members on nodes, each with its pool.
     running_elastic: PageMap<RunId, PoolId>,
@@ -49,14 +51,15 @@ impl Index {
         Index::with(state, open.map(|(id, _)| id))
     }
 
-    /// Builds an index in which only these runs wait.
+    /// Builds an index of `state` whose queues contain only `runs`.
     pub fn with(state: &State, runs: impl Iterator<Item = RunId>) -> Index {
         let mut index = Index::default();
         runs.for_each(|run| index.refresh(IndexUpdate::Run(run), state));
         index.with_nodes(state)
     }
 
-    /// A copy without the nodes. It shares the memory of the queues, so their length does not matter.
+    /// Returns a copy of the index without the nodes. The copy shares the memory of the queues, so its cost does not
+    /// depend on their length.
     pub(crate) fn fork_queues(&self) -> Index {
         Index {
             queues: self.queues.clone(),
@@ -67,7 +70,7 @@ impl Index {
         }
     }
 
-    /// Adds all nodes to an index that has none, and marks all pools.
+    /// Adds all nodes of `state` to an index that has none, and marks all pools dirty.
     pub(crate) fn with_nodes(mut self, state: &State) -> Index {
         let nodes = state.nodes().map(|(id, _)| IndexUpdate::Node(id));
         let pools = state.pools().map(|(id, _)| IndexUpdate::Pool(id));
@@ -78,7 +81,7 @@ impl Index {
         self
     }
 
-    /// Updates the index for something that an entry changed.
+    /// Updates the index from `state` for one item, `touched`, that an entry changed.
     pub fn refresh(&mut self, touched: IndexUpdate, state: &State) {
         match touched {
             IndexUpdate::Run(id) => self.refresh_run(id, state),
@@ -174,23 +177,23 @@ impl Index {
         self.dirty.insert(from);
     }
 
-    /// The queue of a pool; `None` if it is empty.
+    /// Returns the queue of `pool`, or `None` if it is empty.
     pub fn queue(&self, pool: PoolId) -> Option<&Queue> {
         self.queues.get(&pool)
     }
 
-    /// How many elements wait, over all pools.
+    /// Returns the number of queued elements in all pools.
     pub fn waiting(&self) -> u64 {
         self.queues.values().map(Queue::waiting).sum()
     }
 
-    /// How many runs wait, over all pools.
+    /// Returns the number of queued runs in all pools.
     pub fn waiting_runs(&self) -> u64 {
         self.queues.values().map(Queue::runs).sum()
     }
 
-    /// The open runs with a deadline. The starting point rotates with `now`, so a caller that takes only the first few
-    /// eventually sees them all.
+    /// Returns the runs that have a deadline and have not ended. The starting point rotates with `now`, so a caller
+    /// that takes only the first few eventually sees them all.
     pub fn runs_with_deadline(&self, now: Millis) -> impl Iterator<Item = RunId> + '_ {
         let first = RunId(now.0 % (self.runs_with_deadline.last().map_or(0, |(run, ())| run.0) + 1));
         self.runs_with_deadline
@@ -199,7 +202,8 @@ impl Index {
             .map(|(run, ())| run)
     }
 
-    /// The runs that wait away from their home. As in [`Index::runs_with_deadline`], the starting point rotates with `now`.
+    /// Returns the runs that wait in a pool other than the one that they were submitted to. As in
+    /// [`Index::runs_with_deadline`], the starting point rotates with `now`.
     pub(crate) fn waiting_guests(&self, now: Millis) -> impl Iterator<Item = RunId> + '_ {
         let guests = &self.waiting_guests;
         let [min, max] = [guests.iter().next(), guests.last()].map(|run| run.map_or(0, |(run, ())| run.0));
@@ -217,12 +221,12 @@ impl Index {
         &self.nodes
     }
 
-    /// The nodes of all pools that are draining, unusable or being released.
+    /// Returns the nodes of all pools that are draining, unusable or being released.
     pub fn leaving_nodes(&self) -> impl Iterator<Item = NodeId> + '_ {
         self.nodes.leaving_nodes()
     }
 
-    /// The nodes of a pool; `None` if it has none.
+    /// Returns the nodes of `pool`, or `None` if it has none.
     pub fn pool_nodes(&self, pool: PoolId) -> Option<&PoolNodes> {
         self.nodes.pool(pool)
     }
@@ -232,7 +236,8 @@ impl Index {
         self.nodes.list_ends(pool, Millis(0)..Millis::NEVER)
     }
 
-    /// The queues to read, and the nodes to place runs on.
+    /// Borrows the queues immutably and the nodes mutably, so that the planner can place runs while it reads the
+    /// queues.
     pub(crate) fn parts_mut(&mut self) -> (&BTreeMap<PoolId, Queue>, &mut Nodes) {
         (&self.queues, &mut self.nodes)
     }
@@ -241,17 +246,17 @@ impl Index {
         &self.queues
     }
 
-    /// Returns the capacity that a planning pass took. Must be called before the next entry is applied.
+    /// Gives back the capacity that a planning pass took. Must be called before the next entry is applied.
     pub(crate) fn undo(&mut self, taken: Vec<TakenCapacity>) {
         self.nodes.undo(taken);
     }
 
-    /// Marks a pool for the next planning pass.
+    /// Marks `pool` dirty, so that the next planning pass includes it.
     pub(crate) fn mark_dirty(&mut self, pool: PoolId) {
         self.dirty.insert(pool);
     }
 
-    /// Returns the marked pools, and removes the marks.
+    /// Returns the pools that are marked dirty, and clears the marks.
     pub(crate) fn take_dirty(&mut self) -> BTreeSet<PoolId> {
         std::mem::take(&mut self.dirty)
     }

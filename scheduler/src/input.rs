@@ -1,4 +1,4 @@
-//! Everything that a driver can tell the core.
+//! Inputs: everything that a driver can pass to the core.
 
 use crate::command::ClientCommand;
 use crate::consensus::{PeerMessage, SnapshotPoint};
@@ -11,12 +11,12 @@ use crate::policy::Scarcity;
 use crate::time::Millis;
 use serde::{Deserialize, Serialize};
 
-/// One thing that happened outside the core.
+/// An event outside the core, which a driver passes to `Core::step`.
 #[derive(Clone, Debug, Serialize, Deserialize)]
 pub enum Input {
-    /// Time has passed. Send it at `next_wakeup`; it may come at any time.
+    /// Time has passed. The driver must send this at `next_wakeup`, and may send it at any other time.
     Wake,
-    /// The write with this number and all earlier ones are durable.
+    /// The write `number` and all earlier writes are durable.
     Persisted {
         /// The value of `Persist::number`.
         number: u64,
@@ -28,49 +28,50 @@ pub enum Input {
     SnapshotFailed,
     /// The disk under the log has no space for new runs, or has space again.
     Storage {
-        /// Why clients cannot submit runs; `None` if there is space.
+        /// The reason why clients cannot submit runs, or `None` if there is space.
         pressure: Option<String>,
     },
     /// Start no more runs, and release each node when it is idle.
     Drain {
-        /// Release nodes at once. Their runs are queued again.
+        /// Whether to release nodes immediately. Their runs are queued again.
         force: bool,
     },
     /// End a drain: runs start again. Nodes that were released are requested when runs need them.
     Resume,
     Client {
-        /// Returned in `Effect::Reply`.
+        /// Identifies the client. It is returned in `Effect::Reply`.
         token: ClientToken,
         /// Idempotency key. Submissions need none, because the run's name serves as one.
         key: Option<RequestKey>,
         command: ClientCommand,
     },
-    /// A client wants to read everything that is committed now.
+    /// A client requests a linearizable read, which sees everything that is committed now.
     Read {
-        /// Returned in `Effect::Readable`.
+        /// Identifies the client. It is returned in `Effect::Readable`.
         token: ClientToken,
     },
-    /// The leader has told this follower what only it knows.
+    /// This follower has received the information that only the leader has.
     LeaderSaid {
-        /// Returned in `Effect::Readable`, once the leader's entries are applied here.
+        /// Identifies the client. It is returned in `Effect::Readable` once this controller has applied the leader's
+        /// entries.
         token: ClientToken,
         view: Box<LeaderView>,
     },
     /// A Raft message from another controller.
     Peer {
-        /// Its sender must be the one that the connection's certificate names.
+        /// The message. Its sender must be the controller that the connection's certificate names.
         message: Box<PeerMessage>,
     },
     /// Another controller cannot be reached now.
     PeerUnreachable {
         peer: u64,
     },
-    /// A controller reports its member info. Also sent once for this controller itself.
+    /// A controller has reported its addresses and version. The driver also sends this once for this controller itself.
     PeerSaid {
         peer: ControllerId,
         card: ControllerCard,
     },
-    /// A snapshot from another controller is durable on this disk.
+    /// A snapshot from another controller is durable on this controller's disk.
     SnapshotArrived {
         /// The Raft message that came with the snapshot.
         message: Box<PeerMessage>,
@@ -80,29 +81,29 @@ pub enum Input {
     /// A snapshot was sent to another controller.
     SnapshotSent {
         to: u64,
-        /// False if the transfer failed.
+        /// Whether the transfer succeeded.
         delivered: bool,
     },
     /// Transfer leadership to another voter.
     Transfer {
-        /// The most advanced voter when absent.
+        /// The new leader, or `None` for the most up-to-date voter.
         to: Option<ControllerId>,
     },
     /// A connection to an agent is open.
     WorkerConnected {
-        /// As the agent's certificate names it.
+        /// The node that the agent's certificate names.
         node: NodeId,
     },
     /// A message from an agent.
     Worker {
-        /// As the agent's certificate names it.
+        /// The node that the agent's certificate names.
         node: NodeId,
         message: FromWorker,
     },
-    /// The certificate that an agent shows. Needed while the cluster's CA is renewed.
+    /// An agent has presented its certificate. The core needs this input while the cluster's CA is being renewed.
     WorkerCertified {
         node: NodeId,
-        /// The CA that has issued it.
+        /// The id of the CA that issued the certificate.
         authority: ContentId,
     },
     /// A connection to an agent ended. This alone has no effect: the node's lease decides.
@@ -114,35 +115,36 @@ pub enum Input {
         node: NodeId,
         event: ProviderEvent,
     },
-    /// This controller has stored its copy of the logs of an attempt that has ended. Only a leader acts on it.
+    /// This controller has stored its copy of the logs of an attempt that has ended. Only a leader acts on this input.
     LogsSalvaged {
         node: NodeId,
-        /// It names the logs and the start time.
+        /// A report that refers to the stored logs and gives the attempt's start time.
         report: Box<Report>,
     },
-    /// What the controllers lack of files and history. It replaces the last survey, and counts while its roster is
-    /// `Core::roster`.
+    /// The result of a scan for files and history that the controllers are missing. It replaces the previous scan, and
+    /// is valid while its roster equals `Core::roster`.
     Surveyed {
         survey: Box<FileSurvey>,
     },
-    /// The disk seems to hang. An idle leader then proposes an empty entry, and steps down if only others can write it.
+    /// The disk seems to hang. An idle leader then proposes an empty entry, and steps down if only other controllers
+    /// can write it.
     ProbeDisk,
 }
 
-/// What a provider reports about a node.
+/// An event that a provider reports about a node.
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
 pub enum ProviderEvent {
     /// The VM is being created.
     Booting,
-    /// The VM is in this domain, for example a rack.
+    /// The VM is in `domain`, for example a rack.
     Placed { domain: String },
     /// The provider refused to create the VM because of a shortage.
     Refused {
-        /// What the provider lacks.
+        /// The kind of shortage.
         scarce: Scarcity,
         reason: String,
     },
-    /// The provider takes the VM away. `Gone` follows.
+    /// The provider is evicting the VM. `Gone` follows.
     Evicted {
         /// The time until the node is gone; 0 if it is gone already.
         notice: Millis,
@@ -151,13 +153,15 @@ pub enum ProviderEvent {
     Failed { reason: String },
     /// The VM no longer exists.
     Gone,
-    /// The cloud has made the VM.
+    /// The cloud has created the VM.
     Created {
         /// The cloud's id of the VM.
         vm: String,
-        /// For how long it has been billed; [`Millis::NEVER`] if since the node was requested.
+        /// The time for which the VM has been billed, or [`Millis::NEVER`] if it has been billed since the node was
+        /// requested.
         ago: Millis,
     },
-    /// The provider has ended the VM because its runs exceeded a limit. They would do the same elsewhere, so they fail.
+    /// The provider has terminated the VM because its runs exceeded a limit. The runs would do the same elsewhere, so
+    /// they fail.
     Overused { reason: String },
 }

@@ -1,7 +1,7 @@
-//! A run as a client submits it, shared by the log, the state and the API.
+//! The types that describe a run as a client submits it. They are shared by the log, the state and the API.
 //!
-//! Programs build [`Submit`] and [`Scheduling`] with struct literals, so a new field would break them. New settings belong
-//! in [`JobSettings`], which is non-exhaustive.
+//! Programs build [`Submit`] and [`Scheduling`] with struct literals, so a new field would break them. New settings
+//! belong in [`JobSettings`], which is non-exhaustive.
 
 use crate::gpu_record::GpuRequirement;
 use crate::ids::{ContentId, FNV_OFFSET, PoolId, fnv1a};
@@ -24,7 +24,7 @@ pub struct Job {
 }
 
 impl Job {
-    /// A submission with these settings.
+    /// Creates a job from a submission and its optional settings.
     pub fn new(submit: Submit, settings: JobSettings) -> Job {
         Job { submit, settings }
     }
@@ -40,46 +40,48 @@ impl From<Submit> for Job {
 #[derive(Clone, Debug, Default, PartialEq, Eq, Deserialize)]
 #[non_exhaustive]
 pub struct JobSettings {
-    /// Who submitted the run. The server takes it from the request's token, never from the request itself.
+    /// The principal that submitted the run. The server derives it from the request's token, never from the request's
+    /// content.
     #[serde(default)]
     pub owner: Option<String>,
-    /// The run, its logs and its outputs are kept at least until this moment.
+    /// The time until which the run, its logs and its outputs are kept at least.
     #[serde(default)]
     pub keep_until: Option<WallMicros>,
-    /// Labels of the machines that the run can use.
+    /// The labels that a machine must have for the run to use it.
     #[serde(default)]
     pub require: Labels,
-    /// The run continues when its machine loses contact with the controllers, so it may overlap with its next attempt. This
-    /// only matters on machines that joined, since other nodes have no leases.
+    /// Whether the run continues when its machine loses contact with the controllers, and so may overlap with its next
+    /// attempt. This only matters on machines that joined, since other nodes have no leases.
     #[serde(default)]
     pub survives_silence: bool,
-    /// The run is held from its submission on, so it cannot start before a client releases it.
+    /// Whether the run is held from its submission, so that it cannot start before a client releases it.
     #[serde(default)]
     pub starts_held: bool,
     /// Settings that are sent to agents together with the specification.
     #[serde(default)]
     pub attempts: AttemptSettings,
-    /// Its parent, and whether it has steps.
+    /// The run's parent, and whether the run has steps.
     #[serde(default)]
     pub tree: TreeSettings,
     /// Hashes of the run's data and environment, the most important first. Among equally good nodes the run prefers one
     /// that has recently started a run with the same hashes.
     #[serde(default)]
     pub locality: Vec<u64>,
-    /// The runs with which it should not share a node. It has no effect on a gang.
+    /// The group of runs with which this run should not share a node. It has no effect on a gang.
     #[serde(default)]
     pub spread: Option<NodeSpread>,
-    /// The run uses only machines that have at least this capacity, although it may need a whole one.
+    /// The minimum capacity of the machines that the run may use. It applies even if the run needs a whole machine.
     #[serde(default)]
     pub least_machine: Option<Box<Resources>>,
-    /// The VM sizes of further accounts, beside those of [`Scheduling::serverless`]. The state does not keep them.
+    /// The VM sizes of further provider accounts, in addition to those of [`Scheduling::serverless`]. The state does
+    /// not store them.
     #[serde(default)]
     pub other_accounts: Vec<Serverless>,
-    /// The serverless pools to which the run may move, the best first; empty for any. The core chooses them, and ignores
-    /// those of a submission.
+    /// The serverless pools to which the run may move, the best first, or empty for any. The core chooses these pools,
+    /// and ignores the value in a submission.
     #[serde(default)]
     pub suitable_pools: Vec<PoolId>,
-    /// Each of these replaces the pool's rule of the same kind.
+    /// The run's own stall rules. Each replaces the pool's rule of the same kind.
     #[serde(default)]
     pub stall_rules: Option<Box<StallRules>>,
     /// The pools of VMs that count as having the labels in `require`. VMs have no labels, and only the submitter knows the
@@ -92,13 +94,13 @@ pub struct JobSettings {
     /// Whether the run is an interactive session, of which a quota may allow fewer than of other runs.
     #[serde(default)]
     pub is_session: bool,
-    /// What the job states itself, and so does not take from the defaults of its pool.
+    /// The settings that the job states explicitly, and so does not take from the defaults of its pool.
     #[serde(default)]
     pub stated: StatedSettings,
-    /// What the run requires of its GPUs beside their model.
+    /// The run's requirements on its GPUs, other than their model.
     #[serde(default)]
     pub gpus: GpuRequirement,
-    /// The run does not start before this moment. One in the past has no effect.
+    /// The earliest time at which the run may start. A time in the past has no effect.
     #[serde(default)]
     pub begin: Option<WallMicros>,
     /// Whether the run may start on resources that a booking for others needs before the run ends, and be stopped then. If
@@ -157,7 +159,8 @@ impl Elasticity {
     }
 }
 
-/// The settings that a job states, where [`Submit`] cannot tell them from its defaults.
+/// A record of which settings a job states explicitly, for the settings whose value in [`Submit`] cannot be
+/// distinguished from a default.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
 #[non_exhaustive]
 pub struct StatedSettings {
@@ -181,7 +184,8 @@ impl JobSettings {
         self.machines.allows(None) && (has_only_choice || self.matching_pools.contains(&pool))
     }
 
-    /// Lets the queue group runs by the machines that they can use. It is 0 if any will do.
+    /// Returns a hash of the run's requirements on machines, by which the queue groups runs. The hash is 0 if any
+    /// machine is acceptable.
     pub(crate) fn requirement_hash(&self) -> u64 {
         let extend = |parts: &[u64]| {
             parts.iter().fold(FNV_OFFSET, |hash, part| fnv1a(hash, &part.to_le_bytes())).max(1)
@@ -200,69 +204,72 @@ impl JobSettings {
     }
 }
 
-/// Keeps runs apart, so that the loss of one node stops few of them.
+/// A rule that spreads a group of runs over nodes, so that the loss of one node stops few of them.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, Serialize, Deserialize)]
 pub struct NodeSpread {
-    /// Of the nodes where it fits, the run takes one with the fewest runs of this group.
+    /// The id of the group. Of the nodes where the run fits, it takes one with the fewest runs of this group.
     pub group: u64,
-    /// If each of them has such a run, it waits for a new node, provided that the pool can get one.
+    /// Whether the run waits for a new node if every node where it fits already has a run of the group, provided that
+    /// the pool can get one.
     pub grows_pool: bool,
 }
 
-/// The place of a run in a tree of runs.
+/// The position of a run in a tree of runs.
 #[derive(Clone, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
 #[non_exhaustive]
 pub struct TreeSettings {
     /// The name of the parent, which has the same workspace and owner. A parent ends only after all its children.
     #[serde(default)]
     pub parent: Option<String>,
-    /// The run is never placed. A driver submits its steps and ends it; see [`tree`](crate::tree).
+    /// Whether the run consists of steps. Such a run is never placed: a driver submits its steps and ends it; see
+    /// [`tree`](crate::tree).
     #[serde(default)]
     pub has_steps: bool,
-    /// The run does not take the priority of its parent.
+    /// Whether the run keeps its own priority instead of inheriting its parent's.
     #[serde(default)]
     pub has_own_priority: bool,
 }
 
 impl TreeSettings {
-    /// Whether nothing is set. Only then can earlier releases read a value that has these settings.
+    /// Returns `true` if nothing is set. Only then can earlier releases read a value that contains these settings.
     pub fn is_empty(&self) -> bool {
         *self == TreeSettings::default()
     }
 }
 
-/// Settings of attempts that are no part of the specification, and so do not decide whether two submissions are the same run.
+/// Settings of attempts that are not part of the specification, and so do not affect whether two submissions are the
+/// same run.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
 #[non_exhaustive]
 pub struct AttemptSettings {
     /// The blob with the modification times of the run's code.
     #[serde(default)]
     pub code_times: Option<ContentId>,
-    /// Files that the command writes beside its outputs are kept up to this size.
+    /// The maximum size, in bytes, up to which files that the command writes in addition to its outputs are kept.
     #[serde(default)]
     pub keep_bytes: Option<u64>,
-    /// Replaces the time limit of the specification. 0 is no limit.
+    /// A time limit that replaces the one in the specification. 0 means no limit.
     #[serde(default)]
     pub time_limit: Option<Millis>,
 }
 
 impl AttemptSettings {
-    /// Whether nothing is set. Only then can earlier releases read a value that has these settings.
+    /// Returns `true` if nothing is set. Only then can earlier releases read a value that contains these settings.
     pub fn is_empty(&self) -> bool {
         *self == AttemptSettings::default()
     }
 }
 
-/// A change of one setting of a run that has not ended.
+/// A change to one setting of a run that has not ended.
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
 pub enum RunSetting {
-    /// Higher values start first.
+    /// The run's priority. Higher values start first.
     Priority(u8),
-    /// `None` for no team.
+    /// The run's team, or `None` for no team.
     Team(Option<String>),
-    /// `None` if it is unknown how long an element should run.
+    /// The expected duration of one element, or `None` if it is unknown.
     ExpectedTime(Option<Millis>),
-    /// `None` for no limit.
+    /// The maximum number of elements that run at the same time, or `None` for no limit.
     MaxConcurrent(Option<u32>),
     /// The time limit, or 0 for none. It applies to running attempts too, and may be set on an ended run before a retry.
     TimeLimit(Millis),
@@ -271,18 +278,18 @@ pub enum RunSetting {
     Resume { element: Option<u32>, from: ResumeFrom },
 }
 
-/// Which of its stored checkpoints an element resumes from.
+/// The stored checkpoint from which an element resumes.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
 pub enum ResumeFrom {
     #[default]
     Latest,
     Previous,
-    /// It starts with an empty checkpoint directory.
+    /// The element starts with an empty checkpoint directory.
     Nothing,
 }
 
 impl ResumeFrom {
-    /// Whether this is the default, which is all that earlier releases know.
+    /// Returns `true` for `Latest`, which is the default and the only value that earlier releases support.
     pub fn is_latest(&self) -> bool {
         *self == ResumeFrom::Latest
     }
@@ -291,25 +298,25 @@ impl ResumeFrom {
 /// The required fields of a submission. Everything that the scheduler does not need is in `body`.
 #[derive(Clone, Debug, PartialEq, Serialize, Deserialize)]
 pub struct Submit {
-    /// Chosen by the client: the run's identity and its idempotency key.
+    /// The name that the client has chosen. It is both the run's identity and its idempotency key.
     pub name: String,
     pub workspace: String,
     /// The group under which the run is listed.
     pub experiment: String,
-    /// When absent, the default pool, or one that is chosen by `scheduling.serverless`.
+    /// The name of the pool. `None` selects the default pool, or one that is chosen by `scheduling.serverless`.
     pub pool: Option<String>,
-    /// 1 for a run that is not an array.
+    /// The number of elements, which is 1 for a run that is not an array.
     pub count: u32,
-    /// Needed by each element.
+    /// The resources that each element needs.
     pub need: Need,
-    /// Higher values start first.
+    /// The run's priority. Higher values start first.
     pub priority: u8,
     pub scheduling: Scheduling,
-    /// How often an element is retried after its program failed.
+    /// The maximum number of times that an element is retried after its program fails.
     pub retries: u16,
     /// What an agent does with the run when it loses contact with the controllers.
     pub on_disconnect: OnDisconnect,
-    /// Time between SIGTERM and SIGKILL.
+    /// The time between SIGTERM and SIGKILL when the run is stopped.
     pub grace: Millis,
     /// Digest of `body`. Submissions with the same name and digest are the same run.
     pub digest: ContentId,
@@ -318,24 +325,25 @@ pub struct Submit {
     pub body: Vec<u8>,
 }
 
-/// How a run is scheduled beside others. By default it depends on no other run and belongs to no team.
+/// The settings that control how a run is scheduled relative to others. By default a run depends on no other run and
+/// belongs to no team.
 #[derive(Clone, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
 pub struct Scheduling {
     /// The team for fair share within a pool.
     pub team: Option<String>,
     /// Runs of the same workspace that must end first.
     pub after: Vec<After>,
-    /// At most this many elements run at once.
+    /// The maximum number of elements that run at the same time, or `None` for no limit.
     pub max_concurrent: Option<u32>,
-    /// All elements start at once, or none does.
+    /// If set, the elements form a gang: all of them start at once, or none does.
     pub gang: Option<Gang>,
-    /// How long an element should run. A run that takes longer is not stopped.
+    /// The expected duration of one element, if known. A run that takes longer is not stopped.
     pub expected_time: Option<Millis>,
-    /// Never stopped for another run, whatever its band or share.
+    /// Whether the run is never stopped for another run, whatever its band or share.
     pub protected: bool,
-    /// After this many evictions the run moves to a dedicated pool, if there is one.
+    /// The number of evictions after which the run moves to a dedicated pool, if there is one.
     pub dedicated_after: Option<u16>,
-    /// The time within which the run must finish. It uses low-priority VMs as long as it is on schedule.
+    /// The time within which the run must finish. The run uses low-priority VMs as long as it is on schedule.
     pub deadline: Option<Millis>,
     /// VM sizes for a run that names no pool.
     pub serverless: Option<Box<Serverless>>,
@@ -348,20 +356,21 @@ pub struct After {
     pub on: DependsOn,
 }
 
-/// How a run must end before a dependent one starts. If it ends otherwise, the dependent run is cancelled.
+/// The way in which a run must end for a dependent run to start. If it ends in another way, the dependent run is
+/// cancelled.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq, PartialOrd, Ord, Serialize, Deserialize)]
 #[serde(rename_all = "snake_case")]
 pub enum DependsOn {
     #[default]
     Completed,
-    /// Failed or cancelled, unless it was cancelled because it was not needed.
+    /// The run must fail or be cancelled, unless it was cancelled because it was not needed.
     Failed,
-    /// Any end will do.
+    /// The run may end in any way.
     Ended,
 }
 
 impl DependsOn {
-    /// Whether a run with this end meets the condition.
+    /// Returns `true` if a run that ends with `ending` meets this condition.
     pub fn is_met_by(self, ending: Ending) -> bool {
         match self {
             DependsOn::Completed => ending == Ending::Completed,
@@ -371,7 +380,7 @@ impl DependsOn {
     }
 }
 
-/// What an agent does with a run after a whole lease without contact with a controller.
+/// The action that an agent takes for a run after a whole lease without contact with a controller.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
 #[serde(rename_all = "snake_case")]
 pub enum OnDisconnect {

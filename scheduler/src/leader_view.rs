@@ -1,4 +1,5 @@
-//! What only the leader knows. Controllers that follow it ask for that, and then answer clients as the leader would.
+//! The information that only the leader has. Followers request it, so that they can respond to clients as the leader
+//! would.
 
 use crate::consensus::Progress;
 use crate::controllers::FileSurvey;
@@ -8,36 +9,38 @@ use crate::time::Millis;
 use serde::{Deserialize, Serialize};
 use std::collections::{BTreeMap, BTreeSet};
 
-/// What the leader knows of itself and of the controllers.
+/// The status of the leader, and its view of the other controllers.
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
 pub struct LeaderStatus {
-    /// The leader; on a controller that has not heard from the leader yet, that controller.
+    /// The id of the leader. On a controller that has not received the leader's status yet, it is that controller's own
+    /// id.
     pub controller: ControllerId,
     pub leads: bool,
     pub term: u64,
     /// The cluster's time.
     pub now: Millis,
     pub is_draining: bool,
-    /// Why new runs are refused, if the disk under the log has no space.
+    /// The reason why new runs are refused, if the disk that holds the log has no space.
     pub pressure: Option<String>,
-    /// How far the log of each controller is. Only the leader knows.
+    /// The replication progress of each controller, which only the leader tracks.
     pub progress: BTreeMap<ControllerId, Progress>,
-    /// What the controllers lack of files and history.
+    /// The files and history that the controllers are missing.
     #[serde(default)]
     pub survey: FileSurvey,
-    /// Why a controller does not vote yet, or is not removed yet.
+    /// The reason why each pending controller is not yet a voter, or not yet removed.
     #[serde(default)]
     pub delays: BTreeMap<ControllerId, String>,
 }
 
-/// The leader's answer to a follower.
+/// The leader's response to a follower's request for the information that only the leader has.
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
 pub struct LeaderView {
     pub status: LeaderStatus,
-    /// The last entry that the leader had applied. The follower must apply it before it uses the rest.
+    /// The index of the last entry that the leader had applied. The follower must apply that entry before it uses the
+    /// other fields.
     pub applied: u64,
     /// Nodes that have been silent for a lease.
     pub silent: BTreeSet<NodeId>,
-    /// What agents have reported since the follower's last request.
+    /// The reports about attempts that agents have sent since the follower's last request.
     pub changes: AttemptChanges,
 }

@@ -1,7 +1,20 @@
-//! The core of a scheduler: it decides where runs start, how many nodes pools have, and who gets quota.
+//! The core of Tidegate's scheduler: it decides where runs start, how many nodes pools have, and who gets quota.
 //!
-//! The core reads no clock, does no I/O, starts no thread and awaits nothing. A driver passes inputs to it and carries
-//! out the effects that it returns. The same core runs in a cluster, in a simulator, and inside other programs.
+//! The core reads no clock, does no I/O, starts no thread and awaits nothing. A driver, which is the code that does the
+//! I/O, passes inputs to the core and carries out the effects that it returns. The same core runs in a cluster, in a
+//! simulator, and inside other programs.
+//!
+//! Each controller has one [`Core`]. The driver calls `Core::step` with the current time and an [`Input`], such as a
+//! client's command, a message from an agent or a confirmed disk write. It then calls `Core::poll_effect` to collect
+//! each [`Effect`] that it must carry out, such as writing to the log, creating a node or replying to a client. The
+//! result of an effect comes back as another input.
+//!
+//! All controllers replicate one [`State`], which holds the runs, pools, nodes, quota and users, through a Raft log. On
+//! the leader, the planner ([`plan`]) reads the state and its [`index`], and turns its decisions into commands
+//! ([`command`]), which enter the log together with clients' commands and agents' reports. Once an entry is committed,
+//! every controller passes it to `State::apply`, which checks each command again and refuses those that no longer fit.
+//! Applying depends only on the state and the entry, so all replicas stay identical. [`forecast`] runs the same planner
+//! on a cheap copy of the state, to explain why a run waits and to estimate when it will start.
 //!
 //! ```text
 //! Input -> Core::step(now, input) -> [leader: plan -> commands] -> log -> committed -> State::apply
@@ -10,7 +23,8 @@
 //!
 //! # Inside another program
 //!
-//! A single core needs no peers and no disk. This one gets a pool and a run, and requests the node that the run needs:
+//! A single core needs no peers and no disk. The core in this example gets a pool and a run, and requests the node that
+//! the run needs:
 //!
 //! ```
 //! use tidegate_scheduler::command::{ClientCommand, PoolSettings, Submit};
@@ -59,7 +73,8 @@
 //! | [`State`] and what its methods return, [`forecast::Fork`], [`forecast::explain`], [`forecast::dry_run`] | the same |
 //! | [`plan`], [`packing`], [`index`], [`demand`], [`gpu_model`], [`duration`], [`record`], [`rental`], [`tree`], [`node_monitor`], [`leader_view`], [`version`], [`controllers`], [`page_map`], [`sorting`], [`mutants`], [`stored`], the rest of [`consensus`] and [`forecast`] | may change in any version |
 //!
-//! Every later version reads the log and the snapshots of earlier ones; [`stored`] says how their types may change.
+//! Every later version reads the log and the snapshots of earlier ones; [`stored`] describes how their types may
+//! change.
 //!
 //! ## Structs that you construct
 //!
@@ -81,10 +96,10 @@
 //!
 //! ## Structs that you only read
 //!
-//! Structs that only come out of the core may gain fields in any version, so do not construct them, and end their patterns
-//! with `..`. They include [`message::Assignment`], [`event::Event`], [`consensus::Persist`], [`access::User`], the results
-//! of [`forecast`], and what [`State`] returns, such as runs, attempts, pools, nodes and workspaces. A struct that also goes
-//! into the core keeps its fields.
+//! Structs that only come out of the core may gain fields in any version, so do not construct them, and end their
+//! patterns with `..`. They include [`message::Assignment`], [`event::Event`], [`consensus::Persist`],
+//! [`access::User`], the results of [`forecast`], and what [`State`] returns, such as runs, attempts, pools, nodes and
+//! workspaces. A struct that also goes into the core keeps its fields.
 
 pub mod access;
 pub mod action;

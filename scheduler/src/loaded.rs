@@ -1,11 +1,11 @@
-//! A state with its index. Building the index takes long, and may be done on any thread.
+//! Pairs a state with its index. Building the index is slow, and may be done on any thread.
 
 use crate::index::Index;
 use crate::state::State;
 use crate::state::snapshot::ImageError;
 use serde::{Deserialize, Deserializer, Serialize, Serializer};
 
-/// A state with its index, as a core needs it to start.
+/// A `State` with its `Index`, which is what a core needs to start.
 #[derive(Clone, Debug, Default)]
 pub struct Loaded {
     pub(crate) state: State,
@@ -13,17 +13,17 @@ pub struct Loaded {
 }
 
 impl Loaded {
-    /// Builds the index, which takes long for a large state.
+    /// Builds the index of `state`, which is slow for a large state.
     pub fn of(state: State) -> Loaded {
         Loaded { index: Index::of(&state), state }
     }
 
-    /// Reads the bytes of [`State::encode`] and builds the index.
+    /// Deserializes a state from the bytes that [`State::encode`] produced, and builds its index.
     pub fn decode(image: &[u8]) -> Result<Loaded, ImageError> {
         State::decode(image).map(Loaded::of)
     }
 
-    /// The state without its index.
+    /// Returns the state, without its index.
     pub fn state(&self) -> &State {
         &self.state
     }

@@ -13,7 +13,7 @@ pub const GPU_LABEL: &str = "gpu";
 /// The label that names a machine's rack or switch. It becomes the [domain](crate::policy::Topology) of its nodes.
 pub const DOMAIN_LABEL: &str = "tidegate.domain";
 
-/// Names with values, such as `gpu: NVIDIA A100-SXM4-40GB`.
+/// A map from label names to values, such as `gpu: NVIDIA A100-SXM4-40GB`.
 pub type Labels = BTreeMap<String, String>;
 
 /// Which machines a run may use, by their names.
@@ -53,39 +53,39 @@ impl MachineChoice {
     }
 }
 
-/// What a join token permits. The state holds it by the digest of the token's secret.
+/// The permissions and limits of a join token. The state stores it under the digest of the token's secret.
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
 pub struct JoinToken {
     pub admits: Admits,
     pub expires: WallMicros,
-    /// How often it can still be used.
+    /// The number of times that the token can still be used.
     pub uses: u32,
 }
 
-/// Who may join with a token.
+/// The kind of member that a join token admits.
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
 pub enum Admits {
     Workers {
         workspace: String,
-        /// If this pool does not exist, it is created when the first machine joins.
+        /// The pool that the machines join. If it does not exist, it is created when the first machine joins.
         pool: String,
-        /// The node size of a new pool. When absent, each machine becomes one node with its full capacity.
+        /// The node size of a new pool. With `None`, each machine becomes one node with its full capacity.
         node: Option<Resources>,
     },
     Controllers {
-        /// The controller votes once it has caught up.
+        /// Whether the controller becomes a voter once it has caught up.
         voter: bool,
     },
-    /// A controller that replaces another one, which leaves when the new one votes.
+    /// A controller that replaces the controller `of`, which leaves when the new one becomes a voter.
     Successor { of: ControllerId },
 }
 
-/// A machine that asks to join.
+/// A machine's request to join a pool.
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
 pub struct JoiningMachine {
     /// Digest of the token's secret.
     pub token: ContentId,
-    /// Usually the host name.
+    /// The name of the machine, usually its host name.
     pub name: String,
     /// Digest of the machine's public key, by which a repeated request is recognised.
     pub key: ContentId,
@@ -93,8 +93,8 @@ pub struct JoiningMachine {
     pub labels: Labels,
 }
 
-/// Whether these labels meet a requirement. The GPU model matches as [`gpu_model::matches`] says, and other labels match
-/// exactly.
+/// Returns `true` if `labels` contain all the `required` labels. The GPU model is compared with [`gpu_model::matches`],
+/// and other labels must match exactly.
 pub fn fulfils(labels: &Labels, required: &Labels) -> bool {
     required.iter().all(|(name, wanted)| match labels.get(name) {
         None => false,

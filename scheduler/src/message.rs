@@ -1,4 +1,4 @@
-//! Messages between controllers and agents about runs. Both drivers carry them.
+//! The messages about runs that controllers and agents exchange. Both drivers transport them.
 
 use crate::gpu_record::{GpuPolicy, GpuRecord};
 use crate::gpus::Devices;
@@ -14,7 +14,7 @@ use serde::{Deserialize, Serialize};
 pub enum ToWorker {
     /// Start an attempt. An attempt that the agent knows already is not started twice.
     Start(Box<Assignment>),
-    /// Stop an attempt: SIGTERM, then SIGKILL after its grace.
+    /// Stop an attempt: send SIGTERM, then SIGKILL after its grace period.
     Stop { fence: Fence, cause: StopCause },
     /// The result is durable (or was refused as superseded): forget the attempt and its folder.
     Acknowledge { fence: Fence },
@@ -25,67 +25,68 @@ pub enum ToWorker {
     },
     /// The checkpoint is in the log. Earlier ones of the attempt may be deleted.
     CheckpointKept { fence: Fence, content: ContentId },
-    /// From the leader: report all attempts. An agent that knows a later term ignores it.
+    /// Report all attempts to the leader of `term`. An agent that has seen a later term ignores this message.
     Attach { term: u64 },
     /// The node is released: stop everything and exit.
     Leave,
     /// The lease of a machine that joined is renewed: no leased attempt there starts elsewhere before `lost_after` has passed
     /// since the machine sent its request.
     Renewed {
-        /// The `sent` of the [`FromWorker::Renew`] that this answers.
+        /// The `sent` value of the [`FromWorker::Renew`] that this message responds to.
         sent: Millis,
         lost_after: Millis,
     },
-    /// The time limit of an attempt that runs, in place of the one with which it began. 0 is no limit.
+    /// Replace the time limit with which a running attempt started. 0 means no limit.
     TimeLimit { fence: Fence, limit: Millis },
-    /// Precedes `Renewed` with the same `sent`: the attempts that are valid under that lease. Only these may be thawed.
+    /// The attempts that are valid under a lease. Only these attempts may be thawed. This message precedes the
+    /// `Renewed` with the same `sent`.
     Valid { sent: Millis, fences: Vec<Fence> },
-    /// The times of the [rules](crate::stall::StallRules) that apply to a running attempt. Idle GPUs are reported only if
-    /// they have a time.
+    /// The timeouts of the [rules](crate::stall::StallRules) that apply to a running attempt. Idle GPUs are reported
+    /// only if `idle_gpus` is set.
     StallTimes { fence: Fence, no_progress: Option<Millis>, idle_gpus: Option<Millis> },
-    /// The attempt, and all of its gang, has just become stalled: take its stacks.
+    /// The attempt and the rest of its gang have just become stalled: capture its stack traces.
     Stalled { fence: Fence },
 }
 
-/// One attempt of an element, as its agent gets it.
+/// Everything that an agent needs to start one attempt of an element.
 #[derive(Clone, Debug, PartialEq, Deserialize)]
 pub struct Assignment {
     pub fence: Fence,
     pub slot: Slot,
-    /// 1 for a run that is not an array.
+    /// The number of elements in the run, which is 1 for a run that is not an array.
     pub count: u32,
     pub run: String,
     pub workspace: String,
-    /// Counted from 1.
+    /// The number of the attempt, counted from 1.
     pub attempt: u32,
     pub resources: Resources,
     pub devices: Devices,
     /// The checkpoint of an earlier attempt, to continue from.
     pub checkpoint: Option<ContentId>,
-    /// How to reach the other members of the gang.
+    /// The addresses of the gang's members, or `None` if the run is not a gang.
     pub gang: Option<Rendezvous>,
     /// Digest of the run's specification.
     pub body: ContentId,
-    /// What to do after losing contact with the controllers.
+    /// The action to take after losing contact with the controllers.
     pub on_disconnect: OnDisconnect,
-    /// Time between SIGTERM and SIGKILL.
+    /// The time between SIGTERM and SIGKILL when the attempt is stopped.
     pub grace: Millis,
-    /// The attempt may run only while its machine has a lease, which the leader renews.
+    /// Whether the attempt may run only while its machine has a lease, which the leader renews.
     #[serde(default)]
     pub is_leased: bool,
-    /// The Unix user under which it executes; that of the agent when absent.
+    /// The Unix user under which the attempt executes, or `None` for the agent's own user.
     #[serde(default)]
     pub unix_user: Option<Box<str>>,
     #[serde(default)]
     pub settings: AttemptSettings,
     #[serde(default)]
     pub resume: ResumeOrder,
-    /// How the attempt's pool hands out its GPUs.
+    /// The settings with which the attempt's pool assigns its GPUs.
     #[serde(default)]
     pub gpu_policy: GpuPolicy,
 }
 
-/// What an agent needs, besides [`Assignment::checkpoint`], to fill the checkpoint directory.
+/// The information that an agent needs, in addition to [`Assignment::checkpoint`], to fill the checkpoint directory.
 #[derive(Clone, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
 pub struct ResumeOrder {
     pub from: ResumeFrom,
@@ -93,7 +94,7 @@ pub struct ResumeOrder {
     pub members: Vec<(u32, ContentId)>,
 }
 
-/// How the members of a gang find each other. An element's number is its rank.
+/// The addresses and port by which the members of a gang find each other. An element's index is its rank.
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
 pub struct Rendezvous {
     /// The address of each member, by rank.
@@ -102,7 +103,7 @@ pub struct Rendezvous {
     pub port: u16,
 }
 
-/// Why an attempt is stopped.
+/// The reason why an attempt is stopped.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, Serialize, Deserialize)]
 #[serde(rename_all = "snake_case")]
 pub enum StopCause {
@@ -119,15 +120,15 @@ pub enum StopCause {
     Postponed,
     /// The deadline of its node's drain has passed.
     Drained,
-    /// Its pool or account has reached a monthly limit that is a cap.
+    /// The attempt's pool or provider account has reached a monthly spending limit that is a hard cap.
     Capped,
-    /// It has made no progress, or left its GPUs idle, for as long as a rule allows.
+    /// The attempt has made no progress, or left its GPUs idle, for as long as a stall rule allows.
     Stalled,
-    /// A booking needs its resources.
+    /// A booking needs the attempt's resources.
     Booked,
-    /// It gives way, just after a checkpoint, to a run that has had less time.
+    /// The attempt yields, just after a checkpoint, to a run that has had less execution time.
     Yielded,
-    /// It moves to another node, which lets a waiting run start.
+    /// The attempt moves to another node, which lets a waiting run start.
     Relocated,
     /// Its elastic gang restarts with more members.
     Growing,
@@ -162,11 +163,11 @@ impl StopCause {
 /// A message from an agent.
 #[derive(Clone, Debug, PartialEq, Serialize, Deserialize)]
 pub enum FromWorker {
-    /// All attempts on the node. This answers `ToWorker::Attach`.
+    /// All attempts on the node. This is the response to `ToWorker::Attach`.
     Attach {
         /// A random number that changes whenever the node's directory is recreated.
         incarnation: u64,
-        /// Attempts that were not acknowledged, with their phase and when it began.
+        /// The attempts that have not been acknowledged, each with its phase and the time at which the phase started.
         attempts: Vec<(Fence, Phase, WallMicros)>,
     },
     Heartbeat,
@@ -174,10 +175,10 @@ pub enum FromWorker {
     Phase {
         fence: Fence,
         phase: Phase,
-        /// When the phase began.
+        /// The time at which the phase started.
         at: WallMicros,
     },
-    /// Where other nodes reach this one. Sent after each `Attach`.
+    /// The address at which other nodes can reach this node. Sent after each `Attach`.
     Reachable {
         /// A host name or an IP address.
         address: String,
@@ -196,17 +197,17 @@ pub enum FromWorker {
     Ended(Box<Report>),
     /// Renew the lease of the machine. Sent once a second while it has leased attempts.
     Renew {
-        /// When this was sent, on the agent's clock. The answer repeats it.
+        /// The time at which the request was sent, on the agent's clock. The response echoes it.
         sent: Millis,
     },
-    /// The health checks of the node. Sent before each `Attach`, and after each check.
+    /// The result of the node's health checks. Sent before each `Attach`, and after each check.
     Health {
-        /// Why no run can start there; absent if all checks pass.
+        /// The reason why no run can start on the node, or `None` if all checks pass.
         problem: Option<String>,
         /// The machine's wall clock.
         clock: WallMicros,
     },
-    /// The cloud has told a rented VM that it is evicted. Sent again after each `Attach`.
+    /// The cloud has notified a rented VM that it is being evicted. Sent again after each `Attach`.
     Evicted {
         /// The time until the VM is gone.
         notice: Millis,
@@ -221,9 +222,9 @@ pub enum FromWorker {
 /// A run's progress, as its program reports it.
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
 pub struct Progress {
-    /// From 0 to 1000.
+    /// The completed fraction in thousandths, from 0 to 1000.
     pub permille: u16,
-    /// At most 200 characters.
+    /// The program's status message, of at most 200 characters.
     pub message: String,
 }
 
@@ -232,39 +233,39 @@ pub struct Progress {
 pub enum Phase {
     /// The folder, inputs and environment are being prepared.
     Preparing,
-    /// The keeper has the command.
+    /// The command has been handed to the keeper.
     Starting,
     Running,
     /// Outputs and logs are being stored.
     Finalizing,
 }
 
-/// How an attempt ended. Its outputs and logs are in the store.
+/// An agent's report on an attempt that has ended. The attempt's outputs and logs are already in the store.
 #[derive(Clone, Debug, PartialEq, Serialize, Deserialize)]
 pub struct Report {
     pub fence: Fence,
     pub end: End,
-    /// When the command started; 0 if it never did.
+    /// The time at which the command started, or 0 if it never did.
     pub started: WallMicros,
     pub ended: WallMicros,
     /// CPU time in microseconds.
     pub cpu_micros: u64,
     /// The highest resident memory, in KiB.
     pub max_rss_kib: u64,
-    /// What the attempt left in the store, by role. Opaque to the scheduler.
+    /// References to what the attempt left in the store, by role. Opaque to the scheduler.
     #[serde(with = "serde_bytes")]
     pub artifacts: Vec<u8>,
-    /// Records for the owner, such as a warning about the environment or a log that was cut.
+    /// Messages for the run's owner, such as a warning about the environment or about a truncated log.
     pub notes: Vec<String>,
 }
 
-/// How an attempt ended.
+/// The way in which an attempt ended.
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
 #[serde(rename_all = "snake_case")]
 pub enum End {
     /// The command returned 0.
     Succeeded,
-    /// The command returned another code.
+    /// The command returned a non-zero exit code.
     Exited { code: i32 },
     Signaled {
         signal: i32,
@@ -275,19 +276,20 @@ pub enum End {
     TimedOut,
     /// The run was stopped on request.
     Stopped,
-    /// It could not start, and a retry would not help: for example, the program does not exist.
+    /// The command could not start, and a retry would not help: for example, the program does not exist.
     CannotStart { reason: String },
     /// The system failed: for example, the keeper was lost or the disk was full.
     System { reason: String },
     /// The worker handed the attempt back although nothing failed, so it counts against no retry limit. Workers report this
     /// only from machine version [`REFUSED_STARTS`](crate::version::REFUSED_STARTS) on.
     GivenBack { reason: String },
-    /// A [rule](crate::stall::StallRule) stopped it. The core puts this in place of the end that the agent reports.
+    /// A [rule](crate::stall::StallRule) stopped the attempt. The core substitutes this for the end that the agent
+    /// reports.
     Stalled { reason: String },
 }
 
 impl End {
-    /// Whether the system caused the end, and not the run's program.
+    /// Returns `true` if the system caused the end, and not the run's program.
     pub fn is_system(&self) -> bool {
         matches!(self, End::System { .. })
     }

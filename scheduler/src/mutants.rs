@@ -1,12 +1,13 @@
-//! Bugs that can be switched on at run time, in builds with the feature `mutants`. Each proves that a check of the
-//! simulator finds it. Without the feature `is` is always `false`.
+//! Deliberate bugs that can be switched on at run time, in builds with the feature `mutants`.
+//!
+//! Each mutant proves that a check of the simulator detects the bug. Without the feature, `is` always returns `false`.
 
 /// A deliberate bug that the simulator must find.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord)]
 pub enum Mutant {
     /// The end of a superseded attempt is accepted for another attempt on its node.
     DropFence,
-    /// Messages that promise durability leave before the disk has the data.
+    /// Messages that promise durability are sent before the data is on disk.
     AcknowledgeBeforeSync,
     /// A node that is gone still counts against its quota.
     SkipRefund,
@@ -20,7 +21,7 @@ pub enum Mutant {
     ForgetVote,
     /// A new term is not made durable.
     ForgetTerm,
-    /// A presumed leader answers reads without asking the others.
+    /// A presumed leader serves reads without confirming its leadership with the other controllers.
     StaleRead,
     /// Replies to keyed requests are not kept.
     ForgetKeys,
@@ -32,7 +33,7 @@ pub enum Mutant {
     LoseElement,
     /// A client gets its reply as soon as the command is proposed.
     ReplyBeforeCommit,
-    /// A leader does not ask agents for their attempts.
+    /// A leader does not request the list of attempts from agents.
     NeverAttach,
     /// A deposed leader continues as if it still led.
     NeverStepDown,
@@ -68,7 +69,7 @@ pub enum Mutant {
     ShortArray,
     /// A cancelled attempt is queued again when it is lost.
     RequeueCanceled,
-    /// A pool that has a node requests no other one.
+    /// A pool that already has a node never requests another.
     GrowFromNoneAlone,
     /// The group never leaves joint consensus.
     StayJoint,
@@ -126,7 +127,7 @@ pub enum Mutant {
     LoneCheckpoint,
     /// After a failure a pool requests no node for an hour.
     EndlessPause,
-    /// What a provider lacks is requested again at once.
+    /// A request that a provider refused because of a shortage is retried immediately.
     ForgetScarcity,
     /// A drained node is not released when its last run has ended.
     KeepDrained,
@@ -190,7 +191,7 @@ pub enum Mutant {
     RestartStalledForever,
     /// A VM is deleted as soon as it has notice of its eviction.
     DeleteAtNotice,
-    /// A zone that was out of stock is never asked again.
+    /// A zone that was out of stock is never tried again.
     CloseZoneForEver,
     /// The second VM of a node is not deleted.
     KeepDoubles,
@@ -198,7 +199,7 @@ pub enum Mutant {
     KeepFirstDouble,
     /// A deletion that had no effect is not repeated.
     DeleteOnce,
-    /// A VM counts as gone once its deletion was asked for.
+    /// A VM counts as gone as soon as its deletion is requested.
     GoneWhenAsked,
     /// A VM that is missing from a listing counts as gone.
     TrustListing,
@@ -224,23 +225,23 @@ pub enum Mutant {
     StepAfterFailure,
     /// A parent completes although a step has failed.
     HideFailedStep,
-    /// The end of a step asks for no new decision.
+    /// The end of a step does not trigger a new decision about its parent.
     MissEndOfStep,
     /// A parent ends as was decided before a retry.
     StaleDecision,
     /// A run that was cancelled still gets children.
     ChildAfterCancel,
-    /// A cancel does not pass down.
+    /// A cancel is not propagated to a run's children.
     ShallowCancel,
-    /// A hold does not pass down.
+    /// A hold is not propagated to a run's children.
     ShallowHold,
-    /// A parent ends while its children go on.
+    /// A parent ends while its children are still running.
     EndBeforeChildren,
     /// A child is dropped while its parent is remembered.
     ForgetChild,
-    /// A trial that is still stopping leaves room for another.
+    /// A trial that is still stopping no longer counts against the concurrency limit.
     StoppingTrialIsFree,
-    /// A sweep goes on beyond its limit on money.
+    /// A sweep continues beyond its cost limit.
     SweepOverspends,
     /// NaN counts in the means of trials.
     NanIsAValue,
@@ -278,7 +279,7 @@ pub enum Mutant {
     ReserveWholeNodes,
     /// A forecast expects attempts to end after half of their remaining time.
     ForecastEarlyEnds,
-    /// A leader whose disk hangs goes on leading.
+    /// A leader whose disk hangs does not step down.
     LeadWithHungDisk,
     /// A follower responds to heartbeats only after its writes.
     HoldHeartbeats,
@@ -519,7 +520,7 @@ impl std::fmt::Display for Mutant {
     }
 }
 
-/// No mutant has this name.
+/// The error returned when parsing a name that no `Mutant` has.
 #[derive(Clone, Debug, PartialEq, Eq, thiserror::Error)]
 #[error("unknown mutant {name}; choose one of {}", Mutant::ALL.map(|known| known.to_string()).join(", "))]
 pub struct UnknownMutant {
@@ -544,7 +545,7 @@ mod switch {
         static ACTIVE: Cell<Option<Mutant>> = const { Cell::new(None) };
     }
 
-    /// Calls `simulate` with this mutant switched on for this thread.
+    /// Calls `simulate` with `mutant` switched on for the current thread, and restores the previous mutant afterwards.
     pub fn with<T>(mutant: Option<Mutant>, simulate: impl FnOnce() -> T) -> T {
         struct Restore(Option<Mutant>);
         impl Drop for Restore {
@@ -566,7 +567,7 @@ pub(crate) use switch::is;
 #[cfg(feature = "mutants")]
 pub use switch::with;
 
-/// Whether this mutant is switched on.
+/// Returns whether the given mutant is switched on, which is always `false` without the feature `mutants`.
 #[cfg(not(feature = "mutants"))]
 #[inline(always)]
 pub(crate) const fn is(_: Mutant) -> bool {

@@ -24,7 +24,7 @@ pub struct NodeMonitor {
     attached: BTreeSet<NodeId>,
     /// Nodes that have reported their stalls since they last connected.
     stalls_known: BTreeSet<NodeId>,
-    /// Nodes whose latest report to this leader names a stall.
+    /// The nodes whose latest report to this leader contains a stall.
     with_stalls: BTreeSet<NodeId>,
     /// The failing health checks in the latest reports to this leader.
     problems: BTreeMap<NodeId, String>,
@@ -33,16 +33,16 @@ pub struct NodeMonitor {
 /// Nodes that reached a timeout.
 #[derive(Debug, Default)]
 pub struct NodeTimeouts {
-    /// Silent for a lease: no run starts there any more.
+    /// The nodes that have been silent for a lease. No more runs start on them.
     pub silent: Vec<NodeId>,
-    /// Silent for `Limits::lost_after`: their runs are queued again.
+    /// The nodes that have been silent for `Limits::lost_after`. Their runs are queued again.
     pub lost: Vec<NodeId>,
-    /// Requested long ago, but no agent has attached.
+    /// The requested nodes whose agent has not attached within the boot timeout.
     pub overdue: Vec<NodeId>,
 }
 
 impl NodeMonitor {
-    /// The monitor of a new leader, which treats every node as if it had just sent a heartbeat.
+    /// Creates the monitor of a new leader, which treats every node that is up as if it had just sent a heartbeat.
     pub fn begin(state: &State, now: Millis) -> NodeMonitor {
         let last_seen = state.nodes().filter(|(_, node)| node.is_up()).map(|(id, _)| (id, now)).collect();
         NodeMonitor { last_seen, ..NodeMonitor::default() }
@@ -72,8 +72,8 @@ impl NodeMonitor {
         self.attached.remove(&node);
     }
 
-    /// Whether this leader knows the attempts on a node. Reports to an earlier leader are lost, so the agent
-    /// must repeat them.
+    /// Returns `true` if `node` has reported its attempts to this leader. Reports to an earlier leader are lost, so the
+    /// agent must repeat them.
     pub fn has_attached(&self, node: NodeId) -> bool {
         self.attached.contains(&node)
     }
@@ -83,13 +83,14 @@ impl NodeMonitor {
         self.stalls_known.remove(&node);
     }
 
-    /// Records that a node has reported its stalls. Returns whether its previous report named any.
+    /// Records that a node has reported its stalls. Returns whether its previous report contained any.
     pub(crate) fn record_stall_report(&mut self, node: NodeId, has_stalls: bool) -> bool {
         self.stalls_known.insert(node);
         if has_stalls { !self.with_stalls.insert(node) } else { self.with_stalls.remove(&node) }
     }
 
-    /// Whether this leader would have heard if a stall on the node had ended.
+    /// Returns `true` if this leader's knowledge of the stalls on `node` is current, so that it would know if one had
+    /// ended.
     pub(crate) fn knows_stalls(&self, node: NodeId) -> bool {
         self.stalls_known.contains(&node) && !self.silent.contains(&node)
     }
@@ -108,7 +109,7 @@ impl NodeMonitor {
         self.attempts.change(fence, |attempt| attempt.phase = Some(seen));
     }
 
-    /// The phase of an attempt, if its agent reported one.
+    /// Returns the phase of the attempt `fence`, if its agent has reported one.
     pub fn seen(&self, fence: Fence) -> Option<ObservedPhase> {
         self.attempts.get(fence)?.phase
     }
@@ -118,17 +119,17 @@ impl NodeMonitor {
         self.attempts.change(fence, |attempt| attempt.progress = Some(progress));
     }
 
-    /// The progress that an attempt's program reported last.
+    /// Returns the progress that the program of the attempt `fence` last reported, if any.
     pub fn progress(&self, fence: Fence) -> Option<&Progress> {
         self.attempts.get(fence)?.progress.as_ref()
     }
 
-    /// Nodes that have been silent for a lease.
+    /// Returns the nodes that have been silent for a lease.
     pub fn silent(&self) -> &BTreeSet<NodeId> {
         &self.silent
     }
 
-    /// When a node was last heard, on the leader's clock.
+    /// Returns the time at which the last message from `node` was received, on the leader's clock.
     pub fn last_heard(&self, node: NodeId) -> Option<Millis> {
         self.last_seen.get(&node).copied()
     }
@@ -150,12 +151,12 @@ impl NodeMonitor {
         self.attempts.forget(fence);
     }
 
-    /// The attempts that have changed after change number `after` of this leader.
+    /// Returns the attempts whose observations have changed since this leader's change number `after`.
     pub fn changes_since(&self, after: u64) -> AttemptChanges {
         self.attempts.since(after)
     }
 
-    /// Copies the leader's observations on a follower.
+    /// Stores, on a follower, the observations that were received from the leader.
     pub fn follow(&mut self, silent: BTreeSet<NodeId>, attempts: Vec<(Fence, ObservedAttempt)>) {
         self.silent = silent;
         for (fence, observed) in attempts {
@@ -163,7 +164,7 @@ impl NodeMonitor {
         }
     }
 
-    /// Nodes that have reached a timeout by now. Each is returned once.
+    /// Returns the nodes that have reached a timeout by `now`. A node is returned only once for each timeout.
     pub fn expire(
         &mut self,
         state: &State,
@@ -194,7 +195,10 @@ impl NodeMonitor {
     }
 }
 
-/// How long a node may take to attach. The reconciler gives up a rented VM earlier, because it can tell why from its boot log.
+/// Returns the time that `node` may take to attach.
+///
+/// For a rented VM this is longer than its pool's boot timeout, so that the reconciler gives up on the VM first: the
+/// reconciler can determine the cause from the VM's boot log.
 pub(crate) fn boot_timeout(state: &State, node: NodeId, limits: &Limits) -> Millis {
     let rented = state.node(node).and_then(|node| state.rentals().pool(node.pool));
     rented.map_or(limits.boot_timeout, |pool| pool.terms.boot_timeout.after(Millis::seconds(60)))

@@ -1,8 +1,8 @@
 //! Packing: chooses the node and the GPUs for a task when several tasks share a node.
 //!
-//! Free GPUs that no task can use are lost: half a GPU where tasks need whole ones, or eight GPUs beside one
-//! CPU. [`TaskMix`] counts them, and [`FragmentationAware`] places a task where it adds the fewest (Weng et al.,
-//! "Beware of Fragmentation", USENIX ATC'23). [`CapacityIndex`] finds that node without rating all of them. All
+//! Free GPUs that no task can use are wasted: half a GPU where tasks need whole ones, or eight GPUs with only one free
+//! CPU. [`TaskMix`] counts these fragments, and [`FragmentationAware`] places a task where it adds the fewest (Weng et
+//! al., "Beware of Fragmentation", USENIX ATC'23). [`CapacityIndex`] finds that node without rating all nodes. All
 //! arithmetic is on integers.
 
 mod capacity_index;

@@ -14,8 +14,11 @@ const PAGE_SIZE: usize = 64;
 
 /// A key of a [`PageMap`].
 pub trait Key: Ord + Clone {
-    /// The distance from `first`, for keys that are assigned consecutively. It predicts the position in a page, which saves
-    /// the binary search unless a key in between was removed.
+    /// Returns the distance of this key from the first key of a page, for keys that are assigned consecutively. The
+    /// default is `None`.
+    ///
+    /// The distance predicts the position in the page, which saves the binary search unless a key in between was
+    /// removed.
     fn distance(&self, _first: &Self) -> Option<u64> {
         None
     }
@@ -26,7 +29,7 @@ impl<A: Ord + Copy, B: Ord + Copy> Key for (A, B) {}
 /// An ordered map that is cheap to fork. No page is ever empty.
 #[derive(Clone, Debug)]
 pub struct PageMap<K, V> {
-    /// `None` until the first insertion, because many maps stay empty.
+    /// The table of pages. It is `None` until the first insertion, because many maps stay empty.
     table: Option<Arc<PageTable<K, V>>>,
     len: usize,
 }
@@ -62,17 +65,17 @@ impl<K, V> PageMap<K, V> {
 }
 
 impl<K: Key, V: Clone> PageMap<K, V> {
-    /// How many entries the map has.
+    /// Returns the number of entries in the map.
     pub fn len(&self) -> usize {
         self.len
     }
 
-    /// Whether the map has no entries.
+    /// Returns `true` if the map has no entries.
     pub fn is_empty(&self) -> bool {
         self.len == 0
     }
 
-    /// The page on which `key` is, or would be inserted.
+    /// Returns the index of the page that contains `key`, or into which `key` would be inserted.
     fn page_of(&self, key: &K) -> usize {
         self.first_keys().partition_point(|first| *first <= *key).saturating_sub(1)
     }
@@ -88,12 +91,12 @@ impl<K: Key, V: Clone> PageMap<K, V> {
         Some((page, at))
     }
 
-    /// The value of `key`.
+    /// Returns a reference to the value of `key`, or `None` if the key is absent.
     pub fn get(&self, key: &K) -> Option<&V> {
         self.locate(key).map(|(page, at)| &self.pages()[page][at].1)
     }
 
-    /// Whether `key` has a value.
+    /// Returns `true` if the map contains `key`.
     pub fn contains(&self, key: &K) -> bool {
         self.locate(key).is_some()
     }
@@ -103,7 +106,8 @@ impl<K: Key, V: Clone> PageMap<K, V> {
         Arc::make_mut(self.table.get_or_insert_with(empty))
     }
 
-    /// Mutable access to the value of `key`. Copies the page if a fork shares it.
+    /// Returns a mutable reference to the value of `key`, or `None` if the key is absent. Copies the page if a fork
+    /// shares it.
     pub fn get_mut(&mut self, key: &K) -> Option<&mut V> {
         let (page, at) = self.locate(key)?;
         Some(&mut Arc::make_mut(&mut self.table_mut().pages[page])[at].1)
@@ -172,7 +176,7 @@ impl<K: Key, V: Clone> PageMap<K, V> {
         self.remove(&key).map(|value| (key, value))
     }
 
-    /// The first entry with a key above this one.
+    /// Returns the first entry whose key is greater than `key`.
     pub(crate) fn after(&self, key: &K) -> Option<&(K, V)> {
         let mut pages = self.pages().iter().skip(self.page_of(key));
         pages.find_map(|page| page.get(page.partition_point(|(known, _)| known <= key)))
@@ -182,22 +186,24 @@ impl<K: Key, V: Clone> PageMap<K, V> {
         self.pages().get(self.page_of(keys.start())..=self.page_of(keys.end())).unwrap_or_default()
     }
 
-    /// The current version of the entries with these keys, for a cache of values that are derived from them.
+    /// Returns the current version of the entries in the range `keys`, for a cache of values that are derived from
+    /// them.
     pub fn version(&self, keys: &RangeInclusive<K>) -> PageVersion<K, V> {
         PageVersion(self.pages_with(keys).iter().map(Arc::downgrade).collect())
     }
 
-    /// Whether the entries with these keys still have this version. A write to another key on their pages also changes it.
+    /// Returns `true` if the entries in the range `keys` still have `version`. A write to another key on the same pages
+    /// also changes the version.
     pub fn has_version(&self, keys: &RangeInclusive<K>, version: &PageVersion<K, V>) -> bool {
         self.pages_with(keys).iter().map(Arc::as_ptr).eq(version.0.iter().map(Weak::as_ptr))
     }
 
-    /// All entries in key order. Unlike `iter`, this does not copy the keys.
+    /// Returns an iterator over all entries in key order. Unlike `iter`, this does not copy the keys.
     pub fn entries(&self) -> impl Iterator<Item = &(K, V)> {
         self.pages().iter().flat_map(|page| page.iter())
     }
 
-    /// The entries from `first` on, in order.
+    /// Returns an iterator over the entries whose key is at least `first`, in key order.
     pub fn entries_from(&self, first: K) -> impl Iterator<Item = &(K, V)> {
         let pages = self.pages().iter().skip(self.page_of(&first));
         pages.flat_map(|page| page.iter()).skip_while(move |(key, _)| *key < first)
@@ -205,12 +211,12 @@ impl<K: Key, V: Clone> PageMap<K, V> {
 }
 
 impl<K: Key + Copy, V: Clone> PageMap<K, V> {
-    /// All entries in the order of their keys.
+    /// Returns an iterator over all entries in key order.
     pub fn iter(&self) -> impl DoubleEndedIterator<Item = (K, &V)> {
         self.pages().iter().flat_map(|page| page.iter().map(|(key, value)| (*key, value)))
     }
 
-    /// The entries with keys in `range`, in order.
+    /// Returns an iterator over the entries with keys in `range`, in key order.
     pub fn range<R: RangeBounds<K>>(&self, range: R) -> impl Iterator<Item = (K, &V)> {
         let start = match range.start_bound() {
             Bound::Included(key) | Bound::Excluded(key) => self.page_of(key),
@@ -228,14 +234,14 @@ impl<K: Key + Copy, V: Clone> PageMap<K, V> {
             .filter(move |(key, _)| range.contains(key))
     }
 
-    /// The entry with the highest key up to and including this one.
+    /// Returns the entry with the highest key that is less than or equal to `key`.
     pub fn at_or_before(&self, key: K) -> Option<(K, &V)> {
         let entries = self.pages().get(self.page_of(&key))?;
         let at = entries.partition_point(|(known, _)| *known <= key).checked_sub(1)?;
         entries.get(at).map(|(key, value)| (*key, value))
     }
 
-    /// The entry with the highest key.
+    /// Returns the entry with the highest key, or `None` if the map is empty.
     pub fn last(&self) -> Option<(K, &V)> {
         self.pages().last().and_then(|page| page.last()).map(|(key, value)| (*key, value))
     }

@@ -51,18 +51,19 @@ pub(crate) use stopping::victims::{Protection, list_victims};
 pub use stopping::yielding::find_fresh_time;
 pub(crate) use stopping::yielding::find_yielding_level;
 
-/// Plans one pass over the pools in `dirty`, and leaves the index as it was.
+/// Runs one planning pass over the pools in `dirty`, and returns the plan. The index is left as it was.
 pub fn plan(input: &PlanInput<'_>, index: &mut Index, dirty: &BTreeSet<PoolId>) -> Plan {
     let (plan, taken) = plan_ahead(input, index, dirty);
     index.undo(taken);
     plan
 }
 
-/// Plans one pass over the pools in `dirty`. Each pass begins with another pool, so that none is always the last when
-/// the step budget is too small for all.
+/// Runs one planning pass over the pools in `dirty`, and returns the plan with undo records for the capacity that it
+/// took. Each pass starts with a different pool, so that no pool is always the last when the step budget is too small
+/// for all.
 ///
-/// The index is left as if all placements had happened. A caller that does not apply the plan must return the
-/// capacity with `Index::undo`.
+/// The index is left as if all placements had happened. A caller that does not apply the plan must give the capacity
+/// back with `Index::undo`.
 pub(crate) fn plan_ahead(
     input: &PlanInput<'_>,
     index: &mut Index,

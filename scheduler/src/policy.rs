@@ -7,14 +7,15 @@ use crate::time::Millis;
 use serde::{Deserialize, Serialize};
 use std::collections::BTreeMap;
 
-/// How a pool shares its nodes. By default short runs are backfilled, and no run is stopped for another.
+/// The policy by which a pool shares its nodes between runs. By default short runs are backfilled, and no run is
+/// stopped for another.
 #[derive(Clone, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
 pub struct PoolPolicy {
     pub backfill: Backfill,
     pub preemption: Preemption,
-    /// A run is not stopped for another one before it has run this long.
+    /// The time for which a run must have been running before it can be stopped for another run.
     pub min_run_time: Millis,
-    /// Nodes to keep in addition to those in use, within `max_instances`.
+    /// The number of nodes to keep in addition to those in use, within `max_instances`.
     pub headroom: u32,
     /// Pools of the workspace that take waiting runs when this pool can get no node, in order of preference.
     pub fallbacks: Vec<String>,
@@ -25,7 +26,7 @@ pub struct PoolPolicy {
 #[derive(Clone, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
 #[non_exhaustive]
 pub struct PoolOptions {
-    /// How long a run waits before it may move to one of the pool's [fallbacks](PoolPolicy::fallbacks).
+    /// The time that a run waits before it may move to one of the pool's [fallbacks](PoolPolicy::fallbacks).
     #[serde(default)]
     pub fallback_after: Millis,
     /// The defaults and limits for runs. A change affects later submissions, and not the runs that are queued already.
@@ -36,8 +37,8 @@ pub struct PoolOptions {
     pub classes: BTreeMap<String, RunRules>,
     #[serde(default)]
     pub gpus: GpuPolicy,
-    /// How long an attempt runs before it gives way, just after a checkpoint, to runs that have had less time. If this is
-    /// `None`, no run yields.
+    /// The time that an attempt runs before it yields, just after a checkpoint, to runs that have had less execution
+    /// time. If this is `None`, no run yields.
     #[serde(default)]
     pub yield_after: Option<Millis>,
     /// Whether runs that have a checkpoint are moved to other nodes if that lets a waiting run start.
@@ -46,60 +47,64 @@ pub struct PoolOptions {
 }
 
 impl PoolOptions {
-    /// Whether every option has its default.
+    /// Returns `true` if every option has its default value.
     pub fn is_empty(&self) -> bool {
         *self == PoolOptions::default()
     }
 }
 
-/// Which runs may start before an earlier one that waits for nodes.
+/// The policy for which runs may start before an earlier run that waits for nodes.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
 #[serde(rename_all = "snake_case")]
 pub enum Backfill {
-    /// None: runs start in order.
+    /// No backfill: runs start in queue order.
     None,
-    /// Runs that do not delay the first waiting run (Lifka, "The ANL/IBM SP scheduling system", JSSPP'95).
+    /// A run may start early if it does not delay the first waiting run (Lifka, "The ANL/IBM SP scheduling system",
+    /// JSSPP'95).
     #[default]
     Easy,
-    /// Runs that delay no earlier one.
+    /// A run may start early if it delays no earlier run.
     Conservative,
-    /// As `Easy`, but by run times that are predicted from each owner's recent runs, and the shortest first.
+    /// Like `Easy`, but run times are predicted from each owner's recent runs, and the shortest runs are backfilled
+    /// first.
     Predicted,
 }
 
-/// Which runs may be stopped for a more entitled one. Stopped runs are queued again.
+/// The policy for which runs may be stopped for a more entitled run. Stopped runs are queued again.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq, PartialOrd, Ord, Serialize, Deserialize)]
 #[serde(rename_all = "snake_case")]
 pub enum Preemption {
     #[default]
     None,
-    /// Runs of a lower band. A run that rose to a higher band before it started belongs to that band.
+    /// Runs of a lower band may be stopped. A run that was promoted to a higher band before it started belongs to that
+    /// band.
     Bands,
-    /// Also runs of the same band whose team has more than its share.
+    /// Like `Bands`, but runs of the same band may also be stopped if their team has more than its share.
     Shares,
 }
 
-/// All elements of a run start at once, or none does. When one is lost, all start again.
+/// The settings of a gang: a run whose elements all start at once, or not at all. When one element is lost, all start
+/// again.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq, PartialOrd, Ord, Serialize, Deserialize)]
 pub struct Gang {
     pub topology: Topology,
 }
 
-/// How near to each other the nodes of a gang must be. The provider reports the domain of each node, for
-/// example its rack.
+/// The requirement on how near to each other the nodes of a gang must be. The provider reports the domain of each node,
+/// for example its rack.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq, PartialOrd, Ord, Hash, Serialize, Deserialize)]
 #[serde(rename_all = "snake_case")]
 pub enum Topology {
-    /// Anywhere. Small gaps are filled first, so that large ones stay whole.
+    /// The nodes may be anywhere. Small gaps are filled first, so that large ones stay whole.
     #[default]
     Any,
-    /// In one domain if one has enough free capacity, otherwise in as few as possible.
+    /// The nodes are in one domain if one has enough free capacity, and otherwise in as few domains as possible.
     Preferred,
-    /// In one domain, or not at all.
+    /// The nodes must be in one domain, or the gang does not start.
     Required,
 }
 
-/// The VM sizes that a run without a pool may use. It gets the cheapest one that quota allows.
+/// The VM sizes that a run that names no pool may use. The run gets the cheapest size that quota allows.
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
 pub struct Serverless {
     pub tier: Tier,
@@ -111,7 +116,7 @@ pub struct Serverless {
     pub provider: Vec<u8>,
 }
 
-/// What a provider lacks. This decides which other requests must wait.
+/// The kind of shortage because of which a provider refuses a VM. It determines which other requests must wait.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord, Serialize, Deserialize)]
 #[serde(rename_all = "snake_case")]
 pub enum Scarcity {
@@ -132,7 +137,7 @@ pub enum Band {
 }
 
 impl Band {
-    /// The band of a priority. `low`, `medium` and `high` of Azure ML are 25, 50 and 75.
+    /// Returns the band of `priority`. Azure ML's `low`, `medium` and `high` are the priorities 25, 50 and 75.
     pub fn of(priority: u8) -> Band {
         match priority {
             0..=37 => Band::Low,
@@ -141,7 +146,7 @@ impl Band {
         }
     }
 
-    /// The next higher band; `High` stays `High`.
+    /// Returns the next higher band, or `High` if the band is already `High`.
     pub fn higher(self) -> Band {
         match self {
             Band::Low => Band::Medium,

@@ -16,15 +16,15 @@ use thiserror::Error;
 /// One line of a record.
 #[derive(Clone, Debug, Serialize, Deserialize)]
 pub enum Recorded {
-    /// A core was created from these values.
+    /// A core was created from the given values.
     Start(Box<Start>),
-    /// The core got an input.
+    /// The core received an input.
     Step { moment: Moment, input: Input },
-    /// The effects since the last line of this kind.
+    /// A summary of the effects that the core has emitted since the previous `Did` line.
     Did(Did),
     /// A hash of the core's state.
     State {
-        /// The last applied entry.
+        /// The index of the last applied entry.
         applied: u64,
         /// The value of `State::hash`.
         hash: u64,
@@ -32,31 +32,31 @@ pub enum Recorded {
 }
 
 impl Recorded {
-    /// The bytes of the line, without its [`header`].
+    /// Serializes the line, without its [`header`].
     pub fn encode(&self) -> Vec<u8> {
         stored::write(self)
     }
 
-    /// Reads the bytes of [`Recorded::encode`].
+    /// Deserializes a line from the bytes that [`Recorded::encode`] produced.
     pub fn decode(bytes: &[u8]) -> Result<Recorded, Unreadable> {
         stored::read(bytes)
     }
 }
 
-/// The start of a line in a file: its length, then the length with all bits inverted, each as 4 bytes in
-/// little-endian order. This tells a damaged length from a file that ends too early.
+/// Returns the header that precedes a line in a file: `length`, then `length` with all bits inverted, each as 4 bytes
+/// in little-endian order. This distinguishes a damaged length from a file that ends too early.
 pub fn header(length: u32) -> [u8; 8] {
     (u64::from(length) | u64::from(!length) << 32).to_le_bytes()
 }
 
-/// Reads the length from a header; `None` if the header is damaged.
+/// Returns the length that `header` encodes, or `None` if the header is damaged.
 pub fn length(header: [u8; 8]) -> Option<u32> {
     let both = u64::from_le_bytes(header);
     let length = both as u32;
     (!length == (both >> 32) as u32).then_some(length)
 }
 
-/// What a core is created from.
+/// The arguments with which a core was created by `Core::new`.
 #[derive(Clone, Debug, Serialize, Deserialize)]
 pub struct Start {
     pub member: Member,
@@ -66,7 +66,7 @@ pub struct Start {
     pub moment: Moment,
 }
 
-/// The number of effects, and a hash of them.
+/// A summary of a sequence of effects: their number and a hash of them.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, Serialize, Deserialize)]
 pub struct Did {
     pub effects: u64,
@@ -89,7 +89,7 @@ impl Did {
     }
 }
 
-/// How a replay differs from the record.
+/// The error returned when a replay differs from the record.
 #[derive(Debug, Error, PartialEq, Eq)]
 pub enum Diverged {
     /// An input comes before the first `Start`.
@@ -100,9 +100,9 @@ pub enum Diverged {
     #[error("line {line}: the replay had {is:?}, but the record has {was:?}")]
     Effects {
         line: u64,
-        /// From the replay.
+        /// The effects in the replay.
         is: Did,
-        /// From the record.
+        /// The effects in the record.
         was: Did,
     },
     #[error(
@@ -110,13 +110,13 @@ pub enum Diverged {
     )]
     State {
         line: u64,
-        /// Last applied entry of the replay.
+        /// The index of the last applied entry in the replay.
         applied: u64,
-        /// From the replay.
+        /// The effects in the replay.
         is: u64,
-        /// Last applied entry of the record.
+        /// The index of the last applied entry in the record.
         recorded: u64,
-        /// From the record.
+        /// The effects in the record.
         was: u64,
     },
 }
@@ -132,15 +132,15 @@ pub struct Replay {
     states: u64,
 }
 
-/// How far a replay has come.
+/// The progress of a replay.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub struct Replayed {
     pub steps: u64,
     /// The number of effects, all of which matched the record.
     pub effects: u64,
-    /// States that were compared; all equal the record.
+    /// The number of state hashes that were compared, all of which matched the record.
     pub states: u64,
-    /// The last applied entry.
+    /// The index of the last applied entry.
     pub applied: u64,
 }
 
@@ -191,7 +191,7 @@ impl Replay {
         }
     }
 
-    /// How far the replay has come.
+    /// Returns the progress of the replay so far.
     pub fn so_far(&self) -> Replayed {
         let applied = self.core.as_ref().map_or(0, |core| core.state().applied());
         Replayed { steps: self.steps, effects: self.effects, states: self.states, applied }

@@ -1,4 +1,5 @@
-//! Why a client's command is refused. Each message says what is wrong, and ends with its [`Refusal::hint`].
+//! The reasons for which a client's command is refused. Each message states what is wrong, and ends with its
+//! [`Refusal::hint`].
 
 mod hint;
 mod rule;
@@ -74,7 +75,8 @@ pub enum Refusal {
     BadQuota { key: String, reason: String },
     #[error("booking {booking}: {reason}")]
     BadBooking { booking: String, reason: String },
-    /// The booking conflicts with `others` from `at` on. If there are none, it exceeds its pool alone.
+    /// The booking conflicts with `others` from the time `at`. If `others` is empty, the booking exceeds its pool by
+    /// itself.
     #[error("booking {booking}: {reason}")]
     BookingConflict { booking: String, others: Vec<String>, at: WallMicros, reason: String },
     #[error("there is no booking {0}")]
@@ -109,7 +111,7 @@ pub enum Refusal {
     #[error("no environment {name} in workspace {workspace}{hint}", hint = self.ending())]
     UnknownEnvironment {
         workspace: String,
-        /// With the version, if one was asked for.
+        /// The name of the environment, including the version if one was requested.
         name: String,
     },
     #[error(
@@ -135,7 +137,7 @@ pub enum Refusal {
     NotAllowed {
         user: String,
         role: AccessRole,
-        /// The whole cluster when absent.
+        /// The workspace in which the role is needed, or `None` for the whole cluster.
         workspace: Option<String>,
     },
     #[error(
@@ -177,7 +179,7 @@ pub enum Refusal {
     UnknownAsset {
         kind: AssetKind,
         workspace: String,
-        /// With the version, if one was asked for.
+        /// The name of the environment, including the version if one was requested.
         name: String,
     },
     #[error(
@@ -202,12 +204,12 @@ pub enum Refusal {
     NotTheOwner { what: Box<OwnedThing>, owner: String, workspace: String },
 }
 
-/// What a user can own in a workspace, apart from runs.
+/// An object, other than a run, that a user can own in a workspace.
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
 pub enum OwnedThing {
     Asset {
         kind: AssetKind,
-        /// Includes the version if the refusal concerns only one.
+        /// The name of the asset, including the version if the refusal concerns only one version.
         name: String,
     },
     Secret {
@@ -224,9 +226,10 @@ impl fmt::Display for OwnedThing {
     }
 }
 
-/// Environments have refusals of their own, which clients and controllers of machine version 2 know.
+/// Constructors for refusals about assets. Environments have their own variants, which clients and controllers of
+/// machine version 2 understand.
 impl Refusal {
-    /// There is no such asset, or it lacks the version.
+    /// Creates the refusal for an asset that does not exist, or that does not have `version`.
     pub fn unknown_asset(key: &AssetKey, version: Option<&str>) -> Refusal {
         let workspace = key.workspace.chars().take(300).collect();
         let name = version.map_or_else(|| key.name.clone(), |version| format!("{}:{version}", key.name));
@@ -249,7 +252,7 @@ impl Refusal {
     }
 }
 
-/// Refuses an amount above its limit.
+/// Returns `Refusal::TooMuch` if the amount `is` exceeds `limit`. `what` names the amount in the message.
 pub(crate) fn check_limit(what: impl Into<Cow<'static, str>>, is: u64, limit: u64) -> Result<(), Refusal> {
     if is > limit { Err(Refusal::TooMuch { what: what.into(), is, limit }) } else { Ok(()) }
 }
@@ -259,7 +262,7 @@ fn scope_text(workspace: Option<&str>) -> String {
     workspace.map_or_else(|| "for the whole cluster".to_owned(), |name| format!("in workspace {name}"))
 }
 
-/// The parts of an amount such as `0 vCPU, 0 MiB, 1 GPU` that are not 0.
+/// Returns `need`, an amount such as `0 vCPU, 0 MiB, 1 GPU`, without the parts that are 0.
 fn nonzero_parts(need: &str) -> String {
     let parts: Vec<&str> = need.split(", ").filter(|part| !part.starts_with("0 ")).collect();
     parts.join(", ")
@@ -273,7 +276,8 @@ pub struct LackingResources {
 }
 
 impl LackingResources {
-    /// Compares two amounts such as `2 vCPU, 8192 MiB`. They are text, because refusals are stored that way.
+    /// Compares `need` with `capacity`, both amounts such as `2 vCPU, 8192 MiB`, and returns the resources that fall
+    /// short. The amounts are text because refusals are stored that way.
     pub fn of(need: &str, capacity: &str) -> LackingResources {
         let mut needed = Vec::new();
         let mut offered = Vec::new();
@@ -299,7 +303,7 @@ impl LackingResources {
     }
 }
 
-/// A number such as `2` or `0.500` in thousandths.
+/// Parses a number such as `2` or `0.500` into thousandths.
 fn thousandths(number: &str) -> Option<u64> {
     let (whole, rest) = number.split_once('.').unwrap_or((number, "0"));
     Some(whole.parse::<u64>().ok()? * 1000 + rest.parse::<u64>().ok()?)

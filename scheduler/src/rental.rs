@@ -1,13 +1,14 @@
 //! Decides which VMs a cloud creates and deletes, so that they match the nodes of the state.
 //!
-//! Each leader has one [`Reconciler`] for each provider account. Its driver passes the state to [`Reconciler::step`], makes the
-//! calls that come out, and returns their answers. The reconciler stores nothing: the next leader starts from the state and a
-//! listing. It relies on no listing being complete or fresh, and on no leader being the only one:
+//! Each leader has one [`Reconciler`] for each provider account. Its driver passes the state to [`Reconciler::step`],
+//! makes the calls that the step returns, and passes their responses back. The reconciler persists nothing: the next
+//! leader starts from the state and a listing. It relies on no listing being complete or fresh, and on no leader being
+//! the only one:
 //!
-//! - A VM is deleted only if its node is released or is known to have been, if it is stopped, or if another VM has joined as
-//!   its node.
-//! - A node is gone only when a listing shows that its VM has ended, or when the cloud confirms the deletion and no longer
-//!   lists the VM. No answer is final: a VM that is listed again is deleted again.
+//! - A VM is deleted only if its node is released or is known to have been, if it is stopped, or if another VM has
+//!   joined as its node.
+//! - A node is gone only when a listing shows that its VM has ended, or when the cloud confirms the deletion and no
+//!   longer lists the VM. No response is final: a VM that is listed again is deleted again.
 //! - A VM that is merely missing from a listing changes nothing. If it is gone, its node falls silent and is released.
 
 mod calls;

@@ -10,17 +10,17 @@ use std::fmt;
 pub struct Resources {
     pub vcpu: u32,
     pub memory_mib: u64,
-    /// In thousandths of a GPU.
+    /// The GPUs, in thousandths of a GPU.
     pub gpu_milli: u32,
 }
 
 impl Resources {
-    /// Whether `need` fits inside this amount.
+    /// Returns `true` if `need` fits within this amount.
     pub fn fits(&self, need: &Resources) -> bool {
         need.vcpu <= self.vcpu && need.memory_mib <= self.memory_mib && need.gpu_milli <= self.gpu_milli
     }
 
-    /// What is left after `part` is taken; `None` if it does not fit.
+    /// Returns the amount that is left after subtracting `part`, or `None` if `part` does not fit.
     pub fn minus(&self, part: &Resources) -> Option<Resources> {
         Some(Resources {
             vcpu: self.vcpu.checked_sub(part.vcpu)?,
@@ -29,7 +29,7 @@ impl Resources {
         })
     }
 
-    /// The sum of both amounts.
+    /// Returns the sum of this amount and `part`.
     pub fn plus(&self, part: &Resources) -> Resources {
         Resources {
             vcpu: self.vcpu + part.vcpu,
@@ -47,7 +47,8 @@ impl Resources {
         }
     }
 
-    /// The dominant share: the largest fraction of any resource of `whole` that this amount takes, in millionths.
+    /// Returns the dominant share: the largest fraction of any resource of `whole` that this amount takes, in
+    /// millionths.
     pub fn dominant_part(&self, whole: &Resources) -> u64 {
         let part = |have: u64, of: u64| {
             let millionths = (u128::from(have) * 1_000_000).checked_div(of.into()).unwrap_or(0);
@@ -58,8 +59,8 @@ impl Resources {
             .max(part(self.gpu_milli.into(), whole.gpu_milli.into()))
     }
 
-    /// The GPUs of this amount: none, part of one, or whole ones. `None` for amounts that no node can give,
-    /// such as 1.5.
+    /// Returns the GPUs of this amount as a `GpuNeed`: none, part of one, or whole ones. Returns `None` for an amount
+    /// that no node can provide, such as 1.5.
     pub fn gpus(&self) -> Option<GpuNeed> {
         match (self.gpu_milli / 1000, self.gpu_milli % 1000) {
             (0, 0) => Some(GpuNeed::None),
@@ -69,7 +70,7 @@ impl Resources {
         }
     }
 
-    /// How many times `need` fits into this amount; `u64::MAX` if `need` is empty.
+    /// Returns the number of times that `need` fits into this amount, or `u64::MAX` if `need` is empty.
     pub fn times(&self, need: &Resources) -> u64 {
         let part = |have: u64, want: u64| have.checked_div(want).unwrap_or(u64::MAX);
         part(self.vcpu.into(), need.vcpu.into())
@@ -89,17 +90,17 @@ impl fmt::Display for Resources {
     }
 }
 
-/// What one element of a run needs.
+/// The resources that one element of a run needs.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord, Hash, Serialize, Deserialize)]
 pub enum Need {
-    /// A node of its own.
+    /// A whole node, shared with no other run.
     WholeNode,
     /// Part of a node that other runs may share.
     Part(Resources),
 }
 
 impl Need {
-    /// What the element takes on a node with this capacity.
+    /// Returns the resources that the element takes on a node with the given `capacity`.
     pub fn on(&self, capacity: &Resources) -> Resources {
         match self {
             Need::WholeNode => *capacity,
@@ -117,13 +118,13 @@ impl fmt::Display for Need {
     }
 }
 
-/// How a VM is paid for, and whether its provider may evict it.
+/// The pricing tier of a VM, which determines whether its provider may evict it.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord, Hash, Serialize, Deserialize)]
 #[serde(rename_all = "snake_case")]
 pub enum Tier {
-    /// Stays until it is released.
+    /// The VM stays until it is released.
     Dedicated,
-    /// The provider may evict it at any time.
+    /// The provider may evict the VM at any time.
     LowPriority,
 }
 
@@ -139,18 +140,19 @@ impl fmt::Display for Tier {
 /// A VM size, copied from the catalogue into a pool's settings.
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
 pub struct VmSize {
-    /// For example `Standard_DS3_v2`.
+    /// The name of the size, for example `Standard_DS3_v2`.
     pub name: String,
-    /// Quota is counted by family.
+    /// The VM family, by which quota is counted.
     pub family: String,
     /// The capacity of a node for runs.
     pub capacity: Resources,
-    /// In millionths of a US dollar; 0 if unknown.
+    /// The price of one VM per hour, in millionths of a US dollar, or 0 if it is unknown.
     pub hourly_price_micros: u64,
 }
 
 impl VmSize {
-    /// What `nodes` nodes of this size cost for `time`, in millionths of a US dollar; 0 if the price is unknown.
+    /// Returns the cost of `nodes` nodes of this size for `time`, in millionths of a US dollar, or 0 if the price is
+    /// unknown.
     pub fn cost_micros(&self, nodes: u64, time: Millis) -> u64 {
         const HOUR: u128 = 3_600_000;
         let cost = u128::from(nodes) * u128::from(self.hourly_price_micros) * u128::from(time.0) / HOUR;

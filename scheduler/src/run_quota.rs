@@ -1,14 +1,16 @@
-//! Quota on what runs hold: GPUs, vCPUs, and the number of runs, for a workspace, a team or a user.
+//! Run quotas, which limit what runs hold: GPUs, vCPUs, and the number of runs, for a workspace, a team or a user.
 //!
-//! The quota of a [`QuotaKey`](crate::command::QuotaKey) counts the vCPUs of nodes, and so limits how many VMs a pool may have. This quota counts what
-//! attempts hold on those nodes, and so divides one pool between teams and people. Both use [`Allowance`].
+//! The quota of a [`QuotaKey`](crate::command::QuotaKey) counts the vCPUs of nodes, and so limits how many VMs a pool
+//! may have. A run quota counts what attempts hold on those nodes, and so divides one pool between teams and people.
+//! Both use [`Allowance`].
 
 use crate::allowance::Allowance;
 use crate::resources::Tier;
 use serde::{Deserialize, Serialize};
 use std::fmt;
 
-/// What a quota counts. An [`Allowance`] gives its amounts in whole units, and its budget in hours of one unit.
+/// The unit that a run quota counts. An [`Allowance`] gives its amounts in whole units, and its budget in hours of one
+/// unit.
 #[derive(Clone, Debug, Default, PartialEq, Eq, PartialOrd, Ord, Serialize, Deserialize)]
 #[serde(rename_all = "snake_case")]
 #[non_exhaustive]
@@ -16,7 +18,7 @@ pub enum QuotaUnit {
     /// GPUs of any model. A fraction of a GPU counts as that fraction.
     #[default]
     Gpus,
-    /// GPUs on machines or VMs with this model, whether or not the run asked for it.
+    /// GPUs on machines or VMs with this model, whether or not the run requested the model.
     GpusOfModel(String),
     Vcpus,
     /// Elements that are on nodes. All members of a gang count as one.
@@ -33,7 +35,8 @@ impl QuotaUnit {
         matches!(self, QuotaUnit::Gpus | QuotaUnit::GpusOfModel(_))
     }
 
-    /// Returns how many steps of the ledger make one unit. GPUs are counted in thousandths.
+    /// Returns the number of the ledger's steps in one unit: 1000 for GPUs, which are counted in thousandths, and
+    /// otherwise 1.
     pub fn scale(&self) -> u64 {
         if self.is_gpus() { 1000 } else { 1 }
     }
@@ -52,7 +55,7 @@ impl fmt::Display for QuotaUnit {
     }
 }
 
-/// The pools in which a quota counts.
+/// The pools to which a run quota applies.
 #[derive(Clone, Debug, Default, PartialEq, Eq, PartialOrd, Ord, Serialize, Deserialize)]
 #[serde(rename_all = "snake_case")]
 #[non_exhaustive]
@@ -70,7 +73,7 @@ pub enum PoolSelector {
     Named(String),
 }
 
-/// Whose runs a quota counts.
+/// The team or user whose runs a run quota counts.
 #[derive(Clone, Debug, Default, PartialEq, Eq, PartialOrd, Ord, Serialize, Deserialize)]
 #[serde(rename_all = "snake_case")]
 #[non_exhaustive]
@@ -85,19 +88,19 @@ pub enum QuotaHolder {
     User(String),
 }
 
-/// Which runs a quota counts, and in which unit. Start from the default, since later releases may add fields.
+/// The runs that a run quota counts, and its unit. Start from the default, since later releases may add fields.
 #[derive(Clone, Debug, Default, PartialEq, Eq, PartialOrd, Ord, Serialize, Deserialize)]
 #[non_exhaustive]
 pub struct QuotaScope {
     /// The workspace of the runs, or `None` for all workspaces.
     pub workspace: Option<String>,
     pub pools: PoolSelector,
-    /// Only runs of this [class](crate::policy::PoolOptions::classes) count; all runs if `None`.
+    /// The [class](crate::policy::PoolOptions::classes) of the runs that count, or `None` for all runs.
     pub class: Option<String>,
     pub unit: QuotaUnit,
 }
 
-/// Identifies one allowance of what runs hold.
+/// Identifies one allowance of a run quota.
 #[derive(Clone, Debug, Default, PartialEq, Eq, PartialOrd, Ord, Serialize, Deserialize)]
 #[non_exhaustive]
 pub struct RunQuotaKey {
@@ -144,7 +147,7 @@ impl fmt::Display for RunQuotaKey {
     }
 }
 
-/// Sets or removes one allowance of what runs hold.
+/// A command that sets or removes one allowance of a run quota.
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
 #[non_exhaustive]
 pub struct RunQuotaChange {
@@ -163,7 +166,7 @@ impl RunQuotaChange {
     }
 }
 
-/// Changes the members of a team, or whether others may use it. A team that does not exist is created.
+/// A command that changes the members of a team, or whether others may use it. A team that does not exist is created.
 #[derive(Clone, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
 #[non_exhaustive]
 pub struct TeamChange {
@@ -173,14 +176,14 @@ pub struct TeamChange {
     pub add: Vec<String>,
     /// The users who cease to be members.
     pub remove: Vec<String>,
-    /// Whether only members and operators may submit for the team; `None` keeps the present setting.
+    /// Whether only members and operators may submit for the team. `None` keeps the current setting.
     pub is_closed: Option<bool>,
-    /// Removes the team with all its members. The other changes are then ignored.
+    /// Whether to remove the team with all its members. The other changes are then ignored.
     pub deletes: bool,
 }
 
 impl TeamChange {
-    /// Creates a change that only makes sure that the team exists.
+    /// Creates a change that only ensures that the team exists.
     pub fn new(workspace: impl Into<String>, team: impl Into<String>) -> TeamChange {
         TeamChange { workspace: workspace.into(), team: team.into(), ..TeamChange::default() }
     }

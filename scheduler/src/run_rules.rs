@@ -13,13 +13,15 @@ pub struct RunValues {
     /// The time limit of an attempt.
     pub time: Option<Millis>,
     pub priority: Option<u8>,
-    /// As a limit, `Some(true)` refuses protected runs, and `Some(false)` allows them.
+    /// Whether the run may be preempted. As a limit, `Some(true)` refuses protected runs, and `Some(false)` allows
+    /// them.
     pub preemptible: Option<bool>,
     /// The vCPUs for each GPU of a run. Runs without GPUs leave this many to each GPU of a node.
     pub cpus_per_gpu: Option<u32>,
     /// The memory for each GPU of a run. Runs without GPUs leave this much to each GPU of a node.
     pub memory_mib_per_gpu: Option<u64>,
-    /// What happens to a run whose GPUs are idle. As a limit, a job may only choose a rule that acts as early or earlier.
+    /// The stall rule for a run whose GPUs are idle. As a limit, a job may only choose a rule that acts as early or
+    /// earlier.
     pub on_idle_gpus: Option<StallRule>,
 }
 
@@ -67,8 +69,8 @@ impl RunValues {
         lowered.or(self)
     }
 
-    /// Describes the first of these limits that `values` exceed, and how to comply. A time of [`Millis::NEVER`] means no
-    /// time limit.
+    /// Treats `self` as limits, and describes the first one that `values` exceed, and how to comply. Returns `None` if
+    /// none is exceeded. A time of [`Millis::NEVER`] means no time limit.
     pub fn describe_violation(&self, values: RunValues) -> Option<String> {
         let excess = values.find_excess(*self);
         if let Some((time, max)) = excess.time.zip(self.time) {
@@ -138,16 +140,18 @@ impl RunRules {
         *self == RunRules::default()
     }
 
-    /// Returns the rules of a class in a pool with these rules.
+    /// Returns the effective rules of `class` in a pool whose rules are `self`.
     ///
-    /// What the class does not set comes from the pool. Where an inherited value contradicts the class, the class wins.
+    /// Values that the class does not set are inherited from the pool. Where an inherited value contradicts the class,
+    /// the class wins.
     #[must_use]
     pub fn with_class(self, class: &RunRules) -> RunRules {
         let limits = class.limits.or(class.defaults.find_excess(self.limits)).or(self.limits);
         RunRules { defaults: class.defaults.or(self.defaults.clamp_to(limits)), limits }
     }
 
-    /// Returns what runs without GPUs must leave to each GPU of a node, or `None` if the rules set no such amount.
+    /// Returns the CPUs and memory that runs without GPUs must leave for each GPU of a node, or `None` if the rules set
+    /// no such amount.
     pub fn find_share_of_gpu(&self) -> Option<Resources> {
         let RunValues { cpus_per_gpu, memory_mib_per_gpu, .. } = self.defaults.or(self.limits);
         let share = Resources {
@@ -159,7 +163,8 @@ impl RunRules {
     }
 }
 
-/// Returns what runs without GPUs may use of a node together, if each of its GPUs needs `share`.
+/// Returns the resources that all runs without GPUs together may use on a node of size `capacity`, if each of its GPUs
+/// needs `share`.
 pub fn find_spare_capacity(capacity: &Resources, share: &Resources) -> Resources {
     let gpus = capacity.gpu_milli / 1000;
     Resources {

@@ -1,4 +1,4 @@
-//! Decides which instances of a deployment start and stop. A driver carries it out with ordinary runs.
+//! Decides which instances of a deployment start and stop. A driver carries out the decision with ordinary runs.
 //!
 //! The decision depends on the rules, the current instances and the recent load. A new leader does not know the recent
 //! load, so it assumes that the instances that it finds were needed.
@@ -7,31 +7,32 @@ use crate::sorting::CompactSort;
 use crate::time::Millis;
 use std::collections::VecDeque;
 
-/// The longest pause between the starts of instances that fail.
+/// The maximum back-off between the starts of instances that fail.
 const LONGEST_PAUSE: Millis = Millis::seconds(600);
-/// The same for a deployment that has worked, and has no ready instance left.
+/// The maximum back-off between starts for a deployment that has worked before, and has no ready instance left.
 const LONGEST_PAUSE_WHEN_DOWN: Millis = Millis::seconds(10);
 
-/// How many instances a deployment may have.
+/// The rules that determine how many instances a deployment has.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub struct ScaleRules {
     pub min: u32,
     pub max: u32,
     /// The target load of one instance: the average number of concurrent requests, in thousandths.
     pub target_load: u64,
-    /// An instance stops when it was not needed for this time.
+    /// The time after which an instance that has not been needed stops.
     pub idle: Millis,
-    /// How many extra instances may exist during a rolling update. With 0 an instance stops before its successor starts.
+    /// The number of extra instances that may exist during a rolling update. With 0, an instance stops before its
+    /// successor starts.
     pub surge: u32,
 }
 
 /// The phase of an instance. When a deployment scales down, instances in lower phases are stopped first.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord)]
 pub enum InstancePhase {
-    /// It finishes its requests, and takes no more.
+    /// The instance is finishing its requests, and takes no more.
     Stopping,
     Queued,
-    /// It has a node, and takes no requests yet.
+    /// The instance has a node, but takes no requests yet.
     Starting,
     Ready,
 }
@@ -39,16 +40,16 @@ pub enum InstancePhase {
 /// An instance whose run has not ended.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub struct InstanceFacts {
-    /// Identifies what it executes.
+    /// The id of the build that the instance executes.
     pub build: u64,
     pub phase: InstancePhase,
-    /// Its node is drained or lost.
+    /// Whether the instance's node is drained or lost.
     pub must_move: bool,
     /// The load in the unit of [`ScaleRules::target_load`], including queued requests.
     pub load: u64,
 }
 
-/// All that is known of a deployment.
+/// The facts about a deployment from which a `ScaleDecision` is computed.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub struct DeploymentFacts {
     pub rules: ScaleRules,
@@ -56,36 +57,36 @@ pub struct DeploymentFacts {
     pub latest: u64,
     /// The last build of which an instance became ready.
     pub proven: Option<u64>,
-    /// An instance of `latest` has failed before any became ready.
+    /// Whether an instance of `latest` has failed before any became ready.
     pub is_rejected: bool,
-    /// How many instances have failed in a row, and how long ago the last one did.
+    /// The number of consecutive failures of instances, and the time since the last one.
     pub failures: (u32, Millis),
-    /// A request waits, and finds no instance.
+    /// Whether a request is waiting and has no instance to serve it.
     pub is_woken: bool,
-    /// The deployment is deleted, or the whole cluster is drained.
+    /// Whether the deployment is deleted, or the whole cluster is drained.
     pub must_end: bool,
-    /// The oldest first.
+    /// The deployment's instances, the oldest first.
     pub instances: Vec<InstanceFacts>,
 }
 
-/// What a deployment does next.
+/// The instances that a deployment starts and stops next.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub struct ScaleDecision {
-    /// The number of instances that it should have.
+    /// The number of instances that the deployment should have.
     pub wanted: u32,
-    /// How many instances of `build` to start.
+    /// The number of instances of `build` to start.
     pub start: u32,
     pub build: u64,
-    /// The positions of the instances that stop.
+    /// The indexes, in `DeploymentFacts::instances`, of the instances to stop.
     pub stop: Vec<usize>,
 }
 
-/// What a deployment needed lately.
+/// The recent history of how many instances a deployment needed.
 #[derive(Clone, Debug, Default, PartialEq, Eq)]
 pub struct RecentNeed {
     /// A sliding-window maximum of the needed instances: each entry is later and lower than the previous one.
     peaks: VecDeque<(Millis, u32)>,
-    /// When an instance was last needed for any reason other than testing a new build.
+    /// The time at which an instance was last needed for any reason other than testing a new build.
     used_at: Millis,
 }
 
@@ -98,13 +99,13 @@ impl RecentNeed {
 }
 
 impl DeploymentFacts {
-    /// The build for new instances: the latest, or the last working one if the latest was rejected.
+    /// Returns the build for new instances: the latest one, or the last working one if the latest was rejected.
     pub fn build(&self) -> u64 {
         self.proven.filter(|_| self.is_rejected).unwrap_or(self.latest)
     }
 
-    /// Decides the next step. It is safe to carry it out late, twice or not at all, because the next decision starts from
-    /// the facts again.
+    /// Decides which instances to start and stop next. It is safe to carry out the decision late, twice or not at all,
+    /// because the next decision starts from the facts again.
     pub fn decide(&self, now: Millis, recent: &mut RecentNeed) -> ScaleDecision {
         let build = self.build();
         let wanted = self.compute_wanted(now, recent);
@@ -162,8 +163,8 @@ impl DeploymentFacts {
         recent.update_peak(now, need as u32, idle).min(max).max(min)
     }
 
-    /// Whether starts are backing off. The first failure causes no delay; after that the delay starts at one second and
-    /// doubles.
+    /// Returns `true` if starts are backing off after failures. The first failure causes no delay; after that the delay
+    /// starts at one second and doubles.
     fn is_backing_off(&self) -> bool {
         let (count, ago) = self.failures;
         let is_up = self.instances.iter().any(|instance| instance.phase == InstancePhase::Ready);

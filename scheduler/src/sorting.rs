@@ -5,7 +5,8 @@
 
 use std::cmp::Ordering;
 
-/// Gives the same order as the slice methods `sort_by` and `sort_by_key`.
+/// An extension trait for slices, whose methods give the same order as `sort_by` and `sort_by_key` with less machine
+/// code.
 pub trait CompactSort<T> {
     fn compact_sort_by(&mut self, compare: impl FnMut(&T, &T) -> Ordering);
 

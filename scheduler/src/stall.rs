@@ -1,51 +1,51 @@
-//! Runs that hold their nodes without working: what agents report, and the rules that act on it.
+//! Stalls, in which runs hold their nodes without working: the reports from agents, and the rules that act on them.
 
 use crate::ids::Fence;
 use crate::time::{Millis, WallMicros};
 use serde::{Deserialize, Serialize};
 
-/// In what way an attempt stands still.
+/// The way in which an attempt is stalled.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, Serialize, Deserialize)]
 pub enum StallKind {
-    /// It used to advance, and no longer does.
+    /// The attempt used to make progress, and no longer does.
     NoProgress,
-    /// A member of a gang that has never shown progress. That is normal, since often only rank 0 prints.
+    /// The attempt is a member of a gang, and has never shown progress. That is normal, since often only rank 0 prints.
     Silent,
-    /// All its GPUs are idle.
+    /// All the attempt's GPUs are idle.
     IdleGpus,
 }
 
-/// An agent's report that an attempt stands still.
+/// An agent's report that an attempt is stalled.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, Serialize, Deserialize)]
 pub struct StallReport {
     pub fence: Fence,
     pub kind: StallKind,
-    /// How long this has lasted, without the time for which the attempt was frozen.
+    /// The duration of the stall so far, excluding the time for which the attempt was frozen.
     pub quiet: Millis,
 }
 
-/// What happens to a run that stands still for too long.
+/// The action taken on a run that has been stalled for too long.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, Serialize, Deserialize)]
 #[serde(rename_all = "snake_case")]
 pub enum StallAction {
-    /// It keeps running.
+    /// The stall is only reported, and the run keeps running.
     Report,
-    /// It is queued again, and resumes from its checkpoint.
+    /// The run is queued again, and resumes from its checkpoint.
     Restart,
     Fail,
 }
 
-/// When and how the cluster acts on a run that stands still.
+/// A rule for when and how the cluster acts on a stalled run.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, Serialize, Deserialize)]
 pub struct StallRule {
-    /// Counted from the last progress, or from the last use of a GPU.
+    /// The time after which the rule acts, counted from the last progress, or from the last use of a GPU.
     pub after: Millis,
     pub action: StallAction,
-    /// An element that was restarted this often fails the next time.
+    /// The maximum number of restarts. An element that was restarted this often fails at its next stall.
     pub max_restarts: u16,
 }
 
-/// The rules of a job or of a pool.
+/// The stall rules of a job or of a pool.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
 pub struct StallRules {
     pub no_progress: Option<StallRule>,
@@ -53,7 +53,7 @@ pub struct StallRules {
 }
 
 impl StallRules {
-    /// Whether there is no rule.
+    /// Returns `true` if no rule is set.
     pub fn is_empty(&self) -> bool {
         *self == StallRules::default()
     }
@@ -62,10 +62,10 @@ impl StallRules {
 /// The last checkpoint and the stalls of an attempt, from which its goodput is computed.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
 pub struct SpentTime {
-    /// When its last checkpoint was stored.
+    /// The time at which the attempt's last checkpoint was stored, or `None` if it has none.
     pub saved: Option<WallMicros>,
-    /// The length of all its stalls.
+    /// The total duration of the attempt's stalls.
     pub stalled: Millis,
-    /// The part of `stalled` that came after the last checkpoint; all of it if there is none.
+    /// The part of `stalled` that came after the last checkpoint, or all of it if there is no checkpoint.
     pub stalled_since_save: Millis,
 }

@@ -1,4 +1,6 @@
-//! The replicated state. Only `State::apply` changes it, and depends on nothing but the state and the entry.
+//! The replicated state of the cluster.
+//!
+//! Only `State::apply` changes the state, and its result depends on nothing but the state and the entry.
 
 pub mod apply;
 pub mod assets;
@@ -60,15 +62,18 @@ use runs::{Attempt, Run, Runs};
 use serde::Deserialize;
 use workspaces::Workspace;
 
-/// The replicated state. A clone is a fork: pages are shared until one side writes to them.
+/// The state that all controllers replicate: workspaces, pools, nodes, runs, attempts, quota, users and assets.
+///
+/// A clone is a cheap fork: pages are shared until one side writes to them.
 #[derive(Clone, Debug, Default, PartialEq, Deserialize)]
 pub struct State {
-    /// The formats and rules in force. An entry raises it once every controller supports more.
+    /// The machine version, which determines the formats and rules in force. An entry raises it once every controller
+    /// supports a higher one.
     pub(crate) version: u32,
     pub(crate) now: Millis,
     pub(crate) wall: WallMicros,
     pub(crate) applied: u64,
-    /// Planned commands that no longer fitted when they were applied.
+    /// The number of planned commands that no longer fitted when they were applied.
     pub(crate) refused: u64,
     pub(crate) next_workspace: u32,
     pub(crate) next_pool: u32,
@@ -79,9 +84,9 @@ pub struct State {
     pub(crate) quota: Quota,
     pub(crate) runs: Runs,
     pub(crate) attempts: PageMap<Fence, Attempt>,
-    /// Dependencies between runs: the one that must end, then the one that waits.
+    /// The dependencies between runs, each as the run that must end and the run that waits for it.
     pub(crate) dependents: PageMap<(RunId, RunId), ()>,
-    /// The shortages for which providers have refused VMs.
+    /// Returns the shortages for which providers have refused VMs.
     pub(crate) scarce: scarce::ProviderShortages,
     pub(crate) next_controller: u64,
     pub(crate) controllers: PageMap<ControllerId, Controller>,
@@ -114,7 +119,8 @@ pub struct State {
     pub(crate) configuration: std::sync::Arc<configuration::Configuration>,
     #[serde(default)]
     pub(crate) webhooks: webhooks::Webhooks,
-    /// The last entry before the latest restore, and the first one after it.
+    /// The range of log indexes that the latest restore skipped: the index of the last entry before the restore, and of
+    /// the first one after it.
     #[serde(default)]
     pub(crate) skipped: (u64, u64),
     #[serde(default)]
@@ -128,10 +134,10 @@ pub struct State {
     pub(crate) stalls: PageMap<Fence, stalls::AttemptStalls>,
     #[serde(default)]
     pub(crate) outcomes: PageMap<PoolId, failures::RecentOutcomes>,
-    /// The options of the pools in which any differs from its default.
+    /// The options of each pool in which any option differs from its default.
     #[serde(default)]
     pub(crate) pool_options: PageMap<PoolId, PoolOptions>,
-    /// The runs that are in another pool than the one that they were submitted to.
+    /// The runs that are in a pool other than the one that they were submitted to.
     #[serde(default)]
     pub(crate) guests: PageMap<RunId, guests::Guest>,
     #[serde(default)]
@@ -142,12 +148,12 @@ pub struct State {
     pub(crate) teams: teams::DeclaredTeams,
     #[serde(default)]
     pub(crate) gpu_usage: usage::GpuUsageByMonth,
-    /// The nodes that have records of their GPUs, or a drained GPU.
+    /// The GPU inventory of each node that has records of its GPUs, or a drained GPU.
     #[serde(default)]
     pub(crate) gpus: PageMap<NodeId, gpus::GpuInventory>,
     #[serde(default)]
     pub(crate) bookings: bookings::Bookings,
-    /// The runs that wait for their earliest start, by that moment.
+    /// The runs that wait for their earliest start, ordered by that time.
     #[serde(default)]
     pub(crate) deferred: PageMap<(WallMicros, RunId), ()>,
     #[serde(default)]
@@ -155,13 +161,13 @@ pub struct State {
 }
 
 impl State {
-    /// An empty cluster of one controller, with the default workspace. It begins with the newest machine version,
-    /// because no other release must read it.
+    /// Creates the state of an empty cluster of one controller, with the default workspace. The state starts at the
+    /// newest machine version, because no other release needs to read it.
     pub fn new() -> State {
         State { version: version::NEWEST, ..State::founded(&[1]) }
     }
 
-    /// An empty cluster of these controllers, with the default workspace.
+    /// Creates the state of an empty cluster whose voters are the controllers `founders`, with the default workspace.
     pub fn founded(founders: &[u64]) -> State {
         let mut state = State { version: version::FIRST, ..State::default() };
         state.ensure_workspace(DEFAULT_WORKSPACE);
@@ -175,82 +181,83 @@ impl State {
         state
     }
 
-    /// The machine version: the formats and rules in force.
+    /// Returns the machine version, which determines the formats and rules in force.
     pub fn version(&self) -> u32 {
         self.version
     }
 
-    /// What the request with this idempotency key achieved, if it succeeded in the last 24 hours.
+    /// Returns the outcome of the request with the idempotency key `key`, if that request succeeded in the last 24
+    /// hours.
     pub fn outcome_of(&self, key: RequestKey) -> Option<&Outcome> {
         self.keys.outcome(key)
     }
 
-    /// All controllers, including those that are joining or leaving.
+    /// Returns all controllers, including those that are joining or leaving.
     pub fn controllers(&self) -> impl Iterator<Item = (ControllerId, &Controller)> {
         self.controllers.iter()
     }
 
-    /// The controller with this number.
+    /// Returns the controller with the given `id`, or `None` if it is not in the table of controllers.
     pub fn controller(&self, id: ControllerId) -> Option<&Controller> {
         self.controllers.get(&id)
     }
 
-    /// Whether a controller has left the cluster.
+    /// Returns `true` if the controller `id` has left the cluster.
     pub fn has_left(&self, id: ControllerId) -> bool {
         id.0 <= self.next_controller && self.controllers.get(&id).is_none()
     }
 
-    /// Whether a node existed and is gone.
+    /// Returns `true` if `node` once existed and is now gone.
     pub fn has_been(&self, node: NodeId) -> bool {
         node.0 <= self.next_node && self.nodes.get(&node).is_none()
     }
 
-    /// A copy that shares every page until one side writes to it.
+    /// Returns a cheap copy of the state, which shares every page with the original until one side writes to it.
     pub fn fork(&self) -> State {
         self.clone()
     }
 
-    /// The cluster's time as of the last entry.
+    /// Returns the cluster time as of the last entry.
     pub fn now(&self) -> Millis {
         self.now
     }
 
-    /// The leader's wall clock in the last entry.
+    /// Returns the leader's wall-clock time in the last entry.
     pub fn wall(&self) -> WallMicros {
         self.wall
     }
 
-    /// Both clocks of the last entry.
+    /// Returns both the cluster time and the wall-clock time of the last entry.
     pub fn moment(&self) -> quota::Now {
         quota::Now { time: self.now, wall: self.wall }
     }
 
-    /// The index of the last applied entry.
+    /// Returns the index of the last applied entry.
     pub fn applied(&self) -> u64 {
         self.applied
     }
 
-    /// How many planned commands no longer fitted when they were applied.
+    /// Returns the number of planned commands that no longer fitted when they were applied.
     pub fn refused(&self) -> u64 {
         self.refused
     }
 
-    /// The workspace with this name.
+    /// Returns the id of the workspace called `name`, or `None` if it does not exist.
     pub fn workspace(&self, name: &str) -> Option<WorkspaceId> {
         self.workspaces.iter().find(|(_, known)| &*known.name == name).map(|(id, _)| id)
     }
 
-    /// The name of a workspace; empty if it does not exist.
+    /// Returns the name of the workspace `id`, or an empty string if it does not exist.
     pub fn workspace_name(&self, id: WorkspaceId) -> &str {
         self.workspaces.get(&id).map_or("", |workspace| &workspace.name)
     }
 
-    /// All workspaces in order of creation.
+    /// Returns all workspaces, in order of creation.
     pub fn workspaces(&self) -> impl Iterator<Item = &Workspace> {
         self.workspaces.iter().map(|(_, workspace)| workspace)
     }
 
-    /// The workspace with this number.
+    /// Returns the workspace with the given `id`, or `None` if it does not exist.
     pub fn workspace_of(&self, id: WorkspaceId) -> Option<&Workspace> {
         self.workspaces.get(&id)
     }
@@ -265,12 +272,12 @@ impl State {
         id
     }
 
-    /// The pool with this number.
+    /// Returns the pool with the given `id`, or `None` if it does not exist.
     pub fn pool(&self, id: PoolId) -> Option<&Pool> {
         self.pools.get(&id)
     }
 
-    /// The options of a pool; the defaults if it does not exist.
+    /// Returns the options of the pool `id`, or the defaults if the pool does not exist.
     pub fn pool_options(&self, id: PoolId) -> PoolOptions {
         self.pool_options.get(&id).cloned().unwrap_or_default()
     }
@@ -285,64 +292,66 @@ impl State {
         named.or_else(|| self.pools.iter().find(|(_, pool)| is_alias(pool)))
     }
 
-    /// The pool for a run that names none: the one called `default`, otherwise the workspace's oldest.
+    /// Returns the pool for a run that names none: the one called `default`, or otherwise the oldest pool of
+    /// `workspace`. Serverless pools and pools that are being deleted are skipped.
     pub fn default_pool(&self, workspace: WorkspaceId) -> Option<(PoolId, &Pool)> {
         let open = |pool: &Pool| pool.workspace == workspace && !pool.deleting && !pool.is_serverless();
         let named = self.find_pool(workspace, "default").filter(|(_, pool)| open(pool));
         named.or_else(|| self.pools.iter().find(|(_, pool)| open(pool)))
     }
 
-    /// Returns the order of a pool that is created now without a stated one.
+    /// Returns the queue order that a new pool gets if its settings state none.
     pub fn default_order(&self) -> QueueOrder {
         if self.version >= version::SHARED_POOLS { QueueOrder::People } else { QueueOrder::Fair }
     }
 
-    /// The pool that comes first in planning. It changes with time, so that no pool is always last.
+    /// Returns the pool id from which a planning pass at `now` starts. It changes with time, so that no pool is always
+    /// last.
     pub fn turn(&self, now: Millis) -> PoolId {
         PoolId((now.0 % (u64::from(self.next_pool) + 1)) as u32)
     }
 
-    /// When a pool may request nodes again; in the past if it may now.
+    /// Returns the time at which `pool` may request nodes again, which is in the past if it may do so now.
     pub fn retry_at(&self, pool: &Pool) -> Millis {
         self.scarce.of(pool).map_or(pool.retry_at, |(_, scarce)| scarce.retry_at.max(pool.retry_at))
     }
 
-    /// Whether the pool's last request for a node failed, or a provider's shortage affects it.
+    /// Returns `true` if the last request of `pool` for a node failed, or a provider's shortage affects the pool.
     pub fn has_failed(&self, pool: &Pool) -> bool {
         pool.boot_failures > 0 || self.scarce.of(pool).is_some()
     }
 
-    /// The shortages for which providers have refused VMs.
+    /// Returns the shortages for which providers have refused VMs.
     pub fn scarce(&self) -> &scarce::ProviderShortages {
         &self.scarce
     }
 
-    /// All pools in order of creation.
+    /// Returns all pools, in order of creation.
     pub fn pools(&self) -> impl Iterator<Item = (PoolId, &Pool)> {
         self.pools.iter()
     }
 
-    /// The node with this number.
+    /// Returns the node with the given `id`, or `None` if it does not exist.
     pub fn node(&self, id: NodeId) -> Option<&Node> {
         self.nodes.get(&id)
     }
 
-    /// All nodes in order of creation.
+    /// Returns all nodes, in order of creation.
     pub fn nodes(&self) -> impl Iterator<Item = (NodeId, &Node)> {
         self.nodes.iter()
     }
 
-    /// The run with this number.
+    /// Returns the run with the given `id`, or `None` if it is not in the state.
     pub fn run(&self, id: RunId) -> Option<&Run> {
         self.runs.get(id)
     }
 
-    /// The run with this name in a workspace.
+    /// Returns the run called `name` in `workspace`, with its id, or `None` if there is none.
     pub fn find_run(&self, workspace: &str, name: &str) -> Option<(RunId, &Run)> {
         self.runs.find(self.workspace(workspace)?, name)
     }
 
-    /// The optional settings of a run; `None` if all are defaults.
+    /// Returns the optional settings of `run`, or `None` if all of them have their defaults.
     pub fn settings(&self, run: RunId) -> Option<&JobSettings> {
         self.settings.of(run)
     }
@@ -351,40 +360,42 @@ impl State {
         self.settings.of(run).map(|settings| settings.attempts).unwrap_or_default()
     }
 
-    /// The blobs that hold the modification times of code. Consecutive runs can share a blob, which is then listed with the
-    /// first of them.
+    /// Returns the blobs that hold the modification times of runs' code. Consecutive runs can share a blob, which is
+    /// then listed with the first of them.
     pub fn code_times(&self) -> impl Iterator<Item = (RunId, crate::ids::ContentId)> {
         self.settings.iter().filter_map(|(run, settings)| Some((run, settings.attempts.code_times?)))
     }
 
-    /// Whether a client asked to keep the run, or one below it, beyond this moment.
+    /// Returns `true` if a client has requested that `run`, or one of its descendants, be kept beyond the time `wall`.
     pub(crate) fn is_kept(&self, run: RunId, wall: WallMicros) -> bool {
         let until = self.settings(run).and_then(|settings| settings.keep_until);
         until.is_some_and(|until| until > wall) || self.trees.children(run).any(|run| self.is_kept(run, wall))
     }
 
-    /// Why a client drained this pool; may be empty. `None` if the pool is not drained.
+    /// Returns the reason, which may be empty, for which a client drained `pool`. Returns `None` if the pool is not
+    /// drained.
     pub fn pool_drain(&self, pool: PoolId) -> Option<&str> {
         self.drained_pools.get(&pool).map(String::as_str)
     }
 
-    /// Whether the cluster has a drain that outlasts a restart.
+    /// Returns `true` if the cluster has a drain that outlasts a restart.
     pub fn drain_persists(&self) -> bool {
         self.drain.is_some_and(|drain| drain.persists)
     }
 
-    /// Whether the scheduler may choose this pool for a run: it is neither drained nor being deleted.
+    /// Returns `true` if the scheduler may choose `pool` for a run, because the pool is neither drained nor being
+    /// deleted.
     pub(crate) fn may_choose_pool(&self, pool: PoolId) -> bool {
         self.pool(pool).is_some_and(|pool| !pool.deleting) && self.pool_drain(pool).is_none()
     }
 
-    /// The machines that joined.
+    /// Returns the machines that joined.
     pub fn machines(&self) -> &machines::Machines {
         &self.machines
     }
 
-    /// Describes the machines with the most vCPU, memory and GPUs. The list is empty unless the pool's machines are
-    /// unequal.
+    /// Returns descriptions of the machines in `pool` that have the most vCPUs, the most memory and the most GPUs. The
+    /// list is empty unless the pool's machines differ in size.
     pub(crate) fn largest_machines(&self, pool: PoolId) -> Vec<String> {
         let of_pool = self.nodes.iter().filter(|(_, node)| node.pool == pool);
         let all: Vec<_> =
@@ -440,7 +451,8 @@ impl State {
         self.wants_distinct_nodes(run) && self.is_own_machine(node)
     }
 
-    /// Whether every VM of a pool has the labels and the capacity that a run requires, including those not yet requested.
+    /// Returns `true` if every VM of the pool `id`, including those not yet requested, has the labels and the capacity
+    /// that `run` requires.
     pub(crate) fn matches_vms(&self, id: PoolId, run: RunId) -> bool {
         self.settings(run).zip(self.pool(id)).is_some_and(|(settings, pool)| {
             settings.accepts_vms(id)
@@ -448,47 +460,47 @@ impl State {
         })
     }
 
-    /// The users, and what each may do.
+    /// Returns the users and their roles.
     pub fn users(&self) -> &users::Users {
         &self.users
     }
 
-    /// The assets of all workspaces.
+    /// Returns the assets of all workspaces.
     pub fn assets(&self) -> &assets::Assets {
         &self.assets
     }
 
-    /// The assets of the kind environment.
+    /// Returns the assets, for access to those that are environments.
     pub fn environments(&self) -> &environments::Environments {
         &self.assets
     }
 
-    /// The encrypted secrets of all workspaces.
+    /// Returns the encrypted secrets of all workspaces.
     pub fn secrets(&self) -> &secrets::Secrets {
         &self.secrets
     }
 
-    /// All runs that are remembered.
+    /// Returns all runs in the state, including ended runs that have not been dropped yet.
     pub fn runs(&self) -> &Runs {
         &self.runs
     }
 
-    /// The attempt with this fencing number, if it has not ended.
+    /// Returns the attempt with the fencing number `fence`, or `None` if it has ended or never existed.
     pub fn attempt(&self, fence: Fence) -> Option<&Attempt> {
         self.attempts.get(&fence)
     }
 
-    /// A copy of the list of attempts on a node, for a caller that changes them.
+    /// Returns a copy of the list of attempts on `node`, so that the caller can change the attempts while iterating.
     fn fences_on(&self, node: NodeId) -> Vec<Fence> {
         self.nodes.get(&node).map(|node| node.attempts.iter().copied().collect()).unwrap_or_default()
     }
 
-    /// All attempts that have not ended.
+    /// Returns all attempts that have not ended.
     pub fn attempts(&self) -> impl Iterator<Item = (Fence, &Attempt)> {
         self.attempts.iter()
     }
 
-    /// The ledger of all quota.
+    /// Returns the ledger of the vCPU quota that nodes count against.
     pub fn quota(&self) -> &Quota {
         &self.quota
     }

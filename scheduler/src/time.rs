@@ -1,13 +1,14 @@
-//! Time in the core: integers from a driver or from a log entry.
+//! The core's time types, which are integers supplied by a driver or read from a log entry.
 
 use serde::{Deserialize, Serialize};
 use std::fmt;
 
-/// The longest time between two entries while use or cost is counted, and the most that a new leader adds to the cluster's time.
+/// The maximum time between two log entries while usage or cost is being counted. Also the maximum by which a new
+/// leader advances cluster time.
 pub(crate) const LONGEST_QUIET: Millis = Millis::seconds(60);
 
-/// Milliseconds, as a duration or as a point in time. A point counts from the creation of the group (`State::now`),
-/// or from the start of the driver.
+/// A duration or a point in time, in milliseconds. A point in time counts either from the creation of the Raft group
+/// (`State::now`) or from the start of the driver.
 #[derive(Clone, Copy, PartialEq, Eq, PartialOrd, Ord, Hash, Default, Serialize, Deserialize)]
 #[serde(transparent)]
 pub struct Millis(pub u64);
@@ -16,7 +17,7 @@ impl Millis {
     /// A point in time that never comes.
     pub const NEVER: Millis = Millis(u64::MAX);
 
-    /// A duration of whole seconds.
+    /// Creates a duration from whole seconds, saturating on overflow.
     pub const fn seconds(seconds: u64) -> Millis {
         Millis(seconds.saturating_mul(1000))
     }
@@ -26,7 +27,7 @@ impl Millis {
         Millis(self.0.saturating_add(span.0))
     }
 
-    /// The time since `earlier`; 0 if that is in the future.
+    /// Returns the time elapsed from `earlier` to `self`, or 0 if `earlier` is later than `self`.
     pub fn since(self, earlier: Millis) -> Millis {
         Millis(self.0.saturating_sub(earlier.0))
     }
@@ -48,7 +49,7 @@ impl fmt::Display for Millis {
     }
 }
 
-/// Microseconds of wall time since 1970, for records, budget periods and `keep_until`.
+/// A wall-clock time in microseconds since the Unix epoch, used for records, budget periods and `keep_until`.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord, Default, Serialize, Deserialize)]
 #[serde(transparent)]
 pub struct WallMicros(pub u64);
@@ -63,7 +64,7 @@ impl WallMicros {
     }
 }
 
-/// The driver's clocks when an input arrived.
+/// The readings of the driver's clocks at the time an input arrived.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, Default, Serialize, Deserialize)]
 pub struct Moment {
     /// Monotonic time since the driver started.

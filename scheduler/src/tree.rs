@@ -1,7 +1,8 @@
-//! Decides what comes next in a parent whose children are steps. A driver carries it out with a
+//! Decides the next action of a parent run whose children are steps. A driver carries out the action with a
 //! [`TreeCommand`](crate::command::TreeCommand).
 //!
-//! The decision depends only on the graph and the current states, so a new leader needs nothing from the previous one.
+//! The decision depends only on the graph and the children's current states, so a new leader needs nothing from the
+//! previous one.
 
 pub mod stopping;
 pub mod sweep;
@@ -12,15 +13,15 @@ use crate::mutants::{self, Mutant};
 /// The state of the child at one position of a parent.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub enum ChildState {
-    /// It was not submitted.
+    /// The child has not been submitted.
     Absent,
     Open,
-    /// It was cancelled, and has not ended yet.
+    /// The child has been cancelled, but has not ended yet.
     Stopping,
     Ended(Ending),
 }
 
-/// What a parent does next. Children are named by their positions.
+/// The next action of a parent of steps. Children are identified by their positions.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub enum TreeAction {
     Submit(Vec<u32>),
@@ -28,17 +29,18 @@ pub enum TreeAction {
     End(Ending),
 }
 
-/// The steps of a pipeline.
+/// The dependency graph of a pipeline's steps.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub struct StepGraph {
-    /// For each step, those that must have completed before it.
+    /// For each step, the positions of the steps that must complete before it starts.
     pub needs: Vec<Vec<u32>>,
     /// Whether independent steps continue after a step has failed.
     pub continues: bool,
 }
 
 impl StepGraph {
-    /// The next action, or `None` until a child changes. `children` has a state for each step.
+    /// Returns the pipeline's next action, or `None` if there is nothing to do until a child changes state. `children`
+    /// holds the state of each step.
     pub fn next(&self, children: &[ChildState]) -> Option<TreeAction> {
         use ChildState::{Absent, Ended, Open, Stopping};
         let has = |state| children.contains(&state);

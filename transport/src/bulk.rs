@@ -1,5 +1,5 @@
-//! Bulk streams, one for each request: framed messages, and bodies of a known length. A slow stream delays neither
-//! other bulk streams nor messages.
+//! Bulk streams, which carry large transfers. Each request gets its own stream, which carries framed messages and raw
+//! bodies of a known length. A slow stream delays neither other bulk streams nor the link's messages.
 
 use std::time::Duration;
 
@@ -19,9 +19,9 @@ mod body;
 
 pub use body::{BodyReader, BodyWriter};
 
-/// Bytes copied at a time between a body and a file.
+/// The size in bytes of the chunks in which data is copied between a body and a file.
 const COPY_BYTES: usize = 256 * 1024;
-/// Close code of a stream that its sender or receiver abandons.
+/// The close code of a stream that its sender or receiver abandons.
 const ABANDONED: quinn::VarInt = quinn::VarInt::from_u32(1);
 
 /// Both directions of a bulk stream, which can be used at the same time.
@@ -40,7 +40,8 @@ impl BulkStream {
     }
 }
 
-/// The sending half. Dropped without [`BulkSend::finish`], it tells the peer that the data is incomplete.
+/// The sending half of a bulk stream. Dropping it without calling [`BulkSend::finish`] signals to the peer that the
+/// data is incomplete.
 #[derive(Debug)]
 pub struct BulkSend {
     stream: SendStream,
@@ -139,7 +140,7 @@ impl Drop for BulkSend {
     }
 }
 
-/// The receiving half. Dropping it tells the peer to stop sending.
+/// The receiving half of a bulk stream. Dropping it signals to the peer to stop sending.
 #[derive(Debug)]
 pub struct BulkRecv {
     stream: RecvStream,
@@ -147,12 +148,12 @@ pub struct BulkRecv {
 }
 
 impl BulkRecv {
-    /// The next message.
+    /// Receives the next message.
     ///
     /// # Errors
     ///
-    /// The message is too large or of another type, the peer has finished or abandoned the stream, or the
-    /// link has closed.
+    /// The message is too large or of another type, the peer has finished or abandoned the stream, or the link has
+    /// closed.
     pub async fn message<T: DeserializeOwned>(&mut self) -> Result<T, BulkError> {
         Ok(frame::decode(&read_body(&mut self.stream, self.max_frame).await?)?)
     }

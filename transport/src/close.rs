@@ -4,7 +4,7 @@ use std::fmt;
 
 use quinn::{ConnectionError, VarInt};
 
-/// The code that the closing side sends to the other.
+/// The code that the side closing a connection sends to its peer.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub enum CloseCode {
     /// The link was dropped without an error.
@@ -61,7 +61,7 @@ impl CloseCode {
     }
 }
 
-/// Why a connection ended, from this side's view.
+/// The reason why a connection ended, as seen from the local side.
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub enum CloseReason {
     /// This side closed the connection.
@@ -101,7 +101,7 @@ impl fmt::Display for CloseReason {
     }
 }
 
-/// QUIC transports TLS alerts as error codes 0x100 to 0x1ff.
+/// The range of QUIC error codes that carry TLS alerts.
 const TLS_ALERTS: std::ops::RangeInclusive<u64> = 0x100..=0x1ff;
 
 impl From<ConnectionError> for CloseReason {

@@ -1,4 +1,4 @@
-//! Limits and timeouts of an endpoint, which are validated when it is bound.
+//! The limits and timeouts of an endpoint, which are validated when the endpoint is bound.
 
 use std::time::Duration;
 
@@ -11,7 +11,7 @@ const OLDEST_PROTOCOL: u32 = 5;
 const KIB: usize = 1024;
 const MIB: usize = 1024 * KIB;
 
-/// How an endpoint carries messages. Start from [`Config::default`].
+/// The configuration of an endpoint and its links. Start from [`Config::default`].
 #[derive(Debug, Clone)]
 pub struct Config {
     /// The roles whose connections are accepted. If empty, the endpoint only dials.
@@ -26,44 +26,46 @@ pub struct Config {
     pub payload: Vec<u8>,
     /// The largest body of a frame, in bytes, for each kind of stream.
     pub max_frame: FrameLimits,
-    /// How much may wait to be sent on each of the link's two message streams.
+    /// The limits on the send queue of each of a link's two message streams.
     pub queue: QueueLimits,
-    /// How often an idle link sends a keep-alive packet.
+    /// The interval at which an idle link sends keep-alive packets.
     pub keep_alive: Duration,
-    /// A link closes when nothing was received for this long. The lower value of both sides applies.
+    /// The time without received packets after which a link closes. The lower of the two sides' values applies.
     pub idle_timeout: Duration,
     /// The time limit for a handshake, from the first packet to the agreed version, and for receiving the request at
     /// the start of a bulk stream.
     pub handshake_timeout: Duration,
-    /// The assumed round trip before one is measured. A lost first packet is repeated after about three times this, so
-    /// a low value finds a starting peer sooner.
+    /// The round-trip time that is assumed until one has been measured. A lost first packet is retransmitted after
+    /// about three times this value, so a low value finds a starting peer sooner.
     pub initial_rtt: Duration,
-    /// How many bulk streams the peer may have open towards this side.
+    /// The maximum number of bulk streams that the peer may have open towards this side.
     pub max_bulk_streams: u32,
-    /// How many received bytes of one stream may wait to be read.
+    /// The maximum number of received but unread bytes on one stream.
     pub stream_window: usize,
-    /// How many bytes may be in flight to the peer, over all streams of a link.
+    /// The maximum number of bytes in flight to the peer, summed over all streams of a link.
     pub send_window: usize,
     /// Size of the kernel's socket buffers for each direction, in bytes. The system may grant less.
     pub socket_buffer: usize,
-    /// How many handshakes may be in progress or waiting to be accepted; further peers are refused.
+    /// The maximum number of handshakes that may be in progress or waiting to be accepted. Further peers are refused.
     pub max_handshakes: usize,
 }
 
-/// The largest body of a frame, in bytes.
+/// The maximum size of a frame's body, in bytes, for each kind of stream.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub struct FrameLimits {
     pub consensus: usize,
     pub control: usize,
-    /// Applies to requests and replies on a bulk stream. Bodies are not frames: their reader sets a limit for each.
+    /// The limit for requests and replies on a bulk stream. Bulk bodies are not frames: their reader sets a limit for
+    /// each.
     pub bulk: usize,
 }
 
-/// Senders wait while either limit is reached, so the queue holds at most `bytes` plus one frame.
+/// The limits on a message stream's send queue. Senders wait while either limit is reached, so the queue holds at most
+/// `bytes` plus one frame.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub struct QueueLimits {
     pub frames: usize,
-    /// Includes the frames' length headers.
+    /// The limit on queued bytes, including the frames' length headers.
     pub bytes: usize,
 }
 
@@ -131,7 +133,7 @@ impl Config {
     }
 }
 
-/// The largest `Hello` that is accepted.
+/// The maximum size in bytes of an encoded `Hello`.
 pub const MAX_HELLO_BYTES: usize = 64 * 1024;
 
 #[cfg(test)]

@@ -1,4 +1,4 @@
-//! Keeps a link to one peer: dials until the peer answers, and again whenever the link is lost.
+//! Maintains a link to one peer by dialling until the peer responds, and again whenever the link is lost.
 
 use std::{future::Future, io, net::SocketAddr, time::Duration};
 
@@ -10,24 +10,25 @@ use backoff::Backoff;
 
 use crate::{endpoint::Endpoint, error::ConnectError, link::Link, tls::PeerRole};
 
-/// A link that lasted at least this long resets the backoff.
+/// The time that a link must last in order to reset the back-off.
 const STABLE_AFTER: Duration = Duration::from_secs(1);
 
-/// How long to wait between attempts.
+/// The back-off and timeout settings for connection attempts.
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub struct DialPolicy {
-    /// The shortest pause. Keep it short, so that a restarted peer is found soon.
+    /// The minimum delay between attempts. Keep it short, so that a restarted peer is found soon.
     pub min_pause: Duration,
-    /// The longest pause; pauses double up to it.
+    /// The maximum delay between attempts. The delay doubles up to this value.
     pub max_pause: Duration,
-    /// How long an attempt waits for the peer's first answer; the address is looked up again for the next.
+    /// The time that an attempt waits for the peer's first response. The address is looked up again for the next
+    /// attempt.
     pub attempt: Duration,
-    /// Seed of the random pauses, which keep many dialers from connecting at once. Give each node its own.
+    /// The seed for the random delays, which keep many dialers from connecting at once. Give each node its own seed.
     pub seed: u64,
 }
 
 impl DialPolicy {
-    /// Pauses of 20 ms to 1 s, and 2 s for a first answer.
+    /// Creates a policy with delays from 20 ms to 1 s, and a timeout of 2 s for the peer's first response.
     pub fn new(seed: u64) -> Self {
         Self {
             min_pause: Duration::from_millis(20),
@@ -38,35 +39,35 @@ impl DialPolicy {
     }
 }
 
-/// The result of one attempt.
+/// The result of one connection attempt.
 #[derive(Debug)]
 pub enum DialOutcome {
     Up(Link),
-    /// The peer did not answer; the next call tries again after a pause.
+    /// The attempt failed. The next call to `Dialer::next` retries after a delay.
     Failed(DialFailure),
 }
 
 #[derive(Debug)]
 pub struct DialFailure {
-    /// How many attempts have failed since the last stable link.
+    /// The number of attempts that have failed since the last stable link.
     pub tries: u32,
-    /// The pause before the next attempt.
+    /// The delay before the next attempt.
     pub pause: Duration,
     pub error: DialError,
 }
 
-/// Why an attempt failed.
+/// The reason why a connection attempt failed.
 #[derive(Debug, thiserror::Error)]
 pub enum DialError {
     /// The peer's address cannot be found at the moment.
     #[error("cannot find the peer's address: {0}")]
     Address(io::Error),
-    /// The peer does not answer, or one side refuses the other.
+    /// The peer does not respond, or one side refuses the other.
     #[error(transparent)]
     Connect(#[from] ConnectError),
 }
 
-/// Dials one peer again and again, without end.
+/// Connects to one peer, and retries or reconnects indefinitely with back-off.
 pub struct Dialer<F> {
     endpoint: Endpoint,
     expected: PeerRole,
@@ -91,7 +92,8 @@ where
     F: FnMut() -> A,
     A: Future<Output = io::Result<SocketAddr>>,
 {
-    /// `address` finds the peer's address and is called before every attempt, since the address may change.
+    /// Creates a dialer for a peer that must have the role `expected`. `address` resolves the peer's address, and is
+    /// called before every attempt, since the address may change.
     pub fn new(endpoint: Endpoint, expected: PeerRole, policy: DialPolicy, address: F) -> Self {
         Self {
             endpoint,
@@ -104,8 +106,8 @@ where
         }
     }
 
-    /// Waits until the previous link has closed and for the due pause, then makes one attempt. Dropping the future
-    /// loses only an attempt in progress.
+    /// Waits for the previous link to close and for any back-off delay, then makes one connection attempt. Dropping the
+    /// future loses only an attempt in progress.
     pub async fn next(&mut self) -> DialOutcome {
         if let Some((link, since)) = &self.current {
             link.closed().await;
@@ -134,7 +136,7 @@ where
         }
     }
 
-    /// Returns the next link, after any number of attempts; logs those that fail.
+    /// Retries until a connection attempt succeeds, and returns the new link. Failed attempts are logged.
     pub async fn link(&mut self) -> Link {
         loop {
             match self.next().await {

@@ -1,4 +1,4 @@
-//! One UDP socket, over which an endpoint accepts and dials peers.
+//! The endpoint, which accepts and dials peers over one UDP socket.
 
 use std::{
     net::SocketAddr,
@@ -27,10 +27,12 @@ mod trust;
 
 use trust::Trust;
 
-/// TLS requires a server name; peers are identified by the URI in their certificate instead.
+/// The fixed server name used in TLS handshakes. TLS requires a name, but peers are identified by the URI in their
+/// certificate instead.
 const SERVER_NAME: &str = "tidegate";
 
-/// A bound endpoint. Clones share it; dropping the last one closes it and its links.
+/// A QUIC endpoint bound to a UDP socket. Clones share the endpoint, and dropping the last clone closes the endpoint
+/// and its links.
 #[derive(Clone)]
 pub struct Endpoint(Arc<EndpointState>);
 
@@ -39,7 +41,7 @@ struct EndpointState {
     shared: Arc<HandshakeSettings>,
     tls: RwLock<TlsConfigs>,
     accepted: Mutex<mpsc::Receiver<Result<Link, AcceptError>>>,
-    /// All tasks of connections run here, no matter which runtime the caller uses.
+    /// The runtime on which all connection tasks run, regardless of which runtime the caller uses.
     runtime: Handle,
 }
 
@@ -109,7 +111,7 @@ impl Endpoint {
         })))
     }
 
-    /// The bound address, with the port that the system chose.
+    /// Returns the address to which the endpoint is bound, including the port that the system chose.
     ///
     /// # Errors
     ///
@@ -118,8 +120,8 @@ impl Endpoint {
         self.0.quic.local_addr()
     }
 
-    /// Returns the next peer that has completed its handshake, or `None` once the endpoint is closed. An error is about
-    /// one refused peer; the endpoint continues.
+    /// Returns a link to the next peer that has completed its handshake, or `None` once the endpoint is closed. An
+    /// error concerns only one refused peer, and the endpoint keeps accepting.
     pub async fn accept(&self) -> Option<Result<Link, AcceptError>> {
         self.0.accepted.lock().await.recv().await
     }
@@ -128,13 +130,14 @@ impl Endpoint {
     ///
     /// # Errors
     ///
-    /// Nothing answers, one side refuses the other, or there is no common version.
+    /// Nothing responds, one side refuses the other, or there is no common version.
     pub async fn connect(&self, address: SocketAddr, expected: PeerRole) -> Result<Link, ConnectError> {
         self.connect_unless_silent(address, expected, self.0.shared.config.handshake_timeout).await
     }
 
-    /// As [`Endpoint::connect`], but gives up after `silence` without a first answer. A peer that has answered gets the
-    /// whole handshake timeout: it may be busy with many dialers, and each new attempt would add to its work.
+    /// Dials a peer like [`Endpoint::connect`], but fails if no first response arrives within `silence`. A peer that
+    /// has responded gets the whole handshake timeout: it may be busy with many dialers, and each new attempt would add
+    /// to its work.
     pub(crate) async fn connect_unless_silent(
         &self,
         address: SocketAddr,
@@ -191,8 +194,8 @@ impl Endpoint {
         self.use_tls(identity, &self.0.shared.trust.authorities())
     }
 
-    /// As [`Endpoint::set_identity`], and trusts these CAs from now on. Open links are closed if none of them vouches
-    /// for the peer.
+    /// Replaces the identity like [`Endpoint::set_identity`], and also replaces the trusted CAs with `authorities`. An
+    /// open link is closed if none of these CAs vouches for its peer.
     ///
     /// # Errors
     ///
@@ -211,7 +214,7 @@ impl Endpoint {
         Ok(())
     }
 
-    /// Closes all links, and waits until their peers have been told. Messages that still wait to be sent are lost; call
+    /// Closes all links, and waits until their peers have been notified. Messages that are still queued are lost; call
     /// [`Link::shutdown`] first to deliver them.
     pub async fn close(&self, reason: &str) {
         self.0.quic.close(CloseCode::Shutdown.to_wire(), reason.as_bytes());
@@ -220,7 +223,7 @@ impl Endpoint {
 }
 
 impl HandshakeSettings {
-    /// The QUIC server configuration, or `None` if no role is accepted.
+    /// Builds the QUIC server configuration, or returns `None` if the endpoint accepts no role.
     fn server_config(&self, tls: &TlsConfigs) -> Result<Option<quinn::ServerConfig>, TlsError> {
         if self.config.accept.is_empty() {
             return Ok(None);

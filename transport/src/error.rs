@@ -20,7 +20,7 @@ pub enum TlsError {
     /// A name that is not allowed in a certificate.
     #[error("`{name}` is not a valid name: use 1 to 128 letters, digits, `.`, `_` or `-`")]
     Name {
-        /// May be shortened.
+        /// The invalid name, which may be truncated.
         name: String,
     },
     /// A file of certificates or keys cannot be used.
@@ -29,13 +29,14 @@ pub enum TlsError {
     /// Other users can read the key, so it may no longer be secret.
     #[error("{}: other users can read this key (mode {mode:o}); run `chmod 600 {}`, and replace the key if someone may have copied it", path.display(), path.display())]
     Readable { path: PathBuf, mode: u32 },
-    /// The certificate lacks something that Tidegate requires.
+    /// The certificate is missing something that Tidegate requires.
     #[error("not a usable certificate: {reason}")]
     Certificate { reason: String },
     /// The request for a certificate is damaged, too large, or not signed with its own key.
     #[error("not a usable certificate request: {reason}")]
     Request { reason: String },
-    /// The cluster's CA was renewed more than once while this process was away.
+    /// The new CA cannot be decrypted, because the cluster's CA was renewed more than once while this process was
+    /// offline.
     #[error(
         "the cluster's new authority cannot be read: it was encrypted for a key that this controller does not have"
     )]
@@ -60,7 +61,7 @@ impl TlsError {
     }
 }
 
-/// Why a client does not accept an HTTPS server, although the server proves who it is.
+/// The reason why a client refuses an HTTPS server even though the server has proved its identity.
 #[derive(Debug, Clone, PartialEq, Eq, thiserror::Error)]
 pub enum RefusedServer {
     #[error(
@@ -68,7 +69,8 @@ pub enum RefusedServer {
          cluster's authority was renewed"
     )]
     OtherAuthority { expected: Fingerprint, presented: Fingerprint },
-    /// A node or controller could otherwise collect the tokens of clients.
+    /// The certificate belongs to a node or controller rather than to a server for clients. Accepting it would let a
+    /// node or controller collect the tokens of clients.
     #[error("the certificate is that of a cluster's node, not of a server for clients")]
     NotAServer,
     #[error("the server does not present the authority of a Tidegate cluster")]
@@ -80,10 +82,12 @@ pub enum RefusedServer {
 pub enum WebError {
     #[error(transparent)]
     Refused(#[from] RefusedServer),
-    /// Only clients that use the machine's certificate store report this.
+    /// The CA of the server's certificate is not trusted. Only clients that use the machine's certificate store report
+    /// this error.
     #[error("this machine does not trust the authority of the server's certificate")]
     UnknownAuthority,
-    /// A running server renews its certificate, so a clock is the likely cause.
+    /// The server's certificate has expired. A running server renews its certificate, so a wrong clock is the likely
+    /// cause.
     #[error(
         "the server's certificate expired {} ago by this machine's clock: check the clocks of both machines",
         rough(*.by)
@@ -112,7 +116,7 @@ pub enum WebError {
 }
 
 impl WebError {
-    /// Tells why a handshake has failed: rustls wraps its own errors.
+    /// Converts the I/O error of a failed TLS handshake, extracting the rustls error that it may wrap.
     pub(crate) fn from_handshake(error: io::Error) -> Self {
         let inner = error.get_ref().and_then(|inner| inner.downcast_ref::<rustls::Error>());
         match inner.cloned() {
@@ -143,7 +147,7 @@ impl WebError {
     }
 }
 
-/// A duration in its largest unit.
+/// Formats a duration as a whole number of the largest unit, from seconds to days, that fits into it at least twice.
 fn rough(duration: Duration) -> String {
     match duration.as_secs() {
         seconds @ 0..120 => format!("{seconds} seconds"),
@@ -166,7 +170,7 @@ pub enum SealError {
     Unreadable,
 }
 
-/// A value in a [`crate::config::Config`] that is out of range.
+/// The error for a value in a [`crate::config::Config`] that is out of range.
 #[derive(Debug, Clone, PartialEq, Eq, thiserror::Error)]
 #[error("`{key}` must be {must_be}")]
 pub struct ConfigError {
@@ -208,9 +212,9 @@ pub enum HelloError {
         "no common protocol version: one side supports {ours}, the other {theirs}; upgrade the older one"
     )]
     Version {
-        /// Versions and build of this side.
+        /// The supported protocol versions and the build of this side.
         ours: String,
-        /// Versions and build of the peer.
+        /// The supported protocol versions and the build of the peer.
         theirs: String,
     },
     /// The peer's first message is not a valid hello.
@@ -225,7 +229,7 @@ pub enum HelloError {
     /// The handshake took too long.
     #[error("the peer did not finish the handshake within {after:?}")]
     Deadline { after: Duration },
-    /// The connection ended; if the peer refused it, this holds the peer's reason.
+    /// The connection ended. If the peer refused the connection, the value holds the peer's reason.
     #[error("{0}")]
     Closed(CloseReason),
 }
@@ -274,7 +278,7 @@ pub enum ConnectError {
     EndpointClosed,
 }
 
-/// An incoming connection was refused. The endpoint continues.
+/// The error for an incoming connection that was refused. The endpoint keeps accepting other connections.
 #[derive(Debug, thiserror::Error)]
 #[error("connection from {address}: {source}")]
 pub struct AcceptError {
@@ -361,7 +365,7 @@ impl BulkError {
         }
     }
 
-    /// For errors that quinn's streams return through tokio's traits.
+    /// Wraps an error that one of quinn's streams returned through tokio's I/O traits.
     pub(crate) fn remote(error: io::Error) -> Self {
         Self::Stream(error)
     }

@@ -1,4 +1,4 @@
-//! The version handshake: what both sides send first, and the version that follows from it.
+//! The version handshake, in which both sides exchange a `Hello` and agree on a protocol version.
 
 use std::time::Duration;
 
@@ -22,7 +22,7 @@ pub struct Hello {
     /// The sender's build, for logs and errors.
     pub build: String,
     pub cluster: String,
-    /// Data for the layer above; transport does not read it.
+    /// Opaque data for the layer above. The transport does not interpret it.
     #[serde(with = "serde_bytes")]
     pub payload: Vec<u8>,
 }
@@ -38,11 +38,11 @@ impl Hello {
         }
     }
 
-    /// Returns the highest version that both sides support; both compute the same.
+    /// Returns the highest protocol version that both sides support. Both sides compute the same result.
     ///
     /// # Errors
     ///
-    /// The clusters differ, or there is no common version; the error says what each side has.
+    /// The clusters differ, or there is no common version; the error includes the values of both sides.
     pub fn agree(&self, peer: &Self) -> Result<u32, HelloError> {
         if self.cluster != peer.cluster {
             return Err(HelloError::Cluster { ours: self.cluster.clone(), theirs: shorten(&peer.cluster) });
@@ -59,12 +59,13 @@ impl Hello {
     }
 }
 
-/// Makes text from a peer safe for an error message.
+/// Makes text from a peer safe for an error message, by removing control characters and truncating it to 64 characters.
 fn shorten(text: &str) -> String {
     text.chars().filter(|c| !c.is_control()).take(64).collect()
 }
 
-/// Sends our hello, reads the peer's, and agrees on a version.
+/// Sends the local `Hello`, reads the peer's, and returns the peer's `Hello` with the agreed protocol version. Fails if
+/// the exchange takes longer than `deadline`.
 pub(crate) async fn exchange(
     send: &mut SendStream,
     recv: &mut RecvStream,

@@ -1,7 +1,7 @@
-//! The hosts that may be called with a URL that a user has supplied.
+//! An allow list of the hosts that may be contacted through a user-supplied URL.
 //!
-//! The check is part of the client's resolver. So it sees the addresses that are really dialled, at each connection and
-//! redirect, and a name that changes its address gains nothing.
+//! The check is part of the HTTP client's resolver. It therefore sees the addresses that are actually dialled, for
+//! every connection and redirect, and a name cannot bypass it by changing its address.
 
 use crate::tls::web::{HttpsConnector, WebTrust};
 use serde::{Deserialize, Serialize};
@@ -14,7 +14,7 @@ use ureq::typestate::AgentScope;
 use ureq::unversioned::resolver::{DefaultResolver, ResolvedSocketAddrs, Resolver};
 use ureq::unversioned::transport::{Connector, NextTimeout, TcpConnector};
 
-/// An operator's list of names, addresses and networks. The empty list allows nothing.
+/// An operator's allow list of host names, addresses and networks. An empty list allows nothing.
 #[derive(Clone, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
 pub struct HostList(Vec<HostRule>);
 
@@ -30,7 +30,7 @@ struct HostRule {
 enum RuleHosts {
     /// A host name. With a leading dot it matches every name with that suffix.
     Name(String),
-    /// An address, and how many of its first bits count.
+    /// A network, given as an address and a prefix length in bits.
     Network(IpAddr, u32),
 }
 
@@ -38,7 +38,7 @@ enum RuleHosts {
 #[error("`{0}` is not a valid host; write NAME[:PORT], *.DOMAIN[:PORT], ADDRESS[:PORT] or ADDRESS/BITS")]
 pub struct InvalidHostRule(String);
 
-/// Why a host is not called. The messages leave out the host, because a URL can be a secret.
+/// The reason why a host may not be contacted. The error messages omit the host, because a URL can be a secret.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, Error)]
 pub enum HostRefusal {
     #[error("its host is not in the list")]
@@ -88,7 +88,8 @@ fn parse(text: &str) -> Option<(RuleHosts, Option<u16>)> {
     is_name.then(|| (RuleHosts::Name(name.trim_start_matches('*').to_ascii_lowercase()), port))
 }
 
-/// The IPv4 address that an IPv6 address stands for, if it is mapped or translated (NAT64).
+/// Returns the IPv4 address embedded in an IPv4-mapped or translated (NAT64) IPv6 address. Any other address is
+/// returned unchanged.
 fn plain(address: IpAddr) -> IpAddr {
     match address.to_canonical() {
         IpAddr::V6(ipv6) if ipv6.segments()[..6] == [0x64, 0xff9b, 0, 0, 0, 0] => {
@@ -106,7 +107,9 @@ fn is_within(address: IpAddr, network: IpAddr, bits: u32) -> bool {
     }
 }
 
-/// Clouds serve a VM's credentials at link-local addresses, and at the three others that are named here.
+/// Returns `true` if `address` may never be contacted, whatever the list contains. This covers unspecified, multicast
+/// and reserved addresses, and those at which clouds serve a VM's credentials: link-local addresses and three fixed
+/// ones.
 fn is_always_refused(address: IpAddr) -> bool {
     let is_special = match address {
         IpAddr::V4(ipv4) => {
@@ -132,7 +135,7 @@ fn is_public(address: IpAddr) -> bool {
 }
 
 impl HostList {
-    /// Reads the entries of a list.
+    /// Parses a host list from its entries.
     ///
     /// # Errors
     /// For the first entry that is not a valid rule.
@@ -144,20 +147,22 @@ impl HostList {
         self.0.is_empty()
     }
 
-    /// The entries as they were written.
+    /// Returns the list's entries as they were written.
     pub fn entries(&self) -> impl Iterator<Item = &str> {
         self.0.iter().map(|rule| rule.text.as_str())
     }
 
-    /// Whether a name that is not listed can pass by its address.
+    /// Returns `true` if the list contains an address or a network, so that an unlisted name can be allowed by the
+    /// address it resolves to.
     pub fn has_networks(&self) -> bool {
         self.0.iter().any(|rule| matches!(rule.hosts, RuleHosts::Network(..)))
     }
 
-    /// Whether `host` may be called at an address to which it has resolved. A listed name allows only public addresses.
+    /// Checks that `host` may be contacted at `resolved`, an address to which it has resolved. A listed name allows
+    /// only public addresses.
     ///
     /// # Errors
-    /// The reason why it may not.
+    /// The reason why the host may not be contacted.
     pub fn check(&self, host: &str, resolved: SocketAddr) -> Result<(), HostRefusal> {
         let address = plain(resolved.ip());
         let host = host.trim_end_matches('.').to_ascii_lowercase();
@@ -180,13 +185,13 @@ impl HostList {
         Err(refusal)
     }
 
-    /// A resolver that gives only those addresses of `inner` that pass.
+    /// Wraps `inner` in a resolver that returns only the addresses that the list allows.
     pub fn resolver<R: Resolver>(&self, inner: R) -> impl Resolver + use<R> {
         CheckedResolver { allowed: self.clone(), inner }
     }
 
-    /// An HTTP client that reaches only these hosts; for others it fails with a [`HostRefusal`] in `ureq::Error::Other`. It
-    /// uses no proxy, which would resolve names itself.
+    /// Builds an HTTP client that can reach only the listed hosts. Requests to other hosts fail with a [`HostRefusal`]
+    /// in `ureq::Error::Other`. The client uses no proxy, since a proxy would resolve names itself.
     pub fn agent(&self, config: ConfigBuilder<AgentScope>) -> ureq::Agent {
         let tls = HttpsConnector::new(WebTrust::System, Arc::new(|_| {}));
         let resolver = self.resolver(DefaultResolver::default());

@@ -1,7 +1,7 @@
-//! One connection with one peer: two ordered message streams in each direction, and bulk streams.
+//! A link is a connection to one peer, with two ordered message streams in each direction and additional bulk streams.
 //!
 //! When the network is busy, consensus messages go first, then control messages, then bulk data. Each stream has its
-//! own flow control, so a slow receiver of one does not block the others.
+//! own flow control, so a slow receiver on one stream does not block the others.
 
 use std::{
     net::SocketAddr,
@@ -29,7 +29,7 @@ pub(crate) mod setup;
 use inbox::Inbox;
 use outbox::{Outbox, PushResult};
 
-/// The two message streams of a link: each is ordered, and independent of the other.
+/// Selects one of the two message streams of a link. Each stream is ordered and independent of the other.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub enum MessageClass {
     /// Raft messages between controllers.
@@ -48,7 +48,7 @@ impl MessageClass {
         }
     }
 
-    /// The first byte of each stream, which identifies its class.
+    /// Returns the tag that is sent as the first byte of a stream to identify the stream's class.
     fn tag(self) -> u8 {
         match self {
             Self::Consensus => b'C',
@@ -56,7 +56,8 @@ impl MessageClass {
         }
     }
 
-    /// QUIC sends data of a higher priority first; bulk streams have priority 0.
+    /// Returns the QUIC priority of this class's stream. QUIC sends data of a higher priority first; bulk streams have
+    /// priority 0.
     fn priority(self) -> i32 {
         match self {
             Self::Consensus => 2,
@@ -95,7 +96,7 @@ impl std::fmt::Debug for Link {
     }
 }
 
-/// Finds a link again while it is in use, and does not keep it open.
+/// A weak reference to a `Link`. It can be upgraded while the link is in use, and does not keep the link open.
 pub(crate) struct WeakLink(Weak<LinkState>);
 
 impl WeakLink {
@@ -103,7 +104,7 @@ impl WeakLink {
         Self(Arc::downgrade(&link.0))
     }
 
-    /// `None` once the link was dropped.
+    /// Upgrades the reference to a `Link`. Returns `None` if the link has been dropped.
     pub(crate) fn link(&self) -> Option<Link> {
         self.0.upgrade().map(Link)
     }
@@ -119,32 +120,32 @@ impl Drop for LinkState {
 }
 
 impl Link {
-    /// The peer's identity, from its certificate.
+    /// Returns the peer's identity, as stated in its certificate.
     pub fn peer(&self) -> &PeerId {
         &self.0.peer.id
     }
 
-    /// The CA that vouches for the peer.
+    /// Returns the fingerprint of the CA against which the peer's certificate was verified.
     pub fn authority(&self) -> Fingerprint {
         self.0.peer.authority
     }
 
-    /// The peer's first message, with its build and payload.
+    /// Returns the peer's first message, which contains its build and payload.
     pub fn hello(&self) -> &Hello {
         &self.0.hello
     }
 
-    /// The protocol version that both sides agreed on.
+    /// Returns the protocol version that both sides agreed on.
     pub fn protocol(&self) -> u32 {
         self.0.protocol
     }
 
-    /// The peer's current address, which can change while the link is open.
+    /// Returns the peer's current address, which can change while the link is open.
     pub fn remote_addr(&self) -> SocketAddr {
         self.0.connection.remote_address()
     }
 
-    /// The latest measured round-trip time.
+    /// Returns the latest measured round-trip time.
     pub fn rtt(&self) -> Duration {
         self.0.connection.rtt()
     }
@@ -170,7 +171,8 @@ impl Link {
         }
     }
 
-    /// As [`Link::send`], but returns [`LinkSendError::Full`] instead of waiting.
+    /// Queues a message like [`Link::send`], but returns [`LinkSendError::Full`] instead of waiting if the queue is
+    /// full.
     ///
     /// # Errors
     ///
@@ -199,8 +201,8 @@ impl Link {
         received.map_err(|error| self.refuse(error))
     }
 
-    /// As [`Link::recv`], but waits for one message and then appends all that have arrived to `into`, at most `max`.
-    /// Returns their number.
+    /// Receives a batch of messages. Waits for one message like [`Link::recv`], then appends all messages that have
+    /// arrived to `into`, at most `max`. Returns the number of messages appended.
     ///
     /// # Errors
     ///
@@ -245,8 +247,8 @@ impl Link {
         self.0.connection.close(code.to_wire(), reason.as_bytes());
     }
 
-    /// Accepts no more messages, waits until the peer has received all earlier ones, and closes. Returns `false` if the
-    /// link was lost first or `deadline` has passed.
+    /// Closes the link gracefully: stops accepting messages, waits until the peer has received all queued ones, and
+    /// then closes. Returns `false` if the link was lost or `deadline` elapsed first.
     pub async fn shutdown(&self, code: CloseCode, reason: &str, deadline: Duration) -> bool {
         let [consensus, control] = &self.0.outboxes;
         let finish = async { tokio::join!(consensus.finish(), control.finish()) };
@@ -261,7 +263,7 @@ impl Link {
         self.explain_loss(error)
     }
 
-    /// The reason why the link has closed, or `None` while it is open.
+    /// Returns the reason why the link has closed, or `None` if it is still open.
     pub fn close_reason(&self) -> Option<CloseReason> {
         self.0.connection.close_reason().map(|error| self.explain_loss(error))
     }
@@ -275,7 +277,8 @@ impl Link {
         }
     }
 
-    /// The reason for errors of the message streams, which end before the connection does during a shutdown.
+    /// Returns the close reason to report in errors of the message streams. During a shutdown the streams end before
+    /// the connection does, so this falls back to `CloseCode::Shutdown` while the connection is open.
     fn reason(&self) -> CloseReason {
         self.close_reason().unwrap_or_else(|| CloseReason::Here {
             code: CloseCode::Shutdown,

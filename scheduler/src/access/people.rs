@@ -12,7 +12,8 @@ use std::collections::BTreeMap;
 /// How long a person's tokens last after the latest sign-in. Renewals are automatic, so they do not count as sign-ins.
 pub const AFTER_SIGN_IN: Millis = Millis::seconds(30 * 24 * 3600);
 
-/// Who a person is. The user's name is only a label.
+/// The identity of a person at an OpenID Connect issuer. The user name is only a label and does not identify the
+/// person.
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
 pub struct PersonId {
     pub issuer: String,
@@ -23,7 +24,7 @@ pub struct PersonId {
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
 pub struct Person {
     pub id: PersonId,
-    /// The person's teams, by workspace. The first is the default.
+    /// The person's teams, by workspace. The first team in each list is the default.
     pub teams: BTreeMap<String, Vec<String>>,
 }
 
@@ -31,7 +32,7 @@ pub struct Person {
 #[derive(Clone, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
 pub struct GroupRights {
     pub roles: Roles,
-    /// The person's teams, by workspace. The first is the default.
+    /// The person's teams, by workspace. The first team in each list is the default.
     pub teams: BTreeMap<String, Vec<String>>,
 }
 
@@ -52,14 +53,15 @@ impl GroupRights {
 /// The renewal state of a token that a sign-in has created.
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
 pub struct SignIn {
-    /// The issuer's refresh token, encrypted. It is empty if the issuer gave none.
+    /// The issuer's refresh token, encrypted. Empty if the issuer provided none.
     #[serde(with = "serde_bytes")]
     pub refresh_token: Vec<u8>,
-    /// When the issuer last confirmed the sign-in.
+    /// The time at which the issuer last confirmed the sign-in.
     pub confirmed: WallMicros,
-    /// No renewal reaches beyond this time.
+    /// The time beyond which no renewal can extend the token.
     pub ends: WallMicros,
-    /// The token is revoked. Renewals go on, so that the person's named tokens and schedules still follow the groups.
+    /// Whether the token has been revoked. Renewals continue, so that the person's named tokens and schedules still
+    /// reflect changes to the person's groups.
     #[serde(default)]
     pub signed_out: bool,
 }
@@ -67,28 +69,28 @@ pub struct SignIn {
 /// A sign-in that the issuer has just confirmed.
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
 pub struct NewSignIn {
-    /// The person's user, which is created if it is new.
+    /// The person's user name. The user is created if it does not exist.
     pub name: String,
     pub person: PersonId,
     pub rights: GroupRights,
     pub token_name: String,
     pub token: ContentId,
-    /// The issuer's refresh token, encrypted. It is empty if the issuer gave none.
+    /// The issuer's refresh token, encrypted. Empty if the issuer provided none.
     #[serde(with = "serde_bytes")]
     pub refresh_token: Vec<u8>,
     /// How long the token is valid without a renewal.
     pub lifetime: Millis,
-    /// How long it is valid with renewals.
+    /// The maximum time for which the token is valid, including renewals.
     pub longest: Millis,
 }
 
 impl User {
-    /// `None` for a local user, who was created by an owner.
+    /// Returns the user's identity and teams at the issuer, or `None` for a local user, who was created by an owner.
     pub fn person(&self) -> Option<&Person> {
         self.person.as_ref()
     }
 
-    /// Whether the user is a person with exactly these roles and teams.
+    /// Returns `true` if the user is a person whose roles and teams are exactly `rights`.
     pub fn has_rights(&self, rights: &GroupRights) -> bool {
         self.roles == rights.roles && self.person().is_some_and(|person| person.teams == rights.teams)
     }

@@ -1,31 +1,34 @@
-//! The names under which requests act and own things.
+//! Principals: the names under which requests act and own resources.
 //!
-//! A principal is a user, such as `ann`, or a user who is restricted to a role, such as `ann:contributor`. A token with a
-//! smaller role acts as the latter. Its runs, schedules and deployments store that name as their owner, so they never act with
-//! more than the token's role. No user can have such a name, so code that takes a principal for a user finds no rights at all.
+//! A principal is a user, such as `ann`, or a user who is restricted to a role, such as `ann:contributor`. A token with
+//! a lower role than its user acts as the latter. The runs, schedules and deployments created with that token store the
+//! restricted name as their owner, so they never act with more than the token's role. No user can have a restricted
+//! name, so code that mistakes a principal for a user finds no rights at all.
 
 use super::AccessRole;
 
 const SEPARATOR: char = ':';
 
-/// The principal of a user who has at most the role `ceiling`.
+/// Returns the principal for `user` restricted to at most the role `ceiling`.
 pub fn restricted(user: &str, ceiling: AccessRole) -> String {
     if ceiling == AccessRole::Owner { user.to_owned() } else { format!("{user}{SEPARATOR}{ceiling}") }
 }
 
-/// The user behind a principal, and the highest role with which the principal acts.
+/// Splits a principal into its user name and the highest role with which the principal acts.
 pub fn split(principal: &str) -> (&str, AccessRole) {
     let parts = principal.split_once(SEPARATOR).and_then(|(user, role)| Some((user, role.parse().ok()?)));
     parts.unwrap_or((principal, AccessRole::Owner))
 }
 
-/// The user behind a principal.
+/// Returns the user name in `principal`, without any role restriction.
 pub fn user_of(principal: &str) -> &str {
     split(principal).0
 }
 
-/// Whether a principal counts as the owner of what `owner` has made. Users own what their restricted tokens have made, but
-/// not the other way round: a shell in a run has the rights of the run's owner.
+/// Returns `true` if `principal` counts as the owner of resources created by the principal `owner`.
+///
+/// Users own what their restricted tokens have created, but not the other way round, because a shell in a run has the
+/// rights of the run's owner.
 pub fn covers(principal: &str, owner: &str) -> bool {
     let (user, ceiling) = split(principal);
     let (owning_user, owning_ceiling) = split(owner);

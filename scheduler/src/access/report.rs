@@ -4,13 +4,13 @@ use super::Requester;
 use crate::ids::ContentId;
 use serde::{Deserialize, Serialize};
 
-/// The action of refused requests in the audit log.
+/// The action name under which the audit log records refused requests.
 pub const REFUSED_ACTION: &str = "request.refused";
 
 /// The tokens that a controller has accepted since its last report, and the requests that it has refused.
 #[derive(Clone, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
 pub struct AccessReport {
-    /// The name of a user, and the digest of one of that user's tokens.
+    /// The accepted tokens, each as a user name and the digest of one of that user's tokens.
     pub used: Vec<(String, ContentId)>,
     pub refused: Vec<AuditedRefusal>,
 }
@@ -18,7 +18,7 @@ pub struct AccessReport {
 /// A refused request, as the audit log records it.
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
 pub struct AuditedRefusal {
-    /// The user is empty if the request has not proved who sent it.
+    /// The sender of the request. The user name is empty if the request was not authenticated.
     pub by: Requester,
     pub workspace: Option<String>,
     /// What was requested, and why it was refused.

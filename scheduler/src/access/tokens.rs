@@ -1,11 +1,11 @@
-//! The tokens that a user has beside the default one.
+//! Named tokens, which a user can have in addition to the default token.
 
 use super::{AccessRole, SignIn, User};
 use crate::ids::ContentId;
 use crate::time::WallMicros;
 use serde::{Deserialize, Serialize};
 
-/// The name under which lists show [`User::token`]. No named token can have it.
+/// The name under which token listings show [`User::token`]. No named token can have this name.
 pub const DEFAULT_TOKEN: &str = "default";
 
 /// A token for one purpose, such as a laptop or a CI system.
@@ -16,7 +16,7 @@ pub struct NamedToken {
     /// The token's own expiry. [`User::expiry_of`] may be earlier.
     pub expires: Option<WallMicros>,
     pub last_used: Option<WallMicros>,
-    /// The highest role with which the token acts. [`AccessRole::Owner`] restricts nothing.
+    /// The highest role with which the token acts. [`AccessRole::Owner`] means no restriction.
     pub ceiling: AccessRole,
     pub sign_in: Option<SignIn>,
 }
@@ -31,34 +31,38 @@ impl NamedToken {
         NamedToken { digest, created, expires, last_used: None, ceiling, sign_in: None }
     }
 
-    /// Whether this is a revoked sign-in, which is kept only for its renewals.
+    /// Returns `true` if the token belongs to a revoked sign-in, which is kept only for its renewals.
     pub fn is_signed_out(&self) -> bool {
         self.sign_in.as_ref().is_some_and(|sign_in| sign_in.signed_out)
     }
 
-    /// Whether the token may create or replace tokens of its user. Those would outlive its expiry and its revocation.
+    /// Returns `true` if the token may create or replace tokens of its user. Only a sign-in may, because the new tokens
+    /// would outlive this token's expiry and revocation.
     pub fn may_create_tokens(&self) -> bool {
         self.sign_in.is_some()
     }
 }
 
 impl User {
-    /// The user's named tokens, including those that have expired or are signed out.
+    /// Returns the user's named tokens with their names, including tokens that have expired or are signed out.
     pub fn tokens(&self) -> impl Iterator<Item = (&str, &NamedToken)> {
         self.tokens.iter().map(|(name, token)| (name.as_str(), token))
     }
 
-    /// The named token with this digest, and its name.
+    /// Returns the named token with the given `digest` and its name, or `None` if there is none or it is signed out.
     pub fn named_token(&self, digest: &ContentId) -> Option<(&str, &NamedToken)> {
         self.tokens().find(|(_, token)| token.digest == *digest && !token.is_signed_out())
     }
 
-    /// When a named token expires. It never outlasts the default token, by whose expiry an owner limits a user's access.
+    /// Returns the time at which a named token expires, or `None` if it never does.
+    ///
+    /// A named token never outlasts the default token, because an owner limits a user's access through the default
+    /// token's expiry.
     pub fn expiry_of(&self, token: &NamedToken) -> Option<WallMicros> {
         [token.expires, self.expires].into_iter().flatten().min()
     }
 
-    /// When the default token was last used.
+    /// Returns the time at which the default token was last used, or `None` if no use is recorded.
     pub fn last_used(&self) -> Option<WallMicros> {
         self.last_used
     }

@@ -1,4 +1,5 @@
-//! The table of the kinds of asset. It is their only list: the server and the command line derive theirs from it.
+//! The table of asset kinds. This is the only list of kinds: the server and the command line derive their lists from
+//! it.
 
 use super::{AssetKind, KindProperties, KindType, OwnerRecord, Ownership, WORKSPACE_DATASTORE};
 use crate::access::AccessRole;
@@ -41,7 +42,8 @@ macro_rules! asset_kinds {
             }
         )*
 
-        /// An array with a reference to the type of each kind of asset, in the order of `AssetKind::ALL`.
+        /// Expands to an array with a reference to the marker type of each kind of asset, in the order of
+        /// `AssetKind::ALL`.
         ///
         /// `const KINDS: &[&dyn Trait] = &every_asset_kind!();` compiles only if every kind implements the trait. Minor
         /// versions may add kinds.
@@ -89,7 +91,7 @@ asset_kinds! {
         is_registry: false,
     }, KindProperties { has_event_queue: true, ..DEFAULT };
 
-    /// A place where data lies, with the names of the secrets that open it.
+    /// A storage location for data, with the names of the secrets that give access to it.
     DATASTORE, DatastoreKind = AssetKind {
         name: "datastore",
         plural: "datastores",
@@ -152,7 +154,7 @@ asset_kinds! {
         is_registry: false,
     }, KindProperties { owner_in_version_3: OwnerRecord::Labels, ..DEFAULT };
 
-    /// An address that answers requests by its deployments.
+    /// An address whose requests are served by its deployments.
     ENDPOINT, EndpointKind = AssetKind {
         name: "endpoint",
         plural: "endpoints",
@@ -197,7 +199,7 @@ asset_kinds! {
         ..DEFAULT
     };
 
-    /// A name under which data is scored by one of its deployments.
+    /// A named endpoint that scores data in batches, using one of its deployments.
     BATCH_ENDPOINT, BatchEndpointKind = AssetKind {
         name: "batch-endpoint",
         plural: "batch-endpoints",
@@ -209,7 +211,7 @@ asset_kinds! {
         is_registry: false,
     }, KindProperties { keeps_one_version: true, ..DEFAULT };
 
-    /// A job that lacks only its data, named `ENDPOINT.NAME`.
+    /// A job that is complete except for its input data, named `ENDPOINT.NAME`.
     BATCH_DEPLOYMENT, BatchDeploymentKind = AssetKind {
         name: "batch-deployment",
         plural: "batch-deployments",

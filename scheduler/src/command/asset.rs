@@ -1,50 +1,54 @@
-//! The one command for assets of all kinds.
+//! The command that changes assets, which is shared by all kinds of asset.
 
 use crate::asset::{AssetKey, KeptBlob, Labels};
 use serde::{Deserialize, Serialize};
 use std::collections::BTreeMap;
 
-/// A change of an asset.
+/// A request to change one asset.
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
 pub struct AssetCommand {
     pub key: AssetKey,
-    /// The change is refused if the asset has changed since the sender read it.
+    /// The state in which the sender last read the asset. The change is refused if the asset has changed since. `None`
+    /// makes the change unconditional.
     pub expected: Option<ExpectedAsset>,
     pub change: AssetChange,
 }
 
-/// What the sender of a change knows about the asset.
+/// The state that the sender of a change expects the asset to be in.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, Serialize, Deserialize)]
 pub enum ExpectedAsset {
     Absent,
-    /// It exists with this [revision](crate::state::assets::Asset::revision).
+    /// The asset exists and has this [revision](crate::state::assets::Asset::revision).
     Revision(u64),
 }
 
-/// What happens to an asset.
+/// An operation on an asset.
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
 pub enum AssetChange {
-    /// Adds a version, and the workspace if it is new. The same version with the same definition again changes nothing.
+    /// Adds a version, and creates the workspace if it does not exist. Adding the same version with the same definition
+    /// again changes nothing.
     Put {
-        /// `None` picks the next number, unless the latest version already has this definition.
+        /// The name of the version. `None` picks the next number, unless the latest version already has this
+        /// definition.
         version: Option<String>,
-        /// Opaque to the core.
+        /// The definition of the version, which is opaque to the core.
         #[serde(with = "serde_bytes")]
         definition: Vec<u8>,
-        /// The content that the definition names.
+        /// The stored content that the definition refers to.
         blobs: Vec<KeptBlob>,
     },
-    /// Sets labels, and removes those without a value. Others stay.
+    /// Sets the given labels, and removes those whose value is `None`. Other labels are unchanged.
     Label {
-        /// `None` labels the asset itself.
+        /// The version to label, or `None` to label the asset itself.
         version: Option<String>,
         labels: BTreeMap<String, Option<String>>,
     },
     /// Renames the asset. The new name must not be in use.
     Rename { to: String },
-    /// Deleting the last version also deletes the asset, except in a [registry](crate::asset::AssetKind::is_registry).
+    /// Deletes a version or the whole asset. Deleting the last version also deletes the asset, except in a
+    /// [registry](crate::asset::AssetKind::is_registry).
     Delete {
-        /// `None` deletes the asset with all its versions.
+        /// The version to delete, or `None` to delete the asset with all its versions.
         version: Option<String>,
     },
     /// Adds an asset without a version to a registry, under a name that is not in use.
@@ -67,14 +71,14 @@ pub enum AssetChange {
 }
 
 impl AssetCommand {
-    /// An unconditional change.
+    /// Creates a command that applies `change` unconditionally, whatever the asset's revision.
     pub fn new(key: AssetKey, change: AssetChange) -> AssetCommand {
         AssetCommand { key, expected: None, change }
     }
 }
 
 impl AssetChange {
-    /// The version that the change names.
+    /// Returns the version that the change refers to, or `None` if it names no version.
     pub fn version(&self) -> Option<&str> {
         match self {
             AssetChange::Put { version, .. }

@@ -1,4 +1,4 @@
-//! What clients request, and what they get back.
+//! The commands that clients send, and their outcomes.
 
 use super::asset::AssetCommand;
 use super::configuration::ConfigCommand;
@@ -19,7 +19,7 @@ use crate::stall::StallRules;
 use crate::time::{Millis, WallMicros};
 use serde::{Deserialize, Serialize};
 
-/// What a client may request.
+/// A change to the state that a client may request.
 #[derive(Clone, Debug, PartialEq, Serialize, Deserialize)]
 pub enum ClientCommand {
     /// Submits a run. Repeating a submission with the same name and digest returns the existing run.
@@ -32,14 +32,14 @@ pub enum ClientCommand {
     DeletePool {
         workspace: String,
         pool: String,
-        /// Cancel the pool's runs instead of refusing.
+        /// Whether to cancel the pool's runs instead of refusing the command.
         force: bool,
     },
     /// Lets a new controller join.
     AddController {
-        /// The controller votes once it has caught up. Otherwise it stays a learner.
+        /// Whether the controller becomes a voter once it has caught up. Otherwise it stays a learner.
         voter: bool,
-        /// This controller leaves when the new one votes.
+        /// The controller that leaves the cluster when the new one becomes a voter, if any.
         replaces: Option<ControllerId>,
     },
     RemoveController {
@@ -47,11 +47,11 @@ pub enum ClientCommand {
     },
     /// Sets or lifts the limits on a workspace's runs.
     SetWorkspace {
-        /// Created if it does not exist.
+        /// The name of the workspace, which is created if it does not exist.
         workspace: String,
         limits: RunLimits,
     },
-    /// A drill: drains a node as if its provider evicted it.
+    /// Simulates an eviction: drains a node as if its provider had evicted it.
     EvictNode {
         node: NodeId,
         /// The time until the node is gone.
@@ -59,16 +59,16 @@ pub enum ClientCommand {
     },
     SetQuota {
         key: QuotaKey,
-        /// `None` removes the allowance.
+        /// The new allowance, or `None` to remove the current one.
         allowance: Option<Allowance>,
     },
     /// Submits a run with optional settings.
     SubmitJob(Box<Job>),
-    /// Sets until when an ended run, its logs and its outputs are kept.
+    /// Sets the time until which an ended run, its logs and its outputs are kept.
     Keep {
         workspace: String,
         run: String,
-        /// When absent, the usual retention applies.
+        /// The time until which the run is kept, or `None` for the default retention.
         until: Option<WallMicros>,
     },
     /// Holds a run, so that none of its waiting elements starts, or releases it.
@@ -77,7 +77,7 @@ pub enum ClientCommand {
         run: String,
         held: bool,
     },
-    /// Changes settings of a run that has not ended: all of them, or none.
+    /// Changes settings of a run that has not ended. Either all of `settings` are applied, or none.
     SetRun {
         workspace: String,
         run: String,
@@ -88,10 +88,11 @@ pub enum ClientCommand {
         workspace: String,
         run: String,
     },
-    /// Cordons a node: no run starts there until it is resumed. Its runs end by themselves, and it is not released.
+    /// Cordons a node: no run starts there until the node is resumed. Its current runs are left to finish, and the node
+    /// is not released.
     DrainNode {
         node: NodeId,
-        /// Shown to users; may be empty.
+        /// The reason for the drain, which is shown to users. May be empty.
         reason: String,
     },
     ResumeNode {
@@ -101,7 +102,7 @@ pub enum ClientCommand {
     DrainPool {
         workspace: String,
         pool: String,
-        /// Shown to users; may be empty.
+        /// The reason for the drain, which is shown to users. May be empty.
         reason: String,
     },
     ResumePool {
@@ -110,13 +111,14 @@ pub enum ClientCommand {
     },
     /// Stores an encrypted secret of a workspace, or replaces it.
     SetSecret {
-        /// Created if it does not exist.
+        /// The name of the workspace, which is created if it does not exist.
         workspace: String,
         name: String,
-        /// The encrypted key of all secrets. The first one is stored; a command with another one is refused.
+        /// The encrypted key that protects all secrets. The first key received is stored; a command with a different
+        /// key is refused.
         #[serde(with = "serde_bytes")]
         key: Vec<u8>,
-        /// The value, encrypted with that key.
+        /// The secret's value, encrypted with `key`.
         #[serde(with = "serde_bytes")]
         value: Vec<u8>,
     },
@@ -126,10 +128,11 @@ pub enum ClientCommand {
     },
     /// [`AssetChange::Put`](super::AssetChange::Put) for an environment, as machine version 2 logs it.
     AddEnvironment {
-        /// Created if it does not exist.
+        /// The name of the workspace, which is created if it does not exist.
         workspace: String,
         name: String,
-        /// The next number when absent, unless the latest version has this definition.
+        /// The name of the version. `None` picks the next number, unless the latest version already has this
+        /// definition.
         version: Option<String>,
         /// The environment as a job defines it, in JSON.
         #[serde(with = "serde_bytes")]
@@ -154,39 +157,41 @@ pub enum ClientCommand {
     },
     /// Adds a machine to a pool. A repeated request returns the same nodes.
     JoinMachine(Box<JoiningMachine>),
-    /// A controller joins with a token.
+    /// Adds a controller that joins with a token.
     JoinController {
         /// Digest of the token's secret.
         token: ContentId,
     },
     /// Ends the membership of a machine, with all its nodes.
     RevokeMachine {
-        /// One of its nodes.
+        /// Any one of the machine's nodes.
         node: NodeId,
     },
-    /// The machine of this node was revoked, and has stopped its runs. So they may start elsewhere at once.
+    /// Reports that the revoked machine of `node` has stopped its runs, so that they may start elsewhere immediately.
     MachineStopped {
         node: NodeId,
     },
-    /// A command that a user sent. It is refused if the user lacks the right, and is part of the audit log.
+    /// A command that a user sent. It is refused if the user does not have the required role, and is recorded in the
+    /// audit log.
     Requested(Box<UserRequest>),
     ChangeUser(UserChange),
-    /// Asks whether the user may do something that changes no state, and notes it in the audit log. The caller does it
-    /// afterwards, unless this is refused.
+    /// Checks that the user may perform an operation that changes no state, and records it in the audit log. The caller
+    /// performs the operation afterwards, unless this command is refused.
     Act(Act),
-    /// Introduces a new CA. Until the renewal ends, the present one is trusted too.
+    /// Introduces a new CA. Until the renewal ends, the current CA is trusted too.
     RenewAuthority(Box<NewAuthority>),
-    /// Ends the renewal of the CA, even if some members still have certificates of the former one. The leader
-    /// sends this itself once no member has any.
+    /// Ends the renewal of the CA, even if some members still have certificates from the previous CA. The leader sends
+    /// this command itself once no member has one.
     EndAuthorityRenewal {
-        /// The new CA. The command is ignored unless this is the CA of the renewal in progress.
+        /// The id of the new CA. The command is ignored unless this is the CA of the renewal in progress.
         id: ContentId,
     },
     /// Changes an asset of any kind.
     Asset(Box<AssetCommand>),
     /// Changes a provider account, one of its pools or one of its VMs.
     Rental(Box<RentalCommand>),
-    /// As [`ClientCommand::DrainNode`], but runs that are still there after `time` are stopped and queued again.
+    /// Like [`ClientCommand::DrainNode`], but runs that are still on the node after `time` are stopped and queued
+    /// again.
     DrainNodeWithin {
         node: NodeId,
         reason: String,
@@ -196,13 +201,15 @@ pub enum ClientCommand {
     TakeOver,
     /// Changes the configuration that all controllers share.
     Configure(Box<ConfigCommand>),
-    /// Reports troubles for webhooks, or deliveries to one.
+    /// Reports new and resolved problems for webhooks to deliver, or the result of deliveries to one webhook.
     Webhook(Box<WebhookCommand>),
-    /// Passes metrics, parameters, tags and the like on to history, which alone can read them. The state does not change.
+    /// Forwards tracking data such as metrics, parameters and tags to history, which alone can decode it. The state
+    /// does not change.
     Track(#[serde(with = "serde_bytes")] Vec<u8>),
-    /// Submits or cancels steps, or ends their parent. The leader sends this itself.
+    /// Submits or cancels steps, or ends their parent. The leader sends this command itself.
     Tree(Box<TreeCommand>),
-    /// Starts elements of a child in the place of a parent that waits. The server sends this itself.
+    /// Starts elements of a child run on the resources of a parent that is waiting for it. The server sends this
+    /// command itself.
     Lend(Box<LoanOffer>),
     /// Records which API has created a pool.
     SetPoolOrigin {
@@ -210,7 +217,8 @@ pub enum ClientCommand {
         pool: String,
         origin: String,
     },
-    /// Drains the cluster under this leader and later ones, or ends that drain. A second drain never weakens the first.
+    /// Drains the cluster under the current leader and later ones, or, with `None`, ends that drain. A second drain
+    /// never weakens the first.
     SetDrain(Option<ClusterDrain>),
     /// Replaces a pool's rules for stalled runs. They also apply to the runs that have started already.
     SetStallRules {
@@ -224,24 +232,26 @@ pub enum ClientCommand {
         pool: String,
         options: Box<PoolOptions>,
     },
-    /// Notes the last use of tokens, and adds refused requests to the audit log. Each controller sends this itself.
+    /// Records the last use of tokens, and adds refused requests to the audit log. Each controller sends this command
+    /// itself.
     ReportAccess(Box<AccessReport>),
     /// Sets or lifts the limit on the bytes that a workspace stores.
     LimitStorage {
-        /// Created if it does not exist.
+        /// The name of the workspace, which is created if it does not exist.
         workspace: String,
         max_bytes: Option<u64>,
     },
-    /// Says how much a workspace with a storage limit stores. The server sends this itself.
+    /// Reports how many bytes a workspace with a storage limit stores. The server sends this command itself.
     ReportStorage {
         workspace: String,
         bytes: u64,
     },
-    /// Sets or removes a quota on what runs hold. Lowering one stops no run.
+    /// Sets or removes a quota on the resources that runs hold. Lowering a quota stops no run.
     SetRunQuota(Box<RunQuotaChange>),
     /// Declares, changes or deletes a team.
     ChangeTeam(Box<TeamChange>),
-    /// Takes one GPU out of service, or puts it back. A run that has the GPU goes on, and so do the node's other GPUs.
+    /// Takes one GPU out of service, or puts it back. A run that is using the GPU continues, and the node's other GPUs
+    /// stay in service.
     SetGpuDrain {
         node: NodeId,
         device: u8,
@@ -250,19 +260,20 @@ pub enum ClientCommand {
     },
     /// Creates, changes or deletes a booking.
     Booking(Box<BookingCommand>),
-    /// Reports that an attempt went on from the checkpoint at which its element had yielded or moved. Those stops then no
-    /// longer count as preemptions. The server sends this itself.
+    /// Reports that an attempt has made progress beyond the checkpoint at which its element had yielded or moved. Those
+    /// stops then no longer count as preemptions. The server sends this command itself.
     ConfirmProgress {
         fence: Fence,
     },
 }
 
-/// A drain that is part of the state, unlike that of a server that is stopping.
+/// A drain of the whole cluster that is stored in the replicated state, unlike the drain of a server that is shutting
+/// down.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
 pub struct ClusterDrain {
-    /// Active runs are stopped and queued again.
+    /// Whether active runs are stopped and queued again.
     pub force: bool,
-    /// It also outlasts a restart of the whole cluster.
+    /// Whether the drain also outlasts a restart of the whole cluster.
     pub persists: bool,
 }
 
@@ -274,7 +285,8 @@ pub struct UserRequest {
 }
 
 impl ClientCommand {
-    /// Attributes the command to a user. With `None` it comes from the server itself, and no role is checked.
+    /// Attributes the command to `requester`. With `None`, the command comes from the server itself, and no role is
+    /// checked.
     #[must_use]
     pub fn requested_by(self, requester: Option<Requester>) -> ClientCommand {
         match requester {
@@ -283,12 +295,12 @@ impl ClientCommand {
         }
     }
 
-    /// The command without the user who sent it.
+    /// Returns the inner command, without any `Requested` wrapper that names the user who sent it.
     pub fn bare(&self) -> &ClientCommand {
         if let ClientCommand::Requested(request) = self { request.command.bare() } else { self }
     }
 
-    /// The run that this command submits, if any.
+    /// Returns the run that this command submits, if any.
     pub fn submission(&self) -> Option<&Submit> {
         match self {
             ClientCommand::Submit(submit) => Some(submit),
@@ -357,12 +369,12 @@ impl ClientCommand {
     }
 }
 
-/// A run, or one element of it.
+/// Selects a whole run, or one element of it.
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
 pub struct RunSelector {
     pub workspace: String,
     pub run: String,
-    /// One element; all when absent.
+    /// The index of one element, or `None` for all elements.
     pub element: Option<u32>,
 }
 
@@ -372,14 +384,14 @@ pub enum Outcome {
     /// The run is queued.
     Submitted {
         run: RunId,
-        /// A run with the same name and digest existed already.
+        /// Whether a run with the same name and digest already existed.
         known: bool,
     },
     /// The number of elements that were cancelled or queued again.
     Touched {
         elements: u64,
     },
-    /// The number of the controller that may join.
+    /// The id assigned to the controller that may now join.
     Controller {
         id: ControllerId,
     },
@@ -390,14 +402,14 @@ pub enum Outcome {
     /// [`Outcome::Asset`] for a command that was logged as [`ClientCommand::AddEnvironment`].
     Environment {
         version: String,
-        /// It existed already.
+        /// Whether the version already existed.
         known: bool,
     },
     Done,
-    /// The version of the asset that has the definition.
+    /// The version of the asset that holds the submitted definition.
     Asset {
         version: String,
-        /// It existed already.
+        /// Whether the version already existed.
         known: bool,
     },
 }

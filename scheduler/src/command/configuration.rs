@@ -1,10 +1,10 @@
-//! Changes of the configuration that all controllers share.
+//! Changes to the configuration that all controllers share.
 
 use crate::ids::ControllerId;
 use serde::{Deserialize, Serialize};
 use std::collections::BTreeMap;
 
-/// What the cluster knows of a controller's file.
+/// The parts of a controller's configuration file that are recorded in the replicated state.
 #[derive(Clone, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
 pub struct ConfigFile {
     /// The shared settings in the file, with their values as JSON.
@@ -13,16 +13,16 @@ pub struct ConfigFile {
     pub compared: BTreeMap<String, String>,
 }
 
-/// A change of the [configuration](crate::state::configuration).
+/// A change to the [configuration](crate::state::configuration).
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
 pub enum ConfigCommand {
     Set {
         key: String,
-        /// JSON that the sender has checked; `None` restores the default.
+        /// The new value as JSON, already validated by the sender, or `None` to restore the default.
         value: Option<String>,
     },
-    /// A controller has started with this file.
+    /// Records the configuration file with which a controller has started.
     File { controller: ControllerId, file: ConfigFile },
-    /// All leases that were granted before this revision have expired.
+    /// Records that all leases granted before the configuration's `revision` have expired.
     EndLongLeases { revision: u64 },
 }

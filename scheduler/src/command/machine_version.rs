@@ -1,4 +1,4 @@
-//! Since which machine version all controllers can read a command.
+//! Determines the machine version that each command requires, so that all controllers can read it.
 
 use super::{ClientCommand, PoolSettings, QueueOrder, RentalCommand, TreeCommand};
 use crate::access::{Act, UserChange};
@@ -8,7 +8,7 @@ use crate::policy::Backfill;
 use crate::version;
 
 impl ClientCommand {
-    /// The first machine version in which all controllers can read this command.
+    /// Returns the first machine version in which all controllers can read this command.
     pub fn since(&self) -> u32 {
         match self.find_pool_settings() {
             Some(pool) if pool.policy.backfill == Backfill::Predicted => version::YIELDING,
@@ -29,8 +29,8 @@ impl ClientCommand {
         Some(settings)
     }
 
-    /// Removes the settings of a job that matter only to the quota, defaults, bookings and yields of machine version 5.
-    /// Before that version there are none, so the job means the same without them.
+    /// Removes the job settings that matter only to the quota, defaults, bookings and yields of machine version 5.
+    /// Those features do not exist in earlier versions, so there the job means the same without the settings.
     pub(crate) fn drop_sharing_hints(&mut self) {
         let drop_hints = |job: &mut Job| {
             job.settings.is_session = false;

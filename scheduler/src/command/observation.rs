@@ -1,4 +1,4 @@
-//! What agents, providers and the leader report.
+//! Observations: the facts that agents, providers and the leader report.
 
 use crate::controllers::ControllerCard;
 use crate::gpu_record::GpuRecord;
@@ -30,16 +30,16 @@ pub enum Observation {
     /// The provider reported the domain of the VM.
     NodePlaced {
         node: NodeId,
-        /// For example a rack. Nodes of one domain are near to each other.
+        /// The name of the domain, such as a rack. Nodes of one domain are near each other.
         domain: String,
     },
-    /// The agent reported where other nodes reach this one.
+    /// The agent reported the address at which other nodes can reach its node.
     NodeReachable {
         node: NodeId,
         /// A host name or an IP address.
         address: String,
     },
-    /// The provider takes the VM away.
+    /// The provider is evicting the VM.
     NodeEvicted {
         node: NodeId,
         /// The time until the node is gone; 0 if it is gone already.
@@ -80,13 +80,13 @@ pub enum Observation {
     /// The result of a machine's health checks has changed.
     MachineChecked {
         node: NodeId,
-        /// Why no run can start there; absent if all checks pass.
+        /// The reason why no run can start on the machine, or `None` if all checks pass.
         problem: Option<String>,
     },
-    /// During a renewal of the cluster's authority: a node has shown its certificate.
+    /// A node has presented its certificate during a renewal of the cluster's CA.
     NodeCertified {
         node: NodeId,
-        /// The CA that has issued it.
+        /// The id of the CA that issued the certificate.
         authority: ContentId,
     },
     /// The leader has stored its copy of the logs of an attempt that has ended.
@@ -94,25 +94,25 @@ pub enum Observation {
         node: NodeId,
         report: Box<Report>,
     },
-    /// The cloud has made the VM of a rented node.
+    /// The cloud has created the VM of a rented node.
     NodeCreated {
         node: NodeId,
         /// The cloud's id of the VM.
         vm: String,
-        /// How long ago billing began. It is capped at the time since the node was requested.
+        /// The time since billing for the VM started. It is capped at the time since the node was requested.
         ago: Millis,
     },
-    /// Until now no controller has led, and rented VMs were billed.
+    /// The cluster had no leader until now, while rented VMs continued to be billed.
     Outage {
-        /// The part of that time that the cluster's time lacks.
+        /// The part of the outage that is not included in the cluster time.
         span: Millis,
     },
-    /// All stalls on a node, after one has begun or ended.
+    /// The full list of stalls on a node, reported after one has started or ended.
     Stalls {
         node: NodeId,
         stalls: Vec<StallReport>,
     },
-    /// The provider has ended the VM because its runs exceeded a limit.
+    /// The provider has terminated the VM because its runs exceeded a limit.
     NodeOverused {
         node: NodeId,
         reason: String,

@@ -1,4 +1,4 @@
-//! What the planner decides.
+//! The commands that record the planner's decisions.
 
 use crate::gpus::Devices;
 use crate::ids::{ControllerId, Fence, NodeId, PoolId, RunId, Slot};
@@ -22,7 +22,7 @@ pub enum PlanCommand {
     RequestNode {
         pool: PoolId,
     },
-    /// Requests all nodes that a gang lacks, or none.
+    /// Requests all nodes that a gang is missing. Either all are requested, or none.
     RequestNodes {
         pool: PoolId,
         count: u32,
@@ -64,11 +64,11 @@ pub enum PlanCommand {
         node: NodeId,
         reason: ReleaseReason,
     },
-    /// Drops a controller that has left from the table.
+    /// Removes a controller that has left the cluster from the table of controllers.
     ForgetController {
         id: ControllerId,
     },
-    /// Raises runs that have waited for a day to the next band.
+    /// Raises runs that have waited for a day to the next priority band.
     Promote {
         runs: Vec<RunId>,
     },
@@ -76,7 +76,7 @@ pub enum PlanCommand {
     RaiseVersion {
         to: u32,
     },
-    /// Drops runs that ended long ago.
+    /// Removes runs that ended long ago from the state.
     Forget {
         runs: Vec<RunId>,
     },
@@ -88,32 +88,34 @@ pub enum PlanCommand {
     StopStalled {
         fence: Fence,
     },
-    /// Keeps what the attempts that are stopping on these nodes free for a waiting run, until it starts.
+    /// Reserves, for a waiting run, the resources that stopping attempts will free on `nodes`. The claim lasts until
+    /// the run starts.
     Claim {
         run: RunId,
-        /// The nodes, each with the number of members that it gets.
+        /// The claimed nodes, each with the number of the run's members that it will host.
         nodes: Vec<(NodeId, u32)>,
     },
     /// Ends the claim of a run that no longer waits, or that can no longer start on the claimed nodes.
     ReleaseClaim {
         run: RunId,
     },
-    /// Stops attempts that give way to a booking, yield, or move, together with the rest of their gangs.
+    /// Stops attempts, together with the rest of their gangs, because a booking needs their resources, or because they
+    /// yield or move.
     Displace {
-        /// The waiting run that gets their resources, or `None` if a booking does.
+        /// The waiting run that gets the victims' resources, or `None` if a booking gets them.
         by: Option<RunId>,
         victims: Vec<Fence>,
         cause: StopCause,
     },
-    /// Chooses the GPUs of a booking by number.
+    /// Assigns specific GPUs to a booking that reserves a number of GPUs.
     AssignBooking {
         pool: PoolId,
         name: String,
-        /// The revision of the booking for which they were chosen.
+        /// The revision of the booking for which the GPUs were chosen.
         revision: u64,
         gpus: BTreeMap<NodeId, Devices>,
     },
-    /// Queues runs whose earliest start has come.
+    /// Queues runs whose earliest start time has been reached.
     Begin {
         runs: Vec<RunId>,
     },
@@ -132,19 +134,19 @@ pub struct Place {
     pub devices: Devices,
 }
 
-/// Why a node is released.
+/// The reason why a node is released.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, Serialize, Deserialize)]
 #[serde(rename_all = "snake_case")]
 pub enum ReleaseReason {
-    /// Idle for longer than the pool's `idle_time_before_scale_down`.
+    /// The node was idle for longer than the pool's `idle_time_before_scale_down`.
     Idle,
     Unusable,
     /// The pool is being deleted, or `max_instances` or a quota was lowered.
     PoolShrunk,
     Evicted,
-    /// Its quota went to another account.
+    /// The node's quota went to another account.
     Reclaimed,
-    /// Kept for a gang that could not get all its nodes.
+    /// The node was kept for a gang that could not get all its nodes.
     Incomplete {
         run: RunId,
     },
@@ -152,6 +154,6 @@ pub enum ReleaseReason {
     Drained,
     /// The cluster is being stopped at once. The node's runs are queued again.
     Stopped,
-    /// A monthly limit that is a cap is reached. The node's runs are stopped and held.
+    /// A monthly spending limit that is a hard cap has been reached. The node's runs are stopped and held.
     Capped,
 }

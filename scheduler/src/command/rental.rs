@@ -7,16 +7,17 @@ use crate::resources::Tier;
 use crate::time::Millis;
 use serde::{Deserialize, Serialize};
 
-/// A change of a provider account, of one of its pools, or of one of its VMs.
+/// A change to a provider account, to one of its pools, or to one of its VMs.
 #[derive(Clone, Debug, PartialEq, Serialize, Deserialize)]
 pub enum RentalCommand {
     /// Creates or changes an account to match the leader's configuration file.
     SetAccount {
         account: String,
         terms: AccountTerms,
-        /// A random id for the tags of all VMs. The first one is kept.
+        /// A random cluster id with which all VMs are tagged. Only the first id received is stored.
         cluster: String,
-        /// The encrypted key of all secrets, from which join tokens are derived. The first one is kept.
+        /// The encrypted key that protects all secrets, from which join tokens are derived. Only the first key received
+        /// is stored.
         #[serde(with = "serde_bytes")]
         key: Vec<u8>,
     },
@@ -26,14 +27,15 @@ pub enum RentalCommand {
     ImportQuota {
         account: String,
         limits: Vec<CloudLimit>,
-        /// Skips the limits that have not changed since the last import, so that an operator's changes stay.
+        /// Whether to skip the limits that have not changed since the last import, so that an operator's changes are
+        /// preserved.
         is_refresh: bool,
     },
     /// Creates or changes a pool whose `region` is the name of an account.
     ApplyPool { settings: PoolSettings, terms: RentalTerms },
     /// Sets the price of the pool's next VMs, in millionths of a US dollar an hour.
     SetPrice { pool: PoolId, price: u64 },
-    /// A VM joins. The controller has checked its token.
+    /// Records that a VM has joined the cluster. The controller has already verified the VM's token.
     Join {
         node: NodeId,
         /// Digest of the VM's public key.
@@ -49,22 +51,22 @@ impl RentalCommand {
     }
 }
 
-/// What the scheduler knows of a provider account.
+/// The settings of a provider account that the scheduler uses.
 #[derive(Clone, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
 pub struct AccountTerms {
-    /// Where the VMs are, such as `ec2 us-east-1`. It cannot change while the account has VMs, because they could no longer
-    /// be listed.
+    /// The location of the VMs, such as `ec2 us-east-1`. It cannot change while the account has VMs, because they could
+    /// no longer be listed.
     pub location: String,
     pub limits: SpendingLimits,
     pub max_vms: u32,
 }
 
-/// Limits in millionths of a US dollar. Absent ones do not apply.
+/// Spending limits, in millionths of a US dollar. A limit that is `None` does not apply.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
 pub struct SpendingLimits {
-    /// The sum of the hourly prices of all VMs.
+    /// The limit on the sum of the hourly prices of all VMs.
     pub hourly: Option<u64>,
-    /// The cost of a calendar month in UTC.
+    /// The limit on the cost of a calendar month in UTC.
     pub monthly: Option<u64>,
     /// Whether runs are stopped and held when `monthly` is reached. Otherwise they continue to their end.
     #[serde(default, skip_serializing_if = "std::ops::Not::not")]
@@ -72,17 +74,17 @@ pub struct SpendingLimits {
 }
 
 impl SpendingLimits {
-    /// Whether any limit applies.
+    /// Returns `true` if an hourly or a monthly limit is set.
     pub fn any(&self) -> bool {
         self.hourly.is_some() || self.monthly.is_some()
     }
 }
 
-/// What the scheduler knows of a pool of rented VMs, besides its settings.
+/// The rental settings of a pool of rented VMs, which supplement its `PoolSettings`.
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
 pub struct RentalTerms {
     pub limits: SpendingLimits,
-    /// Time from the request for a VM until it must have joined.
+    /// The time within which a VM must join the cluster, counted from the request for it.
     pub boot_timeout: Millis,
     /// The cloud's id of the image; empty for the provider's default.
     pub image: String,
@@ -98,10 +100,10 @@ impl Default for RentalTerms {
     }
 }
 
-/// A limit of the cloud on vCPU.
+/// A vCPU limit that the cloud imposes.
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
 pub struct CloudLimit {
-    /// All families together when absent.
+    /// The VM family that the limit applies to, or `None` for all families together.
     pub family: Option<String>,
     pub tier: Tier,
     pub vcpu: u64,

@@ -1,4 +1,4 @@
-//! What clients set for pools, workspaces and quotas.
+//! The settings that clients choose for pools, workspaces and quotas.
 
 use crate::policy::PoolPolicy;
 use crate::resources::{Resources, Tier, VmSize};
@@ -9,23 +9,23 @@ use serde::{Deserialize, Serialize};
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
 #[serde(rename_all = "snake_case")]
 pub enum QueueOrder {
-    /// By band (low, medium, high). Within a band the team with the lowest share comes first. Within a team the
-    /// longest wait comes first, and a point of priority counts as six minutes.
+    /// Orders runs by band (low, medium, high). Within a band, the team with the lowest share comes first. Within a
+    /// team, the run with the longest wait comes first, and a point of priority counts as six minutes of waiting.
     #[default]
     Fair,
-    /// By priority, then by submission, across all teams.
+    /// Orders runs by priority, then by submission, across all teams.
     Strict,
-    /// As `Fair`, but within a team the user with the lowest share comes first. One user's runs keep their order.
+    /// Like `Fair`, but within a team the user with the lowest share comes first. One user's runs keep their order.
     People,
 }
 
-/// Limits on the runs of a workspace. Absent limits do not apply.
+/// Limits on the runs of a workspace. A limit that is `None` does not apply.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
 #[serde(deny_unknown_fields)]
 pub struct RunLimits {
-    /// Elements that run at once.
+    /// The maximum number of elements that run at the same time.
     pub max_running: Option<u32>,
-    /// Runs that have not ended; an array counts once.
+    /// The maximum number of runs that have not ended. An array counts as one run.
     pub max_open: Option<u32>,
 }
 
@@ -34,11 +34,11 @@ pub struct RunLimits {
 pub struct PoolSettings {
     pub workspace: String,
     pub name: String,
-    /// The team that the pool's nodes count against; the workspace itself when absent.
+    /// The team that the pool's nodes count against, or `None` for the workspace itself.
     pub team: Option<String>,
-    /// Quota is counted by region.
+    /// The region whose quota the pool's nodes count against.
     pub region: String,
-    /// Copied from the catalogue.
+    /// The VM size of the pool's nodes, copied from the catalogue.
     pub size: VmSize,
     pub tier: Tier,
     pub min_instances: u32,
@@ -53,29 +53,30 @@ pub struct PoolSettings {
 }
 
 impl PoolSettings {
-    /// Whether the settings give a node size. Only a pool of machines may omit it.
+    /// Returns `true` if the settings specify a node size. Only a pool of machines may omit the size.
     pub fn has_size(&self) -> bool {
         self.size.capacity != Resources::default()
     }
 }
 
-/// What an allowance applies to: vCPU of one family and tier in a region, for the whole region, a workspace
-/// or a team.
+/// The scope of an allowance: the vCPUs of one family and tier in a region, for the whole region, a workspace or a
+/// team.
 #[derive(Clone, Debug, PartialEq, Eq, PartialOrd, Ord, Serialize, Deserialize)]
 pub struct QuotaKey {
     pub region: String,
-    /// All families together when absent.
+    /// The VM family, or `None` for all families together.
     pub family: Option<String>,
-    /// Each tier has its own quota.
+    /// The tier of the VMs. Each tier has its own quota.
     pub tier: Tier,
-    /// The whole region when absent.
+    /// The workspace, or `None` for the whole region.
     pub workspace: Option<String>,
-    /// The whole workspace when absent.
+    /// The team, or `None` for the whole workspace.
     pub team: Option<String>,
 }
 
 impl QuotaKey {
-    /// The team of a displayed key, which is the form that refusals and blockers have.
+    /// Extracts the team name from the `Display` form of a key, which is the form that refusals and blockers contain.
+    /// Returns `None` if the key names no team.
     pub fn team_in(displayed: &str) -> Option<&str> {
         displayed.split_once(", team ")?.1.strip_suffix(')')
     }

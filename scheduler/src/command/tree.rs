@@ -1,19 +1,20 @@
-//! What the leader does for a parent: it steers its steps, or lends its place to its children.
+//! Commands that the leader issues for a parent run, to manage the parent's steps or to lend its resources to its
+//! children.
 
 use crate::ids::{ContentId, Fence, RunId};
 use crate::job::{Ending, Job};
 use serde::{Deserialize, Serialize};
 
-/// A [`TreeAction`](crate::tree::TreeAction), completed by the driver with jobs and results. It is refused once the parent
-/// is cancelled or has ended.
+/// A [`TreeAction`](crate::tree::TreeAction) to which the driver has added jobs and results. The command is refused
+/// once the parent is cancelled or has ended.
 #[derive(Clone, Debug, PartialEq, Serialize, Deserialize)]
 pub enum TreeCommand {
-    /// Adds a step, unless its position has one.
+    /// Adds a step, unless the parent already has a step at that position.
     Step {
         parent: RunId,
         job: Box<Job>,
         record: StepRecord,
-        /// The step ends at once: it is reused, or cannot be submitted.
+        /// The step's result if it ends immediately, because it is reused or cannot be submitted.
         result: Option<RunResult>,
     },
     /// Cancels steps. It is ignored if the parent's revision has changed since the decision.
@@ -26,34 +27,35 @@ pub enum TreeCommand {
     Resume { parent: RunId, positions: Vec<u32> },
 }
 
-/// What an attempt that waits for its children [lends](crate::state::loans) to one of them.
+/// An offer by an attempt that is waiting for its children to [lend](crate::state::loans) its resources to one of them.
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
 pub struct LoanOffer {
     pub lender: Fence,
     pub child: RunId,
     /// All attempts on the lender's node that wait for their children, including the lender.
     pub waiting: Vec<Fence>,
-    /// Memory and GPUs are lent too. Unlike its CPUs, a process that waits may still have data in these.
+    /// Whether memory and GPUs are lent as well as CPUs. A waiting process does not use its CPUs, but may still have
+    /// data in its memory and GPUs.
     pub is_last_resort: bool,
 }
 
-/// What is known of a step beyond its run.
+/// The data that is stored about a step in addition to its run.
 #[derive(Clone, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
 pub struct StepRecord {
-    /// Its number among the steps of its parent.
+    /// The step's index among the steps of its parent.
     pub position: u32,
-    /// Cache keys by which later steps find this one for reuse. The driver defines them.
+    /// The cache keys by which later steps find this step for reuse. The driver defines them.
     pub marks: Vec<ContentId>,
-    /// The name of the run that computed its result, if it was reused.
+    /// The name of the run that computed the step's result, if the result was reused.
     pub reused_from: Option<String>,
-    /// Why it was not reused.
+    /// The reason why the step was executed instead of reused.
     pub why_run: Option<String>,
-    /// Only for the trial of a sweep.
+    /// The trial data if the step is a trial of a sweep, otherwise `None`.
     #[serde(default)]
     pub trial: Option<TrialRecord>,
 }
 
-/// What is known of a trial beyond its run.
+/// The data that is stored about a sweep's trial in addition to its run.
 #[derive(Clone, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
 pub struct TrialRecord {
     /// The trial's point in the search space, in the driver's encoding.
@@ -61,24 +63,24 @@ pub struct TrialRecord {
     pub verdict: Option<TrialVerdict>,
 }
 
-/// What a sweep has decided about a trial. The texts are for people.
+/// A sweep's decision about a trial. The strings are human-readable explanations.
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
 pub enum TrialVerdict {
-    /// The early termination policy stopped it. A retry of the sweep does not resume it.
+    /// The early termination policy stopped the trial. A retry of the sweep does not resume it.
     Poor(String),
-    /// It was stopped because the sweep reached a limit.
+    /// The trial was stopped because the sweep reached a limit.
     OverLimit(String),
-    /// The sweep was retried. The trial goes on once the limit on concurrency has room for it.
+    /// The sweep was retried. The trial resumes once the concurrency limit allows it.
     Again,
 }
 
-/// The end of a run that is never placed.
+/// The result of a run that is never placed on a node.
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
 pub struct RunResult {
     pub ending: Ending,
     /// A human-readable reason for the ending.
     pub why: String,
-    /// As in a [`Report`](crate::message::Report).
+    /// The run's artifacts, encoded as in a [`Report`](crate::message::Report).
     #[serde(with = "serde_bytes")]
     pub artifacts: Vec<u8>,
     /// The reused run, whose metrics are copied.
@@ -86,7 +88,7 @@ pub struct RunResult {
 }
 
 impl RunResult {
-    /// An end without outputs.
+    /// Creates a result that has no outputs and reuses no run.
     pub fn new(ending: Ending, why: impl Into<String>) -> RunResult {
         RunResult { ending, why: why.into(), artifacts: Vec::new(), reused: None }
     }

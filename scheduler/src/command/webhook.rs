@@ -1,15 +1,15 @@
-//! What webhooks are told, and what the leader reports about their deliveries.
+//! The events that are sent to webhooks, and the leader's reports about their delivery.
 
 use crate::asset::AssetKey;
 use serde::{Deserialize, Serialize};
 use std::collections::BTreeMap;
 
-/// Something that has happened in a workspace.
+/// An event in a workspace that is sent to webhooks.
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
 pub struct WebhookEvent {
-    /// One of [`WebhookEvent::KINDS`].
+    /// The kind of event, which is one of [`WebhookEvent::KINDS`].
     pub kind: String,
-    /// Names such as `run` and `pool`, and a `reason`.
+    /// The details of the event, under keys such as `run`, `pool` and `reason`.
     pub data: BTreeMap<String, String>,
 }
 
@@ -49,7 +49,7 @@ pub enum WebhookCommand {
     },
     Tried {
         webhook: AssetKey,
-        /// The messages that were delivered, or that the webhook does not want.
+        /// The numbers of the messages that were delivered, or that the webhook does not subscribe to.
         done: Vec<u64>,
         delivered: u64,
         /// The number of the message whose delivery failed, with the reason. A test message has the number 0.

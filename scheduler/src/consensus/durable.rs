@@ -1,18 +1,19 @@
-//! What consensus asks a driver to make durable, as plain values without types of the Raft library.
+//! The Raft data that a driver must write to durable storage, as plain values that use no types of the Raft library.
 
 use serde::{Deserialize, Serialize};
 
-/// Term, vote and commit index. A controller that forgot them could vote twice in a term.
+/// The Raft term, vote and commit index, which must survive a restart. A controller that lost them could vote twice in
+/// one term.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
 pub struct HardState {
     pub term: u64,
-    /// The controller that got the vote in `term`; 0 if none did.
+    /// The id of the controller that received this controller's vote in `term`, or 0 if no vote was cast.
     pub vote: u64,
     /// The highest index known to be committed.
     pub commit: u64,
 }
 
-/// How to read the data of a log entry.
+/// The kind of a log entry, which determines how its data is decoded.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, Serialize, Deserialize)]
 pub enum EntryKind {
     /// A batch of commands; empty in a new leader's first entry.
@@ -23,7 +24,7 @@ pub enum EntryKind {
 /// One entry of the replicated log.
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
 pub struct LogEntry {
-    /// Consecutive, from 1.
+    /// The entry's position in the log. Indexes are consecutive and start at 1.
     pub index: u64,
     pub term: u64,
     pub kind: EntryKind,
@@ -34,7 +35,7 @@ pub struct LogEntry {
 /// A snapshot's position in the log, and the members of the group at that position.
 #[derive(Clone, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
 pub struct SnapshotPoint {
-    /// The last entry that the snapshot contains.
+    /// The index of the last entry that the snapshot contains.
     pub index: u64,
     pub term: u64,
     pub members: Members,
@@ -52,52 +53,54 @@ pub struct Members {
 }
 
 impl Members {
-    /// A group in which all of `voters` vote.
+    /// Creates a group that consists of `voters` and has no learners.
     pub fn of(voters: &[u64]) -> Members {
         Members { voters: voters.to_vec(), ..Members::default() }
     }
 
-    /// Whether `id` is a member in any role.
+    /// Returns `true` if `id` is a member in any role.
     pub fn contains(&self, id: u64) -> bool {
         [&self.voters, &self.learners, &self.outgoing, &self.learners_next]
             .into_iter()
             .any(|part| part.contains(&id))
     }
 
-    /// Whether `id` votes, also as an outgoing voter.
+    /// Returns `true` if `id` is a voter, including an outgoing voter during joint consensus.
     pub fn votes(&self, id: u64) -> bool {
         self.voters.contains(&id) || self.outgoing.contains(&id)
     }
 
-    /// Whether the group is in joint consensus: two majorities decide.
+    /// Returns `true` if the group is in joint consensus, in which decisions need a majority of both the old and the
+    /// new voters.
     pub fn is_joint(&self) -> bool {
         !self.outgoing.is_empty()
     }
 
-    /// Whether `id` is the only voter.
+    /// Returns `true` if `id` is the only voter.
     pub fn is_alone(&self, id: u64) -> bool {
         self.voters == [id] && self.outgoing.is_empty()
     }
 
-    /// All members in order, each once.
+    /// Returns the ids of all members in any role, sorted and without duplicates.
     pub fn all(&self) -> std::collections::BTreeSet<u64> {
         let parts = [&self.voters, &self.learners, &self.outgoing, &self.learners_next];
         parts.into_iter().flatten().copied().collect()
     }
 }
 
-/// One write to the durable log. Carry out writes in order, and answer `Input::Persisted` with `number` once this
-/// one is durable.
+/// One write to the durable log. The driver must carry out writes in order, and pass `number` back in
+/// `Input::Persisted` once the write is durable.
 #[derive(Clone, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
 pub struct Persist {
-    /// Increases from 1 in each process.
+    /// The sequence number of the write, which starts at 1 in each process.
     pub number: u64,
     /// The new hard state, if it changed.
     pub hard_state: Option<HardState>,
-    /// The log restarts after this snapshot: drop all entries. The snapshot itself is durable already.
+    /// If set, the log restarts after this snapshot, and the driver must drop all existing entries. The snapshot itself
+    /// is already durable.
     pub snapshot: Option<SnapshotPoint>,
-    /// The first entry may overwrite entries at and after its index.
+    /// The entries to append. They replace any existing entries at and after the index of the first one.
     pub entries: Vec<LogEntry>,
-    /// False when only `commit` moved.
+    /// Whether the write must be synced to disk. It is `false` when only `commit` has changed.
     pub must_sync: bool,
 }

@@ -1,18 +1,18 @@
-//! Election timeouts as a pure function, so that the same history elects the same leader.
+//! Computes election timeouts deterministically, so that the same history elects the same leader.
 //!
-//! A tick is 10 ms. A controller waits 400 ms, plus 80 ms for each rank before its own in the term. No two
-//! controllers stand for election at the same moment, and the order changes with the term.
+//! A tick is 10 ms. A controller waits 400 ms, plus 80 ms for each rank before its own in the term. No two controllers
+//! start an election at the same moment, and the order changes with the term.
 
 pub(super) const TICK_MS: u64 = 10;
-/// Ticks between heartbeats: 50 ms.
+/// The interval between heartbeats, in ticks (50 ms).
 pub(super) const HEARTBEAT_TICKS: usize = 5;
-/// The shortest election timeout: 400 ms.
+/// The shortest election timeout, in ticks (400 ms).
 pub(super) const ELECTION_TICKS: usize = 40;
 const RANK_TICKS: u64 = 80 / TICK_MS;
-/// Ranks repeat in groups with more voters.
+/// The number of distinct ranks. In a group with more voters, ranks repeat.
 const RANKS: u64 = 9;
 
-/// Ticks that controller `id` waits for a leader in `term`.
+/// Returns the number of ticks that controller `id` waits for a leader in `term` before it starts an election.
 pub(super) fn election_ticks(id: u64, term: u64, voters: &[u64]) -> usize {
     let count = (voters.len() as u64).clamp(1, RANKS);
     // The position among the voters, not the number: numbers are never reused and leave gaps.
@@ -20,7 +20,7 @@ pub(super) fn election_ticks(id: u64, term: u64, voters: &[u64]) -> usize {
     ELECTION_TICKS + (RANK_TICKS * ((place + term) % count)) as usize
 }
 
-/// One more than the longest timeout, as the Raft library requires.
+/// Returns the exclusive upper bound on election timeouts, in ticks, which the Raft library requires.
 pub(super) fn max_ticks() -> usize {
     ELECTION_TICKS + (RANK_TICKS * RANKS) as usize + 1
 }

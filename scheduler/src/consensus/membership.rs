@@ -1,15 +1,15 @@
-//! Membership changes, as log entries carry them.
+//! Changes to the membership of the Raft group, in the form in which log entries store them.
 
 use crate::stored::{self, Unreadable};
 use protobuf::Message as _;
 use raft::eraftpb::{ConfChangeSingle, ConfChangeTransition, ConfChangeType, ConfChangeV2};
 use serde::{Deserialize, Serialize};
 
-/// A membership change. All steps take effect together; more than one step needs joint consensus. A change without
-/// steps ends joint consensus.
+/// A change to the membership of the Raft group. All steps take effect together; more than one step requires joint
+/// consensus. A change without steps ends joint consensus.
 #[derive(Clone, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
 pub struct MembershipChange {
-    /// The new role of each controller.
+    /// The id and the new role of each affected controller.
     pub steps: Vec<(u64, Role)>,
 }
 
@@ -23,7 +23,7 @@ pub enum Role {
 }
 
 impl MembershipChange {
-    /// Ends joint consensus.
+    /// Creates the empty change, which ends joint consensus.
     pub fn leave_joint() -> MembershipChange {
         MembershipChange::default()
     }
@@ -32,7 +32,8 @@ impl MembershipChange {
         stored::write(self)
     }
 
-    /// Reads what `encode` wrote. Empty data ends joint consensus, as the Raft library itself proposes it.
+    /// Deserializes a change that `encode` wrote. Empty data decodes as the change that ends joint consensus, because
+    /// the Raft library itself proposes that change in this form.
     pub(super) fn decode(data: &[u8]) -> Result<MembershipChange, Unreadable> {
         if data.is_empty() { Ok(MembershipChange::default()) } else { stored::read(data) }
     }
@@ -61,7 +62,8 @@ impl MembershipChange {
         change
     }
 
-    /// The change in the Raft library's encoding. Only the controller that proposes it reads these bytes.
+    /// Serializes the change in the Raft library's encoding. Only the controller that proposes the change reads these
+    /// bytes.
     pub(super) fn to_proposal(&self) -> Vec<u8> {
         self.to_raft().write_to_bytes().expect("a membership change can be encoded")
     }

@@ -1,4 +1,4 @@
-//! Log entries in memory: those that are not applied yet, and the last applied ones.
+//! The in-memory part of the Raft log: the entries that are not applied yet, and the most recently applied ones.
 
 use super::durable::{HardState, LogEntry, Members, SnapshotPoint};
 use super::peer_message;
@@ -8,7 +8,7 @@ use raft::{GetEntriesContext, RaftState, Storage, StorageError};
 use std::cell::Cell;
 use std::collections::VecDeque;
 
-/// Bytes that an entry takes in memory beside its data.
+/// The number of bytes that an entry takes in memory in addition to its data.
 const OVERHEAD: u64 = 64;
 
 pub(super) struct MemoryLog {
@@ -16,9 +16,10 @@ pub(super) struct MemoryLog {
     members: Members,
     /// The newest durable snapshot.
     saved: Option<SnapshotPoint>,
-    /// Index of the last snapshot that began to be saved.
+    /// The index of the last snapshot for which saving has started.
     saving: u64,
-    /// A follower needs a snapshot that does not exist: a newer one, or one that lists it as a member.
+    /// Whether a follower needs a snapshot that does not exist yet: a newer one, or one that lists the follower as a
+    /// member.
     wanted: Cell<bool>,
     /// Index and term of the last entry that was dropped from memory.
     dropped: DroppedEntry,
@@ -59,7 +60,7 @@ impl MemoryLog {
         self.hard_state.commit = self.hard_state.commit.max(commit);
     }
 
-    /// The first entry may overwrite entries at and after its index.
+    /// Appends `entries`, replacing any existing entries at and after the index of the first one.
     pub(super) fn append(&mut self, entries: &[LogEntry]) {
         let Some(first) = entries.first() else { return };
         while self.entries.back().is_some_and(|last| last.index >= first.index) {
@@ -112,12 +113,13 @@ impl MemoryLog {
         self.saving = index;
     }
 
-    /// Index of the last entry that was dropped from memory.
+    /// Returns the index of the last entry that was dropped from memory.
     pub(super) fn dropped(&self) -> u64 {
         self.dropped.index
     }
 
-    /// The index from which a follower that needs a snapshot continues. Later entries must stay until then.
+    /// Returns the index from which a follower that needs a snapshot will continue. Later entries must stay in memory
+    /// until the follower has the snapshot.
     pub(super) fn snapshot_reaches(&self) -> u64 {
         let saved = self.saved.as_ref().map_or(0, |point| point.index);
         if saved >= self.dropped.index { saved } else { self.saving }

@@ -17,7 +17,7 @@ pub struct PeerMessage {
     pub kind: PeerMessageKind,
     pub to: u64,
     pub from: u64,
-    /// The sender's term; 0 where it does not matter.
+    /// The sender's term, or 0 in messages for which the term does not matter.
     pub term: u64,
     /// The term of the entry at `index`.
     pub log_term: u64,
@@ -30,15 +30,16 @@ pub struct PeerMessage {
     pub commit_term: u64,
     /// The snapshot that is sent with this message.
     pub snapshot: Option<SnapshotPoint>,
-    /// Requests a snapshot at or after this index; 0 if none is needed.
+    /// The minimum index of a snapshot that the sender requests, or 0 if it needs none.
     pub request_snapshot: u64,
     pub reject: bool,
-    /// An index at which the logs may agree.
+    /// In a rejection, an index at which the two logs may match.
     pub reject_hint: u64,
-    /// Returned unchanged in the response.
+    /// Opaque bytes that are returned unchanged in the response.
     #[serde(with = "serde_bytes")]
     pub context: Vec<u8>,
-    /// Whether the sender's disk has space for new runs. The Raft library does not see it, and elections ignore it.
+    /// Whether the sender's disk has space for new runs. The flag is not passed to the Raft library, and elections
+    /// ignore it.
     pub has_room: bool,
 }
 
@@ -81,7 +82,7 @@ impl PeerMessageKind {
         }
     }
 
-    /// `None` for messages that a controller sends only to itself.
+    /// Converts a message type of the Raft library. Returns `None` for messages that a controller sends only to itself.
     fn of(raft: MessageType) -> Option<PeerMessageKind> {
         Some(match raft {
             MessageType::MsgPropose => PeerMessageKind::Propose,
@@ -107,7 +108,8 @@ impl PeerMessageKind {
     }
 }
 
-/// Converts a message of the Raft library; `None` if it never leaves a controller.
+/// Converts a message of the Raft library to a `PeerMessage`. Returns `None` for a message that never leaves a
+/// controller.
 pub(super) fn to_ours(mut raft: Message) -> Option<PeerMessage> {
     let kind = PeerMessageKind::of(raft.get_msg_type())?;
     let entries = raft.take_entries().into_iter();
@@ -168,7 +170,7 @@ pub(super) fn to_raft(ours: PeerMessage) -> Message {
     raft
 }
 
-/// A snapshot of the Raft library with only its position. The state is sent separately.
+/// Creates a Raft library `Snapshot` that contains only the metadata in `point`. The state is sent separately.
 pub(super) fn to_snapshot(point: &SnapshotPoint) -> Snapshot {
     let mut snapshot = Snapshot::default();
     let metadata = snapshot.mut_metadata();

@@ -1,8 +1,8 @@
 //! This controller's Raft node. Only this file, `ready.rs` and `slow_disk.rs` use the library's `RawNode`.
 //!
-//! Nothing else touches the node between `ready()` and `advance_append_async()`. Entries go to the log in memory at
-//! once, and the driver writes them to disk. Messages that promise durability leave only after the driver has
-//! confirmed the write.
+//! Nothing else touches the node between `ready()` and `advance_append_async()`. Entries are appended to the in-memory
+//! log immediately, and the driver writes them to disk. Messages that promise durability are sent only after the driver
+//! has confirmed the write.
 
 use super::durable::{HardState, LogEntry, Members, SnapshotPoint};
 use super::election_timeouts;
@@ -19,20 +19,20 @@ use raft::{Config, ProgressState, RawNode, SnapshotStatus, StateRole};
 use std::collections::{BTreeSet, VecDeque};
 use thiserror::Error;
 
-/// The maximum size of the entries that are kept in memory while a snapshot transfer is stalled.
+/// The maximum size, in bytes, of the entries that are kept in memory while a snapshot transfer is stalled.
 const TRANSFER_BYTES: u64 = 1 << 30;
 
-/// What a controller reads back from its disk when it starts.
+/// The Raft data that a controller reads back from its disk when it starts.
 #[derive(Clone, Debug, Default, serde::Serialize, serde::Deserialize)]
 pub struct Restored {
     pub hard_state: HardState,
-    /// The snapshot that the state was loaded from.
+    /// The position of the snapshot that the state was loaded from.
     pub point: SnapshotPoint,
     /// Log entries after the snapshot.
     pub entries: Vec<LogEntry>,
 }
 
-/// Why consensus refused a call.
+/// An error returned by `Consensus`, or when a controller starts from its stored data.
 #[derive(Debug, Error)]
 pub enum ConsensusError {
     /// The data on the disk is inconsistent, or the Raft library refuses it.
@@ -41,21 +41,21 @@ pub enum ConsensusError {
     /// The data was written by a later release.
     #[error(transparent)]
     Version(crate::version::Unsupported),
-    /// This controller does not lead, or is stepping down.
+    /// This controller is not the leader, or is stepping down.
     #[error("this controller does not lead the group")]
     NotLeader,
 }
 
-/// A follower's replication progress, as the leader knows it.
+/// A follower's replication progress, as tracked by the leader.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, serde::Serialize, serde::Deserialize)]
 pub struct Progress {
-    /// The last entry that the follower is known to have.
+    /// The index of the last entry that the follower is known to have.
     pub matched: u64,
-    /// Whether the follower was heard lately, and is not waiting for its disk.
+    /// Whether the follower has responded recently, and is not waiting for its disk.
     pub active: bool,
 }
 
-/// This controller's part in the Raft group.
+/// This controller's node in the Raft group. It wraps the Raft library's `RawNode`.
 pub struct Consensus {
     pub(super) node: RawNode<MemoryLog>,
     id: u64,
@@ -65,7 +65,8 @@ pub struct Consensus {
 }
 
 impl Consensus {
-    /// Starts from what was read back. `founders` are the voters of a new group.
+    /// Creates the Raft node of controller `id` from the data in `restored`. `founders` are the initial voters, which
+    /// are used if the group is new.
     pub fn new(
         id: u64,
         founders: &[u64],
@@ -100,7 +101,7 @@ impl Consensus {
         Ok(member)
     }
 
-    /// Replaces the random election timeout of the Raft library by our own.
+    /// Replaces the Raft library's random election timeout with the deterministic one from `election_timeouts`.
     pub(super) fn pin_timeout(&mut self) {
         let members = self.node.store().members();
         let ticks = if members.is_joint() {
@@ -113,7 +114,8 @@ impl Consensus {
         self.node.raft.set_randomized_election_timeout(ticks);
     }
 
-    /// Advances the Raft library's clock. After a long pause of the process only part of the time counts.
+    /// Advances the Raft library's clock to `now`. After a long pause of the process, only part of the elapsed time is
+    /// counted.
     pub fn tick(&mut self, now: Millis) {
         let due = now.0 / election_timeouts::TICK_MS;
         let missed = due.saturating_sub(self.ticked).min(2 * election_timeouts::max_ticks() as u64);
@@ -132,7 +134,7 @@ impl Consensus {
         }
     }
 
-    /// When `tick` has something to do next; `None` if the group has no other member.
+    /// Returns the next time at which `tick` has work to do, or `None` if the group has no other member.
     pub fn next_tick(&self) -> Option<Millis> {
         if !self.has_peers() {
             return None;
@@ -154,19 +156,19 @@ impl Consensus {
         self.members().is_alone(self.id)
     }
 
-    /// Whether a write is in progress. A sole voter must not elect itself meanwhile: the Raft library does
-    /// not expect that.
+    /// Returns `true` if a disk write is in progress. A sole voter must not elect itself during a write, because the
+    /// Raft library does not expect that.
     pub(super) fn is_writing(&self) -> bool {
         self.pending.iter().any(|batch| batch.waits_for_disk)
     }
 
-    /// Whether a snapshot from another controller is not durable yet. The Raft library has not applied it, and would
-    /// look for missing entries if it stood for election.
+    /// Returns `true` if a snapshot from another controller is not durable yet. The Raft library has not applied such a
+    /// snapshot, and would look for missing entries if it started an election.
     fn is_installing(&self) -> bool {
         self.pending.iter().any(|batch| batch.installs())
     }
 
-    /// Whether the group has other members.
+    /// Returns `true` if the group has members other than this controller.
     fn has_peers(&self) -> bool {
         let members = self.members();
         !(members.is_alone(self.id) && members.learners.is_empty())
@@ -187,7 +189,8 @@ impl Consensus {
         self.pin_timeout();
     }
 
-    /// Lets a sole voter that does not lead elect itself; returns whether it leads now.
+    /// Starts an election if this controller is the sole voter, is not the leader and has no write in progress. Returns
+    /// `true` if the controller became the leader.
     pub fn elect_sole_voter(&mut self) -> bool {
         if !self.is_sole_voter() || self.leads() || self.is_writing() {
             return false;
@@ -197,68 +200,69 @@ impl Consensus {
         self.leads()
     }
 
-    /// Records that another controller cannot be reached.
+    /// Records that the controller `peer` cannot be reached.
     pub fn unreachable(&mut self, peer: u64) {
         self.node.report_unreachable(peer);
         self.pin_timeout();
     }
 
-    /// Records whether a snapshot reached another controller.
+    /// Records whether a snapshot was delivered to the controller `to`.
     pub fn snapshot_sent(&mut self, to: u64, delivered: bool) {
         let status = if delivered { SnapshotStatus::Finish } else { SnapshotStatus::Failure };
         self.node.report_snapshot(to, status);
         self.pin_timeout();
     }
 
-    /// Starts to transfer leadership to this voter.
+    /// Starts to transfer leadership to the voter `to`.
     pub fn transfer(&mut self, to: u64) {
         self.node.transfer_leader(to);
         self.pin_timeout();
     }
 
-    /// Whether a leadership transfer is in progress. Proposals are refused meanwhile.
+    /// Returns `true` if a leadership transfer is in progress. Proposals are refused during a transfer.
     pub fn is_transferring(&self) -> bool {
         self.node.raft.lead_transferee.is_some()
     }
 
-    /// Asks up to which index a linearizable read must wait. The answer comes in `ConsensusOutput::reads`, but
-    /// may be lost.
+    /// Requests the log index that must be applied before a linearizable read can be served. The response arrives in
+    /// `ConsensusOutput::reads` with the same `context`, but may be lost.
     pub fn read(&mut self, context: Vec<u8>) {
         self.node.read_index(context);
         self.pin_timeout();
     }
 
-    /// Whether this controller leads, as far as it knows.
+    /// Returns `true` if this controller is the Raft leader, as far as it knows.
     pub fn leads(&self) -> bool {
         self.node.raft.state == StateRole::Leader
     }
 
-    /// The leader, as far as this controller knows.
+    /// Returns the id of the leader, or `None` if this controller knows of none.
     pub fn leader(&self) -> Option<u64> {
         Some(self.node.raft.leader_id).filter(|id| *id != 0)
     }
 
-    /// The current Raft term.
+    /// Returns the current Raft term.
     pub fn term(&self) -> u64 {
         self.node.raft.term
     }
 
-    /// The members of the group as of the last applied entry.
+    /// Returns the members of the group as of the last applied entry.
     pub fn members(&self) -> &Members {
         self.node.store().members()
     }
 
-    /// The last entry of the log, committed or not.
+    /// Returns the index of the last entry in the log, whether or not it is committed.
     pub fn last_index(&self) -> u64 {
         self.node.raft.raft_log.last_index()
     }
 
-    /// The highest index known to be committed.
+    /// Returns the highest index known to be committed.
     pub fn committed(&self) -> u64 {
         self.node.raft.raft_log.committed
     }
 
-    /// A follower's replication progress; `None` unless this controller leads.
+    /// Returns the replication progress of the follower `id`, or `None` if this controller is not the leader or `id` is
+    /// not a member.
     pub fn progress(&self, id: u64) -> Option<Progress> {
         let progress = self.node.raft.prs().get(id).filter(|_| self.leads())?;
         let active = progress.recent_active && !self.timer.slow_peers.contains(&id);
@@ -275,7 +279,7 @@ impl Consensus {
         result.map(|()| self.last_index())
     }
 
-    /// Proposes a membership change. The Raft library drops it while an earlier one is not applied.
+    /// Proposes a membership change. The Raft library drops the proposal if an earlier change has not been applied yet.
     pub fn propose_membership(&mut self, change: &MembershipChange) {
         if !self.leads() {
             return;
@@ -293,7 +297,7 @@ impl Consensus {
         self.pin_timeout();
     }
 
-    /// Whether a membership change is in progress.
+    /// Returns `true` if a membership change is in progress.
     pub fn is_changing(&self) -> bool {
         self.node.raft.has_pending_conf()
     }
@@ -313,7 +317,7 @@ impl Consensus {
         Ok(())
     }
 
-    /// Records that entries up to and including `index` are applied. Drops the oldest from memory unless a
+    /// Records that entries up to and including `index` are applied. Drops the oldest entries from memory, unless a
     /// follower needs them.
     pub fn applied(&mut self, index: u64, limits: &Limits) {
         self.node.raft.commit_apply(index);
@@ -347,7 +351,7 @@ impl Consensus {
         self.pin_timeout();
     }
 
-    /// The position of a snapshot up to the applied entry `index`.
+    /// Returns the `SnapshotPoint` for a snapshot that ends with the applied entry `index`.
     pub fn point(&self, index: u64) -> Option<SnapshotPoint> {
         self.node.store().point(index)
     }
@@ -362,7 +366,7 @@ impl Consensus {
         self.node.mut_store().set_saved(point);
     }
 
-    /// Whether a follower needs a newer snapshot than the saved one.
+    /// Returns `true` if a follower needs a newer snapshot than the saved one.
     pub fn wants_snapshot(&self) -> bool {
         self.node.store().is_wanted()
     }

@@ -1,4 +1,4 @@
-//! Takes output from the Raft library, and holds back what must not leave before the disk has it.
+//! Collects output from the Raft library, and holds back the parts that must wait until a disk write is durable.
 
 use super::durable::{EntryKind, HardState, LogEntry, Persist, SnapshotPoint};
 use super::peer_message::{self, PeerMessage, PeerMessageKind};
@@ -19,11 +19,11 @@ pub struct ConsensusOutput {
     pub installed: Option<SnapshotPoint>,
     /// Committed entries to apply, in order.
     pub committed: Vec<LogEntry>,
-    /// The index that must be applied before a read, and the context of that read.
+    /// The confirmed linearizable reads, each as the index that must be applied first and the read's context.
     pub reads: Vec<(u64, Vec<u8>)>,
 }
 
-/// What the mutants `ForgetVote` and `ForgetTerm` leave of a hard state.
+/// Returns `hard_state`, with the vote or the term cleared if the mutant `ForgetVote` or `ForgetTerm` is active.
 fn with_mutants(hard_state: HardState) -> HardState {
     HardState {
         vote: if mutants::is(Mutant::ForgetVote) { 0 } else { hard_state.vote },
@@ -46,7 +46,8 @@ impl Consensus {
         }
     }
 
-    /// Records that the write `number` and all before it are durable. Returns what waited for them.
+    /// Records that the write `number` and all earlier writes are durable. Returns the output that was waiting for
+    /// them.
     pub fn persisted(&mut self, number: u64) -> ConsensusOutput {
         let mut output = ConsensusOutput::default();
         self.note_confirmed_write();
@@ -110,9 +111,11 @@ impl Consensus {
         self.advance(ready);
     }
 
-    /// Sends a leader's messages, and returns those that must wait because they would announce a change of members whose commit
-    /// is not durable here. A removed voter stops for good when it hears of that commit, so a leader that then restarted with the
-    /// former voters could wait for their majority for ever.
+    /// Adds a leader's messages to `output`, or returns them to be held if they would announce a membership change
+    /// whose commit is not yet durable on this controller.
+    ///
+    /// A removed voter stops permanently when it learns of that commit, so a leader that then restarted with the
+    /// previous voters could wait for their majority for ever.
     fn send_or_hold(
         &self,
         messages: Vec<PeerMessage>,
@@ -160,7 +163,8 @@ impl Consensus {
         self.pin_timeout();
     }
 
-    /// Releases batches that are durable up to `number`, and those after them that need no write.
+    /// Moves to `output` the pending batches that are durable up to write `number`, and any that follow and need no
+    /// write. Returns `true` if a batch was released.
     fn release(&mut self, number: u64, output: &mut ConsensusOutput) -> bool {
         let mut last = None;
         while let Some(batch) = self.pending.front() {

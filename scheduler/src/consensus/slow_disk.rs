@@ -14,33 +14,35 @@ use std::collections::BTreeSet;
 
 /// The number of ticks in a second.
 const SECOND: u64 = 1000 / TICK_MS;
-/// How long a leader's disk may lag behind that of another voter.
+/// The time, in ticks, for which a leader's disk may lag behind that of another voter before the leader steps down.
 const STEP_DOWN_AFTER: u64 = 5 * SECOND;
-/// Load follows the leader, so a controller that has stepped down waits twice as long the next time, up to this limit.
+/// The upper limit, in ticks, on the back-off of the step-down timeout. Load follows the leader, so a controller that
+/// has stepped down waits twice as long the next time.
 const MAX_STEP_DOWN_AFTER: u64 = 20 * SECOND;
-/// After this time without stepping down, the limit is [`STEP_DOWN_AFTER`] again.
+/// The time, in ticks, without stepping down after which the timeout returns to [`STEP_DOWN_AFTER`].
 const BACK_OFF_LASTS: u64 = 600 * SECOND;
-/// A disk that confirms no write for this long counts as failed.
+/// The time, in ticks, after which a disk that has confirmed no write counts as failed.
 const HUNG_AFTER: u64 = 10 * SECOND;
-/// The extra time for the second election in a row. It doubles with each further one.
+/// The extra time, in ticks, that the second election in a row is given. It doubles with each further election.
 const FIRST_ELECTION_DELAY: u64 = SECOND / 2;
 
-/// Times this controller's writes. All spans are in ticks.
+/// Timers for this controller's disk writes. All durations are in ticks.
 #[derive(Default)]
 pub(super) struct WriteTimer {
-    /// How long the disk has had work without confirming any.
+    /// The time for which the disk has had pending writes without confirming any.
     waited: u64,
-    /// How much of that time this controller has led a voter that was further.
+    /// The part of `waited` during which this controller was the leader while another voter was ahead of its disk.
     lagged: u64,
-    /// How long the election clock still stands still.
+    /// The remaining time for which the election timer is paused.
     election_delay: u64,
-    /// The last term in which this controller knew a leader.
+    /// The last term in which this controller knew of a leader.
     term_with_leader: u64,
-    /// The last term that was given to the disk, and the number of that write.
+    /// The last term that was submitted to the disk, and the number of that write.
     written_term: (u64, u64),
-    /// The raised limit on `lagged`, and for how long it still holds.
+    /// The raised limit on `lagged`, and the remaining time for which that limit applies.
     back_off: (u64, u64),
-    /// The followers that respond to heartbeats while their disks keep them waiting. No change of members may count on them.
+    /// The followers that respond to heartbeats while they wait for their disks. No membership change may rely on these
+    /// followers.
     pub(super) slow_peers: BTreeSet<u64>,
 }
 
@@ -51,7 +53,7 @@ impl WriteTimer {
 }
 
 impl Consensus {
-    /// Lets time pass for the writes in progress, and steps down if one is overdue.
+    /// Advances the timers of the writes in progress by `ticks`, and steps down as leader if a write is overdue.
     pub(super) fn time_writes(&mut self, ticks: u64) {
         if self.leader().is_some() {
             self.timer.term_with_leader = self.term();
@@ -78,7 +80,8 @@ impl Consensus {
         }
     }
 
-    /// Whether this controller leads, and holds up voters that could elect a leader without it.
+    /// Returns `true` if this controller is the leader, and its disk is delaying voters that could elect a leader
+    /// without it.
     fn lags_as_leader(&self) -> bool {
         let members = self.members();
         if !self.leads() || members.voters.len().max(members.outgoing.len()) < 3 {
@@ -103,7 +106,8 @@ impl Consensus {
         }
     }
 
-    /// Returns whether this tick is spent waiting for votes to be written, in place of counting towards the next election.
+    /// Returns `true` if the current tick is spent waiting for votes to be written, and so must not count towards the
+    /// election timeout.
     pub(super) fn delay_election(&mut self) -> bool {
         if self.leader().is_some() || mutants::is(Mutant::HurryElections) {
             return false;
@@ -116,8 +120,11 @@ impl Consensus {
         left > 0
     }
 
-    /// Takes the responses to heartbeats from the messages that wait for the write `number`, if they need not wait. They promise
-    /// only the term.
+    /// Removes and returns the heartbeat responses in `held`, the messages that wait for the write `number`, if they
+    /// can be sent early.
+    ///
+    /// A heartbeat response promises only the term, so it need not wait once the term is durable, unless the disk has
+    /// hung.
     pub(super) fn take_heartbeat_responses(
         &mut self,
         number: u64,

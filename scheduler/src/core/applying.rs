@@ -41,13 +41,14 @@ impl Core {
         }
     }
 
-    /// Stops this controller at an entry that it cannot read. Its state would differ from the others' from then on.
+    /// Stops this controller because it cannot read the entry at `index`. If it continued, its state would diverge from
+    /// that of the other controllers.
     pub(super) fn stop_unreadable(&mut self, index: u64, error: &Unreadable) {
         self.stopped = true;
         self.effects.push_back(Effect::Unreadable { index, reason: error.to_string() });
     }
 
-    /// Sets the index of all nodes in the last plan to what the state says, whether or not the plan was applied.
+    /// Refreshes the index from the state for all nodes in the last plan, whether or not the plan was applied.
     pub(super) fn refresh_planned(&mut self) {
         for undo in std::mem::take(&mut self.planned) {
             if !mutants::is(Mutant::KeepPlanned) {

@@ -1,4 +1,4 @@
-//! Follows the renewal of the cluster's CA on the leader.
+//! Tracks the renewal of the cluster's CA on the leader.
 
 use super::Core;
 use crate::command::{ClientCommand, Command, Observation};
@@ -7,7 +7,7 @@ use crate::plan;
 use crate::refusal::Refusal;
 
 impl Core {
-    /// Ends the renewal once nobody needs the former CA.
+    /// Proposes to end the CA renewal once no member needs the previous CA.
     pub(super) fn propose_end_of_renewal(&mut self) {
         if self.leading.is_none() || !self.in_flight.is_empty() {
             return;
@@ -19,8 +19,10 @@ impl Core {
         self.enqueue_once(command);
     }
 
-    /// Refuses to end a renewal while a controller that is connected has not stored the new authority: the cluster would lose
-    /// it. Only the leader knows which are connected.
+    /// Refuses a command that ends a CA renewal while a connected controller has not stored the new CA, because the
+    /// cluster would lose that controller. Other commands are returned unchanged.
+    ///
+    /// The check is made here because only the leader knows which controllers are connected.
     pub(super) fn check_end_of_renewal(&self, command: ClientCommand) -> Result<ClientCommand, Refusal> {
         let ClientCommand::EndAuthorityRenewal { .. } = command.bare() else { return Ok(command) };
         let is_connected = |id: &ControllerId| {
@@ -32,7 +34,8 @@ impl Core {
         }
     }
 
-    /// A node has shown its certificate.
+    /// Handles a node presenting a certificate issued by `authority`. Logs an observation if this changes the node's
+    /// status in the current CA renewal.
     pub(super) fn on_certified(&mut self, node: NodeId, authority: ContentId) {
         let has_changed = self.state.authority().renewal().is_some_and(|renewal| {
             renewal.is_behind(node) == (authority == renewal.new.id) && self.state.node(node).is_some()

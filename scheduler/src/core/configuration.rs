@@ -1,7 +1,7 @@
 //! Keeps the core's limits in sync with the shared configuration.
 //!
-//! A lower `lost_after` applies to new leases at once, but a machine that is cut off still holds a long one. The old
-//! timeout therefore stays in force until a single leader has granted only short leases for that long.
+//! A lower `lost_after` applies to new leases immediately, but a machine that is cut off still holds a long lease. The
+//! old timeout therefore stays in force until a single leader has granted only short leases for that long.
 
 use super::Core;
 use crate::command::{ClientCommand, Command, ConfigCommand};
@@ -18,7 +18,8 @@ impl Core {
         }
     }
 
-    /// The limits by which silent nodes are judged.
+    /// Returns the limits used to detect silent nodes, in which `lost_after` is raised to the longest lease that may
+    /// still be valid.
     pub(super) fn limits_for_silence(&self) -> Limits {
         let lost_after = self.limits.lost_after.max(self.state.configuration().longest_lease());
         Limits { lost_after, ..self.limits.clone() }

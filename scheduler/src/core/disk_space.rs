@@ -1,13 +1,13 @@
-//! Which controllers have free disk space.
+//! Tracks which controllers have free disk space.
 
 use crate::time::Millis;
 use std::collections::BTreeSet;
 
-/// Controllers with free disk space, as reported since this controller leads.
+/// The controllers with free disk space, as reported since this controller became the leader.
 #[derive(Default)]
 pub(super) struct DiskSpaceReports {
     pub(super) with_space: BTreeSet<u64>,
     pub(super) next_transfer: Millis,
-    /// An entry is due even without a command, to find out whether this disk can write.
+    /// Whether an entry must be proposed even without a command, to test whether this controller's disk is writable.
     pub(super) needs_probe: bool,
 }

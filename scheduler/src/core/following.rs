@@ -1,4 +1,4 @@
-//! Lets a follower answer clients as the leader would: the leader tells what only it knows.
+//! Lets a follower respond to clients as the leader would, using a copy of the information that only the leader has.
 
 use super::Core;
 use super::pending_reads::Reader;
@@ -9,25 +9,28 @@ use crate::node_monitor::NodeMonitor;
 use crate::time::Millis;
 use std::collections::BTreeMap;
 
-/// The leader's most recent status, as a follower has received it.
+/// The most recent status that a follower has received from the leader.
 pub(super) struct FollowedLeader {
     status: LeaderStatus,
-    /// When the status arrived, on this controller's clock.
+    /// The time at which the status arrived, on this controller's clock.
     received_at: Millis,
-    /// When observations of attempts that have ended were dropped last.
+    /// The time at which observations of ended attempts were last dropped.
     cleaned: Millis,
 }
 
 impl FollowedLeader {
-    /// The cluster's time, from the leader's clock.
+    /// Returns the cluster time at the local time `elapsed`, extrapolated from the leader's last status.
     pub(super) fn now(&self, elapsed: Millis) -> Millis {
         self.status.now.after(elapsed.since(self.received_at))
     }
 }
 
 impl Core {
-    /// What a follower needs to answer clients; `None` unless this controller leads. Changes up to number `after` are left out,
-    /// if the follower knows them from this `term`.
+    /// Returns the information that a follower needs to respond to clients, or `None` if this controller is not the
+    /// leader.
+    ///
+    /// If `term` is the leader's current term, the node monitor's changes up to number `after` are omitted, because the
+    /// follower already has them.
     pub fn leader_view(&self, term: u64, after: u64) -> Option<LeaderView> {
         let after = if self.leading_term()? == term { after } else { 0 };
         Some(LeaderView {
@@ -38,7 +41,8 @@ impl Core {
         })
     }
 
-    /// What the leader knows of itself and of the controllers. A follower repeats what the leader has told.
+    /// Returns the leader's status and its view of the other controllers. A follower returns the status that it last
+    /// received from the leader.
     pub fn leader_status(&self) -> LeaderStatus {
         if let Some(leader) = &self.followed {
             return leader.status.clone();
@@ -59,7 +63,7 @@ impl Core {
         }
     }
 
-    /// Adopts the leader's view as soon as this controller has applied the same entries.
+    /// Queues the leader's `view`, to be adopted as soon as this controller has applied the same entries.
     pub(super) fn on_leader_view(&mut self, token: ClientToken, view: Box<LeaderView>) {
         self.reads.confirmed.push((view.applied, vec![Reader::Follower(token, view)]));
         self.serve_reads();

@@ -5,7 +5,8 @@ use crate::forecast::Fork;
 use crate::plan::DrainMode;
 
 impl Fork {
-    /// A fork of what the core knows now. A follower knows from the leader which nodes are silent.
+    /// Creates a fork of the current state of `core`. On a follower, the set of silent nodes is the one received from
+    /// the leader.
     pub fn of(core: &Core) -> Fork {
         let starts_nothing = core.leader_status().is_draining || core.state().is_standby();
         Fork {

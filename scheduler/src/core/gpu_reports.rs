@@ -1,4 +1,4 @@
-//! Logs what agents report about their GPUs, as far as it has changed.
+//! Writes agents' reports about their GPUs to the log when the reports have changed.
 
 use super::Core;
 use crate::command::{Command, Observation};
@@ -9,8 +9,10 @@ use crate::limits::agreed;
 use crate::version;
 
 impl Core {
-    /// Agents repeat their report after each check. So a report that is dropped because an earlier one has not been applied
-    /// yet is only late.
+    /// Handles an agent's report about its GPUs, and logs it if it has changed.
+    ///
+    /// A report can be dropped because an earlier one has not been applied yet. That only delays the update, because
+    /// agents repeat their report after each check.
     pub(super) fn on_gpus(&mut self, node: NodeId, mut records: Vec<GpuRecord>) {
         let Some(known) = self.state.node(node).filter(|_| self.state.version() >= version::GPU_RECORDS)
         else {

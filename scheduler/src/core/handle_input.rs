@@ -119,7 +119,9 @@ impl Core {
         }
     }
 
-    /// A node may report only on its own attempts. The limits are enforced here too, because followers copy every report.
+    /// Records the progress of an attempt, ignoring reports about attempts that are not on `node`.
+    ///
+    /// The limits on the values are enforced here too, because followers copy every report.
     fn on_progress(&mut self, node: NodeId, fence: Fence, progress: Progress) {
         if self.state.attempt(fence).is_some_and(|attempt| attempt.node == node) {
             let message = progress.message.chars().take(PROGRESS_MESSAGE).collect();
@@ -127,7 +129,8 @@ impl Core {
         }
     }
 
-    /// A checkpoint of a superseded attempt is useless, so its agent may forget it.
+    /// Logs a checkpoint that an agent reports. A checkpoint of a superseded attempt is useless, so it is only
+    /// acknowledged, which lets the agent discard it.
     fn on_checkpoint(&mut self, node: NodeId, fence: Fence, content: ContentId) {
         match self.state.attempt(fence).filter(|attempt| attempt.node == node) {
             Some(_) => self.observe(Observation::Checkpointed { fence, content }),
@@ -144,7 +147,8 @@ impl Core {
         }
     }
 
-    /// Compares the attempts on a node with those that it should have.
+    /// Handles an agent attaching, by reconciling the `attempts` that it reports with those that the state has on its
+    /// node.
     fn on_attach(&mut self, id: NodeId, incarnation: u64, attempts: &[(Fence, Phase, WallMicros)]) {
         let Some(node) = self.state.node(id).filter(|node| node.phase != NodePhase::Leaving) else {
             // An unknown node may come from a later leader whose entries are not here yet.

@@ -1,11 +1,12 @@
-//! Connects the leader's clock with the cluster's time.
+//! Maps the leader's clock to the cluster time.
 //!
-//! That time is stored only in entries, and usage and budgets are counted by it. So a new leader adds the time since the last
-//! entry, by the wall clock. Clocks can be wrong, and a cluster can be off for days, so it adds at most [`LONGEST_QUIET`]; and
-//! while something is counted, the leader writes an entry that often.
+//! The cluster time is stored only in entries, and usage and budgets are measured in it. A new leader therefore adds
+//! the wall-clock time since the last entry. Clocks can be wrong, and a cluster can be down for days, so the leader
+//! adds at most [`LONGEST_QUIET`]. While usage is being counted, the leader writes an entry at least that often.
 //!
-//! Each controller also remembers, by its monotonic clock, when the cluster last had a leader, and tells the candidates that it
-//! votes for. A new leader thus knows how long the outage was at most, or else that the whole cluster has restarted.
+//! Each controller also remembers, on its monotonic clock, when the cluster last had a leader, and sends this to the
+//! candidates that it votes for. A new leader thus knows an upper bound on the length of the outage, or else that the
+//! whole cluster has restarted.
 
 use super::Core;
 use crate::command::Observation;
@@ -13,15 +14,16 @@ use crate::consensus::{PeerMessage, PeerMessageKind};
 use crate::mutants::{self, Mutant};
 use crate::time::{LONGEST_QUIET, Millis};
 
-/// When the cluster was last known to have a leader: `ago` before `at` on this controller's clock, which may have started
-/// later than that.
+/// The time at which the cluster was last known to have a leader: `ago` before `at` on this controller's clock. It is
+/// stored in two parts because the clock may have started after that time.
 #[derive(Clone, Copy)]
 pub(super) struct LeaderSeen {
     at: Millis,
     ago: Millis,
 }
 
-/// The start of leadership, on the leader's clock and in the cluster's time.
+/// The time at which this controller became the leader, both on its own clock (`elapsed`) and in cluster time
+/// (`cluster`).
 pub(super) struct LeaderClock {
     pub(super) term: u64,
     pub(super) elapsed: Millis,
@@ -30,28 +32,30 @@ pub(super) struct LeaderClock {
 }
 
 impl Core {
-    /// The cluster's time with which this controller begins to lead.
+    /// Returns the cluster time at which this controller's leadership starts.
     pub(super) fn resumed_time(&self) -> Millis {
         self.state.now().after(if self.is_counting() { self.quiet().min(LONGEST_QUIET) } else { Millis(0) })
     }
 
-    /// The time since the last entry, by the wall clock.
+    /// Returns the wall-clock time since the last applied entry.
     fn quiet(&self) -> Millis {
         Millis(self.moment.wall.0.saturating_sub(self.state.wall().0) / 1000)
     }
 
-    /// Records that the cluster had a leader this long ago.
+    /// Records that the cluster had a leader `ago` before now, unless a more recent time is already known.
     pub(super) fn note_leader(&mut self, ago: Millis) {
         let ago = self.leaderless_for().map_or(ago, |known| known.min(ago));
         self.leader_seen = Some(LeaderSeen { at: self.moment.elapsed, ago });
     }
 
-    /// `None` if neither this controller nor its voters have seen a leader since they started.
+    /// Returns the time since the cluster was last known to have a leader, or `None` if neither this controller nor its
+    /// voters have seen a leader since they started.
     pub(super) fn leaderless_for(&self) -> Option<Millis> {
         self.leader_seen.map(|seen| seen.ago.after(self.moment.elapsed.since(seen.at)))
     }
 
-    /// Adds the time without a leader to a vote. Raft and earlier releases ignore the context of a vote.
+    /// Adds the time without a leader to the context of `message` if it is a vote response. Raft and earlier releases
+    /// ignore the context of a vote.
     pub(super) fn report_last_leader(&self, message: &mut PeerMessage) {
         if message.kind == PeerMessageKind::RequestVoteResponse
             && let Some(span) = self.leaderless_for()
@@ -68,7 +72,7 @@ impl Core {
         }
     }
 
-    /// Has the VMs billed for the time before this term that the cluster's time lacks.
+    /// Logs an outage, so that VMs are billed for the time before this term that is not included in the cluster time.
     pub(super) fn report_outage(&mut self) {
         let bridged = self.cluster_now().since(self.state.now());
         let span = self.quiet().since(bridged).min(self.leaderless_for().unwrap_or(Millis::NEVER));
@@ -77,7 +81,7 @@ impl Core {
         }
     }
 
-    /// Whether an entry is due even without a command.
+    /// Returns `true` if an entry must be proposed even without a command, to store the current cluster time.
     pub(super) fn must_store_time(&self) -> bool {
         self.cluster_now().since(self.state.now()) >= LONGEST_QUIET && self.is_counting()
     }

@@ -1,4 +1,4 @@
-//! Begins and ends leadership, and detects silent nodes.
+//! Starts and ends this controller's leadership, and detects silent nodes.
 
 use super::Core;
 use super::disk_space::DiskSpaceReports;
@@ -14,7 +14,8 @@ use crate::state::nodes::NodePhase;
 use crate::time::Millis;
 
 impl Core {
-    /// A controller leads once it has applied an entry of its own term. It then derives its work from the state.
+    /// Starts or ends this controller's leadership to match Raft. A Raft leader starts acting as the leader once it has
+    /// applied an entry of its own term, and then derives its work from the state.
     pub(super) fn update_leadership(&mut self) {
         let term = self.consensus.term();
         let leads = self.consensus.leads();
@@ -64,7 +65,7 @@ impl Core {
         self.propose_cards();
     }
 
-    /// Steps down if this controller leads.
+    /// Steps down if this controller is the leader.
     pub(super) fn stop_leading(&mut self) {
         if self.leading.is_some() {
             self.step_down();
@@ -100,12 +101,12 @@ impl Core {
         }
     }
 
-    /// The term in which this controller leads; `None` if it does not.
+    /// Returns the term in which this controller is the leader, or `None` if it is not the leader.
     pub(crate) fn leading_term(&self) -> Option<u64> {
         self.leading.as_ref().map(|leading| leading.term)
     }
 
-    /// Withdraws a pending `NodeLost` for a node that is heard again.
+    /// Withdraws a queued `NodeLost` observation for `node`, because a message from the node has arrived.
     pub(crate) fn on_node_seen(&mut self, node: NodeId) {
         let lost = Command::Observed(Observation::NodeLost { node });
         self.waiting.retain(|(command, _)| *command != lost);

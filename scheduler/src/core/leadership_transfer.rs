@@ -1,7 +1,7 @@
-//! A leader without disk space transfers leadership to a voter that has some.
+//! Transfers leadership from a leader without disk space to a voter that has space.
 //!
-//! Each controller reports its disk space in its responses to the leader. Elections ignore it: a voter with space but
-//! an older log must not block the only one that can lead.
+//! Each controller reports its disk space in its responses to the leader. Elections ignore disk space: a voter with
+//! space but an older log must not block the only voter that can lead.
 
 use super::Core;
 use crate::consensus::{PeerMessage, PeerMessageKind};
@@ -10,7 +10,7 @@ use crate::ids::ControllerId;
 use crate::plan::membership::has_caught_up;
 use crate::time::Millis;
 
-/// Pause between attempts to transfer leadership, because nothing is planned during a transfer.
+/// The delay between attempts to transfer leadership. It is needed because nothing is planned during a transfer.
 const RETRY_AFTER: Millis = Millis::seconds(5);
 
 fn is_response(kind: PeerMessageKind) -> bool {
@@ -18,12 +18,12 @@ fn is_response(kind: PeerMessageKind) -> bool {
 }
 
 impl Core {
-    /// Adds this controller's disk space to an outgoing message.
+    /// Records in the outgoing `message` whether this controller has disk space.
     pub(super) fn report_disk_space(&self, message: &mut PeerMessage) {
         message.has_room = self.pressure.is_none();
     }
 
-    /// Records whether another controller has disk space.
+    /// Records whether the sender of `message` has disk space.
     pub(super) fn note_disk_space(&mut self, message: &PeerMessage) {
         if self.leading.is_none() || message.term != self.consensus.term() || !is_response(message.kind) {
             return;
@@ -35,8 +35,8 @@ impl Core {
         };
     }
 
-    /// Transfers leadership if this disk has no space, and a voter with space has caught up. Returns whether a
-    /// transfer is in progress.
+    /// Transfers leadership if this controller's disk has no space, and a voter with space has caught up. Returns
+    /// `true` if it started a transfer.
     pub(super) fn transfer_without_disk_space(&mut self) -> bool {
         let now = self.moment.elapsed;
         if self.pressure.is_none()

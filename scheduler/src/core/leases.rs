@@ -36,7 +36,8 @@ impl Core {
         }
     }
 
-    /// Records which machines a proposed entry declares lost. That can no longer be withdrawn.
+    /// Records which machines the proposed `commands` declare lost. Once proposed, the declaration can no longer be
+    /// withdrawn.
     pub(super) fn note_losses(&mut self, commands: &[Command]) {
         let lost = |command: &Command| match command {
             Command::Observed(Observation::NodeLost { node }) => Some(*node),
@@ -47,8 +48,8 @@ impl Core {
             commands.iter().filter_map(lost).filter(|node| machines.node(*node).is_some()).collect();
     }
 
-    /// The entry in flight is applied. A machine that it declared lost may have attached meanwhile, and is ready again only
-    /// when it attaches once more.
+    /// Marks as detached the machines that the entry in flight declared lost, once that entry is applied. Such a
+    /// machine may have attached in the meantime, and becomes ready again only when it attaches once more.
     pub(super) fn settle_losses(&mut self) {
         for node in std::mem::take(&mut self.losing) {
             self.watch.detached(node);

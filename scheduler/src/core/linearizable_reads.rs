@@ -1,5 +1,7 @@
-//! Linearizable reads: a read is answered once the local state contains all that was committed before it arrived.
-//! Waiting reads share one request to the leader. Reads that arrive meanwhile share the next one.
+//! Serves linearizable reads: a read completes once the local state contains everything that was committed before the
+//! read arrived.
+//!
+//! Waiting reads share one request to the leader. Reads that arrive while that request is in flight share the next one.
 
 use super::Core;
 use super::pending_reads::{ReadRequest, Reader};
@@ -8,7 +10,8 @@ use crate::ids::ClientToken;
 use crate::mutants::{self, Mutant};
 use crate::time::Millis;
 
-/// A request may be lost or reach a former leader. It is then sent again.
+/// The timeout after which a read request is sent again, because it may have been lost or have reached a previous
+/// leader.
 const RESEND_AFTER: Millis = Millis(150);
 
 impl Core {
@@ -16,8 +19,8 @@ impl Core {
         self.reads.waiting.push(Reader::Client(token));
     }
 
-    /// Sends a request for the waiting reads, or repeats one without an answer. Returns whether Raft has something
-    /// new to do.
+    /// Sends a request for the waiting reads, or resends a request that has had no response. Returns `true` if Raft has
+    /// new work to do.
     pub(super) fn request_reads(&mut self) -> bool {
         let now = self.moment.elapsed;
         let term = self.consensus.term();

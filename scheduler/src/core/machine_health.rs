@@ -7,11 +7,13 @@ use crate::limits::agreed;
 use crate::time::WallMicros;
 use crate::version;
 
-/// How much the clock of a machine may differ from the leader's. Beyond that, builds and comparisons of log times go wrong.
+/// The maximum difference between a machine's clock and the leader's, in microseconds. A larger difference breaks
+/// builds and comparisons of log times.
 const CLOCK_MICROS: u64 = 10_000_000;
 
 impl Core {
-    /// `problem` is what the node has found by itself.
+    /// Handles a node's health report, and logs it if the result has changed. `problem` is what the node's own checks
+    /// found, and `clock` is the node's wall clock.
     pub(crate) fn on_health(&mut self, node: NodeId, problem: Option<String>, clock: WallMicros) {
         let is_machine = self.state.machines().node(node).is_some();
         if !is_machine && (self.state.version() < version::NODE_HEALTH || self.state.node(node).is_none()) {
@@ -26,7 +28,8 @@ impl Core {
         }
     }
 
-    /// Says which way the clock is wrong. The difference itself would change with each report.
+    /// Returns a message if `clock` is too far ahead of or behind the leader's wall clock. The message gives only the
+    /// direction, because the exact difference would change with each report.
     fn wrong_clock(&self, clock: WallMicros) -> Option<String> {
         let leaders = self.moment.wall;
         if clock.0.abs_diff(leaders.0) <= CLOCK_MICROS {

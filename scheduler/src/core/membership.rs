@@ -24,8 +24,8 @@ impl Core {
         }
     }
 
-    /// Takes the next step towards the members that the table of controllers asks for. Returns whether a change or a
-    /// transfer is in progress.
+    /// Takes the next step towards the membership that the table of controllers specifies. Returns `true` if a
+    /// membership change or a leadership transfer is in progress.
     pub(super) fn change_members(&mut self) -> bool {
         if self.leading.is_none() || self.consensus.is_changing() || self.consensus.is_transferring() {
             return false;
@@ -49,7 +49,7 @@ impl Core {
         self.consensus.is_changing() || self.consensus.is_transferring()
     }
 
-    /// The present members, for a survey.
+    /// Returns the current members of the group, which identify the membership that a `FileSurvey` is valid for.
     pub fn roster(&self) -> Roster {
         let members = self.consensus.members();
         let leaving =
@@ -63,12 +63,14 @@ impl Core {
         }
     }
 
-    /// The survey of the present members. It is empty until the driver has reported one.
+    /// Returns the scan for missing files on the current members. The scan is empty until the driver has reported one
+    /// for this membership.
     pub(super) fn current_scan(&self) -> FileSurvey {
         if self.file_scan.roster == self.roster() { self.file_scan.clone() } else { FileSurvey::default() }
     }
 
-    /// Why controllers do not vote yet, or are not removed yet. Only the leader knows.
+    /// Returns the reason why each pending controller is not yet a voter, or not yet removed. Only the leader knows the
+    /// reasons, so the map is empty on a follower.
     pub(super) fn membership_delays(&self) -> BTreeMap<ControllerId, String> {
         if self.is_leading() {
             self.with_group_view(|view| membership::delays(&self.state, view))
@@ -88,7 +90,7 @@ impl Core {
         })
     }
 
-    /// Transfers leadership to `to`, or to the most advanced voter.
+    /// Transfers leadership to `to`, or, if `to` is `None`, to the most up-to-date voter.
     pub(crate) fn transfer(&mut self, to: Option<ControllerId>) {
         let best = || {
             let others = self.consensus.members().voters.iter().copied().filter(|id| *id != self.id);
@@ -103,13 +105,13 @@ impl Core {
         }
     }
 
-    /// Stores the member info that a controller sent.
+    /// Stores the addresses and version that the controller `peer` has sent, and proposes them if they have changed.
     pub(crate) fn store_member_info(&mut self, peer: ControllerId, card: ControllerCard) {
         self.member_info.insert(peer, card);
         self.propose_cards();
     }
 
-    /// Proposes member info that differs from the table of controllers.
+    /// Proposes each received `ControllerCard` that differs from its entry in the table of controllers.
     pub(super) fn propose_cards(&mut self) {
         if self.leading.is_none() {
             return;
@@ -128,7 +130,8 @@ impl Core {
         }
     }
 
-    /// Handles a Raft message. Snapshots arrive with their state, by `on_snapshot_arrived`.
+    /// Handles a Raft message. Snapshot messages are ignored here: they arrive together with their state, through
+    /// `on_snapshot_arrived`.
     pub(crate) fn handle_peer_message(&mut self, message: crate::consensus::PeerMessage) {
         if message.kind != PeerMessageKind::Snapshot {
             self.note_disk_space(&message);

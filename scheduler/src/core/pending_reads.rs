@@ -4,11 +4,11 @@ use crate::ids::{ClientToken, NodeId};
 use crate::leader_view::LeaderView;
 use crate::time::{Millis, Moment};
 
-/// What waits until the leader has been confirmed.
+/// A request that waits for a linearizable read to be confirmed.
 pub(super) enum Reader {
     Client(ClientToken),
     Machine(LeaseRequest),
-    /// What the leader has told, and the client that waits for it.
+    /// A view received from the leader, and the client that waits for it to be adopted.
     Follower(ClientToken, Box<LeaderView>),
 }
 
@@ -16,12 +16,12 @@ pub(super) enum Reader {
 pub(super) struct LeaseRequest {
     pub(super) node: NodeId,
     pub(super) sent: Millis,
-    /// The term in which this controller led when it was asked.
+    /// The term in which this controller was the leader when the request arrived.
     pub(super) term: u64,
 }
 
 pub(crate) struct PendingReads {
-    /// Makes contexts unique across controllers and restarts.
+    /// A salt that makes read contexts unique across controllers and restarts.
     pub(super) salt: [u8; 24],
     pub(super) number: u64,
     pub(super) waiting: Vec<Reader>,

@@ -11,8 +11,8 @@ use crate::state::nodes::Node;
 use crate::stored;
 use std::collections::BTreeSet;
 
-/// Requests are refused once the backlog would fill this many entries. Clients retry slow requests, and an unbounded queue
-/// would hold the duplicates long after the overload has ended.
+/// The maximum backlog of commands, in log entries, beyond which requests are refused. Clients retry slow requests, and
+/// an unbounded queue would hold the duplicates long after the overload has ended.
 const BACKLOG_ENTRIES: usize = 256;
 
 impl Core {
@@ -39,7 +39,10 @@ impl Core {
         }
     }
 
-    /// Refuses a machine that has the name of another one that is connected. Only the leader knows which are.
+    /// Refuses a command that joins a machine under the name of another, connected machine. Other commands are returned
+    /// unchanged.
+    ///
+    /// The check is made here because only the leader knows which machines are connected.
     fn check_joining(&self, command: ClientCommand) -> Result<ClientCommand, Refusal> {
         let ClientCommand::JoinMachine(joining) = command.bare() else { return Ok(command) };
         let machines = self.state.machines();
@@ -62,14 +65,15 @@ impl Core {
         }
     }
 
-    /// Queues a command of the leader itself, unless it is queued already.
+    /// Queues a command that the leader itself issues, unless the same command is already queued.
     pub(super) fn enqueue_once(&mut self, command: Command) {
         if !self.waiting.iter().any(|(waiting, _)| *waiting == command) {
             self.waiting.push_back((command, None));
         }
     }
 
-    /// Plans, and proposes one entry if there are commands and none of our entries is in flight.
+    /// Runs the planner, and proposes one entry if there are commands and none of this controller's entries is in
+    /// flight.
     pub(super) fn propose(&mut self) -> bool {
         // Raft refuses proposals during a leadership transfer. Its next tick leads here again.
         if self.leading.is_none() || !self.in_flight.is_empty() || self.consensus.is_transferring() {

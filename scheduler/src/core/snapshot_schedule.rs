@@ -3,7 +3,7 @@
 use crate::loaded::Loaded;
 use crate::time::Millis;
 
-/// Growth of the log since the last snapshot, and a snapshot that has arrived from another controller.
+/// The growth of the log since the last snapshot, and any snapshot that has arrived from another controller.
 #[derive(Default)]
 pub(crate) struct SnapshotSchedule {
     pub(super) entries: u64,
@@ -17,7 +17,8 @@ pub(crate) struct SnapshotSchedule {
 }
 
 impl SnapshotSchedule {
-    /// For a controller that starts from the snapshot at `newest`, or from none (0).
+    /// Creates the schedule for a controller that starts from the snapshot at index `newest`, or from no snapshot if
+    /// `newest` is 0.
     pub(super) fn after(newest: u64) -> SnapshotSchedule {
         SnapshotSchedule { newest, ..SnapshotSchedule::default() }
     }

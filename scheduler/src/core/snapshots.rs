@@ -8,7 +8,7 @@ use crate::mutants::{self, Mutant};
 use crate::time::Millis;
 use crate::version;
 
-/// Pause after a failure, because a full disk seldom has space again at once.
+/// The delay before a failed snapshot is retried, because a full disk seldom has space again immediately.
 const RETRY_AFTER: Millis = Millis::seconds(5);
 
 impl Core {
@@ -42,14 +42,16 @@ impl Core {
         }
     }
 
-    /// The next snapshot is due soon: the log must not grow without limit because a disk was full for a moment.
+    /// Schedules an early retry of a failed snapshot, so that the log does not grow without limit because a disk was
+    /// briefly full.
     pub(crate) fn on_snapshot_failed(&mut self) {
         self.snapshots.running = false;
         self.snapshots.not_before = self.moment.elapsed.after(RETRY_AFTER);
         self.snapshots.entries = self.limits.entries_per_snapshot;
     }
 
-    /// A snapshot from another controller is on this disk. Raft decides whether it replaces the state.
+    /// Handles a snapshot from another controller that has been written to this controller's disk. Raft decides whether
+    /// the snapshot replaces the state.
     pub(crate) fn on_snapshot_arrived(&mut self, message: PeerMessage, loaded: Box<Loaded>) {
         let fits = message.kind == PeerMessageKind::Snapshot
             && message.snapshot.as_ref().is_some_and(|point| point.index == loaded.state.applied());
@@ -80,7 +82,7 @@ impl Core {
         self.effects.push_back(Effect::Members);
     }
 
-    /// Sends a Raft message. A snapshot has an effect of its own.
+    /// Emits the effect that sends a Raft message: `Effect::SendSnapshot` for a snapshot, otherwise `Effect::SendPeer`.
     pub(super) fn send_peer(&mut self, mut message: PeerMessage) {
         self.report_disk_space(&mut message);
         self.report_last_leader(&mut message);

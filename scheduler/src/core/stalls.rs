@@ -22,7 +22,8 @@ impl Core {
         }
     }
 
-    /// A stop is queued behind the reports that have arrived, so `apply` refuses it if one of them ends the stall.
+    /// Queues commands to stop the stalled attempts that are due. Each stop is queued behind the reports that have
+    /// already arrived, so `apply` refuses it if one of those reports ends the stall.
     pub(super) fn propose_stall_stops(&mut self) {
         for stop in plan::stalls::due_stops(&self.state, &self.watch, self.cluster_now()) {
             self.enqueue_once(Command::Plan(stop));

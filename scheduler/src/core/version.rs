@@ -10,7 +10,7 @@ use crate::refusal::Refusal;
 use crate::version::{self, Unsupported};
 
 impl Core {
-    /// Proposes a later version once every controller supports it.
+    /// Proposes a higher machine version once every controller supports it.
     pub(super) fn propose_version(&mut self) {
         if self.leading.is_none() || !self.in_flight.is_empty() {
             return;
@@ -45,7 +45,7 @@ impl Core {
         }
     }
 
-    /// Why this controller cannot follow the cluster any more; `None` if it can.
+    /// Returns the reason why this controller cannot support the cluster's machine version, or `None` if it can.
     pub(super) fn unsupported(&self) -> Option<Unsupported> {
         version::beyond(self.state.version(), self.limits.machine_version)
     }

@@ -1,8 +1,10 @@
-//! Why an element is queued again. History stores only a sentence, so one table writes it and reads it back.
+//! Converts between a `StopCause` and the sentence that explains why an element was queued again.
+//!
+//! History stores only the sentence, so one table is used both to write it and to parse it.
 
 use crate::message::{End, StopCause};
 
-/// The reason of attempts whose node was evicted without notice.
+/// The reason recorded for attempts whose node was evicted without notice.
 pub(crate) const EVICTED_AT_ONCE: &str = "its VM was evicted";
 
 pub(crate) const CAPPED: &str = "stopped and held: `max_monthly_cost` is reached";
@@ -22,7 +24,7 @@ const CAUSES: [(StopCause, &str); 12] = [
     (StopCause::Shrinking, "stopped: it gives borrowed instances back to a waiting run"),
 ];
 
-/// The sentence for an attempt that has reported its end.
+/// Returns the sentence that explains why an element is queued again after its attempt reported `end`.
 pub(crate) fn write(end: &End, stopping: Option<StopCause>) -> String {
     match CAUSES.iter().find(|(cause, _)| stopping == Some(*cause)) {
         Some((_, sentence)) if *end == End::Stopped => (*sentence).to_owned(),
@@ -30,7 +32,8 @@ pub(crate) fn write(end: &End, stopping: Option<StopCause>) -> String {
     }
 }
 
-/// Why the attempt with this reason was stopped. `None` if it has ended in another way.
+/// Parses a requeue `reason` back into the cause for which the attempt was stopped. Returns `None` if the attempt ended
+/// in another way.
 pub fn cause(reason: &str) -> Option<StopCause> {
     if reason == EVICTED_AT_ONCE {
         return Some(StopCause::Evicted);

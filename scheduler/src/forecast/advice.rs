@@ -1,4 +1,4 @@
-//! Everything that a user is told about a waiting run.
+//! Collects everything that is reported to a user about a waiting run.
 
 use super::blocker::Blocker;
 use super::estimate::{Estimate, EstimateEffort};
@@ -13,23 +13,24 @@ use crate::ids::RunId;
 use crate::state::runs::Run;
 use serde::{Deserialize, Serialize};
 
-/// What is known about a waiting run; empty for a run that does not wait.
+/// The explanation of a waiting run: why it waits, when it should start, and what would start it sooner. Empty for a
+/// run that is not waiting.
 #[derive(Clone, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
 pub struct Advice {
     /// Every reason why the run waits.
     pub reasons: Vec<Blocker>,
-    /// Its position in the queue, if it is in one.
+    /// The run's position in its pool's queue, or `None` if it is not in a queue.
     pub position: Option<Position>,
     pub estimate: Option<Estimate>,
-    /// The range in which the run should start, and what decides when; absent if nothing is known.
+    /// The time range in which the run should start, and what determines when. `None` if nothing is known.
     #[serde(default)]
     pub range: Option<StartRange>,
-    /// Changes that would start it, each tried on a fork.
+    /// Changes that would start the run, each of which was tested on a fork.
     pub suggestions: Vec<Suggestion>,
 }
 
 impl Advice {
-    /// When the run should start, as a sentence.
+    /// Returns a sentence that states when the run should start, or `None` if there is no estimate.
     pub fn start(&self) -> Option<String> {
         let estimate = self.estimate?;
         Some(self.range.as_ref().map_or_else(|| estimate.to_string(), |range| range.sentence(&estimate)))
@@ -40,19 +41,20 @@ impl Advice {
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
 pub struct Position {
     pub pool: String,
-    /// Elements before it; a gang counts as one.
+    /// The number of elements ahead of the run. A gang counts as one.
     pub ahead: u64,
-    /// All elements in the queue.
+    /// The total number of elements in the queue.
     pub waiting: u64,
 }
 
-/// Tells why a run waits, when it should start, and what would start it sooner. This takes long if many runs wait: do
-/// not call it on the core's thread.
+/// Explains why `run` waits, when it should start, and what would start it sooner.
+///
+/// This is slow if many runs are waiting, so do not call it on the core's thread.
 pub fn explain(fork: Fork, run: RunId) -> Advice {
     advise(IndexedFork::around(fork, run), run, true)
 }
 
-/// Like [`explain`], on an indexed fork. `submitted` is false in a dry run.
+/// Explains a waiting run like [`explain`], on an already indexed fork. `submitted` is `false` in a dry run.
 pub(super) fn advise(mut present: IndexedFork, run: RunId, submitted: bool) -> Advice {
     let reasons = reasons(&mut present, run);
     if reasons.is_empty() && !waits(&present, run) {

@@ -1,4 +1,4 @@
-//! Adapts advice to the user who asks, so that it names only commands that this user may run.
+//! Adapts advice to the requesting user, so that it names only commands that this user may run.
 
 use super::advice::Advice;
 use super::blocker::Blocker;
@@ -8,7 +8,8 @@ use crate::access::{AccessRole, principal};
 use crate::action::{Hint, UserAction, in_workspace};
 use crate::state::State;
 
-/// Who may carry out a piece of advice. Each includes the rights of those before it.
+/// The level of permission needed to follow a piece of advice. Each level includes the rights of those declared before
+/// it.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord)]
 enum Permission {
     Read,
@@ -33,7 +34,7 @@ impl Permission {
         }
     }
 
-    /// Returns what the action of a hint needs, and what it achieves.
+    /// Returns the permission that `action` requires, and a phrase that describes what the action achieves.
     fn for_action(action: &UserAction) -> (Permission, &'static str) {
         match action {
             UserAction::List { .. } | UserAction::ShowStatus | UserAction::ShowShares => {
@@ -63,7 +64,7 @@ impl Permission {
     }
 }
 
-/// The user who asks about one run.
+/// The user who requests advice about one run, with that user's permissions.
 #[derive(Clone, Copy, Debug)]
 pub struct Audience<'a> {
     state: &'a State,
@@ -73,7 +74,8 @@ pub struct Audience<'a> {
 }
 
 impl<'a> Audience<'a> {
-    /// `user` asks about a run of `owner` in `workspace`. Both are [`principal`]s; in a dry run they are the same.
+    /// Creates the audience for `user`, who requests advice about a run of `owner` in `workspace`. Both `user` and
+    /// `owner` are [`principal`]s; in a dry run they are the same.
     pub fn new(state: &'a State, user: &'a str, workspace: &'a str, owner: &str) -> Audience<'a> {
         let users = state.users();
         let permission = match (users.role(user, None), users.role(user, Some(workspace))) {
@@ -86,7 +88,8 @@ impl<'a> Audience<'a> {
         Audience { state, user, workspace, permission }
     }
 
-    /// Returns the blocker's hint. If the user may not follow it, the hint says who may, and has no action.
+    /// Returns the hint for `blocker`, if it has one. If the user may not follow the hint, the returned hint names who
+    /// may, and has no action.
     pub fn adapt_hint(&self, blocker: &Blocker) -> Option<Hint> {
         let hint = blocker.hint()?;
         Some(match hint.action.as_ref().map(Permission::for_action) {
@@ -97,7 +100,7 @@ impl<'a> Audience<'a> {
         })
     }
 
-    /// Writes the blocker as a sentence that ends with the [adapted hint](Self::adapt_hint).
+    /// Formats `blocker` as a sentence that ends with the [adapted hint](Self::adapt_hint).
     pub fn describe(&self, blocker: &Blocker) -> String {
         let reason = in_workspace(&blocker.format_without_hint(), self.workspace);
         match self.adapt_hint(blocker) {
@@ -106,8 +109,8 @@ impl<'a> Audience<'a> {
         }
     }
 
-    /// Returns the suggestions for this user. One that needs more rights says who has them, and has no commands.
-    /// Only operators are advised to stop the runs of other users.
+    /// Returns the suggestions in `advice`, adapted to the user. A suggestion that needs more rights names who has
+    /// them, and has no commands. Only operators are advised to stop the runs of other users.
     pub fn adapt_suggestions(&self, advice: &Advice) -> Vec<Suggestion> {
         let is_operator = self.permission >= Permission::OperateWorkspace;
         let offered = advice

@@ -1,4 +1,4 @@
-//! The reasons why a run waits, with their numbers.
+//! The reasons why a run waits, with the figures that explain each reason.
 
 use crate::allowance::Allowance;
 use crate::command::After;
@@ -13,15 +13,15 @@ fn one() -> u32 {
     1
 }
 
-/// The share of a team in a pool: its present and its recent use, divided by its weight.
+/// A team's share of a pool: its current and recent usage, divided by its weight.
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
 pub struct TeamShare {
-    /// Empty for runs without a team.
+    /// The name of the team. Empty for runs without a team.
     pub team: String,
     pub percent: u32,
 }
 
-/// The share of a person among those of a team who wait: present and recent use, divided by the person's weight.
+/// A person's share among the waiting members of a team: current and recent usage, divided by the person's weight.
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
 #[non_exhaustive]
 pub struct PersonShare {
@@ -46,7 +46,8 @@ pub enum ResourceKind {
 pub struct MissingResource {
     pub resource: ResourceKind,
     pub needed: u64,
-    /// Only what the element could use: unused GPUs if it needs whole ones, and the largest part of one otherwise.
+    /// The free amount that the element could use. For GPUs, this counts the unused GPUs if the element needs whole
+    /// ones, and otherwise the largest free fraction of one GPU.
     pub free: u64,
 }
 
@@ -71,13 +72,13 @@ pub enum GpuOutageCause {
     Foreign,
 }
 
-/// The present or next window of a booking.
+/// The current or next window of a booking.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, Serialize, Deserialize)]
 #[non_exhaustive]
 pub struct BookedPeriod {
     pub from: WallMicros,
     pub until: WallMicros,
-    /// This is 0 while the booking is in force.
+    /// The time until the window starts, or 0 while the booking is active.
     pub starts_in_ms: u64,
     pub ends_in_ms: u64,
 }
@@ -97,11 +98,11 @@ pub enum Blocker {
         workspace: String,
         running: u32,
         max_running: u32,
-        /// How many elements of the run start together.
+        /// The number of the run's elements that start together.
         #[serde(default = "one")]
         members: u32,
     },
-    /// What the workspace may still run is reserved for a gang that has waited long.
+    /// The workspace's remaining allowance of running elements is reserved for a gang that has waited for a long time.
     WorkspaceKept {
         workspace: String,
         max_running: u32,
@@ -109,7 +110,7 @@ pub enum Blocker {
         /// The name of the gang.
         run: String,
     },
-    /// The run was on nodes already, and had to leave them.
+    /// The run had already started, but was preempted or evicted.
     Interrupted {
         preempted: u16,
         evicted: u16,
@@ -122,20 +123,20 @@ pub enum Blocker {
     /// The run is on schedule for its deadline: it waits for a low-priority VM before it moves to a dedicated pool.
     InTime {
         pool: String,
-        /// How long it waits at most.
+        /// The maximum remaining wait, in milliseconds.
         left_ms: u64,
     },
-    /// Other runs come first.
+    /// Other runs are ahead in the queue.
     Queue {
         pool: String,
-        /// Elements before the run, of any demand; a gang counts as one.
+        /// The number of elements ahead of the run, of any demand. A gang counts as one.
         ahead: u64,
     },
     /// The next nodes of the pool go to another team, which has a lower share.
     Share {
         pool: String,
         team: String,
-        /// All teams that run or wait in the pool, the lowest share first.
+        /// All teams with running or waiting runs in the pool, in ascending order of share.
         shares: Vec<TeamShare>,
     },
     /// No node has enough free capacity.
@@ -143,32 +144,33 @@ pub enum Blocker {
         pool: String,
         need: String,
         ready: u64,
-        /// The most that a single node has free, measured by what the run needs.
+        /// The largest free capacity on a single node, in terms of the resources that the run needs.
         best_free: Option<String>,
-        /// Some of the runs on these nodes, those with the most elements first.
+        /// The names of some of the runs on the nodes, starting with those that have the most elements there.
         runs: Vec<String>,
-        /// How many other runs are there.
+        /// The number of further runs on the nodes that `runs` does not name.
         others: u64,
         /// Labels that the run requires, such as `gpu: A100`. Only nodes with all of them count.
         #[serde(default, skip_serializing_if = "Vec::is_empty")]
         labels: Vec<String>,
-        /// Machines that are too small for the run are not counted.
+        /// Whether machines that are too small for the run were left out of the count.
         #[serde(default, skip_serializing_if = "std::ops::Not::not")]
         large_only: bool,
     },
-    /// The instances start together, and there is not enough free capacity for all.
+    /// The run's instances must start together, and there is not enough free capacity for all of them.
     Gang {
         pool: String,
         members: u32,
         need: String,
-        /// How many instances fit.
+        /// The number of instances that fit.
         room: u64,
-        /// How many of the nodes with free capacity are idle.
+        /// The number of idle nodes among those with free capacity.
         idle: u64,
-        /// Hourly price of the idle nodes in millionths of a US dollar; 0 if it is unknown.
+        /// The hourly price of the idle nodes in millionths of a US dollar, or 0 if it is unknown.
         hour_micros: u64,
     },
-    /// The resources that are missing on the node that comes closest. It follows `Capacity` or `Gang`.
+    /// The resources that are missing on the node that comes closest to fitting the run. This blocker follows
+    /// `Capacity` or `Gang`.
     #[non_exhaustive]
     Shortage {
         pool: String,
@@ -176,17 +178,18 @@ pub enum Blocker {
         /// The name of the machine, if the node is one that joined.
         #[serde(default, skip_serializing_if = "Option::is_none")]
         machine: Option<String>,
-        /// For a gang, the free amounts are what the instances that fit would leave.
+        /// Whether the run is a gang. If so, the free amounts are what would remain after placing the instances that
+        /// fit.
         gang: bool,
         missing: Vec<MissingResource>,
     },
-    /// The instances must be in one domain, and none has enough free capacity for all.
+    /// The run's instances must be in one domain, and no domain has enough free capacity for all of them.
     Domain {
         pool: String,
         members: u32,
         /// The domain with the most free capacity; empty if the provider names none.
         domain: String,
-        /// How many instances fit there.
+        /// The number of instances that fit in `domain`.
         room: u64,
     },
     /// There is free capacity, but it is reserved for a run that comes first.
@@ -194,7 +197,7 @@ pub enum Blocker {
         pool: String,
         nodes: u64,
         run: String,
-        /// Milliseconds until that run should start; absent if that is unknown.
+        /// The milliseconds until `run` should start, or `None` if that is unknown.
         until_ms: Option<u64>,
     },
     /// The pool would request nodes if the run were submitted.
@@ -205,38 +208,38 @@ pub enum Blocker {
     Booting {
         pool: String,
         nodes: u64,
-        /// Milliseconds since the first of them was requested.
+        /// The milliseconds since the first of the booting nodes was requested.
         for_ms: u64,
     },
     /// The pool has reached its `max_instances`, or would exceed it.
     PoolMax {
         pool: String,
         max_instances: u32,
-        /// Nodes that exist or are on their way.
+        /// The number of nodes that exist or have been requested.
         nodes: u32,
-        /// How many more nodes the run needs.
+        /// The number of additional nodes that the run needs.
         lacks: u64,
     },
     /// The nodes of the pool are machines that joined, and the usable ones are too few even when they are empty.
     Machines {
         pool: String,
         nodes: u32,
-        /// How many more nodes the run needs.
+        /// The number of additional nodes that the run needs.
         lacks: u64,
     },
     /// No node of the pool has the labels that the run requires.
     Labels {
         pool: String,
-        /// Such as `gpu: A100`.
+        /// The required labels, such as `gpu: A100`.
         labels: Vec<String>,
     },
-    /// Quota is too small for the nodes that the run lacks.
+    /// The quota is too small for the additional nodes that the run needs.
     Quota {
         limit_of: String,
-        /// In vCPU, as are `used` and `needed`.
+        /// The quota limit, in vCPUs. `used` and `needed` have the same unit.
         limit: u64,
         used: u64,
-        /// How many more nodes the run needs.
+        /// The number of additional nodes that the run needs.
         lacks: u64,
         needed: u64,
         /// The command that raises the limit.
@@ -245,14 +248,14 @@ pub enum Blocker {
     /// There is quota, but other accounts use it or keep it for themselves.
     QuotaLent {
         limit_of: String,
-        /// What all accounts have together, in vCPU.
+        /// The combined quota of all accounts, in vCPUs.
         all: u64,
         used: u64,
-        /// How many more nodes the run needs.
+        /// The number of additional nodes that the run needs.
         lacks: u64,
         needed: u64,
     },
-    /// Nodes on borrowed quota are being released, because its owner reclaims it.
+    /// Nodes on borrowed quota are being released, because the quota's owner is reclaiming it.
     Reclaiming {
         nodes: u64,
         pools: Vec<String>,
@@ -269,20 +272,20 @@ pub enum Blocker {
         /// Milliseconds until the next period begins.
         resets_in_ms: u64,
     },
-    /// The provider could not make nodes.
+    /// The provider failed to create nodes.
     BootFailed {
         pool: String,
         /// The last error of the provider.
         error: String,
-        /// How many failures in a row.
+        /// The number of consecutive failures.
         failures: u32,
-        /// Milliseconds until the next try.
+        /// The milliseconds until the next retry.
         retry_in_ms: u64,
     },
     /// The provider refuses nodes to all pools of a family, or of a region.
     Scarce {
         region: String,
-        /// The VM family that the provider is out of; absent if it refuses because of too many requests.
+        /// The VM family for which the provider has no capacity, or `None` if it refuses because of too many requests.
         family: Option<String>,
         error: String,
         /// Milliseconds until the next request.
@@ -296,14 +299,14 @@ pub enum Blocker {
     PoolDeleting {
         pool: String,
     },
-    /// A client holds the run.
+    /// A client has put the run on hold.
     Held {
         run: String,
     },
     /// A client drained the pool.
     PoolDrained {
         pool: String,
-        /// As the client gave it; may be empty.
+        /// The reason that the client gave. May be empty.
         why: String,
     },
     /// Nodes that clients drained take no new run.
@@ -313,11 +316,11 @@ pub enum Blocker {
     },
     /// The cluster is being stopped, and starts no more runs.
     Stopping,
-    /// Machines that joined are away, or fail a health check.
+    /// Machines that joined are disconnected, or fail a health check.
     Unfit {
         pool: String,
         nodes: u64,
-        /// The first of these nodes, with the name of its machine and what is wrong there.
+        /// The first of the affected nodes. `machine` is the name of its machine, and `why` describes its problem.
         node: String,
         machine: String,
         why: String,
@@ -329,10 +332,10 @@ pub enum Blocker {
     },
     /// A limit on spending allows no more VMs.
     Spending {
-        /// Such as `pool gpu` or `provider aws`.
+        /// The pool or account that has the limit, such as `pool gpu` or `provider aws`.
         limit_of: String,
         kind: SpendingKind,
-        /// In VMs, or in millionths of a US dollar, as is `used`.
+        /// The limit, in VMs or in millionths of a US dollar, depending on `kind`. `used` has the same unit.
         limit: u64,
         used: u64,
     },
@@ -348,34 +351,35 @@ pub enum Blocker {
     /// The run has not waited for the `fallback_after` of its pool yet.
     FallbackNotDue {
         pools: Vec<String>,
-        /// Milliseconds until it may move there.
+        /// The milliseconds until the run may move to `pools`.
         left_ms: u64,
     },
-    /// The run cannot move to these fallbacks, or back to the pool that it was submitted to.
+    /// The run cannot move to `pools`, which are fallbacks or the pool that it was submitted to.
     CannotMove {
         pools: Vec<String>,
         obstacle: MoveObstacle,
     },
-    /// Other runs are being stopped for the run, and what they free is kept for it.
+    /// Other runs are being stopped for the run, and the resources that they free are reserved for it.
     Preempting {
         runs: Vec<String>,
     },
-    /// The run would exceed a limit on what runs hold. Amounts are in [steps](QuotaUnit::scale) of the key's unit.
+    /// The run would exceed a run quota. Amounts are in [steps](QuotaUnit::scale) of the key's unit.
     #[non_exhaustive]
     RunQuota {
         key: Box<RunQuotaKey>,
-        /// Whether the key's user has the limit that is set for each user.
+        /// Whether the limit is the default for each user, and not one set for the key's user specifically.
         is_for_each_user: bool,
         limit: u64,
         used: u64,
-        /// If this exceeds `limit`, the end of other runs does not help.
+        /// The amount that the run needs. If this exceeds `limit`, waiting for other runs to end does not help.
         needed: u64,
-        /// How many nodes are closed to the run, if the limit does not hold on all, as one on a GPU model.
+        /// The number of nodes that the limit closes to the run, or `None` if it applies on all nodes. For example, a
+        /// limit on a GPU model applies only on some.
         nodes: Option<u64>,
-        /// The allowance with which the key would admit the run.
+        /// The allowance that the key would need in order to admit the run.
         raised: Allowance,
     },
-    /// A budget on what runs hold is used up. The fields are as for [`Blocker::RunQuota`].
+    /// The budget of a run quota is exhausted. The fields are as for [`Blocker::RunQuota`].
     #[non_exhaustive]
     RunBudget {
         key: Box<RunQuotaKey>,
@@ -388,7 +392,7 @@ pub enum Blocker {
         nodes: Option<u64>,
         raised: Allowance,
     },
-    /// Other teams own an amount that they neither use nor lend. The fields are as for [`Blocker::RunQuota`].
+    /// Other teams own quota that they neither use nor lend. The fields are as for [`Blocker::RunQuota`].
     #[non_exhaustive]
     QuotaWithheld {
         unit: QuotaUnit,
@@ -404,10 +408,10 @@ pub enum Blocker {
         /// The name of the team, which is empty for runs without one.
         team: String,
         user: String,
-        /// The lowest shares, in ascending order, and that of `user`.
+        /// The lowest shares, in ascending order, and the share of `user`.
         shares: Vec<PersonShare>,
     },
-    /// The run would borrow, so it comes after this run, which is within the guarantee of `team`.
+    /// The waiting run would borrow quota, so it comes after `run`, which is within the guarantee of `team`.
     #[non_exhaustive]
     OwnerFirst {
         pool: String,
@@ -419,30 +423,30 @@ pub enum Blocker {
     Reclaims {
         pool: String,
         team: String,
-        /// The teams that borrow. An empty name stands for runs without a team.
+        /// The names of the teams that borrow. An empty name means runs without a team.
         borrowers: Vec<String>,
-        /// Milliseconds until the first borrower has had its `min_run_time`.
+        /// The milliseconds until the first borrowing run has run for its `min_run_time`.
         left_ms: u64,
     },
-    /// The run could preempt these runs and then start, but they have `preemptible: false`.
+    /// The run could start by preempting `runs`, but they have `preemptible: false`.
     #[non_exhaustive]
     Protected {
         pool: String,
         runs: Vec<String>,
-        /// How many further runs are not named.
+        /// The number of further runs that `runs` does not name.
         others: u64,
     },
-    /// The run has no GPU, and the free capacity that it needs is kept for the GPUs of these nodes.
+    /// The run uses no GPU, and the free capacity that it needs is reserved for the GPUs of the nodes.
     #[non_exhaustive]
     KeptForGpus {
         pool: String,
         need: String,
         per_gpu: String,
         nodes: u64,
-        /// The most that one of the nodes leaves to the run.
+        /// The largest capacity that any one of the nodes leaves for the run.
         best_spare: String,
     },
-    /// A GPU that would suit the run gets no new run.
+    /// A GPU that would suit the run is out of service, and takes no new run.
     #[non_exhaustive]
     GpuOutOfService {
         pool: String,
@@ -453,14 +457,15 @@ pub enum Blocker {
         cause: GpuOutageCause,
         /// The failed check, the operator's reason or the foreign process. It may be empty.
         why: String,
-        /// How many further GPUs are not named. Only the last of these reasons counts them.
+        /// The number of further GPUs that are out of service but not listed. Only the last `GpuOutOfService` blocker
+        /// counts them.
         others: u64,
     },
     /// No node of the pool has enough GPUs of the model and the memory that the run requires.
     #[non_exhaustive]
     NoSuchGpus {
         pool: String,
-        /// How many GPUs an element needs, or `None` if it takes all those of its node.
+        /// The number of GPUs that an element needs, or `None` if it takes all GPUs of its node.
         needed: Option<u32>,
         model: Option<String>,
         min_memory_mib: u64,
@@ -468,30 +473,31 @@ pub enum Blocker {
         /// All GPUs of the pool.
         present: Vec<GpuStock>,
     },
-    /// Enough GPUs are free, but the run requires one model, and they are of several.
+    /// Enough GPUs are free, but the run requires all its GPUs to be of one model, and the free ones are of several.
     #[non_exhaustive]
     MixedGpuModels {
         pool: String,
         free: Vec<GpuStock>,
     },
-    /// A booking for others, or maintenance, is in force or would begin before the run ends.
+    /// A booking for others, or maintenance, is active or would start before the run ends.
     #[non_exhaustive]
     Booked {
         pool: String,
         booking: String,
-        /// Such as `team nlp`, or `None` for maintenance.
+        /// The holder of the booking, such as `team nlp`, or `None` for maintenance.
         holder: Option<String>,
         period: BookedPeriod,
-        /// How many of the nodes that could hold the run it concerns.
+        /// The number of nodes that the booking affects, among those that could hold the run.
         nodes: u64,
-        /// How many of their GPUs it holds, or `None` if it holds these nodes as a whole.
+        /// The number of GPUs that the booking reserves on those nodes, or `None` if it reserves the whole nodes.
         gpus: Option<u64>,
-        /// The run's expected time. Without one, it is assumed to take a day.
+        /// The run's expected duration. With `None`, the run is assumed to take a day.
         expected_ms: Option<u64>,
         /// Whether the run may be stopped for a booking.
         may_cross: bool,
     },
-    /// The run holds a booking, which has not begun, is being cleared, or has too little free.
+    /// The run may use a booking, but the booking has not started, is being cleared of other runs, or has too little
+    /// free capacity.
     #[non_exhaustive]
     OwnBooking {
         pool: String,
@@ -500,25 +506,25 @@ pub enum Blocker {
         /// Some of the runs that are being stopped for the booking.
         leaving: Vec<String>,
     },
-    /// The run's earliest start has not come.
+    /// The run's earliest start time has not been reached.
     #[non_exhaustive]
     Deferred {
         begin: WallMicros,
         left_ms: u64,
     },
-    /// The run has given way at a checkpoint, and has not started since.
+    /// The run has yielded at a checkpoint, and has not started since.
     #[non_exhaustive]
     Yielded {
         for_ms: u64,
     },
-    /// The run would fit if these long runs gave way to it, which each may do just after a checkpoint.
+    /// The run would fit if the long-running `runs` yielded to it, which each may do just after a checkpoint.
     #[non_exhaustive]
     AwaitsYield {
         pool: String,
         runs: Vec<String>,
-        /// How many further runs are not named.
+        /// The number of further runs that `runs` does not name.
         others: u64,
-        /// Milliseconds until the first of them has had its pool's `yield_after`.
+        /// The milliseconds until the first of `runs` has run for its pool's `yield_after`.
         left_ms: u64,
     },
     /// The run names the only machines that it may use, or those that it must not use.

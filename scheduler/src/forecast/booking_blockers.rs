@@ -1,6 +1,7 @@
-//! Finds and words the reasons that lie in the calendar: bookings, maintenance and a run's earliest start.
+//! Finds and formats the blockers that depend on the calendar: bookings, maintenance and a run's earliest start.
 //!
-//! The core knows no time zones, so the sentences are relative, and the blockers carry the wall times for clients.
+//! The core knows no time zones, so the sentences use relative times, and the blockers carry the wall times for
+//! clients.
 
 use super::blocker::{Blocker, BookedPeriod};
 use super::usable_capacity::UsableCapacity;
@@ -19,16 +20,16 @@ use crate::time::Millis;
 use std::collections::BTreeSet;
 use std::fmt;
 
-/// How many bookings, users or runs are named.
+/// The maximum number of bookings, users or runs that an explanation names.
 const NAMED: usize = 3;
 
-/// Reports a run whose earliest start has not come.
+/// Returns a `Blocker::Deferred` if `run` is waiting for its earliest start time.
 pub(super) fn find_deferral(input: &PlanInput<'_>, run: &Run) -> Option<Blocker> {
     let begin = run.begin()?;
     Some(Blocker::Deferred { begin, left_ms: input.to_cluster_time(begin).since(input.now).0 })
 }
 
-/// Reports the first bookings that keep a run from any of these nodes now.
+/// Returns blockers for the first bookings that currently keep `run` off any of `nodes`.
 pub(super) fn find_bookings_in_the_way(
     capacity: &UsableCapacity<'_>,
     run: &Run,
@@ -60,7 +61,7 @@ pub(super) fn find_bookings_in_the_way(
     excluding.filter_map(describe).take(NAMED).collect()
 }
 
-/// Reports the next booking that a run holds on any of these nodes.
+/// Returns a blocker for the next booking on any of `nodes` that the run is a holder of, if there is one.
 pub(super) fn find_own_booking(capacity: &UsableCapacity<'_>, nodes: &[NodeId]) -> Option<Blocker> {
     let (input, state) = (capacity.view.input, capacity.view.input.state);
     let booking = capacity.list_bookings().iter().find(|booking| {
@@ -97,7 +98,7 @@ fn describe_holder(holder: &BookingHolder) -> Option<String> {
     }
 }
 
-/// Returns the hint for a blocker of this module, or `None` for any other.
+/// Returns the hint for a `Blocker::Booked`, or `None` if there is no advice or `blocker` is of another kind.
 pub(super) fn build_booking_hint(blocker: &Blocker) -> Option<Hint> {
     let Blocker::Booked { holder, period, may_cross: false, .. } = blocker else { return None };
     match (period.starts_in_ms, holder) {
@@ -109,7 +110,7 @@ pub(super) fn build_booking_hint(blocker: &Blocker) -> Option<Hint> {
     }
 }
 
-/// Writes one of the blockers that this module finds.
+/// Writes the sentence for a blocker about a booking, maintenance or an earliest start.
 pub(super) fn write_booking_reason(f: &mut fmt::Formatter<'_>, blocker: &Blocker) -> fmt::Result {
     match blocker {
         Blocker::Deferred { left_ms, .. } => {

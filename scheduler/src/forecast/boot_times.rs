@@ -1,21 +1,22 @@
-//! How long a new node takes until it is ready.
+//! Estimates how long a new node takes to become ready.
 
 use crate::command::PoolSettings;
 use crate::state::State;
 use crate::state::pools::Pool;
 use crate::time::Millis;
 
-/// Used if neither a pool nor the provider tells anything.
+/// The boot time that is assumed if no pool has a measurement and the provider states none.
 const UNKNOWN: Millis = Millis::seconds(60);
 
-/// Boot times: as measured, or as the provider states them for a pool without a measurement.
+/// A source of boot time estimates. It uses measured times, or the time that the provider states for a pool without a
+/// measurement.
 #[derive(Clone, Copy, Debug, Default)]
 pub struct BootTimes {
     pub(super) stated: Option<fn(&PoolSettings) -> Option<Millis>>,
 }
 
 impl BootTimes {
-    /// How long a node of this pool should take from its request until it is ready.
+    /// Returns the expected time from the request for a node of `pool` until the node is ready.
     pub(super) fn of(&self, state: &State, pool: &Pool) -> Millis {
         let settings = &pool.settings;
         let measured = |same: &dyn Fn(&PoolSettings) -> bool| {

@@ -1,5 +1,5 @@
-//! Changes that would start a run: as values, as the requests that make them, and in the words that a user
-//! reads.
+//! Changes that would start a waiting run, with the requests that make each change and the text that describes it to a
+//! user.
 
 use super::wording::{amount, count};
 use crate::action::{NewQuota, UserAction};
@@ -25,9 +25,9 @@ use std::fmt;
 pub enum Change {
     Quota {
         key: QuotaKey,
-        /// The whole allowance, as it would be.
+        /// The whole allowance after the change.
         allowance: Allowance,
-        /// Which part of it is raised.
+        /// The part of the allowance that is raised.
         raise: Raise,
     },
     MaxInstances {
@@ -38,28 +38,29 @@ pub enum Change {
         workspace: String,
         max_running: u32,
     },
-    /// The run is cancelled, and submitted again with these differences. A priority alone is changed in place.
+    /// Cancel the run, and submit it again with the given differences. If only the priority differs, it is changed in
+    /// place.
     Instead(Resubmission),
-    /// Drained nodes take runs again.
+    /// Resume drained nodes, so that they take runs again.
     Resume {
         nodes: Vec<NodeId>,
     },
     /// No change: the run starts by itself.
     Wait {
-        /// After about this many milliseconds.
+        /// The approximate number of milliseconds until the run starts.
         ms: u64,
     },
-    /// Drained GPUs, each given by its node and its device number, take runs again.
+    /// Resume drained GPUs, each given by its node and its device number, so that they take runs again.
     ResumeGpus {
         gpus: Vec<(NodeId, u8)>,
     },
-    /// The run states this expected time, with which it ends before a booking.
+    /// Set the run's expected duration to `ms`, so that it ends before a booking.
     ExpectedTime {
         ms: u64,
     },
-    /// The run is submitted again, and may be stopped for a booking.
+    /// Submit the run again, allowing it to be stopped for a booking.
     CrossBookings,
-    /// The run is submitted again, and may get GPUs of several models.
+    /// Submit the run again, allowing it to use GPUs of several models.
     MixGpuModels,
 }
 
@@ -67,25 +68,25 @@ pub enum Change {
 #[derive(Clone, Copy, Debug, PartialEq, Eq, Serialize, Deserialize)]
 #[serde(rename_all = "snake_case")]
 pub enum Raise {
-    /// The most vCPU that the account may have.
+    /// The maximum number of vCPUs that the account may have.
     Limit(u64),
-    /// What it may borrow beyond its own quota.
+    /// The number of vCPUs that the account may borrow beyond its own quota.
     Borrowing(u64),
-    /// What others may borrow of it.
+    /// The number of the account's vCPUs that others may borrow.
     Lending(u64),
     /// The vCPU-hours in a period.
     Budget(u64),
 }
 
-/// The changes with which a run could be resubmitted. Absent fields keep their values.
+/// The changes with which a run could be resubmitted. A field that is `None` keeps the run's current value.
 #[derive(Clone, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
 pub struct Resubmission {
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub pool: Option<String>,
-    /// The VM family of that pool, if it is another one.
+    /// The VM family of the new `pool`, if it differs from that of the run's current pool.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub family: Option<String>,
-    /// That pool has low-priority VMs, and the run's own pool has not.
+    /// Whether the new `pool` has low-priority VMs while the run's current pool does not.
     #[serde(default, skip_serializing_if = "std::ops::Not::not")]
     pub low_priority: bool,
     #[serde(default, skip_serializing_if = "Option::is_none")]
@@ -94,12 +95,12 @@ pub struct Resubmission {
     pub need: Option<Resources>,
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub priority: Option<u8>,
-    /// Its instances need not be in one domain.
+    /// Whether to drop the requirement that the run's instances be in one domain.
     #[serde(default, skip_serializing_if = "std::ops::Not::not")]
     pub any_domain: bool,
 }
 
-/// The name of the run that replaces this one: the first that is free.
+/// Returns the name for a resubmission of `run`: the first of `NAME-2`, `NAME-3` and so on that is not in use.
 fn free_name(state: &State, run: &Run) -> String {
     let workspace = state.workspace_name(run.workspace);
     let mut names = (2..).map(|number: u32| format!("{}-{number}", run.name));
@@ -107,7 +108,7 @@ fn free_name(state: &State, run: &Run) -> String {
 }
 
 impl Change {
-    /// Returns whether the change is one of the run, and not of the cluster.
+    /// Returns whether the change modifies the run, as opposed to the cluster.
     pub(super) fn is_of_run(&self) -> bool {
         matches!(
             self,
@@ -115,7 +116,8 @@ impl Change {
         )
     }
 
-    /// The requests that make this change, in order; none for a change that only takes time.
+    /// Returns the client commands that make this change for `run`, in order. The list is empty for a change that only
+    /// requires waiting.
     pub fn requests(&self, state: &State, run: RunId) -> Vec<ClientCommand> {
         let Some(found) = state.run(run) else { return Vec::new() };
         match self {
@@ -165,7 +167,7 @@ impl Change {
         }
     }
 
-    /// The steps that a user takes for it; `submitted` tells whether the run is in the queue already.
+    /// Returns the actions that a user takes to make this change. `submitted` is whether `run` is already in the queue.
     pub fn actions(&self, state: &State, run: &Run, submitted: bool) -> Vec<UserAction> {
         let submit_with = |set| {
             if !submitted {
@@ -205,7 +207,7 @@ impl Change {
         }
     }
 
-    /// The [`actions`](Change::actions) as shell commands.
+    /// Returns the [`actions`](Change::actions) for this change as shell commands.
     pub fn commands(&self, state: &State, run: &Run, submitted: bool) -> Vec<String> {
         let workspace = state.workspace_name(run.workspace);
         self.actions(state, run, submitted).iter().map(|action| action.command_in(workspace)).collect()
@@ -245,7 +247,8 @@ impl Resubmission {
         vec![ClientCommand::Cancel(cancel), again]
     }
 
-    /// The run as it would be submitted. Only the store knows its body, and finds it by its digest.
+    /// Builds the `Submit` with which `run` would be resubmitted. It has no body: only the store has the body, and
+    /// finds it by its digest.
     fn submit(&self, state: &State, run: &Run) -> Submit {
         let pool = state.pool(run.pool).map(|pool| pool.settings.name.clone());
         let settings = run.terms.as_deref().cloned().unwrap_or_default();
@@ -285,7 +288,7 @@ impl Resubmission {
         }
     }
 
-    /// The keys of the job that differ, with their values.
+    /// Returns the job keys that the resubmission changes, with their new values.
     fn settings(&self, state: &State, run: &Run) -> Vec<(String, String)> {
         let mut settings = Vec::new();
         let mut set =
@@ -320,7 +323,7 @@ impl Resubmission {
     }
 }
 
-/// The name that Azure ML has for this priority.
+/// Returns Azure ML's name for the band of `priority`.
 fn band(priority: u8) -> &'static str {
     match Band::of(priority) {
         Band::Low => "low",
@@ -329,7 +332,7 @@ fn band(priority: u8) -> &'static str {
     }
 }
 
-/// The command that sets this allowance.
+/// Returns the shell command that sets `allowance` for `key`.
 pub fn quota_command(key: &QuotaKey, allowance: &Allowance) -> String {
     set_quota(key.clone(), *allowance).to_string()
 }

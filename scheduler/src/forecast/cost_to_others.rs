@@ -1,4 +1,4 @@
-//! What a change costs other runs: which ones are stopped for it, and which ones start later.
+//! Computes what a suggested change costs other runs: which ones are stopped for it, and which ones start later.
 
 use super::change::Change;
 use super::expected_durations::{LikelyDurations, UnknownEnds};
@@ -12,24 +12,25 @@ use crate::index::Rank;
 use crate::time::Millis;
 use std::collections::{BTreeMap, BTreeSet};
 
-/// How many waiting runs are compared.
+/// The maximum number of waiting runs whose start times are compared.
 const COMPARED: usize = 8;
-/// How many steps each of the two futures may take.
+/// The maximum number of steps in each of the two simulated futures.
 const STEPS: usize = 2048;
-/// A future also ends after this many promotions. Runs are promoted after a day, so a longer future would change every queued run.
+/// The number of promotions after which a simulated future ends early. Runs are promoted after a day, so a longer
+/// future would modify every queued run.
 const PROMOTIONS: usize = 2048;
 
 /// The names of the runs that a change stops or delays.
 #[derive(Clone, Debug, Default, PartialEq, Eq)]
 pub(super) struct CostToOthers {
-    /// They are stopped, and queued again.
+    /// The runs that are stopped and queued again.
     pub(super) stops: Vec<String>,
-    /// They start later than without the change.
+    /// The runs that start later than they would without the change.
     pub(super) delays: Vec<String>,
 }
 
 impl CostToOthers {
-    /// A clause to append to the suggestion; empty if no other run is affected.
+    /// Returns a clause about the affected runs, to append to the suggestion. It is empty if no other run is affected.
     pub(super) fn clause(&self) -> String {
         let list = |runs: &[String]| list_runs(&runs.iter().map(String::as_str).collect::<Vec<_>>());
         let stops = match self.stops.as_slice() {
@@ -45,7 +46,8 @@ impl CostToOthers {
     }
 }
 
-/// Compares two futures, with and without the changes.
+/// Returns the runs that `changes` to the run `id` would stop or delay, by simulating one future with the changes and
+/// one without.
 pub(super) fn cost_to_others(present: &IndexedFork, id: RunId, changes: &[Change]) -> CostToOthers {
     let state = present.state();
     let compared = first_waiting(present, id, changes);
@@ -64,7 +66,7 @@ pub(super) fn cost_to_others(present: &IndexedFork, id: RunId, changes: &[Change
     CostToOthers { stops, delays: compared.iter().filter(is_later).filter_map(name).collect() }
 }
 
-/// The first runs that wait for the pool in which the run would be.
+/// Returns the first `COMPARED` other runs that wait for the pool in which the run `id` would be after `changes`.
 fn first_waiting(present: &IndexedFork, id: RunId, changes: &[Change]) -> BTreeSet<RunId> {
     let state = present.state();
     let Some(run) = state.run(id) else { return BTreeSet::new() };
@@ -80,7 +82,8 @@ fn first_waiting(present: &IndexedFork, id: RunId, changes: &[Change]) -> BTreeS
     ranks.iter().take(COMPARED).map(Rank::run).collect()
 }
 
-/// The runs that are stopped for the run, and when the compared ones start.
+/// Simulates one future with `changes` applied. Returns the runs that are stopped for the run `id`, and the start times
+/// of the `compared` runs.
 fn follow(
     present: &IndexedFork,
     id: RunId,

@@ -1,4 +1,4 @@
-//! Tells what would happen to a run if it were submitted now.
+//! Predicts what would happen to a run if it were submitted now.
 
 use super::advice::{Advice, advise};
 use super::blocker::Blocker;
@@ -19,21 +19,22 @@ use crate::time::Millis;
 use serde::{Deserialize, Serialize};
 use std::collections::BTreeSet;
 
-/// How long a run may wait for the provider's answer before it counts as queued in its first pool.
+/// The maximum simulated time for which a dry run waits for the provider's response, before the run counts as queued in
+/// its first pool.
 const REFUSAL_WAIT: Millis = Millis::seconds(5);
 const REFUSAL_STEPS: usize = 64;
 
-/// What would happen to the run.
+/// The result of a dry run: what would happen to a run if it were submitted now.
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
 pub struct DryRun {
-    /// The pool in which it would be queued.
+    /// The name of the pool in which the run would be queued.
     pub pool: String,
-    /// The same run was submitted before: nothing would be added.
+    /// Whether the same run was submitted before, in which case nothing would be added.
     pub known: bool,
-    /// Runs that would be preempted for it at once, and queued again.
+    /// The names of the runs that would immediately be preempted for the run, and queued again.
     pub stops: Vec<String>,
     pub price: Price,
-    /// When it would start; if not now, why, and what would help.
+    /// The estimate of when the run would start and, if it would have to wait, why and what would help.
     pub advice: Advice,
 }
 
@@ -42,15 +43,16 @@ pub struct DryRun {
 pub struct Price {
     pub size: String,
     pub tier: Tier,
-    /// How many nodes the run fills at most, rounded up.
+    /// The maximum number of nodes that the run fills, rounded up.
     pub nodes: u32,
-    /// Price of an hour of all these nodes, in millionths of a US dollar; absent if the catalogue has none.
+    /// The hourly price of all `nodes` together, in millionths of a US dollar, or `None` if the catalogue has no price.
     pub hour_micros: Option<u64>,
-    /// Price of all elements for as long as they should take; absent if that is unknown.
+    /// The price of all elements for their expected duration, in millionths of a US dollar, or `None` if that is
+    /// unknown.
     pub whole_micros: Option<u64>,
 }
 
-/// Tells what would happen to this run if it were submitted now.
+/// Predicts what would happen to the run `submit` if it were submitted now.
 ///
 /// # Errors
 /// The reason for which the run would be refused.
@@ -58,7 +60,7 @@ pub fn dry_run(fork: Fork, submit: &Submit) -> Result<DryRun, Refusal> {
     dry_run_job(fork, Job::from(submit.clone()))
 }
 
-/// Like [`dry_run`], for a run with settings that a [`Submit`] has no field for.
+/// Predicts what would happen to `job` like [`dry_run`], for a run with settings that a [`Submit`] has no field for.
 ///
 /// # Errors
 /// The reason for which the run would be refused.
@@ -98,8 +100,10 @@ pub fn dry_run_job(mut fork: Fork, job: Job) -> Result<DryRun, Refusal> {
     Ok(DryRun { pool, known, stops, price, advice })
 }
 
-/// If the run's pool could get no node lately, the provider is asked again first, and the run moves to a fallback once
-/// that fails: returns the cluster after that move, or as it was if there is none.
+/// Returns the cluster after `run` has moved to a fallback pool, or the unchanged cluster if the run does not move.
+///
+/// If the run's pool has recently failed to get a node, the provider is first asked for one again, and the run moves to
+/// a fallback once that request fails.
 fn after_refusal(simulation: Simulation<NothingEnds>, run: RunId) -> IndexedFork {
     let pool_of = |state: &State| state.run(run).map(|run| run.pool);
     let pool = pool_of(simulation.state());
@@ -121,7 +125,7 @@ fn after_refusal(simulation: Simulation<NothingEnds>, run: RunId) -> IndexedFork
     simulation.into_present()
 }
 
-/// The run that is preempted for this one, if the event says so.
+/// Returns the preempted run if `event` is a preemption on behalf of `run`.
 fn stops(event: &Event, run: RunId) -> Option<RunId> {
     match event.what {
         What::Preempted { slot, by, .. } if by == run => Some(slot.run),

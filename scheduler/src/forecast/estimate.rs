@@ -1,5 +1,5 @@
-//! Estimates when a run should start: simulates several futures from the present, and counts in how many the run has
-//! started by when.
+//! Estimates when a run should start, by simulating several futures from the current state and taking percentiles of
+//! the run's start times.
 
 use super::duration_model::DurationModel;
 use super::expected_durations::{AllEnds, LikelyDurations};
@@ -13,74 +13,78 @@ use crate::time::Millis;
 use serde::{Deserialize, Serialize};
 use std::fmt;
 
-/// Limits the work for an estimate: by steps and never by time, so that the same fork gives the same estimate.
+/// A limit on the work spent on an estimate. The limit is in steps and never in time, so that the same fork gives the
+/// same estimate.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub struct EstimateEffort {
-    /// How many futures are simulated.
+    /// The number of futures to simulate.
     pub futures: u32,
     /// The budget of decisions and events for all futures together.
     pub steps: u64,
 }
 
 impl EstimateEffort {
-    /// An effort that suits an interactive request. A long queue gets fewer futures, since each one copies its page tables.
+    /// Returns an effort that suits an interactive request. A long queue gets fewer futures, since each future copies
+    /// the state's page tables.
     pub fn for_people(present: &IndexedFork) -> EstimateEffort {
         let runs = present.state().runs().len() as u64;
         EstimateEffort { futures: (2_000_000 / (runs + 1)).clamp(3, 20) as u32, steps: 20_000 }
     }
 }
 
-/// When the next element of a run should start, counted from now.
+/// An estimate of when the next element of a run should start, in milliseconds from now.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, Serialize, Deserialize)]
 pub struct Estimate {
-    /// The run has started by then in half of the simulated futures.
+    /// The time by which the run has started in half of the simulated futures, or `None` if it is unknown.
     pub p50_ms: Option<u64>,
-    /// The run has started by then in 90% of the futures; absent if too few were simulated to tell.
+    /// The time by which the run has started in 90% of the futures, or `None` if it is unknown or too few futures were
+    /// simulated.
     pub p90_ms: Option<u64>,
     /// The earliest start in the simulated futures.
     #[serde(default)]
     pub earliest_ms: Option<u64>,
-    /// How many futures were simulated; one is enough if nothing depends on chance.
+    /// The number of futures that were simulated. One is enough if nothing depends on chance.
     pub futures: u32,
-    /// Why `p50_ms` or `p90_ms` is absent.
+    /// The reason why `p50_ms` or `p90_ms` is `None`.
     pub unsure: Option<UnknownStart>,
 }
 
 impl Estimate {
-    /// For a run that starts at once.
+    /// The estimate for a run that starts immediately.
     pub const NOW: Estimate =
         Estimate { p50_ms: Some(0), p90_ms: Some(0), earliest_ms: Some(0), futures: 1, unsure: None };
 }
 
-/// Why the start of a run cannot be estimated.
+/// The reason why the start of a run cannot be estimated.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, Serialize, Deserialize)]
 #[serde(tag = "why", rename_all = "snake_case")]
 pub enum UnknownStart {
-    /// The run starts later than the simulation went.
+    /// The run starts after the end of the simulated period.
     Far {
-        /// The run does not start before this, as far as the simulation went.
+        /// A lower bound on the time until the run starts, which is how far the simulation reached.
         not_before_ms: u64,
     },
     /// The run waits for runs without an expected time, on pools where no run has ended yet.
     Ends,
-    /// The run waits for VMs that the provider refuses at present.
+    /// The run waits for VMs that the provider currently refuses.
     Provider,
-    /// The run starts in no future: something has to change.
+    /// The run starts in none of the futures, so something has to change.
     Never,
 }
 
-/// How one future ended for the run.
+/// The outcome for the run in one simulated future.
 enum FutureResult {
     Started(Millis),
     NotStarted(UnknownStart),
 }
 
-/// Estimates when the next element of this run should start.
+/// Estimates when the next element of `run` should start.
 pub fn estimate(present: &IndexedFork, run: RunId, effort: EstimateEffort) -> Estimate {
     estimate_with(present, run, effort, &mut LikelyDurations::of(present, run))
 }
 
-/// Like [`estimate`], but records in `durations` which unknown durations and domains the simulations had to guess.
+/// Estimates the start like [`estimate`], and records in `durations` which unknown durations and domains the
+/// simulations had to guess.
 pub(super) fn estimate_with(
     present: &IndexedFork,
     run: RunId,
@@ -159,13 +163,15 @@ fn is_booked_beyond_horizon(present: &IndexedFork, run: RunId) -> bool {
     windows.any(|window| (window.from..window.until).contains(&wall.after(HORIZON)))
 }
 
-/// Whether the run would start in time if all running attempts ended, or the simulation did not reach that far.
+/// Returns `true` if `run` would start within the horizon if all running attempts ended, or if the simulation used up
+/// its `steps` before the horizon.
 fn could_start(present: &IndexedFork, run: RunId, steps: u64) -> bool {
     let mut simulation = Simulation::from(present.clone(), AllEnds);
     reaches(&mut simulation, run, steps).unwrap_or_else(|| simulation.elapsed() <= HORIZON)
 }
 
-/// Follows a future until the run starts or nothing more happens; `None` if that is too far away.
+/// Steps `simulation` until `run` starts, and returns `Some(true)`, or until nothing more happens, and returns
+/// `Some(false)`. Returns `None` if the horizon or the limit of `steps` is reached first.
 pub(super) fn reaches<O: DurationModel>(
     simulation: &mut Simulation<O>,
     run: RunId,
@@ -182,7 +188,7 @@ pub(super) fn reaches<O: DurationModel>(
     None
 }
 
-/// Whether an element of this run starts.
+/// Returns `true` if `event` is the start of an element of `run`.
 pub(super) fn starts(event: &Event, run: RunId) -> bool {
     matches!(event.what, What::Started { slot, .. } if slot.run == run)
 }

@@ -1,4 +1,4 @@
-//! How long attempts and the boot of nodes take, as far as that is known.
+//! The duration models that forecasts use, which predict run times and boot times from what the state records.
 
 use super::boot_times::BootTimes;
 use super::duration_model::{DurationModel, RELEASE_TIME, STOP_TIME};
@@ -14,23 +14,24 @@ use crate::time::Millis;
 use std::collections::BTreeMap;
 use std::sync::Arc;
 
-/// How many runs of unknown duration are recorded, so that an explanation can name them.
+/// The maximum number of runs of unknown duration that are recorded, so that an explanation can name them.
 const REMEMBERED: usize = 64;
 
-/// The pool in which a run needs nodes of one domain; `None` if it does not.
+/// Returns the pool of `run` if the run is a gang that requires all its nodes in one domain, otherwise `None`.
 fn single_domain_pool(state: &State, run: RunId) -> Option<PoolId> {
     let run = state.run(run)?;
     run.gang().is_some_and(|gang| gang.topology == Topology::Required).then_some(run.pool)
 }
 
-/// The domains of the pool's other nodes, one for each node; `None` if the provider names no domains.
+/// Returns the domain of each node in `pool` other than `id`, or `None` if the provider names no domains.
 fn collect_known_domains(state: &State, id: NodeId, pool: PoolId) -> Option<Vec<&str>> {
     let others = state.nodes().filter(|(other, node)| *other != id && node.pool == pool && !node.is_coming());
     let domains: Vec<&str> = others.map(|(_, node)| &*node.domain).collect();
     domains.iter().all(|domain| !domain.is_empty()).then_some(domains)
 }
 
-/// Nodes boot, and no attempt ends: a run that starts then fits because of what is there now.
+/// A duration model in which nodes boot but no attempt ends. A run that starts under this model does not depend on any
+/// other run ending.
 #[derive(Clone, Copy, Debug, Default)]
 pub struct NothingEnds {
     boots: BootTimes,
@@ -38,7 +39,7 @@ pub struct NothingEnds {
 }
 
 impl NothingEnds {
-    /// For a run of this cluster.
+    /// Creates the model for a forecast about `run` in the cluster `present`.
     pub fn of(present: &IndexedFork, run: RunId) -> NothingEnds {
         NothingEnds { boots: present.fork.boots, near: single_domain_pool(present.state(), run) }
     }
@@ -53,7 +54,8 @@ impl DurationModel for NothingEnds {
         None
     }
 
-    /// The provider decides where a new node is, so none is counted on to be near to another.
+    /// Gives each new node a domain of its own if the run needs a single domain. The provider decides where a new node
+    /// is, so no node is assumed to be near another.
     fn domain(&mut self, state: &State, node: NodeId, pool: PoolId) -> Option<String> {
         self.near.filter(|near| *near == pool)?;
         collect_known_domains(state, node, pool)
@@ -62,7 +64,8 @@ impl DurationModel for NothingEnds {
     }
 }
 
-/// Nodes boot, and every attempt ends soon: a run that does not start then waits in vain.
+/// A duration model in which nodes boot and every attempt ends soon. A run that does not start under this model will
+/// not start by waiting.
 #[derive(Clone, Copy, Debug, Default)]
 pub(super) struct AllEnds;
 
@@ -79,33 +82,35 @@ impl DurationModel for AllEnds {
 /// The assumption about when attempts of unknown duration end.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
 pub(super) enum UnknownEnds {
-    /// As others in their pool did; never if none has ended there.
+    /// The attempts take as long as others in their pool did, and never end if none has ended there.
     #[default]
     AsOthers,
     Never,
     AtOnce,
-    /// Those of one run at once, all others never.
+    /// The attempts of the given run end immediately, and all others never end.
     AtOnceOf(RunId),
-    /// After an hour each: to compare two futures in which the same runs start in another order.
+    /// Each attempt ends after an hour. This is used to compare two futures in which the same runs start in a different
+    /// order.
     AfterAnHour,
 }
 
-/// Attempts end when their runs expect it, or after as long as others in their pool took lately, drawn from a seed.
+/// A duration model in which an attempt ends after its run's expected time, or else after a time drawn, with a seed,
+/// from recent run times in its pool.
 #[derive(Clone, Debug)]
 pub struct LikelyDurations {
-    /// How long runs take, by pool.
+    /// The distribution of run times in each pool.
     run_times: Arc<BTreeMap<PoolId, RunTimeDistribution>>,
     boots: BootTimes,
     near: Option<PoolId>,
     seed: u64,
     pub(super) unknown_ends: UnknownEnds,
-    /// Whether a number was drawn: if not, every seed gives the same future.
+    /// Whether a random number was drawn. If not, every seed gives the same future.
     pub(super) is_random: bool,
-    /// How many attempts have no known end.
+    /// The number of attempts that have no known end.
     pub(super) endless: u64,
-    /// How many nodes the provider has refused lately, so that it is unknown when they come.
+    /// The number of nodes whose arrival is unknown because the provider has recently refused requests.
     pub(super) refused: u64,
-    /// Runs whose duration is unknown, in the order in which they were met.
+    /// The runs whose duration is unknown, in the order in which the simulation encountered them.
     pub(super) unknown: Vec<(RunId, UnknownDuration)>,
     /// Whether the domain of a new node was guessed for a run that needs nodes of one domain.
     pub(super) guessed_domain: bool,
@@ -116,7 +121,7 @@ pub struct LikelyDurations {
 }
 
 impl LikelyDurations {
-    /// Uses what is known of a cluster at one moment, for a forecast about `run`.
+    /// Creates the model for a forecast about `run`, from the run times and boot times known in `present`.
     pub fn of(present: &IndexedFork, run: RunId) -> LikelyDurations {
         LikelyDurations {
             run_times: Arc::new(RunTimeDistribution::of(present.state(), present.now())),
@@ -134,20 +139,20 @@ impl LikelyDurations {
         }
     }
 
-    /// The same knowledge with another seed, for another future.
+    /// Returns a copy of the model with a different `seed`, to simulate another future.
     #[must_use]
     pub fn seeded(&self, seed: u64) -> LikelyDurations {
         LikelyDurations { seed, ..self.clone() }
     }
 
-    /// The same knowledge with another assumption about what is unknown.
+    /// Returns a copy of the model with a different assumption about attempts of unknown duration.
     #[must_use]
     pub(super) fn assuming(&self, unknown_ends: UnknownEnds) -> LikelyDurations {
         LikelyDurations { unknown_ends, ..self.clone() }
     }
 
-    /// A number below `below`, by SplitMix64. It depends on the seed and on `of` alone, so that a run takes equally long
-    /// in two futures of one seed.
+    /// Returns a pseudo-random number less than `below`, computed with SplitMix64. The number depends only on the seed
+    /// and on `of`, so that a run takes equally long in two futures with the same seed.
     fn draw(&mut self, of: (u64, u64), below: u64) -> u64 {
         self.is_random = true;
         let mix = |state: u64| {
@@ -159,7 +164,8 @@ impl LikelyDurations {
         mix(mix(mix(self.seed) ^ of.0) ^ of.1) % below.max(1)
     }
 
-    /// The assumed remaining time of an attempt of unknown duration. `likely` is a guess based on other runs.
+    /// Returns the assumed remaining time of an attempt of unknown duration, or `None` if it is assumed never to end,
+    /// and records `run` in `unknown`. `likely` is a guess based on other runs.
     fn assume_remaining_time(
         &mut self,
         run: RunId,

@@ -8,7 +8,7 @@ use crate::plan::{MoveObstacle, find_fallback_obstacles};
 use std::collections::BTreeMap;
 use std::fmt;
 
-/// The reasons why a run stays in its pool, with one for all pools that have the same obstacle.
+/// Returns the reasons why `run` stays in its current pool. Pools that have the same obstacle share one blocker.
 pub(super) fn find_reasons(present: &IndexedFork, run: RunId) -> Vec<Blocker> {
     let found = find_fallback_obstacles(&present.fork.plan_input(), &present.index, run);
     let delayed = group(found.delayed)

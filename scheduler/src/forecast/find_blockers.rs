@@ -31,10 +31,10 @@ use crate::time::Millis;
 use std::cmp::Reverse;
 use std::collections::{BTreeMap, BTreeSet};
 
-/// How many of the runs on busy nodes are named.
+/// The maximum number of runs on busy nodes that a blocker names.
 const NAMED: usize = 3;
 
-/// Every reason why elements of `run` wait; empty if none waits.
+/// Returns every reason why elements of `run` are waiting. The list is empty if no element is waiting.
 pub fn reasons(present: &mut IndexedFork, run: RunId) -> Vec<Blocker> {
     let state = present.state().fork();
     let Some(found) = state.run(run).filter(|run| run.elements.counts().waiting > 0) else {
@@ -170,7 +170,7 @@ fn find_victims(state: &State, run: RunId) -> Option<Blocker> {
     (!runs.is_empty()).then_some(Blocker::Preempting { runs })
 }
 
-/// Why a parent submits no steps.
+/// Returns the reasons why the parent `run` submits no steps.
 fn parent_reasons(state: &State, id: RunId, run: &Run) -> Vec<Blocker> {
     if state.is_standby() {
         return vec![Blocker::Standby];
@@ -184,7 +184,7 @@ fn parent_reasons(state: &State, id: RunId, run: &Run) -> Vec<Blocker> {
     reasons
 }
 
-/// The shares of the teams in a pool, which decide whose run is next.
+/// Returns a `Blocker::Share` with the share of each team in `pool`. The shares decide which team's run starts next.
 fn team_shares(present: &IndexedFork, run: &Run, pool: &Pool) -> Blocker {
     let queue = present.index.queue(run.pool).into_iter().flat_map(|queue| queue.teams());
     let teams: BTreeSet<&str> = queue.chain(pool.teams.keys().map(|team| &**team)).collect();
@@ -247,7 +247,7 @@ fn find_reserved_limit(present: &IndexedFork, id: RunId, run: &Run) -> Option<Bl
     })
 }
 
-/// Adds the run's earlier interruptions and moves, or its wait for a low-priority VM.
+/// Appends blockers for the earlier interruptions and moves of `run`, or for its wait for a low-priority VM.
 fn add_earlier_moves(state: &State, now: Millis, run: &Run, pool: &Pool, reasons: &mut Vec<Blocker>) {
     let waiting = run.elements.next_waiting().and_then(|element| run.elements.state(element));
     if let Some(ElementState::Waiting(Tries { preempted, evicted, .. })) = waiting
@@ -271,7 +271,7 @@ fn add_earlier_moves(state: &State, now: Millis, run: &Run, pool: &Pool, reasons
     }
 }
 
-/// The runs with the most elements on these nodes, and how many others are there.
+/// Returns the names of the runs with the most elements on `nodes`, and the number of other runs there.
 fn runs_on_nodes(state: &State, nodes: impl Iterator<Item = NodeId>) -> (Vec<String>, u64) {
     let nodes = nodes.filter_map(|node| state.node(node));
     let attempts = nodes.flat_map(|node| &node.attempts).filter_map(|fence| state.attempt(*fence));
@@ -399,7 +399,8 @@ fn provider_problem(state: &State, id: PoolId, pool: &Pool) -> Option<Blocker> {
     Some(Blocker::Provider { provider: pool.settings.region.clone(), problem })
 }
 
-/// Nodes whose machines are away or fail a health check, with the machine's name and what is wrong.
+/// Returns the nodes whose machines are disconnected or fail a health check, each with the machine's name and the
+/// problem.
 fn unfit_machines<'a>(state: &'a State, nodes: &PoolNodes) -> Vec<(NodeId, &'a str, &'a str)> {
     let all = nodes.unusable().chain(nodes.cordoned().map(|(_, id)| id));
     let unfit = all.filter_map(|id| {
@@ -415,7 +416,8 @@ fn unfit_machines<'a>(state: &'a State, nodes: &PoolNodes) -> Vec<(NodeId, &'a s
     unfit.collect()
 }
 
-/// The domain with the most free capacity, if not even that one is enough for all.
+/// Returns a `Blocker::Domain` for the domain with the most free capacity, if even that domain cannot hold all
+/// `members`.
 fn domain(state: &State, pool: &str, members: u32, hosts: &[(NodeId, u32)]) -> Option<Blocker> {
     let mut domains: BTreeMap<&str, u64> = BTreeMap::new();
     for (node, times) in hosts {
@@ -428,7 +430,7 @@ fn domain(state: &State, pool: &str, members: u32, hosts: &[(NodeId, u32)]) -> O
     (capacity < members.into()).then_some(Blocker::Domain { pool, members, domain, room: capacity })
 }
 
-/// Reservations for other runs on nodes where this run would fit.
+/// Appends a `Blocker::Kept` for each reservation that another run has on `hosts`, the nodes where `run` would fit.
 fn add_reservations(
     present: &mut IndexedFork,
     state: &State,
@@ -455,7 +457,8 @@ fn add_reservations(
     }
 }
 
-/// A gang that stayed incomplete has a back-off of its own, which may outlast that of its pool.
+/// Raises the retry delays in `reasons` to at least `back_off`. A gang that stayed incomplete has its own back-off,
+/// which may outlast that of its pool.
 fn delay_retries(reasons: &mut [Blocker], back_off: Millis) {
     for reason in reasons {
         if let Blocker::BootFailed { retry_in_ms, .. } | Blocker::Scarce { retry_in_ms, .. } = reason {
@@ -464,7 +467,7 @@ fn delay_retries(reasons: &mut [Blocker], back_off: Millis) {
     }
 }
 
-/// Reasons why the pool cannot get this many more nodes.
+/// Appends the reasons why `pool` cannot get `shortfall` more nodes.
 pub(super) fn add_growth_limits(
     state: &State,
     now: Now,
@@ -539,7 +542,7 @@ fn boot_failure_blocker(pool: &Pool, now: Millis) -> Option<Blocker> {
     })
 }
 
-/// Nodes of other pools that are being given up, so that this pool can use their quota.
+/// Returns blockers for the nodes of other pools that are being drained so that `pool` can use their quota.
 fn find_leaving_quota(state: &State, id: PoolId, pool: &Pool) -> impl Iterator<Item = Blocker> {
     let family = state.quota().rivals(&pool.account());
     let draining = |why: Draining| {
@@ -585,7 +588,7 @@ fn quota(state: &State, Exhausted { key, why }: Exhausted, shortfall: u64, neede
     }
 }
 
-/// The command that lets `key` have this much in total.
+/// Returns the shell command that raises the quota of `key` to a total of `max` vCPUs.
 fn raise(state: &State, key: &QuotaKey, max: u64) -> String {
     let current = state.quota().allowance(key).unwrap_or_default();
     let allowance = match key.workspace {

@@ -1,4 +1,4 @@
-//! A copy of the cluster for forecasts: made in a moment, and usable on any thread.
+//! Forks: copies of the cluster for forecasts, which are cheap to create and usable on any thread.
 
 use super::boot_times::BootTimes;
 use super::queue_position::{self, QueuePosition};
@@ -14,8 +14,10 @@ use crate::state::runs::Run;
 use crate::time::{Millis, WallMicros};
 use std::collections::BTreeSet;
 
-/// What a core knows at one moment. A fork shares its memory pages with the core until one of them writes to a page,
-/// so the core's thread makes it in nearly the same time for a thousand queued runs and for a million.
+/// A copy of a core's view of the cluster at one moment, on which forecasts are computed.
+///
+/// A fork shares its memory pages with the core until one of them writes to a page, so creating it on the core's thread
+/// takes nearly the same time for a thousand queued runs as for a million.
 #[derive(Clone, Debug)]
 pub struct Fork {
     pub(crate) state: State,
@@ -30,7 +32,7 @@ pub struct Fork {
 }
 
 impl Fork {
-    /// A fork of a state alone, at the moment of its last entry. It reads all runs.
+    /// Creates a fork from `state` alone, at the time of its last entry. This scans all runs to build the index.
     pub fn of_state(state: &State, limits: Limits) -> Fork {
         Fork {
             now: state.now(),
@@ -51,12 +53,12 @@ impl Fork {
         self
     }
 
-    /// The replicated state of this fork.
+    /// Returns the replicated state of this fork.
     pub fn state(&self) -> &State {
         &self.state
     }
 
-    /// Lists the attempts that the next window of a booking stops, unless they end earlier than expected.
+    /// Lists the attempts that the next window of a booking will stop, unless they end earlier than expected.
     pub fn list_displaced_attempts(&self, workspace: &str, booking: &str) -> Vec<Fence> {
         let (input, stored) = (self.plan_input(), self.state.find_booking(workspace, booking));
         let planned =
@@ -70,7 +72,7 @@ impl Fork {
         PlanInput { state, now: *now, wall: *wall, silent, drain: *drain, limits }
     }
 
-    /// Applies a request of a client, before anything is planned.
+    /// Applies a client's command to the fork without running the planner, and returns the outcome.
     pub(super) fn apply_request(&mut self, command: ClientCommand) -> Result<Outcome, Refusal> {
         let commands = vec![Command::Client { key: None, command }];
         let entry = Entry { now: self.now, wall: self.wall, commands };
@@ -82,25 +84,26 @@ impl Fork {
     }
 }
 
-/// A fork with its index, from which futures start. Making one reads all nodes, but not the queued runs.
+/// A `Fork` with a complete index, from which simulations start. Creating one scans all nodes, but not the queued runs.
 #[derive(Clone, Debug)]
 pub struct IndexedFork {
     pub(super) fork: Fork,
     pub(super) index: Index,
-    /// The queue position of the run for which this was made.
+    /// The run that was passed to `IndexedFork::around`, with its queue position.
     position: Option<(RunId, QueuePosition)>,
-    /// Pools for which the last plan reserves quota that is on its way.
+    /// The pools for which the last plan reserves quota that is still being freed.
     holds: BTreeSet<PoolId>,
 }
 
 impl IndexedFork {
-    /// Makes the index of a fork.
+    /// Creates an indexed fork by building the node index of `fork`.
     pub fn of(mut fork: Fork) -> IndexedFork {
         let index = std::mem::take(&mut fork.queues).with_nodes(&fork.state);
         IndexedFork { index, fork, position: None, holds: BTreeSet::new() }
     }
 
-    /// For forecasts about one run: its position in the queue also follows the shares of teams.
+    /// Creates an indexed fork for forecasts about the run `id`. It also computes the run's queue position, taking the
+    /// shares of teams into account.
     pub fn around(fork: Fork, id: RunId) -> IndexedFork {
         let present = IndexedFork::of(fork);
         let position = queue_position::position(&present.fork.plan_input(), &present.index, id);
@@ -121,17 +124,17 @@ impl IndexedFork {
         found.unwrap_or_default()
     }
 
-    /// The replicated state of the fork.
+    /// Returns the replicated state of the fork.
     pub fn state(&self) -> &State {
         &self.fork.state
     }
 
-    /// The cluster's time at this moment.
+    /// Returns the cluster time of the fork.
     pub fn now(&self) -> Millis {
         self.fork.now
     }
 
-    /// Returns whether runs wait for a pool, and the quota of runs keeps every one of them from starting.
+    /// Returns whether runs are waiting for `pool`, and run quotas keep every one of them from starting.
     pub fn waits_only_for_quota(&self, pool: PoolId) -> bool {
         let (state, input) = (self.state(), self.fork.plan_input());
         let Some(queue) =
@@ -151,12 +154,12 @@ impl IndexedFork {
         !is_any_allowed
     }
 
-    /// The moment for which quota is computed.
+    /// Returns the cluster time and wall time of the fork, for which quota is computed.
     pub(super) fn moment(&self) -> Now {
         Now { time: self.fork.now, wall: self.fork.wall }
     }
 
-    /// Plans the marked pools, and removes the marks.
+    /// Runs the planner on the pools that are marked dirty, and clears the marks.
     pub(super) fn plan(&mut self) -> Plan {
         let mut dirty = self.index.take_dirty();
         dirty.append(&mut self.holds);
@@ -165,7 +168,8 @@ impl IndexedFork {
         plan
     }
 
-    /// The gang that keeps this run from starting, and how many elements the workspace reserves for it.
+    /// Returns the gang that keeps `run` from starting, and the number of elements that the workspace reserves for that
+    /// gang. Returns `None` if there is no such gang.
     pub(super) fn find_blocking_gang(&self, id: RunId, run: &Run) -> Option<(RunId, u32)> {
         let (gang, members) = plan::find_reserved_gang(&self.fork.plan_input(), &self.index, run.workspace)?;
         (gang != id && self.state().run(gang)?.band >= run.band).then_some((gang, members))

@@ -1,4 +1,4 @@
-//! Finds and words the reasons that lie in single GPUs: their health, their models and their memory.
+//! Finds and formats the blockers that concern individual GPUs: their health, their models and their memory.
 
 use super::blocker::{Blocker, GpuOutageCause, GpuStock};
 use super::usable_capacity::UsableCapacity;
@@ -11,9 +11,9 @@ use crate::state::State;
 use std::collections::BTreeMap;
 use std::fmt;
 
-/// How many GPUs that are out of service get a reason of their own.
+/// The maximum number of out-of-service GPUs that get a blocker of their own.
 const NAMED_GPUS: usize = 4;
-/// How many kinds of GPUs a sentence lists.
+/// The maximum number of kinds of GPU that a sentence lists.
 const NAMED_KINDS: usize = 6;
 
 /// Counts GPUs by model and memory.
@@ -34,7 +34,8 @@ pub(super) fn count_gpu_stock(state: &State, gpus: impl Iterator<Item = (NodeId,
     counts.into_iter().map(to_stock).collect()
 }
 
-/// Lists the GPUs that would suit a run but are out of service, on those of `nodes` where it is short of GPUs.
+/// Lists the GPUs that would suit the run but are out of service, on those of `nodes` that have too few free GPUs for
+/// the run.
 fn list_blocking_gpus(capacity: &UsableCapacity<'_>, nodes: &[NodeId]) -> Vec<(NodeId, usize)> {
     let (state, demand) = (capacity.view.input.state, &capacity.demand);
     let is_short = |node: &NodeId| {
@@ -55,7 +56,7 @@ fn list_blocking_gpus(capacity: &UsableCapacity<'_>, nodes: &[NodeId]) -> Vec<(N
     found
 }
 
-/// Names the first GPUs that are out of service and in the way of a run, each with its reason.
+/// Returns a blocker, with the cause, for each of the first few out-of-service GPUs that the run could otherwise use.
 pub(super) fn find_gpu_outages(capacity: &UsableCapacity<'_>, nodes: &[NodeId]) -> Vec<Blocker> {
     let (state, gpus) = (capacity.view.input.state, list_blocking_gpus(capacity, nodes));
     let describe = |(at, &(node, device)): (usize, &(NodeId, usize))| {
@@ -77,7 +78,7 @@ pub(super) fn find_gpu_outages(capacity: &UsableCapacity<'_>, nodes: &[NodeId]) 
     gpus.iter().take(NAMED_GPUS).enumerate().filter_map(describe).collect()
 }
 
-/// Reports a run that would fit on these hosts if its GPUs could be of several models.
+/// Returns the blocker for a run that would fit on `hosts` if its GPUs could be of several models.
 pub(super) fn describe_mixed_models(capacity: &UsableCapacity<'_>, hosts: &[(NodeId, u32)]) -> Blocker {
     let each = match capacity.demand.need {
         Need::Part(part) => part.gpus().map_or(Gpus::WHOLE, |need| need.parts().1),
@@ -93,7 +94,7 @@ pub(super) fn describe_mixed_models(capacity: &UsableCapacity<'_>, hosts: &[(Nod
     }
 }
 
-/// Returns the hint for a blocker of this module, or `None` for any other.
+/// Returns the hint for a `GpuOutOfService` or `NoSuchGpus` blocker, or `None` for any other.
 pub(super) fn build_gpu_hint(blocker: &Blocker) -> Option<Hint> {
     Some(match blocker {
         Blocker::GpuOutOfService { node, device, cause: GpuOutageCause::Drained, .. } => {
@@ -107,7 +108,7 @@ pub(super) fn build_gpu_hint(blocker: &Blocker) -> Option<Hint> {
     })
 }
 
-/// Writes one of the blockers about single GPUs.
+/// Writes the sentence for a blocker about individual GPUs.
 pub(super) fn write_gpu_reason(f: &mut fmt::Formatter<'_>, blocker: &Blocker) -> fmt::Result {
     match blocker {
         Blocker::GpuOutOfService { pool, node, machine, device, cause, why, others } => {

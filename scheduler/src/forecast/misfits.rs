@@ -12,7 +12,7 @@ use crate::state::pools::Pool;
 use crate::state::runs::Run;
 use std::fmt;
 
-/// Returns the reasons for which a run fits no node of its pool, or none if it only has to wait for one.
+/// Returns the reasons why `run` fits no node of its pool. The list is empty if the run only has to wait for a node.
 pub(super) fn find_misfits(state: &State, id: RunId, run: &Run, pool: &Pool) -> Vec<Blocker> {
     if let Some(too_large) = find_size_misfit(state, id, run, pool) {
         return vec![too_large];
@@ -76,14 +76,14 @@ pub(super) fn write_named_machines(
     f.write_str(if leaves_none { ", which leaves no machine of its pool" } else { "" })
 }
 
-/// Lists the labels that a run requires.
+/// Lists the node labels that the run `id` requires, each formatted as `name: value`.
 pub(super) fn list_required_labels(state: &State, id: RunId) -> Vec<String> {
     let required = state.settings(id).map(|settings| &settings.require);
     required.into_iter().flatten().map(|(name, value)| format!("{name}: {value}")).collect()
 }
 
-/// Reports a run that no machine of its pool can hold. That happens if it was submitted before any joined, or the large
-/// ones have left.
+/// Returns a `Blocker::TooLarge` if no machine of `pool` can hold `run`. That happens if the run was submitted before
+/// any machine joined, or if the large machines have left.
 fn find_size_misfit(state: &State, id: RunId, run: &Run, pool: &Pool) -> Option<Blocker> {
     let part = match &run.need {
         Need::Part(part) => part,
@@ -96,7 +96,8 @@ fn find_size_misfit(state: &State, id: RunId, run: &Run, pool: &Pool) -> Option<
     })
 }
 
-/// Reports a run for which no node has enough GPUs of the required model and memory, whether or not they are in service.
+/// Returns a `Blocker::NoSuchGpus` if none of `nodes` has enough GPUs of the model and memory that `run` requires,
+/// whether or not the GPUs are in service.
 fn find_gpu_misfit(
     state: &State,
     (id, run): (RunId, &Run),

@@ -1,7 +1,7 @@
-//! Widens the range of a start where runs change places in ways that no simulation foresees.
+//! Widens the estimated range of a run's start when runs can overtake each other in ways that no simulation foresees.
 //!
-//! A forecast knows neither when a program saves its next checkpoint, nor which predictions are wrong, nor what the holder of
-//! a booking will submit.
+//! A forecast knows neither when a program saves its next checkpoint, nor which predictions are wrong, nor what the
+//! holder of a booking will submit.
 
 use super::estimate::{Estimate, UnknownStart};
 use super::fork::IndexedFork;
@@ -12,7 +12,7 @@ use crate::index::Queue;
 use crate::state::runs::Run;
 use crate::time::{Millis, WallMicros};
 
-/// Takes back the bounds of an estimate that yields, moves, predictions or bookings can break.
+/// Relaxes those bounds in `estimate` and `range` that yields, moves, predictions or bookings could violate.
 pub(super) fn allow_for_overtaking(
     present: &IndexedFork,
     id: RunId,
@@ -34,7 +34,8 @@ pub(super) fn allow_for_overtaking(
     }
 }
 
-/// Returns how soon another run could yield or move for this one, which is `NEVER` in a pool that does neither.
+/// Returns the time until another run could first yield or move for `run`, or `Millis::NEVER` in a pool that allows
+/// neither.
 fn find_first_chance(present: &IndexedFork, run: &Run) -> Millis {
     let (state, now) = (present.state(), present.now());
     let Some(options) = state.pool_options.get(&run.pool) else { return Millis::NEVER };

@@ -1,4 +1,4 @@
-//! Lists how a pool is divided between teams and people, by the measure that orders its queue.
+//! Lists how a pool is divided between teams and people, using the same measure that orders the pool's queue.
 
 use super::fork::Fork;
 use crate::command::QueueOrder;
@@ -9,17 +9,18 @@ use crate::state::quota::DecayingUse;
 use crate::time::Millis;
 use std::collections::BTreeMap;
 
-/// The part of a pool that a team or a person is entitled to and uses. Each fraction is of the whole pool, from 0 to 1, and
-/// use is measured by the dominant resource.
+/// The part of a pool that a team or a person is entitled to and uses. Each fraction is of the whole pool, from 0 to 1,
+/// and usage is measured by the dominant resource.
 #[derive(Clone, Copy, Debug, Default, PartialEq)]
 #[non_exhaustive]
 pub struct ShareFractions {
     pub weight: u32,
-    /// What the weight gives among those who run or wait now. For an idle one, it is what a first run would give.
+    /// The fraction that `weight` entitles to among those who are running or waiting now. For an idle team or person,
+    /// it is the fraction that would apply after submitting a run.
     pub entitled: f64,
-    /// The fraction of what all runs hold now.
+    /// The fraction of the resources that all runs hold now.
     pub present: f64,
-    /// The fraction of all past use, in which that of a week ago counts half.
+    /// The fraction of all past usage, where usage from a week ago counts half.
     pub recent: f64,
 }
 
@@ -27,10 +28,10 @@ pub struct ShareFractions {
 #[derive(Clone, Debug, PartialEq)]
 #[non_exhaustive]
 pub struct TeamFractions {
-    /// The name, which is empty for runs without a team.
+    /// The name of the team. Empty for runs without a team.
     pub team: String,
     pub share: ShareFractions,
-    /// The shares of its users, by name. Only a pool with [`QueueOrder::People`] has any.
+    /// The shares of the team's users, by name. Empty unless the pool uses [`QueueOrder::People`].
     pub people: BTreeMap<String, ShareFractions>,
 }
 
@@ -41,7 +42,8 @@ struct ShareRival {
     is_waiting: bool,
 }
 
-/// Lists the teams that run, wait or have lately run in a pool, ordered by name. The list is empty for an unknown pool.
+/// Lists the shares of the teams that have running, waiting or recent runs in the pool `id`, ordered by name. The list
+/// is empty for an unknown pool.
 pub fn list_shares(fork: &Fork, id: PoolId) -> Vec<TeamFractions> {
     let Some(pool) = fork.state.pool(id) else { return Vec::new() };
     let input = fork.plan_input();

@@ -1,29 +1,31 @@
-//! The position of a run in the queue of its pool: owners go first, and teams and people take turns by their shares, as in
-//! the planner.
+//! Computes the position of a run in its pool's queue.
+//!
+//! As in the planner, runs within their team's guarantee go first, and teams and people take turns according to their
+//! shares.
 
 use crate::ids::RunId;
 use crate::index::{Index, Lane, Rank};
 use crate::plan::{PlanInput, PoolConstraints, QueueWalk};
 
-/// After this many steps the rest is counted by rank.
+/// The maximum number of steps in which turns are simulated. The remaining runs are counted by rank.
 const STEPS: u64 = 100_000;
 
 /// The position of a run in the queue of its pool.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
 pub(super) struct QueuePosition {
-    /// Elements that start before it; a gang counts as one.
+    /// The number of elements that start before the run. A gang counts as one.
     pub(super) ahead: u64,
-    /// All elements in the queue.
+    /// The total number of elements in the queue.
     pub(super) waiting: u64,
-    /// A run of another team comes first only because its team has a lower share.
+    /// Whether a run of another team comes first only because its team has a lower share.
     pub(super) by_share: bool,
-    /// A run of a team mate comes first only because that person has a lower share.
+    /// Whether a run of another person in the team comes first only because that person has a lower share.
     pub(super) by_person: bool,
     /// If the run would borrow, the first run of another team that is within its guarantee.
     pub(super) first_owner: Option<RunId>,
 }
 
-/// The position of a run; `None` if it is in no queue.
+/// Returns the queue position of the run `id`, or `None` if the run is not in a queue.
 pub(super) fn position(input: &PlanInput<'_>, index: &Index, id: RunId) -> Option<QueuePosition> {
     let state = input.state;
     let run = state.run(id).filter(|run| run.startable() > 0)?;

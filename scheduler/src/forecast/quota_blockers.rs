@@ -1,4 +1,4 @@
-//! Finds and words the accounts of the [quota on what runs hold](crate::run_quota) that keep a run from starting.
+//! Finds and formats the blockers for the [run quota](crate::run_quota) accounts that keep a run from starting.
 
 use super::blocker::Blocker;
 use super::change::set_quota;
@@ -21,15 +21,16 @@ use std::fmt;
 
 const HOUR: u64 = 3_600_000;
 
-/// What quota means for one waiting run.
+/// The run quota blockers of one waiting run.
 #[derive(Default)]
 pub(super) struct QuotaFindings {
     pub(super) blockers: Vec<Blocker>,
-    /// Whether the run may start on no node, so that free capacity would not help it.
+    /// Whether quota forbids the run on every node, so that free capacity would not help it.
     pub(super) holds_run: bool,
 }
 
-/// Returns the ledger by which a pass would judge a run. The pass charges claims in advance, except to the claimant itself.
+/// Returns a copy of the run quota ledger as a planning pass would use it for `run`. A pass charges claims in advance,
+/// so the run's own claim is refunded.
 pub(super) fn copy_ledger(present: &IndexedFork, id: RunId, run: &Run, pool: &Pool) -> RunQuotas {
     let (state, now) = (present.state(), present.moment());
     let mut quota = state.copy_quota_for_plan(now);
@@ -43,7 +44,7 @@ pub(super) fn copy_ledger(present: &IndexedFork, id: RunId, run: &Run, pool: &Po
     quota
 }
 
-/// Lists the ready nodes that could hold an element of a run if they were empty.
+/// Lists the ready nodes that could hold an element of `run` if they were empty.
 pub(super) fn list_suitable_nodes(state: &State, id: RunId, run: &Run, pool: &Pool) -> Vec<NodeId> {
     let nodes = state.nodes().filter(|(node_id, node)| {
         node.pool == run.pool
@@ -54,7 +55,7 @@ pub(super) fn list_suitable_nodes(state: &State, id: RunId, run: &Run, pool: &Po
     nodes.map(|(id, _)| id).collect()
 }
 
-/// Finds the accounts that forbid a run to start, on all nodes of its pool or on some.
+/// Finds the run quota accounts that forbid the run `id` to start, on all nodes of its pool or on some.
 pub(super) fn find_quota_blockers(present: &IndexedFork, id: RunId) -> QuotaFindings {
     let (state, now) = (present.state(), present.moment());
     let found = state.run(id).and_then(|run| Some((run, state.pool(run.pool)?)));
@@ -141,7 +142,7 @@ fn build_blocker(
     }
 }
 
-/// Returns the hint that names the command which sets an allowance.
+/// Returns a hint with the command that sets `allowance` for `key`.
 pub(super) fn build_raise_hint(key: &RunQuotaKey, allowance: Allowance) -> Hint {
     let action = match key.to_machines_key() {
         Some(key) => set_quota(key, allowance),
@@ -150,7 +151,7 @@ pub(super) fn build_raise_hint(key: &RunQuotaKey, allowance: Allowance) -> Hint 
     Hint::around("", action, " raises it")
 }
 
-/// Writes one of the blockers that [`find_quota_blockers`] returns.
+/// Writes the sentence for one of the blockers that [`find_quota_blockers`] returns.
 pub(super) fn write_quota_reason(f: &mut fmt::Formatter<'_>, blocker: &Blocker) -> fmt::Result {
     let origin = |is_for_each_user: bool| if is_for_each_user { ", as for each user" } else { "" };
     if let Blocker::RunQuota { nodes: Some(nodes), .. }

@@ -6,11 +6,12 @@ use crate::state::pools::Pool;
 use crate::state::quota::{Account, Allowance, Budget, Exhausted, Now, Quota, Why};
 use crate::time::Millis;
 
-/// How many allowances are raised at most for one run.
+/// The maximum number of allowance increases that are tried for one run.
 const ROUNDS: usize = 8;
 const HOUR: u64 = 3_600_000;
 
-/// Every allowance that must be raised for `nodes` more nodes that work for `time`; `None` if raising does not help.
+/// Returns a change for every allowance that must be raised so that `pool` can run `nodes` more nodes for `time`.
+/// Returns `None` if raising allowances does not help.
 pub(super) fn compute_raised_allowances(
     quota: &Quota,
     pool: &Pool,
@@ -86,8 +87,8 @@ fn raise_one(
     }
 }
 
-/// Raises what another account lends, if that account keeps quota that it does not use: the one that keeps the most.
-/// Teams of other workspaces are left out, since the change would name them.
+/// Returns a raised lending limit for the other account that withholds the most unused quota, or `None` if no account
+/// withholds any. Teams of other workspaces are excluded, since the change would reveal their names.
 fn raise_lending(
     quota: &Quota,
     account: &Account,

@@ -1,7 +1,8 @@
-//! Estimates how long runs of a pool take, from those that have ended and those that still run.
+//! Estimates the distribution of run times in a pool, from both the runs that have ended and those that are still
+//! running.
 //!
-//! Without the latter long runs would seem too rare: of runs that started together the short ones end first. The
-//! estimate is the product-limit one (Kaplan, Meier: Nonparametric Estimation from Incomplete Observations, 1958).
+//! Without the running ones, long runs would seem too rare: of runs that started together, the short ones end first.
+//! The estimate is the product-limit one (Kaplan, Meier: Nonparametric Estimation from Incomplete Observations, 1958).
 
 use crate::ids::PoolId;
 use crate::state::State;
@@ -9,38 +10,38 @@ use crate::time::Millis;
 use serde::{Deserialize, Serialize};
 use std::collections::BTreeMap;
 
-/// Why the duration of a run is unknown.
+/// The reason why the duration of a run is unknown.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, Serialize, Deserialize)]
 #[serde(rename_all = "snake_case")]
 pub enum UnknownDuration {
-    /// It has no `expected_time`, and too few runs have ended on its pool.
+    /// The run has no `expected_time`, and too few runs have ended in its pool.
     NotStated,
-    /// It has run longer than every run before it on its pool.
+    /// The run has been running longer than every earlier run in its pool.
     LongerThanAll,
-    /// It has run longer than its `expected_time`.
+    /// The run has been running longer than its `expected_time`.
     Late,
 }
 
-/// A probability of 1; chances are parts of it.
+/// The fixed-point representation of probability 1. All probabilities in this module are fractions of this value.
 const ALL: u64 = 1 << 32;
 
 /// The number of ended runs that a 90th percentile needs: the next run outlasts all of them with probability `1 / (ended +
 /// 1)`.
 const ENOUGH: u64 = 9;
 
-/// How likely each duration is.
+/// The probability distribution of the run times in one pool.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub(super) struct RunTimeDistribution {
-    /// Durations with their chances, the shortest first.
+    /// Each observed duration with its probability, in ascending order of duration.
     ends: Vec<(Millis, u64)>,
-    /// The chance to outlast all of these durations, and how long such a run takes at least.
+    /// The minimum duration of a run that outlasts all of `ends`, and the probability of such a run.
     beyond: (Millis, u64),
-    /// How many runs have ended.
+    /// The number of runs that have ended.
     ended: u64,
 }
 
 impl RunTimeDistribution {
-    /// The distribution for each pool in which a run has ended.
+    /// Computes the distribution for each pool in which a run has ended.
     pub(super) fn of(state: &State, now: Millis) -> BTreeMap<PoolId, RunTimeDistribution> {
         let mut running: BTreeMap<PoolId, Vec<Millis>> = BTreeMap::new();
         for (_, attempt) in state.attempts() {
@@ -57,9 +58,10 @@ impl RunTimeDistribution {
         found.collect()
     }
 
-    /// Computes the distribution from `ended`, which counts ended runs by duration, the shortest first, and from how
-    /// long each of the others has been `running`. Only `seen` of `ever` ended runs are remembered, so running ones
-    /// count only by that part.
+    /// Computes the distribution from `ended`, which counts ended runs by duration in ascending order, and from the
+    /// time for which each of the other runs has been `running`. Returns `None` if `ended` is empty.
+    ///
+    /// Only `seen` of the `ever` ended runs are remembered, so running runs are weighted by that fraction.
     fn from(
         ended: Vec<(Millis, u32)>,
         mut running: Vec<Millis>,
@@ -83,7 +85,8 @@ impl RunTimeDistribution {
         Some(RunTimeDistribution { ends, beyond: (min, chance), ended: ever })
     }
 
-    /// Why these durations tell little about a run that has run for `ran` already.
+    /// Returns the reason why the distribution cannot predict a run that has already run for `ran`, or `None` if it
+    /// can.
     pub(super) fn unknown_after(&self, ran: Millis) -> Option<UnknownDuration> {
         let longest = self.ends.last().map_or(Millis(0), |(span, _)| *span);
         if ran > longest {
@@ -93,7 +96,8 @@ impl RunTimeDistribution {
         }
     }
 
-    /// How long a run takes that has run for `ran` already; `draw` returns a number below its argument.
+    /// Samples the total duration of a run that has already run for `ran`. `draw` must return a number less than its
+    /// argument.
     pub(super) fn draw_duration(&self, ran: Millis, draw: impl FnOnce(u64) -> u64) -> Millis {
         let longer = &self.ends[self.ends.partition_point(|(span, _)| *span <= ran)..];
         let (min, beyond) = self.beyond;

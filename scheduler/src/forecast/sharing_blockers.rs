@@ -1,5 +1,5 @@
-//! Finds and words the reasons that come from sharing a pool: the shares of people, owners and borrowers, protected runs,
-//! yields, and the CPUs and memory that GPUs need.
+//! Finds and formats the blockers that come from sharing a pool: the shares of people, owners and borrowers, protected
+//! runs, yields, and the CPUs and memory that are reserved for GPUs.
 
 use super::blocker::{Blocker, PersonShare};
 use super::fork::IndexedFork;
@@ -22,10 +22,10 @@ use crate::state::runs::Run;
 use std::collections::{BTreeMap, BTreeSet};
 use std::fmt;
 
-/// How many other people or runs a reason names.
+/// The maximum number of other people or runs that a blocker names.
 const NAMED: usize = 4;
 
-/// Returns the reasons beside the teams' shares for which later runs come before a run.
+/// Returns the reasons, other than the shares of teams, why later runs come before `run`.
 pub(super) fn find_order_blockers(
     present: &IndexedFork,
     (id, run): (RunId, &Run),
@@ -64,7 +64,8 @@ fn compare_people(present: &IndexedFork, id: RunId, run: &Run, pool: &Pool) -> B
     Blocker::PersonalShare { pool, team: team.to_owned(), user: own.to_owned(), shares: shares.collect() }
 }
 
-/// Reports a run without GPUs that would fit, but for the CPUs and memory that the pool keeps for its GPUs.
+/// Returns a `Blocker::KeptForGpus` if `run` uses no GPUs and would fit, except for the CPUs and memory that the pool
+/// reserves for its GPUs.
 pub(super) fn find_gpu_reserve(present: &IndexedFork, id: RunId, run: &Run, pool: &Pool) -> Option<Blocker> {
     let (state, input) = (present.state(), present.fork.plan_input());
     let Need::Part(need) = run.need else { return None };
@@ -88,8 +89,8 @@ pub(super) fn find_gpu_reserve(present: &IndexedFork, id: RunId, run: &Run, pool
     })
 }
 
-/// For a run that does not fit in a pool that cannot grow, reports the borrowers that it will stop, or else the runs that
-/// it could stop if they were not protected.
+/// Returns a blocker that names the borrowers that `run` will preempt, or else the runs that it could preempt if they
+/// were not protected. This is for a run that does not fit in a pool that cannot grow.
 pub(super) fn find_preemption_blocker(
     present: &IndexedFork,
     id: RunId,
@@ -148,7 +149,8 @@ pub(super) fn find_preemption_blocker(
     )
 }
 
-/// For a run that does not fit in a pool that cannot grow, reports the long runs that may yield to it.
+/// Returns a blocker that names the long-running runs that may yield to `run`. This is for a run that does not fit in a
+/// pool that cannot grow.
 pub(super) fn find_yield_blocker(
     present: &IndexedFork,
     id: RunId,
@@ -189,7 +191,7 @@ pub(super) fn find_yield_blocker(
     })
 }
 
-/// Lists the nodes on which a run could start if they were empty.
+/// Lists the nodes on which `run` could start if they were empty.
 fn list_open_nodes(
     present: &IndexedFork,
     (id, run): (RunId, &Run),
@@ -202,7 +204,7 @@ fn list_open_nodes(
     nodes
 }
 
-/// Formats the names of some runs, and how many more there are.
+/// Formats the names in `runs`, followed by the number of `others` that are not named.
 fn format_runs(runs: &[String], others: u64) -> String {
     match others {
         0 => list_runs(&runs.iter().map(String::as_str).collect::<Vec<_>>()),
@@ -210,7 +212,7 @@ fn format_runs(runs: &[String], others: u64) -> String {
     }
 }
 
-/// Writes one of the blockers that this module finds.
+/// Writes the sentence for a blocker that comes from sharing a pool.
 pub(super) fn write_sharing_reason(f: &mut fmt::Formatter<'_>, blocker: &Blocker) -> fmt::Result {
     match blocker {
         Blocker::PersonalShare { pool, team, user, shares } => {

@@ -1,4 +1,5 @@
-//! Finds what the nodes of a pool lack for a run: free resources now, or machines even when all are empty.
+//! Finds what a pool is missing for a run: free resources on its nodes now, or more machines even if all nodes were
+//! empty.
 
 use super::blocker::{Blocker, MissingResource, ResourceKind};
 use crate::gpus::{GpuNeed, Gpus};
@@ -12,7 +13,7 @@ use crate::state::pools::Pool;
 use crate::state::runs::Run;
 use std::cmp::Reverse;
 
-/// The node that lacks the least for one more element of a run.
+/// The node that comes closest to fitting one more element of a run, with the resources that it is missing.
 pub(super) struct ClosestNode {
     id: NodeId,
     pub(super) free: Resources,
@@ -20,8 +21,9 @@ pub(super) struct ClosestNode {
 }
 
 impl ClosestNode {
-    /// Chooses among `nodes`, each with what the run may use of it. Each missing resource counts by the fraction of the need
-    /// that is not free.
+    /// Returns the node in `nodes` that comes closest to fitting `need`, or `None` if `nodes` is empty. Each node is
+    /// given with the capacity that the run may use. Each missing resource is weighted by the fraction of the need that
+    /// is not free.
     pub(super) fn find(nodes: &[(NodeId, FreeCapacity)], need: &Resources) -> Option<ClosestNode> {
         let candidates = nodes.iter().map(|(id, usable)| {
             let free = to_resources(usable);
@@ -50,8 +52,8 @@ pub(super) fn to_resources(free: &FreeCapacity) -> Resources {
     Resources { vcpu: free.cpu as u32, memory_mib: free.memory_mib, gpu_milli: free.gpus.milli() }
 }
 
-/// Returns what a node lacks for one more element, after it has taken all that fit. Only a gang has elements that fit
-/// and still wait.
+/// Returns the resources that a node is missing for one more element, after it has taken all elements that fit. Only a
+/// gang has elements that fit and still wait.
 fn find_missing_resources(free: &Resources, devices: &Gpus, need: &Resources) -> Vec<MissingResource> {
     let gpus = need.gpus().unwrap_or(GpuNeed::None);
     let without_gpus = free.times(&Resources { gpu_milli: 0, ..*need });
@@ -85,7 +87,8 @@ fn count_gpu_fits(gpus: &Gpus, need: GpuNeed) -> u64 {
     }
 }
 
-/// Counts the machines that must join before the run can start. It is 0 if the run only has to wait for others to end.
+/// Returns the number of machines that must join before `run` can start, or 0 if the run only has to wait for others to
+/// end.
 pub(super) fn count_missing_machines(state: &State, id: RunId, run: &Run, pool: &Pool) -> u64 {
     let is_usable = |(node_id, node): &(NodeId, &Node)| {
         node.pool == run.pool && node.phase == NodePhase::Ready && state.fulfils(*node_id, id)
@@ -102,7 +105,7 @@ pub(super) fn count_missing_machines(state: &State, id: RunId, run: &Run, pool: 
     missing.div_ceil(elements_per_node(pool.capacity(), &run.need).min(max).into())
 }
 
-/// Writes a [`Blocker::Shortage`] as a sentence.
+/// Formats the fields of a [`Blocker::Shortage`] as a sentence.
 pub(super) fn format_shortage(
     node: &str,
     machine: Option<&str>,

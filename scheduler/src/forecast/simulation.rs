@@ -1,5 +1,7 @@
-//! Simulates a cluster in virtual time: the planner decides, `apply` executes, and events outside the core follow
-//! after as long as a [`DurationModel`] says. There is no consensus and no message, and no fault but the loss of nodes.
+//! Simulates a cluster in virtual time.
+//!
+//! The planner makes decisions, `apply` executes them, and events outside the core follow after the delays that a
+//! [`DurationModel`] gives. There is no consensus and no messaging, and the only fault is the loss of nodes.
 
 use super::duration_model::{DurationModel, NodeLoss, RELEASE_TIME};
 use super::fork::IndexedFork;
@@ -16,16 +18,16 @@ use crate::state::scarce::Source;
 use crate::time::{Millis, WallMicros};
 use std::collections::{BTreeMap, BTreeSet};
 
-/// How long a provider takes to refuse a node.
+/// The simulated time that a provider takes to refuse a node.
 const REFUSAL_TIME: Millis = Millis(100);
 
-/// A step gives up after this many consecutive passes without a decision.
+/// The number of consecutive planning passes without a decision after which a step gives up.
 const MAX_IDLE_PASSES: usize = 1000;
 
 /// How far a forecast looks ahead. Every budget is renewed by then.
 pub(super) const HORIZON: Millis = Millis::seconds(32 * 24 * 3600);
 
-/// Events that come by themselves.
+/// A scheduled event that happens outside the core.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord)]
 enum UpcomingEvent {
     Gone(NodeId),
@@ -36,25 +38,25 @@ enum UpcomingEvent {
     Lost(NodeId),
     Ended(Fence),
     Saved(Fence),
-    /// The provider takes the node away after this notice. Runs that end at the same moment have ended.
+    /// The provider evicts the node with the given notice. Runs that end at the same moment are processed first.
     Evicted(NodeId, Millis),
     Failed(NodeId),
 }
 
-/// One simulated future of the cluster.
+/// One simulated future of the cluster. `O` is the `DurationModel` that times the events outside the core.
 #[derive(Clone, Debug)]
 pub struct Simulation<O> {
     present: IndexedFork,
     started_at: (Millis, WallMicros),
     outside: O,
     upcoming: BTreeSet<(Millis, UpcomingEvent)>,
-    /// The domains of nodes that are on their way.
+    /// The domains of the nodes that have been requested but are not ready yet.
     domains: BTreeMap<NodeId, String>,
     look_again: Option<Millis>,
 }
 
 impl<O: DurationModel> Simulation<O> {
-    /// Starts a future from this moment.
+    /// Creates a simulation that starts from `present`, and times external events with the model `outside`.
     pub fn from(mut present: IndexedFork, outside: O) -> Simulation<O> {
         present.mark_all();
         let started = (present.fork.now, present.fork.wall);
@@ -70,17 +72,17 @@ impl<O: DurationModel> Simulation<O> {
         simulation
     }
 
-    /// The replicated state at the simulated time.
+    /// Returns the replicated state at the simulated time.
     pub fn state(&self) -> &State {
         self.present.state()
     }
 
-    /// The simulated time, on the cluster's clock.
+    /// Returns the simulated time, on the cluster's clock.
     pub fn now(&self) -> Millis {
         self.present.fork.now
     }
 
-    /// How much time the simulation has covered.
+    /// Returns the simulated time that has passed since the simulation started.
     pub fn elapsed(&self) -> Millis {
         self.now().since(self.started_at.0)
     }
@@ -89,22 +91,23 @@ impl<O: DurationModel> Simulation<O> {
         WallMicros(self.started_at.1.0.saturating_add(self.elapsed().0.saturating_mul(1000)))
     }
 
-    /// The model that tells how long events take.
+    /// Returns the duration model.
     pub fn outside(&self) -> &O {
         &self.outside
     }
 
-    /// Mutable access to the duration model.
+    /// Returns a mutable reference to the duration model.
     pub fn outside_mut(&mut self) -> &mut O {
         &mut self.outside
     }
 
-    /// The simulated cluster, for an [`estimate`](super::estimate()) or other futures.
+    /// Returns the simulated cluster in its current state, for an [`estimate`](super::estimate()) or further
+    /// simulations.
     pub fn present(&self) -> &IndexedFork {
         &self.present
     }
 
-    /// Applies a request of a client now.
+    /// Applies a client's command at the current simulated time.
     ///
     /// # Errors
     /// The refusal of the core; nothing has changed then.
@@ -114,26 +117,29 @@ impl<O: DurationModel> Simulation<O> {
         reply.unwrap_or(Err(Refusal::Uncertain))
     }
 
-    /// Applies a report of an agent or a provider now, such as that a machine which has joined is ready.
+    /// Applies a report of an agent or a provider at the current simulated time, such as that a machine which has
+    /// joined is ready.
     pub fn observe(&mut self, observation: Observation) {
         self.apply(vec![Command::Observed(observation)]);
     }
 
-    /// Goes on until something is decided or happens, and returns the events; `None` once nothing more
-    /// comes by itself.
+    /// Advances the simulation until the next decision or external event, and returns the resulting events. Returns
+    /// `None` once nothing more happens without further input.
     pub fn step(&mut self) -> Option<Vec<Event>> {
         self.step_before(Millis::NEVER)
     }
 
-    /// Goes on until this moment.
+    /// Runs the simulation until the time `end`.
     pub fn advance_to(&mut self, end: Millis) {
         while self.step_before(end).is_some() {}
         self.present.fork.now = self.now().max(end);
     }
 
-    /// Goes on until something is decided or happens, and returns the events. Returns `None` if nothing more does
-    /// before `end`, and leaves the time as it is. [`step`](Simulation::step) gives up when the planner has decided
-    /// nothing many times in a row; this does not.
+    /// Advances the simulation until the next decision or external event, and returns the resulting events. Returns
+    /// `None`, without moving the time to `end`, if nothing more happens before `end`.
+    ///
+    /// Unlike [`step`](Simulation::step), this does not give up when the planner has decided nothing many times in a
+    /// row.
     pub fn step_until(&mut self, end: Millis) -> Option<Vec<Event>> {
         loop {
             if let Some(events) = self.step_before(end) {
@@ -148,9 +154,11 @@ impl<O: DurationModel> Simulation<O> {
         }
     }
 
-    /// Sets the time to `at`, and applies requests of clients, after everything else that happens at that moment. The
-    /// planner decides afterwards. Call this only when [`step_until`](Simulation::step_until) has returned `None` for
-    /// `at`: otherwise the planner does not see what happens before.
+    /// Sets the time to `at`, and applies the client commands in `requests` after everything else that happens at that
+    /// moment. Returns their outcomes. The planner runs afterwards.
+    ///
+    /// Call this only when [`step_until`](Simulation::step_until) has returned `None` for `at`; otherwise the planner
+    /// does not see what happens before `at`.
     pub fn ask_at(&mut self, at: Millis, requests: Vec<ClientCommand>) -> Vec<Result<Outcome, Refusal>> {
         self.present.fork.now = self.now().max(at);
         let mut commands = self.due_reports();
@@ -160,7 +168,7 @@ impl<O: DurationModel> Simulation<O> {
         self.apply(commands).replies.into_iter().skip(own).map(|(_, reply)| reply).collect()
     }
 
-    /// Drops the runs that have ended from the state. Long simulations would keep more and more of them.
+    /// Drops the runs that have ended from the state, which would otherwise keep growing in a long simulation.
     pub fn forget_ended(&mut self) {
         let runs = self.state().runs().ended().map(|(_, run)| run).collect();
         self.apply(vec![Command::Plan(PlanCommand::Forget { runs })]);
@@ -188,7 +196,8 @@ impl<O: DurationModel> Simulation<O> {
         None
     }
 
-    /// Decides once without letting time go on; `None` if there is nothing more to decide.
+    /// Runs the planner once without advancing the time, and returns the resulting events. Returns `None` if there is
+    /// nothing more to decide.
     pub(super) fn step_now(&mut self) -> Option<Vec<Event>> {
         self.decide()
     }
@@ -197,7 +206,8 @@ impl<O: DurationModel> Simulation<O> {
         self.present
     }
 
-    /// Lets the planner decide what is due at this moment.
+    /// Runs the planner at the current time and applies its commands. Returns the resulting events, or `None` if it
+    /// decided nothing.
     fn decide(&mut self) -> Option<Vec<Event>> {
         if self.look_again.is_some_and(|at| at <= self.now()) {
             self.look_again = None;
@@ -218,7 +228,8 @@ impl<O: DurationModel> Simulation<O> {
         Some(self.apply(plan.commands.into_iter().map(Command::Plan).collect()).events)
     }
 
-    /// The events that are due, as drivers would report them.
+    /// Removes the upcoming events that are due, and returns them as the commands with which a driver would report
+    /// them.
     fn due_reports(&mut self) -> Vec<Command> {
         let until = self.now();
         let mut commands = Vec::new();
@@ -283,7 +294,7 @@ impl<O: DurationModel> Simulation<O> {
         }
     }
 
-    /// The provider refuses a node for the reason that it gave last.
+    /// Returns an observation in which the provider refuses `node` for the same reason as last time.
     fn repeat_refusal(&self, node: NodeId) -> Option<Observation> {
         let pool = self.state().pool(self.state().node(node)?.pool)?;
         let (scarce, reason) = match self.state().scarce().of(pool) {
@@ -306,7 +317,7 @@ impl<O: DurationModel> Simulation<O> {
         changes
     }
 
-    /// Schedules the events outside the core that follow from these changes.
+    /// Schedules the events outside the core that follow from `changes`.
     fn schedule_effects(&mut self, changes: &Changes) {
         for event in &changes.events {
             self.outside.sees(event, self.present.fork.now);
@@ -394,7 +405,7 @@ impl<O: DurationModel> Simulation<O> {
             .extend(after.map(|after| (now.after(after.max(Millis(1))), UpcomingEvent::Saved(fence))));
     }
 
-    /// Schedules what was under way before the simulation began.
+    /// Schedules the completion of everything that was in progress when the simulation started.
     fn schedule_pending(&mut self) {
         let state = self.state().fork();
         let now = self.now();

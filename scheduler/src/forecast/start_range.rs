@@ -1,4 +1,4 @@
-//! When a run starts at the earliest and at the latest, if runs of unknown duration are before it.
+//! Computes the earliest and latest start of a run that waits behind runs of unknown duration.
 
 use super::estimate::{Estimate, EstimateEffort, UnknownStart, estimate_with, reaches};
 use super::expected_durations::{LikelyDurations, UnknownEnds};
@@ -13,43 +13,46 @@ use crate::sorting::CompactSort;
 use crate::time::Millis;
 use serde::{Deserialize, Serialize};
 
-/// How many runs of unknown duration are tried as the cause.
+/// The maximum number of runs of unknown duration that are tested as the cause of the wait.
 const CAUSES: usize = 8;
-/// How many of them are named.
+/// The maximum number of runs of unknown duration that a range names.
 const NAMED: usize = 3;
-/// How many futures are simulated for each limit if durations are drawn.
+/// The number of futures that are simulated for each bound of the range if durations are drawn at random.
 const FUTURES: u64 = 3;
 
-/// The range in which a run starts.
+/// The time range in which a run is expected to start.
 #[derive(Clone, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
 pub struct StartRange {
-    /// Milliseconds from now: the start if all runs of unknown duration end at once.
+    /// The milliseconds until the run starts if all runs of unknown duration end immediately.
     pub earliest_ms: u64,
-    /// The start if they never end; absent if the run does not start then.
+    /// The milliseconds until the run starts if the runs of unknown duration never end, or `None` if the run does not
+    /// start in that case.
     pub latest_ms: Option<u64>,
-    /// Runs of unknown duration that decide when the run starts. Those of other workspaces are not named.
+    /// The runs of unknown duration that determine when the run starts. Runs of other workspaces are not named.
     pub depends_on: Vec<String>,
-    /// Why the duration of the first of them is unknown.
+    /// The reason why the duration of the first run in `depends_on` is unknown.
     pub unknown: Option<UnknownDuration>,
-    /// Whether the start depends on the domains in which the provider makes nodes.
+    /// Whether the start depends on the domains in which the provider creates nodes.
     #[serde(default)]
     pub depends_on_domains: bool,
     /// Whether `latest_ms` is notably later because runs that are stopped may use their whole grace period.
     #[serde(default)]
     pub depends_on_grace: bool,
-    /// Whether `latest_ms` is absent only because a yield, a move, a wrong prediction or a booking may let another run go first.
+    /// Whether `latest_ms` is `None` only because a yield, a move, a wrong prediction or a booking may let another run
+    /// go first.
     #[serde(default)]
     pub may_be_overtaken: bool,
 }
 
 impl StartRange {
-    /// The range of an estimate that depends on no run of unknown duration.
+    /// Creates the range for an `estimate` that depends on no run of unknown duration. Returns `None` if the estimate
+    /// has no start time.
     pub(super) fn from_estimate(estimate: &Estimate) -> Option<StartRange> {
         let earliest_ms = estimate.earliest_ms.or(estimate.p50_ms)?;
         Some(StartRange { earliest_ms, latest_ms: estimate.p90_ms, ..StartRange::default() })
     }
 
-    /// The estimate as a sentence, with what it depends on.
+    /// Formats `estimate` as a sentence that also states what the start depends on.
     pub(super) fn sentence(&self, estimate: &Estimate) -> String {
         let Some(unknown) = self.unknown else {
             return if let Some(latest) = self.latest_ms.filter(|_| self.depends_on_grace) {
@@ -105,13 +108,14 @@ impl StartRange {
         format!("{start}: it waits for {runs}, {why}")
     }
 
-    /// Whether there is no latest start.
+    /// Returns `true` if the range has no latest start.
     pub(super) fn is_open(&self) -> bool {
         self.latest_ms.is_none()
     }
 }
 
-/// The estimate, and the range in which the run starts if runs of unknown duration matter to it.
+/// Estimates when `run` starts, and computes the range of its start, allowing for any runs of unknown duration that
+/// affect it.
 pub(super) fn estimate_range(
     present: &IndexedFork,
     run: RunId,
@@ -132,7 +136,8 @@ pub(super) fn estimate_range(
     (estimate, range.map(|range| search.allow_for_grace(range)))
 }
 
-/// Simulates futures that differ only in when runs of unknown duration end.
+/// A search for the bounds of a `StartRange`. It simulates futures that differ only in when runs of unknown duration
+/// end.
 struct RangeSearch<'a> {
     present: &'a IndexedFork,
     run: RunId,
@@ -140,17 +145,18 @@ struct RangeSearch<'a> {
     durations: &'a LikelyDurations,
 }
 
-/// How one future went.
+/// The outcome of one simulated future.
 struct SimulatedFuture {
-    /// When the run started.
+    /// The time until the run started, or `None` if it did not start.
     start: Option<Millis>,
     unknown: Vec<(RunId, UnknownDuration)>,
-    /// Whether a known duration was drawn, so that another seed gives another future.
+    /// Whether a duration was drawn at random from a known distribution, so that another seed gives another future.
     is_random: bool,
 }
 
 impl RangeSearch<'_> {
-    /// The range, if it is known that the run starts, and runs of unknown duration matter to it.
+    /// Returns the range of the start, or `None` unless the run is known to start and runs of unknown duration affect
+    /// when.
     fn range(&self) -> Option<StartRange> {
         let first = self.follow(UnknownEnds::Never, 1);
         let seeds = if first.is_random { FUTURES } else { 1 };
@@ -201,7 +207,8 @@ impl RangeSearch<'_> {
         }
     }
 
-    /// Lists each other run once, beginning with those of the run's own pool.
+    /// Returns `causes` without duplicates and without the waiting run itself, starting with the runs of the waiting
+    /// run's pool.
     fn order_causes(&self, mut causes: Vec<(RunId, UnknownDuration)>) -> Vec<(RunId, UnknownDuration)> {
         let pool_of = |run| self.present.state().run(run).map(|run| run.pool);
         let own = pool_of(self.run);
@@ -211,8 +218,11 @@ impl RangeSearch<'_> {
         causes
     }
 
-    /// Raises the latest start if the end of a run can delay it: a run that is ahead in the queue may then reserve the
-    /// nodes on which this one would have passed it.
+    /// Returns `latest`, raised if the end of one of `causes` can delay the start, or `None` if the run may then not
+    /// start at all.
+    ///
+    /// When a run ends, a run that is ahead in the queue may reserve the nodes on which the waiting run would have
+    /// overtaken it.
     fn allow_for_earlier_runs(&self, latest: Millis, causes: &[(RunId, UnknownDuration)]) -> Option<Millis> {
         if self.present.position(self.run).ahead == 0 {
             return Some(latest);
@@ -222,7 +232,8 @@ impl RangeSearch<'_> {
         })
     }
 
-    /// The runs after whose end the run starts sooner; if no single one is enough, those of its pool.
+    /// Returns the `causes` whose end alone makes the run start sooner. If no single cause is enough, returns the
+    /// causes in the run's pool.
     fn decisive(
         &self,
         causes: Vec<(RunId, UnknownDuration)>,

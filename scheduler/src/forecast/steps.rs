@@ -1,4 +1,4 @@
-//! Forecasts for parents: which run holds one up, and when the steps of a new one would end.
+//! Forecasts for runs with steps: which run is holding up a parent, and when the steps of a new parent would end.
 
 use super::advice::{Advice, advise};
 use super::dry_run::{Price, as_if_submitted};
@@ -16,29 +16,33 @@ use crate::tree::{StepGraph, TreeAction};
 use std::cmp::Reverse;
 use std::collections::{BTreeMap, BTreeSet};
 
-/// Decisions and events that are simulated at most.
+/// The maximum number of decisions and events that a dry run of steps simulates.
 const EFFORT: usize = 40_000;
 
-/// What would happen to the steps of a parent.
+/// The result of a dry run of a parent: what would happen to its steps.
 #[derive(Clone, Debug, Default, PartialEq, Eq)]
 pub struct StepsForecast {
-    /// The same parent was submitted before: nothing would be added.
+    /// Whether the same parent was submitted before, in which case nothing would be added.
     pub known: bool,
-    /// By position: the pool in which a step would be queued, and when it would start.
+    /// The pool in which each step would be queued and, if known, when it would start, by the step's position.
     pub starts: BTreeMap<u32, (String, Option<Millis>)>,
-    /// When the last step would end; absent if the simulation did not get there.
+    /// The time at which the last step would end, or `None` if the simulation did not get that far.
     pub ends: Option<Millis>,
-    /// By pool: the nodes that steps use, for as long as they do.
+    /// The price of the nodes that the steps use, for as long as they use them, by pool name.
     pub prices: BTreeMap<String, Price>,
-    /// If `ends` is absent, the position of the step that is stuck; `None` if the parent itself waits. `advice` says why.
+    /// If `ends` is `None`, the position of the step that is stuck, or `None` if the parent itself is waiting. `advice`
+    /// explains why.
     pub waiting: Option<u32>,
     pub advice: Advice,
     /// Runs that would be preempted for steps, and queued again.
     pub stops: BTreeSet<String>,
 }
 
-/// The run below `parent` that holds it up: one that is queued if there is any, and of these the one with the longest chain of
-/// steps behind it. `needs` are those of the parent's steps, each of which needs only earlier ones.
+/// Returns the descendant of `parent` that is holding it up, or `None` if no child is still open. Queued runs are
+/// preferred, and among them the one with the longest chain of steps that depend on it.
+///
+/// `needs` lists, for each of the parent's steps, the positions of the steps that it depends on. A step depends only on
+/// earlier ones.
 pub fn holding_run(state: &State, parent: RunId, needs: &[Vec<u32>]) -> Option<RunId> {
     let mut behind = vec![0_u32; needs.len()];
     for (step, needs) in needs.iter().enumerate().rev() {
@@ -58,7 +62,8 @@ pub fn holding_run(state: &State, parent: RunId, needs: &[Vec<u32>]) -> Option<R
     holding.max().map(|(.., Reverse(run))| run)
 }
 
-/// Simulates a parent from now on. Each step takes its expected time, or ends at once with its result.
+/// Simulates submitting `parent` now and running its steps. Each step takes its expected time, or ends immediately if
+/// `steps` gives it a result.
 ///
 /// # Errors
 /// The reason for which the parent or a step would be refused.
@@ -160,7 +165,7 @@ impl StepsForecast {
     }
 }
 
-/// The nodes on which steps run. Steps that share one pay for it once.
+/// The usage of nodes by a parent's steps, by pool. A node that several steps share is counted once.
 #[derive(Default)]
 struct UsedNodes {
     since: Millis,

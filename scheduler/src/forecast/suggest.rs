@@ -1,5 +1,6 @@
-//! Finds the smallest changes that would start a run. Each suggestion was tried on a fork: the run must start there
-//! although no running attempt ends.
+//! Finds the smallest changes that would start a run.
+//!
+//! Each suggestion is tested on a fork, where the run must start even though no running attempt ends.
 
 use super::blocker::{Blocker, GpuOutageCause};
 use super::change::{Change, Resubmission};
@@ -22,43 +23,43 @@ use crate::state::runs::{Band, Run};
 use crate::time::Millis;
 use serde::{Deserialize, Serialize};
 
-/// How many changes are tried for a run.
+/// The maximum number of changes that are tested for one run.
 const TRIES: u64 = 64;
-/// How many steps a try may take.
+/// The maximum number of simulation steps for testing one change.
 const STEPS: usize = 4096;
-/// A suggestion adds at most this many nodes to a pool.
+/// The maximum number of nodes that a suggestion adds to a pool.
 const NODES: u64 = 4096;
-/// A suggestion resumes at most this many nodes.
+/// The maximum number of nodes that a suggestion resumes.
 const RESUMED: usize = 4;
-/// How many other pools are suggested.
+/// The maximum number of other pools that are suggested.
 const POOLS: usize = 2;
 
-/// Changes that together start a run.
+/// A set of changes that together would start a waiting run.
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
 pub struct Suggestion {
-    /// All of them are necessary.
+    /// The changes to make, all of which are necessary.
     pub changes: Vec<Change>,
-    /// What to do, as a sentence.
+    /// A sentence that describes what to do.
     pub text: String,
-    /// What a user types for it.
+    /// The shell commands that make the changes.
     pub commands: Vec<String>,
-    /// How soon the run starts then, in milliseconds, as far as that is known.
+    /// The milliseconds until the run starts after the changes, as far as that is known.
     pub starts_in_ms: u64,
-    /// Runs that are stopped for it at once, and queued again.
+    /// The runs that the changes immediately stop and queue again.
     #[serde(default)]
     pub stops: Vec<String>,
-    /// Waiting runs that start later because of it.
+    /// The waiting runs that start later because of the changes.
     #[serde(default)]
     pub delays: Vec<String>,
 }
 
-/// Looks for changes that start one run.
+/// A search for changes that would start one run.
 pub(super) struct SuggestionSearch<'a> {
     present: &'a IndexedFork,
     id: RunId,
     run: &'a Run,
     pool: &'a Pool,
-    /// Whether the run is in the queue already, or would only be submitted.
+    /// Whether the run is already in the queue, as opposed to being the subject of a dry run.
     submitted: bool,
     tries: u64,
 }
@@ -72,7 +73,8 @@ impl<'a> SuggestionSearch<'a> {
         Some(SuggestionSearch { present, id, run, pool, submitted, tries })
     }
 
-    /// One suggestion of each kind, with the smallest changes that start the run; none if it starts without any.
+    /// Returns one suggestion of each kind, with the smallest changes that start the run. The list is empty if the run
+    /// starts without any change.
     pub(super) fn all(&mut self, reasons: &[Blocker]) -> Vec<Suggestion> {
         if self.start_after(&[]).is_some() {
             return Vec::new();
@@ -105,7 +107,8 @@ impl<'a> SuggestionSearch<'a> {
         found
     }
 
-    /// How soon the run starts after these changes, if it does while all other runs go on.
+    /// Simulates `changes`, and returns the time until the run starts. Returns `None` if the run does not start soon
+    /// while all other runs continue, or if no tries are left.
     fn start_after(&mut self, changes: &[Change]) -> Option<Millis> {
         self.tries = self.tries.checked_sub(1)?;
         let state = self.present.state();
@@ -157,7 +160,7 @@ impl<'a> SuggestionSearch<'a> {
         Some(self.suggestion(changes, starts_in))
     }
 
-    /// Resumes as few drained nodes as possible, idle ones first.
+    /// Suggests resuming as few drained nodes as possible, idle ones first.
     fn suggest_resuming_nodes(&mut self) -> Option<Suggestion> {
         let state = self.present.state();
         let drained = self.present.index.pool_nodes(self.run.pool)?.cordoned().map(|(_, node)| node);
@@ -167,7 +170,7 @@ impl<'a> SuggestionSearch<'a> {
             .find_map(|count| self.try_one(Change::Resume { nodes: drained[..count].to_vec() }))
     }
 
-    /// Resumes the drained GPUs that the reasons name, or as few of them as start the run.
+    /// Suggests resuming the drained GPUs that `reasons` name, using as few of them as start the run.
     fn suggest_resuming_gpus(&mut self, reasons: &[Blocker]) -> Option<Suggestion> {
         let state = self.present.state();
         let find_drained = |reason: &Blocker| match reason {
@@ -181,7 +184,7 @@ impl<'a> SuggestionSearch<'a> {
         choices.find_map(|gpus| self.try_one(Change::ResumeGpus { gpus: gpus.to_vec() }))
     }
 
-    /// Finds the longest time with which a run that states none would end before a booking.
+    /// Suggests the longest expected time with which a run that has none would end before a booking.
     fn suggest_expected_time(&mut self, reasons: &[Blocker]) -> Option<Suggestion> {
         const MINUTE: u64 = 60_000;
         reasons.iter().rev().find_map(|reason| {
@@ -192,7 +195,7 @@ impl<'a> SuggestionSearch<'a> {
         })
     }
 
-    /// Raises the limits that keep the pool from growing, by as few nodes as possible.
+    /// Suggests raising the limits that keep the pool from growing, by as few nodes as possible.
     fn suggest_raising_limits(&mut self) -> Option<Suggestion> {
         let mut too_few = None;
         let mut nodes = 0;
@@ -232,7 +235,8 @@ impl<'a> SuggestionSearch<'a> {
         Some(self.suggestion(changes, starts_in))
     }
 
-    /// All limits that must be raised for this many more nodes, if the run starts then.
+    /// Returns the changes that raise all limits far enough for `nodes` more nodes, and the time until the run then
+    /// starts. Returns `None` if the run would still not start.
     fn with_nodes(&mut self, nodes: u64) -> Option<(Vec<Change>, Millis)> {
         let state = self.present.state();
         let mut changes = Vec::new();
@@ -271,7 +275,7 @@ impl<'a> SuggestionSearch<'a> {
         Some((changes, starts_in))
     }
 
-    /// The cheapest other pools of the workspace on which the run would start.
+    /// Suggests the cheapest other pools of the workspace in which the run would start.
     fn suggest_other_pools(&mut self) -> Vec<Suggestion> {
         let family = &self.pool.settings.size.family;
         let mut others: Vec<(u64, PoolId, Resubmission)> = usable_pools(self.present.state(), self.run)
@@ -294,13 +298,13 @@ impl<'a> SuggestionSearch<'a> {
         tried.filter_map(|(_, _, instead)| self.try_one(Change::Instead(instead))).take(POOLS).collect()
     }
 
-    /// Lets a gang run in different domains, if it must be in one.
+    /// Suggests letting a gang span several domains, if it currently must be in one.
     fn any_domain(&mut self) -> Option<Suggestion> {
         self.run.gang().filter(|gang| gang.topology == Topology::Required)?;
         self.try_one(Change::Instead(Resubmission { any_domain: true, ..Resubmission::default() }))
     }
 
-    /// The largest number of instances for which there is free capacity now.
+    /// Suggests the largest number of instances for which there is free capacity now.
     fn suggest_fewer_instances(&mut self) -> Option<Suggestion> {
         let mut found = None;
         let mut low = 1;
@@ -319,7 +323,8 @@ impl<'a> SuggestionSearch<'a> {
         found
     }
 
-    /// The free capacity of the emptiest node, if that is less than the run asks for, and not fewer GPUs.
+    /// Suggests shrinking the run's need to the free capacity of the emptiest node, if that is less than the run
+    /// requests but has enough GPUs.
     fn smaller_need(&mut self) -> Option<Suggestion> {
         let takes = self.run.need.on(self.pool.capacity());
         let free = self.present.index.pool_nodes(self.run.pool).into_iter().flat_map(PoolNodes::free);
@@ -337,7 +342,7 @@ impl<'a> SuggestionSearch<'a> {
         self.try_one(Change::Instead(Resubmission { need: Some(need), ..Resubmission::default() }))
     }
 
-    /// The next higher priority that lets the run start, within the limit of its pool.
+    /// Suggests the next higher priority that lets the run start, within the limit of its pool.
     fn suggest_higher_priority(&mut self) -> Option<Suggestion> {
         let max = self.present.state().find_max_priority(self.id).unwrap_or(u8::MAX);
         let allowed = [50, 75].into_iter().map(|priority: u8| priority.min(max));
@@ -348,8 +353,10 @@ impl<'a> SuggestionSearch<'a> {
     }
 }
 
-/// The other pools that could execute the run, except those of other teams. A whole-node run needs nodes at least as large
-/// as its current ones. GPU pools are too expensive to suggest for a run in a pool without GPUs.
+/// Returns the other pools that could execute `run`, except those of other teams.
+///
+/// A whole-node run needs nodes at least as large as its current ones. GPU pools are too expensive to suggest for a run
+/// in a pool without GPUs.
 fn usable_pools<'a>(state: &'a State, run: &'a Run) -> impl Iterator<Item = (PoolId, &'a Pool)> {
     let own = state.pool(run.pool).map(Pool::capacity);
     let of_its_team = |pool: &Pool| pool.settings.team.as_deref().is_none_or(|team| team == run.team());
@@ -365,7 +372,8 @@ fn usable_pools<'a>(state: &'a State, run: &'a Run) -> impl Iterator<Item = (Poo
     })
 }
 
-/// The suggestion to wait, if it is known how long; `is_latest` if the run may start sooner.
+/// Returns the suggestion to wait for `ms` milliseconds. `is_latest` means that this is an upper bound, and the run may
+/// start sooner.
 pub(super) fn wait(ms: u64, is_latest: bool) -> Suggestion {
     let change = Change::Wait { ms };
     let text = if is_latest {

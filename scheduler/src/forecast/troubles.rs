@@ -18,10 +18,11 @@ use crate::state::rentals::SpendingKind;
 use crate::time::Millis;
 use std::collections::BTreeMap;
 
-/// A problem that flaps is reported at most once in this time.
+/// The minimum interval between two reports of a problem that flaps.
 const QUIET: Millis = Millis::seconds(600);
 
-/// The troubles that have begun or ended since the state was last told; `None` if there are none.
+/// Returns a command that reports the problems that have started or ended since the last report in `state`, or `None`
+/// if there are none.
 pub fn changed_troubles(state: &State, index: &Index, now: Now) -> Option<WebhookCommand> {
     let mut present = BTreeMap::new();
     for (id, pool) in state.pools() {
@@ -73,7 +74,8 @@ fn troubles(state: &State, index: &Index, now: Now, id: PoolId, pool: &Pool) -> 
     found
 }
 
-/// How many nodes the pool must get at once for its next run, or for its minimum; 0 if it needs none.
+/// Returns the number of nodes that `pool` must get at once for its next run or to reach its minimum size, or 0 if it
+/// needs none.
 fn count_missing_nodes(state: &State, index: &Index, id: PoolId, pool: &Pool) -> u64 {
     if state.pool_drain(id).is_some() {
         return 0;

@@ -1,5 +1,6 @@
-//! Tells what one run may use of the nodes of its pool. It asks the planner's timeline, so that an explanation counts as
-//! free exactly what placement does.
+//! Computes the capacity that one run may use on the nodes of its pool.
+//!
+//! The planner's timeline is queried, so that an explanation counts as free exactly what placement does.
 
 use crate::demand::Demand;
 use crate::ids::{Fence, NodeId, RunId};
@@ -11,7 +12,7 @@ use crate::plan::{Eligibility, PlanInput, PoolInPass, PoolTimeline};
 use crate::state::pools::Pool;
 use crate::state::runs::{Attempt, Run};
 
-/// A pool as one run sees it, without the reservations of other runs.
+/// The capacity of a pool that one run may use, ignoring the reservations of other runs.
 pub(super) struct UsableCapacity<'a> {
     pub(super) view: PoolInPass<'a>,
     pub(super) who: Eligibility,
@@ -19,7 +20,7 @@ pub(super) struct UsableCapacity<'a> {
     timeline: PoolTimeline,
 }
 
-/// Adds up how many elements fit on all hosts.
+/// Returns the total number of elements that fit on `hosts`.
 pub(super) fn count_places(hosts: &[(NodeId, u32)]) -> u64 {
     hosts.iter().map(|(_, count)| u64::from(*count)).sum()
 }
@@ -41,17 +42,19 @@ impl<'a> UsableCapacity<'a> {
         UsableCapacity { view, who: Eligibility::new(id, &demand), demand, timeline }
     }
 
-    /// Lists the bookings of the pool that have windows to come, by the start of the next one.
+    /// Lists the pool's bookings that have current or future windows, ordered by the start of the next window.
     pub(super) fn list_bookings(&self) -> &[PlannedBooking] {
         &self.timeline.bookings
     }
 
-    /// Returns what the run may use of a node now, or `None` if the node is not ready or is booked as a whole.
+    /// Returns the capacity that the run may use on `node` now, or `None` if the node is not ready or is booked as a
+    /// whole.
     pub(super) fn find_free(&self, node: NodeId) -> Option<FreeCapacity> {
         self.timeline.find_opening(self.view, node, self.demand.time, &self.who)?.to_free()
     }
 
-    /// Lists the nodes on which elements fit now, each with their number. The GPUs may be of several models.
+    /// Lists the nodes on which elements of the run fit now, each with the number of elements. The GPUs may be of
+    /// several models.
     pub(super) fn list_hosts(&self) -> Vec<(NodeId, u32)> {
         let PoolInPass { input, id, nodes, .. } = self.view;
         let mut hosts = nodes.pool(id).map(|nodes| nodes.hosts(&self.demand.need)).unwrap_or_default();
@@ -59,14 +62,15 @@ impl<'a> UsableCapacity<'a> {
         self.timeline.narrow_hosts(self.view, &self.who, &self.demand, &hosts)
     }
 
-    /// Narrows hosts to the GPU model with the most places, if the run must keep to one model.
+    /// Narrows `hosts` to the GPU model on which the most elements fit, if the run must use a single model.
     pub(super) fn keep_to_one_model(&self, hosts: &[(NodeId, u32)]) -> Vec<(NodeId, u32)> {
         let narrow = |who: Eligibility| self.timeline.narrow_hosts(self.view, &who, &self.demand, hosts);
         let alternatives = self.who.list_alternatives(self.view).into_iter();
         alternatives.map(narrow).max_by_key(|hosts| count_places(hosts)).unwrap_or_default()
     }
 
-    /// Returns whether the run fits on these nodes without the attempts that are stopping and those that `is_gone` selects.
+    /// Returns whether the run would fit on `nodes` without the attempts that are stopping and those that `is_gone`
+    /// selects.
     pub(super) fn fits_without(&self, nodes: &[NodeId], is_gone: &dyn Fn(Fence) -> bool) -> bool {
         let now = self.view.input.now;
         let leaves = |fence: Fence, attempt: &Attempt| attempt.stopping.is_some() || is_gone(fence);

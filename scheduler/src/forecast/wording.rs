@@ -1,4 +1,4 @@
-//! Writes the reasons why a run waits as sentences.
+//! Formats the reasons why a run waits as sentences.
 
 use super::blocker::{Blocker, TeamShare};
 use super::booking_blockers::{build_booking_hint, write_booking_reason};
@@ -15,7 +15,7 @@ use crate::resources::Resources;
 use crate::state::rentals::SpendingKind;
 use std::fmt;
 
-/// The runs that must end first, by how they must end.
+/// Formats the runs that must end first, grouped by how they must end.
 fn format_awaited(runs: &[After]) -> String {
     let groups = [DependsOn::Completed, DependsOn::Failed, DependsOn::Ended].map(|on| {
         let names: Vec<&str> =
@@ -44,7 +44,7 @@ fn format_milestones(awaited: &[AfterMilestone]) -> String {
     named.chain(rest).collect::<Vec<_>>().join(", and ")
 }
 
-/// A few names, and how many more there are.
+/// Formats up to three run names, or two and the number of others, followed by `has` or `have`.
 fn list_names(runs: &[&str]) -> String {
     match runs {
         [one] => format!("run {one} has"),
@@ -55,17 +55,17 @@ fn list_names(runs: &[&str]) -> String {
     }
 }
 
-/// An amount of US dollars, to the cent.
+/// Formats `micros`, in millionths of a US dollar, as dollars and cents, such as `$1.50`.
 pub fn money(micros: u64) -> String {
     format!("${:.2}", micros as f64 / 1e6)
 }
 
-/// Resources in words, without those that are not asked for.
+/// Formats resources as text, omitting those whose amount is zero.
 pub(super) fn amount(amount: &Resources) -> String {
     format_free(amount, amount)
 }
 
-/// Describes free resources, including the exhausted ones that `need` asks for.
+/// Formats the free resources in `amount`. A resource whose amount is zero is included only if `need` requests it.
 pub(super) fn format_free(amount: &Resources, need: &Resources) -> String {
     if *amount == Resources::default() {
         return "nothing".to_owned();
@@ -85,7 +85,7 @@ pub(super) fn format_free(amount: &Resources, need: &Resources) -> String {
     parts.join(", ")
 }
 
-/// For example `1 node`, `2 nodes`.
+/// Formats `number` with the noun `of` in the singular or plural, such as `1 node` or `2 nodes`.
 pub(super) fn count(number: u64, of: &str) -> String {
     format!("{number} {of}{}", if number == 1 { "" } else { "s" })
 }
@@ -171,7 +171,8 @@ impl Blocker {
         }
     }
 
-    /// What the user can do about it. The reason's text ends with it.
+    /// Returns advice on what the user can do about this blocker, if there is any. The blocker's `Display` text ends
+    /// with the hint.
     pub fn hint(&self) -> Option<Hint> {
         let resumes = |action| Hint::around("", action, " lets runs start there again");
         Some(match self {
@@ -206,7 +207,7 @@ impl Blocker {
         })
     }
 
-    /// Reasons that lie in the run itself, or in its position in the queue.
+    /// Writes the sentence for a blocker that concerns the run itself, or its position in the queue.
     fn write_run_reason(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
         match self {
             Blocker::Held { .. } => write!(f, "it is held"),
@@ -272,7 +273,7 @@ impl Blocker {
         }
     }
 
-    /// Reasons that lie in the free capacity of nodes.
+    /// Writes the sentence for a blocker that concerns the free capacity of nodes.
     fn write_capacity_reason(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
         match self {
             Blocker::Capacity { pool, need, ready: 0, large_only, .. } => {
@@ -332,7 +333,7 @@ impl Blocker {
         }
     }
 
-    /// Reasons about nodes that the run could have later.
+    /// Writes the sentence for a blocker that concerns nodes that the run could use later.
     fn write_later_nodes_reason(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
         match self {
             Blocker::NodesDrained { pool, nodes } => write!(
@@ -390,7 +391,7 @@ impl Blocker {
         }
     }
 
-    /// Reasons why the pool gets no more nodes.
+    /// Writes the sentence for a blocker that keeps the pool from growing.
     fn write_growth_reason(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
         match self {
             Blocker::PoolMax { pool, max_instances, nodes, lacks: shortfall } => write!(
@@ -452,7 +453,7 @@ impl Blocker {
         }
     }
 
-    /// Reasons why the provider makes no node now.
+    /// Writes the sentence for a blocker that keeps the provider from creating a node now.
     fn write_provider_reason(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
         match self {
             Blocker::BootFailed { pool, error, failures, retry_in_ms } => write!(
@@ -534,12 +535,13 @@ fn format_share(TeamShare { team, percent }: &TeamShare) -> String {
     }
 }
 
-/// For example `1 element runs`, `2 elements run`.
+/// Formats a number of running elements, such as `1 element runs` or `2 elements run`.
 fn run_count(running: u32) -> String {
     format!("{} {}", count(running.into(), "element"), if running == 1 { "runs" } else { "run" })
 }
 
-/// For example `run a`, `runs a and b`, `runs a, b and c`, `run a and 2 runs of other workspaces`.
+/// Formats a list of run names, such as `run a`, `runs a and b`, `runs a, b and c` or
+/// `run a and 2 runs of other workspaces`.
 pub(super) fn list_runs(runs: &[&str]) -> String {
     let named: Vec<&str> = runs.iter().copied().filter(|run| *run != OTHER_RUN).collect();
     let others = format_unnamed(runs.len() - named.len(), OTHER_RUN, "runs");
@@ -553,14 +555,14 @@ pub(super) fn list_runs(runs: &[&str]) -> String {
     }
 }
 
-/// For example `a, b`, `a, 2 pools of other workspaces`.
+/// Formats a list of pool names, such as `a, b` or `a, 2 pools of other workspaces`.
 fn list_pools(pools: &[String]) -> String {
     let mut named: Vec<String> = pools.iter().filter(|pool| *pool != OTHER_POOL).cloned().collect();
     named.extend(format_unnamed(pools.len() - named.len(), OTHER_POOL, "pools"));
     named.join(", ")
 }
 
-/// The words for this many runs or pools of other workspaces.
+/// Returns a phrase for `number` runs or pools of other workspaces, or `None` if `number` is 0.
 fn format_unnamed(number: usize, one: &str, several: &str) -> Option<String> {
     match number {
         0 => None,

@@ -7,7 +7,7 @@ use crate::policy::{Band, Topology};
 use crate::resources::{Need, Resources};
 use crate::time::Millis;
 
-/// One demand of a lane, or several of one class.
+/// A branch of a lane's k-d tree, which holds one demand, or several of one `DemandClass`.
 pub(crate) type Demands = KdBranch<DemandBounds>;
 
 /// The attributes of a demand that cannot be ordered by size. Each class has its own tree.
@@ -38,7 +38,7 @@ impl DemandClass {
 /// A summary of all demands in a branch.
 #[derive(Clone, Copy, Debug, PartialEq)]
 pub(crate) struct DemandBounds {
-    /// The minimum of each amount. If this does not fit, no demand in the branch does.
+    /// The minimum of each amount over the branch. If this demand does not fit, no demand in the branch does.
     pub(crate) min: Demand,
     /// The rank of the first run in the branch.
     pub(crate) first: Rank,
@@ -46,7 +46,7 @@ pub(crate) struct DemandBounds {
     pub(crate) queued: Millis,
     /// The earliest moment at which the first run of a demand and band is promoted.
     pub(crate) rises_at: Millis,
-    /// The highest band that any run has by its priority, without promotions.
+    /// The highest band that any run in the branch has by its priority alone, without promotions.
     pub(crate) priority_band: Band,
 }
 
@@ -84,13 +84,15 @@ impl KdBounds for DemandBounds {
 }
 
 impl Demands {
-    /// The two sub-branches, starting with the one that has the first run; `None` for a single demand.
+    /// Returns the two sub-branches, starting with the one that contains the first-ranked run. Returns `None` if the
+    /// branch is a single demand.
     pub(crate) fn in_order(&self) -> Option<[&Demands; 2]> {
         let [one, other] = self.sides()?;
         Some(if one.bounds.first < other.bounds.first { [one, other] } else { [other, one] })
     }
 
-    /// Visits this branch, and the parts of each branch for which `enters` is true. Returns how many it has visited.
+    /// Calls `enters` on this branch, and recursively on the sub-branches of each branch for which it returns `true`.
+    /// Returns the number of branches visited.
     pub(super) fn search<'a>(&'a self, enters: &mut impl FnMut(&'a Demands) -> bool) -> u64 {
         if enters(self)
             && let Some([first, second]) = self.in_order()

@@ -13,15 +13,15 @@ use crate::state::State;
 use crate::state::runs::Run;
 use std::collections::BTreeMap;
 
-/// What the runs of a lane have in common. Unless the pool [tells people apart](State::tells_people_apart), a team has
-/// one lane, and all other fields are empty.
+/// The attributes that all runs of a lane share. Unless the pool [tells people apart](State::tells_people_apart), a
+/// team has one lane, and all fields other than `team` are empty.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq, PartialOrd, Ord)]
 pub(super) struct LaneKey<'a> {
     pub(super) team: &'a str,
     user: &'a str,
     class: &'a str,
     is_session: bool,
-    /// The home of guests, which decides the team that they are charged to.
+    /// For guests, the pool that they were submitted to, which determines the team that they are charged to.
     home: Option<PoolId>,
 }
 
@@ -43,7 +43,8 @@ impl<'a> LaneKey<'a> {
     }
 }
 
-/// The waiting runs of one team, or of one kind of one user in a team.
+/// A part of a pool's queue: the waiting runs of one team or, if the pool distinguishes people, the runs of one kind
+/// that one user has in a team.
 #[derive(Clone, Debug, Default, PartialEq)]
 pub struct Lane {
     team: Box<str>,
@@ -84,7 +85,7 @@ impl Lane {
         &self.team
     }
 
-    /// Returns the owner of the lane's runs, which is empty if the pool does not tell people apart.
+    /// Returns the owner of the lane's runs, which is empty if the pool does not distinguish people.
     pub fn user(&self) -> &str {
         &self.user
     }
@@ -94,7 +95,7 @@ impl Lane {
         self.shapes.entries().map(|(demand, shape)| (demand, shape))
     }
 
-    /// Returns the runs with this demand.
+    /// Returns the runs that have exactly `demand`, or `None` if there are none.
     pub(crate) fn shape(&self, demand: &Demand) -> Option<&ShapeQueue> {
         self.shapes.get(demand)
     }
@@ -104,7 +105,7 @@ impl Lane {
         self.trees.values().filter_map(KdTree::root)
     }
 
-    /// Returns all runs by rank.
+    /// Returns all runs of the lane, ordered by rank.
     pub(crate) fn order(&self) -> &LaneOrder {
         &self.order
     }
@@ -113,7 +114,8 @@ impl Lane {
         self.shapes.is_empty()
     }
 
-    /// Sets or removes one run, and returns by how much that changes the number of waiting elements and of runs.
+    /// Inserts or updates one run, or removes it if it has no waiting elements. Returns the change in the number of
+    /// waiting elements, and the change in the number of runs.
     pub(super) fn set(&mut self, demand: Demand, rank: Rank, run: QueuedRun) -> (i64, i64) {
         if run.waiting > 0 && !self.shapes.contains(&demand) {
             self.shapes.insert(demand, ShapeQueue::default());
@@ -131,7 +133,7 @@ impl Lane {
         change
     }
 
-    /// Sets what the trees know of a demand; `None` removes it.
+    /// Sets the bounds of `demand` in the search trees. `None` removes the demand from the lane.
     fn set_bounds(&mut self, demand: &Demand, bounds: Option<DemandBounds>) {
         let class = DemandClass::of(demand);
         let tree = self.trees.entry(class).or_default();

@@ -5,12 +5,12 @@ use crate::resources::{Need, Resources};
 
 impl Key for Need {}
 
-/// Elements by need, with their sums.
+/// The number of waiting elements for each `Need`, with the totals of their resources.
 #[derive(Clone, Debug, Default, PartialEq)]
 pub(crate) struct NeedCounts {
     by_need: PageMap<Need, u64>,
     elements: u64,
-    /// The vCPU, memory and GPUs of all that need part of a node.
+    /// The total vCPUs, memory and GPUs of all elements that need part of a node.
     sums: [u128; 3],
 }
 
@@ -19,7 +19,7 @@ fn amounts(resources: &Resources) -> [u128; 3] {
 }
 
 impl NeedCounts {
-    /// Adds `more` elements with this need, or removes some if it is negative.
+    /// Adds `more` elements with `need`, or removes elements if `more` is negative.
     pub(crate) fn add(&mut self, need: Need, more: i64) {
         let count = self.of(&need);
         debug_assert!(count.checked_add_signed(more).is_some(), "more elements leave than were waiting");
@@ -33,7 +33,7 @@ impl NeedCounts {
         }
     }
 
-    /// How many elements there are.
+    /// Returns the total number of elements.
     pub(crate) fn elements(&self) -> u64 {
         self.elements
     }
@@ -42,13 +42,14 @@ impl NeedCounts {
         self.by_need.get(need).copied().unwrap_or(0)
     }
 
-    /// The elements that are not in `gone`, the largest need first.
+    /// Returns the count for each need after subtracting `gone`, the largest need first. Needs with no elements left
+    /// are skipped.
     pub(crate) fn without<'a>(&'a self, gone: &'a NeedCounts) -> impl Iterator<Item = (Need, u64)> + 'a {
         let left = self.by_need.iter().rev().map(|(need, count)| (need, count - gone.of(&need)));
         left.filter(|(_, count)| *count > 0)
     }
 
-    /// How many nodes the elements that are not in `gone` would fill if they left no gaps.
+    /// Returns the number of nodes of size `capacity` that the elements not in `gone` would fill if they left no gaps.
     pub(crate) fn min_nodes(&self, gone: &NeedCounts, capacity: &Resources) -> u64 {
         let left = self.sums.iter().zip(gone.sums).map(|(sum, gone)| sum - gone);
         let shared = left.zip(amounts(capacity)).filter_map(|(left, each)| left.checked_div(each)).max();

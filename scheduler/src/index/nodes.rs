@@ -1,4 +1,4 @@
-//! The nodes of each pool: their free capacity, how long they have been idle, and when they should be free.
+//! Indexes the nodes of each pool by their free capacity, how long they have been idle, and when they should be free.
 
 use crate::gpus::Devices;
 use crate::ids::{Fence, NodeId, PoolId};
@@ -14,7 +14,7 @@ use std::cmp::Reverse;
 use std::collections::{BTreeMap, BTreeSet};
 use std::ops::{ControlFlow, Range};
 
-/// What the index knows of a node, by its phase.
+/// The index's entry for one node, with a variant for each phase.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 enum IndexedNode {
     Coming(Millis),
@@ -32,7 +32,7 @@ struct ReadyNode {
     free: FreeCapacity,
     /// Whether any GPU is out of service.
     is_impaired: bool,
-    /// Since when the node has been idle, if it is.
+    /// The time since which the node has been idle, or `None` if it is busy.
     idle: Option<Millis>,
     clears: Millis,
 }
@@ -69,9 +69,9 @@ impl IndexedNode {
 pub struct PoolNodes {
     capacities: CapacityIndex<FragmentationAware>,
     idle: BTreeSet<(Millis, NodeId)>,
-    /// The idle nodes by GPUs, vCPU and memory. It is empty unless the machines are unequal.
+    /// The idle nodes, ordered by GPUs, vCPUs and memory. Empty unless the pool's machines differ in size.
     idle_by_size: BTreeSet<((u32, u64, u64), NodeId)>,
-    /// The idle nodes with a GPU that is out of service. No run can have all of such a node.
+    /// The idle nodes with a GPU that is out of service. No whole-node run can use such a node.
     impaired: BTreeSet<NodeId>,
     clearing: BTreeSet<(Clearing, NodeId)>,
     coming: BTreeSet<(Millis, NodeId)>,
@@ -103,20 +103,23 @@ impl PoolNodes {
         }
     }
 
-    /// Whether each node has a size of its own.
+    /// Returns `true` if the pool's nodes each have their own size.
     pub(crate) fn are_unequal(&self) -> bool {
         self.capacities.rule().are_nodes_unequal()
     }
 
-    /// The idle nodes in the order in which whole-node runs get them. Among unequal machines the smallest comes first.
-    /// Otherwise the most recently used does, so that the others can be released.
+    /// Returns the idle nodes in the order in which whole-node runs get them.
+    ///
+    /// Among machines of different sizes, the smallest comes first. Otherwise the most recently used node does, so that
+    /// the others can be released.
     fn whole(&self) -> impl Iterator<Item = NodeId> + '_ {
         let equal = (!self.are_unequal()).then(|| self.idle.iter().rev().map(|(_, node)| *node));
         let idle = self.idle_by_size.iter().map(|(_, node)| *node).chain(equal.into_iter().flatten());
         idle.filter(|node| !self.impaired.contains(node))
     }
 
-    /// Adds a node to `idle_by_size` and `impaired` or removes it, as far as it belongs there.
+    /// Inserts the node into `idle_by_size` and `impaired` if `is_listed`, and otherwise removes it. Only the sets that
+    /// the node qualifies for are changed.
     fn list_idle(&mut self, id: NodeId, node: &ReadyNode, is_listed: bool) {
         if node.idle.is_some() && node.is_impaired {
             if is_listed {
@@ -135,7 +138,7 @@ impl PoolNodes {
         }
     }
 
-    /// The ready nodes by number, each with its free capacity.
+    /// Returns the ready nodes in order of id, each with its free capacity.
     pub fn free(&self) -> impl Iterator<Item = (Resources, NodeId)> + '_ {
         let free = |free_capacity: &FreeCapacity| Resources {
             vcpu: free_capacity.cpu as u32,
@@ -145,63 +148,66 @@ impl PoolNodes {
         self.capacities.iter().map(move |(node, free_capacity)| (free(free_capacity), node))
     }
 
-    /// The idle nodes with the time when each became idle, the earliest first.
+    /// Returns the idle nodes with the time at which each became idle, the earliest first.
     pub fn idle(&self) -> impl DoubleEndedIterator<Item = (Millis, NodeId)> + ExactSizeIterator + '_ {
         self.idle.iter().copied()
     }
 
-    /// The ready nodes by when they should be free. Those for which that is unknown come last, the emptiest first.
+    /// Returns the ready nodes with the time at which each should be free, the earliest first. Nodes for which that
+    /// time is unknown come last, the emptiest first.
     pub fn clearing(&self) -> impl Iterator<Item = (Millis, NodeId)> + '_ {
         self.clearing.iter().map(|((clears, _), node)| (*clears, *node))
     }
 
-    /// The nodes on their way, each with the moment of its request; the oldest first.
+    /// Returns the nodes that have been requested but are not ready yet, each with the time of its request, the oldest
+    /// first.
     pub fn coming(&self) -> impl DoubleEndedIterator<Item = (Millis, NodeId)> + ExactSizeIterator + '_ {
         self.coming.iter().copied()
     }
 
-    /// The draining nodes on which nothing runs any more.
+    /// Returns the draining nodes on which nothing runs any more.
     pub fn drained(&self) -> impl Iterator<Item = NodeId> + '_ {
         self.draining.iter().take_while(|(is_busy, _)| !is_busy).map(|(_, node)| *node)
     }
 
-    /// The nodes that take no new run, and will be released.
+    /// Returns the draining nodes, which take no new run and will be released.
     pub fn draining(&self) -> impl Iterator<Item = NodeId> + '_ {
         self.draining.iter().map(|(_, node)| *node)
     }
 
-    /// The nodes that a client drained, each with whether anything runs on it; idle ones first.
+    /// Returns the nodes that a client has drained, idle ones first. Each comes with a flag that is `true` if anything
+    /// runs on it.
     pub fn cordoned(&self) -> impl Iterator<Item = (bool, NodeId)> + '_ {
         self.cordoned.iter().copied()
     }
 
-    /// The nodes that cannot execute runs.
+    /// Returns the nodes that cannot execute runs.
     pub fn unusable(&self) -> impl Iterator<Item = NodeId> + '_ {
         self.unusable.iter().copied()
     }
 
-    /// How many nodes are ready.
+    /// Returns the number of ready nodes.
     pub fn ready(&self) -> usize {
         self.clearing.len()
     }
 
-    /// How many nodes are being released.
+    /// Returns the number of nodes that are being released.
     pub fn leaving(&self) -> usize {
         self.leaving.len()
     }
 
-    /// Whether nodes are on their way, or being released.
+    /// Returns `true` if any node is requested but not ready yet, or is being released.
     pub(crate) fn is_changing(&self) -> bool {
         !self.coming.is_empty() || !self.leaving.is_empty()
     }
 
-    /// How many nodes are ready or on their way.
+    /// Returns the number of nodes that are ready, or requested but not ready yet.
     pub fn serving(&self) -> u32 {
         (self.clearing.len() + self.coming.len()) as u32
     }
 
-    /// The best node and devices for `need`, except for the nodes in `without`: where the fewest GPUs become useless,
-    /// or on the fullest node.
+    /// Returns the best node and devices for `need`, ignoring the nodes in `without`, or `None` if it fits nowhere. The
+    /// best placement is the one that makes the fewest GPUs unusable, or else the one on the fullest node.
     pub(crate) fn find_best_fit(
         &mut self,
         need: &Need,
@@ -223,7 +229,7 @@ impl PoolNodes {
         }
     }
 
-    /// Whether `node` suits `need` as well as `best` does, which [`PoolNodes::find_best_fit`] has chosen.
+    /// Returns `true` if `node` suits `need` as well as `best`, the node that [`PoolNodes::find_best_fit`] has chosen.
     pub(crate) fn is_as_good(&self, node: NodeId, best: NodeId, need: &Need) -> bool {
         match need {
             Need::WholeNode => self.capacities.room(node) == self.capacities.room(best),
@@ -234,7 +240,7 @@ impl PoolNodes {
         }
     }
 
-    /// The best devices of this node for `need`; `None` if it does not fit.
+    /// Returns `node` with its best devices for `need`, or `None` if `need` does not fit there.
     pub(crate) fn devices_on(&self, node: NodeId, need: &Need) -> Option<(NodeId, Devices)> {
         let free_capacity = self.capacities.room(node)?;
         match need {
@@ -245,7 +251,7 @@ impl PoolNodes {
         }
     }
 
-    /// How many times `need` fits on each ready node; nodes where it does not fit are left out.
+    /// Returns the ready nodes on which `need` fits, each with the number of times that it fits.
     pub(crate) fn hosts(&self, need: &Need) -> Vec<(NodeId, u32)> {
         let mut hosts = Vec::new();
         self.visit_hosts(need, |node, times| {
@@ -258,8 +264,8 @@ impl PoolNodes {
         hosts
     }
 
-    /// Checks whether the nodes outside `without` have room for this many elements. If so, returns the last node that was
-    /// needed.
+    /// Checks whether the nodes outside `without` have capacity for `elements` elements of `need`. Returns the last
+    /// node that was needed, or `None` if they do not fit.
     pub(crate) fn last_host(&self, need: &Need, elements: u64, without: &BTreeSet<NodeId>) -> Option<NodeId> {
         let mut slots = 0;
         self.visit_hosts(need, |node, times| {
@@ -275,7 +281,7 @@ impl PoolNodes {
         }
     }
 
-    /// Whether `need` is part of a node, and fits on this one.
+    /// Returns `true` if `need` is for part of a node, and fits on `node`.
     pub(crate) fn has_capacity_on(&self, node: NodeId, need: &Need) -> bool {
         let Need::Part(part) = need else { return false };
         self.capacities
@@ -318,7 +324,8 @@ impl PoolNodes {
         }
     }
 
-    /// Does the same as `take` and `put`, but touches only what differs.
+    /// Updates a ready node from `old` to `new`. This is equivalent to `take` followed by `put`, but touches only what
+    /// differs.
     fn change(&mut self, id: NodeId, old: ReadyNode, new: ReadyNode) {
         self.list_idle(id, &old, false);
         self.list_idle(id, &new, true);
@@ -351,7 +358,7 @@ impl PoolNodes {
 pub(crate) struct Nodes {
     pools: BTreeMap<PoolId, PoolNodes>,
     entries: PageMap<NodeId, (PoolId, IndexedNode)>,
-    /// Those that are draining, unusable or being released.
+    /// The nodes that are draining, unusable or being released.
     leaving_nodes: BTreeSet<NodeId>,
     /// The node of each attempt that has an expected end, by pool and by that end.
     ends: BTreeMap<(PoolId, Millis, Fence), NodeId>,
@@ -362,12 +369,13 @@ impl Nodes {
         self.pools.get(&pool)
     }
 
-    /// The nodes of all pools that are draining, unusable or being released.
+    /// Returns the nodes of all pools that are draining, unusable or being released.
     pub(crate) fn leaving_nodes(&self) -> impl Iterator<Item = NodeId> + '_ {
         self.leaving_nodes.iter().copied()
     }
 
-    /// Returns the free capacity of a ready node, and when its last attempt should end.
+    /// Returns the free capacity of `node` and the time at which its last attempt should end, or `None` if the node is
+    /// not ready.
     pub(crate) fn find_ready(&self, node: NodeId) -> Option<(&FreeCapacity, Millis)> {
         let (_, IndexedNode::Ready(ready)) = self.entries.get(&node)? else { return None };
         Some((&ready.free, ready.clears))
@@ -388,7 +396,7 @@ impl Nodes {
         ends.map(|((_, end, _), node)| (*end, *node))
     }
 
-    /// Updates the expected end of an attempt, which was `before` until now.
+    /// Updates the expected end of the attempt `fence` from `state`. `before` is its previous expected end.
     pub(super) fn refresh_end(&mut self, pool: PoolId, fence: Fence, before: Millis, state: &State) {
         if before != Millis::NEVER {
             self.ends.remove(&(pool, before, fence));
@@ -398,7 +406,7 @@ impl Nodes {
         }
     }
 
-    /// Replaces the expected ends by those of a whole state.
+    /// Rebuilds the expected ends from all attempts in `state`.
     pub(super) fn load_ends(&mut self, state: &State) {
         let known = state.attempts().filter(|(_, attempt)| attempt.until != Millis::NEVER);
         let ends = known.filter_map(|(fence, attempt)| {
@@ -411,7 +419,8 @@ impl Nodes {
         self.pools.get_mut(&pool)
     }
 
-    /// Updates a node. Returns its pool, or the one that it had.
+    /// Updates the entry of the node `id` from `state`. Returns the node's pool, or its previous pool if the node is
+    /// gone.
     pub(super) fn refresh(&mut self, id: NodeId, state: &State) -> Option<PoolId> {
         let node = state.node(id);
         if let Some(pool) = node.map(|node| node.pool)
@@ -427,7 +436,7 @@ impl Nodes {
         node.map(|node| node.pool).or(before)
     }
 
-    /// Packs a pool for its present mix of typical tasks.
+    /// Updates the packing rule of `pool` for its current mix of typical tasks.
     pub(super) fn repack(&mut self, pool: PoolId, state: &State) {
         if let Some(nodes) = self.pools.get_mut(&pool) {
             nodes.capacities.set_rule(rule(pool, state));
@@ -471,7 +480,8 @@ impl Nodes {
         }
     }
 
-    /// Takes capacity of a node for the rest of a planning pass; `undo` returns it.
+    /// Takes `need` from the free capacity of the node `id` for the rest of a planning pass. Returns a record with
+    /// which `undo` gives the capacity back, or `None` if the node is not ready or `need` does not fit.
     pub(crate) fn take_capacity(
         &mut self,
         id: NodeId,
@@ -490,7 +500,7 @@ impl Nodes {
         Some(TakenCapacity { id, before: (pool, entry) })
     }
 
-    /// Returns capacity, in the opposite order of taking.
+    /// Gives back the capacity in `taken`, in the reverse order of taking.
     pub(crate) fn undo(&mut self, taken: Vec<TakenCapacity>) {
         for undo in taken.into_iter().rev() {
             self.set(undo.id, Some(undo.before));
@@ -504,7 +514,7 @@ fn rule(pool: PoolId, state: &State) -> FragmentationAware {
     if pool.is_some_and(Pool::is_unequal) { rule.on_unequal_nodes() } else { rule }
 }
 
-/// A node before capacity was taken from it.
+/// An undo record for `Nodes::take_capacity`: the node's entry before capacity was taken from it.
 #[derive(Clone, Copy, Debug)]
 pub(crate) struct TakenCapacity {
     pub(crate) id: NodeId,

@@ -1,4 +1,5 @@
-//! The queue of one pool: by team, lane and demand, and within these by rank. Like the state, it shares its memory with forks.
+//! The queue of one pool, organised by team, lane and demand, and within these by rank. Like the state, the queue
+//! shares its memory with forks.
 
 use super::demands::Demands;
 use super::lane::{Lane, LaneKey};
@@ -17,7 +18,7 @@ use std::sync::Arc;
 pub struct Queue {
     /// The lanes of each team, sorted by their keys. No lane and no list is empty.
     teams: BTreeMap<Box<str>, Arc<Vec<Lane>>>,
-    /// Runs that were evicted as often as they allow.
+    /// The runs that have reached the number of evictions that they allow.
     evicted_too_often: PageMap<RunId, ()>,
     singles: NeedCounts,
     waiting: u64,
@@ -25,19 +26,20 @@ pub struct Queue {
 }
 
 impl Queue {
-    /// Sets how many elements of a run may start; a run without any is removed.
+    /// Inserts or updates `run` with the number of its elements that may start. A run without any is removed.
     pub(super) fn set(&mut self, key: LaneKey<'_>, id: RunId, run: &Run, order: QueueOrder) {
         self.put(key, id, run, order, run.startable());
     }
 
-    /// Removes a run that has moved away. A move can change the run's team and home, so it may be in any lane.
+    /// Removes a run that has moved to another pool. A move can change the run's team and home, so all lanes are
+    /// searched.
     pub(super) fn remove_moved(&mut self, id: RunId, run: &Run, order: QueueOrder) {
         for lane in self.copy_lanes_with(&run.demand()) {
             self.put(lane.key(), id, run, order, 0);
         }
     }
 
-    /// Removes a run that had this demand, whatever its lane and rank were.
+    /// Removes the run `id`, which was queued with `demand`, whatever its lane and rank were.
     pub(super) fn remove_by_demand(&mut self, id: RunId, demand: Demand) {
         let mut entries = Vec::new();
         for lane in self.lanes() {
@@ -50,7 +52,8 @@ impl Queue {
         self.evicted_too_often.remove(&id);
     }
 
-    /// Returns an empty copy of each lane that has runs with this demand, which keeps its key while the queue changes.
+    /// Returns an empty copy of each lane that has runs with `demand`. The copies hold the lanes' keys, so that the
+    /// queue can be modified while the keys are in use.
     fn copy_lanes_with(&self, demand: &Demand) -> Vec<Lane> {
         self.lanes().filter(|lane| lane.shape(demand).is_some()).map(|lane| Lane::new(lane.key())).collect()
     }
@@ -101,12 +104,13 @@ impl Queue {
         }
     }
 
-    /// Runs that were evicted as often as they allow: they should move to a dedicated pool.
+    /// Returns the runs that have reached the number of evictions that they allow, and so should move to a dedicated
+    /// pool.
     pub fn evicted_too_often(&self) -> impl Iterator<Item = RunId> + '_ {
         self.evicted_too_often.iter().map(|(run, ())| run)
     }
 
-    /// The teams with elements that may start.
+    /// Returns the names of the teams that have elements that may start.
     pub fn teams(&self) -> impl ExactSizeIterator<Item = &str> {
         self.teams.keys().map(|team| &**team)
     }
@@ -116,7 +120,8 @@ impl Queue {
         self.teams.values().flat_map(|lanes| lanes.iter())
     }
 
-    /// Lists the demands of each lane with its team and its runs. There may be as many as there are runs.
+    /// Lists each demand of each lane, with the lane's team and the runs that have the demand. There may be as many
+    /// demands as there are runs.
     pub fn shapes(&self) -> impl Iterator<Item = (&str, &Demand, &ShapeQueue)> {
         self.lanes().flat_map(|lane| lane.shapes().map(|(demand, shape)| (lane.team(), demand, shape)))
     }
@@ -126,29 +131,29 @@ impl Queue {
         self.lanes().flat_map(|lane| lane.roots().map(move |root| (lane, root)))
     }
 
-    /// Visits all demands from the largest branches down, and enters only the branches for which `enters` is true. Returns
-    /// the number of steps.
+    /// Visits the trees of demands from the roots down, descending only into branches for which `enters` returns
+    /// `true`. Returns the number of branches visited.
     pub(crate) fn search<'a>(&'a self, mut enters: impl FnMut(&'a Lane, &'a Demands) -> bool) -> u64 {
         self.demands().map(|(lane, root)| root.search(&mut |demands| enters(lane, demands))).sum()
     }
 
-    /// The elements that start one by one.
+    /// Returns the counts, by need, of the waiting elements that are not part of a gang.
     pub(crate) fn singles(&self) -> &NeedCounts {
         &self.singles
     }
 
-    /// How many elements may start.
+    /// Returns the number of elements that may start.
     pub fn waiting(&self) -> u64 {
         self.waiting
     }
 
-    /// How many runs wait.
+    /// Returns the number of waiting runs.
     pub fn runs(&self) -> u64 {
         self.runs
     }
 
-    /// How many elements come before this rank, and how many there are in total, whatever their lane and demand. A
-    /// gang counts as one.
+    /// Returns the number of elements ranked before `rank`, and the total number of elements, across all lanes and
+    /// demands. A gang counts as one.
     pub fn position(&self, rank: Rank) -> (u64, u64) {
         let ahead = self.lanes().map(|lane| lane.order().starts_before(rank)).sum();
         (ahead, self.lanes().map(|lane| lane.order().starts()).sum())

@@ -9,11 +9,11 @@ use crate::state::runs::{Band, Run};
 use crate::time::Millis;
 use std::cmp::{Ordering, Reverse};
 
-/// One point of priority counts as much as this much waiting time.
+/// The waiting time that one point of priority is worth in the queue order.
 const PRIORITY_POINT: Millis = Millis::seconds(360);
 
-/// The rank of a run among all runs of its team that wait for its pool: the smallest is first. It does not change with
-/// time, because all runs age alike.
+/// The sort key of a run among all runs of its team that wait for its pool. The smallest rank is first. A rank does not
+/// change with time, because all runs age at the same rate.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord)]
 pub struct Rank {
     band: Reverse<Band>,
@@ -24,7 +24,7 @@ pub struct Rank {
 }
 
 impl Rank {
-    /// The rank of a run in a queue with this order.
+    /// Returns the rank of `run` in a queue with the given `order`.
     pub fn of(id: RunId, run: &Run, order: QueueOrder) -> Rank {
         let (priority, priority_band) = (i64::from(run.priority), Band::of(run.priority));
         match order {
@@ -41,12 +41,12 @@ impl Rank {
         }
     }
 
-    /// The run that has this rank.
+    /// Returns the id of the run that has this rank.
     pub fn run(&self) -> RunId {
         self.run
     }
 
-    /// Returns the rank that the run had in another band.
+    /// Returns the rank that the same run has in `band`.
     pub(super) fn in_band(self, band: Band) -> Rank {
         Rank { band: Reverse(band), ..self }
     }
@@ -56,7 +56,7 @@ impl Rank {
         Rank { key: i64::try_from(key).unwrap_or(i64::MAX), ..self }
     }
 
-    /// The band, which is compared before everything else.
+    /// Returns the run's band, which is compared before everything else.
     pub(crate) fn band(&self) -> Reverse<Band> {
         self.band
     }
@@ -64,7 +64,8 @@ impl Rank {
 
 impl Key for Rank {}
 
-/// Orders ranks by the band of their priority first. That finds an urgent run behind any number of promoted ones.
+/// A wrapper that orders ranks first by the band of the run's own priority, ignoring promotions. This finds an urgent
+/// run behind any number of promoted ones.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 struct ByPriority(Rank);
 
@@ -84,26 +85,26 @@ impl Key for ByPriority {}
 
 impl Key for Demand {}
 
-/// What the queue knows of a run.
+/// The queue's entry for one run.
 #[derive(Clone, Copy, Debug, PartialEq)]
 pub(super) struct QueuedRun {
-    /// How many of its elements may start.
+    /// The number of the run's elements that may start.
     pub(super) waiting: u32,
     pub(super) queued: Millis,
     pub(super) rises_at: Millis,
 }
 
 impl QueuedRun {
-    /// Setting this removes a run.
+    /// An entry without waiting elements. Setting a run to this value removes it from the queue.
     pub(super) const GONE: QueuedRun =
         QueuedRun { waiting: 0, queued: Millis::NEVER, rises_at: Millis::NEVER };
 }
 
-/// Runs by rank, each with the number of its elements that may start.
+/// An iterator over the runs of a `ShapeQueue` in order of rank, each with the number of its elements that may start.
 #[derive(Clone, Debug)]
 pub struct Ranked<'a> {
     shape: &'a ShapeQueue,
-    /// The run that was returned last.
+    /// The rank of the run that was returned last.
     previous: Option<Rank>,
 }
 
@@ -120,21 +121,21 @@ impl Iterator for Ranked<'_> {
     }
 }
 
-/// The waiting runs with one demand.
+/// The waiting runs of a lane that have the same demand, ordered by rank.
 #[derive(Clone, Debug, Default, PartialEq)]
 pub struct ShapeQueue {
-    /// The first run is stored inline, since a pass usually reads no other, and many demands have only one run.
+    /// The first run. It is stored inline, since a pass usually reads no other, and many demands have only one run.
     first: Option<(Rank, QueuedRun)>,
     others: PageMap<ByPriority, QueuedRun>,
     waiting: u64,
-    /// How many runs there are of each band.
+    /// The number of runs in each band.
     bands: [u32; 3],
-    /// How many runs there are of each band, without promotions.
+    /// The number of runs in each band, ignoring promotions.
     priority_bands: [u32; 3],
 }
 
 impl ShapeQueue {
-    /// The runs by rank, each with the number of its elements that may start.
+    /// Returns an iterator over the runs in order of rank, each with the number of its elements that may start.
     pub fn runs(&self) -> Ranked<'_> {
         Ranked { shape: self, previous: None }
     }
@@ -146,7 +147,7 @@ impl ShapeQueue {
             .filter(|band| self.priority_bands[*band as usize] > 0)
     }
 
-    /// Returns the first of `others` that comes after `rank` and whose priority lies in this band.
+    /// Returns the first run in `others` that comes after `rank` and whose priority lies in `priority_band`.
     fn find_next_of(&self, priority_band: Band, rank: Rank) -> Option<(Rank, QueuedRun)> {
         let (ByPriority(next), run) = self.others.after(&ByPriority(Rank { priority_band, ..rank }))?;
         (next.priority_band == priority_band).then_some((*next, *run))
@@ -159,7 +160,8 @@ impl ShapeQueue {
             .min_by_key(|(next, _)| *next)
     }
 
-    /// Lists the run with this rank and those behind it: by the band of their priority, and then in queue order.
+    /// Lists the run with rank `from` and those behind it, ordered by the band of their priority, and then in queue
+    /// order.
     pub(crate) fn list_by_priority(&self, from: Rank) -> impl Iterator<Item = RunId> + '_ {
         let ranks = self.list_priority_bands().flat_map(move |band| {
             let next = move |rank: &Rank| self.find_next_of(band, *rank).map(|(next, _)| next);
@@ -168,7 +170,7 @@ impl ShapeQueue {
         ranks.map(|rank| rank.run)
     }
 
-    /// The first run of each band that can rise, with the moment at which it does.
+    /// Returns the first run of each band from which runs can be promoted, with the time of its promotion.
     pub(crate) fn promotions(&self) -> impl Iterator<Item = (RunId, Millis)> + '_ {
         let bands = [Band::Low, Band::Medium].into_iter().filter(|band| self.bands[*band as usize] > 0);
         let heads = bands.filter_map(|band| {
@@ -184,13 +186,13 @@ impl ShapeQueue {
         heads.map(|(rank, run)| (rank.run, run.rises_at))
     }
 
-    /// Lists the ranks under which a run is queued. This reads all runs.
+    /// Lists the ranks under which the run `id` is queued. This scans all runs.
     pub(super) fn find_ranks(&self, id: RunId) -> impl Iterator<Item = Rank> {
         let others = self.others.iter().map(|(ByPriority(rank), _)| rank);
         self.first.map(|(rank, _)| rank).into_iter().chain(others).filter(move |rank| rank.run == id)
     }
 
-    /// How many elements may start.
+    /// Returns the number of elements that may start.
     pub fn waiting(&self) -> u64 {
         self.waiting
     }

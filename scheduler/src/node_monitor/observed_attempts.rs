@@ -1,4 +1,5 @@
-//! What agents have reported about their attempts. Changes are numbered, so that a follower can ask for those that it lacks.
+//! Stores what agents have reported about their attempts. Changes are numbered, so that a follower can request those
+//! that it is missing.
 
 use crate::ids::Fence;
 use crate::message::{Phase, Progress};
@@ -6,33 +7,33 @@ use crate::time::WallMicros;
 use serde::{Deserialize, Serialize};
 use std::collections::BTreeMap;
 
-/// About how many bytes of changes go into one answer.
+/// The approximate maximum size, in bytes, of the changes in one response.
 const MAX_BYTES: usize = 100_000;
-/// About how many bytes an attempt without a message takes.
+/// The approximate size, in bytes, of one attempt without a progress message.
 const ATTEMPT_BYTES: usize = 40;
 
 /// The phase of an attempt, as its agent reported it.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, Serialize, Deserialize)]
 pub struct ObservedPhase {
     pub phase: Phase,
-    /// When the phase began, by the node's clock.
+    /// The time at which the phase started, on the node's clock.
     pub at: WallMicros,
 }
 
-/// What the agent of an attempt has reported last.
+/// The phase and progress that an attempt's agent has last reported.
 #[derive(Clone, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
 pub struct ObservedAttempt {
     pub phase: Option<ObservedPhase>,
     pub progress: Option<Progress>,
 }
 
-/// Attempts that have changed after a certain change.
+/// One page of the attempts whose observations have changed since a given change number.
 #[derive(Clone, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
 pub struct AttemptChanges {
     pub attempts: Vec<(Fence, ObservedAttempt)>,
     /// The number of the last change included, which is the cursor for the next request.
     pub last: u64,
-    /// Whether later changes did not fit.
+    /// Whether there are later changes that did not fit in this response.
     pub has_more: bool,
 }
 
@@ -70,7 +71,8 @@ impl ObservedAttempts {
         self.changes.retain(|_, fence| self.attempts.contains_key(fence));
     }
 
-    /// The attempts that have changed after change number `after`, the earliest change first.
+    /// Returns the attempts that have changed since change number `after`, the earliest change first, up to about
+    /// `MAX_BYTES`.
     pub(super) fn since(&self, after: u64) -> AttemptChanges {
         let mut found = AttemptChanges { last: after, ..AttemptChanges::default() };
         let mut bytes = 0;

@@ -1,6 +1,7 @@
-//! Finds the best node for a task without rating every node: nodes with the same free capacity are rated once, and
-//! only capacities that are new since a shape was last asked for are rated again. A rare shape is rated anew each
-//! time, but only where it fits.
+//! Finds the best node for a task without rating every node.
+//!
+//! Nodes with the same free capacity are rated once, and a lookup rates only the capacities that are new since the last
+//! lookup of the same shape. A rare shape is rated from scratch each time, but only where it fits.
 
 use super::node_groups::{GroupId, Groups, NewGroup};
 use super::rating_cache::{Ratings, SHAPES};
@@ -15,12 +16,13 @@ use std::ops::ControlFlow;
 /// The minimum number of new groups between two prunings of a ranking. It is small in tests, so that they cover pruning.
 const MIN_PRUNE_INTERVAL: u64 = if cfg!(test) { 2 } else { 512 };
 
-/// A shape gets a ranking after this many lookups. Otherwise one-off shapes would keep evicting useful rankings.
+/// The number of lookups after which a shape gets a cached ranking. Without this threshold, one-off shapes would keep
+/// evicting useful rankings.
 const FREQUENT: u8 = if cfg!(test) { 2 } else { 8 };
 /// The maximum number of shapes without a ranking whose lookups are counted.
 const RARE_SHAPES: usize = 1024;
 
-/// The free capacity of all nodes, rated by a rule.
+/// An index of the free capacity of nodes, which finds the best node for a task according to the `PlacementRule` `R`.
 #[derive(Clone, Debug)]
 pub struct CapacityIndex<R> {
     rule: R,
@@ -30,27 +32,27 @@ pub struct CapacityIndex<R> {
     /// Maps a shape to its index in `rankings`. Beyond [`SHAPES`] entries, the least recently used one is evicted.
     shapes: BTreeMap<TaskShape, usize>,
     rankings: Vec<Ranking>,
-    /// How often shapes without a ranking were asked for lately.
+    /// The number of recent lookups of each shape that has no ranking.
     rare: BTreeMap<TaskShape, u8>,
     ratings: Ratings,
     lookups: u64,
 }
 
-/// The rating of a group, and its first node: of equal groups the one with the smallest node number is taken.
+/// The rating of a group, and its lowest node id. Of equally rated groups, the one with the lowest node id is chosen.
 type GroupRank = (Rating, Reverse<NodeId>);
 
-/// The groups in which a shape fits, by rating; some may no longer exist.
+/// A heap of the groups in which one shape fits, ordered by rating. It may contain groups that no longer exist.
 #[derive(Clone, Debug, Default)]
 struct Ranking {
     groups: BinaryHeap<(GroupRank, GroupId)>,
-    /// Groups from this birth on are not yet rated.
+    /// The first birth number whose group has not been rated yet.
     rated: u64,
     /// The birth count at which dead groups are pruned next. The interval grows with the ranking, which amortises the cost.
     prune_at: u64,
     requests: u64,
 }
 
-/// The best node for a task.
+/// The best node for a task, with the devices to use and the placement's rating.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub struct NodeChoice {
     pub node: NodeId,
@@ -69,7 +71,7 @@ impl<R: PartialEq> PartialEq for CapacityIndex<R> {
 }
 
 impl<R: PlacementRule> CapacityIndex<R> {
-    /// An index without nodes.
+    /// Creates an empty index that rates nodes with `rule`.
     pub fn new(rule: R) -> CapacityIndex<R> {
         CapacityIndex {
             rule,
@@ -83,12 +85,12 @@ impl<R: PlacementRule> CapacityIndex<R> {
         }
     }
 
-    /// The rule that rates nodes.
+    /// Returns the rule that rates nodes.
     pub fn rule(&self) -> &R {
         &self.rule
     }
 
-    /// Replaces the rule, for example because other tasks are typical now. Everything is rated anew.
+    /// Replaces the rule, for example because other tasks are typical now, and discards all cached ratings.
     pub fn set_rule(&mut self, rule: R) {
         self.groups.recount(&rule);
         self.rule = rule;
@@ -117,39 +119,40 @@ impl<R: PlacementRule> CapacityIndex<R> {
         Some(free)
     }
 
-    /// The free capacity of a node.
+    /// Returns the free capacity of `node`, or `None` if the node is not in the index.
     pub fn room(&self, node: NodeId) -> Option<&FreeCapacity> {
         Some(&self.nodes.get(&node)?.0)
     }
 
-    /// Rates a task of this shape on a node; `None` if it does not fit there.
+    /// Rates the placement of a task of `shape` on `node`. Returns `None` if the task does not fit there.
     pub fn rate(&self, node: NodeId, shape: &TaskShape) -> Option<RatedPlacement> {
         let free = self.room(node)?;
         self.rule.rate(free, self.rule.count(free), shape)
     }
 
-    /// All nodes, each with its free capacity.
+    /// Returns an iterator over all nodes, each with its free capacity.
     pub fn iter(&self) -> impl Iterator<Item = (NodeId, &FreeCapacity)> {
         self.nodes.iter().map(|(node, (free, _))| (node, free))
     }
 
-    /// Gives devices of a node to a task of this shape. `None` if it does not fit; nothing changes then.
+    /// Subtracts a task of `shape`, using `devices`, from the free capacity of `node`. Returns `None`, and changes
+    /// nothing, if the task does not fit.
     pub fn take(&mut self, node: NodeId, shape: &TaskShape, devices: Devices) -> Option<()> {
         let left = self.room(node)?.minus(shape, devices)?;
         self.put(node, left);
         Some(())
     }
 
-    /// Takes devices of a node back from a task of this shape. `None` if it cannot have had them;
-    /// nothing changes then.
+    /// Adds the resources of a task of `shape`, which used `devices`, back to the free capacity of `node`. Returns
+    /// `None`, and changes nothing, if the task cannot have held them.
     pub fn give_back(&mut self, node: NodeId, shape: &TaskShape, devices: Devices) -> Option<()> {
         let free = self.room(node)?.plus(shape, devices)?;
         self.put(node, free);
         Some(())
     }
 
-    /// The best node for a task of this shape, except for those in `without`; of equal ones the node with
-    /// the smallest number.
+    /// Returns the best node for a task of `shape`, ignoring the nodes in `without`, or `None` if the task fits
+    /// nowhere. Ties go to the node with the lowest id.
     pub fn best(&mut self, shape: &TaskShape, without: &BTreeSet<NodeId>) -> Option<NodeChoice> {
         let (rating, Reverse(node)) = match self.ensure_ranking(shape) {
             Some(number) => self.find_best_ranked(shape, number, without),
@@ -224,7 +227,8 @@ impl<R: PlacementRule> CapacityIndex<R> {
         found
     }
 
-    /// The number of a shape's ranking; makes one if the shape has become frequent.
+    /// Returns the index of the ranking for `shape`, creating the ranking if the shape has become frequent. Returns
+    /// `None` while the shape is still rare.
     fn ensure_ranking(&mut self, shape: &TaskShape) -> Option<usize> {
         if let Some(number) = self.shapes.get(shape) {
             return Some(*number);
@@ -255,7 +259,7 @@ impl<R: PlacementRule> CapacityIndex<R> {
         Some(number)
     }
 
-    /// Ranks the groups that are new since the shape was last asked for.
+    /// Adds to the ranking `number` the groups that are new since the last lookup of `shape`.
     fn refresh(&mut self, shape: &TaskShape, number: usize) {
         self.lookups += 1;
         let ranking = &mut self.rankings[number];

@@ -5,7 +5,7 @@ use super::{Devices, GpuModel, GpuNeed, Gpus, TaskShape};
 /// The free capacity of a node.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord, Hash)]
 pub struct FreeCapacity {
-    /// CPU, in the unit that the caller uses for [`TaskShape::cpu`] too.
+    /// The free CPU, in the same unit that the caller uses for [`TaskShape::cpu`].
     pub cpu: u64,
     pub memory_mib: u64,
     pub gpus: Gpus,
@@ -14,7 +14,7 @@ pub struct FreeCapacity {
 }
 
 impl FreeCapacity {
-    /// Whether a task of this shape fits.
+    /// Returns `true` if a task of `shape` fits.
     pub fn fits(&self, shape: &TaskShape) -> bool {
         let (count, each) = shape.gpu.parts();
         shape.cpu <= self.cpu
@@ -23,7 +23,7 @@ impl FreeCapacity {
             && (count == 0 || self.gpus.with(each).0 >= count)
     }
 
-    /// How many tasks of this shape fit at once.
+    /// Returns the number of tasks of `shape` that fit at the same time.
     pub fn times(&self, shape: &TaskShape) -> u32 {
         if !shape.models.accept(self.model) {
             return 0;
@@ -41,8 +41,8 @@ impl FreeCapacity {
         u32::try_from(min).unwrap_or(u32::MAX)
     }
 
-    /// The devices for a task that shares none: the first unused ones. `None` if there are too few, or if the task
-    /// shares a GPU.
+    /// Returns the devices for a task that shares no GPU, which are the first unused ones. Returns `None` if there are
+    /// too few, or if `need` is a share of a GPU.
     pub fn unshared(&self, need: GpuNeed) -> Option<Devices> {
         match need {
             GpuNeed::None => Some(Devices::default()),
@@ -51,7 +51,8 @@ impl FreeCapacity {
         }
     }
 
-    /// What remains once a task of this shape has these devices; `None` if it does not fit there.
+    /// Returns the capacity that remains after placing a task of `shape` on `devices`, or `None` if the task does not
+    /// fit there.
     pub fn minus(&self, shape: &TaskShape, devices: Devices) -> Option<FreeCapacity> {
         Some(FreeCapacity {
             cpu: self.cpu.checked_sub(shape.cpu)?,
@@ -61,7 +62,8 @@ impl FreeCapacity {
         })
     }
 
-    /// The free capacity once a task of this shape has left these devices; `None` if it cannot have had them.
+    /// Returns the free capacity after a task of `shape` has left `devices`, or `None` if the task cannot have held
+    /// them.
     pub fn plus(&self, shape: &TaskShape, devices: Devices) -> Option<FreeCapacity> {
         Some(FreeCapacity {
             cpu: self.cpu.checked_add(shape.cpu)?,
@@ -71,8 +73,8 @@ impl FreeCapacity {
         })
     }
 
-    /// The distinct placements of a task. A task that shares a GPU has one for each distinct free amount, the fullest
-    /// device first.
+    /// Returns the distinct placements of a task of `shape`, each as its devices and the remaining capacity. A task
+    /// that shares a GPU has one placement for each distinct free amount, the fullest device first.
     pub fn ways<'a>(&'a self, shape: &'a TaskShape) -> impl Iterator<Item = (Devices, FreeCapacity)> + 'a {
         let mut min = self.fits(shape).then_some(shape.gpu.parts().1);
         std::iter::from_fn(move || {
@@ -89,7 +91,7 @@ impl FreeCapacity {
         })
     }
 
-    /// A normal form that is equal for all nodes that are interchangeable for placement.
+    /// Returns a normal form that is equal for all nodes that are interchangeable for placement.
     pub(super) fn canonical(&self) -> FreeCapacity {
         FreeCapacity { gpus: self.gpus.sorted(), ..*self }
     }

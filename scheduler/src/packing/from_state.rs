@@ -6,14 +6,14 @@ use crate::resources::Resources;
 use crate::state::typical::Typical;
 
 impl Typical {
-    /// The mix of tasks for which packing avoids fragments.
+    /// Returns the typical needs as a `TaskMix`, the mix of tasks for which packing avoids fragments.
     pub fn mix(&self) -> TaskMix {
         let typical = self.needs().iter();
         TaskMix::typical(typical.filter_map(|(need, count)| Some((task_shape(need)?, *count))))
     }
 }
 
-/// What a task takes, in the terms of packing; `None` if no node can have these GPUs.
+/// Converts `need` to a `TaskShape`. Returns `None` if no node can provide the GPUs that it requests.
 pub fn task_shape(need: &Resources) -> Option<TaskShape> {
     Some(TaskShape {
         cpu: need.vcpu.into(),
@@ -23,7 +23,7 @@ pub fn task_shape(need: &Resources) -> Option<TaskShape> {
     })
 }
 
-/// The free capacity of a node, in the terms of packing.
+/// Converts a node's free resources and GPUs to a `FreeCapacity`.
 pub fn free_capacity(free: &Resources, gpus: Gpus) -> FreeCapacity {
     FreeCapacity { cpu: free.vcpu.into(), memory_mib: free.memory_mib, gpus, model: None }
 }

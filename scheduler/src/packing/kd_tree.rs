@@ -1,28 +1,28 @@
-//! A k-d tree whose branches know the bounds of their items, so that a search skips whole branches.
+//! A k-d tree whose branches store the bounds of their items, so that a search can skip whole branches.
 //!
-//! It is a binary trie over the interleaved bits of the items' amounts. So similar items share a branch, nothing is ever
-//! rebalanced, and the same items make the same tree in whatever order they came. Copies of a tree share the branches
-//! that neither has changed.
+//! The tree is a binary trie over the interleaved bits of the items' amounts. As a result, similar items share a
+//! branch, nothing is ever rebalanced, and the same items produce the same tree whatever their order of insertion.
+//! Copies of a tree share the branches that neither has changed.
 
 use std::sync::Arc;
 
-/// The place of an item in a tree; see [`interleave`] for its first word.
+/// The key that determines an item's position in a tree. See [`interleave`] for its first word.
 pub(crate) type KdKey = [u64; 7];
 
-/// What `first_difference` returns for equal keys: one past the last bit.
+/// The value that `first_difference` returns for equal keys: one past the last bit.
 const SAME: u32 = 7 * u64::BITS;
 
-/// An item, or the bounds of several.
+/// A value that represents either one item of a `KdTree`, or the bounds of several.
 pub(crate) trait KdBounds: Copy {
-    /// The place of a single item. Items with equal keys replace each other.
+    /// Returns the key of a single item. Items with equal keys replace each other.
     fn key(&self) -> KdKey;
 
-    /// The smallest bounds that include `self` and `other`.
+    /// Returns the smallest bounds that include both `self` and `other`.
     fn join(&self, other: &Self) -> Self;
 }
 
-/// Mixes the magnitudes of up to five amounts, the most significant bits first. Each counts as a number with seven bits of
-/// exponent and five of mantissa, so that amounts of any unit split a tree equally soon.
+/// Interleaves the bits of up to five amounts, the most significant bits first. Each amount is first encoded with seven
+/// bits of exponent and five of mantissa, so that amounts of any unit split a tree equally early.
 pub(crate) fn interleave<const N: usize>(amounts: [u64; N]) -> u64 {
     let codes = amounts.map(|amount| {
         let zeros = amount.leading_zeros();
@@ -31,11 +31,11 @@ pub(crate) fn interleave<const N: usize>(amounts: [u64; N]) -> u64 {
     (0..12).rev().fold(0, |mixed, bit| codes.iter().fold(mixed, |mixed, code| mixed << 1 | (code >> bit & 1)))
 }
 
-/// A set of items.
+/// A set of items, stored as a k-d tree.
 #[derive(Clone, Debug, PartialEq)]
 pub(crate) struct KdTree<B>(Option<KdBranch<B>>);
 
-/// One item, or several with their bounds.
+/// A subtree: either one item, or several items with their combined bounds.
 #[derive(Clone, Debug, PartialEq)]
 pub(crate) struct KdBranch<B> {
     pub(crate) bounds: B,
@@ -65,7 +65,7 @@ impl<B> Default for KdTree<B> {
 }
 
 impl<B: KdBounds> KdTree<B> {
-    /// The branch with all items; `None` if there are none.
+    /// Returns the branch that contains all items, or `None` if the tree is empty.
     pub(crate) fn root(&self) -> Option<&KdBranch<B>> {
         self.0.as_ref()
     }
@@ -94,12 +94,12 @@ impl<B: KdBounds> KdTree<B> {
 }
 
 impl<B: KdBounds> KdBranch<B> {
-    /// The two parts, the one with the smaller amounts first; `None` for a single item.
+    /// Returns the two sub-branches, the one with the smaller amounts first, or `None` if the branch is a single item.
     pub(crate) fn sides(&self) -> Option<&[KdBranch<B>; 2]> {
         Some(&self.fork.as_ref()?.sides)
     }
 
-    /// Whether it is a single item.
+    /// Returns `true` if the branch is a single item.
     pub(crate) fn is_item(&self) -> bool {
         self.fork.is_none()
     }

@@ -8,8 +8,8 @@ use crate::ids::NodeId;
 use std::collections::{BTreeMap, BTreeSet};
 use std::ops::ControlFlow;
 
-/// How many empty groups are cached, since the same capacities tend to recur. It is small in tests, so that they cover
-/// eviction.
+/// The number of empty groups that are cached, since the same capacities tend to recur. It is small in tests, so that
+/// they cover eviction.
 const REMEMBERED: usize = if cfg!(test) { 2 } else { 2048 };
 
 /// The groups, and the order in which they were born.
@@ -18,7 +18,7 @@ pub(super) struct Groups {
     slots: Vec<NodeGroup>,
     /// The frequently read fields of each slot, stored separately for cache locality.
     heads: Vec<GroupHead>,
-    /// How many slots have nodes.
+    /// The number of slots whose group has nodes.
     alive: usize,
     /// The clock hand: where the search for an empty slot to reuse continues.
     hand: usize,
@@ -26,7 +26,7 @@ pub(super) struct Groups {
     by_capacity: BTreeMap<FreeCapacity, u32>,
     /// The slots that have nodes, by capacity.
     by_size: KdTree<CapacityBounds>,
-    /// Groups by birth; those that no longer exist are dropped now and then.
+    /// The groups in order of birth. Entries for groups that no longer exist are pruned periodically.
     born: Vec<GroupBirth>,
     births: u64,
 }
@@ -45,11 +45,12 @@ struct GroupHead {
     first: Option<NodeId>,
 }
 
-/// The group in a slot. Without nodes its capacity is remembered until the slot is reused.
+/// A group of nodes with the same free capacity. When the group has no nodes, its capacity stays cached until its slot
+/// is reused.
 #[derive(Clone, Debug)]
 pub(super) struct NodeGroup {
     pub(super) free: FreeCapacity,
-    /// The cached result of [`PlacementRule::count`] for `room`.
+    /// The cached result of [`PlacementRule::count`] for `free`.
     pub(super) counted: i64,
     pub(super) nodes: BTreeSet<NodeId>,
 }
@@ -68,7 +69,7 @@ struct GroupBirth {
 struct CapacityBounds {
     cpu: u64,
     memory_mib: u64,
-    /// The most that one task can get: all unused GPUs, or else the largest share.
+    /// The largest GPU amount that one task can get, in thousandths: all unused GPUs, or else the largest share.
     gpu_milli: u32,
     slot: u32,
 }
@@ -96,30 +97,33 @@ impl KdBounds for CapacityBounds {
     }
 }
 
-/// A group that a shape has not seen yet.
+/// A group that a shape's ranking does not include yet.
 pub(super) struct NewGroup {
     pub(super) group: GroupId,
     pub(super) first: NodeId,
 }
 
 impl Groups {
-    /// How many births there were. Groups from this number on are new to a caller that has seen all others.
+    /// Returns the number of births so far. Groups born from this number on are new to a caller that has seen all
+    /// existing ones.
     pub(super) fn births(&self) -> u64 {
         self.births
     }
 
-    /// The lowest node id in a group, which can only have risen since its birth; `None` if the group no longer exists.
+    /// Returns the lowest node id in `group`, which can only have risen since the group's birth. Returns `None` if the
+    /// group no longer exists.
     pub(super) fn first(&self, group: GroupId) -> Option<NodeId> {
         let head = self.heads[group.slot as usize];
         head.first.filter(|_| head.birth == group.birth)
     }
 
-    /// All nodes of an existing group.
+    /// Returns the nodes of `group`, which must still exist.
     pub(super) fn nodes(&self, group: GroupId) -> impl Iterator<Item = NodeId> {
         self.slots[group.slot as usize].nodes.iter().copied()
     }
 
-    /// Adds a node to the group of its capacity. Returns the slot, and whether the capacity is new there.
+    /// Adds `node` to the group for the capacity `free`. Returns the group's slot, and whether the slot was newly
+    /// assigned to that capacity.
     pub(super) fn add(
         &mut self,
         node: NodeId,
@@ -182,7 +186,8 @@ impl Groups {
         if group.free.fits(shape) { visit(group) } else { ControlFlow::Continue(()) }
     }
 
-    /// Finds a slot for a capacity that has none.
+    /// Allocates a slot for the capacity `free`, which has none yet, and returns it. An empty group's slot is reused if
+    /// the cache is full.
     fn remember(&mut self, free: FreeCapacity, counted: i64) -> u32 {
         let group = NodeGroup { free, counted, nodes: BTreeSet::new() };
         let head = GroupHead { birth: self.births, first: None };
@@ -205,7 +210,8 @@ impl Groups {
         slot as u32
     }
 
-    /// Gives a group a new birth, because its first node is now one that comes earlier: rankings must see it again.
+    /// Records a new birth for the group in `slot`, because its first node is now one with a lower id, so rankings must
+    /// process the group again.
     fn record_birth(&mut self, slot: u32, first: NodeId) {
         if self.born.len() > 2 * self.alive + REMEMBERED {
             let mut born = std::mem::take(&mut self.born);
@@ -219,20 +225,20 @@ impl Groups {
         self.births += 1;
     }
 
-    /// Counts all capacities again by a new rule.
+    /// Recomputes the cached `PlacementRule::count` of every group with a new `rule`.
     pub(super) fn recount(&mut self, rule: &impl PlacementRule) {
         for group in &mut self.slots {
             group.counted = rule.count(&group.free);
         }
     }
 
-    /// The free capacity of a group, and what the rule counts in it.
+    /// Returns the free capacity of `group`, and the cached `PlacementRule::count` for it.
     pub(super) fn free_capacity(&self, group: GroupId) -> (&FreeCapacity, i64) {
         let NodeGroup { free, counted, .. } = &self.slots[group.slot as usize];
         (free, *counted)
     }
 
-    /// The groups that were born at or after `birth` and may have room for the shape.
+    /// Returns the existing groups that were born at or after `birth` and may have capacity for `shape`.
     pub(super) fn since(&self, birth: u64, shape: &TaskShape) -> impl Iterator<Item = NewGroup> {
         // Some of the groups born since may have been dropped, but none was added, so they are at the end.
         let max = usize::try_from(self.births - birth).unwrap_or(usize::MAX);

@@ -13,12 +13,12 @@ enum CachedRating {
     Fits(Rating),
 }
 
-/// For each slot the ratings by shape number, up to the last shape that was asked for.
+/// The cached ratings for each slot, indexed by shape number up to the highest one that was looked up.
 #[derive(Clone, Debug, Default)]
 pub(super) struct Ratings(Vec<Vec<CachedRating>>);
 
 impl Ratings {
-    /// The rating of the capacity in a slot; calls `rate` only the first time.
+    /// Returns the rating of the capacity in `slot` for `shape`, calling `rate` only if it is not cached yet.
     pub(super) fn of(
         &mut self,
         slot: u32,
@@ -45,21 +45,22 @@ impl Ratings {
         }
     }
 
-    /// To be called when a slot gets another capacity.
+    /// Discards the cached ratings of `slot`. Must be called when the slot gets another capacity.
     pub(super) fn clear_slot(&mut self, slot: u32) {
         if let Some(cached) = self.0.get_mut(slot as usize) {
             cached.clear();
         }
     }
 
-    /// To be called when a number is given to another shape.
+    /// Discards the cached ratings for the shape number `shape`. Must be called when the number is reassigned to
+    /// another shape.
     pub(super) fn forget_shape(&mut self, shape: usize) {
         for cached in self.0.iter_mut().filter_map(|slot| slot.get_mut(shape)) {
             *cached = CachedRating::Unknown;
         }
     }
 
-    /// To be called when the rule changes.
+    /// Discards all cached ratings. Must be called when the rule changes.
     pub(super) fn forget_all(&mut self) {
         self.0.clear();
     }

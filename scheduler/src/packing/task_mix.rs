@@ -1,18 +1,19 @@
-//! The typical tasks, and how much of a node's free GPUs they could not use.
+//! Describes the typical tasks, and computes how much of a node's free GPUs they could not use.
 
 use super::{FreeCapacity, GpuModels, TaskShape};
 use std::cmp::Reverse;
 use std::collections::{BTreeMap, BTreeSet};
 
-/// Above this many tasks only their proportions are kept, so that no product overflows.
+/// The maximum total weight of a mix. Larger task counts are scaled down, keeping their proportions, so that no product
+/// overflows.
 const WEIGHT: u64 = 1 << 40;
 
 /// The typical tasks, and how frequent each is.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub struct TaskMix {
-    /// By the free thousandths that each of their GPUs must have, ascending.
+    /// The tasks with GPUs, grouped by the free thousandths that each of their GPUs must have, in ascending order.
     levels: Vec<GpuLevel>,
-    /// The different amounts that tasks with GPUs need, ascending.
+    /// The distinct CPU amounts that tasks with GPUs need, in ascending order.
     cpu: Vec<u64>,
     memory_mib: Vec<u64>,
     weight: u64,
@@ -30,13 +31,14 @@ struct GpuLevel {
 struct TaskKind {
     count: usize,
     models: GpuModels,
-    /// How many of them need at most some CPU and some memory: a row for each CPU amount of the mix, with a column for
-    /// each memory amount.
+    /// A table of cumulative counts: the number of these tasks that need at most a given CPU and a given memory. It has
+    /// a row for each CPU amount of the mix, and a column for each memory amount.
     within: Vec<u64>,
 }
 
 impl TaskMix {
-    /// The most frequent shapes that make up 95 of 100 tasks; of equally frequent ones the smaller first.
+    /// Creates a mix from the most frequent shapes in `counts` that together make up 95% of the tasks. Among equally
+    /// frequent shapes, the smaller ones are taken first.
     pub fn typical(counts: impl IntoIterator<Item = (TaskShape, u64)>) -> TaskMix {
         let mut counts: Vec<(TaskShape, u64)> = counts.into_iter().collect();
         counts.sort_unstable_by_key(|(shape, count)| (Reverse(*count), *shape));
@@ -50,8 +52,10 @@ impl TaskMix {
         TaskMix::of(typical.collect::<Vec<_>>())
     }
 
-    /// Exactly these shapes, with the number of tasks of each. Needs memory for the number of different CPU amounts
-    /// times that of memory amounts: it is made for some hundred shapes.
+    /// Creates a mix of exactly the shapes in `counts`, each with its number of tasks.
+    ///
+    /// Memory use is proportional to the number of distinct CPU amounts times the number of distinct memory amounts, so
+    /// this is meant for a few hundred shapes.
     pub fn of(counts: impl IntoIterator<Item = (TaskShape, u64)>) -> TaskMix {
         let counts: Vec<(TaskShape, u64)> = counts.into_iter().collect();
         let all: u128 = counts.iter().map(|(_, count)| u128::from(*count)).sum();
@@ -87,13 +91,16 @@ impl TaskMix {
         TaskMix { levels: levels.into_iter().map(level).collect(), cpu, memory_mib, weight }
     }
 
-    /// How many tasks the mix stands for: the divisor for [`TaskMix::fragments`].
+    /// Returns the number of tasks that the mix represents, which is the divisor for [`TaskMix::fragments`].
     pub fn weight(&self) -> u64 {
         self.weight
     }
 
-    /// The thousandths of free GPU here that a typical task could not use, on average, times [`TaskMix::weight`]. A task
-    /// that does not fit loses all of them; one that fits loses the GPUs with less free than it needs on each.
+    /// Returns the thousandths of a GPU in `free` that a typical task could not use, on average, multiplied by
+    /// [`TaskMix::weight`].
+    ///
+    /// A task that does not fit can use none of the free GPUs. A task that fits cannot use the GPUs that have less free
+    /// than it needs on each.
     pub fn fragments(&self, free: &FreeCapacity) -> i64 {
         let idle = u64::from(free.gpus.milli());
         let cpu = self.cpu.partition_point(|cpu| *cpu <= free.cpu);

@@ -1,16 +1,16 @@
-//! What a task needs of a node.
+//! The resources and GPU models that a task needs from a node.
 
 use crate::gpus::GpuNeed;
 
-/// The model of a node's GPUs: a number that the caller gives to each name.
+/// The model of a node's GPUs, as a number that the caller assigns to each model name.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord, Hash)]
 pub struct GpuModel(u8);
 
 impl GpuModel {
-    /// How many models there may be.
+    /// The maximum number of distinct models.
     pub const COUNT: usize = 64;
 
-    /// The model with this number; `None` from [`GpuModel::COUNT`] on.
+    /// Creates the model with the given `number`. Returns `None` if `number` is [`GpuModel::COUNT`] or more.
     pub fn new(number: usize) -> Option<GpuModel> {
         (number < GpuModel::COUNT).then_some(GpuModel(number as u8))
     }
@@ -21,24 +21,24 @@ impl GpuModel {
 pub struct GpuModels(u64);
 
 impl GpuModels {
-    /// Any model, known or not.
+    /// The set that accepts any model, including an unknown one.
     pub const ANY: GpuModels = GpuModels(u64::MAX);
 
-    /// Only these models; without any, the task runs nowhere.
+    /// Creates a set that accepts only `models`. If `models` is empty, the task can run nowhere.
     pub fn only(models: impl IntoIterator<Item = GpuModel>) -> GpuModels {
         GpuModels(models.into_iter().fold(0, |all, model| all | 1 << model.0))
     }
 
-    /// Whether the task can run on a node with this model.
+    /// Returns `true` if a task with this set can run on a node whose GPU model is `model`.
     pub fn accept(self, model: Option<GpuModel>) -> bool {
         self == GpuModels::ANY || model.is_some_and(|model| self.0 >> model.0 & 1 == 1)
     }
 }
 
-/// What a task needs of a node; tasks of one shape are placed alike.
+/// The resources that a task needs from a node. Tasks of the same shape are placed alike.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord, Hash)]
 pub struct TaskShape {
-    /// In the unit of [`super::FreeCapacity::cpu`].
+    /// The CPU that the task needs, in the unit of [`super::FreeCapacity::cpu`].
     pub cpu: u64,
     pub memory_mib: u64,
     pub gpu: GpuNeed,

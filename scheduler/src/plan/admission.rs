@@ -1,7 +1,7 @@
-//! Chooses a pool for a submission, and tells whether a run could ever start in one.
+//! Chooses a pool for a submission, and determines whether a run could ever start in a pool.
 //!
-//! A server queues a run that exceeds a limit, since an operator may raise it. These functions are for drivers that refuse
-//! such a run instead.
+//! A server queues a run that exceeds a limit, since an operator may raise the limit. These functions are for drivers
+//! that refuse such a run instead.
 
 use crate::command::{QuotaKey, Submit};
 use crate::ids::{NodeId, PoolId};
@@ -21,8 +21,10 @@ pub enum LackOfRoom {
     Quota { pool: String, vcpu: u64 },
 }
 
-/// The name of the pool that takes the run: the one that it names, the oldest of its team, `default`, or else the oldest.
-/// `closed` has the names, in lower case, of pools that take no new runs.
+/// Returns the name of the pool for `submit`. In order of preference, that is the pool that the submission names, the
+/// oldest pool of its team, the pool `default`, or the oldest pool.
+///
+/// `closed` contains the names, in lower case, of pools that take no new runs.
 ///
 /// # Errors
 /// There is no such pool, or the run could never start there.
@@ -53,8 +55,10 @@ pub fn choose_pool(state: &State, submit: &Submit, closed: &BTreeSet<String>) ->
     Ok(pool.settings.name.clone())
 }
 
-/// Why `members` elements can never start together in this pool. `kept` lists the resources that stay in use on each node;
-/// all other attempts are assumed to end.
+/// Returns the limit because of which `members` elements of `need` can never start together in the pool `id`, or `None`
+/// if no such limit is found.
+///
+/// `kept` lists the resources that stay in use on each node; all other attempts are assumed to end.
 pub fn no_room(
     state: &State,
     id: PoolId,

@@ -1,7 +1,8 @@
-//! Turns the bookings of a pool into periods on its timeline, and tells which runs they keep out.
+//! Converts the bookings of a pool into periods on its timeline, and determines which runs they exclude.
 //!
-//! A booking outranks every run but its holder's. Before a window, other runs start on the booked resources only if they end
-//! in time or may be stopped. During a window, what the holder leaves idle is lent to the runs that may be stopped.
+//! A booking outranks every run but its holder's. Before a window, other runs start on the booked resources only if
+//! they end in time or may be stopped. During a window, resources that the holder leaves idle are lent to the runs that
+//! may be stopped.
 
 mod assignment;
 mod notices;
@@ -18,24 +19,24 @@ use std::collections::BTreeMap;
 use std::ops::Range;
 use std::sync::Arc;
 
-/// How many windows of a booking a pass looks at. A run that starts now meets the first before any other, so later ones
-/// matter only to reservations.
+/// The number of a booking's windows that a pass considers. A run that starts now reaches the first window before any
+/// other, so later windows matter only to reservations.
 const WINDOWS_PLANNED: usize = 4;
 
-/// A booking that has windows to come, as one pass sees it.
+/// A booking that has current or future windows, in the form that one planning pass uses.
 #[derive(Clone, Debug)]
 pub(crate) struct PlannedBooking {
     pub(crate) stored: Arc<StoredBooking>,
-    /// The next windows in the cluster's time. There is at least one, and it may have begun.
+    /// The next windows, in cluster time. There is at least one, and the first may have started already.
     pub(crate) periods: Vec<Range<Millis>>,
     pub(crate) parts: BTreeMap<NodeId, BookedPart>,
-    /// Whether a run of the holder waits for what is lent, so that nothing more is.
+    /// Whether a run of the holder is waiting for resources that are lent out, in which case no more are lent.
     pub(crate) is_recalled: bool,
     /// Whether the pass has chosen other GPUs than those in the state.
     is_reassigned: bool,
 }
 
-/// Lists the bookings of a pool that have windows to come, by the start of the next one.
+/// Lists the bookings of `pool` that have current or future windows, ordered by the start of the next window.
 pub(crate) fn list_planned(input: &PlanInput<'_>, pool: PoolId) -> Vec<PlannedBooking> {
     let plan_booking = |stored: &Arc<StoredBooking>| {
         let windows = stored.booking.list_windows_from(input.wall).iter().take(WINDOWS_PLANNED);
@@ -52,7 +53,8 @@ pub(crate) fn list_planned(input: &PlanInput<'_>, pool: PoolId) -> Vec<PlannedBo
     bookings
 }
 
-/// Stores newly chosen GPUs, gives notice to the runs that must leave, and asks for a pass when a window begins or ends.
+/// Adds commands to `plan` that store newly chosen GPUs and stop the runs that must leave, and schedules a pass for
+/// when a window starts or ends.
 pub(super) fn enforce(input: &PlanInput<'_>, bookings: &[PlannedBooking], plan: &mut Plan) {
     for booking in bookings {
         if booking.is_reassigned {
@@ -71,7 +73,7 @@ impl PlannedBooking {
         self.periods[0].contains(&now)
     }
 
-    /// Returns whether a run may not start on the booked resources at `start`.
+    /// Returns `true` if the booking forbids the run `who` to start on the booked resources at `start`.
     pub(crate) fn excludes(&self, state: &State, who: &Eligibility, start: Millis) -> bool {
         let booking = &self.stored.booking;
         let is_excluded_by = |period: &Range<Millis>| {

@@ -9,7 +9,7 @@ use crate::state::State;
 use crate::state::runs::Run;
 use std::collections::BTreeMap;
 
-/// What some attempts hold for good, while all others are assumed to end.
+/// The capacity that a set of attempts holds indefinitely, while all other attempts are assumed to end.
 #[derive(Default)]
 struct HeldCapacity {
     nodes: BTreeMap<NodeId, Resources>,
@@ -29,7 +29,8 @@ impl HeldCapacity {
         held
     }
 
-    /// Whether the run could start beside it. A limit that is missing here lets waiting attempts hang instead of fail.
+    /// Returns `true` if `run` could start while this capacity is held. Any limit that is not checked here lets waiting
+    /// attempts hang instead of fail.
     fn admits(&self, state: &State, run: &Run) -> bool {
         let running = self.running.get(&run.workspace).copied().unwrap_or(0);
         let max_running =
@@ -39,7 +40,9 @@ impl HeldCapacity {
     }
 }
 
-/// The newest deadlocked attempt, which has the least work to lose. An attempt can continue once any run that it waits for
+/// Returns the newest deadlocked attempt, which has the least work to lose, or `None` if there is no deadlock.
+///
+/// `waits` pairs each waiting attempt with a run that it waits for. An attempt can continue once any one of those runs
 /// has ended.
 pub fn youngest_stuck(state: &State, waits: impl Iterator<Item = (Fence, RunId)>) -> Option<Fence> {
     let mut stuck: BTreeMap<Fence, Vec<RunId>> = BTreeMap::new();

@@ -11,24 +11,24 @@ use std::collections::BTreeSet;
 /// The input of a planning pass.
 pub struct PlanInput<'a> {
     pub state: &'a State,
-    /// The cluster's time; the one in `state` may be a little older.
+    /// The current cluster time. The time in `state` may be a little older.
     pub now: Millis,
-    /// The wall clock; the one in `state` stands still while nothing happens.
+    /// The current wall-clock time. The one in `state` does not advance while nothing happens.
     pub wall: WallMicros,
-    /// Nodes whose agent is silent: nothing may be placed on them.
+    /// The nodes whose agent is silent. Nothing may be placed on them.
     pub silent: &'a BTreeSet<NodeId>,
     pub drain: DrainMode,
     pub limits: &'a Limits,
 }
 
 impl PlanInput<'_> {
-    /// The moment for which quota is computed.
+    /// Returns the cluster time and wall time of the pass, for which quota is computed.
     pub(crate) fn moment(&self) -> Now {
         Now { time: self.now, wall: self.wall }
     }
 
-    /// Converts a moment on the wall clock to the cluster's time. The result is after `now` exactly if that moment is still to
-    /// come.
+    /// Converts the wall-clock time `wall` to cluster time. The result is after `now` if and only if `wall` is in the
+    /// future.
     pub(crate) fn to_cluster_time(&self, wall: WallMicros) -> Millis {
         match wall.0.checked_sub(self.wall.0) {
             Some(micros) => self.now.after(Millis(micros.div_ceil(1000))),
@@ -37,17 +37,17 @@ impl PlanInput<'_> {
     }
 }
 
-/// How long a leader waits until it plans again while runs wait and nothing happens.
+/// The interval at which a leader plans again while runs are waiting and nothing happens.
 pub const REPLAN_INTERVAL: Millis = Millis::seconds(10);
 
-/// Whether the cluster is being stopped.
+/// The way in which the cluster is being drained, if it is.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq, PartialOrd, Ord)]
 pub enum DrainMode {
     #[default]
     No,
-    /// Nothing starts; nodes are released once they are idle.
+    /// No run starts, and nodes are released once they are idle.
     Wait,
-    /// Nothing starts; attempts are stopped, and nodes are released then.
+    /// No run starts, running attempts are stopped, and nodes are released afterwards.
     Force,
 }
 
@@ -60,14 +60,14 @@ impl DrainMode {
 /// The decisions of a planning pass.
 #[derive(Debug, Default)]
 pub struct Plan {
-    /// For the next log entry.
+    /// The commands for the next log entry.
     pub commands: Vec<PlanCommand>,
     /// Decisions expressed as client commands, so that older releases without a matching [`PlanCommand`] can apply them.
     pub requests: Vec<ClientCommand>,
-    /// When to plan again even if nothing has happened until then.
+    /// The time at which to plan again even if nothing has happened by then, if any.
     pub look_again: Option<Millis>,
-    /// Whether any run waits. The reason may go away with time or through changes elsewhere, at a moment that cannot
-    /// be computed, so the caller should plan again before long.
+    /// Whether any run is waiting. The reason may go away with time or through changes elsewhere, at a moment that
+    /// cannot be computed, so the caller should plan again soon.
     pub waits: bool,
     /// Pools in which the step budget ran out.
     pub unfinished: BTreeSet<PoolId>,
@@ -78,7 +78,7 @@ pub struct Plan {
     pub over_quota: BTreeSet<NodeId>,
     /// The reservations of waiting runs. No run may take resources that would delay them.
     pub kept: Vec<ReservedNodes>,
-    /// How often the pass looked at a demand, or at a branch of several: a measure of its cost.
+    /// The number of times that the pass examined a demand, or a branch of several. It is a measure of the pass's cost.
     pub steps: u64,
 }
 
@@ -87,14 +87,15 @@ pub struct Plan {
 pub struct ReservedNodes {
     pub pool: PoolId,
     pub run: RunId,
-    /// When the run should have them; [`Millis::NEVER`] if that is unknown.
+    /// The time from which the run should have the nodes, or [`Millis::NEVER`] if that is unknown.
     pub from: Millis,
     /// The reserved nodes that already exist.
     pub nodes: Vec<NodeId>,
 }
 
 impl Plan {
-    /// Runs that start, move or claim resources in this pass: further decisions about them wait for the next one.
+    /// Returns the runs that start, move or claim resources in this pass. Further decisions about these runs must wait
+    /// for the next pass.
     pub(super) fn decided_runs(&self) -> BTreeSet<RunId> {
         let runs = self.commands.iter().filter_map(|command| match command {
             PlanCommand::Start { slot, .. } => Some(slot.run),

@@ -1,4 +1,4 @@
-//! What a user can do about each refusal.
+//! Hints on what a user can do about each refusal.
 
 use super::Refusal;
 use crate::access::principal;
@@ -6,17 +6,18 @@ use crate::action::{Hint, UserAction};
 use crate::ids::DEFAULT_WORKSPACE;
 
 impl Refusal {
-    /// What the user can do about it. The refusal's text ends with it.
+    /// Returns advice on what the user can do about this refusal, if there is any. The refusal's `Display` text ends
+    /// with the hint.
     pub fn hint(&self) -> Option<Hint> {
         self.hint_about_runs().or_else(|| self.hint_about_members()).or_else(|| self.plain_hint())
     }
 
-    /// The end of the refusal's text.
+    /// Returns the suffix of the refusal's message: a semicolon and the hint, or an empty string if there is no hint.
     pub(super) fn ending(&self) -> String {
         self.hint().map(|hint| format!("; {}", hint.text)).unwrap_or_default()
     }
 
-    /// Hints with an action, about runs and what they need.
+    /// Returns the hint, with its action, for a refusal about runs and what they need.
     fn hint_about_runs(&self) -> Option<Hint> {
         use UserAction::{Apply, CancelRun, ResumePool, SetSecret};
         let around = Hint::around;
@@ -48,7 +49,7 @@ impl Refusal {
         })
     }
 
-    /// Hints with an action, about controllers, machines and users.
+    /// Returns the hint, with its action, for a refusal about controllers, machines or users.
     fn hint_about_members(&self) -> Option<Hint> {
         use UserAction::{CreateJoinToken, CreateOwner, DrainNode, RenewToken, RevokeNode, ShowStatus};
         let around = Hint::around;

@@ -1,14 +1,14 @@
-//! The rules that a refusal names only by text.
+//! The rules that a refusal identifies only by text.
 //!
-//! The fields of a [`Refusal`] are stored, and sent to other releases, so they stay text. One table writes that text and reads
-//! it back, and all other code has a [`BrokenRule`].
+//! The fields of a [`Refusal`] are stored, and sent to other releases, so they stay text. One table writes that text
+//! and parses it back, and all other code uses a [`BrokenRule`].
 
 use super::Refusal;
 use crate::gpus::Gpus;
 
 macro_rules! rules {
     ($($rule:ident = $text:literal,)*) => {
-        /// A rule for which a driver may have words of its own.
+        /// A rule that a refused command has broken, for which a driver may have its own message.
         #[derive(Clone, Copy, Debug, PartialEq, Eq)]
         pub enum BrokenRule {
             $($rule,)*
@@ -17,7 +17,7 @@ macro_rules! rules {
         impl BrokenRule {
             const ALL: &[BrokenRule] = &[$(BrokenRule::$rule,)*];
 
-            /// How the `reason` or the `what` of its refusal ends.
+            /// Returns the text with which the `reason` or `what` field of this rule's refusal ends.
             pub fn text(self) -> &'static str {
                 match self {
                     $(BrokenRule::$rule => $text,)*
@@ -45,7 +45,8 @@ rules! {
 const _: () = assert!(Gpus::COUNT == 16, "the text of `TooManyGpus` has this number");
 
 impl Refusal {
-    /// The rule, for the variants that stand for several.
+    /// Returns the rule that was broken, for the variants that cover several rules. Returns `None` for other variants
+    /// and for text that matches no rule.
     pub fn rule(&self) -> Option<BrokenRule> {
         let named_by =
             |reason: &str| BrokenRule::ALL.iter().copied().find(|rule| reason.ends_with(rule.text()));

@@ -1,34 +1,34 @@
-//! The calls to a cloud, their answers, and how often they may be made.
+//! The calls to a cloud, their responses, and the limits on how often they may be made.
 
 use crate::ids::NodeId;
 use crate::mutants::{self, Mutant};
 use crate::time::Millis;
 
-/// One call to a cloud. Each gets exactly one [`CloudAnswer`].
+/// One call to a cloud. The driver must return exactly one [`CloudAnswer`] for each call.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub enum CloudCall {
-    /// Lists what has the account's tag.
+    /// Lists the resources that have the account's tag.
     List {
-        /// Also disks, network cards and addresses without a VM.
+        /// Whether to also list disks, network cards and addresses that have no VM.
         with_leftovers: bool,
     },
-    /// Creates the VM of a node. The same node and zone again are the same request.
+    /// Creates the VM of a node. Repeating the call with the same node and zone is the same request.
     Create {
         node: NodeId,
-        /// Empty if the cloud chooses.
+        /// The zone in which to create the VM. Empty if the cloud chooses.
         zone: String,
     },
     Delete {
         vm: String,
     },
-    /// Reads the end of the console of a VM that has not joined.
+    /// Reads the end of the console output of a VM that has not joined.
     ReadBootLog {
         node: NodeId,
         vm: String,
     },
 }
 
-/// The answer to a [`CloudCall`].
+/// The response to a [`CloudCall`].
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub enum CloudAnswer {
     Listed(Result<Vec<ListedVm>, CallFailure>),
@@ -38,7 +38,7 @@ pub enum CloudAnswer {
     },
     Deleted {
         vm: String,
-        /// `true` if the cloud says that the VM is gone, `false` if it has only accepted the call.
+        /// On success, `true` if the cloud reports that the VM is gone, and `false` if it has only accepted the call.
         result: Result<bool, CallFailure>,
     },
     BootLog {
@@ -51,16 +51,16 @@ pub enum CloudAnswer {
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub struct ListedVm {
     pub id: String,
-    /// From its tag.
+    /// The node that the VM's tag names.
     pub node: NodeId,
     pub state: VmState,
-    /// Empty if the cloud does not tell.
+    /// The VM's zone. Empty if the cloud does not report it.
     pub zone: String,
-    /// Its private address; empty if the cloud does not tell.
+    /// The VM's private address. Empty if the cloud does not report it.
     pub address: String,
-    /// The time until its eviction, if the listing announces one.
+    /// The time until the VM's eviction, if the listing announces one.
     pub notice: Option<Millis>,
-    /// The cloud's message, if it has ended the VM for exceeding one of its own limits.
+    /// The cloud's message, if the cloud has terminated the VM for exceeding one of the VM's limits.
     pub overuse: Option<String>,
 }
 
@@ -74,12 +74,14 @@ pub enum VmState {
     /// Being deleted. It still exists, but is no longer billed, and will never run again.
     Ending,
     Gone,
-    /// No VM, but what one has left: a disk, a network card, an address, or the record of a failed allocation.
+    /// Not a VM, but a resource that one has left behind: a disk, a network card, an address, or the record of a failed
+    /// allocation.
     Leftover,
 }
 
 impl VmState {
-    /// Whether the cloud may charge for it. A VM keeps its node for that long, and is deleted for as long as it exists.
+    /// Returns `true` if the cloud may charge for a VM in this state. A VM keeps its node for as long as it is billed,
+    /// and is deleted repeatedly for as long as it exists.
     pub(super) fn is_billed(self) -> bool {
         match self {
             VmState::Live | VmState::Stopped | VmState::Leftover => true,
@@ -89,26 +91,26 @@ impl VmState {
     }
 }
 
-/// Why a call failed.
+/// The error from a failed call to a cloud.
 #[derive(Clone, Debug, PartialEq, Eq, thiserror::Error)]
 #[error("{message}")]
 pub struct CallFailure {
     pub kind: FailureKind,
-    /// The cloud's code and text.
+    /// The cloud's error code and message.
     pub message: String,
 }
 
 /// The kind of a failure, which decides whether and when the call is retried.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub enum FailureKind {
-    /// The zone has no such VM, or its subnet no address.
+    /// The zone has no VM of the requested size, or its subnet has no free address.
     StockOut,
     Quota,
     Throttled {
-        /// The delay that the cloud asks for; 0 if it names none.
+        /// The delay that the cloud requests before a retry, or 0 if it names none.
         wait: Millis,
     },
-    /// No answer came, or one that leaves open whether the call took effect.
+    /// There was no response, or the response leaves open whether the call took effect.
     Uncertain,
     /// The same call would be refused again.
     Refused,
@@ -124,19 +126,20 @@ pub struct Pacing {
     pub list_idle: Millis,
     /// The interval between listings that include leftovers.
     pub sweep: Millis,
-    /// How long after its creation an eventually consistent cloud may report a VM as not found, and how long after
-    /// its deletion it may still list it.
+    /// The time for which an eventually consistent cloud may report a VM as not found after its creation, or still list
+    /// it after its deletion.
     pub settle: Millis,
-    /// A deletion that takes longer is reported as a problem.
+    /// The time after which an unfinished deletion is reported as a problem.
     pub overdue: Millis,
-    /// How long a zone is avoided for a size that is out of stock there.
+    /// The time for which a zone is avoided for a size that is out of stock there.
     pub stock_out: Millis,
     /// The minimum interval between calls, after a burst of ten.
     pub call: Millis,
 }
 
 impl Pacing {
-    /// The times for a cloud that is listed at this interval while VMs come or go. The usual one is 5 s.
+    /// Derives all intervals from `poll`, the interval between listings while VMs are being created or deleted. The
+    /// typical value is 5 s.
     pub fn every(poll: Millis) -> Pacing {
         let times = |factor: u64| Millis(poll.0.saturating_mul(factor));
         Pacing {
@@ -155,11 +158,11 @@ impl Pacing {
     }
 }
 
-/// The one rate limiter of all calls to an account.
+/// The rate limiter that all calls to one account share.
 #[derive(Debug, Default)]
 pub(super) struct CallLimiter {
     in_flight: u32,
-    /// When all calls so far would have been made at the steady rate.
+    /// The time by which all calls so far would have been made at the steady rate.
     paid_until: Millis,
     paused_until: Millis,
     throttles: u32,
@@ -169,7 +172,7 @@ impl CallLimiter {
     const IN_FLIGHT: u32 = 64;
     const BURST: u64 = 10;
 
-    /// Counts a call, if one may be made now.
+    /// Returns `true`, and counts the call, if the limits allow a call at `now`.
     pub(super) fn admit(&mut self, now: Millis, pacing: &Pacing) -> bool {
         let may = self.in_flight < Self::IN_FLIGHT
             && self.paused_until <= now
@@ -181,7 +184,7 @@ impl CallLimiter {
         may
     }
 
-    /// A throttled call pauses all others, for longer each time in a row.
+    /// Records the response to a call. A throttled call pauses all others, for longer with each consecutive throttle.
     pub(super) fn on_response(&mut self, now: Millis, failure: Option<&CallFailure>, pacing: &Pacing) {
         self.in_flight = self.in_flight.saturating_sub(1);
         match failure.map(|failure| failure.kind) {

@@ -1,4 +1,4 @@
-//! The evidence about one VM: what listings show, and what the cloud has answered to its deletion.
+//! The evidence about one VM: what listings show, and how the cloud has responded to its deletion.
 
 use super::calls::{ListedVm, Pacing, VmState};
 use crate::mutants::{self, Mutant};
@@ -7,9 +7,9 @@ use crate::time::Millis;
 #[derive(Debug)]
 pub(super) struct KnownVm {
     pub(super) vm: ListedVm,
-    /// Until then the cloud may deny that it exists, unless it was listed.
+    /// The time until which the cloud may report that the VM does not exist, unless the VM has been listed.
     settles: Millis,
-    /// Whether the last listing lacked it.
+    /// Whether the VM was missing from the last listing.
     is_unlisted: bool,
     deletion: Option<VmDeletion>,
 }
@@ -17,11 +17,11 @@ pub(super) struct KnownVm {
 #[derive(Debug)]
 struct VmDeletion {
     started_at: Millis,
-    /// When to ask again; never while a call is in flight.
+    /// The time at which to repeat the request, or `Millis::NEVER` while a call is in flight.
     repeat_at: Millis,
     /// Whether `settles` had passed at the last request. Only then is "not found" a confirmation.
     was_settled: bool,
-    /// Since when the cloud has been answering that the VM is gone.
+    /// The time since which the cloud has been responding that the VM is gone, if it has.
     confirmed: Option<Millis>,
 }
 
@@ -38,7 +38,7 @@ impl KnownVm {
         self.exists() && self.deletion.is_some()
     }
 
-    /// Whether a request for its deletion may be made now.
+    /// Returns `true` if a request to delete the VM may be made at `now`.
     pub(super) fn may_delete(&self, now: Millis) -> bool {
         let is_due = |deletion: &VmDeletion| deletion.repeat_at <= now && !mutants::is(Mutant::DeleteOnce);
         self.exists() && self.deletion.as_ref().is_none_or(is_due)
@@ -71,7 +71,7 @@ impl KnownVm {
         }
     }
 
-    /// Records a request to delete the VM, which has been unwanted `since` that time.
+    /// Records a request to delete the VM, which has been unwanted since the time `since`.
     pub(super) fn on_delete_requested(&mut self, now: Millis, since: Millis) {
         self.deletion = Some(VmDeletion {
             started_at: self.deletion.as_ref().map_or(since, |deletion| deletion.started_at),
@@ -91,7 +91,8 @@ impl KnownVm {
         }
     }
 
-    /// What is wrong with its deletion, as of the listing that was requested at `listed`.
+    /// Returns a description of the problem with the VM's deletion, if there is one, as of the listing that was
+    /// requested at `listed`.
     pub(super) fn problem(&self, listed: Millis, pacing: &Pacing) -> Option<String> {
         let deletion = self.deletion.as_ref().filter(|_| self.exists())?;
         let id = &self.vm.id;

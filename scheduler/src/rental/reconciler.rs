@@ -15,25 +15,25 @@ use crate::state::nodes::{Draining, Node, NodePhase};
 use crate::time::Millis;
 use std::collections::{BTreeMap, BTreeSet};
 
-/// The most VMs that a problem names.
+/// The maximum number of VMs that a problem's message names.
 const NAMED_VMS: usize = 5;
 
-/// A pool of the reconciler's account.
+/// The settings that the reconciler needs for one pool of its account.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub struct RentingPool {
-    /// In order of preference; one empty name if the cloud chooses.
+    /// The pool's zones in order of preference, or a single empty name if the cloud chooses.
     pub zones: Vec<String>,
-    /// Time from the request for a node until it must be ready.
+    /// The time within which a node must be ready, counted from the request for it.
     pub boot_timeout: Millis,
-    /// Whether all its VMs must be in one zone, because the network between them does not cross zones.
+    /// Whether all the pool's VMs must be in one zone, because the network between them does not cross zones.
     pub is_one_zone: bool,
 }
 
-/// What follows from a step.
+/// The output of `Reconciler::step`: the calls to make, and the events to report.
 #[derive(Debug, Default, PartialEq, Eq)]
 pub struct Reconciled {
     pub calls: Vec<CloudCall>,
-    /// Each goes to the core as `Input::Provider`.
+    /// The events that the driver passes to the core, each as an `Input::Provider`.
     pub events: Vec<(NodeId, ProviderEvent)>,
 }
 
@@ -44,7 +44,7 @@ pub struct Reconciler {
     pub(super) limiter: CallLimiter,
     pub(super) zones: ZoneHistory,
     pub(super) nodes: BTreeMap<NodeId, NodeRental>,
-    /// By the cloud's id. A VM leaves this table only after the cloud has said that it is gone.
+    /// The known VMs, by the cloud's id. A VM leaves this table only after the cloud has reported that it is gone.
     pub(super) vms: BTreeMap<String, KnownVm>,
     /// The zone of each pool that must stay in one, while it has VMs or requests. Each step derives it again.
     home_zones: BTreeMap<PoolId, String>,
@@ -58,12 +58,12 @@ pub struct Reconciler {
 pub(super) struct Listing {
     pub(super) requested_at: Option<Millis>,
     pub(super) is_in_flight: bool,
-    /// Whether the next listing is due at once.
+    /// Whether the next listing is due immediately.
     pub(super) is_urgent: bool,
-    /// The nodes whose create calls were answered while the listing was in flight. Timestamps could not show this, because
-    /// the clock may not advance between steps.
+    /// The nodes whose create calls got a response while the listing was in flight. Timestamps could not show this,
+    /// because the clock may not advance between steps.
     pub(super) responded: BTreeSet<NodeId>,
-    /// When the last successful listing was requested.
+    /// The time at which the last successful listing was requested.
     pub(super) complete: Option<Millis>,
     pub(super) failure: Option<String>,
     swept: Option<Millis>,
@@ -71,16 +71,16 @@ pub(super) struct Listing {
 
 #[derive(Debug, Default)]
 pub(super) struct NodeRental {
-    /// The last request, and when it was made.
+    /// The market of the last request for a VM, and the time at which the request was made.
     pub(super) request: Option<(Market, Millis)>,
     pub(super) is_in_flight: bool,
-    /// When a request was last made that may have created a VM of which nothing is known.
+    /// The time of the last request that may have created a VM about which nothing is known.
     pub(super) uncertain: Option<Millis>,
-    /// When the request that is being retried first failed.
+    /// The time at which the request that is being retried first failed.
     pub(super) failing_since: Option<Millis>,
     /// Whether the VM has been reported to the core.
     pub(super) is_announced: bool,
-    /// The state was told that the node has failed, or will be once the boot log is read.
+    /// The reason why the node has failed, if that was reported to the core or will be once the boot log is read.
     pub(super) failure: Option<String>,
     is_evicted: bool,
     is_gone: bool,
@@ -103,7 +103,7 @@ impl NodeVms<'_> {
 }
 
 impl Reconciler {
-    /// A reconciler that knows no VM.
+    /// Creates a reconciler that knows of no VM yet.
     pub fn new(pacing: Pacing) -> Reconciler {
         Reconciler {
             pacing,
@@ -119,7 +119,8 @@ impl Reconciler {
         }
     }
 
-    /// Why the last listing failed, or what is wrong with the deletion of VMs that still exist.
+    /// Returns the account's current problem, if any: why the last listing failed, or what is wrong with the deletion
+    /// of VMs that still exist.
     pub fn problem(&self) -> Option<String> {
         let stays = |vm: &String| self.vms.get(vm).is_some_and(KnownVm::exists);
         let deleting = self.delete_failure.as_ref().filter(|(vm, _)| stays(vm));
@@ -141,8 +142,10 @@ impl Reconciler {
             .then(|| format!("{named}{more}. The request is repeated; check the cloud's console"))
     }
 
-    /// Takes the next step for each node of `pools` and for each VM. Call it after each answer, and several times in
-    /// [`Pacing::list_busy`]. `now` is the cluster's time.
+    /// Takes the next step for each node of `pools` and for each VM, and returns the resulting calls and events.
+    ///
+    /// Call this after each response, and several times within each [`Pacing::list_busy`] interval. `now` is the
+    /// cluster time.
     pub fn step(&mut self, now: Millis, state: &State, pools: &BTreeMap<PoolId, RentingPool>) -> Reconciled {
         let nodes = || state.nodes().filter(|(_, node)| pools.contains_key(&node.pool));
         if !self.has_stepped {
@@ -174,7 +177,8 @@ impl Reconciler {
         std::mem::take(&mut self.next)
     }
 
-    /// Returns the zone of each pool that must stay in one. A node that has joined decides, or else the oldest.
+    /// Returns the zone of each pool that must stay in one zone. The zone is that of a node that has joined, or else
+    /// that of the oldest node.
     fn find_home_zones(
         &self,
         state: &State,
@@ -238,7 +242,8 @@ impl Reconciler {
         self.next.events.push((node, event));
     }
 
-    /// Makes a call if the rate allows it. Otherwise a later step comes to the same decision.
+    /// Queues `call` if the rate limiter allows it, and returns whether it did. Otherwise a later step comes to the
+    /// same decision.
     fn call(&mut self, now: Millis, call: CloudCall) -> bool {
         let is_admitted = self.limiter.admit(now, &self.pacing);
         if is_admitted {
@@ -265,7 +270,7 @@ impl Reconciler {
         }
     }
 
-    /// Deletes a VM that has been unwanted `since` that time.
+    /// Requests the deletion of `vm`, which has been unwanted since the time `since`, if a request is due.
     fn delete(&mut self, now: Millis, vm: &ListedVm, since: Millis) {
         if self.vms.get(&vm.id).is_some_and(|known| known.may_delete(now))
             && self.call(now, CloudCall::Delete { vm: vm.id.clone() })
@@ -293,7 +298,7 @@ impl Reconciler {
         }
     }
 
-    /// Tells the state of a node's VM, once.
+    /// Reports to the core that a node's VM was created, unless that was already reported.
     pub(super) fn announce(&mut self, vm: &ListedVm, ago: Millis) {
         if !self.rental(vm.node).is_announced {
             self.rental(vm.node).is_announced = true;
@@ -464,7 +469,8 @@ impl Reconciler {
 
 const EVICTED: NodePhase = NodePhase::Draining { why: Draining::Evicted };
 
-/// Whether this VM or leftover is an orphan. A node id that this state has not assigned yet may come from a later leader.
+/// Returns `true` if `vm`, which may be a leftover, is an orphan. A node id that `state` has not assigned yet may come
+/// from a later leader.
 fn is_unwanted(state: &State, vm: &ListedVm) -> bool {
     match state.node(vm.node) {
         Some(node) => vm.state == VmState::Leftover && !node.is_coming(),

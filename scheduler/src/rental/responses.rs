@@ -1,4 +1,4 @@
-//! What the reconciler learns from the answers of its cloud.
+//! Updates the reconciler with the responses of its cloud.
 
 use super::calls::{CallFailure, CloudAnswer, FailureKind, ListedVm};
 use super::known_vm::KnownVm;
@@ -11,7 +11,7 @@ use crate::time::Millis;
 use std::collections::BTreeSet;
 
 impl Reconciler {
-    /// Records the answer to a call. The next step returns the resulting calls and events.
+    /// Records the response to a call. The next step returns the resulting calls and events.
     pub fn answer(&mut self, now: Millis, response: CloudAnswer) {
         let failure = match &response {
             CloudAnswer::Listed(result) => result.as_ref().err(),

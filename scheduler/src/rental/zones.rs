@@ -5,10 +5,10 @@ use crate::resources::Tier;
 use crate::time::Millis;
 use std::collections::BTreeMap;
 
-/// How long a zone stays a pool's last choice after it has evicted a VM, or has had too few.
+/// The time for which a zone stays a pool's last choice after it has evicted a VM, or has run out of VMs.
 const AVOIDED_FOR: Millis = Millis::seconds(3600);
 
-/// A VM size, its tier and a zone. A cloud has stock of each separately.
+/// A VM size, its tier and a zone. A cloud has separate stock for each combination.
 pub(super) type Market = (String, Tier, String);
 
 pub(super) fn market(pool: &PoolSettings, zone: &str) -> Market {
@@ -22,7 +22,7 @@ fn find_recent(setback: Option<&Millis>, now: Millis) -> Option<Millis> {
 /// The zones that are out of stock.
 #[derive(Debug, Default)]
 pub(super) struct ZoneHistory {
-    /// When each market may be tried again, and the cloud's error message.
+    /// The time at which each market may be tried again, and the cloud's error message.
     closed: BTreeMap<Market, (Millis, String)>,
 }
 
@@ -31,8 +31,10 @@ impl ZoneHistory {
         self.closed.insert(market, (until, reason));
     }
 
-    /// The first zone that is open and has not evicted lately, or else the open one that evicted longest ago. So the VMs of
-    /// a gang are in one zone as long as it has them.
+    /// Returns the first of `zones` that is open and has not evicted a VM recently, or else the open zone whose last
+    /// eviction is the oldest. Returns `None` if no zone is open.
+    ///
+    /// The VMs of a gang therefore stay in one zone as long as that zone has stock.
     pub(super) fn choose<'a>(
         &self,
         pool: &PoolSettings,
@@ -44,8 +46,8 @@ impl ZoneHistory {
         open.min_by_key(|zone| find_recent(evicted.and_then(|all| all.get(*zone)), now))
     }
 
-    /// Like [`ZoneHistory::choose`], for a pool that cannot spill into the next zone. A zone that ran out lately comes last,
-    /// or the pool would return to one that has only part of a gang.
+    /// Chooses a zone like [`ZoneHistory::choose`], for a pool that cannot spill into the next zone. A zone that ran
+    /// out of stock recently comes last, or the pool would return to a zone that has only part of a gang.
     pub(super) fn choose_for_whole_pool<'a>(
         &self,
         pool: &PoolSettings,
@@ -63,7 +65,7 @@ impl ZoneHistory {
         self.closed.get(&market(pool, zone)).is_none_or(|(until, _)| *until <= now)
     }
 
-    /// Why no zone is open.
+    /// Returns a message that explains why none of `zones` is open.
     pub(super) fn reason(&self, pool: &PoolSettings, zones: &[String]) -> String {
         let last = zones.iter().filter_map(|zone| self.closed.get(&market(pool, zone))).max();
         let place = if zones.concat().is_empty() {

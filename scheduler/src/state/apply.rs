@@ -1,5 +1,7 @@
-//! Applies log entries: checks every command against the current state, changes the state, and returns what must
-//! follow. A command that no longer fits is refused alone; the others of its entry stand.
+//! Applies log entries: checks every command against the current state, changes the state, and returns the resulting
+//! `Changes`.
+//!
+//! A command that no longer fits is refused on its own; the other commands of its entry still take effect.
 
 mod accounting;
 mod attempt_numbers;
@@ -46,12 +48,12 @@ use crate::message::ToWorker;
 use crate::refusal::Refusal;
 use crate::time::Millis;
 
-/// What follows from an applied entry.
+/// The consequences of an applied entry, which the core turns into effects and index updates.
 #[derive(Debug, Default)]
 pub struct Changes {
     /// Replies to client commands, by position in the entry.
     pub replies: Vec<(usize, Result<Outcome, Refusal>)>,
-    /// For history, in order.
+    /// The events for history, in order.
     pub events: Vec<Event>,
     /// Messages to agents.
     pub sends: Vec<(NodeId, ToWorker)>,
@@ -59,9 +61,9 @@ pub struct Changes {
     pub provision: Vec<NodeId>,
     /// Nodes to delete.
     pub release: Vec<NodeId>,
-    /// What the index must update.
+    /// The parts of the state for which the index must be updated.
     pub touched: Vec<IndexUpdate>,
-    /// How many attempts the entry created.
+    /// The number of attempts that the entry has created.
     attempts: usize,
     /// Ended runs whose dependent runs must still be handled.
     closed: Vec<RunId>,
@@ -70,35 +72,35 @@ pub struct Changes {
 /// A part of the state that the index must read again.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub enum IndexUpdate {
-    /// Its waiting elements changed.
+    /// The run's waiting elements changed.
     Run(RunId),
-    /// Its priority, team or demand changed. It had this demand before.
+    /// The run's priority, team or demand changed. The second field is its previous demand.
     Settings(RunId, crate::demand::Demand),
-    /// Its phase or free capacity changed.
+    /// The node's phase or free capacity changed.
     Node(NodeId),
     /// The expected end of an attempt in this pool changed, or the attempt started or ended.
     End {
         pool: PoolId,
         fence: Fence,
-        /// The expected end until now; `NEVER` if there was none.
+        /// The previous expected end, or `Millis::NEVER` if there was none.
         before: Millis,
     },
-    /// Its settings changed.
+    /// The pool's settings changed.
     Pool(PoolId),
-    /// The order of its runs changed.
+    /// The order of the pool's runs changed.
     Order(PoolId),
-    /// The usual needs that packing uses changed.
+    /// The typical needs that packing uses for the pool changed.
     Packing(PoolId),
     /// The run moved away from this pool.
     Moved(RunId, PoolId),
-    /// The number of its runs changed, or its limits.
+    /// The number of the workspace's runs changed, or its limits did.
     Workspace(WorkspaceId),
     /// Some account may have free quota again.
     Quota,
     Controllers,
 }
 
-/// The position of a command in the log, and the changes that it causes.
+/// The context in which one command is applied: its position in the log, its sender, and the changes that it causes.
 struct ApplyContext<'a> {
     index: u64,
     changes: &'a mut Changes,
@@ -112,7 +114,7 @@ impl ApplyContext<'_> {
         self.by.map(|by| by.user.as_str())
     }
 
-    /// The number of the next attempt; `None` if the entry has created too many.
+    /// Allocates the fencing number of the next attempt. Returns `None` if the entry has created too many attempts.
     fn fence(&mut self) -> Option<Fence> {
         let position = self.changes.attempts;
         self.changes.attempts += 1;
@@ -138,7 +140,8 @@ impl ApplyContext<'_> {
 }
 
 impl State {
-    /// Applies the entry at `index`, which must be the next one.
+    /// Applies `entry`, and returns the resulting changes. `index` must directly follow the index of the last applied
+    /// entry.
     pub fn apply(&mut self, index: u64, entry: &Entry) -> Changes {
         debug_assert_eq!(index, self.applied + 1, "entries are applied in order, each once");
         self.applied = index;
@@ -191,7 +194,8 @@ impl State {
         Ok(outcome)
     }
 
-    /// A request with a known key gets the same reply as before.
+    /// Applies a client's command with an optional idempotency key. A request whose key is already known gets the same
+    /// reply as before, and is not applied again.
     fn apply_keyed(
         &mut self,
         key: Option<RequestKey>,
@@ -213,7 +217,7 @@ impl State {
         result
     }
 
-    /// Passes over an entry without commands, such as a membership change.
+    /// Advances the applied index past an entry without commands, such as a membership change.
     pub fn skip(&mut self, index: u64) {
         debug_assert_eq!(index, self.applied + 1);
         self.applied = index;

@@ -19,10 +19,10 @@ pub struct Assets {
     pub(crate) by_key: PageMap<AssetKey, Arc<Asset>>,
 }
 
-/// All versions of an asset. There is at least one, except in a [registry](AssetKind::is_registry).
+/// An asset with all its versions. There is at least one version, except in a [registry](AssetKind::is_registry).
 #[derive(Clone, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
 pub struct Asset {
-    /// In the order in which they were added.
+    /// The versions, in the order in which they were added.
     pub(crate) versions: Vec<AssetVersion>,
     /// The highest version number so far, kept so that the number of a deleted version is not reused.
     pub(crate) last_number: u64,
@@ -38,43 +38,47 @@ pub struct AssetVersion {
     pub version: String,
     #[serde(with = "serde_bytes")]
     pub definition: Vec<u8>,
-    /// The leader's wall clock when it was added.
+    /// The time at which the version was added, on the leader's wall clock.
     pub added: WallMicros,
-    /// Empty for an environment that was added in machine version 2: only its definition names its content.
+    /// The stored content that the version keeps alive. Empty for an environment that was added in machine version 2,
+    /// where only the definition refers to the content.
     pub blobs: Vec<KeptBlob>,
     pub labels: Labels,
-    /// When it was added, renamed or [labelled](Labels) last; 0 if that was in machine version 2.
+    /// The time at which the version was last added, renamed or [labelled](Labels), or 0 if that was in machine
+    /// version 2.
     pub changed: WallMicros,
 }
 
 impl Asset {
-    /// The versions, oldest first.
+    /// Returns the versions, oldest first.
     pub fn versions(&self) -> &[AssetVersion] {
         &self.versions
     }
 
-    /// A version by its name or as [`LATEST`].
+    /// Returns the version called `version`, or the newest one for [`LATEST`]. Returns `None` if there is no such
+    /// version.
     pub fn version(&self, version: &str) -> Option<&AssetVersion> {
         let at = if version == LATEST { self.versions.len().checked_sub(1) } else { self.position(version) };
         Some(&self.versions[at?])
     }
 
-    /// The index of the log entry that changed the asset last; 0 if that was in machine version 2.
+    /// Returns the index of the log entry that last changed the asset, or 0 if that was in machine version 2.
     pub fn revision(&self) -> u64 {
         self.revision
     }
 
-    /// The labels of the asset itself.
+    /// Returns the labels of the asset itself, as opposed to those of its versions.
     pub fn labels(&self) -> &Labels {
         &self.labels
     }
 
-    /// When the asset was created; 0 if that was in machine version 2.
+    /// Returns the time at which the asset was created, or 0 if that was in machine version 2.
     pub fn created(&self) -> WallMicros {
         self.created
     }
 
-    /// When its name, its own labels or its list of versions changed last, or a label was moved to a version.
+    /// Returns the time at which the asset's name, its own labels or its list of versions last changed, or a label was
+    /// last moved to a version.
     pub fn changed(&self) -> WallMicros {
         self.changed
     }
@@ -145,7 +149,8 @@ impl Asset {
         Ok(())
     }
 
-    /// Does not resolve [`LATEST`], because another user's change could make it point to a different version.
+    /// Returns the index of the version called `version`. This does not resolve [`LATEST`], because another user's
+    /// change could make that alias point to a different version.
     fn position(&self, version: &str) -> Option<usize> {
         self.versions.iter().position(|known| known.version == version)
     }
@@ -156,17 +161,17 @@ impl Assets {
         self.by_key.is_empty()
     }
 
-    /// The asset with this key.
+    /// Returns the asset with the given `key`, or `None` if it does not exist.
     pub fn find(&self, key: &AssetKey) -> Option<&Asset> {
         self.by_key.get(key).map(Arc::as_ref)
     }
 
-    /// All assets, ordered by key.
+    /// Returns an iterator over all assets, ordered by key.
     pub fn iter(&self) -> impl Iterator<Item = (&AssetKey, &Asset)> {
         self.by_key.entries().map(|(key, asset)| (key, asset.as_ref()))
     }
 
-    /// The assets of a kind in a workspace, ordered by name.
+    /// Returns the assets of `kind` in `workspace`, each with its name, ordered by name.
     pub fn of_kind(
         &self,
         workspace: &str,
@@ -179,12 +184,13 @@ impl Assets {
         within.map(|(key, asset)| (key.name.as_str(), asset.as_ref()))
     }
 
-    /// The assets of a kind in all workspaces.
+    /// Returns the assets of `kind` in all workspaces.
     pub(super) fn of_kind_everywhere(&self, kind: AssetKind) -> impl Iterator<Item = (&AssetKey, &Asset)> {
         self.iter().filter(move |(key, _)| key.kind == kind)
     }
 
-    /// Carries out a command, or refuses it and changes nothing. An asset that changes gets `revision`.
+    /// Applies `command`, or refuses it and changes nothing. The revision of an asset that changes is set to
+    /// `revision`.
     pub(crate) fn apply(
         &mut self,
         command: &AssetCommand,

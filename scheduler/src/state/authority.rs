@@ -1,4 +1,5 @@
-//! The renewal of the cluster's certificate authority: who still has certificates of the former one.
+//! Tracks the renewal of the cluster's certificate authority (CA), including which members still have certificates from
+//! the previous one.
 
 use super::State;
 use crate::authority::NewAuthority;
@@ -9,31 +10,31 @@ use crate::time::Millis;
 use serde::{Deserialize, Serialize};
 use std::sync::Arc;
 
-/// What the controllers agree on about their CA.
+/// The replicated state of the cluster's CA: the current CA, and any renewal in progress.
 #[derive(Clone, Debug, Default, PartialEq, Serialize, Deserialize)]
 pub struct Authority {
     present: Option<ContentId>,
     renewal: Option<Renewal>,
 }
 
-/// A renewal that has not ended. Until then the new CA and the former one are trusted.
+/// A renewal of the CA that is in progress. Until it ends, both the new CA and the previous one are trusted.
 #[derive(Clone, Debug, PartialEq, Serialize, Deserialize)]
 pub struct Renewal {
     /// The CA that replaces the current one.
     pub new: Arc<NewAuthority>,
-    /// The cluster's time at which it began.
+    /// The cluster time at which the renewal started.
     pub begun: Millis,
-    /// The nodes whose certificates are from the former CA.
+    /// The nodes whose certificates are from the previous CA.
     behind: PageMap<NodeId, ()>,
 }
 
 impl Renewal {
-    /// The nodes whose certificates are from the former CA.
+    /// Returns the nodes whose certificates are from the previous CA.
     pub fn nodes_behind(&self) -> impl Iterator<Item = NodeId> {
         self.behind.iter().map(|(node, ())| node)
     }
 
-    /// Whether the node's certificate is from the former CA.
+    /// Returns `true` if the certificate of `node` is from the previous CA.
     pub fn is_behind(&self, node: NodeId) -> bool {
         self.behind.contains(&node)
     }
@@ -44,12 +45,12 @@ impl Authority {
         self.present.is_none() && self.renewal.is_none()
     }
 
-    /// The CA that the last completed renewal made; `None` before the first.
+    /// Returns the id of the CA that the last completed renewal introduced, or `None` if no renewal has completed.
     pub fn present(&self) -> Option<ContentId> {
         self.present
     }
 
-    /// The renewal in progress.
+    /// Returns the renewal in progress, if there is one.
     pub fn renewal(&self) -> Option<&Renewal> {
         self.renewal.as_ref()
     }
@@ -74,7 +75,8 @@ impl Authority {
         Some(new)
     }
 
-    /// Records which CA issued a node's certificate. Returns whether this adds the node to those that are behind.
+    /// Records that the CA `by` issued the certificate of `node`. Returns `true` if this newly marks the node as having
+    /// a certificate from the previous CA.
     pub(crate) fn record_certificate(&mut self, node: NodeId, by: ContentId) -> bool {
         let Some(renewal) = &mut self.renewal else { return false };
         if by == renewal.new.id {
@@ -92,12 +94,13 @@ impl Authority {
 }
 
 impl State {
-    /// The cluster's CA.
+    /// Returns the state of the cluster's CA.
     pub fn authority(&self) -> &Authority {
         &self.authority
     }
 
-    /// The controllers that have not stored the new CA yet. Empty if none is being introduced.
+    /// Returns the controllers that have not stored the new CA yet, except those that are leaving. Empty if no renewal
+    /// is in progress.
     pub fn controllers_behind(&self) -> impl Iterator<Item = ControllerId> {
         let new = self.authority.renewal.as_ref().map(|renewal| renewal.new.id);
         let all = self.controllers.iter().filter(move |(_, controller)| {
@@ -106,7 +109,8 @@ impl State {
         all.map(|(id, _)| id)
     }
 
-    /// The encrypted key of all secrets, for a controller that has this CA. `None` before the first secret.
+    /// Returns the key that protects all secrets, encrypted for a controller that has the CA `authority`. Returns
+    /// `None` before the first secret is stored.
     pub fn secrets_key(&self, authority: ContentId) -> Option<&[u8]> {
         match &self.authority.renewal {
             Some(renewal) if renewal.new.id == authority => Some(&renewal.new.new_secrets_key),

@@ -1,4 +1,4 @@
-//! The stored [bookings](crate::booking), and what each holds of a node.
+//! The stored [bookings](crate::booking), and the part of each node that they reserve.
 
 mod usage;
 
@@ -16,7 +16,8 @@ use serde::{Deserialize, Serialize};
 use std::collections::BTreeMap;
 use std::sync::Arc;
 
-/// A booking in the state. It stays after its last window, until a client deletes it or its place is needed.
+/// A booking in the state. It stays after its last window, until a client deletes it or it is dropped to make space for
+/// a new booking.
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
 #[non_exhaustive]
 pub struct StoredBooking {
@@ -24,7 +25,7 @@ pub struct StoredBooking {
     pub pool: PoolId,
     /// The index of the log entry with which a client last changed the booking.
     pub revision: u64,
-    /// For a booking of a number of GPUs, those that the planner has chosen. There may be too few after a failure.
+    /// For a booking of a number of GPUs, the GPUs that the planner has chosen. There may be too few after a failure.
     pub gpus: BTreeMap<NodeId, Devices>,
 }
 
@@ -55,19 +56,20 @@ impl Bookings {
     }
 }
 
-/// What a booking holds of one node.
+/// The part of one node that a booking reserves.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 #[non_exhaustive]
 pub struct BookedPart {
     pub devices: Devices,
     /// The booked GPUs with their share of the node's CPUs and memory.
     pub resources: Resources,
-    /// Whether the whole node is booked, so that it concerns runs without GPUs too.
+    /// Whether the whole node is booked, so that the booking affects runs without GPUs too.
     pub is_whole: bool,
 }
 
 impl BookedPart {
-    /// Returns the part of a node of this size that has these devices.
+    /// Creates the part of a node of the given `size` that consists of `devices`, with their share of the CPUs and
+    /// memory.
     pub(crate) fn from_devices(size: &Resources, devices: Devices) -> BookedPart {
         let (all, booked) = (size.gpu_milli / 1000, devices.count() as u32);
         if booked >= all {
@@ -81,19 +83,19 @@ impl BookedPart {
         BookedPart { devices, resources, is_whole: false }
     }
 
-    /// Returns whether an element on these devices lies entirely within the part.
+    /// Returns whether an element on `devices` lies entirely within this part.
     pub fn covers(&self, devices: Devices) -> bool {
         self.is_whole || (!devices.is_empty() && devices.is_subset(self.devices))
     }
 
-    /// Returns whether an element on these devices uses any of the part.
+    /// Returns whether an element on `devices` uses any of this part.
     pub fn overlaps(&self, devices: Devices) -> bool {
         self.is_whole || !devices.intersection(self.devices).is_empty()
     }
 }
 
 impl State {
-    /// Lists all bookings, ordered by pool and name. That includes those whose windows have passed.
+    /// Lists all bookings, including those whose windows have passed, ordered by pool and name.
     pub fn bookings(&self) -> impl Iterator<Item = &StoredBooking> {
         self.bookings.by_pool.values().flat_map(BTreeMap::values).map(|stored| &**stored)
     }
@@ -103,7 +105,7 @@ impl State {
         self.bookings.by_pool.get(&pool).into_iter().flat_map(BTreeMap::values)
     }
 
-    /// Returns the booking with this name in a workspace.
+    /// Returns the booking called `name` in `workspace`, or `None` if there is none.
     pub fn find_booking(&self, workspace: &str, name: &str) -> Option<&StoredBooking> {
         let named = self.bookings.by_pool.values().filter_map(|of_pool| of_pool.get(name));
         named.map(|stored| &**stored).find(|stored| stored.booking.workspace == workspace)
@@ -123,7 +125,7 @@ impl State {
         }
     }
 
-    /// Returns what a booking holds of a node during its windows, if anything.
+    /// Returns the part of the node `id` that the booking `stored` reserves during its windows, if any.
     pub fn find_booked_part(&self, stored: &StoredBooking, id: NodeId) -> Option<BookedPart> {
         let node = self.node(id).filter(|node| node.pool == stored.pool)?;
         let devices = match &stored.booking.resources {
@@ -137,7 +139,7 @@ impl State {
         Some(BookedPart::from_devices(node.capacity(self.pool(node.pool)?), devices))
     }
 
-    /// Lists the nodes of which a booking holds anything, each with that part.
+    /// Lists the nodes of which the booking `stored` reserves anything, each with the reserved part.
     pub fn list_booked_parts(&self, stored: &StoredBooking) -> BTreeMap<NodeId, BookedPart> {
         let find = |node: NodeId| Some((node, self.find_booked_part(stored, node)?));
         match &stored.booking.resources {
@@ -161,19 +163,21 @@ impl State {
         active.filter_map(move |stored| Some((&**stored, self.find_booked_part(stored, node)?)))
     }
 
-    /// Returns whether an element of a run on these devices lies within a booking that the run holds at `wall`.
+    /// Returns whether an element of `run` on `devices` of `node` lies within a booking that is active at `wall`, and
+    /// of which the run is a holder.
     pub fn is_within_booking(&self, run: RunId, node: NodeId, devices: Devices, wall: WallMicros) -> bool {
         self.list_active_bookings(node, wall)
             .any(|(stored, part)| part.covers(devices) && self.is_booking_holder(run, &stored.booking))
     }
 
-    /// Returns whether a node is booked for nobody at `wall`.
+    /// Returns whether `node` is booked for maintenance at `wall`.
     pub fn is_in_maintenance(&self, node: NodeId, wall: WallMicros) -> bool {
         self.list_active_bookings(node, wall)
             .any(|(stored, part)| part.is_whole && stored.booking.is_maintenance())
     }
 
-    /// Returns the GPUs of a node that are booked for others than a run, now or later, unless `lender` has them.
+    /// Returns the GPUs on the node of `lender` that are booked, now or later, for holders other than `run`. GPUs that
+    /// `lender` itself has are excluded.
     pub(super) fn find_gpus_booked_for_others(&self, run: RunId, lender: &Attempt) -> Devices {
         let of_pool = self.node(lender.node).into_iter().flat_map(|node| self.list_pool_bookings(node.pool));
         let of_others = of_pool.filter(|stored| {

@@ -1,4 +1,4 @@
-//! Checks every cross-reference and every sum in the state. For tests and the simulator.
+//! Checks every cross-reference and every sum in the state, for tests and the simulator.
 
 use super::State;
 use crate::ids::{NodeId, PoolId, RunId};
@@ -7,7 +7,7 @@ use crate::state::quota::Quota;
 use std::collections::{BTreeMap, BTreeSet};
 
 impl State {
-    /// Describes every inconsistency; empty if there is none.
+    /// Returns a description of every inconsistency in the state. The list is empty if there is none.
     pub fn check(&self) -> Vec<String> {
         let mut broken = Vec::new();
         self.check_attempts(&mut broken);

@@ -10,14 +10,14 @@ use crate::message::StopCause;
 use crate::time::Millis;
 use serde::{Deserialize, Serialize};
 
-/// The places of a waiting run: for one element of an array, or for all members of a gang.
+/// A waiting run's claim on the nodes where it will start: for one element of an array, or for all members of a gang.
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
 #[non_exhaustive]
 pub struct PreemptionClaim {
     pub pool: PoolId,
-    /// When the claim was made. Of two claims of equal rank, the older one wins.
+    /// The time at which the claim was made. Of two claims of equal rank, the older one wins.
     pub since: Millis,
-    /// The claimed nodes, each with the number of members that it gets.
+    /// The claimed nodes, each with the number of members that it will host.
     pub nodes: Vec<(NodeId, u32)>,
 }
 
@@ -31,7 +31,7 @@ impl State {
             || run.elements.placed().any(|(_, fence)| is_moving(fence))
     }
 
-    /// Returns the claim of a run for which other runs were stopped, until it starts.
+    /// Returns the claim of `run`, if it has one. A run for which other runs were stopped has a claim until it starts.
     pub fn claim(&self, run: RunId) -> Option<&PreemptionClaim> {
         self.claims.get(&run)
     }

@@ -1,7 +1,8 @@
-//! The configuration that all controllers share. Values are JSON, and the core interprets only the three keys below.
+//! The configuration that all controllers share. Values are JSON, and the core interprets only the three keys that this
+//! module defines.
 //!
-//! The state remembers each controller's file, so it can tell an edit, which changes the cluster, from an old value, which
-//! is only reported.
+//! The state records each controller's file, so it can distinguish an edit, which changes the cluster, from an outdated
+//! value, which is only reported.
 
 use super::State;
 use crate::command::{ConfigCommand, ConfigFile, Outcome};
@@ -20,7 +21,7 @@ pub const RETENTION_DAYS: &str = "retention.days";
 /// The key of [`Limits::retained_runs`].
 pub const RETENTION_RUNS: &str = "retention.runs";
 
-/// The values that differ from their defaults, and the files of the controllers.
+/// The shared configuration: the values that differ from their defaults, and the files of the controllers.
 #[derive(Clone, Debug, Default, PartialEq, Serialize, Deserialize)]
 pub struct Configuration {
     values: BTreeMap<String, ConfigValue>,
@@ -31,42 +32,42 @@ pub struct Configuration {
     longest_lease: Millis,
 }
 
-/// A value with its origin.
+/// A configuration value with its origin.
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
 pub struct ConfigValue {
     pub json: String,
-    /// The controller whose file supplied the value; `None` if a user set it.
+    /// The controller whose file supplied the value, or `None` if a user set it.
     pub file: Option<ControllerId>,
     pub changed: WallMicros,
 }
 
 impl Configuration {
-    /// Whether a leader has given the first values. Until then each controller follows its own file.
+    /// Returns `true` once a leader has stored the first values. Until then each controller follows its own file.
     pub fn is_shared(&self) -> bool {
         self.first_members > 0
     }
 
-    /// All keys that are set.
+    /// Returns the values of all keys that are set.
     pub fn values(&self) -> &BTreeMap<String, ConfigValue> {
         &self.values
     }
 
-    /// The file with which a controller has started last.
+    /// Returns the configuration file with which the controller `of` last started, if it has reported one.
     pub fn file(&self, of: ControllerId) -> Option<&ConfigFile> {
         self.files.get(&of)
     }
 
-    /// Rises with every change.
+    /// Returns the revision of the configuration, which increases with every change.
     pub fn revision(&self) -> u64 {
         self.revision
     }
 
-    /// The longest lease that a machine may still hold. No node counts as lost sooner.
+    /// Returns the longest lease that a machine may still hold. No node counts as lost sooner than that.
     pub fn longest_lease(&self) -> Millis {
         self.longest_lease
     }
 
-    /// `limits` with the values of this configuration.
+    /// Returns a copy of `limits` in which the limits that this configuration controls are replaced with its values.
     pub fn limits(&self, limits: &Limits) -> Limits {
         let number = |key| self.values.get(key)?.json.parse::<u64>().ok();
         let days = |days: u64| Millis::seconds(days.saturating_mul(86_400));
@@ -114,14 +115,15 @@ impl Configuration {
     }
 }
 
-/// Parses `lost_after`. It is at least one lease, since a node must count as silent before it counts as lost.
+/// Parses the value of `lost_after`, or returns the default. The result is at least one lease, since a node must count
+/// as silent before it counts as lost.
 fn parse_lost_after(json: Option<&String>) -> Millis {
     let defaults = Limits::default();
     json.and_then(|json| json.parse().ok()).map_or(defaults.lost_after, Millis::seconds).max(defaults.lease)
 }
 
 impl State {
-    /// The configuration that all controllers share.
+    /// Returns the configuration that all controllers share.
     pub fn configuration(&self) -> &Arc<Configuration> {
         &self.configuration
     }

@@ -1,4 +1,4 @@
-//! What rented VMs cost, split into work, lost work, boot and idle time.
+//! Accounts for the cost of rented VMs, split into work, lost work, boot time and idle time.
 
 mod clock;
 
@@ -19,19 +19,21 @@ use std::collections::BTreeMap;
 use std::ops::Range;
 use std::sync::Arc;
 
-/// A whole node, as `Resources::dominant_part` counts it.
+/// One whole node, in the millionths that `Resources::dominant_part` returns.
 const WHOLE: u64 = 1_000_000;
 
-/// The ledger keeps this many days of any age, so that a clock that is years ahead cannot empty it.
+/// The number of days that the ledger keeps regardless of their age, so that a clock that is years ahead cannot empty
+/// it.
 const DAYS_KEPT: usize = (agreed::USAGE_KEPT.0 / Millis::seconds(24 * 3600).0) as usize;
 
-/// The cost of `micros` microseconds, in billionths of a US dollar, at an hourly `price` in millionths. The finer unit is
-/// needed because a short attempt costs less than a millionth.
+/// Returns the cost of `micros` microseconds, in billionths of a US dollar, at an hourly `price` in millionths. The
+/// finer unit is needed because a short attempt costs less than a millionth.
 fn nanos(price: u64, micros: u64) -> u64 {
     u64::try_from(u128::from(price) * u128::from(micros) / 3_600_000).unwrap_or(u64::MAX)
 }
 
-/// Splits a span at midnight: the start of each day, with the microseconds that fall on it.
+/// Splits the time from `from` to `until` at each midnight, and returns the start of each day with the number of
+/// microseconds that fall on it.
 fn by_day(mut from: WallMicros, until: WallMicros) -> impl Iterator<Item = (WallMicros, u64)> {
     std::iter::from_fn(move || {
         let (day, next) = Period::Day.around(from);
@@ -41,22 +43,22 @@ fn by_day(mut from: WallMicros, until: WallMicros) -> impl Iterator<Item = (Wall
     })
 }
 
-/// The VMs of a pool or of an account, and what they have cost this month.
+/// The number and price of the VMs of a pool or of an account, and what they have cost this month.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
 pub struct SpendingMeter {
-    /// VMs that exist or were requested.
+    /// The number of VMs that exist or were requested.
     pub vms: u32,
-    /// The sum of their prices, in millionths of a US dollar an hour.
+    /// The sum of the VMs' prices, in millionths of a US dollar an hour.
     pub hourly: u64,
     /// The part of `hourly` that is due to VMs that already exist.
     billed: u64,
     at: WallMicros,
-    /// Billionths of a US dollar from the start of the month of `at`.
+    /// The cost from the start of the month of `at` until `at`, in billionths of a US dollar.
     spent: u64,
 }
 
 impl SpendingMeter {
-    /// The cost of the month up to `wall`, in millionths of a US dollar.
+    /// Returns the cost of the current month up to `wall`, in millionths of a US dollar.
     pub fn month(&self, wall: WallMicros) -> u64 {
         self.at(wall).spent / 1000
     }
@@ -77,7 +79,7 @@ impl SpendingMeter {
         self.hourly += price;
     }
 
-    /// A VM has been billed since `from`.
+    /// Starts counting the cost of a VM with the hourly `price`, which has been billed since `from`.
     pub(super) fn begin(&mut self, price: u64, from: WallMicros, wall: WallMicros) {
         *self = self.at(wall);
         self.spent = self.spent.saturating_add(nanos(price, wall.0.saturating_sub(from.0)));
@@ -100,7 +102,7 @@ pub struct CostKey {
     pub pool: Box<str>,
     /// The run's team, or else the pool's team; empty if neither has one.
     pub team: Box<str>,
-    /// Empty for boots and idle time.
+    /// The user whose run caused the cost. Empty for boot time and idle time.
     pub user: Box<str>,
 }
 
@@ -110,17 +112,17 @@ impl CostKey {
     }
 }
 
-/// Amounts in billionths of a US dollar.
+/// A cost, broken down by what the VMs were doing. Amounts are in billionths of a US dollar.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
 pub struct CostParts {
     pub work: u64,
-    /// Work since the last checkpoint of attempts that were interrupted.
+    /// The cost of the work that interrupted attempts did after their last checkpoint.
     pub lost: u64,
     /// The cost of VMs before they became ready, including VMs that never did.
     pub boot: u64,
     /// The cost of the capacity that no run used on ready VMs.
     pub idle: u64,
-    /// Microseconds for which VMs were billed. An attempt counts with its part of the VM.
+    /// The number of microseconds for which VMs were billed. An attempt counts with its fraction of the VM.
     pub vm_micros: u64,
 }
 
@@ -135,7 +137,7 @@ impl std::ops::AddAssign for CostParts {
 }
 
 impl CostParts {
-    /// Counts up to this much work as lost; returns how much that was.
+    /// Moves up to `amount` from `work` to `lost`, and returns the amount moved.
     fn lose(&mut self, amount: u64) -> u64 {
         let moved = amount.min(self.work);
         self.work -= moved;
@@ -163,17 +165,17 @@ impl CostLedger {
         }
     }
 
-    /// Each entry, with the start of its day in UTC.
+    /// Returns all entries of the daily costs, each with the start of its day in UTC.
     pub fn days(&self) -> impl Iterator<Item = (WallMicros, &CostKey, CostParts)> {
         self.days.iter().flat_map(|(day, all)| all.iter().map(|(key, parts)| (*day, key, *parts)))
     }
 
-    /// Each run that was on a rented VM.
+    /// Returns the cost of each run that was on a rented VM.
     pub fn runs(&self) -> impl Iterator<Item = (RunId, CostParts)> {
         self.runs.iter().map(|(run, parts)| (run, *parts))
     }
 
-    /// `None` for a run that was on no rented VM.
+    /// Returns the cost of `run`, or `None` if the run was on no rented VM.
     pub fn run(&self, run: RunId) -> Option<CostParts> {
         self.runs.get(&run).copied()
     }
@@ -183,7 +185,7 @@ impl CostLedger {
         *Arc::make_mut(days.entry(day).or_default()).entry(key).or_default() += parts;
     }
 
-    /// Drops the days that are too long before `day`, but keeps at least this many.
+    /// Drops the days that are more than `agreed::USAGE_KEPT` before `day`, but keeps at least `min` days.
     fn forget_old_days(&mut self, day: WallMicros, min: usize) {
         let days = Arc::make_mut(&mut self.days);
         let oldest = WallMicros(day.0.saturating_sub(agreed::USAGE_KEPT.0 * 1000));
@@ -194,7 +196,7 @@ impl CostLedger {
         }
     }
 
-    /// The cost of the entries that `counts` accepts, on these days.
+    /// Returns the total cost on `days` of the entries whose key `counts` accepts, in billionths of a US dollar.
     fn sum_costs(&self, days: Range<WallMicros>, counts: &dyn Fn(&CostKey) -> bool) -> u64 {
         let entries = self.days.range(days).flat_map(|(_, all)| all.iter()).filter(|(key, _)| counts(key));
         let parts = entries.flat_map(|(_, parts)| [parts.work, parts.lost, parts.boot, parts.idle]);
@@ -203,7 +205,8 @@ impl CostLedger {
 }
 
 impl State {
-    /// The ledger, brought up to date until `wall`. The stored one covers each VM only up to its last change.
+    /// Returns a copy of the cost ledger that is brought up to date until `wall`. The stored ledger covers each VM only
+    /// up to its last change.
     pub fn ledger_at(&self, wall: WallMicros) -> CostLedger {
         let mut state = State { wall: self.plausible_wall(wall), ..self.fork() };
         state.bill_all();
@@ -216,7 +219,8 @@ impl State {
         }
     }
 
-    /// What deleted pools of this name have spent this month, so that a new one does not escape its limit.
+    /// Returns a meter with what deleted pools of the same name as `pool` have spent this month, so that a new pool
+    /// does not escape the limit.
     pub(super) fn previous_meter(&self, pool: &PoolSettings) -> SpendingMeter {
         let (month, next) = Period::Month.around(self.wall);
         let end = if self.version >= version::BILLED_TIME { next } else { WallMicros(u64::MAX) };
@@ -236,7 +240,8 @@ impl State {
         })
     }
 
-    /// Books a VM's cost up to now. Call it before the node's attempts change, and before the node becomes ready.
+    /// Adds the cost of the VM of the node `id` up to now to the ledger. Call this before the node's attempts change,
+    /// and before the node becomes ready.
     pub(super) fn bill(&mut self, id: NodeId) {
         let Some(from) = self.rentals.vm(id).and_then(|vm| vm.billed_until) else { return };
         let days_kept = if self.version >= version::BILLED_TIME { DAYS_KEPT } else { 0 };
@@ -249,7 +254,10 @@ impl State {
         }
     }
 
-    /// Each attempt pays for its dominant share of the VM. If the shares add up to more than the VM, they are scaled down.
+    /// Adds the cost of `micros` microseconds of the node `id` on `day` to the ledger.
+    ///
+    /// Each attempt pays for its dominant share of the VM. If the shares add up to more than the VM, they are scaled
+    /// down.
     fn bill_span(&mut self, id: NodeId, day: WallMicros, micros: u64) -> Option<()> {
         let node = self.nodes.get(&id)?;
         let vm = self.rentals.vm(id)?;
@@ -281,7 +289,8 @@ impl State {
         Some(())
     }
 
-    /// Books an attempt's cost up to now, and returns what it has cost since this was last called.
+    /// Adds the cost of the attempt `fence` up to now to the ledger, and returns what the attempt has cost since this
+    /// was last called. Returns `None` if there is no such cost, as when the VM is not rented.
     pub(super) fn bill_attempt(&mut self, fence: Fence) -> Option<u64> {
         let node = self.attempts.get(&fence)?.node;
         self.rentals.vm(node)?;
@@ -289,7 +298,7 @@ impl State {
         self.rentals.vms.get_mut(&node)?.unsaved.remove(&fence)
     }
 
-    /// Counts the last work of an attempt as lost, on the days on which it was done.
+    /// Reclassifies `amount` of the most recent work of `attempt` as lost, on the days on which that work was done.
     pub(super) fn lose_work(&mut self, attempt: &Attempt, mut amount: u64) -> Option<()> {
         let key = self.cost_key(self.nodes.get(&attempt.node)?.pool, Some(attempt.slot.run))?;
         self.rentals.ledger.runs.get_mut(&attempt.slot.run)?.lose(amount);

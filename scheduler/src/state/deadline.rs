@@ -1,12 +1,12 @@
-//! Whether a run that may be interrupted keeps pace with its deadline, by the rule Uniform Progress (Wu and others,
-//! "Can't Be Late: Optimizing Spot Instance Savings under Deadlines", NSDI 2024).
+//! Decides whether a run that may be interrupted keeps pace with its deadline, by the rule Uniform Progress (Wu and
+//! others, "Can't Be Late: Optimizing Spot Instance Savings under Deadlines", NSDI 2024).
 //!
-//! The work is spread evenly over the time until the deadline. A run that falls behind works on dedicated VMs until
-//! it is ahead by the time of two changes of VMs. A run without time to spare stays there.
+//! The work is spread evenly over the time until the deadline. A run that falls behind works on dedicated VMs until it
+//! is ahead by the time of two changes of VMs. A run without time to spare stays there.
 
 use crate::time::Millis;
 
-/// The work of a run, and the time for it.
+/// The amount of work of a run with a deadline, and the time available for it.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub struct Deadline {
     /// The time that all work takes without interruption.
@@ -18,18 +18,19 @@ pub struct Deadline {
 }
 
 impl Deadline {
-    /// Whether an idle run must start again, with `done` work and `passed` time since submission.
+    /// Returns `true` if an idle run is behind schedule and must start again, given the work `done` and the time
+    /// `passed` since submission.
     pub fn is_behind(&self, done: Millis, passed: Millis) -> bool {
         passed > self.behind_after(done)
     }
 
-    /// Whether less time is left than the remaining work and two changes of VMs take.
+    /// Returns `true` if less time is left until the deadline than the remaining work and two changes of VMs take.
     pub fn is_last(&self, done: Millis, passed: Millis) -> bool {
         let left = self.work.0.saturating_sub(done.0);
         passed.0.saturating_add(left).saturating_add(self.change.0.saturating_mul(2)) > self.span.0
     }
 
-    /// How long after submission a run with `done` work may be idle.
+    /// Returns the time after submission until which a run that has `done` that much work may be idle.
     pub fn behind_after(&self, done: Millis) -> Millis {
         let even = u128::from(done.0) * u128::from(self.span.0) / u128::from(self.work.0.max(1));
         let last = self.work.0.saturating_sub(done.0).saturating_add(self.change.0.saturating_mul(2));
@@ -37,8 +38,8 @@ impl Deadline {
         Millis(u64::try_from(even).unwrap_or(u64::MAX).min(last))
     }
 
-    /// How long a working run must continue until it may pause; `None` if it may not pause any more,
-    /// or completes before.
+    /// Returns the time for which a working run must continue until it is far enough ahead to pause. Returns `None` if
+    /// the run may not pause any more, or completes before then.
     pub fn ahead_in(&self, done: Millis, passed: Millis) -> Option<Millis> {
         let left = self.work.0.saturating_sub(done.0);
         let spare = self.span.0.checked_sub(self.work.0).filter(|spare| *spare > 0)?;

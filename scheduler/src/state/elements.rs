@@ -11,24 +11,24 @@ use std::collections::{BTreeMap, btree_map};
 use std::ops::Range;
 use std::sync::Arc;
 
-/// How many attempts of an element have ended, by cause.
+/// The number of an element's attempts that have ended, by cause.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq, Deserialize)]
 pub struct Tries {
-    /// The program failed.
+    /// Attempts in which the program failed.
     pub user: u16,
-    /// The system failed it.
+    /// Attempts that ended in a system failure.
     pub system: u16,
-    /// The provider evicted its VM.
+    /// Attempts whose VM the provider evicted.
     pub evicted: u16,
-    /// It was stopped for another run.
+    /// Attempts that were stopped for another run.
     pub preempted: u16,
     /// Attempts that count against no limit: those before a client's retry, and postponed, drained and refused ones.
     #[serde(default)]
     pub earlier: u32,
-    /// A rule restarted it because it stood still.
+    /// Attempts that a stall rule restarted.
     #[serde(default)]
     pub stalled: u16,
-    /// It yielded or moved, and has not shown since that it went on from its checkpoint.
+    /// Attempts that yielded or moved, as long as the element has not shown since that it resumed from its checkpoint.
     #[serde(default)]
     pub yielded: u16,
 }
@@ -39,7 +39,7 @@ impl Tries {
         self.preempted.saturating_add(self.yielded) >= agreed::PREEMPTIONS
     }
 
-    /// The number of the next attempt, from 1.
+    /// Returns the number of the next attempt, counted from 1.
     pub fn next_attempt(&self) -> u32 {
         let all = [self.user, self.system, self.evicted, self.preempted, self.stalled, self.yielded];
         all.into_iter().map(u32::from).sum::<u32>().saturating_add(self.earlier).saturating_add(1)
@@ -64,7 +64,7 @@ pub struct Counts {
     pub canceled: u32,
 }
 
-/// Waiting elements, in the order in which they start.
+/// An iterator over the indexes of a run's waiting elements, in the order in which they start.
 #[derive(Clone, Debug)]
 pub struct Waiting<'a> {
     returned: btree_map::Keys<'a, u32, Tries>,
@@ -73,8 +73,10 @@ pub struct Waiting<'a> {
 }
 
 impl Waiting<'_> {
-    /// The next element for a node on which the run has failed. While only a few wait for a retry, one that has not run yet
-    /// goes first: otherwise a bad node would use up all retries of one element after another.
+    /// Returns the next element to start on a node where the run has failed.
+    ///
+    /// While only a few elements wait for a retry, one that has not run yet goes first. Otherwise a bad node would use
+    /// up all retries of one element after another.
     pub fn next_for_suspect_node(&mut self) -> Option<u32> {
         const FEW: usize = 8;
         if self.returned.len() < FEW
@@ -99,9 +101,9 @@ impl Iterator for Waiting<'_> {
 #[derive(Clone, Debug, PartialEq, Deserialize)]
 pub struct Elements {
     pub(crate) count: u32,
-    /// The first element that never left the queue.
+    /// The index of the first element that has never left the queue.
     pub(crate) next: u32,
-    /// Elements from here on were cancelled before they left the queue.
+    /// If set, the index from which all elements were cancelled before they left the queue.
     pub(crate) cut: Option<u32>,
     /// The elements before `next` that are waiting, usually because they were requeued.
     pub(crate) returned: BTreeMap<u32, Tries>,
@@ -110,16 +112,16 @@ pub struct Elements {
     pub(crate) completed: u32,
     pub(crate) failed: u32,
     pub(crate) canceled: u32,
-    /// Whether they were cancelled because the run was not needed.
+    /// Whether the elements were cancelled because the run was not needed.
     #[serde(default)]
     pub(crate) not_needed: bool,
-    /// Whether a client holds the run.
+    /// Whether a client has put the run on hold.
     #[serde(default)]
     pub(crate) held: bool,
 }
 
 impl Elements {
-    /// `count` elements, all of them waiting.
+    /// Creates `count` elements, all of them waiting.
     pub fn new(count: u32) -> Elements {
         Elements {
             count,
@@ -136,7 +138,7 @@ impl Elements {
         }
     }
 
-    /// Whether they were cancelled because the run was not needed.
+    /// Returns `true` if the elements were cancelled because the run was not needed.
     pub fn is_not_needed(&self) -> bool {
         self.not_needed
     }
@@ -145,7 +147,7 @@ impl Elements {
         self.not_needed = not_needed;
     }
 
-    /// Whether a client holds the run: no waiting element starts until the run is released.
+    /// Returns `true` if a client has put the run on hold, so that no waiting element starts until the run is released.
     pub fn is_held(&self) -> bool {
         self.held
     }
@@ -154,7 +156,7 @@ impl Elements {
         self.held = held;
     }
 
-    /// The number of elements.
+    /// Returns the total number of elements.
     pub fn count(&self) -> u32 {
         self.count
     }
@@ -171,7 +173,7 @@ impl Elements {
         true
     }
 
-    /// The number of elements in each state.
+    /// Returns the number of elements in each state.
     pub fn counts(&self) -> Counts {
         let ended = self.completed + self.failed + self.canceled;
         let placed = self.placed.len() as u32;
@@ -184,12 +186,13 @@ impl Elements {
         }
     }
 
-    /// Whether all elements have ended.
+    /// Returns `true` if all elements have ended.
     pub fn is_over(&self) -> bool {
         self.completed + self.failed + self.canceled == self.count
     }
 
-    /// The final state of the run, if all have ended: failed if any failed, otherwise cancelled if any was cancelled.
+    /// Returns the ending of the run, or `None` if some elements have not ended. The run has failed if any element
+    /// failed, and is otherwise cancelled if any element was cancelled.
     pub fn ending(&self) -> Option<Ending> {
         self.is_over().then_some(match (self.failed, self.canceled) {
             (0, 0) => Ending::Completed,
@@ -198,27 +201,27 @@ impl Elements {
         })
     }
 
-    /// The end of the range of elements that may still leave the queue for the first time.
+    /// Returns the exclusive end of the range of elements that may still leave the queue for the first time.
     fn limit(&self) -> u32 {
         self.cut.unwrap_or(self.count)
     }
 
-    /// The waiting element that starts next.
+    /// Returns the index of the waiting element that starts next, or `None` if none is waiting.
     pub fn next_waiting(&self) -> Option<u32> {
         self.waiting().next()
     }
 
-    /// The waiting elements, in the order in which they start.
+    /// Returns an iterator over the indexes of the waiting elements, in the order in which they start.
     pub fn waiting(&self) -> Waiting<'_> {
         Waiting { returned: self.returned.keys(), fresh: self.next..self.limit(), ended: &self.ended }
     }
 
-    /// The highest number of evictions of a waiting element.
+    /// Returns the highest number of evictions that any waiting element has had.
     pub fn most_evicted(&self) -> u16 {
         self.returned.values().map(|tries| tries.evicted).max().unwrap_or(0)
     }
 
-    /// The state of `element`; `None` if it does not exist.
+    /// Returns the state of `element`, or `None` if it does not exist.
     pub fn state(&self, element: u32) -> Option<ElementState> {
         if element >= self.count {
             return None;
@@ -245,12 +248,13 @@ impl Elements {
         }
     }
 
-    /// The elements on nodes, with the numbers of their attempts.
+    /// Returns the index of each element that is on a node, with the fencing number of its attempt.
     pub fn placed(&self) -> impl Iterator<Item = (u32, Fence)> + '_ {
         self.placed.iter().map(|(element, fence)| (*element, *fence))
     }
 
-    /// Takes a waiting element out of the queue and returns its ended attempts; `None` if it does not wait.
+    /// Marks the waiting `element` as placed with the attempt `fence`, and returns the counts of its earlier attempts.
+    /// Returns `None` if the element is not waiting.
     pub fn place(&mut self, element: u32, fence: Fence) -> Option<Tries> {
         let Some(ElementState::Waiting(tries)) = self.state(element) else {
             return None;
@@ -275,7 +279,7 @@ impl Elements {
         }
     }
 
-    /// Queues an element that is on a node again.
+    /// Moves `element` from its node back to the queue, with the attempt counts `tries`.
     pub fn requeue(&mut self, element: u32, tries: Tries) {
         if self.placed.remove(&element).is_some() {
             self.returned.insert(element, tries);
@@ -298,7 +302,8 @@ impl Elements {
         }
     }
 
-    /// Cancels one waiting element, or all. Returns them as ranges `from..to`.
+    /// Cancels the waiting element `only`, or all waiting elements if that is `None`. Returns the cancelled indexes as
+    /// ranges `from..to`.
     pub fn cancel_waiting(&mut self, only: Option<u32>) -> Vec<(u32, u32)> {
         if let Some(element) = only {
             let Some(ElementState::Waiting(_)) = self.state(element) else {
@@ -323,7 +328,8 @@ impl Elements {
         ranges
     }
 
-    /// The elements that never left the queue and were not cancelled one by one, as ranges.
+    /// Returns the ranges of elements below `limit` that have never left the queue, and were not cancelled
+    /// individually.
     fn fresh_ranges(&self, limit: u32) -> Vec<(u32, u32)> {
         let mut ranges = Vec::new();
         let mut from = self.next;
@@ -336,7 +342,7 @@ impl Elements {
         ranges
     }
 
-    /// Queues all ended elements again, with these ended attempts. Returns their numbers.
+    /// Queues all ended elements again with the attempt counts `tries`, and returns their indexes.
     pub fn reopen(&mut self, tries: Tries) -> Vec<u32> {
         self.spread_endings();
         self.materialize_cut();
@@ -355,12 +361,13 @@ impl Elements {
         ended
     }
 
-    /// Queues elements again that failed or were cancelled: one, or all. Returns how many.
+    /// Queues the element `only`, or all elements if that is `None`, again if they failed or were cancelled. Returns
+    /// the number of elements queued.
     pub fn retry(&mut self, only: Option<u32>) -> u64 {
         self.retry_with(only, &mut |_, _| Tries::default())
     }
 
-    /// Like `retry`, but `tries` supplies the attempt counters with which each element is requeued.
+    /// Retries elements like `retry`, but `tries` supplies the attempt counters with which each element is requeued.
     pub(crate) fn retry_with(
         &mut self,
         only: Option<u32>,
@@ -445,7 +452,8 @@ impl Elements {
 
 const PER_PAGE: usize = 1024;
 
-/// Two bits for each element, in pages that forks share. A page exists only if one of its elements has ended.
+/// The endings of a run's elements, stored as two bits for each element in pages that forks share. A page exists only
+/// if one of its elements has ended.
 #[derive(Clone, Debug, Default, PartialEq, Serialize, Deserialize)]
 pub(crate) struct EndedMap(BTreeMap<u32, Arc<Vec<u8>>>);
 
@@ -461,7 +469,7 @@ impl EndedMap {
         }
     }
 
-    /// All elements that have ended.
+    /// Returns the indexes of all elements that have ended.
     fn iter(&self) -> impl Iterator<Item = u32> + '_ {
         let first = self.0.keys().map(|page| page * PER_PAGE as u32);
         first.flat_map(|first| first..first + PER_PAGE as u32).filter(|&element| self.get(element).is_some())

@@ -1,4 +1,4 @@
-//! What the state remembers of ended attempts: for each run, for each node and for each pool.
+//! The records that the state keeps of ended attempts: for each run, for each node and for each pool.
 
 mod rates;
 
@@ -10,16 +10,18 @@ use crate::time::Millis;
 use serde::{Deserialize, Serialize};
 use std::collections::{BTreeMap, BTreeSet};
 
-/// The ended attempts of a run. It stays empty while none fails or is cancelled.
+/// A record of a run's ended attempts. It stays empty while no attempt fails or is cancelled.
 #[derive(Clone, Debug, Default, PartialEq, Serialize, Deserialize)]
 pub struct PastAttempts {
     /// The nodes on which the run has failed and not succeeded since.
     pub(crate) failed_on: BTreeSet<NodeId>,
-    /// Whether it has succeeded on another node since.
+    /// Whether the run has succeeded on another node since it failed.
     pub(crate) works_elsewhere: bool,
-    /// How often it later succeeded on a node where it had failed, which shows that the node was not to blame.
+    /// The number of times that the run later succeeded on a node where it had failed, which shows that the node was
+    /// not to blame.
     pub(crate) own_failures: u32,
-    /// The attempt counts of ended elements, where they differ from the usual count for the ending. A gang has one entry.
+    /// The attempt counts of ended elements, where they differ from the default count for the ending. A gang has one
+    /// entry.
     pub(crate) counts: BTreeMap<u32, u32>,
 }
 
@@ -28,11 +30,12 @@ pub struct PastAttempts {
 pub(crate) struct FailingNode {
     /// The elements that failed, each with the duration of its latest attempt.
     pub(crate) failures: Vec<(Slot, Millis)>,
-    /// How often the node has been quarantined since its last success.
+    /// The number of times that the node has been quarantined since its last success.
     pub(crate) times: u32,
-    /// When the quarantine ends; `None` if the node is not quarantined.
+    /// The time at which the quarantine ends, or `None` if the node is not quarantined.
     pub(crate) until: Option<Millis>,
-    /// Set while it is quarantined for its rate of failures, and not for a streak.
+    /// The evidence against the node while it is quarantined for its rate of failures. `None` otherwise, including
+    /// during a quarantine for a streak.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub(crate) evidence: Option<Box<QuarantineEvidence>>,
 }

@@ -12,7 +12,7 @@ use serde::{Deserialize, Serialize};
 use std::collections::BTreeMap;
 use std::sync::Arc;
 
-/// What the state knows about the single GPUs of a node.
+/// The information that the state has about the individual GPUs of a node.
 #[derive(Clone, Debug, Default, PartialEq, Serialize, Deserialize)]
 pub(crate) struct GpuInventory {
     /// The records by device number. There are none if the agent is of release 0.3.0 or earlier.
@@ -21,7 +21,7 @@ pub(crate) struct GpuInventory {
     pub(super) drains: BTreeMap<u8, String>,
 }
 
-/// Tells the model and the memory of each GPU of a node.
+/// A view of the model and the memory of each GPU of a node.
 #[derive(Clone, Copy, Debug, Default)]
 pub(crate) struct GpuNames<'a> {
     /// The machine's `gpu` label. It describes all its GPUs, and an operator may have chosen it freely.
@@ -46,7 +46,8 @@ impl<'a> GpuNames<'a> {
         (self.label, self.records.first().map(|record| (record.model.as_str(), record.memory_mib)))
     }
 
-    /// Selects the devices of a model that have enough memory. If all do, the result is [`Devices::ALL`].
+    /// Returns the devices that match the model `wanted` and have at least `min_memory_mib` of memory. If all devices
+    /// do, the result is [`Devices::ALL`].
     pub(crate) fn select(&self, wanted: Option<&str>, min_memory_mib: u64) -> Devices {
         let is_match = |record: &GpuRecord| {
             let reported = Some(record.model.as_str()).filter(|model| !model.is_empty());
@@ -81,12 +82,12 @@ impl State {
         self.gpus.get(&node)?.drains.get(&u8::try_from(device).ok()?).map(String::as_str)
     }
 
-    /// Returns how a pool hands out its GPUs, or `None` if it has the defaults.
+    /// Returns the GPU policy of `pool`, or `None` if the pool has only default options.
     pub(crate) fn find_gpu_policy(&self, pool: PoolId) -> Option<&GpuPolicy> {
         self.pool_options.get(&pool).map(|options| &options.gpus)
     }
 
-    /// Returns why a GPU gets no new run, or `None` if it is in service.
+    /// Returns the reason why no new run is placed on a GPU, or `None` if the GPU is in service.
     pub fn find_gpu_outage(&self, node: NodeId, device: usize) -> Option<GpuOutage<'_>> {
         let record = self.gpu_records(node).get(device);
         if let Some(GpuHealth::Unhealthy(reason)) = record.map(|record| &record.health)
@@ -129,7 +130,8 @@ impl State {
         names.label.or_else(|| names.find_model(0).filter(|_| !names.is_mixed()))
     }
 
-    /// Returns the GPUs of a node that are of a model and have enough memory, whether or not they are in service.
+    /// Returns the GPUs of `node` that match `model` and have at least `min_memory_mib` of memory, whether or not they
+    /// are in service.
     pub fn select_gpus(&self, node: NodeId, model: Option<&str>, min_memory_mib: u64) -> Devices {
         let count = self.node(node).map_or(0, |node| node.gpus.free().len());
         self.find_gpu_names(node).select(model, min_memory_mib).intersection(Devices::first(count))

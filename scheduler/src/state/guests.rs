@@ -6,25 +6,26 @@ use crate::time::Millis;
 use crate::version;
 use serde::{Deserialize, Serialize};
 
-/// What the state remembers of a run while it is away from its home.
+/// The record that the state keeps for a run while it is away from its home pool.
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
 pub(crate) struct Guest {
     pub(crate) home: PoolId,
-    /// When the run last moved.
+    /// The time at which the run last moved.
     pub(crate) moved: Millis,
-    /// The team of the home, if the run has it only because it names none. Otherwise it would share one fair share with
-    /// the runs of its host that name none.
+    /// The team of the home pool, if the run has inherited it because the run names no team. Without it, the run would
+    /// share one fair share with the runs of its current pool that name no team.
     inherited_team: Option<Box<str>>,
 }
 
 impl State {
-    /// The pool that a run was submitted to, if it is in another one now. That pool may have been deleted.
+    /// Returns the pool that `run` was submitted to, or `None` if the run is still in that pool. The returned pool may
+    /// have been deleted.
     pub fn home_pool(&self, run: RunId) -> Option<PoolId> {
         self.guests.get(&run).map(|guest| guest.home)
     }
 
-    /// The team that a run is charged to: its own, or else that of the pool that it was submitted to. It is empty if
-    /// neither has one.
+    /// Returns the team that the run `id` is charged to: its own team, or else that of the pool that it was submitted
+    /// to. Returns an empty string if neither has a team.
     pub fn charged_team(&self, id: RunId) -> &str {
         let Some(run) = self.run(id) else { return "" };
         if !run.team().is_empty() {
@@ -34,7 +35,7 @@ impl State {
         home.and_then(|pool| pool.settings.team.as_deref()).unwrap_or_default()
     }
 
-    /// Whether a run has its team only for as long as it is away from its home.
+    /// Returns `true` if the run `id` has its team only for as long as it is away from its home pool.
     pub fn has_inherited_team(&self, id: RunId) -> bool {
         let inherited = self.guests.get(&id).and_then(|guest| guest.inherited_team.as_deref());
         inherited.is_some() && inherited == self.run(id).map(|run| run.team())

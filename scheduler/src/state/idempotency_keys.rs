@@ -1,4 +1,5 @@
-//! Replies to requests with an idempotency key. A repeated request gets the same reply, also from another leader.
+//! Stores the replies to requests with an idempotency key, so that a repeated request gets the same reply, even from
+//! another leader.
 
 use crate::command::{ClientCommand, Outcome};
 use crate::ids::{FNV_OFFSET, RequestKey, fnv1a};
@@ -12,7 +13,7 @@ use serde::{Deserialize, Serialize};
 
 type KeyedReply = Result<Outcome, Refusal>;
 
-/// One entry expires at most this many replies, plus two for each reply that it may add.
+/// The maximum number of replies that one entry expires, in addition to two for each reply that the entry may add.
 const DROPPED_AT_ONCE: usize = 64;
 
 /// The replies of the last 24 hours, by key.
@@ -29,23 +30,24 @@ struct StoredReply {
 }
 
 impl IdempotencyKeys {
-    /// The stored reply for this key, or a refusal if the key was used for a different request.
+    /// Returns the stored reply for `key`, or `None` if the key is unknown. If `digest` shows that the key was used for
+    /// a different request, the reply is `Refusal::KeyReused`.
     pub fn answer(&self, key: RequestKey, digest: u64) -> Option<KeyedReply> {
         let known = self.answers.get(&key)?;
         Some(if known.digest == digest { known.answer.clone() } else { Err(Refusal::KeyReused) })
     }
 
-    /// Whether a request with this key was answered in the last 24 hours.
+    /// Returns `true` if a request with `key` got a reply in the last 24 hours.
     pub fn is_known(&self, key: RequestKey) -> bool {
         self.answers.get(&key).is_some()
     }
 
-    /// What the request with this key achieved, if it succeeded.
+    /// Returns the outcome of the request with `key`, if that request succeeded.
     pub fn outcome(&self, key: RequestKey) -> Option<&Outcome> {
         self.answers.get(&key)?.answer.as_ref().ok()
     }
 
-    /// Keeps the reply to a request with a key.
+    /// Stores the `reply` to the request with `key` and `digest`.
     pub fn remember(&mut self, key: RequestKey, digest: u64, now: Millis, reply: KeyedReply) {
         if mutants::is(Mutant::ForgetKeys) {
             return;
@@ -54,8 +56,8 @@ impl IdempotencyKeys {
         self.by_age.insert((now, key), ());
     }
 
-    /// Drops replies that are older than 24 hours, and the oldest beyond the limit. `incoming` is how many may
-    /// be added next.
+    /// Drops replies that are older than 24 hours, and the oldest replies beyond the limit on their number. `incoming`
+    /// is the number of replies that may be added next.
     pub fn expire(&mut self, now: Millis, incoming: usize) {
         for _ in 0..DROPPED_AT_ONCE + 2 * incoming {
             let oldest = self.by_age.iter().next().map(|(oldest, ())| oldest);
@@ -67,18 +69,18 @@ impl IdempotencyKeys {
         }
     }
 
-    /// How many replies are kept.
+    /// Returns the number of stored replies.
     pub fn len(&self) -> usize {
         self.answers.len()
     }
 
-    /// Whether no reply is kept.
+    /// Returns `true` if no reply is stored.
     pub fn is_empty(&self) -> bool {
         self.answers.is_empty()
     }
 }
 
-/// A hash that tells requests apart: FNV-1a over the encoded command.
+/// Returns a hash that distinguishes requests: FNV-1a over the encoded `command`.
 pub fn digest(command: &ClientCommand) -> u64 {
     // A request that is repeated after the machine version has risen is the same request.
     let bytes = stored::write(command.as_environment_command().as_ref().unwrap_or(command));

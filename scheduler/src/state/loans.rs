@@ -1,6 +1,8 @@
-//! Loans: a child runs in the place of attempts that only wait for their children, so that these cannot deadlock a pool.
+//! Loans: a child runs on the resources of attempts that only wait for their children, so that those attempts cannot
+//! deadlock a pool.
 //!
-//! A node never counts more than its capacity. The borrower's attempt takes what is free, and its loan covers the rest.
+//! A node never accounts for more than its capacity. The borrower's attempt takes what is free, and its loan covers the
+//! rest.
 
 use super::State;
 use super::runs::Attempt;
@@ -13,14 +15,15 @@ use crate::version;
 use serde::{Deserialize, Serialize};
 use std::cmp::Reverse;
 
-/// The terms on which an attempt has started in the place of others.
+/// The details of a loan with which an attempt has started on the resources of waiting attempts.
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
 pub struct Loan {
-    /// The attempt of the run above it that waits.
+    /// The waiting attempt of the borrower's ancestor.
     pub lender: Fence,
-    /// The attempts that waited on the node. If one of them ends first, the borrower keeps what it needs of its place.
+    /// The attempts that were waiting on the node. If one of them ends first, the borrower keeps as much of that
+    /// attempt's resources as it needs.
     pub waiting: Vec<Fence>,
-    /// All that the borrower may use.
+    /// The total resources that the borrower may use.
     pub resources: Resources,
     pub devices: Devices,
 }
@@ -31,7 +34,8 @@ impl State {
         fences.filter_map(|fence| Some((*fence, self.attempt(*fence)?)))
     }
 
-    /// What an element of a run needs on a node; `None` if it could not run there even alone.
+    /// Returns the resources that an element of the run `id` needs on `node`, or `None` if it could not run there even
+    /// alone.
     pub(crate) fn need_on(&self, id: RunId, node: NodeId) -> Option<Resources> {
         let run = self.run(id)?;
         let capacity = self.node(node).filter(|node| node.pool == run.pool)?.capacity(self.pool(run.pool)?);
@@ -39,13 +43,14 @@ impl State {
         Some(run.need.on(capacity)).filter(|need| has_labels && capacity.fits(need))
     }
 
-    /// Whether `run` is near enough below `lender` to start in its place.
+    /// Returns `true` if `run` is a descendant of `lender` that may borrow from it. Before the machine version
+    /// `LOANS_TO_DESCENDANTS`, only direct children may.
     pub(crate) fn may_borrow_from(&self, run: RunId, lender: RunId) -> bool {
         let levels = if self.version() >= version::LOANS_TO_DESCENDANTS { usize::MAX } else { 1 };
         self.trees.ancestors(run).take(levels).any(|above| above == lender)
     }
 
-    /// The loan with which one more element of the child can start now.
+    /// Returns the loan with which one more element of the child in `offer` can start now, or `None` if none can.
     pub(crate) fn loan_for(&self, offer: &LoanOffer) -> Option<Loan> {
         let lender = self.attempt(offer.lender).filter(|lender| lender.stopping.is_none())?;
         let child = self.run(offer.child).filter(|run| run.gang().is_none() && run.startable() > 0)?;
@@ -88,7 +93,8 @@ impl State {
         Some(Loan { lender: offer.lender, waiting: offer.waiting.clone(), resources: need, devices })
     }
 
-    /// Free GPUs come first, then the lender's. Those of another user are never lent.
+    /// Chooses the GPUs for a borrower that has `need`. Free GPUs come first, then the lender's. GPUs of another user
+    /// are never lent.
     fn devices_for(&self, offer: &LoanOffer, lender: &Attempt, need: &Resources) -> Option<Devices> {
         let (count, each) = need.gpus()?.parts();
         let free = self.node(lender.node)?.gpus.free();

@@ -1,4 +1,5 @@
-//! Which nodes have lately had which data and environments. It is a hint of bounded size: nothing depends on it being right.
+//! Tracks which nodes have recently had which data and environments. This is a hint of bounded size: nothing depends on
+//! it being right.
 
 use crate::ids::NodeId;
 use crate::page_map::PageMap;

@@ -16,26 +16,29 @@ pub const MACHINES_REGION: &str = "machines";
 /// The machines that joined, their pools, and the join tokens.
 #[derive(Clone, Debug, Default, PartialEq, Serialize, Deserialize)]
 pub struct Machines {
-    /// The pools whose nodes are such machines.
+    /// The pools whose nodes are machines that joined.
     pools: BTreeSet<PoolId>,
-    /// By the digest of the token's secret.
+    /// The join tokens, by the digest of their secrets.
     tokens: BTreeMap<ContentId, JoinToken>,
     nodes: PageMap<NodeId, MachineNode>,
 }
 
-/// The machine of a node.
+/// The record of the machine that a node is on.
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
 pub struct MachineNode {
-    /// The name of the machine. Its nodes have the same one.
+    /// The name of the machine, which is the same for all its nodes.
     pub name: Box<str>,
     /// Digest of the machine's public key.
     pub key: ContentId,
     pub labels: Arc<Labels>,
-    /// Why a client drained the node. It stays drained while the machine is away, and when it returns.
+    /// The reason for which a client drained the node, or `None` if it is not drained. The node stays drained while the
+    /// machine is disconnected, and when it returns.
     pub drained: Option<String>,
-    /// A client removed the machine: its certificate is refused, and the node goes once its runs are lost.
+    /// Whether a client has removed the machine. If so, its certificate is refused, and the node is removed once its
+    /// runs are lost.
     pub is_revoked: bool,
-    /// Why a health check of the machine fails. No run starts there meanwhile.
+    /// The reason why a health check of the machine fails, or `None` if all checks pass. No run starts on the machine
+    /// while this is set.
     #[serde(default)]
     pub problem: Option<String>,
 }
@@ -45,7 +48,7 @@ impl Machines {
         self.pools.is_empty() && self.tokens.is_empty() && self.nodes.is_empty()
     }
 
-    /// Whether the nodes of this pool are machines that joined.
+    /// Returns `true` if the nodes of `pool` are machines that joined.
     pub fn has_pool(&self, pool: PoolId) -> bool {
         self.pools.contains(&pool)
     }
@@ -58,7 +61,7 @@ impl Machines {
         self.pools.remove(&pool);
     }
 
-    /// The machine that a node is on; `None` for a node that a provider made.
+    /// Returns the machine that `node` is on, or `None` if the node is not on a machine that joined.
     pub fn node(&self, node: NodeId) -> Option<&MachineNode> {
         self.nodes.get(&node)
     }
@@ -75,12 +78,13 @@ impl Machines {
         self.nodes.remove(&node);
     }
 
-    /// All nodes of machines, ordered by number.
+    /// Returns all nodes of machines, ordered by id.
     pub fn nodes(&self) -> impl Iterator<Item = (NodeId, &MachineNode)> {
         self.nodes.iter()
     }
 
-    /// The nodes of the machine with this key, unless it was revoked.
+    /// Returns the nodes of the machine whose public key has the digest `key`. The list is empty if the machine was
+    /// revoked.
     pub fn nodes_with_key(&self, key: ContentId) -> Vec<NodeId> {
         let of = |(node, machine): (NodeId, &MachineNode)| {
             (machine.key == key && !machine.is_revoked).then_some(node)
@@ -88,7 +92,7 @@ impl Machines {
         self.nodes.iter().filter_map(of).collect()
     }
 
-    /// The nodes of the machine with this name, unless it was revoked.
+    /// Returns the nodes of the machine called `name`. The list is empty if the machine was revoked.
     pub fn nodes_with_name(&self, name: &str) -> Vec<NodeId> {
         let of = |(node, machine): (NodeId, &MachineNode)| {
             (*machine.name == *name && !machine.is_revoked).then_some(node)
@@ -96,12 +100,12 @@ impl Machines {
         self.nodes.iter().filter_map(of).collect()
     }
 
-    /// The tokens, each with the digest of its secret.
+    /// Returns the join tokens, each with the digest of its secret.
     pub fn tokens(&self) -> impl Iterator<Item = (&ContentId, &JoinToken)> {
         self.tokens.iter()
     }
 
-    /// The token whose secret has this digest.
+    /// Returns the join token whose secret has the digest `id`, or `None` if there is none.
     pub fn token(&self, id: &ContentId) -> Option<&JoinToken> {
         self.tokens.get(id)
     }
@@ -123,8 +127,8 @@ impl Machines {
     }
 }
 
-/// How many nodes of this size fit on a machine. A little memory may be missing, because the operating system reserves
-/// some.
+/// Returns the number of nodes of the size `node` that fit on `machine`. A little memory may be missing, because the
+/// operating system reserves some.
 pub(crate) fn nodes_on(machine: &Resources, node: &Resources) -> u32 {
     let memory = machine.memory_mib.saturating_mul(100) / (100 - agreed::MISSING_MEMORY_PERCENT);
     let parts = [

@@ -3,7 +3,8 @@
 use crate::refusal::Refusal;
 use std::borrow::Cow;
 
-/// Names are used in URLs, file names and command lines.
+/// Refuses a `name` that is not safe to use in URLs, file names and command lines. `what` describes the name in the
+/// refusal.
 pub(super) fn check_name(what: impl Into<Cow<'static, str>>, name: &str) -> Result<(), Refusal> {
     let plain = |c: char| c.is_ascii_alphanumeric() || "-_.".contains(c);
     let is_valid = name.len() <= 255

@@ -14,31 +14,34 @@ use std::collections::BTreeSet;
 pub struct Node {
     pub pool: PoolId,
     pub phase: NodePhase,
-    /// Start of the phase. For an idle node, when it became idle.
+    /// The time at which the current phase started or, for an idle node, at which it became idle.
     pub since: Millis,
-    /// When the node was requested.
+    /// The time at which the node was requested.
     pub requested: Millis,
     /// Free capacity for runs.
     pub free: Resources,
     /// Free capacity of each GPU.
     pub gpus: Gpus,
-    /// Expected end of the node's last attempt; `NEVER` if any attempt has no `expected_time`.
+    /// The expected end of the node's last attempt, or `Millis::NEVER` if any attempt has no `expected_time`.
     pub clears: Millis,
-    /// Reported by the provider. Nodes of one domain are near to each other.
+    /// The node's domain, as reported by the provider. Nodes of one domain are near each other.
     pub domain: Box<str>,
-    /// Where other nodes reach this one; empty until its agent reports it.
+    /// The address at which other nodes can reach this node. Empty until its agent reports it.
     pub address: Box<str>,
     pub attempts: BTreeSet<Fence>,
-    /// Reported by the agent; 0 before it attached. A new value means that the node was recreated.
+    /// The incarnation number that the agent reports, or 0 before the agent has attached. A new value means that the
+    /// node was recreated.
     pub incarnation: u64,
-    /// What the node offers, in a pool of unequal machines. Other nodes offer what their pool says.
+    /// The node's own capacity, in a pool of unequal machines. `None` for other nodes, which have the capacity of their
+    /// pool's VM size.
     #[serde(default)]
     pub size: Option<Resources>,
-    /// When the runs that remain on a drained node are stopped. This is wall time, because the cluster's time can fall
-    /// behind when the leader changes.
+    /// The time at which the runs that remain on a drained node are stopped, if any. This is wall time, because the
+    /// cluster time can fall behind when the leader changes.
     #[serde(default)]
     pub drain_deadline: Option<WallMicros>,
-    /// Why a health check of a local node fails. That of a machine is kept with the machine.
+    /// The reason why a health check of a local node fails, if one does. The problem of a machine that joined is stored
+    /// in its `MachineNode`.
     #[serde(default)]
     pub problem: Option<Box<str>>,
 }
@@ -46,32 +49,32 @@ pub struct Node {
 /// The phase of a node.
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
 pub enum NodePhase {
-    /// Its quota is reserved.
+    /// The node's quota is reserved.
     Requested,
     /// The provider is creating the VM.
     Booting,
-    /// Its agent has attached.
+    /// The node's agent has attached.
     Ready,
-    /// No run starts on it any more. Its runs were asked to stop, except in a fair-share drain.
+    /// No run starts on the node any more. Its runs were requested to stop, except in a fair-share drain.
     Draining { why: Draining },
-    /// No run can use it; it is to be released.
+    /// No run can use the node, and it is to be released.
     Unusable { reason: String },
-    /// Being released. Its quota counts until the VM is gone.
+    /// The node is being released. Its quota counts until the VM is gone.
     Leaving,
-    /// A client drained it: no run starts on it any more, its runs end by themselves, and it is kept until a
+    /// A client drained the node: no run starts on it any more, its runs are left to finish, and it is kept until a
     /// client resumes it.
     Cordoned {
-        /// Drained and resumed with its pool.
+        /// Whether the node was drained with its pool, and so is resumed with the pool.
         with_pool: bool,
-        /// As the client gave it; may be empty.
+        /// The reason that the client gave. May be empty.
         reason: String,
     },
 }
 
-/// Why a node is drained.
+/// The reason why a node is draining.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, Serialize, Deserialize)]
 pub enum Draining {
-    /// The provider takes the VM away.
+    /// The provider is evicting the VM.
     Evicted,
     /// Another account reclaims the quota.
     Reclaimed,
@@ -80,7 +83,7 @@ pub enum Draining {
 }
 
 impl Node {
-    /// A node that was just requested.
+    /// Creates a node of `pool` that was requested at `now`, with all of `capacity` free.
     pub fn requested(pool: PoolId, capacity: Resources, now: Millis) -> Node {
         Node {
             pool,
@@ -100,47 +103,47 @@ impl Node {
         }
     }
 
-    /// What the node offers when it is empty. `pool` is its pool.
+    /// Returns the node's total capacity. `pool` must be the node's pool.
     pub fn capacity<'a>(&'a self, pool: &'a Pool) -> &'a Resources {
         self.size.as_ref().unwrap_or(pool.capacity())
     }
 
-    /// Whether runs may start on it.
+    /// Returns `true` if runs may start on the node.
     pub fn is_ready(&self) -> bool {
         self.phase == NodePhase::Ready
     }
 
-    /// Whether its agent has attached, so that it may have runs and must send heartbeats.
+    /// Returns `true` if the node's agent has attached, so that the node may have runs and must send heartbeats.
     pub fn is_up(&self) -> bool {
         matches!(self.phase, NodePhase::Ready | NodePhase::Draining { .. } | NodePhase::Cordoned { .. })
     }
 
-    /// Whether it is in a fair-share drain.
+    /// Returns `true` if the node is in a fair-share drain.
     pub fn gives_way(&self) -> bool {
         self.phase == NodePhase::Draining { why: Draining::GivesWay }
     }
 
-    /// Whether a client drained it, alone or with its pool.
+    /// Returns `true` if a client drained the node, alone or with its pool.
     pub fn is_cordoned(&self) -> bool {
         matches!(self.phase, NodePhase::Cordoned { .. })
     }
 
-    /// Whether it is requested or booting.
+    /// Returns `true` if the node is requested or booting.
     pub fn is_coming(&self) -> bool {
         matches!(self.phase, NodePhase::Requested | NodePhase::Booting)
     }
 
-    /// Whether runs may start on it now, or once it is ready.
+    /// Returns `true` if runs may start on the node now, or once it is ready.
     pub fn serves(&self) -> bool {
         self.is_ready() || self.is_coming()
     }
 
-    /// Whether it is ready and has no run.
+    /// Returns `true` if the node is ready and has no run.
     pub fn is_idle(&self) -> bool {
         self.is_ready() && self.attempts.is_empty()
     }
 
-    /// How its vCPU count against quota.
+    /// Returns the stage in which the node's vCPUs count against quota.
     pub fn stage(&self) -> Stage {
         match self.phase {
             NodePhase::Requested => Stage::Reserved,

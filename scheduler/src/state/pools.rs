@@ -1,4 +1,4 @@
-//! Pools: their settings, and what `apply` needs to check a plan.
+//! Pools: their settings, and the data that `apply` needs to check a plan.
 
 use crate::command::{PoolSettings, QueueOrder};
 use crate::gpus::Gpus;
@@ -15,72 +15,75 @@ use crate::time::Millis;
 use serde::Deserialize;
 use std::collections::BTreeMap;
 
-/// Prefix of the pools that are created for runs without a pool.
+/// The name prefix of serverless pools, which are created automatically for runs that name no pool.
 pub const SERVERLESS: &str = "serverless-";
-/// Runs that name no pool go to the one of this name.
+/// The name of the pool that takes runs that name no pool.
 pub const DEFAULT_POOL: &str = "default";
-/// Name or alias of the pool that stands for the machine of `tidegate up`, and its VM size. Another node of this size offers the
-/// same cores, memory and GPUs again.
+/// The name or alias of the pool that represents the machine of `tidegate up`, and the name of its VM size. Another
+/// node of this size offers the same cores, memory and GPUs again.
 pub const THIS_MACHINE: &str = "this-machine";
-/// Assumed boot time of a pool whose nodes never booted.
+/// The boot time that is assumed for a pool in which no node has booted yet.
 const DEFAULT_BOOT_TIME: Millis = Millis::seconds(60);
 
-/// The share of the `tidegate up` machine that a run reserves if it gives no `cpus`, `memory` or `gpus`. A quarter leaves
-/// room for an endpoint and for the run's own children. The run may still use the whole machine.
+/// Returns the share of the `tidegate up` machine that a run reserves if it specifies no `cpus`, `memory` or `gpus`.
+///
+/// The share is a quarter, which leaves capacity for an endpoint and for the run's own children. The run may still use
+/// the whole machine.
 pub fn plain_share(machine: &Resources) -> Resources {
     Resources { vcpu: machine.vcpu / 4, memory_mib: machine.memory_mib / 4, gpu_milli: 0 }
 }
 
-/// A pool of nodes, with what is known about them.
+/// A pool of nodes, with its settings, counters and recent history.
 #[derive(Clone, Debug, PartialEq, Deserialize)]
 pub struct Pool {
     pub workspace: WorkspaceId,
     pub settings: PoolSettings,
-    /// No new nodes or runs. The pool is dropped when its last node and run are gone.
+    /// Whether the pool is being deleted. If so, it gets no new nodes or runs, and is dropped when its last node and
+    /// run are gone.
     pub deleting: bool,
-    /// Nodes that exist or were requested.
+    /// The number of nodes that exist or were requested.
     pub nodes: u32,
-    /// Runs queued for it or running on it.
+    /// The number of runs that are queued for the pool or running in it.
     pub open_runs: u64,
     /// The number of consecutive failures to create a VM.
     pub boot_failures: u32,
-    /// No node is requested before this moment.
+    /// The earliest time at which the pool may request a node again after a failure.
     pub retry_at: Millis,
-    /// What the provider said when it last failed to create a VM.
+    /// The provider's error message from its last failure to create a VM.
     pub last_failure: Option<String>,
-    /// A moving average of the time from requesting a node until it is ready; 0 before the first boot.
+    /// A moving average of the time from requesting a node until it is ready, or 0 before the first boot.
     pub boot_time: Millis,
     /// Recent run times of completed attempts.
     pub run_times: Durations,
-    /// All evictions so far.
+    /// The total number of evictions in the pool so far.
     pub evictions: u64,
-    /// When a run was last stopped for another one, or a node drained for another pool.
+    /// The time at which a run was last stopped for another run, or a node was last drained for another pool.
     pub preempted: Millis,
-    /// What runs usually request.
+    /// The needs that the pool's runs typically request.
     pub typical: Typical,
-    /// Present and recent use by each team, in millionths of a node.
+    /// The current and recent usage of each team, in millionths of a node.
     pub teams: BTreeMap<Box<str>, DecayingUse>,
-    /// When its last run ended. Set from [`LAST_ENDS`](crate::version::LAST_ENDS) on, and omitted before: 0037fe1
-    /// cannot read it.
+    /// The time at which the pool's last run ended. It is set from [`LAST_ENDS`](crate::version::LAST_ENDS) on, and
+    /// omitted before, because release 0037fe1 cannot read it.
     #[serde(default)]
     pub last_end: Millis,
-    /// Only in a pool of unequal machines: how many nodes have each size.
+    /// The number of nodes of each size in a pool of unequal machines, or `None` for any other pool.
     #[serde(default)]
     pub sizes: Option<BTreeMap<Resources, u32>>,
     /// The API that has created the pool, if that API deletes its pools together with something else.
     #[serde(default)]
     pub origin: Option<String>,
-    /// The rules for runs that have none of their own.
+    /// The stall rules for runs that have none of their own.
     #[serde(default)]
     pub stall_rules: StallRules,
-    /// Present and recent use by team and then by user, in millionths of a node. It is empty unless the order is
+    /// The current and recent usage by team and then by user, in millionths of a node. It is empty unless the order is
     /// [`QueueOrder::People`].
     #[serde(default)]
     pub people: BTreeMap<Box<str>, BTreeMap<Box<str>, DecayingUse>>,
 }
 
 impl Pool {
-    /// A pool without nodes.
+    /// Creates a pool that has no nodes and no runs.
     pub fn new(workspace: WorkspaceId, settings: PoolSettings) -> Pool {
         Pool {
             workspace,
@@ -105,35 +108,37 @@ impl Pool {
         }
     }
 
-    /// Whether it was created for runs that name no pool.
+    /// Returns `true` if the pool was created automatically for runs that name no pool.
     pub fn is_serverless(&self) -> bool {
         self.settings.name.starts_with(SERVERLESS)
     }
 
-    /// Whether this is the pool whose single node represents the server's own machine.
+    /// Returns `true` if this is the pool whose single node represents the server's own machine.
     pub fn is_this_machine(&self) -> bool {
         self.settings.size.name == THIS_MACHINE
     }
 
-    /// Whether this is a second name of the pool. A new server has one pool, where older ones have `default` and `this-machine`.
+    /// Returns `true` if `name` is an alias of the pool. A new server has one pool under both names, where older
+    /// servers have the two pools `default` and `this-machine`.
     pub fn has_alias(&self, name: &str) -> bool {
         name.eq_ignore_ascii_case(THIS_MACHINE)
             && self.is_this_machine()
             && self.settings.name == DEFAULT_POOL
     }
 
-    /// The capacity of one node. For unequal machines it is the maximum of each resource, which may exceed every single
-    /// machine. Team shares are measured in this unit.
+    /// Returns the capacity of one node. For unequal machines it is the maximum of each resource, which may exceed
+    /// every single machine. Team shares are measured in this unit.
     pub fn capacity(&self) -> &Resources {
         &self.settings.size.capacity
     }
 
-    /// Whether each node is a whole machine with a size of its own.
+    /// Returns `true` if each node is a whole machine with its own size.
     pub fn is_unequal(&self) -> bool {
         self.sizes.is_some()
     }
 
-    /// Whether an empty node can hold this need. A pool of unequal machines takes any run until its first one joins.
+    /// Returns `true` if an empty node of the pool can hold `need`. A pool of unequal machines accepts any need until
+    /// its first machine joins.
     pub fn can_hold(&self, need: &Need) -> bool {
         let holds = |size: &Resources| size.fits(&need.on(size));
         match &self.sizes {
@@ -142,24 +147,24 @@ impl Pool {
         }
     }
 
-    /// Expected time from the request for a node until it is ready.
+    /// Returns the expected time from the request for a node until the node is ready.
     pub fn usual_boot_time(&self) -> Millis {
         if self.boot_time.0 > 0 { self.boot_time } else { DEFAULT_BOOT_TIME }
     }
 
-    /// The quota account that its nodes count against.
+    /// Returns the quota account that the pool's nodes count against.
     pub fn account(&self) -> Account {
         self.settings.account()
     }
 
-    /// Adds `part` to the use of a team.
+    /// Adds `part`, in millionths of a node, to the current usage of `team`.
     pub fn add_team_use(&mut self, team: &str, part: u64, now: Millis) {
         let history = self.teams.entry(team.into()).or_default();
         let rate = history.rate().saturating_add(part);
         history.set_rate(now, rate, part);
     }
 
-    /// Takes `part` from the use of a team.
+    /// Subtracts `part`, in millionths of a node, from the current usage of `team`.
     pub fn remove_team_use(&mut self, team: &str, part: u64, now: Millis) {
         if let Some(history) = self.teams.get_mut(team) {
             debug_assert!(history.rate() >= part, "team `{team}` returns more than it uses");
@@ -168,7 +173,7 @@ impl Pool {
         self.teams.retain(|_, history| !history.is_forgotten(now));
     }
 
-    /// Changes what a user holds for a team by `part`.
+    /// Changes the current usage of `user` in `team` by `part`, in millionths of a node.
     pub(super) fn change_personal_use(&mut self, team: &str, user: &str, part: i64, now: Millis) {
         let change = |history: &mut DecayingUse| {
             // A penalty for each start would give people with short runs less than their share.
@@ -182,7 +187,7 @@ impl Pool {
         change(self.people.entry(team.into()).or_default().entry(user.into()).or_default());
     }
 
-    /// Replaces what all people hold, by team and user. Their past use stays.
+    /// Replaces the current usage of all people with `held`, which is keyed by team and user. Their past usage is kept.
     pub(super) fn set_personal_use(&mut self, held: BTreeMap<(Box<str>, Box<str>), u64>, now: Millis) {
         if self.settings.order != QueueOrder::People {
             return self.people.clear();
@@ -203,7 +208,7 @@ impl Pool {
         });
     }
 
-    /// Records that a VM could not be created. The pause grows with each failure.
+    /// Records that a VM could not be created. The back-off grows with each consecutive failure.
     pub fn boot_failed(&mut self, now: Millis, reason: String) {
         let pause = if mutants::is(Mutant::EndlessPause) {
             Millis::seconds(3600)
@@ -228,7 +233,7 @@ impl Pool {
 }
 
 impl PoolSettings {
-    /// The quota account that the nodes of such a pool count against.
+    /// Returns the quota account that the nodes of a pool with these settings count against.
     pub fn account(&self) -> Account {
         Account {
             region: self.region.clone(),

@@ -1,7 +1,8 @@
 //! Predicts how long a run takes from its owner's recent runs.
 //!
 //! The mean of an owner's last two runs is nearly as good as a learned model (Tsafrir et al., "Backfilling Using
-//! System-Generated Predictions Rather than User Runtime Estimates", TPDS 2007). Runs that ask for the same are better still.
+//! System-Generated Predictions Rather than User Runtime Estimates", TPDS 2007). Runs with the same request (resources,
+//! members and expected time) are better predictors still.
 
 use super::State;
 use super::runs::Run;
@@ -13,11 +14,12 @@ use crate::resources::Resources;
 use crate::time::Millis;
 use serde::{Deserialize, Serialize};
 
-/// How many run times are kept for one owner in one pool.
+/// The number of run times that are kept for one owner in one pool.
 const RUNS_KEPT: usize = 16;
-/// For how many pairs of a pool and an owner run times are kept. A new pair replaces the one that was quiet the longest.
+/// The maximum number of pairs of a pool and an owner for which run times are kept. A new pair replaces the least
+/// recently updated one.
 const OWNERS_KEPT: usize = 4096;
-/// How many run times a prediction averages.
+/// The number of run times that a prediction averages.
 const RUNS_AVERAGED: usize = 2;
 
 /// The recent run times by pool and by a hash of the owner's name.
@@ -27,7 +29,7 @@ pub(crate) type RunTimesByOwner = PageMap<(PoolId, u64), RecentRunTimes>;
 #[derive(Clone, Debug, Default, PartialEq, Serialize, Deserialize)]
 pub(crate) struct RecentRunTimes {
     updated: Millis,
-    /// A hash of what each run asked for, and how long it took. The newest is last.
+    /// A hash of what each run requested, with the time that the run took. The newest is last.
     runs: Vec<(u64, Millis)>,
 }
 
@@ -53,7 +55,7 @@ impl State {
         self.pool(pool).is_some_and(|pool| pool.settings.policy.backfill == Backfill::Predicted)
     }
 
-    /// Returns a run with the key of its owner's run times, or `None` if its pool makes no predictions.
+    /// Returns the run `id` with the key of its owner's run times, or `None` if its pool makes no predictions.
     fn find_predicted_run(&self, id: RunId) -> Option<(&Run, (PoolId, u64))> {
         let run = self.run(id).filter(|run| self.predicts_run_times(run.pool))?;
         Some((run, (run.pool, fnv1a(FNV_OFFSET, principal::user_of(self.owner(id)).as_bytes()))))
@@ -67,7 +69,7 @@ impl State {
         Some(mean.max(Millis::seconds(1)))
     }
 
-    /// Remembers how long an element of a run has taken.
+    /// Records that an element of the run `id` has taken `time`, for later predictions.
     pub(super) fn learn_run_time(&mut self, id: RunId, time: Millis) {
         let Some((request, key)) = self.find_predicted_run(id).map(|(run, key)| (hash_request(run), key))
         else {

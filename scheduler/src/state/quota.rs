@@ -1,8 +1,8 @@
-//! The quota ledger: vCPU by region, family and tier, in trees of workspaces and their teams.
+//! The quota ledger, which counts vCPUs by region, family and tier, in trees of workspaces and their teams.
 //!
-//! It counts nodes that exist or were requested, never `max_instances`. An allowance may be lower than the present
-//! use: the planner then releases nodes as their runs end. Each node counts in the tree of its family and in the tree over all
-//! families, each for its tier.
+//! The ledger counts nodes that exist or were requested, never `max_instances`. An allowance may be lower than the
+//! current usage: the planner then releases nodes as their runs end. Each node counts in the tree of its family and in
+//! the tree over all families, each for its tier.
 
 mod budget;
 mod fair;
@@ -66,7 +66,7 @@ pub struct Account {
     pub family: String,
     pub tier: Tier,
     pub workspace: String,
-    /// The workspace itself when absent.
+    /// The team, or `None` for the workspace itself.
     pub team: Option<String>,
 }
 
@@ -78,7 +78,8 @@ impl Account {
         }
     }
 
-    /// The two trees in which the account is charged: that of its family, then that of all families.
+    /// Returns the keys of the two trees in which the account is charged: that of its family, then that of all
+    /// families.
     fn trees(&self) -> impl Iterator<Item = TreeKey> + '_ {
         [Some(self.family.clone()), None].into_iter().map(|family| TreeKey {
             region: self.region.clone(),
@@ -87,12 +88,12 @@ impl Account {
         })
     }
 
-    /// The workspace and team of the account, for any region, family and tier.
+    /// Returns the workspace and team of the account, without its region, family and tier.
     pub fn owner(&self) -> QuotaOwner {
         (self.workspace.clone(), self.team.clone())
     }
 
-    /// All accounts that the nodes count against, from the region down.
+    /// Returns the keys of all accounts that this account's nodes count against, from the region down.
     pub fn keys(&self) -> Vec<QuotaKey> {
         let scopes = self.scope().path();
         self.trees()
@@ -104,7 +105,7 @@ impl Account {
 #[derive(Clone, Debug, PartialEq, Eq, PartialOrd, Ord, Serialize, Deserialize)]
 struct TreeKey {
     region: String,
-    /// All families together when absent.
+    /// The VM family, or `None` for all families together.
     family: Option<String>,
     tier: Tier,
 }
@@ -143,7 +144,7 @@ pub struct Exhausted {
     pub why: Why,
 }
 
-/// Why an account's quota blocks a grant.
+/// The reason why an account's quota blocks a grant.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub enum Why {
     /// The account would exceed its limit. Amounts are in vCPU.
@@ -157,43 +158,43 @@ pub enum Why {
     /// The budget is used up.
     Budget {
         budget: Budget,
-        /// Time until the next period.
+        /// The time until the next budget period starts.
         resets_in: Millis,
     },
 }
 
-/// How much of a budget is used.
+/// A budget with the amount of it that has been used.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub struct Spending {
     pub budget: Budget,
-    /// vCPU times milliseconds in this period.
+    /// The usage in the current period, in vCPU-milliseconds.
     pub used: u64,
-    /// Time until the next period.
+    /// The time until the next budget period starts.
     pub resets_in: Millis,
 }
 
-/// The ledger of all quota.
+/// The ledger of all vCPU quota: the allowances and usage of every region, workspace and team.
 #[derive(Clone, Debug, Default, PartialEq, Serialize, Deserialize)]
 pub struct Quota {
-    /// Forks share a tree until one of them changes it.
+    /// The quota trees. Forks share a tree until one of them changes it.
     trees: BTreeMap<TreeKey, Arc<QuotaTree>>,
 }
 
 impl Quota {
-    /// Sets an allowance; `None` removes it.
+    /// Sets the allowance of `key`, or removes it if `allowance` is `None`.
     pub fn set(&mut self, key: &QuotaKey, allowance: Option<Allowance>, now: Now) {
         let (tree, scope) = parts(key);
         Arc::make_mut(self.trees.entry(tree.clone()).or_default()).set(&scope, allowance, now);
         self.drop_if_empty(&tree, now);
     }
 
-    /// The allowance of `key`, if it has one.
+    /// Returns the allowance of `key`, if it has one.
     pub fn allowance(&self, key: &QuotaKey) -> Option<Allowance> {
         let (tree, scope) = parts(key);
         self.trees.get(&tree)?.branch(&scope)?.allowance
     }
 
-    /// What counts against `key`, including all accounts below it.
+    /// Returns the usage that counts against `key`, including that of all accounts below it.
     pub fn usage(&self, key: &QuotaKey) -> Usage {
         let (tree, scope) = parts(key);
         self.trees
@@ -203,21 +204,22 @@ impl Quota {
             .unwrap_or_default()
     }
 
-    /// How many vCPU the account borrows.
+    /// Returns the number of vCPUs that the account `key` borrows.
     pub fn borrowed(&self, key: &QuotaKey) -> u64 {
         let (tree, scope) = parts(key);
         let branch = self.trees.get(&tree).and_then(|tree| tree.branch(&scope));
         branch.filter(|_| scope != Scope::Region).map_or(0, tree::Branch::borrowed)
     }
 
-    /// Decayed average of borrowed vCPU, in thousandths: use counts half after each half-life.
+    /// Returns the decayed average of the vCPUs that the account `key` has borrowed, in thousandths. Usage counts half
+    /// after each half-life.
     pub fn borrowed_lately_milli(&self, key: &QuotaKey, now: Now) -> u64 {
         let (tree, scope) = parts(key);
         let branch = self.trees.get(&tree).and_then(|tree| tree.branch(&scope));
         branch.map_or(0, |branch| branch.history.average_milli(now.time))
     }
 
-    /// Use of the account's budget, if it has one.
+    /// Returns the budget of the account `key` and how much of it is used, or `None` if the account has no budget.
     pub fn spending(&self, key: &QuotaKey, now: Now) -> Option<Spending> {
         let (tree, scope) = parts(key);
         let branch = self.trees.get(&tree)?.branch(&scope)?;
@@ -230,7 +232,7 @@ impl Quota {
         self.keys().any(|key| self.allowance(&key).is_some_and(|allowance| allowance.budget.is_some()))
     }
 
-    /// Every account that has an allowance or use, in order.
+    /// Returns the key of every account that has an allowance or any usage, in order.
     pub fn keys(&self) -> impl Iterator<Item = QuotaKey> {
         self.trees.iter().flat_map(|(tree, whole)| {
             let shown =
@@ -239,39 +241,41 @@ impl Quota {
         })
     }
 
-    /// How many more vCPU `account` may have, by the stricter of its trees; negative if more is used than exists.
+    /// Returns the number of further vCPUs that `account` may have, by the stricter of its two trees. The result is
+    /// negative if the usage exceeds the quota.
     pub fn available(&self, account: &Account, now: Now) -> i64 {
         let scope = account.scope();
         let trees = account.trees().filter_map(|tree| self.trees.get(&tree));
         trees.map(|tree| tree.available(&scope, now)).min().unwrap_or(UNLIMITED)
     }
 
-    /// Whether any account uses more vCPU than it may.
+    /// Returns `true` if any account uses more vCPUs than it may.
     pub fn is_exceeded(&self) -> bool {
         self.trees.values().any(|tree| tree.is_exceeded())
     }
 
-    /// The order in which `account` sheds nodes while a limit is exceeded, from 0 (first) to 2; `None` if it does not
-    /// contribute to the excess.
+    /// Returns the order in which `account` sheds nodes while a limit is exceeded, from 0 (first) to 2. Returns `None`
+    /// if the account does not contribute to the excess.
     pub(crate) fn excess_rank(&self, account: &Account) -> Option<u8> {
         let scope = account.scope();
         account.trees().filter_map(|tree| self.trees.get(&tree)?.excess_rank(&scope)).min()
     }
 
-    /// How many more nodes of `vcpu` each fit.
+    /// Returns the number of further nodes, of `vcpu` vCPUs each, that fit in the quota of `account`.
     pub fn room(&self, account: &Account, vcpu: u64, now: Now) -> u64 {
         self.available(account, now).max(0) as u64 / vcpu.max(1)
     }
 
-    /// The family whose accounts compete with this one for quota; `None` if all families do.
+    /// Returns the family whose accounts compete with `account` for quota, or `None` if the accounts of all families
+    /// do.
     pub fn rivals(&self, account: &Account) -> Option<String> {
         let all_families = TreeKey { region: account.region.clone(), family: None, tier: account.tier };
         let is_shared = self.trees.get(&all_families).is_some_and(|tree| tree.has_allowances());
         if is_shared { None } else { Some(account.family.clone()) }
     }
 
-    /// Whether `to` may get quota that `from` uses. If any account owns quota, `from` must borrow on each level below
-    /// their common parent.
+    /// Returns `true` if `to` may get quota that `from` uses. If any account owns quota, `from` must borrow on each
+    /// level below their common parent.
     pub fn may_go(&self, from: &Account, to: &Account) -> bool {
         let of_workspace = Scope::Workspace(from.workspace.clone());
         let trees = from.trees().filter_map(|key| self.trees.get(&key));
@@ -285,19 +289,19 @@ impl Quota {
             })
     }
 
-    /// How many vCPU the account owns, and gets back when it needs them.
+    /// Returns the number of vCPUs that `account` owns, and gets back when it needs them.
     pub fn owned(&self, account: &Account) -> u64 {
         let own = |key: &QuotaKey| key.workspace.as_ref().and_then(|_| self.allowance(key));
         account.keys().iter().filter_map(own).map(|allowance| allowance.nominal).max().unwrap_or(0)
     }
 
-    /// Whether `account` could have `vcpu` if no other account had any.
+    /// Returns `true` if `account` could have `vcpu` vCPUs if no other account had any.
     pub fn could_ever(&self, account: &Account, vcpu: u64) -> bool {
         let max = |key: &QuotaKey| self.allowance(key).and_then(|allowance| allowance.most());
         account.keys().iter().filter_map(max).all(|max| max >= vcpu)
     }
 
-    /// All accounts whose quota blocks a grant of `vcpu`.
+    /// Returns all accounts whose quota blocks a grant of `vcpu` vCPUs to `account`, each with the reason.
     pub fn exhausted(&self, account: &Account, vcpu: u64, now: Now) -> Vec<Exhausted> {
         let scope = account.scope();
         let of_tree = |key: TreeKey| {
@@ -325,7 +329,7 @@ impl Quota {
         account.trees().flat_map(of_tree).filter_map(to_exhausted).collect()
     }
 
-    /// Time until `account` has a new budget on all levels; `None` if no budget is used up.
+    /// Returns the time until `account` has a new budget on all levels, or `None` if no budget is used up.
     pub fn resets_in(&self, account: &Account, now: Now) -> Option<Millis> {
         let used_up =
             self.exhausted(account, 0, now).into_iter().filter_map(|exhausted| match exhausted.why {
@@ -335,12 +339,12 @@ impl Quota {
         used_up.max()
     }
 
-    /// The position of `account` in the fair-share order after a grant of `vcpu`.
+    /// Returns the position that `account` would have in the fair-share order after a grant of `vcpu` vCPUs.
     pub fn standing(&self, account: &Account, vcpu: u64, now: Now) -> Standing {
         self.compute_standing(account, vcpu, Some(now))
     }
 
-    /// Like [`Quota::standing`], but ignores past use.
+    /// Returns the position in the fair-share order like [`Quota::standing`], but ignores past usage.
     pub fn share(&self, account: &Account, vcpu: u64) -> Standing {
         self.compute_standing(account, vcpu, None)
     }
@@ -366,12 +370,12 @@ impl Quota {
         })
     }
 
-    /// Grants `vcpu`, and counts it as reserved.
+    /// Grants `vcpu` vCPUs to `account`, and counts them as reserved.
     pub fn grant(&mut self, account: &Account, vcpu: u64, now: Now) {
         self.count(account, Stage::Reserved, vcpu, true, now);
     }
 
-    /// Counts `vcpu` of a node at this stage.
+    /// Charges `account` with the `vcpu` vCPUs of a node in `stage`.
     pub fn charge(&mut self, account: &Account, stage: Stage, vcpu: u64, now: Now) {
         self.count(account, stage, vcpu, false, now);
     }
@@ -383,7 +387,7 @@ impl Quota {
         }
     }
 
-    /// Removes `vcpu` of a node at this stage.
+    /// Refunds to `account` the `vcpu` vCPUs of a node in `stage`.
     pub fn refund(&mut self, account: &Account, stage: Stage, vcpu: u64, now: Now) {
         let scope = account.scope();
         for key in account.trees() {

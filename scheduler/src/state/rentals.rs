@@ -15,16 +15,16 @@ use serde::{Deserialize, Serialize};
 use std::collections::BTreeMap;
 use std::sync::Arc;
 
-/// Everything that is rented.
+/// The state of everything that is rented from clouds: provider accounts, their pools and VMs, and the cost ledger.
 #[derive(Clone, Debug, Default, PartialEq, Serialize, Deserialize)]
 pub struct Rentals {
-    /// A random id in the tags of all VMs; empty until there is an account.
+    /// A random cluster id with which all VMs are tagged. Empty until there is an account.
     pub(crate) cluster: String,
     pub(super) accounts: BTreeMap<String, ProviderAccount>,
     pub(super) pools: PageMap<PoolId, RentedPool>,
     pub(super) vms: PageMap<NodeId, RentedVm>,
     pub(super) ledger: CostLedger,
-    /// The latest first.
+    /// The most recent outages that were billed, the latest first.
     #[serde(default, skip_serializing_if = "Vec::is_empty")]
     pub(super) outages: Arc<Vec<BookedOutage>>,
 }
@@ -34,9 +34,10 @@ pub struct Rentals {
 pub struct ProviderAccount {
     pub terms: AccountTerms,
     pub meter: SpendingMeter,
-    /// If the leader cannot list or delete VMs: when that began, and why.
+    /// The time since which the leader has been unable to list or delete VMs, and the reason. `None` if there is no
+    /// problem.
     pub problem: Option<(WallMicros, String)>,
-    /// The cloud's limits at the last import; empty if quota does not follow them.
+    /// The cloud's limits at the last import. Empty if the account's quota does not follow them.
     pub imported: Arc<Vec<CloudLimit>>,
     /// Operators' quotas that are overridden by a lower cloud limit. They are restored when that limit rises.
     pub(super) replaced: BTreeMap<QuotaKey, Allowance>,
@@ -45,57 +46,59 @@ pub struct ProviderAccount {
 /// A pool of rented VMs.
 #[derive(Clone, Debug, Default, PartialEq, Serialize, Deserialize)]
 pub struct RentedPool {
-    /// When each zone last evicted one of its VMs.
+    /// The time at which each zone last evicted one of the pool's VMs.
     pub evicted: BTreeMap<String, Millis>,
     pub terms: RentalTerms,
     pub meter: SpendingMeter,
     /// The image of the last VM that joined.
     pub proven_image: Option<String>,
-    /// Why the VM that tried `terms.image` did not join. The pool goes on with the proven image.
+    /// The reason why the VM that tried `terms.image` did not join, if it failed. The pool then continues with the
+    /// proven image.
     pub image_failure: Option<String>,
-    /// Rounds in a row in which VMs were billed and did not join.
+    /// The number of consecutive rounds in which VMs were billed but did not join.
     pub failed_boots: u32,
-    /// When the last such round failed.
+    /// The time at which the last of the `failed_boots` rounds failed.
     pub failed_at: Millis,
 }
 
 /// The VM of a rented node, from the request until the cloud no longer bills it.
 #[derive(Clone, Debug, Default, PartialEq, Serialize, Deserialize)]
 pub struct RentedVm {
-    /// The cloud's id; empty until the VM is made.
+    /// The cloud's id of the VM. Empty until the VM is created.
     pub id: String,
-    /// As in [`RentalTerms::image`].
+    /// The cloud's id of the VM's image, as in [`RentalTerms::image`].
     pub image: String,
-    /// In millionths of a US dollar an hour; 0 if unknown.
+    /// The VM's price, in millionths of a US dollar an hour, or 0 if it is unknown.
     pub price: u64,
-    /// When the VM was requested. This goes into its join token, because a restored cluster may reuse a node id.
+    /// The time at which the VM was requested. It is part of the VM's join token, because a restored cluster may reuse
+    /// a node id.
     pub requested: WallMicros,
-    /// The ledger has the VM's cost up to this moment; absent until the VM is made.
+    /// The time up to which the ledger has the VM's cost, or `None` until the VM is created.
     pub(super) billed_until: Option<WallMicros>,
     pub(super) was_ready: bool,
-    /// What each attempt has cost since its last checkpoint.
+    /// The cost of each attempt since its last checkpoint, in billionths of a US dollar.
     pub(super) unsaved: BTreeMap<Fence, u64>,
 }
 
-/// A limit of a pool or of an account, and how many more VMs it allows.
+/// A spending limit of a pool or of an account, and the number of further VMs that it allows.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub struct SpendingRoom {
     pub vms: u64,
     pub is_of_account: bool,
     pub kind: SpendingKind,
-    /// In VMs, or in millionths of a US dollar, as is `used`.
+    /// The limit, in VMs or in millionths of a US dollar, depending on `kind`. `used` has the same unit.
     pub limit: u64,
     pub used: u64,
 }
 
-/// What a limit on spending counts.
+/// The quantity that a spending limit counts.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, Serialize, Deserialize)]
 #[serde(rename_all = "snake_case")]
 pub enum SpendingKind {
     Vms,
     Hourly,
     Monthly,
-    /// A limit in money applies, and the size has no price.
+    /// A limit on cost applies, but the VM size has no price.
     NoPrice,
 }
 
@@ -107,7 +110,8 @@ struct MeteredLimits<'a> {
 }
 
 impl MeteredLimits<'_> {
-    /// 0 only if the monthly limit is reached.
+    /// Returns the time until the monthly limit is reached at the current prices, but at most until the month ends. The
+    /// result is 0 only if the limit is reached, and `None` if there is no monthly limit.
     fn lasts(&self, wall: WallMicros) -> Option<Millis> {
         let left = u128::from(self.limits.monthly?.saturating_sub(self.meter.month(wall)));
         let millis = (left * 3_600_000).div_ceil(self.meter.hourly.max(1).into());
@@ -116,12 +120,13 @@ impl MeteredLimits<'_> {
 }
 
 impl RentedPool {
-    /// The image of the next VM.
+    /// Returns the image for the pool's next VM: the configured one, or the proven one if the configured one has
+    /// failed.
     pub fn image(&self) -> &str {
         self.proven_image.as_ref().filter(|_| self.image_failure.is_some()).unwrap_or(&self.terms.image)
     }
 
-    /// Whether the image is new, so that one VM tries it before others are requested.
+    /// Returns `true` if the image is new, so that one VM tries it before others are requested.
     pub fn tries_image(&self) -> bool {
         self.proven_image.as_ref().is_some_and(|proven| proven != self.image())
     }
@@ -132,50 +137,53 @@ impl Rentals {
         self.cluster.is_empty()
     }
 
-    /// The random id in the tags of all VMs; empty until there is an account.
+    /// Returns the random cluster id with which all VMs are tagged. It is empty until there is an account.
     pub fn cluster(&self) -> &str {
         &self.cluster
     }
 
-    /// The account with this name.
+    /// Returns the account called `name`, or `None` if there is none.
     pub fn account(&self, name: &str) -> Option<&ProviderAccount> {
         self.accounts.get(name)
     }
 
-    /// All accounts that were ever configured on a leader.
+    /// Returns all accounts that were ever configured on a leader, each with its name.
     pub fn accounts(&self) -> impl Iterator<Item = (&str, &ProviderAccount)> {
         self.accounts.iter().map(|(name, account)| (name.as_str(), account))
     }
 
-    /// `None` for a pool that rents no VMs.
+    /// Returns the rental state of the pool `id`, or `None` if the pool rents no VMs.
     pub fn pool(&self, id: PoolId) -> Option<&RentedPool> {
         self.pools.get(&id)
     }
 
-    /// `None` for a node that is not rented.
+    /// Returns the rented VM of `node`, or `None` if the node is not rented.
     pub fn vm(&self, node: NodeId) -> Option<&RentedVm> {
         self.vms.get(&node)
     }
 
-    /// What the VMs have cost.
+    /// Returns the ledger of what the VMs have cost.
     pub fn ledger(&self) -> &CostLedger {
         &self.ledger
     }
 }
 
 impl State {
-    /// The provider accounts, with their pools and VMs.
+    /// Returns the provider accounts, with their pools and VMs.
     pub fn rentals(&self) -> &Rentals {
         &self.rentals
     }
 
-    /// Whether a node is on a machine that joined with an operator's token. Unlike a rented VM it is never released.
+    /// Returns `true` if `node` is on a machine that joined with an operator's token. Unlike a rented VM, such a node
+    /// is never released.
     pub fn is_own_machine(&self, node: NodeId) -> bool {
         self.machines.node(node).is_some() && self.rentals.vm(node).is_none()
     }
 
-    /// Whether a rented VM should be released because it was revoked, or fails a health check and no client has drained it.
-    /// So should any provider's node that is quarantined for its rate of failures.
+    /// Returns `true` if `node` is a broken VM that should be released.
+    ///
+    /// That is a rented VM that was revoked, or that fails a health check while no client has drained it, or any
+    /// provider's node that is quarantined for its rate of failures.
     pub(crate) fn is_broken_vm(&self, node: NodeId) -> bool {
         if self.quarantine_evidence(node).is_some() && !self.is_own_machine(node) {
             return true;
@@ -186,7 +194,8 @@ impl State {
         })
     }
 
-    /// How long ago the oldest of an account's VMs that are still billed was released.
+    /// Returns the time since the release of the oldest VM of `account` that is released but still billed, or 0 if
+    /// there is none.
     pub fn longest_deletion(&self, account: &str) -> Millis {
         let nodes = self.rentals.vms.iter().filter_map(|(id, _)| self.node(id));
         let own =
@@ -195,7 +204,8 @@ impl State {
         leaving.map(|node| self.now.since(node.since)).max().unwrap_or_default()
     }
 
-    /// The cost limits of a pool and of its account.
+    /// Returns the cost limits, with their meters, of the pool `id` and of its account. Returns `None` if the pool
+    /// rents no VMs.
     fn meters(&self, id: PoolId) -> Option<[MeteredLimits<'_>; 2]> {
         let pool = self.rentals.pool(id)?;
         let account = self.rentals.account(&self.pool(id)?.settings.region)?;
@@ -205,7 +215,7 @@ impl State {
         ])
     }
 
-    /// The tightest limit on further VMs for a pool; `None` if the pool rents none.
+    /// Returns the tightest limit on further VMs for the pool `id`, or `None` if the pool rents no VMs.
     pub fn spending_room(&self, id: PoolId, wall: WallMicros) -> Option<SpendingRoom> {
         let meters = self.meters(id)?;
         let settings = &self.pool(id)?.settings;
@@ -234,17 +244,20 @@ impl State {
         Some(tightest)
     }
 
-    /// How many more VMs the limits on spending allow a pool.
+    /// Returns the number of further VMs that spending limits allow for the pool `id`, or `u64::MAX` if the pool rents
+    /// no VMs.
     pub(crate) fn affordable(&self, id: PoolId, wall: WallMicros) -> u64 {
         self.spending_room(id, wall).map_or(u64::MAX, |headroom| headroom.vms)
     }
 
-    /// How long the monthly limits of a pool last at the present prices, at most until the month ends; `None` without one.
+    /// Returns the time until the first monthly limit of the pool `id` or of its account is reached at the current
+    /// prices, but at most until the month ends. Returns `None` if there is no monthly limit.
     pub(crate) fn budget_lasts(&self, id: PoolId, wall: WallMicros) -> Option<Millis> {
         self.meters(id)?.iter().filter_map(|metered| metered.lasts(wall)).min()
     }
 
-    /// The same for those limits that are caps.
+    /// Returns the time until a monthly limit is reached like `budget_lasts`, but considers only the limits that are
+    /// caps.
     pub(crate) fn cap_lasts(&self, id: PoolId, wall: WallMicros) -> Option<Millis> {
         let caps = self.meters(id)?.into_iter().filter(|metered| metered.limits.is_cap);
         caps.filter_map(|metered| metered.lasts(wall)).min()

@@ -1,8 +1,8 @@
-//! Changes a state that was read from a backup or from a copied folder, before a controller starts on it.
+//! Prepares a state that was read from a backup or from a copied folder, before a controller starts on it.
 //!
-//! The original cluster kept running after the copy was made, so workers have seen terms, fences and node ids that the copy
-//! lacks. There is no way to know how far it got, and a backup may be restored twice. All three counters therefore restart
-//! from values derived from the wall clock, at rates that no cluster sustains.
+//! The original cluster kept running after the copy was made, so workers have seen terms, fences and node ids that the
+//! copy does not have. There is no way to know how far the original got, and a backup may be restored twice. All three
+//! counters therefore restart from values derived from the wall clock, at rates that no cluster sustains.
 
 use super::State;
 use crate::command::Outcome;
@@ -15,19 +15,20 @@ use crate::version;
 
 /// The start of 2020. Counted from here, fences stay below 2^53 for forty years, so JSON readers keep them exact.
 const BEGIN: WallMicros = WallMicros(1_577_836_800_000_000);
-/// A hundred terms and log entries a second.
+/// The wall-clock microseconds per skipped term and log entry, which is a hundred of each a second.
 const MICROS_PER_ENTRY: u64 = 10_000;
-/// One node a second.
+/// The wall-clock microseconds per skipped node id, which is one node a second.
 const MICROS_PER_NODE: u64 = 1_000_000;
 
 impl State {
-    /// Whether the cluster was restored and has not taken over yet. Until then it touches no worker and no VM.
+    /// Returns `true` if the cluster was restored and has not taken over yet. Until then it touches no worker and no
+    /// VM.
     pub fn is_standby(&self) -> bool {
         self.is_standby
     }
 
-    /// The last entry before the latest restore, and the first one after it. Entries between them are of the former cluster. Both
-    /// are 0 if there was no restore.
+    /// Returns the index of the last entry before the latest restore, and that of the first entry after it. Entries
+    /// between them belong to the original cluster. Both are 0 if there was no restore.
     pub fn skipped_entries(&self) -> (u64, u64) {
         self.skipped
     }
@@ -49,8 +50,10 @@ impl State {
         Outcome::Done
     }
 
-    /// Skips all numbers that the original can have used until `wall`. Returns the position of a snapshot of this state, from
-    /// which the only controller `id` goes on. `term` is the last one that the copy knows.
+    /// Skips all terms, log indexes and node ids that the original cluster can have used until `wall`.
+    ///
+    /// Returns the position of a snapshot of this state, from which the only controller, `id`, continues. `term` is the
+    /// last term that the copy knows.
     pub fn skip_used_numbers(&mut self, id: ControllerId, term: u64, wall: WallMicros) -> SnapshotPoint {
         let passed = wall.max(self.wall).0.saturating_sub(BEGIN.0);
         let entries = passed / MICROS_PER_ENTRY;

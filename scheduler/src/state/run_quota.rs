@@ -1,8 +1,8 @@
-//! The ledger of [quota on what runs hold](crate::run_quota).
+//! The ledger of [run quotas](crate::run_quota).
 //!
-//! There is one `Meter` for each scope in which an allowance is set, so a cluster without such quota counts nothing.
-//! `apply` charges the ledger as attempts start and end. The planner asks the same questions of a copy, and charges its own
-//! decisions to that copy.
+//! There is one `Meter` for each scope in which an allowance is set, so a cluster without run quotas counts nothing.
+//! `apply` charges the ledger as attempts start and end. The planner makes the same queries on a copy, and charges its
+//! own decisions to that copy.
 
 mod holdings;
 mod meter;
@@ -22,12 +22,13 @@ use crate::time::Millis;
 use serde::{Deserialize, Serialize};
 use std::sync::Arc;
 
-/// The ledger of all quota on what runs hold. A copy shares each meter until one side charges it.
+/// The ledger of all run quotas. A copy shares each meter until one side charges it.
 #[derive(Clone, Debug, Default, PartialEq, Serialize, Deserialize)]
 pub struct RunQuotas {
     /// The meters, sorted by their scopes.
     meters: Vec<Arc<Meter>>,
-    /// What each waiting run is charged to the meters of queued runs, so that exactly this can be refunded.
+    /// The amount that each waiting run is charged to the meters of queued runs, so that exactly this amount can be
+    /// refunded.
     queued: PageMap<RunId, QueuedCharge>,
 }
 
@@ -39,7 +40,8 @@ struct QueuedCharge {
     count: u64,
 }
 
-/// An account of the ledger with its present use. Amounts of use are in [steps](QuotaUnit::scale) of the key's unit.
+/// An account of the ledger with its current usage. Amounts of usage are in [steps](QuotaUnit::scale) of the key's
+/// unit.
 #[derive(Clone, Debug, PartialEq, Eq)]
 #[non_exhaustive]
 pub struct RunQuotaAccount {
@@ -49,7 +51,7 @@ pub struct RunQuotaAccount {
     /// The limit in force, which for a user may be that of [`QuotaHolder::EachUser`].
     pub limit: Option<u64>,
     pub used: u64,
-    /// The use of the budget in force, in steps times milliseconds.
+    /// The usage of the budget in force, in steps multiplied by milliseconds, or `None` if there is no budget.
     pub spending: Option<Spending>,
 }
 
@@ -63,7 +65,7 @@ pub struct QuotaObstacle {
     pub needed: u64,
 }
 
-/// Why an account allows no more.
+/// The reason why an account allows no further usage.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 #[non_exhaustive]
 pub enum QuotaCause {
@@ -81,32 +83,33 @@ impl RunQuotas {
         self.meters.is_empty()
     }
 
-    /// Returns the allowance that is set for a key.
+    /// Returns the allowance that is set for `key`, if any.
     pub fn allowance(&self, key: &RunQuotaKey) -> Option<Allowance> {
         self.meters[self.locate(&key.scope).ok()?].allowance(&key.holder)
     }
 
-    /// Lists every account that has an allowance or use, in the order of their keys.
+    /// Lists every account that has an allowance or any usage, in the order of their keys.
     pub fn list_accounts(&self, now: Now) -> Vec<RunQuotaAccount> {
         self.meters.iter().flat_map(|meter| meter.list_accounts(now)).collect()
     }
 
-    /// Returns whether any quota counts runs of this pool.
+    /// Returns whether any run quota applies to runs of `pool`.
     pub fn covers(&self, pool: &PoolSettings) -> bool {
         self.list_meters(pool).next().is_some()
     }
 
-    /// Returns whether any team has a guarantee in this pool.
+    /// Returns whether any team has a guarantee in `pool`.
     pub fn has_owners(&self, pool: &PoolSettings) -> bool {
         self.list_meters(pool).any(Meter::has_owners)
     }
 
-    /// Lists the meters that count runs of this pool.
+    /// Lists the meters that count runs of `pool`.
     pub(crate) fn list_meters<'a>(&'a self, pool: &'a PoolSettings) -> impl Iterator<Item = &'a Meter> {
         self.meters.iter().map(|meter| &**meter).filter(move |meter| meter.scope().covers(pool))
     }
 
-    /// Returns the meter that decides who owns what a run holds: the most specific one that has owners.
+    /// Returns the meter that determines which team owns the resources in `holding`: the most specific meter that has
+    /// owners.
     pub(crate) fn find_owning_meter<'a>(
         &'a self,
         pool: &'a PoolSettings,
@@ -118,7 +121,7 @@ impl RunQuotas {
         owning.max_by_key(|meter| meter.specificity())
     }
 
-    /// Returns how often a subject could start all of `holdings` before a quota forbids it.
+    /// Returns the number of times that `subject` could start all of `holdings` before a quota forbids it.
     pub(crate) fn count_allowed(
         &self,
         subject: &QuotaSubject<'_>,
@@ -137,7 +140,7 @@ impl RunQuotas {
         count
     }
 
-    /// Returns how often a subject could start `holding` within the guarantee of its team.
+    /// Returns the number of times that `subject` could start `holding` within the guarantee of its team.
     pub(crate) fn count_guaranteed(&self, subject: &QuotaSubject<'_>, holding: Holding<'_>) -> u64 {
         let Some(meter) = self.find_owning_meter(subject.pool, &holding) else { return 0 };
         let unused = meter.nominal(subject.team).saturating_sub(meter.used_by_team(subject.team));
@@ -164,13 +167,14 @@ impl RunQuotas {
         obstacles
     }
 
-    /// Names the teams that cause a [`QuotaCause::Kept`] for `team`.
+    /// Returns the names of the teams that cause a [`QuotaCause::Kept`] for `team`.
     pub(crate) fn list_withholding_teams(&self, scope: &QuotaScope, team: &str) -> Vec<String> {
         let withheld = self.locate(scope).into_iter().flat_map(|at| self.meters[at].list_withheld(team));
         withheld.map(|(team, _)| team.to_owned()).collect()
     }
 
-    /// Returns the time until the first of the budgets in this pool begins a new period.
+    /// Returns the time until a budget that applies to `pool` may next start a new period, which is the next midnight.
+    /// Returns `None` if no budget applies.
     pub(crate) fn find_next_period(&self, pool: &PoolSettings, now: Now) -> Option<Millis> {
         // Every period begins at midnight, so the next day is early enough for all of them.
         self.list_meters(pool)
@@ -178,12 +182,12 @@ impl RunQuotas {
             .then(|| crate::allowance::Period::Day.remaining(now.wall))
     }
 
-    /// Adds `holdings` to the use of a subject.
+    /// Adds `holdings` to the usage of `subject`.
     pub(crate) fn charge(&mut self, subject: &QuotaSubject<'_>, holdings: &[Holding<'_>], now: Now) {
         self.count(subject, holdings, 1, now);
     }
 
-    /// Removes `holdings` from the use of a subject.
+    /// Removes `holdings` from the usage of `subject`.
     pub(crate) fn refund(&mut self, subject: &QuotaSubject<'_>, holdings: &[Holding<'_>], now: Now) {
         self.count(subject, holdings, -1, now);
     }
@@ -196,7 +200,8 @@ impl RunQuotas {
         }
     }
 
-    /// Sets an allowance. The caller must count the use again, since a new meter starts empty.
+    /// Sets or removes the allowance that `change` names. The caller must recount the usage, since a new meter starts
+    /// empty.
     pub(in crate::state) fn set(&mut self, change: &RunQuotaChange, now: Now) {
         let at = self.locate(&change.key.scope).unwrap_or_else(|at| {
             self.meters.insert(at, Arc::new(Meter::new(change.key.scope.clone())));
@@ -220,7 +225,7 @@ impl RunQuotas {
 }
 
 impl QuotaScope {
-    /// Returns whether the scope includes runs of this pool.
+    /// Returns whether the scope includes runs of `pool`.
     pub fn covers(&self, pool: &PoolSettings) -> bool {
         self.workspace.as_ref().is_none_or(|workspace| *workspace == pool.workspace)
             && match &self.pools {
@@ -236,8 +241,10 @@ impl QuotaScope {
 }
 
 impl RunQuotaKey {
-    /// Translates a key of VM quota that names the region of static pools. Their nodes always exist, so such a quota can
-    /// only count the vCPUs that runs hold. Returns `None` for any other region.
+    /// Converts a `QuotaKey` that names the region of static pools to a run quota key. Returns `None` for any other
+    /// region.
+    ///
+    /// The nodes of static pools always exist, so such a quota can only count the vCPUs that runs hold.
     pub fn from_machines_key(key: &QuotaKey) -> Option<RunQuotaKey> {
         let pools = PoolSelector::Machines { family: key.family.clone(), tier: key.tier };
         let scope =

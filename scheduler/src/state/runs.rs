@@ -1,6 +1,6 @@
 //! Runs, and the attempts of their elements.
 
-/// The name at release 0037fe1.
+/// An alias for the name that `RunExtras` had at release 0037fe1.
 #[doc(hidden)]
 pub use self::RunExtras as Terms;
 use crate::command::{DependsOn, OnDisconnect, QueueOrder};
@@ -24,39 +24,41 @@ use crate::time::{Millis, WallMicros};
 use serde::{Deserialize, Serialize};
 use std::collections::{BTreeMap, BTreeSet};
 
-/// A run, which may be an array.
+/// A run in the state: the unit of work that a client submits. It has one element, or several if it is an array or a
+/// gang.
 #[derive(Clone, Debug, PartialEq, Serialize, Deserialize)]
 pub struct Run {
     pub name: Box<str>,
     pub workspace: WorkspaceId,
-    /// The pool that it is queued for; [`PoolId::NONE`] if it is never placed.
+    /// The pool that the run is queued for, or [`PoolId::NONE`] if the run is never placed.
     pub pool: PoolId,
-    /// Needed by each element.
+    /// The resources that each element needs.
     pub need: Need,
-    /// Higher values start first.
+    /// The run's priority. Higher values start first.
     pub priority: u8,
-    /// Begins as the band of `priority`, and rises after each day of waiting.
+    /// The run's current band. It starts as the band of `priority`, and rises after each day of waiting.
     pub band: Band,
-    /// When it was submitted, or its last prerequisite ended.
+    /// The time at which the run was submitted, or its last prerequisite ended.
     pub queued: Millis,
-    /// Start of the present wait: when an element last started or stopped, or the run rose to this band.
+    /// The start of the current wait: the time at which an element last started or stopped, or the run was promoted to
+    /// its band.
     pub waits_since: Millis,
-    /// Prerequisites that have not ended.
+    /// The number of prerequisites that have not ended.
     pub pending: u32,
     /// Rarely used settings and state; `None` for most runs.
     pub terms: Option<Box<RunExtras>>,
-    /// How often an element is retried after its program failed.
+    /// The maximum number of times that an element is retried after its program fails.
     pub retries: u16,
     /// What an agent does with the run when it loses contact with the controllers.
     pub on_disconnect: OnDisconnect,
-    /// Time between SIGTERM and SIGKILL.
+    /// The time between SIGTERM and SIGKILL when the run is stopped.
     pub grace: Millis,
-    /// Digest of its specification.
+    /// The digest of the run's specification.
     pub digest: ContentId,
     pub submitted: WallMicros,
-    /// When its last element, or its last child, ended.
+    /// The time at which the run's last element or last child ended, or `None` if the run has not ended.
     pub ended: Option<Millis>,
-    /// Set when the whole run is cancelled.
+    /// Whether the whole run has been cancelled.
     pub cancel_requested: bool,
     pub elements: Elements,
 }
@@ -67,27 +69,28 @@ pub struct RunExtras {
     pub team: Option<Box<str>>,
     /// Prerequisites, including those that have ended.
     pub after: Vec<(RunId, DependsOn)>,
-    /// At most this many elements run at once.
+    /// The maximum number of elements that run at the same time, or `None` for no limit.
     pub max_concurrent: Option<u32>,
-    /// All elements start at once, or none does.
+    /// If set, the elements form a gang: all of them start at once, or none does.
     pub gang: Option<Gang>,
     /// Set while a gang is stopping for a restart. It holds the attempt counters with which all members are requeued.
     pub restart: Option<Tries>,
-    /// How long an element should run.
+    /// The expected duration of one element, if known.
     pub expected_time: Option<Millis>,
-    /// Never stopped for another run.
+    /// Whether the run is never stopped for another run.
     pub protected: bool,
-    /// After this many evictions the run moves to a dedicated pool.
+    /// The number of evictions after which the run moves to a dedicated pool.
     pub dedicated_after: Option<u16>,
     /// The time that the run may take, counted from `queued`.
     pub deadline: Option<Millis>,
-    /// How much work the first element has saved in checkpoints.
+    /// The amount of work time that the first element has saved in checkpoints.
     pub worked: Millis,
-    /// The low-priority pool that the run left for a dedicated one. It returns when it is ahead of its deadline.
+    /// The low-priority pool that the run left for a dedicated one. The run returns there when it is ahead of its
+    /// deadline.
     pub cheaper: Option<PoolId>,
-    /// How often in a row its gang did not get all nodes.
+    /// The number of consecutive times that the run's gang did not get all its nodes.
     pub incomplete: u32,
-    /// No node is requested for its gang before this moment.
+    /// The earliest time at which nodes may be requested for the run's gang again.
     pub gang_at: Millis,
     /// The pool that the run left last.
     pub moved_from: Option<PoolId>,
@@ -98,13 +101,13 @@ pub struct RunExtras {
     pub require: u64,
     #[serde(default)]
     pub past: PastAttempts,
-    /// Whether the run may be stopped for a booking, because its job says so or it has a checkpoint.
+    /// Whether the run may be stopped for a booking, because its job allows that or it has a checkpoint.
     #[serde(default)]
     pub may_cross_bookings: bool,
-    /// The earliest start, until it has come.
+    /// The run's earliest start time. `None` if it has none, or once that time has been reached.
     #[serde(default)]
     pub begin: Option<WallMicros>,
-    /// How long an element is predicted to run, in a pool that backfills by predictions. This is no bound.
+    /// The predicted duration of one element, in a pool that backfills by predictions. This is not an upper bound.
     #[serde(default)]
     pub predicted_time: Option<Millis>,
     #[serde(default)]
@@ -114,40 +117,44 @@ pub struct RunExtras {
     pub elastic: Option<Box<ElasticRun>>,
 }
 
-/// How much time a run has had in attempts that were interrupted. It is counted only in pools that yield or predict.
+/// The execution time that a run has had in attempts that were interrupted. It is counted only in pools that yield or
+/// predict.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
 #[non_exhaustive]
 pub struct RunService {
-    /// The time of the interrupted attempts of an element. For an array it is the mean of all elements.
+    /// The total time of an element's interrupted attempts. For an array it is the mean over all elements.
     pub served: Millis,
-    /// 0 until the run has had its pool's `yield_after`, and one more each time that `served` has doubled. A run yields only
-    /// to runs of a lower level, so two long runs change places ever more rarely.
+    /// The service level: 0 until the run has had its pool's `yield_after`, and one more each time that `served` has
+    /// doubled. A run yields only to runs of a lower level, so two long runs change places ever more rarely.
     pub level: u8,
-    /// When the run yielded, until it starts again.
+    /// The time at which the run yielded, or `None` once it has started again.
     pub yielded_at: Option<Millis>,
-    /// How long the run has waited after its earlier yields.
+    /// The total time that the run has waited after its earlier yields.
     pub setback: Millis,
 }
 
 impl RunService {
-    /// Returns the level that counts while the run waits. Any long run yields to one that is set back.
+    /// Returns the level that counts while the run waits. It is 0 for a run that is set back, so that any long run
+    /// yields to it.
     pub(crate) fn find_waiting_level(&self, now: Millis) -> u8 {
         if self.is_set_back(now) { 0 } else { self.level }
     }
 
-    /// Returns whether yielding has set the run back as far as any run may be.
+    /// Returns whether the run's total wait after its yields has reached `agreed::MAX_SETBACK`.
     pub fn is_set_back(&self, now: Millis) -> bool {
         self.setback.after(now.since(self.yielded_at.unwrap_or(now))) >= agreed::MAX_SETBACK
     }
 }
 
-/// Returns the [level](RunService::level) of a run that has had `served` in a pool whose `yield_after` is `share`.
+/// Returns the [level](RunService::level) of a run that has had the execution time `served` in a pool whose
+/// `yield_after` is `share`.
 pub fn find_service_level(served: Millis, share: Millis) -> u8 {
     (served.0 / share.0.max(1)).checked_ilog2().map_or(0, |doublings| doublings as u8 + 1)
 }
 
 impl RunExtras {
-    /// Chooses what one element, or each, resumes from. The members of a gang resume together.
+    /// Sets the checkpoint from which the element `only` resumes, or every element if that is `None`. The members of a
+    /// gang always resume together.
     pub(crate) fn resume_from(&mut self, only: Option<u32>, from: ResumeFrom) {
         for (element, checkpoint) in &mut self.checkpoints {
             if self.gang.is_some() || only.is_none_or(|only| only == *element) {
@@ -160,21 +167,21 @@ impl RunExtras {
 /// The newest checkpoint of an element.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, Serialize, Deserialize)]
 pub struct Checkpoint {
-    /// The attempt that saved it. Attempts with lower numbers cannot replace it.
+    /// The attempt that saved the checkpoint. Attempts with lower fencing numbers cannot replace it.
     pub fence: Fence,
     pub content: ContentId,
-    /// Which checkpoint to resume from. `content` also includes the previous one, which a client can choose.
+    /// The checkpoint to resume from. `content` also includes the previous checkpoint, which a client can choose.
     #[serde(default, skip_serializing_if = "ResumeFrom::is_latest")]
     pub resume: ResumeFrom,
 }
 
-/// How long a run waits until it rises to the next band.
+/// Returns the time that a run waits before it is promoted to the next band.
 pub(crate) fn promotion() -> Millis {
     if mutants::is(Mutant::RiseEarly) { Millis::seconds(60) } else { agreed::PROMOTION }
 }
 
 impl Run {
-    /// The team for fair share; empty if the run has none.
+    /// Returns the run's team for fair share, or an empty string if it has none.
     pub fn team(&self) -> &str {
         self.terms.as_ref().and_then(|extras| extras.team.as_deref()).unwrap_or_default()
     }
@@ -183,7 +190,8 @@ impl Run {
         self.terms.iter().flat_map(|extras| &extras.after).map(|(run, _)| *run)
     }
 
-    /// When the run rises to the next band if it still waits; `NEVER` in the highest band and in strict order.
+    /// Returns the time at which the run is promoted to the next band if it is still waiting. Returns `Millis::NEVER`
+    /// in the highest band and in strict order.
     pub fn rises_at(&self, order: QueueOrder) -> Millis {
         match (order, self.band) {
             (QueueOrder::Strict, _) | (_, Band::High) => Millis::NEVER,
@@ -193,48 +201,50 @@ impl Run {
         }
     }
 
-    /// The gang settings; `None` if its elements start one by one.
+    /// Returns the run's gang settings, or `None` if its elements start one by one.
     pub fn gang(&self) -> Option<Gang> {
         self.terms.as_ref().and_then(|extras| extras.gang)
     }
 
-    /// How many elements start together: all of a gang, otherwise one.
+    /// Returns the number of elements that start together: all of them for a gang, otherwise one.
     pub(crate) fn members(&self) -> u32 {
         if self.gang().is_some() { self.elements.count() } else { 1 }
     }
 
-    /// The nodes on which it has failed and not succeeded since, if there are any.
+    /// Returns the nodes on which the run has failed and not succeeded since, or `None` if there are none.
     pub fn failed_on(&self) -> Option<&BTreeSet<NodeId>> {
         Some(&self.terms.as_ref()?.past.failed_on).filter(|nodes| !nodes.is_empty())
     }
 
-    /// Whether it was cancelled because it was not needed.
+    /// Returns `true` if the run was cancelled because it was not needed.
     pub fn is_not_needed(&self) -> bool {
         self.elements.is_not_needed()
     }
 
-    /// Whether its elements are placed on nodes. Those of a parent of steps, and of a reused step, are not.
+    /// Returns `true` if the run's elements are placed on nodes. That is not the case for a parent of steps, or for a
+    /// reused step.
     pub fn has_pool(&self) -> bool {
         self.pool != PoolId::NONE
     }
 
-    /// How it ended; `None` while an element or a child has not.
+    /// Returns the run's ending, or `None` while an element or a child has not ended.
     pub fn ending(&self) -> Option<Ending> {
         self.ended.and(self.elements.ending())
     }
 
-    /// Whether it ended as `on` requires; `None` while it has not ended. A run that was not needed has not failed.
+    /// Returns whether the run ended as `on` requires, or `None` if it has not ended. A run that was not needed does
+    /// not count as failed.
     pub fn meets(&self, on: DependsOn) -> Option<bool> {
         let was_skipped = on == DependsOn::Failed && self.is_not_needed();
         self.ending().map(|ending| on.is_met_by(ending) && !was_skipped)
     }
 
-    /// Whether it must not be stopped for another run.
+    /// Returns `true` if the run must not be stopped for another run.
     pub fn is_protected(&self) -> bool {
         self.terms.as_ref().is_some_and(|extras| extras.protected)
     }
 
-    /// Whether a waiting element was evicted as often as `dedicated_after` says.
+    /// Returns `true` if a waiting element has been evicted at least `dedicated_after` times.
     pub fn is_tired(&self) -> bool {
         let max = self.terms.as_ref().and_then(|extras| extras.dedicated_after);
         max.is_some_and(|max| self.elements.most_evicted() >= max)
@@ -257,17 +267,17 @@ impl Run {
         }
     }
 
-    /// When nodes may be requested for its gang again.
+    /// Returns the earliest time at which nodes may be requested for the run's gang again.
     pub fn gang_at(&self) -> Millis {
         self.terms.as_ref().map_or(Millis::default(), |extras| extras.gang_at)
     }
 
-    /// Whether it has a deadline and has not ended.
+    /// Returns `true` if the run has a deadline and has not ended.
     pub fn is_timed(&self) -> bool {
         self.ended.is_none() && self.terms.as_ref().is_some_and(|extras| extras.deadline.is_some())
     }
 
-    /// How long an element should run; `NEVER` if unknown.
+    /// Returns the expected duration of one element, or `Millis::NEVER` if it is unknown.
     pub fn expected_time(&self) -> Millis {
         self.terms.as_ref().and_then(|extras| extras.expected_time).unwrap_or(Millis::NEVER)
     }
@@ -278,7 +288,7 @@ impl Run {
         self.expected_time().min(predicted.unwrap_or(Millis::NEVER))
     }
 
-    /// Returns the earliest start of the run, or `None` if it has none or that has come.
+    /// Returns the run's earliest start time, or `None` if it has none or that time has been reached.
     pub fn begin(&self) -> Option<WallMicros> {
         self.terms.as_ref()?.begin
     }
@@ -288,24 +298,25 @@ impl Run {
         self.terms.as_ref().is_some_and(|extras| extras.may_cross_bookings)
     }
 
-    /// Returns how much time the run has had.
+    /// Returns the execution time that the run has had in interrupted attempts, and its service level.
     pub fn service(&self) -> RunService {
         self.terms.as_ref().map(|extras| extras.service).unwrap_or_default()
     }
 
-    /// Returns how long an element is assumed to run when that decides whether it ends before a booking.
+    /// Returns the duration that is assumed for an element when deciding whether it ends before a booking.
     pub fn assumed_time(&self) -> Millis {
         Some(self.expected_time())
             .filter(|time| *time != Millis::NEVER)
             .map_or(agreed::ASSUMED_RUN_TIME, rounded)
     }
 
-    /// Returns how long before a booking a run that crosses it must start, so that its notice is not due at once.
+    /// Returns the minimum time by which a run that crosses a booking must start ahead of that booking, so that its
+    /// stop notice is not due immediately.
     pub(crate) fn crossing_lead(&self) -> Millis {
         rounded(self.grace.after(Millis::seconds(1)))
     }
 
-    /// What the run demands of its pool.
+    /// Returns the run's `Demand` on its pool.
     pub fn demand(&self) -> Demand {
         let may_cross = self.may_cross_bookings();
         let lead = self.assumed_time();
@@ -321,7 +332,8 @@ impl Run {
         }
     }
 
-    /// The checkpoint that an element continues from. Gang members without one use that of the first member.
+    /// Returns the checkpoint that `element` continues from, if there is one. A gang member without its own checkpoint
+    /// uses that of the first member.
     pub fn checkpoint(&self, element: u32) -> Option<ContentId> {
         let kept = &self.terms.as_ref()?.checkpoints;
         let of_first =
@@ -330,7 +342,8 @@ impl Run {
         found.map(|checkpoint| checkpoint.content)
     }
 
-    /// How an element resumes. In a gang, a new checkpoint of any member ends a client's choice for all.
+    /// Returns the instructions with which `element` resumes. In a gang, a new checkpoint of any member ends a client's
+    /// choice of checkpoint for all members.
     pub(crate) fn resume_order(&self, element: u32) -> ResumeOrder {
         let Some(kept) = self.terms.as_ref().map(|extras| &extras.checkpoints) else {
             return ResumeOrder::default();
@@ -344,7 +357,7 @@ impl Run {
         ResumeOrder { from: deciding.map(|checkpoint| checkpoint.resume).unwrap_or_default(), members }
     }
 
-    /// How many elements may start now.
+    /// Returns the number of elements that may start now.
     pub fn startable(&self) -> u32 {
         let is_held = self.elements.is_held() && !mutants::is(Mutant::StartHeld);
         if !self.has_pool() || is_held || self.begin().is_some() {
@@ -366,20 +379,22 @@ impl Run {
 pub struct Attempt {
     pub slot: Slot,
     pub node: NodeId,
-    /// What it takes of the node.
+    /// The resources that the attempt takes from its node.
     pub resources: Resources,
-    /// Its GPUs on the node.
+    /// The attempt's GPUs on the node.
     pub devices: Devices,
-    /// Ended attempts of the element.
+    /// The counts of the element's earlier attempts.
     pub tries: Tries,
     pub placed: Millis,
-    /// The expected or predicted end; `NEVER` if unknown.
+    /// The expected or predicted end of the attempt, or `Millis::NEVER` if it is unknown.
     pub until: Millis,
-    /// Work since this moment is lost if the attempt stops: when it was placed, or its last checkpoint.
+    /// The time of the attempt's last checkpoint, or of its placement if it has none. Work since this time is lost if
+    /// the attempt stops.
     pub saved: Millis,
-    /// Set once the attempt was asked to stop.
+    /// The reason for which the attempt was requested to stop, or `None` if it was not.
     pub stopping: Option<StopCause>,
-    /// Set if it runs in the place of attempts that wait. `resources` and `devices` are then only what it has not borrowed.
+    /// The loan, if the attempt runs on the resources of waiting attempts. `resources` and `devices` are then only the
+    /// part that it has not borrowed.
     #[serde(default)]
     pub loan: Option<Box<Loan>>,
     /// The end that follows from the run's expected time, if `until` is only a prediction.
@@ -388,30 +403,30 @@ pub struct Attempt {
 }
 
 impl Attempt {
-    /// Returns the expected end without regard to predictions; `NEVER` if unknown.
+    /// Returns the attempt's expected end without regard to predictions, or `Millis::NEVER` if it is unknown.
     pub fn stated_end(&self) -> Millis {
         self.stated_until.unwrap_or(self.until)
     }
 
-    /// What it may use of its node, including what it has borrowed.
+    /// Returns the resources that the attempt may use on its node, including those that it has borrowed.
     pub fn granted(&self) -> Resources {
         self.loan.as_ref().map_or(self.resources, |loan| loan.resources)
     }
 
-    /// The GPUs that it may use, including those that it has borrowed.
+    /// Returns the GPUs that the attempt may use, including those that it has borrowed.
     pub fn granted_devices(&self) -> Devices {
         self.loan.as_ref().map_or(self.devices, |loan| loan.devices)
     }
 }
 
-/// All runs, by number and by name.
+/// The table of all runs, indexed by id and by name.
 #[derive(Clone, Debug, Default, PartialEq, Serialize, Deserialize)]
 #[serde(from = "StoredRuns")]
 pub struct Runs {
     next: u64,
     by_id: PageMap<RunId, Run>,
     by_name: PageMap<(u64, RunId), ()>,
-    /// Ended runs that are still remembered, by the time of their end.
+    /// The ended runs that are still in the state, ordered by the time of their end.
     ended: PageMap<(Millis, RunId), ()>,
     /// Pairs of a prerequisite and a run that names it, whether or not they have ended. Derived from the runs.
     #[serde(skip)]
@@ -446,17 +461,17 @@ fn index_prerequisites(runs: &PageMap<RunId, Run>) -> PageMap<(RunId, RunId), ()
 }
 
 impl Runs {
-    /// The run with this number.
+    /// Returns the run with the id `run`, or `None` if it is not in the table.
     pub fn get(&self, run: RunId) -> Option<&Run> {
         self.by_id.get(&run)
     }
 
-    /// Mutable access to the run with this number.
+    /// Returns a mutable reference to the run with the id `run`, or `None` if it is not in the table.
     pub fn get_mut(&mut self, run: RunId) -> Option<&mut Run> {
         self.by_id.get_mut(&run)
     }
 
-    /// The run with this name in this workspace.
+    /// Returns the run called `name` in `workspace`, with its id, or `None` if there is none.
     pub fn find(&self, workspace: WorkspaceId, name: &str) -> Option<(RunId, &Run)> {
         let hash = name_hash(workspace, name);
         self.by_name
@@ -465,7 +480,7 @@ impl Runs {
             .find(|(_, run)| run.workspace == workspace && &*run.name == name)
     }
 
-    /// Adds a new run and returns its number.
+    /// Adds a new run, and returns its id.
     pub fn add(&mut self, run: Run) -> RunId {
         self.next += 1;
         let id = RunId(self.next);
@@ -477,7 +492,8 @@ impl Runs {
         id
     }
 
-    /// Drops a run; `None` if it has not ended.
+    /// Removes the run `id` and returns it. Returns `None`, and changes nothing, if the run does not exist or has not
+    /// ended.
     pub fn forget(&mut self, id: RunId) -> Option<Run> {
         let ended = self.get(id)?.ended?;
         let run = self.by_id.remove(&id)?;
@@ -489,7 +505,7 @@ impl Runs {
         Some(run)
     }
 
-    /// The runs that name this one as a prerequisite, including those that no longer wait for it.
+    /// Returns the runs that depend on `prerequisite`, including those that no longer wait for it.
     pub(crate) fn successors(&self, prerequisite: RunId) -> impl Iterator<Item = (RunId, &Run)> {
         let pairs = self.by_prerequisite.range((prerequisite, RunId(0))..=(prerequisite, RunId(u64::MAX)));
         pairs.filter_map(|((_, id), ())| Some((id, self.get(id)?)))
@@ -501,7 +517,7 @@ impl Runs {
         }
     }
 
-    /// Sets when a run ended; `None` if it runs again.
+    /// Sets the time at which the run `id` ended. `None` marks the run as open again.
     pub fn set_ended(&mut self, id: RunId, at: Option<Millis>) {
         if let Some(run) = self.by_id.get_mut(&id) {
             if let Some(before) = std::mem::replace(&mut run.ended, at) {
@@ -513,8 +529,8 @@ impl Runs {
         }
     }
 
-    /// The runs that were cancelled because they depend, directly or indirectly, on the completion of `first`, in order of
-    /// submission.
+    /// Returns the runs that were cancelled because they depend, directly or indirectly, on the completion of `first`,
+    /// in order of submission.
     pub fn canceled_behind(&self, first: RunId) -> impl Iterator<Item = &Run> {
         let mut behind = BTreeMap::new();
         let mut unvisited = vec![first];
@@ -532,38 +548,38 @@ impl Runs {
         behind.into_values()
     }
 
-    /// The table of all runs. Like [`PageMap`], this may change in any version.
+    /// Returns the underlying map of all runs. Like [`PageMap`], this method may change in any version.
     pub fn by_id(&self) -> &PageMap<RunId, Run> {
         &self.by_id
     }
 
-    /// All runs in the order of submission.
+    /// Returns an iterator over all runs, in order of submission.
     pub fn iter(&self) -> impl DoubleEndedIterator<Item = (RunId, &Run)> {
         self.by_id.iter()
     }
 
-    /// How many runs are remembered.
+    /// Returns the number of runs in the table, including ended ones.
     pub fn len(&self) -> usize {
         self.by_id.len()
     }
 
-    /// Whether no run is remembered.
+    /// Returns `true` if the table contains no run.
     pub fn is_empty(&self) -> bool {
         self.by_id.is_empty()
     }
 
-    /// Ended runs with the time of their end, the earliest first.
+    /// Returns the ended runs, each with the time of its end, the earliest first.
     pub fn ended(&self) -> impl DoubleEndedIterator<Item = (Millis, RunId)> {
         self.ended.iter().map(|((at, run), ())| (at, run))
     }
 
-    /// How many runs have ended.
+    /// Returns the number of ended runs in the table.
     pub fn count_ended(&self) -> usize {
         self.ended.len()
     }
 }
 
-/// FNV-1a of workspace and name. Every replica and every release must compute the same.
+/// Returns the FNV-1a hash of `workspace` and `name`. Every replica and every release must compute the same value.
 fn name_hash(workspace: WorkspaceId, name: &str) -> u64 {
     fnv1a(fnv1a(FNV_OFFSET, &workspace.0.to_le_bytes()), name.as_bytes())
 }

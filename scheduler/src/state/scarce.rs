@@ -1,10 +1,10 @@
-//! Shortages that providers reported, and when to ask again.
+//! Tracks the shortages that providers have reported, and when to retry.
 //!
-//! A size that is out of stock concerns one pool. A used-up quota of the provider concerns all pools of the
-//! family, and throttling all pools of the region. Each has its own pauses, so that one shortage does not
-//! delay other requests.
+//! A size that is out of stock affects one pool. An exhausted quota of the provider affects all pools of the family,
+//! and throttling affects all pools of the region. Each shortage has its own back-off, so that one does not delay
+//! unrelated requests.
 
-/// The names at release 0037fe1.
+/// Aliases for the names that these types had at release 0037fe1.
 #[doc(hidden)]
 pub use self::{ProviderShortage as Scarce, ProviderShortages as Scarcities};
 use crate::limits::agreed;
@@ -14,7 +14,7 @@ use crate::time::Millis;
 use serde::{Deserialize, Serialize};
 use std::collections::BTreeMap;
 
-/// What a shortage concerns, beyond a single pool.
+/// The scope of a shortage that affects more than a single pool.
 #[derive(Clone, Debug, PartialEq, Eq, PartialOrd, Ord, Serialize, Deserialize)]
 pub enum Source {
     /// The provider's own quota for a family.
@@ -23,22 +23,22 @@ pub enum Source {
     Provider { region: String },
 }
 
-/// A shortage, and when to ask again.
+/// A shortage at a provider, and the time at which to retry.
 #[derive(Clone, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
 pub struct ProviderShortage {
-    /// Refusals in a row.
+    /// The number of consecutive refusals.
     pub refusals: u32,
-    /// No pool asks before this moment.
+    /// The earliest time at which an affected pool may request a node again.
     pub retry_at: Millis,
-    /// What the provider said.
+    /// The provider's error message.
     pub reason: String,
 }
 
-/// All present shortages.
+/// All current shortages at providers.
 #[derive(Clone, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
 pub struct ProviderShortages(BTreeMap<Source, ProviderShortage>);
 
-/// The shortages that can concern a pool, besides the stock of its own size.
+/// Returns the sources of shortage that can affect `pool`, other than the stock of its own size.
 fn sources(pool: &Pool) -> [Source; 2] {
     let region = &pool.settings.region;
     let family = pool.settings.size.family.clone();
@@ -49,7 +49,7 @@ fn sources(pool: &Pool) -> [Source; 2] {
 }
 
 impl ProviderShortages {
-    /// Records a refusal. The pause grows with each one in a row.
+    /// Records a provider's refusal. The back-off grows with each consecutive refusal.
     pub fn refused(&mut self, source: Source, now: Millis, reason: String) {
         let scarce = self.0.entry(source).or_default();
         // Requests that were made together are refused together, and count once.
@@ -62,7 +62,7 @@ impl ProviderShortages {
         scarce.reason = reason;
     }
 
-    /// Ends all shortages that concern a pool, because it got a node. Returns whether there were any.
+    /// Ends all shortages that affect `pool`, because it got a node. Returns whether there were any.
     pub fn granted(&mut self, pool: &Pool) -> bool {
         let before = self.0.len();
         if before > 0 {
@@ -73,7 +73,8 @@ impl ProviderShortages {
         self.0.len() < before
     }
 
-    /// The shortage that keeps this pool waiting longest, besides the stock of its own size.
+    /// Returns the shortage that keeps `pool` waiting longest, other than the stock of its own size, or `None` if there
+    /// is none.
     pub fn of(&self, pool: &Pool) -> Option<(&Source, &ProviderShortage)> {
         if self.0.is_empty() {
             return None;

@@ -11,10 +11,11 @@ use std::sync::Arc;
 /// The secrets of all workspaces, and the key that they are encrypted with.
 #[derive(Clone, Debug, Default, PartialEq, Serialize, Deserialize)]
 pub struct Secrets {
-    /// Encrypted with a key that only controllers have; empty before the first secret.
+    /// The key of the secrets, itself encrypted with a key that only controllers have. Empty before the first secret is
+    /// stored.
     #[serde(with = "serde_bytes")]
     key: Vec<u8>,
-    /// By workspace, then by name. Forks share it, because it seldom changes.
+    /// The secrets, by workspace and then by name. Forks share the map, because it seldom changes.
     by_workspace: Arc<BTreeMap<String, BTreeMap<String, Secret>>>,
 }
 
@@ -23,7 +24,7 @@ pub struct Secrets {
 pub struct Secret {
     #[serde(with = "serde_bytes")]
     pub value: Vec<u8>,
-    /// The leader's wall clock when the value was stored.
+    /// The time at which the value was stored, on the leader's wall clock.
     pub set: WallMicros,
     /// The user who stored the first value. A secret of an earlier release has none, and every contributor may change it.
     #[serde(default, skip_serializing_if = "Option::is_none")]
@@ -35,17 +36,17 @@ impl Secrets {
         self.key.is_empty()
     }
 
-    /// The encrypted key of all secrets; `None` before the first secret.
+    /// Returns the encrypted key that protects all secrets, or `None` before the first secret is stored.
     pub fn key(&self) -> Option<&[u8]> {
         Some(self.key.as_slice()).filter(|key| !key.is_empty())
     }
 
-    /// The encrypted secret with this name.
+    /// Returns the encrypted secret called `name` in `workspace`, or `None` if there is none.
     pub fn get(&self, workspace: &str, name: &str) -> Option<&Secret> {
         self.by_workspace.get(workspace)?.get(name)
     }
 
-    /// The secrets of a workspace, ordered by name.
+    /// Returns the secrets of `workspace`, each with its name, ordered by name.
     pub fn of(&self, workspace: &str) -> impl Iterator<Item = (&str, &Secret)> {
         let all = self.by_workspace.get(workspace).into_iter().flatten();
         all.map(|(name, secret)| (name.as_str(), secret))
@@ -101,7 +102,7 @@ impl Secrets {
         }
     }
 
-    /// Refuses a contributor's change of another user's secret.
+    /// Refuses a contributor's change to another user's secret.
     pub(crate) fn check_owner(&self, user: &str, workspace: &str, name: &str) -> Result<(), Refusal> {
         match self.get(workspace, name).and_then(|secret| secret.owner.clone()) {
             Some(owner) if !principal::covers(user, &owner) => Err(Refusal::NotTheOwner {

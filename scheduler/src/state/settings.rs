@@ -7,8 +7,10 @@ use crate::page_map::PageMap;
 use serde::{Deserialize, Serialize};
 use std::sync::Arc;
 
-/// Run-length encoded, because consecutive runs mostly have the same settings: an entry applies from its run up to the next
-/// entry. Runs before the first entry have the defaults.
+/// The `JobSettings` of all runs.
+///
+/// The map is run-length encoded, because consecutive runs mostly have the same settings: an entry applies from its run
+/// up to the next entry. Runs before the first entry have the defaults.
 #[derive(Clone, Debug, Default, PartialEq, Serialize, Deserialize)]
 pub(crate) struct SettingsOfRuns(PageMap<RunId, Arc<JobSettings>>);
 
@@ -17,7 +19,7 @@ impl SettingsOfRuns {
         self.0.is_empty() || mutants::is(Mutant::DropSettings)
     }
 
-    /// The settings of the newest run.
+    /// Returns the settings of the newest run, or `None` if the map has no entry.
     pub(crate) fn newest(&self) -> Option<&JobSettings> {
         self.0.last().map(|(_, settings)| &**settings)
     }
@@ -58,7 +60,7 @@ impl SettingsOfRuns {
         }
     }
 
-    /// Makes these settings hold from `run` on, up to the next entry.
+    /// Makes `settings` apply from `run` on, up to the next entry.
     fn begin(&mut self, run: RunId, settings: JobSettings) {
         self.0.remove(&run);
         let already_applies = match self.of(run) {
@@ -70,7 +72,7 @@ impl SettingsOfRuns {
         }
     }
 
-    /// Drops entries that hold only for runs before `first`.
+    /// Drops the entries that apply only to runs before `first`.
     pub(crate) fn forget_before(&mut self, first: RunId) {
         loop {
             let mut entries = self.0.iter().map(|(from, _)| from);

@@ -1,4 +1,4 @@
-//! The whole state as bytes, and as a hash that replicas can compare.
+//! Serializes the whole state to a snapshot image, and computes a hash that replicas can compare.
 
 use super::State;
 use crate::ids::{FNV_OFFSET, fnv1a};
@@ -6,16 +6,16 @@ use crate::stored::{self, Unreadable};
 use crate::version::{self, Unsupported};
 use thiserror::Error;
 
-/// First bytes of every image: its kind and format.
+/// The first bytes of every image, which identify its kind and format.
 const MAGIC: &[u8; 8] = b"TGSTATE1";
 
-/// Why an image cannot be read.
+/// The error returned when a state image cannot be read.
 #[derive(Debug, Error)]
 pub enum ImageError {
-    /// Not a state image, or one of an unknown format.
+    /// The bytes are not a state image, or are one of an unknown format.
     #[error("this is not a state image that this release can read")]
     Format,
-    /// Written by a later release.
+    /// The image was written by a later release.
     #[error(transparent)]
     Version(Unsupported),
     #[error("the state image is damaged: {0}")]
@@ -23,14 +23,14 @@ pub enum ImageError {
 }
 
 impl State {
-    /// The whole state as bytes.
+    /// Serializes the whole state to an image.
     pub fn encode(&self) -> Vec<u8> {
         let mut image = MAGIC.to_vec();
         stored::append(self, &mut image);
         image
     }
 
-    /// Reads the bytes of `encode`.
+    /// Deserializes a state from an image that `encode` produced.
     pub fn decode(image: &[u8]) -> Result<State, ImageError> {
         let body = image.strip_prefix(MAGIC).ok_or(ImageError::Format)?;
         stored::read(body).map_err(|error| match read_version(body) {
@@ -41,13 +41,13 @@ impl State {
         })
     }
 
-    /// FNV-1a over the image: equal states have equal hashes.
+    /// Returns the FNV-1a hash of the state's image. Equal states have equal hashes.
     pub fn hash(&self) -> u64 {
         fnv1a(FNV_OFFSET, &self.encode())
     }
 }
 
-/// The machine version of an image. All releases store it first.
+/// Reads the machine version from the `body` of an image. All releases store it first.
 fn read_version(body: &[u8]) -> Option<u32> {
     const ARRAY: u8 = 0xdc;
     let (head, rest) = body.split_first_chunk::<3>()?;

@@ -1,14 +1,14 @@
-//! Recent durations. They are estimates where no `expected_time` is given.
+//! A histogram of recent durations, which provide estimates where no `expected_time` is given.
 
 use crate::demand::rounded;
 use crate::time::Millis;
 use serde::{Deserialize, Serialize};
 use std::collections::BTreeMap;
 
-/// Beyond this many, all counts are halved, so that recent durations count more.
+/// The total count at which all counts are halved, so that recent durations weigh more.
 const FULL: u32 = 1024;
 
-/// How often each duration occurred, rounded up by an eighth at most.
+/// A histogram of durations, each rounded up by an eighth at most.
 #[derive(Clone, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
 pub struct Durations {
     seen: u32,
@@ -31,12 +31,12 @@ impl Durations {
         self.ever += 1;
     }
 
-    /// How many durations are remembered, and how many were ever added.
+    /// Returns the number of durations that the histogram currently counts, and the number that were ever added.
     pub fn remembered(&self) -> (u64, u64) {
         (self.seen.into(), self.ever)
     }
 
-    /// How often each duration occurred, the shortest first.
+    /// Returns each duration with the number of times that it occurred, the shortest first.
     pub fn iter(&self) -> impl Iterator<Item = (Millis, u32)> + '_ {
         self.counts.iter().map(|(span, count)| (*span, *count))
     }

@@ -1,7 +1,7 @@
-//! Which attempts stand still, and which rule is due for them.
+//! Tracks which attempts are stalled, and decides when a stall rule stops them.
 //!
-//! The members of a gang wait for each other, and often only one of them prints. So a gang stands still only if all its
-//! members do, and then since the latest sign of life of any of them.
+//! The members of a gang wait for each other, and often only one of them prints output. A gang is therefore stalled
+//! only if all its members are, and the stall counts from the latest activity of any member.
 
 use super::State;
 use super::runs::Attempt;
@@ -13,43 +13,47 @@ use crate::stall::{SpentTime, StallAction, StallRule, StallRules};
 use crate::time::{Millis, WallMicros};
 use serde::{Deserialize, Serialize};
 
-/// A stalled run is stopped at least this long after it was marked, since the end of one rank destroys the stacks of the others.
+/// The minimum delay between marking a run as stalled and stopping it. The delay leaves time to capture stack traces,
+/// since the end of one rank destroys the stacks of the others.
 const TIME_FOR_STACKS: Millis = Millis::seconds(10);
 
-/// Since when an attempt has stood still, in each of the two ways.
+/// The cluster times since which an attempt has made no progress, and since which its GPUs have been idle. A field is
+/// `None` if its condition does not hold.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Serialize, Deserialize)]
 pub(crate) struct Standstill {
     pub(super) no_progress: Option<Millis>,
     pub(super) idle_gpus: Option<Millis>,
 }
 
-/// The present and past stalls of an attempt.
+/// The current and past stalls of an attempt.
 #[derive(Clone, Debug, Default, PartialEq, Serialize, Deserialize)]
 pub(crate) struct AttemptStalls {
-    /// The latest report of the attempt's own agent.
+    /// The stall times in the latest report from the attempt's own agent.
     pub(super) reported: Standstill,
-    /// Whether it had advanced before it fell quiet.
+    /// Whether the attempt had made progress before it became inactive.
     pub(super) had_advanced: bool,
-    /// The standstill that the reports on all members of the gang agree on.
+    /// The stall times on which the reports for all members of the attempt's gang agree.
     pub(super) confirmed: Standstill,
-    /// When its latest stall was confirmed.
+    /// The cluster time at which the attempt's latest stall was confirmed.
     pub(super) noticed: Millis,
-    /// When its last stall ended.
+    /// The cluster time at which the attempt's last stall ended, or 0 if none has ended.
     pub(super) resumed: Millis,
-    /// The length of the stalls that have ended, and the part of it after the last checkpoint before `resumed`.
+    /// The total duration of the stalls that have ended. `past_since_save` is the part of this duration after the last
+    /// checkpoint before `resumed`.
     pub(super) past: Millis,
     pub(super) past_since_save: Millis,
     pub(super) stop: Option<StallStop>,
 }
 
-/// The decision to stop an attempt. It is stored, since the rule may change before the attempt has ended.
+/// The decision to stop a stalled attempt. The decision is stored, since the rule may change before the attempt has
+/// ended.
 #[derive(Clone, Debug, PartialEq, Serialize, Deserialize)]
 pub(crate) struct StallStop {
     pub(super) restarts: bool,
     pub(super) reason: String,
 }
 
-/// One of a run's two rules, with the standstill that it applies to.
+/// One of a run's two stall rules, together with the start time of the condition that the rule watches.
 struct StallCheck {
     /// The rule's key in job and pool files.
     key: &'static str,
@@ -60,7 +64,7 @@ struct StallCheck {
     since: Option<Millis>,
 }
 
-/// How long an attempt has been stalled.
+/// The time that an attempt has spent stalled.
 #[derive(Default)]
 pub(super) struct StallLengths {
     pub(super) total: Millis,
@@ -69,7 +73,8 @@ pub(super) struct StallLengths {
 }
 
 impl AttemptStalls {
-    /// The length of all stalls until `now`, and the part of it after the checkpoint at `saved`.
+    /// Returns the total duration of all stalls up to `now`, and the part of it after the checkpoint taken at time
+    /// `saved`.
     pub(super) fn lengths(&self, saved: Millis, now: Millis) -> StallLengths {
         let started_at = self.confirmed.no_progress.unwrap_or(now).max(self.resumed);
         let past_since_save = if saved < self.resumed { self.past_since_save } else { Millis(0) };
@@ -81,22 +86,24 @@ impl AttemptStalls {
 }
 
 impl State {
-    /// When a stalled attempt last advanced; `None` if it is not stalled.
+    /// Returns the time at which a stalled attempt last made progress, or `None` if the attempt is not stalled.
     pub fn stalled_since(&self, fence: Fence) -> Option<WallMicros> {
         Some(self.wall_of(self.stalls.get(&fence)?.confirmed.no_progress?))
     }
 
-    /// Since when the GPUs of an attempt have been idle. Agents report this only once `on_idle_gpus.after` has passed.
+    /// Returns the time since which an attempt's GPUs have been idle, or `None` if they are not reported as idle.
+    /// Agents report idle GPUs only once `on_idle_gpus.after` has passed.
     pub fn gpus_idle_since(&self, fence: Fence) -> Option<WallMicros> {
         Some(self.wall_of(self.stalls.get(&fence)?.confirmed.idle_gpus?))
     }
 
-    /// All stalled attempts, each with the time when it last advanced.
+    /// Returns all stalled attempts, each with the time at which it last made progress.
     pub fn stalled_attempts(&self) -> impl Iterator<Item = (Fence, WallMicros)> {
         self.stalls.iter().filter_map(|(fence, _)| Some((fence, self.stalled_since(fence)?)))
     }
 
-    /// The last checkpoint and the stalls of a running attempt, until `now` in the cluster's time.
+    /// Returns the time of a running attempt's last checkpoint and the duration of its stalls up to the cluster time
+    /// `now`.
     pub fn spent(&self, fence: Fence, now: Millis) -> SpentTime {
         let Some(attempt) = self.attempt(fence) else { return SpentTime::default() };
         let lengths = self.stalls.get(&fence).map(|stalls| stalls.lengths(attempt.saved, now.max(self.now)));
@@ -109,7 +116,7 @@ impl State {
         self.wall.before(self.now.since(past))
     }
 
-    /// The rules that apply to a run: its own, and otherwise those of its pool.
+    /// Returns the stall rules that apply to a run. Each rule is the run's own if it has one, and otherwise its pool's.
     pub fn stall_rules(&self, run: RunId) -> StallRules {
         let own = self.own_stall_rules(run);
         let pool = self.run(run).and_then(|run| self.pool(run.pool));
@@ -124,25 +131,26 @@ impl State {
         self.settings(run).and_then(|settings| settings.stall_rules.as_deref().copied()).unwrap_or_default()
     }
 
-    /// The message that tells an agent the times of a run's rules.
+    /// Builds the message that sends the timeouts of a run's stall rules to the agent of attempt `fence`.
     pub(crate) fn stall_times(&self, fence: Fence, run: RunId) -> ToWorker {
         let rules = self.stall_rules(run);
         let time = |rule: Option<StallRule>| rule.map(|rule| rule.after);
         ToWorker::StallTimes { fence, no_progress: time(rules.no_progress), idle_gpus: time(rules.idle_gpus) }
     }
 
-    /// The attempts for which a stall was ever reported.
+    /// Returns the attempts for which a stall has ever been reported.
     pub(crate) fn attempts_with_stalls(&self) -> impl Iterator<Item = Fence> {
         self.stalls.iter().map(|(fence, _)| fence)
     }
 
-    /// Whether the latest report of a node names any stall.
+    /// Returns `true` if the latest report from `node` lists a stall for any of its attempts.
     pub(crate) fn has_stalls_on(&self, node: NodeId) -> bool {
         let mut known = self.attempts_on(node).filter_map(|(fence, _)| self.stalls.get(&fence));
         known.any(|stalls| stalls.reported != Standstill::default())
     }
 
-    /// The running members of an attempt's gang by rank, or else the attempt alone.
+    /// Returns the running members of an attempt's gang in rank order, or only the attempt itself if it is not part of
+    /// a gang.
     pub(crate) fn gang_members(&self, fence: Fence) -> impl Iterator<Item = (Fence, &Attempt)> {
         let run = self.attempt(fence).and_then(|attempt| self.run(attempt.slot.run));
         let gang = run.filter(|run| run.gang().is_some());
@@ -152,7 +160,8 @@ impl State {
             .filter_map(|member| Some((member, self.attempt(member)?)))
     }
 
-    /// How an attempt is to be stopped, if a rule is due. If both rules are due, `on_stall` decides.
+    /// Returns the decision to stop an attempt if one of its stall rules is due at `now`, and `None` otherwise. If both
+    /// rules are due, `on_stall` takes precedence.
     pub(crate) fn due_stop(&self, fence: Fence, now: Millis) -> Option<StallStop> {
         // A gang starts again anyway if one of its members is stopping.
         if self.gang_members(fence).any(|(_, member)| member.stopping.is_some()) {
@@ -204,7 +213,8 @@ impl State {
         Some(StallStop { restarts: wants_restart && has_restarts_left, reason })
     }
 
-    /// When the last child of a run ended, or 0 if it has no children. `None` while a child is open.
+    /// Returns the time at which the last child of `run` ended, or 0 if the run has no children. Returns `None` while a
+    /// child is still open.
     fn children_ended_at(&self, run: RunId) -> Option<Millis> {
         if self.trees.open_children(run) > 0 {
             return None;

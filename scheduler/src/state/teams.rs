@@ -1,4 +1,5 @@
-//! Teams that an operator has declared, with their members. People who sign in get further teams from their groups.
+//! Teams that an operator has declared, and their members. People who sign in also get teams from their groups at the
+//! issuer.
 
 use super::State;
 use super::names::check_name;
@@ -20,7 +21,8 @@ pub struct DeclaredTeam {
     pub is_closed: bool,
 }
 
-/// The declared teams, by workspace and name. Forks share them, because they seldom change.
+/// The declared teams, keyed by workspace and then by team name. Forks of the state share the map, because it seldom
+/// changes.
 pub(crate) type DeclaredTeams = Arc<BTreeMap<String, BTreeMap<String, DeclaredTeam>>>;
 
 impl State {
@@ -29,7 +31,8 @@ impl State {
         self.teams.get(workspace).into_iter().flatten().map(|(name, team)| (name.as_str(), team))
     }
 
-    /// Lists the teams of a [`principal`]: first those from sign-in, and then the declared ones. The first is the default.
+    /// Lists the teams of a [`principal`] in a workspace: first the teams from sign-in, then the declared ones. The
+    /// first team in the list is the default.
     pub fn list_teams_of(&self, principal: &str, workspace: &str) -> Vec<&str> {
         let mut own: Vec<&str> = self.users.teams(principal, workspace).iter().map(String::as_str).collect();
         for (name, team) in self.list_teams(workspace) {
@@ -40,7 +43,8 @@ impl State {
         own
     }
 
-    /// Refuses a [`principal`] who may not submit runs for a team, or for none. Operators may work for any team.
+    /// Checks that a [`principal`] may submit runs for `team`, or without a team if `team` is `None`. Operators may
+    /// submit for any team.
     ///
     /// # Errors
     /// The principal is a member of other teams only, or the team is closed.

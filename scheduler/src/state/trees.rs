@@ -1,4 +1,4 @@
-//! The parents and children of runs. A parent never ends before its children.
+//! Tracks the parent-child relationships between runs. A parent never ends before its children.
 
 use super::State;
 use super::runs::Run;
@@ -11,15 +11,16 @@ use crate::tree::ChildState;
 use crate::tree::sweep::TrialPhase;
 use serde::{Deserialize, Serialize};
 
-/// All trees of runs.
+/// The parent-child links of all runs, with indexes for looking them up.
 #[derive(Clone, Debug, Default, PartialEq, Serialize, Deserialize)]
 pub struct Trees {
     links: PageMap<RunId, ParentLink>,
-    /// By parent and position. A child that is no step has its own number as its position.
+    /// The children, keyed by parent and position. A child that is not a step uses its own run id as its position.
     children: PageMap<(RunId, u64), RunId>,
     /// The number of open children of each parent that has any.
     open: PageMap<RunId, u32>,
-    /// The revision of each open parent of steps: the last log entry that may have changed its next action.
+    /// The revision of each open parent of steps: the index of the last log entry that may have changed the parent's
+    /// next action.
     pub(super) revisions: PageMap<RunId, u64>,
     marked: PageMap<(ContentId, RunId), ()>,
 }
@@ -42,59 +43,60 @@ impl Trees {
         self.links.is_empty() && self.revisions.is_empty()
     }
 
-    /// The run that this one is a child of.
+    /// Returns the parent of `run`, or `None` if the run is not a child.
     pub fn parent(&self, run: RunId) -> Option<RunId> {
         self.links.get(&run).map(|link| link.parent)
     }
 
-    /// The parent, its parent and so on.
+    /// Returns the ancestors of `run`, from its parent up to the root.
     pub fn ancestors(&self, run: RunId) -> impl Iterator<Item = RunId> + '_ {
         std::iter::successors(self.parent(run), |run| self.parent(*run))
     }
 
-    /// Steps by their positions, and other children in the order of submission.
+    /// Returns the children of `parent`. Steps are ordered by position, and other children by submission.
     pub fn children(&self, parent: RunId) -> impl Iterator<Item = RunId> + '_ {
         self.children.range((parent, 0)..=(parent, u64::MAX)).map(|(_, child)| *child)
     }
 
-    /// The step at this position, if it was submitted.
+    /// Returns the step of `parent` at `position`, or `None` if that step has not been submitted.
     pub fn step_at(&self, parent: RunId, position: u32) -> Option<RunId> {
         self.children.get(&(parent, position.into())).copied()
     }
 
-    /// The record of a run that is a step.
+    /// Returns the step record of `run`, or `None` if the run is not a step.
     pub fn step(&self, run: RunId) -> Option<&StepRecord> {
         self.links.get(&run)?.step.as_ref()
     }
 
-    /// The record of a run that is the trial of a sweep.
+    /// Returns the trial record of `run`, or `None` if the run is not a trial of a sweep.
     pub fn trial(&self, run: RunId) -> Option<&TrialRecord> {
         self.step(run)?.trial.as_ref()
     }
 
-    /// Sets the verdict on a trial. Other runs are ignored.
+    /// Sets the verdict of a trial. Does nothing if `run` is not a trial.
     pub(super) fn set_verdict(&mut self, run: RunId, verdict: Option<TrialVerdict>) {
         if let Some(trial) = self.links.get_mut(&run).and_then(|link| link.step.as_mut()?.trial.as_mut()) {
             trial.verdict = verdict;
         }
     }
 
-    /// How many of its children have not ended.
+    /// Returns the number of children of `parent` that have not ended.
     pub fn open_children(&self, parent: RunId) -> u32 {
         self.open.get(&parent).copied().unwrap_or(0)
     }
 
-    /// Whether any parent of steps has not ended.
+    /// Returns `true` if any parent of steps has not ended.
     pub fn has_open_parents(&self) -> bool {
         !self.revisions.is_empty()
     }
 
-    /// The open parents of steps, followed by the parents with open children. A run that is both appears twice.
+    /// Returns the open parents of steps, followed by the parents that have open children. A run in both groups appears
+    /// twice.
     pub fn open_parents(&self) -> impl Iterator<Item = RunId> + '_ {
         self.revisions.iter().map(|(run, _)| run).chain(self.open.iter().map(|(run, _)| run))
     }
 
-    /// The steps that have this mark, the newest first.
+    /// Returns the steps that have `cache_key` among their cache keys, newest first.
     pub fn marked(&self, cache_key: ContentId) -> impl Iterator<Item = RunId> + '_ {
         let before = move |run: u64| {
             let ((found, run), ()) = self.marked.at_or_before((cache_key, RunId(run.checked_sub(1)?)))?;
@@ -114,7 +116,7 @@ impl Trees {
         self.open.insert(parent, self.open_children(parent) + 1);
     }
 
-    /// Removes a run that has ended.
+    /// Removes an ended run's link to its parent, and its cache keys.
     pub(super) fn unlink(&mut self, child: RunId) {
         let Some(link) = self.links.remove(&child) else { return };
         self.children.remove(&link.key(child));
@@ -123,7 +125,8 @@ impl Trees {
         }
     }
 
-    /// Records that a run has ended, or is open again. Returns its parent if that has no open child left.
+    /// Records that `run` has ended or, if `is_open` is `true`, has been reopened. Returns the run's parent if the
+    /// parent has no open children left.
     pub(super) fn set_open(&mut self, run: RunId, is_open: bool) -> Option<RunId> {
         let parent = self.parent(run)?;
         debug_assert!(is_open || self.open_children(parent) > 0, "{parent} did not count {run} as open");
@@ -137,7 +140,8 @@ impl Trees {
         }
     }
 
-    /// Advances the parent's revision, which invalidates pending decisions and prompts a new one.
+    /// Sets the revision of `parent` to the log index `entry`, which invalidates pending decisions about the parent's
+    /// steps and prompts a new one.
     pub(super) fn revise(&mut self, parent: Option<RunId>, entry: u64) {
         if let Some(revision) = parent.and_then(|parent| self.revisions.get_mut(&parent)) {
             *revision = entry;
@@ -146,17 +150,18 @@ impl Trees {
 }
 
 impl State {
-    /// The parents and children of all runs.
+    /// Returns the parent-child links of all runs.
     pub fn trees(&self) -> &Trees {
         &self.trees
     }
 
-    /// Whether the run is never placed, and ends by its steps.
+    /// Returns `true` if `run` is a parent of steps. A parent of steps is never placed on a node, and its steps
+    /// determine when it ends.
     pub fn has_steps(&self, run: RunId) -> bool {
         self.settings(run).is_some_and(|settings| settings.tree.has_steps)
     }
 
-    /// All runs below this one, parents before their children.
+    /// Returns all descendants of `run`, with parents before their children.
     pub fn descendants(&self, run: RunId) -> Vec<RunId> {
         let mut all: Vec<RunId> = self.trees.children(run).collect();
         let mut next = 0;
@@ -167,12 +172,13 @@ impl State {
         all
     }
 
-    /// The parents whose steps may go on now, each with its revision. A decision holds until the revision changes.
+    /// Returns the parents whose steps may proceed now, each with its revision. A decision about a parent's steps is
+    /// valid until the revision changes.
     pub fn steered_parents(&self) -> impl Iterator<Item = (RunId, u64)> + '_ {
         self.trees.revisions.iter().filter_map(|(run, _)| Some((run, self.steered_revision(run)?)))
     }
 
-    /// The revision of a parent; `None` unless its steps may proceed now.
+    /// Returns the revision of `parent`, or `None` unless its steps may proceed now.
     pub fn steered_revision(&self, parent: RunId) -> Option<u64> {
         let may_go_on = |run: &&Run| {
             run.pending == 0 && run.begin().is_none() && !run.elements.is_held() && run.takes_children()
@@ -181,7 +187,7 @@ impl State {
         self.trees.revisions.get(&parent).copied()
     }
 
-    /// The states of the first `steps` positions of a parent.
+    /// Returns the state of the child at each of the first `steps` positions of `parent`.
     pub fn child_states(&self, parent: RunId, steps: usize) -> Vec<ChildState> {
         let state = |position| match self.trees.step_at(parent, position).and_then(|run| self.runs.get(run)) {
             None => ChildState::Absent,
@@ -194,7 +200,8 @@ impl State {
         (0..).take(steps).map(state).collect()
     }
 
-    /// The trials of a sweep by position, up to the last one that was submitted.
+    /// Returns the phase and run id of each trial of `sweep`, indexed by position, up to the last submitted trial. The
+    /// id is `None` for a trial that has not been submitted.
     pub fn trials(&self, sweep: RunId) -> Vec<(TrialPhase, Option<RunId>)> {
         let mut all = Vec::new();
         for ((_, position), id) in self.trees.children.range((sweep, 0)..=(sweep, u32::MAX.into())) {
@@ -236,7 +243,7 @@ impl State {
 }
 
 impl Run {
-    /// Whether it may get children: it has not ended, and has neither failed nor been cancelled.
+    /// Returns `true` if children may be added to the run: it has not ended, and has neither failed nor been cancelled.
     pub fn takes_children(&self) -> bool {
         let is_stopped =
             self.cancel_requested || self.elements.ending().is_some_and(|ending| ending != Ending::Completed);

@@ -1,30 +1,33 @@
-//! What runs usually request from a pool. Packing uses it to avoid free GPUs that no run can use.
+//! Counts the resource requests that runs typically make of a pool. Packing uses the counts to avoid leaving free GPUs
+//! that no run can use.
 //!
-//! All requests are counted, but packing gets new counts only when their sum has doubled. So nodes need not be rated
-//! again after each submission.
+//! Every request is counted, but packing gets new counts only when their sum has doubled, so that nodes need not be
+//! rated again after each submission.
 
 use crate::resources::Resources;
 use serde::{Deserialize, Serialize};
 use std::collections::BTreeMap;
 
-/// The maximum number of different needs that are counted. A new one replaces the rarest.
+/// The maximum number of distinct resource requests that are counted. At the limit, a new request replaces the rarest
+/// one.
 const NEEDS: usize = 64;
-/// Beyond this sum all counts are halved, so that old requests lose weight.
+/// The sum of counts above which all counts are halved, so that old requests lose weight.
 const FULL: u64 = 1 << 20;
 
-/// What runs usually request from a pool.
+/// A histogram of the resources that runs request from a pool.
 #[derive(Clone, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
 pub struct Typical {
     counts: BTreeMap<Resources, u64>,
     total: u64,
-    /// The counts that packing uses.
+    /// The snapshot of `counts` that packing uses.
     fixed: Vec<(Resources, u64)>,
     /// The sum of all counts when `fixed` was set.
     fixed_at: u64,
 }
 
 impl Typical {
-    /// Counts a need of this many elements. Returns whether packing uses new counts from now on.
+    /// Records that `elements` elements each request the resources `need`. Returns `true` if this updated the counts
+    /// that packing uses.
     pub fn count(&mut self, need: &Resources, elements: u32) -> bool {
         if self.counts.len() >= NEEDS && !self.counts.contains_key(need) {
             let rarest = self.counts.iter().min_by_key(|(_, count)| **count).map(|(need, _)| *need);
@@ -47,7 +50,7 @@ impl Typical {
         true
     }
 
-    /// What packing uses: each need, and how many elements requested it.
+    /// Returns the counts that packing uses: each distinct resource request, with the number of elements that made it.
     pub(crate) fn needs(&self) -> &[(Resources, u64)] {
         &self.fixed
     }

@@ -1,4 +1,4 @@
-//! What the runs of each user have used, by calendar month.
+//! Accounts for the resource usage of each user's runs, by calendar month.
 
 use super::State;
 use super::quota::Now;
@@ -12,31 +12,32 @@ use serde::{Deserialize, Serialize};
 use std::collections::BTreeMap;
 use std::sync::Arc;
 
-/// The dimensions by which use is broken down.
+/// The dimensions by which usage is broken down.
 #[derive(Clone, Debug, PartialEq, Eq, PartialOrd, Ord, Serialize, Deserialize)]
 pub struct UsageKey {
-    /// When the month begins, in UTC.
+    /// The start of the month, in UTC.
     pub month: WallMicros,
     pub workspace: WorkspaceId,
-    /// The run's team, or else that of the pool that it was submitted to; empty if neither has one.
+    /// The run's team, or else the team of the pool that the run was submitted to. Empty if neither has a team.
     pub team: Box<str>,
     pub user: Box<str>,
 }
 
-/// The sum over attempts, from when each was placed on its node until it ended.
+/// Resource usage summed over attempts. Each attempt counts from its placement on a node until its end.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
 pub struct Used {
-    /// Attempts that ended in this month, or still run.
+    /// The number of attempts that ended in the month, or are still running.
     pub attempts: u64,
-    /// The time of all attempts, in milliseconds.
+    /// The total running time of the attempts, in milliseconds.
     pub time: u64,
-    /// vCPU times milliseconds.
+    /// The CPU usage, in vCPU-milliseconds.
     pub vcpu: u64,
-    /// Thousandths of a GPU times milliseconds.
+    /// The GPU usage, in thousandths of a GPU multiplied by milliseconds.
     pub gpu: u64,
 }
 
-/// The use of ended attempts. Forks share it until one side writes.
+/// The usage of ended attempts, by month, workspace, team and user. Forks of the state share the map until one of them
+/// writes to it.
 #[derive(Clone, Debug, Default, PartialEq, Serialize, Deserialize)]
 pub struct UsageByMonth(Arc<BTreeMap<UsageKey, Used>>);
 
@@ -64,20 +65,21 @@ impl UsageByMonth {
     }
 }
 
-/// Where an attempt had its GPUs, as far as that tells their model.
+/// The origin of an attempt's GPUs, in enough detail to determine their model.
 #[derive(Clone, Debug, PartialEq, Eq, PartialOrd, Ord, Serialize, Deserialize)]
 #[non_exhaustive]
 pub enum GpuSource {
-    /// A machine that reports this model.
+    /// A machine that reports this GPU model.
     Model(Box<str>),
-    /// A node of this size, whose model only the driver knows.
+    /// A node of this VM size. Only the driver knows the size's GPU model.
     VmSize(Box<str>),
 }
 
-/// Thousandths of a GPU times milliseconds, by the dimensions of use and the source of the GPUs.
+/// GPU usage in thousandths of a GPU multiplied by milliseconds, keyed by the usage dimensions and the source of the
+/// GPUs.
 pub type GpuUsage = BTreeMap<(UsageKey, GpuSource), u64>;
 
-/// The GPU use of attempts that ended from [`SHARED_POOLS`](crate::version::SHARED_POOLS) on.
+/// The GPU usage of the attempts that have ended since machine version [`SHARED_POOLS`](crate::version::SHARED_POOLS).
 #[derive(Clone, Debug, Default, PartialEq, Serialize, Deserialize)]
 pub(crate) struct GpuUsageByMonth(Arc<GpuUsage>);
 
@@ -94,7 +96,7 @@ impl GpuUsageByMonth {
         }
     }
 
-    /// Adds the use of several GPUs, of which each has had an equal part.
+    /// Adds the usage `used`, split equally among `sources`, which has one entry for each GPU.
     fn add_shared(&mut self, key: &UsageKey, sources: &[GpuSource], used: u64) {
         for source in sources {
             self.add(key.clone(), source.clone(), used / sources.len() as u64);
@@ -122,7 +124,7 @@ impl Used {
 }
 
 impl State {
-    /// What each user has used in each month, with the attempts that still run.
+    /// Returns each user's usage in each month, including the attempts that are still running.
     pub fn usage(&self) -> BTreeMap<UsageKey, Used> {
         let mut all = BTreeMap::clone(&self.usage.0);
         for (_, attempt) in self.attempts() {
@@ -133,12 +135,13 @@ impl State {
         all
     }
 
-    /// As [`State::usage`], up to a moment after the last entry.
+    /// Returns the usage like [`State::usage`], but counts running attempts up to `now`, which may be later than the
+    /// last log entry.
     pub fn usage_at(&self, now: Now) -> BTreeMap<UsageKey, Used> {
         State { now: now.time.max(self.now), wall: now.wall.max(self.wall), ..self.fork() }.usage()
     }
 
-    /// Counts an attempt that ends now.
+    /// Adds the usage of an attempt that is ending now to the monthly totals.
     pub(super) fn count_usage(&mut self, attempt: &Attempt) {
         let counts_sources = self.version >= crate::version::SHARED_POOLS;
         let sources = if counts_sources { self.list_gpu_sources(attempt) } else { Vec::new() };
@@ -148,7 +151,8 @@ impl State {
         }
     }
 
-    /// Breaks the GPU use of [`State::usage_at`] down by source. Attempts that ended under an earlier release are missing.
+    /// Returns the GPU usage of [`State::usage_at`], broken down by source. Attempts that ended under an earlier
+    /// release are not included.
     pub fn gpu_usage_at(&self, now: Now) -> GpuUsage {
         let state = State { now: now.time.max(self.now), wall: now.wall.max(self.wall), ..self.fork() };
         let mut all = self.gpu_usage.clone();
@@ -176,7 +180,7 @@ impl State {
         attempt.devices.iter().filter_map(find).collect()
     }
 
-    /// What an attempt has used up to now, in each month that it ran in.
+    /// Computes an attempt's usage up to now, with one entry for each month in which the attempt ran.
     fn compute_usage(&self, attempt: &Attempt) -> Vec<(UsageKey, Used)> {
         let Some(run) = self.run(attempt.slot.run) else { return Vec::new() };
         let counts_pools = self.version() >= crate::version::USAGE_OF_POOLS;

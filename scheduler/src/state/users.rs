@@ -1,4 +1,4 @@
-//! Users and their tokens, of which the state knows only digests.
+//! Users and their tokens. The state stores only the digests of tokens.
 
 mod people;
 mod tokens;
@@ -13,17 +13,17 @@ use serde::{Deserialize, Serialize};
 use std::collections::{BTreeMap, BTreeSet};
 use std::sync::Arc;
 
-/// All users. Forks share them, because they seldom change.
+/// All users of the cluster. Forks of the state share the data, because it seldom changes.
 #[derive(Clone, Debug, Default, PartialEq, Serialize, Deserialize)]
 pub struct Users {
     by_name: Arc<BTreeMap<String, User>>,
-    /// Digests of server tokens that are refused.
+    /// The digests of the server tokens that have been revoked.
     revoked: Arc<BTreeSet<ContentId>>,
-    /// The Unix users of runs, by the name of their owner. An entry outlives its user, as the user's runs do: without it, they
-    /// would go on as the agent's user, which may be root.
+    /// The Unix user under which each owner's runs execute, keyed by the owner's name. An entry outlives its user, as
+    /// the user's runs do. Without the entry, those runs would continue as the agent's Unix user, which may be root.
     #[serde(default)]
     unix_users: Arc<BTreeMap<String, String>>,
-    /// For each user whose Unix user was removed, the newest attempt that may still execute under it.
+    /// For each user whose Unix user was removed, the newest attempt that may still execute as that Unix user.
     #[serde(default, skip_serializing_if = "BTreeMap::is_empty")]
     pub(crate) unmapped: Arc<BTreeMap<String, Fence>>,
 }
@@ -36,22 +36,23 @@ impl Users {
             && self.unmapped.is_empty()
     }
 
-    /// All users but that of the server's token, ordered by name.
+    /// Returns all users in name order, except the user that the server's token stands for.
     pub fn iter(&self) -> impl Iterator<Item = (&str, &User)> {
         self.by_name.iter().map(|(name, user)| (name.as_str(), user))
     }
 
-    /// The user with this name.
+    /// Returns the user called `name`, or `None` if there is no such user.
     pub fn get(&self, name: &str) -> Option<&User> {
         self.by_name.get(name)
     }
 
-    /// The user behind a [`principal`]. The principal may have smaller [roles](Self::roles) than this user.
+    /// Returns the user behind a [`principal`], or `None` if there is no such user. The principal may have lower
+    /// [roles](Self::roles) than the user.
     pub fn account(&self, principal: &str) -> Option<&User> {
         self.get(principal::user_of(principal))
     }
 
-    /// All roles with which a [`principal`] acts.
+    /// Returns all roles with which a [`principal`] acts.
     pub fn roles(&self, principal: &str) -> Roles {
         let (user, ceiling) = principal::split(principal);
         let granted = self.get(user).into_iter().flat_map(|user| &user.roles.workspaces);
@@ -59,24 +60,27 @@ impl Users {
         Roles { cluster: self.role(principal, None), workspaces }
     }
 
-    /// The Unix user under which the runs of a user execute; `None`: that of the node's agent.
+    /// Returns the Unix user under which the runs of the user `name` execute, or `None` if they execute as the Unix
+    /// user of the node's agent.
     pub fn unix_user(&self, name: &str) -> Option<&str> {
         self.unix_users.get(principal::user_of(name)).map(String::as_str)
     }
 
-    /// Whether the server token with this digest was revoked.
+    /// Returns `true` if the server token with the digest `server_token` has been revoked.
     pub fn is_revoked(&self, server_token: &ContentId) -> bool {
         self.revoked.contains(server_token)
     }
 
-    /// Compares by pointer, which is a cheap way to detect that nothing has changed.
+    /// Returns `true` if `self` and `other` share their users, revoked tokens and Unix users. Compares pointers only,
+    /// which is a cheap way to detect that nothing has changed.
     pub fn is_same(&self, other: &Users) -> bool {
         Arc::ptr_eq(&self.by_name, &other.by_name)
             && Arc::ptr_eq(&self.revoked, &other.revoked)
             && Arc::ptr_eq(&self.unix_users, &other.unix_users)
     }
 
-    /// The role of a [`principal`] in a workspace, or for the whole cluster.
+    /// Returns the role of a [`principal`] in `workspace`, or for the whole cluster if `workspace` is `None`. Returns
+    /// `None` if the principal has no role there.
     pub fn role(&self, name: &str, workspace: Option<&str>) -> Option<AccessRole> {
         match principal::split(name) {
             (SERVER_USER, ceiling) => Some(ceiling),
@@ -84,11 +88,12 @@ impl Users {
         }
     }
 
-    /// Refuses a `manager` who does not own the [home](User::home) of the user `name`. Only an owner of the cluster manages a
-    /// user who has no home, or a role for the whole cluster.
+    /// Checks that `manager` may manage the user `name`, which requires owning the user's [home](User::home)
+    /// workspaces. Only an owner of the cluster may manage a user who has no home, or who has a role for the whole
+    /// cluster.
     ///
     /// # Errors
-    /// Where `manager` lacks the role `owner`.
+    /// Names the workspace, or the cluster, in which `manager` does not have the role `owner`.
     pub fn check_manages(&self, manager: &str, name: &str) -> Result<(), Refusal> {
         let home =
             self.get(name).filter(|user| user.roles.cluster.is_none()).map(User::home).unwrap_or_default();
@@ -98,10 +103,10 @@ impl Users {
         home.iter().try_for_each(|workspace| self.check_owns(manager, Some(workspace)))
     }
 
-    /// Refuses a user who is no owner of a workspace, or of the whole cluster.
+    /// Checks that `user` is an owner of `workspace`, or of the whole cluster if `workspace` is `None`.
     ///
     /// # Errors
-    /// The role that the user lacks.
+    /// Names the role that the user is missing.
     pub fn check_owns(&self, user: &str, workspace: Option<&str>) -> Result<(), Refusal> {
         let role = AccessRole::Owner;
         if self.role(user, workspace) >= Some(role) {
@@ -110,16 +115,16 @@ impl Users {
         Err(Refusal::NotAllowed { user: user.to_owned(), role, workspace: workspace.map(str::to_owned) })
     }
 
-    /// The workspaces in which `name` loses its role if `manager` replaces its token. The manager sees the new token, so
-    /// that token must not give access to a workspace that the manager does not own.
+    /// Returns the workspaces in which the user `name` loses its role if `manager` replaces the user's token. The
+    /// manager sees the new token, so that token must not give access to a workspace that the manager does not own.
     pub fn roles_lost_with_token(&self, manager: &str, name: &str) -> Vec<String> {
         let user = self.get(name).filter(|_| manager != name);
         let workspaces = user.into_iter().flat_map(|user| user.roles.workspaces.keys());
         workspaces.filter(|workspace| self.check_owns(manager, Some(workspace)).is_err()).cloned().collect()
     }
 
-    /// Updates the home after a change of roles. If all remaining roles are outside the home, their workspaces become the
-    /// new home.
+    /// Sets the home workspaces of the user `name` to `home` after a change of roles. If all the user's remaining roles
+    /// are outside `home`, their workspaces become the new home.
     pub(crate) fn set_home(&mut self, name: &str, mut home: BTreeSet<String>) -> Result<(), Refusal> {
         let user = self.user_mut(name)?;
         if !user.roles.workspaces.is_empty() {
@@ -129,7 +134,7 @@ impl Users {
         Ok(())
     }
 
-    /// Lets the runs that have passed from the owner `from` to `to` keep their Unix user.
+    /// Preserves the Unix user of the runs whose ownership has passed from `from` to `to`.
     pub(crate) fn rename_owner(&mut self, from: &str, to: &str, unix_user: Option<&str>) {
         if let Some(unix_user) = unix_user {
             Arc::make_mut(&mut self.unix_users).insert(to.to_owned(), unix_user.to_owned());
@@ -140,7 +145,7 @@ impl Users {
         }
     }
 
-    /// Forgets the Unix users of the owners for which `is_needed` is false.
+    /// Removes the Unix user mappings of the owners for which `is_needed` returns `false`.
     pub(crate) fn retain_unix_users(&mut self, is_needed: &dyn Fn(&str) -> bool) {
         Arc::make_mut(&mut self.unix_users).retain(|owner, _| is_needed(owner));
     }
@@ -238,7 +243,8 @@ impl Users {
         Ok(())
     }
 
-    /// Two users with one token could not be told apart.
+    /// Checks that no user already has a token with the digest `token`. Two users with the same token could not be
+    /// distinguished.
     fn check_token(&self, token: &ContentId) -> Result<(), Refusal> {
         if self.with_token(token).is_some() { Err(Refusal::TokenInUse) } else { Ok(()) }
     }
@@ -250,7 +256,8 @@ impl Users {
         Arc::make_mut(&mut self.by_name).get_mut(name).ok_or_else(|| unknown(name))
     }
 
-    /// Changes a user, unless the cluster would have no owner any more.
+    /// Applies `change` to the user `name`, or fails without changing anything if the cluster would be left without an
+    /// owner.
     fn keep_an_owner(&mut self, name: &str, change: impl FnOnce(&mut User)) -> Result<(), Refusal> {
         let before = self.by_name.clone();
         change(self.user_mut(name)?);
@@ -262,7 +269,8 @@ impl Users {
         Ok(())
     }
 
-    /// Whether the cluster has an owner. Only local users count, since they can log in while the issuer is down.
+    /// Returns `true` if a local user is an owner of the cluster. Only local users count, since they can log in while
+    /// the issuer is down.
     fn has_owner(&self) -> bool {
         self.by_name
             .values()
@@ -270,7 +278,8 @@ impl Users {
     }
 }
 
-/// When a token expires that is made at `wall`.
+/// Returns the expiry time of a token created at `wall`, or `None` if the token never expires because `lifetime` is
+/// `None` or `Millis::NEVER`.
 pub(crate) fn expiry(wall: WallMicros, lifetime: Option<Millis>) -> Option<WallMicros> {
     let lifetime = lifetime.filter(|lifetime| *lifetime != Millis::NEVER);
     lifetime.map(|lifetime| WallMicros(wall.0.saturating_add(lifetime.0.saturating_mul(1000))))

@@ -1,4 +1,5 @@
-//! The messages that wait for each webhook. They are queued in the entry that causes them, so no change of leader loses one.
+//! The queues of undelivered webhook messages. A message is queued by the log entry that causes it, so a change of
+//! leader cannot lose it.
 
 use super::State;
 use crate::asset::{AssetKey, AssetKind};
@@ -12,35 +13,35 @@ use serde::{Deserialize, Serialize};
 use std::collections::BTreeMap;
 use std::sync::Arc;
 
-/// A queue for each asset of the kind webhook.
+/// The message queues of all webhooks, one for each webhook asset.
 #[derive(Clone, Debug, Default, PartialEq, Serialize, Deserialize)]
 pub struct Webhooks {
-    /// The number of the last message.
+    /// The sequence number of the most recently queued message.
     last: u64,
     queues: PageMap<AssetKey, WebhookQueue>,
     /// The ongoing problems, each with the time when it was reported.
     told: Arc<BTreeMap<TroubleKey, Millis>>,
 }
 
-/// An event for one webhook.
+/// An event that is queued for delivery to one webhook.
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
 pub struct WebhookMessage {
     pub happened: WallMicros,
     pub event: Arc<WebhookEvent>,
 }
 
-/// What waits for a webhook, and how its deliveries have gone.
+/// The undelivered messages of one webhook, and its delivery statistics.
 #[derive(Clone, Debug, Default, PartialEq, Serialize, Deserialize)]
 pub struct WebhookQueue {
     messages: PageMap<u64, WebhookMessage>,
-    /// The message that failed last.
+    /// The sequence number of the message whose delivery failed most recently, or 0 if none has failed.
     failed: u64,
     pub delivered: u64,
-    /// Messages that were given up, because they were too old or too many.
+    /// The number of messages that were dropped because they were too old or the queue was too long.
     pub dropped: u64,
-    /// Failures since the last success.
+    /// The number of failed deliveries since the last successful one.
     pub failures: u32,
-    /// Nothing is sent before this moment.
+    /// The cluster time before which no delivery is attempted.
     pub retry_at: Millis,
     pub last_success: Option<WallMicros>,
     pub last_failure: Option<(WallMicros, String)>,
@@ -49,12 +50,13 @@ pub struct WebhookQueue {
 impl crate::page_map::Key for u64 {}
 
 impl WebhookQueue {
-    /// How many messages wait.
+    /// Returns the number of undelivered messages.
     pub fn waiting(&self) -> usize {
         self.messages.len()
     }
 
-    /// The messages in the order of their next tries. One that has failed comes last, so it holds up no other.
+    /// Returns the messages with their sequence numbers, in the order in which delivery should be attempted. The
+    /// message that failed most recently comes last, so that it does not block the others.
     pub fn messages(&self) -> impl Iterator<Item = (u64, &WebhookMessage)> {
         let later = self.messages.range(self.failed + 1..);
         let earlier = self.messages.range(..=self.failed);
@@ -73,17 +75,17 @@ impl WebhookQueue {
 }
 
 impl Webhooks {
-    /// Whether there is no webhook.
+    /// Returns `true` if there are no webhooks.
     pub fn is_empty(&self) -> bool {
         self.queues.is_empty()
     }
 
-    /// The queue of one webhook.
+    /// Returns the queue of `webhook`, or `None` if there is no such webhook.
     pub fn queue(&self, webhook: &AssetKey) -> Option<&WebhookQueue> {
         self.queues.get(webhook)
     }
 
-    /// The queues of all webhooks.
+    /// Returns the key and queue of every webhook.
     pub fn queues(&self) -> impl Iterator<Item = (&AssetKey, &WebhookQueue)> {
         self.queues.entries().map(|(key, queue)| (key, queue))
     }
@@ -109,7 +111,7 @@ impl Webhooks {
 }
 
 impl State {
-    /// The messages that wait for webhooks.
+    /// Returns the message queues of all webhooks.
     pub fn webhooks(&self) -> &Webhooks {
         &self.webhooks
     }
@@ -127,8 +129,8 @@ impl State {
         }
     }
 
-    /// Queues the webhook messages for the end of a run. `events` are those of the current entry, in which the reason for a
-    /// failure is looked up.
+    /// Queues the webhook messages for the end of a run. `events` are the events of the current log entry, which are
+    /// searched for the reason for a failure.
     pub(super) fn notify_run_ended(&mut self, id: RunId, ending: Ending, events: &[Event]) {
         // Steps are not reported, because the end of their parent is.
         if self.webhooks.is_empty() || self.trees.step(id).is_some() {
@@ -165,7 +167,7 @@ impl State {
         self.webhooks.enqueue(&workspace, event, self.wall);
     }
 
-    /// The subject and the event for a node that is taken out of use.
+    /// Returns the subject and the webhook event that report a node being taken out of use.
     pub(crate) fn node_trouble(&self, node: NodeId, pool: &str, reason: &str) -> (String, WebhookEvent) {
         let machine = self.machines.node(node).map_or("", |machine| &machine.name);
         let node = node.to_string();
@@ -173,7 +175,8 @@ impl State {
         (format!("node {node}"), WebhookEvent::new("node.set_aside", &data))
     }
 
-    /// Reports a quarantine at once, since a VM may be replaced before the leader next looks for troubles.
+    /// Queues the webhook event for a node's quarantine immediately, since the VM may be replaced before the leader
+    /// next scans for problems.
     pub(super) fn notify_quarantine(&mut self, node: NodeId, reason: &str) -> Option<()> {
         let pool = &self.pool(self.node(node)?.pool)?.settings;
         self.webhooks.workspace_keys(&pool.workspace).next()?;

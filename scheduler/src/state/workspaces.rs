@@ -1,4 +1,4 @@
-//! Workspaces: tenants with limits on their runs and on what they store.
+//! Workspaces, which are tenants with limits on their runs and on their storage.
 
 use super::State;
 use super::names::check_name;
@@ -11,39 +11,39 @@ use serde::{Deserialize, Serialize};
 pub struct Workspace {
     pub name: Box<str>,
     pub limits: RunLimits,
-    /// Elements that are on nodes.
+    /// The number of the workspace's elements that are placed on nodes.
     pub running: u32,
-    /// Runs that have not ended.
+    /// The number of the workspace's runs that have not ended.
     pub open: u32,
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub storage: Option<StorageLimit>,
 }
 
-/// How much a workspace may store on the controllers. The core knows no files, so the server measures them, and refuses what
-/// would add to a full workspace.
+/// The limit on how much a workspace may store on the controllers, with its current usage. The core has no access to
+/// files, so the server measures them, and refuses requests that would add to a full workspace.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, Serialize, Deserialize)]
 pub struct StorageLimit {
     pub max_bytes: u64,
-    /// The last measurement that was reported.
+    /// The number of bytes in use, as last reported by the server.
     pub used_bytes: u64,
 }
 
 impl StorageLimit {
-    /// Whether the workspace takes no new work.
+    /// Returns `true` if the usage has reached the limit, in which case the workspace accepts no new work.
     pub fn is_reached(self) -> bool {
         self.used_bytes >= self.max_bytes
     }
 }
 
 impl Workspace {
-    /// How many more elements may run.
+    /// Returns how many more of the workspace's elements may run, or `u32::MAX` if there is no limit.
     pub fn room(&self) -> u32 {
         self.limits.max_running.map_or(u32::MAX, |max| max.saturating_sub(self.running))
     }
 }
 
 impl State {
-    /// The storage limit of a workspace, if it has one.
+    /// Returns the storage limit of `workspace`, or `None` if the workspace has no limit or does not exist.
     pub fn storage_limit(&self, workspace: &str) -> Option<StorageLimit> {
         self.workspace_of(self.workspace(workspace)?)?.storage
     }

@@ -1,13 +1,14 @@
-//! Takes MessagePack apart. Nothing here depends on the type that is read, so it is compiled once.
+//! A low-level MessagePack parser. Nothing in this module depends on the type being deserialized, so it is compiled
+//! only once.
 
 use serde::de::{self, Expected, Unexpected};
 use std::fmt;
 use thiserror::Error;
 
-/// The deepest nesting that is read. The limit keeps damaged data from exhausting the stack.
+/// The maximum nesting depth that is accepted. The limit keeps damaged data from overflowing the stack.
 const DEPTH: u16 = 200;
 
-/// Why stored bytes cannot be read, and at which byte.
+/// An error from deserializing stored bytes, with its cause and byte offset.
 #[derive(Debug, PartialEq, Eq, Error)]
 #[error("{}, at byte {}", .0.what, .0.at)]
 // The error is boxed because every field's reader propagates it, and a single pointer takes the least code.
@@ -27,7 +28,7 @@ impl de::Error for Unreadable {
 }
 
 impl Unreadable {
-    /// Adds the position to an error that a type's own deserializer made.
+    /// Sets the byte offset of an error that has none yet, such as one created by a type's own deserializer.
     #[cold]
     pub(super) fn with_position(mut self, at: usize) -> Unreadable {
         if self.0.at == 0 {
@@ -36,7 +37,8 @@ impl Unreadable {
         self
     }
 
-    /// The innermost enum adds its name, and outer ones add nothing.
+    /// Appends the enum name `name` to the error message, unless the message already names an enum. Only the innermost
+    /// enum is therefore named.
     #[cold]
     pub(super) fn in_enum(mut self, name: &str) -> Unreadable {
         if !self.0.names_enum {
@@ -47,7 +49,7 @@ impl Unreadable {
     }
 }
 
-/// The type of a value, with its content or length.
+/// The header of a MessagePack value: its type, with the content of a scalar or the length of an array or map.
 pub(super) enum ValueHeader<'de> {
     Nil,
     Bool(bool),
@@ -78,11 +80,11 @@ impl ValueHeader<'_> {
     }
 }
 
-/// A position in stored bytes. It is not used again after an error.
+/// A read position in MessagePack bytes. A cursor is not used again after an error.
 pub(super) struct ByteCursor<'de> {
     bytes: &'de [u8],
     at: usize,
-    /// How many more levels may be entered.
+    /// The number of further nesting levels that may be entered.
     depth: u16,
 }
 
@@ -106,7 +108,7 @@ impl<'de> ByteCursor<'de> {
         <Unreadable as de::Error>::custom(what).with_position(self.at)
     }
 
-    /// Consumes the next byte if it is this marker, and returns whether it was.
+    /// Consumes the next byte if it equals `marker`. Returns `true` if the byte was consumed.
     #[inline]
     pub(super) fn take_marker(&mut self, marker: u8) -> bool {
         let is_next = self.peek() == Some(marker);
@@ -147,7 +149,7 @@ impl<'de> ByteCursor<'de> {
         }
     }
 
-    /// Begins a level of nesting.
+    /// Enters one level of nesting, or fails if the depth limit has been reached.
     #[inline]
     pub(super) fn enter(&mut self) -> Result<(), Unreadable> {
         if self.depth == 0 {
@@ -162,7 +164,7 @@ impl<'de> ByteCursor<'de> {
         self.depth += 1;
     }
 
-    /// Skips values, with all that they contain.
+    /// Skips the next `count` values, including everything nested in them.
     pub(super) fn skip(&mut self, count: u32) -> Result<(), Unreadable> {
         let mut left = u64::from(count);
         while left > 0 {

@@ -1,7 +1,8 @@
-//! Machine version 2 knows one kind of asset, environments, in a layout and with commands of its own.
+//! Compatibility with machine version 2, in which environments are the only kind of asset and have their own stored
+//! layout and commands.
 //!
-//! An environment keeps that layout until it changes in a later version. So a state of version 2 has the same bytes and the
-//! same hash in every release, and nothing is rewritten when the version rises.
+//! An environment keeps that layout until it is changed under a later version. A version 2 state therefore has the same
+//! bytes and the same hash in every release, and nothing is rewritten when the version is raised.
 
 use crate::asset::{AssetKey, AssetKind};
 use crate::command::{AssetChange, AssetCommand, ClientCommand};
@@ -12,13 +13,13 @@ use std::borrow::Cow;
 use std::collections::BTreeMap;
 use std::sync::Arc;
 
-/// How [`Assets`] are stored.
+/// The stored representation of [`Assets`].
 #[derive(Default, Serialize, Deserialize)]
 #[serde(rename = "Environments")]
 struct StoredAssets {
-    /// By workspace, then by name.
+    /// The environments in the version 2 layout, keyed by workspace and then by name.
     by_workspace: BTreeMap<String, BTreeMap<String, StoredEnvironment>>,
-    /// All that have a revision.
+    /// All assets that have a revision.
     #[serde(default, skip_serializing_if = "Vec::is_empty")]
     assets: Vec<(AssetKey, Arc<Asset>)>,
 }
@@ -87,7 +88,7 @@ impl<'de> Deserialize<'de> for Assets {
 }
 
 impl AssetCommand {
-    /// What [`ClientCommand::AddEnvironment`] means.
+    /// Builds the asset command that is equivalent to [`ClientCommand::AddEnvironment`].
     pub(crate) fn add_environment(
         workspace: &str,
         name: &str,
@@ -100,7 +101,7 @@ impl AssetCommand {
         AssetCommand::new(AssetKey::new(workspace, AssetKind::ENVIRONMENT, name), change)
     }
 
-    /// What [`ClientCommand::DeleteEnvironment`] means.
+    /// Builds the asset command that is equivalent to [`ClientCommand::DeleteEnvironment`].
     pub(crate) fn delete_environment(workspace: &str, name: &str, version: &str) -> Self {
         let change = AssetChange::Delete { version: Some(version.to_owned()) };
         AssetCommand::new(AssetKey::new(workspace, AssetKind::ENVIRONMENT, name), change)
@@ -108,7 +109,8 @@ impl AssetCommand {
 }
 
 impl ClientCommand {
-    /// The change of an asset that this command is, in whichever form it was logged.
+    /// Returns the command as an `AssetCommand`, whether it was logged in that form or as a version 2 environment
+    /// command. Returns `None` if the command does not change an asset.
     pub fn asset(&self) -> Option<Cow<'_, AssetCommand>> {
         let command = self.bare();
         if let ClientCommand::AddEnvironment { workspace, name, version, definition } = command {
@@ -122,8 +124,9 @@ impl ClientCommand {
         }
     }
 
-    /// This change of an asset as machine version 2 logs it, if that version has it. The blobs of an environment are kept all
-    /// the same, because its definition names them.
+    /// Converts an asset command to the environment command that machine version 2 logs, or returns `None` if that
+    /// version has no equivalent. The result omits the environment's blobs, but they are still retained, because the
+    /// definition names them.
     pub fn as_environment_command(&self) -> Option<ClientCommand> {
         if let ClientCommand::Requested(request) = self {
             return Some(request.command.as_environment_command()?.requested_by(Some(request.by.clone())));

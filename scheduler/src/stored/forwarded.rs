@@ -1,6 +1,6 @@
-//! A command that a follower forwards to the leader, and the reply.
+//! Encodes and decodes the commands that a follower forwards to the leader, and the leader's replies.
 //!
-//! These functions are not generic, so that drivers use the core's codec of commands instead of compiling their own.
+//! These functions are not generic, so that drivers use the core's command codec instead of compiling their own.
 
 use super::{Unreadable, read, write};
 use crate::command::ClientCommand;
@@ -13,17 +13,17 @@ pub fn encode_command(key: Option<RequestKey>, command: &ClientCommand) -> Vec<u
     write(&(key, command))
 }
 
-/// Reads the bytes of [`encode_command`].
+/// Decodes an idempotency key and a command that were encoded by [`encode_command`].
 pub fn decode_command(bytes: &[u8]) -> Result<(Option<RequestKey>, ClientCommand), Unreadable> {
     read(bytes)
 }
 
-/// Encodes what the leader has made of a command.
+/// Encodes the leader's reply to a forwarded command.
 pub fn encode_reply(reply: &Result<Outcome, Refusal>) -> Vec<u8> {
     write(reply)
 }
 
-/// Reads the bytes of [`encode_reply`].
+/// Decodes a reply that was encoded by [`encode_reply`].
 pub fn decode_reply(bytes: &[u8]) -> Result<Result<Outcome, Refusal>, Unreadable> {
     read(bytes)
 }

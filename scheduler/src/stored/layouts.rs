@@ -1,8 +1,8 @@
-//! The layouts that releases of machine version 1 can read.
+//! Serializes structs in layouts that releases of machine version 1 can read.
 //!
-//! Those releases refuse a value with more fields than they know, and a newer field stays empty as long as one of them is
-//! in the cluster. A value is therefore written only up to its last non-empty field. A type with a single newer field can
-//! use `skip_serializing_if` instead.
+//! Those releases refuse a value with more fields than they know, and newer fields stay empty as long as such a release
+//! is in the cluster. A value is therefore written only up to its last non-empty field. A type with a single newer
+//! field can use `skip_serializing_if` instead.
 
 use crate::access::User;
 use crate::job::JobSettings;
@@ -15,7 +15,8 @@ use crate::state::pools::Pool;
 use crate::state::runs::{Attempt, RunExtras};
 use serde::ser::{Serialize, SerializeStruct, Serializer};
 
-/// Implements `Serialize`. Fields are stored by position, so one is written if a later one is. Every field must be named.
+/// Implements `Serialize` for a struct, omitting trailing empty fields. Fields are stored by position, so an empty
+/// field is still written if a later one is. The invocation must list every field.
 macro_rules! layout {
     ($name:ident always { $($first:ident),+ } then { $($later:ident if $is_filled:expr),+ $(,)? }) => {
         impl Serialize for $name {

@@ -1,8 +1,11 @@
-//! Machine version 3 has the owners of schedules and endpoints only in their definitions.
+//! Extracts the owners of schedules and endpoints from their definitions, which is the only place where machine version
+//! 3 records them.
 
 use crate::asset::{AssetKind, OwnerRecord};
 
-/// The value of `owner` in the outermost object. The server has written the JSON without spaces, and no name needs an escape.
+/// Returns the value of `owner` in the outermost object of the JSON `definition`. Returns `None` if there is no such
+/// key, or if assets of this `kind` do not record their owner there. Relies on the server writing the JSON without
+/// spaces, and on no user name needing an escape.
 pub(crate) fn owner_in_definition(kind: AssetKind, definition: &[u8]) -> Option<&str> {
     if kind.properties().owner_in_version_3 != OwnerRecord::Definition {
         return None;

@@ -1,9 +1,10 @@
-//! Reads MessagePack into types that may be older or newer than the data.
+//! Deserializes MessagePack into types that may be older or newer than the data.
 //!
 //! `rmp-serde` refuses a struct with more fields than it knows, so it cannot read what a later release wrote.
 //!
-//! This code is compiled again for each stored type, together with each method of its visitor that could be called. So a
-//! type is offered only the form in which it is stored, and all other work is left to [`ByteCursor`].
+//! This code is compiled again for each stored type, together with each method of the type's visitor that could be
+//! called. To limit code size, a type is offered only the form in which it is stored, and all other work is left to
+//! [`ByteCursor`].
 
 use super::cursor::{ByteCursor, Unreadable, ValueHeader};
 use serde::de::{self, DeserializeSeed, Visitor};
@@ -12,7 +13,8 @@ use serde::forward_to_deserialize_any;
 const NIL: u8 = 0xc0;
 const MAP_OF_ONE: u8 = 0x81;
 
-/// With `NAMED`, a struct may also be stored as a map from the names of its fields.
+/// A serde deserializer for the storage format. If `NAMED` is `true`, it also accepts a struct stored as a map keyed by
+/// field name.
 pub(super) struct ValueReader<'de, const NAMED: bool> {
     cursor: ByteCursor<'de>,
 }
@@ -134,7 +136,8 @@ impl<'de, const NAMED: bool> de::Deserializer<'de> for &mut ValueReader<'de, NAM
         with_position(visitor.visit_borrowed_str(name), begin)
     }
 
-    /// A variant without fields is stored as its name, any other as a map from its name to its fields.
+    /// Deserializes an enum. A variant without fields is stored as its name, and any other variant as a map from its
+    /// name to its fields.
     fn deserialize_enum<V: Visitor<'de>>(
         self,
         name: &'static str,

@@ -1,6 +1,7 @@
-//! Azure ML's three policies that stop poor trials. They compare trials after equally many reports.
+//! Azure ML's three early termination policies, which stop poorly performing trials. Each policy compares trials after
+//! the same number of reports.
 //!
-//! Floats are fine here, since only the decisions enter the log.
+//! Floating-point arithmetic is safe here, since only the decisions enter the log.
 
 use crate::mutants::{self, Mutant};
 use serde::{Deserialize, Serialize};
@@ -22,19 +23,19 @@ impl Goal {
         if self == Goal::Minimize { value } else { -value }
     }
 
-    /// Whether the first value is better than the second.
+    /// Returns `true` if the value `one` is strictly better than `other`.
     pub fn prefers(self, one: f64, other: f64) -> bool {
         self.loss(one) < self.loss(other)
     }
 
-    /// Orders better values first, and missing values last.
+    /// Compares two values so that better values sort first and missing values sort last.
     pub fn order(self, one: Option<f64>, other: Option<f64>) -> Ordering {
         let loss = |value: Option<f64>| value.map_or(f64::INFINITY, |value| self.loss(value));
         loss(one).total_cmp(&loss(other))
     }
 }
 
-/// What a trial has reported of the objective. NaN and infinity are reports without a value.
+/// The sequence of objective values that a trial has reported. NaN and infinity count as reports without a value.
 #[derive(Clone, Debug, Default, PartialEq)]
 pub struct Curve(Vec<TrialStanding>);
 
@@ -47,7 +48,7 @@ struct TrialStanding {
 }
 
 impl Curve {
-    /// `reports` are in the order of their steps.
+    /// Builds a curve from a trial's reported values, which must be in step order.
     pub fn new(goal: Goal, reports: impl IntoIterator<Item = f64>) -> Curve {
         let mut best = None;
         let mut sum = 0.0;
@@ -64,50 +65,51 @@ impl Curve {
         Curve(reports.into_iter().map(standing).collect())
     }
 
-    /// The value of the last report, if it has one.
+    /// Returns the value of the last report, or `None` if there are no reports or the last one has no finite value.
     pub fn last(&self) -> Option<f64> {
         self.0.last()?.last
     }
 
-    /// The best value that the trial has reported.
+    /// Returns the best value that the trial has reported, or `None` if it has reported no finite value.
     pub fn best(&self) -> Option<f64> {
         self.0.last()?.best
     }
 }
 
-/// When trials are compared, and by which rule.
+/// An early termination policy: the rule by which trials are compared, and when they are compared.
 #[derive(Clone, Copy, Debug, PartialEq, Serialize, Deserialize)]
 pub struct StoppingPolicy {
     pub rule: StoppingRule,
-    /// Trials are compared whenever their number of reports is a multiple of this.
+    /// The number of reports between comparisons. Trials are compared whenever their report count is a multiple of this
+    /// value.
     pub interval: u32,
-    /// Trials are not compared before they have this many reports.
+    /// The minimum number of reports before a trial is compared.
     pub delay: u32,
 }
 
-/// What makes a trial poor.
+/// The criterion by which a trial counts as poorly performing and is stopped.
 #[derive(Clone, Copy, Debug, PartialEq, Serialize, Deserialize)]
 #[serde(rename_all = "snake_case")]
 pub enum StoppingRule {
-    /// Its best value differs from the overall best by more than this fraction of the smaller of the two.
+    /// The trial's best value differs from the overall best by more than this fraction of the smaller of the two.
     SlackFactor(f64),
-    /// Its best value differs from the overall best by more than this amount.
+    /// The trial's best value differs from the overall best by more than this amount.
     SlackAmount(f64),
-    /// Its best value is worse than the median of all trials' means.
+    /// The trial's best value is worse than the median of all trials' means.
     Median,
-    /// Its last value is among this percentage of the worst.
+    /// The trial's last value is among the worst values, which make up this percentage of the trials.
     Truncation(u32),
 }
 
-/// The comparison because of which a trial is stopped.
+/// The result of a comparison that causes a trial to be stopped.
 #[derive(Clone, Copy, Debug, PartialEq)]
 pub struct Poor {
     pub reports: usize,
-    /// The trial's own value after `reports` reports.
+    /// The trial's own value after `reports` reports, or `None` if it had no finite value.
     pub value: Option<f64>,
     /// The worst value that would have passed.
     pub bar: f64,
-    /// How many trials were compared.
+    /// The number of trials that were compared.
     pub among: usize,
 }
 
@@ -144,7 +146,8 @@ impl StoppingPolicy {
 }
 
 impl StoppingRule {
-    /// Returns the worst value that passes after `reports` reports, and the number of trials that have come that far.
+    /// Returns the worst value that passes after `reports` reports, and the number of trials that have at least that
+    /// many reports. Returns `None` if the rule yields no threshold, for example because no trial has a value.
     fn bar(self, goal: Goal, curves: &[Curve], reports: usize) -> Option<(f64, usize)> {
         let at = |curve: &Curve| {
             let last = curve.0.last().filter(|_| mutants::is(Mutant::CompareUnequalReports));

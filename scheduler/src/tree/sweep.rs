@@ -1,4 +1,4 @@
-//! Decides what comes next in a sweep: which trials start, which are stopped, and when it ends.
+//! Decides the next action of a sweep: which trials start, which are stopped, and when the sweep ends.
 
 use super::stopping::{Curve, Goal, Poor, StoppingPolicy};
 use crate::job::Ending;
@@ -9,26 +9,26 @@ use serde::{Deserialize, Serialize};
 /// The state of the trial at one position of a sweep.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub enum TrialPhase {
-    /// It was not submitted.
+    /// The trial has not been submitted.
     Absent,
-    /// It has ended, and a retry of the sweep has asked for it again.
+    /// The trial has ended, and a retry of the sweep has requested that it run again.
     Again,
     Open,
-    /// It was cancelled or stopped, and has not ended yet.
+    /// The trial has been cancelled or stopped, but has not ended yet.
     Stopping,
-    /// Its sweep has stopped it, which is no failure.
+    /// The sweep has stopped the trial. This does not count as a failure.
     Stopped,
     Ended(Ending),
 }
 
 impl TrialPhase {
-    /// Whether it counts for the limit on concurrency.
+    /// Returns `true` if a trial in this phase counts towards the sweep's concurrency limit.
     pub fn is_open(self) -> bool {
         matches!(self, TrialPhase::Open | TrialPhase::Stopping)
     }
 }
 
-/// Which of a trial's reports ranks it.
+/// Which of a trial's reported values is used to rank the trial.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
 #[serde(rename_all = "snake_case")]
 pub enum TrialScore {
@@ -38,7 +38,7 @@ pub enum TrialScore {
 }
 
 impl TrialScore {
-    /// The score of a trial with these reports; `None` if it has no finite one.
+    /// Returns the score of a trial with the reports in `curve`, or `None` if the trial has no finite score.
     pub fn of(self, curve: &Curve) -> Option<f64> {
         match self {
             TrialScore::Best => curve.best(),
@@ -51,37 +51,38 @@ impl TrialScore {
     }
 }
 
-/// The limits of a sweep, and how it judges trials. Plans store this as JSON.
+/// The limits of a sweep, and the rules by which it ranks and stops trials. Plans store this type as JSON.
 #[derive(Clone, Debug, Default, PartialEq, Serialize, Deserialize)]
 pub struct SweepRules {
-    /// The maximum number of trials; no more than the search space has points.
+    /// The maximum number of trials, which is at most the number of points in the search space.
     pub trials: u32,
     pub concurrent: u32,
     pub timeout: Option<Millis>,
-    /// In millionths of a dollar.
+    /// The cost limit of the sweep in millionths of a dollar, or `None` for no limit.
     pub max_cost: Option<u64>,
     pub goal: Goal,
     #[serde(default, skip_serializing_if = "TrialScore::is_best")]
     pub score: TrialScore,
-    /// The sweep ends once a completed trial has reached this value.
+    /// The objective value that ends the sweep once a completed trial reaches it, or `None` for no target.
     pub target: Option<f64>,
     pub policy: Option<StoppingPolicy>,
 }
 
-/// What is known of a sweep now.
+/// The current state of a sweep, from which its next action is decided.
 #[derive(Clone, Copy, Debug)]
 pub struct SweepFacts<'a> {
     /// The phase of each trial, by position. Trials beyond the end have not been submitted.
     pub phases: &'a [TrialPhase],
-    /// What the trials have reported, by position, as far as it was read.
+    /// The objective values that each trial has reported, by position, as far as they have been loaded.
     pub curves: &'a [Curve],
-    /// A trial has reported other metrics than the objective's, and none has reported that.
+    /// Whether the objective's name appears to be wrong: a trial has reported other metrics, and no trial has reported
+    /// the objective.
     pub is_misnamed: bool,
     pub elapsed: Millis,
     pub cost: u64,
 }
 
-/// Why a sweep ends before its last trial.
+/// The reason why a sweep ends before its last trial.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub enum SweepLimit {
     Time,
@@ -90,21 +91,23 @@ pub enum SweepLimit {
     NoValue,
 }
 
-/// What a sweep does next. Trials are named by their positions.
+/// The next action of a sweep. Trials are identified by their positions.
 #[derive(Clone, Debug, PartialEq)]
 pub enum SweepAction {
-    /// Submits those that are absent, and resumes the others.
+    /// Submits the listed trials that have not been submitted, and resumes the others.
     Start(Vec<u32>),
     StopPoor(Vec<(u32, Poor)>),
     StopAll(Vec<u32>, SweepLimit),
     End(Option<SweepLimit>),
 }
 
-/// Once this many trials have completed without reporting the objective, its name is assumed to be wrong.
+/// The number of trials that must complete without reporting the objective before the objective's name is assumed to be
+/// wrong.
 pub const SILENT_TRIALS: usize = 3;
 
 impl SweepRules {
-    /// The next action, or `None` until a trial changes or reports, or time passes.
+    /// Returns the sweep's next action, or `None` if there is nothing to do until a trial changes phase or reports a
+    /// value, or time passes.
     pub fn next(&self, facts: &SweepFacts<'_>) -> Option<SweepAction> {
         let phase =
             |position: u32| facts.phases.get(position as usize).copied().unwrap_or(TrialPhase::Absent);
@@ -131,7 +134,8 @@ impl SweepRules {
         (!starting.is_empty()).then_some(SweepAction::Start(starting))
     }
 
-    /// The first limit that is reached.
+    /// Returns the first limit that the sweep has reached, in the order of the variants of `SweepLimit`, or `None` if
+    /// it has reached none.
     pub fn limit_reached(&self, facts: &SweepFacts<'_>) -> Option<SweepLimit> {
         let is_completed = |phase: &&TrialPhase| **phase == TrialPhase::Ended(Ending::Completed);
         let is_on_target = |target: f64| {
@@ -154,8 +158,9 @@ impl SweepRules {
         }
     }
 
-    /// The position of the best trial, given the score of each. Completed trials are preferred because they have all
-    /// their outputs, and stopped trials come next. The first trial wins a tie.
+    /// Returns the position of the best trial, given the phase and score of each, or `None` if no trial has a score.
+    /// Completed trials are preferred because they have all their outputs, and stopped trials come next. The first
+    /// trial wins a tie.
     pub fn best(&self, trials: impl IntoIterator<Item = (TrialPhase, Option<f64>)>) -> Option<u32> {
         let rank = |phase: TrialPhase| -> u8 {
             match phase {

@@ -1,8 +1,15 @@
-//! Frames: a length of four bytes, big-endian, then a body with one MessagePack value (`rmp-serde`, compact: structs as
-//! arrays, enums externally tagged).
+//! Encodes and decodes length-prefixed MessagePack frames.
 //!
-//! Any input gives values or an error, never a panic. Memory use depends on the bytes received, not on the
-//! lengths they claim.
+//! A frame is a four-byte big-endian length, followed by a body that holds one MessagePack value (`rmp-serde` in its
+//! compact form: structs as arrays, enums externally tagged).
+//!
+//! `encode` and `encode_into` turn a value into a frame. On the receiving side, a `Decoder` buffers bytes that arrive
+//! in chunks of any size and yields one value for each complete frame. `read_frame` and `write_frame` do the same over
+//! blocking streams. The caller sets the maximum body size, and the `shape` module validates the structure of each body
+//! before it is deserialized.
+//!
+//! Any input produces values or an error, never a panic. Memory use depends on the bytes received, not on the lengths
+//! that they claim.
 
 use std::io::{self, Read, Write};
 
@@ -10,10 +17,10 @@ use serde::{Serialize, de::DeserializeOwned};
 
 pub mod shape;
 
-/// Size of the length field before a body.
+/// The size in bytes of the length field that precedes a frame's body.
 pub const HEADER_BYTES: usize = 4;
 
-/// A buffer larger than this is released once it is empty.
+/// The buffer capacity in bytes that is kept for reuse. A larger buffer is shrunk once it is empty.
 pub const KEEP_BYTES: usize = 64 * 1024;
 
 /// A frame could not be encoded or decoded.
@@ -24,7 +31,7 @@ pub enum FrameError {
         "a frame claims {claimed} bytes, but the limit is {max}: the peer does not belong to this cluster or runs a newer version"
     )]
     TooLarge { claimed: u32, max: usize },
-    /// The message to send is above the limit.
+    /// The message to send is larger than the size limit.
     #[error(
         "the message is larger than the limit of {max} bytes for a frame: split it, or use a bulk stream"
     )]
@@ -32,7 +39,7 @@ pub enum FrameError {
     /// The body is not exactly one MessagePack value within the limits.
     #[error("the body of a frame {0}")]
     Shape(#[from] shape::ShapeError),
-    /// The body does not fit the expected type.
+    /// The body cannot be deserialized as the expected type.
     #[error("a frame does not contain the expected message: {0}")]
     Decode(#[from] rmp_serde::decode::Error),
     /// The value cannot be written as MessagePack.
@@ -68,7 +75,7 @@ pub fn encode<T: Serialize + ?Sized>(value: &T, max: usize) -> Result<Vec<u8>, F
     Ok(frame)
 }
 
-/// As [`encode`], but appends to `buffer`, which stays unchanged if encoding fails.
+/// Encodes `value` like [`encode`], but appends the frame to `buffer`, which is left unchanged if encoding fails.
 ///
 /// # Errors
 ///
@@ -140,9 +147,9 @@ pub fn decode<T: DeserializeOwned>(body: &[u8]) -> Result<T, FrameError> {
     Ok(T::deserialize(&mut deserializer)?)
 }
 
-/// Decodes frames from bytes that arrive in pieces of any size.
+/// An incremental decoder for frames whose bytes arrive in chunks of any size.
 ///
-/// After an error it returns no more values, since the rest of the stream cannot be trusted.
+/// After an error the decoder returns no more values, since the rest of the stream cannot be trusted.
 #[derive(Debug)]
 pub struct Decoder {
     buffer: Vec<u8>,
@@ -153,7 +160,7 @@ pub struct Decoder {
 }
 
 impl Decoder {
-    /// `max` is the largest body that is accepted, in bytes.
+    /// Creates a decoder that accepts bodies of at most `max` bytes.
     pub fn new(max: usize) -> Self {
         Self { buffer: Vec::new(), start: 0, max, broken: false }
     }
@@ -188,7 +195,7 @@ impl Decoder {
         next
     }
 
-    /// Number of received bytes that were not decoded yet.
+    /// Returns the number of received bytes that have not been decoded yet.
     pub fn pending(&self) -> usize {
         self.buffer.len() - self.start
     }
@@ -218,7 +225,7 @@ impl Decoder {
     }
 }
 
-/// Returns the length in a header if it is at most `max`.
+/// Parses the body length from a frame's header, and fails if the length exceeds `max`.
 pub fn parse_body_len(header: [u8; HEADER_BYTES], max: usize) -> Result<usize, FrameError> {
     let claimed = u32::from_be_bytes(header);
     match usize::try_from(claimed) {

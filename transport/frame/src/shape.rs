@@ -1,28 +1,29 @@
 //! Checks the structure of a frame's body before anything is decoded from it.
 
-/// How deeply arrays and maps may nest. Deeper bodies are refused, because decoding them could exhaust the stack.
+/// The maximum nesting depth of arrays and maps. Deeper bodies are refused, because decoding them could overflow the
+/// stack.
 pub const MAX_DEPTH: usize = 128;
 
-/// Why a body is not exactly one valid MessagePack value within the limits.
+/// The reason why a body is not exactly one valid MessagePack value within the limits.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, thiserror::Error)]
 pub enum ShapeError {
     /// Arrays and maps nest more deeply than [`MAX_DEPTH`].
     #[error("nests more than {MAX_DEPTH} levels deep at byte {at}")]
     TooDeep {
-        /// Offset in the body.
+        /// The byte offset in the body at which the limit is exceeded.
         at: usize,
     },
     /// A length claims more bytes than follow, or the value is cut off.
     #[error("ends in the middle of the value that starts at byte {at}")]
     CutOff {
-        /// Offset in the body.
+        /// The byte offset in the body at which the limit is exceeded.
         at: usize,
     },
-    /// A MessagePack extension or the reserved marker, which our frames never contain.
+    /// The body contains a MessagePack extension or the reserved marker, which Tidegate's frames never use.
     #[error("has the unsupported marker 0x{marker:02x} at byte {at}")]
     Marker {
         marker: u8,
-        /// Offset in the body.
+        /// The byte offset in the body at which the limit is exceeded.
         at: usize,
     },
     /// The body continues after the value.
@@ -30,11 +31,11 @@ pub enum ShapeError {
     Trailing { extra: usize },
 }
 
-/// What follows a marker.
+/// The content that follows a MessagePack marker and its length field.
 enum MarkerPayload {
     /// This many bytes of data, which contain no further values.
     Data(usize),
-    /// This many values.
+    /// This many nested values.
     Values(usize),
 }
 
@@ -79,7 +80,8 @@ pub fn check(body: &[u8]) -> Result<(), ShapeError> {
     }
 }
 
-/// Reads the marker at `at` with its length field. Returns their size in bytes, and what follows.
+/// Reads the marker at offset `at` and its length field. Returns their combined size in bytes, and a description of the
+/// content that follows.
 fn read_item(body: &[u8], at: usize) -> Result<(usize, MarkerPayload), ShapeError> {
     let marker = *body.get(at).ok_or(ShapeError::CutOff { at })?;
     let len = |bytes: usize| -> Result<usize, ShapeError> {

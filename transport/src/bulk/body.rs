@@ -1,4 +1,4 @@
-//! Reads and writes the raw bytes of a body, and never past its announced length.
+//! Reads and writes the raw bytes of a body, never going past the body's announced length.
 
 use std::{
     io,
@@ -9,7 +9,8 @@ use std::{
 use quinn::{RecvStream, SendStream};
 use tokio::io::{AsyncRead, AsyncWrite, ReadBuf};
 
-/// Writes the bytes of a body. Shutdown fails while bytes are missing, and leaves the stream open.
+/// A writer for the bytes of one body. Shutting the writer down fails while bytes remain to be written, and leaves the
+/// underlying stream open.
 #[derive(Debug)]
 pub struct BodyWriter<'a> {
     stream: &'a mut SendStream,
@@ -21,7 +22,7 @@ impl<'a> BodyWriter<'a> {
         Self { stream, left }
     }
 
-    /// Number of bytes still to be written.
+    /// Returns the number of bytes that remain to be written.
     pub fn left(&self) -> u64 {
         self.left
     }
@@ -56,7 +57,8 @@ impl AsyncWrite for BodyWriter<'_> {
     }
 }
 
-/// Reads the bytes of a body, then ends. If the peer stops early, that is an error, not an end.
+/// A reader for the bytes of one body, which reports end of file at the end of the body. If the peer stops early,
+/// reading fails with an error instead.
 #[derive(Debug)]
 pub struct BodyReader<'a> {
     stream: &'a mut RecvStream,
@@ -68,12 +70,12 @@ impl<'a> BodyReader<'a> {
         Self { stream, left }
     }
 
-    /// Number of bytes still to be read; before the first read, the length of the body.
+    /// Returns the number of bytes that remain to be read. Before the first read, this is the length of the body.
     pub fn len(&self) -> u64 {
         self.left
     }
 
-    /// Whether the whole body was read.
+    /// Returns `true` if the whole body has been read.
     pub fn is_empty(&self) -> bool {
         self.left == 0
     }

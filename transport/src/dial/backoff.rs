@@ -1,4 +1,4 @@
-//! Exponential backoff with random pauses.
+//! Exponential back-off with randomised delays.
 
 use std::time::Duration;
 
@@ -23,13 +23,13 @@ impl Backoff {
         }
     }
 
-    /// Failed attempts since the last reset.
+    /// Returns the number of failed attempts since the last reset.
     pub(super) fn tries(&self) -> u32 {
         self.tries
     }
 
-    /// Counts one more failed attempt and draws the pause after it: at least the shortest, and at most a limit that
-    /// doubles with each attempt.
+    /// Counts one more failed attempt, and returns a random delay to wait before the next. The delay lies between the
+    /// minimum and an upper bound that doubles with each attempt, up to the maximum.
     pub(super) fn pause(&mut self) -> Duration {
         self.tries = self.tries.saturating_add(1);
         let doubled = 1u32.checked_shl(self.tries).unwrap_or(u32::MAX);
@@ -37,7 +37,7 @@ impl Backoff {
         self.random.random_range(self.min..=high.max(self.min))
     }
 
-    /// Call this after a stable link.
+    /// Resets the count of failed attempts. Call this after a link has proved stable.
     pub(super) fn reset(&mut self) {
         self.tries = 0;
     }

@@ -1,4 +1,5 @@
-//! Accepts peers: each handshake runs in its own task, and their number is limited.
+//! Accepts incoming connections. Each handshake runs in its own task, and the number of concurrent handshakes is
+//! limited.
 
 use std::sync::Arc;
 

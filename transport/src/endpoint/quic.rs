@@ -11,10 +11,10 @@ use quinn_proto::HashedConnectionIdGenerator;
 
 use crate::{config::Config, error::TlsError, tls::Identity};
 
-/// Streams that every link has: two for messages and one for the version handshake.
+/// The number of streams that every link has: two for messages and one for the version handshake.
 const FIXED_STREAMS: u64 = 3;
-/// Most of the work of a transfer is per packet, so links probe for jumbo frames. Quinn passes ten packets to the kernel at
-/// once, which takes at most 64 KiB.
+/// The maximum packet size in bytes for which links probe. Most of the cost of a transfer is per packet, so jumbo
+/// frames help. Quinn passes ten packets to the kernel in one call, and the kernel accepts at most 64 KiB per call.
 const JUMBO_PACKET_BYTES: u16 = 6400;
 
 pub(super) fn transport(config: &Config) -> TransportConfig {
@@ -48,8 +48,9 @@ fn idle_timeout(timeout: Duration) -> IdleTimeout {
     IdleTimeout::try_from(timeout).unwrap_or_else(|_| IdleTimeout::from(VarInt::MAX))
 }
 
-/// Derives connection ids and reset tokens from the identity. A killed and restarted process can then tell its peers at
-/// once that it has forgotten their connections (a stateless reset); otherwise they would wait for the idle timeout.
+/// Builds the QUIC endpoint configuration, deriving connection ids and reset tokens from `identity`. A killed and
+/// restarted process can then notify its peers immediately that it has lost their connections (a stateless reset).
+/// Otherwise the peers would wait for the idle timeout.
 pub(super) fn endpoint(identity: &Identity, settings: &Config) -> EndpointConfig {
     let mut config = EndpointConfig::new(Arc::new(identity.derive_key(b"quic reset tokens")));
     let ids = ring::hmac::sign(&identity.derive_key(b"quic connection ids"), b"key");

@@ -1,4 +1,4 @@
-//! The CAs that an endpoint trusts now, and the links that depend on them.
+//! Tracks the CAs that an endpoint currently trusts, and the links that depend on them.
 
 use std::sync::{Arc, Mutex, MutexGuard, PoisonError};
 

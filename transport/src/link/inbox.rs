@@ -1,5 +1,5 @@
-//! Receives messages from one stream. It reads no further than needed to complete a frame, so that the stream's flow
-//! control slows the sender down.
+//! Receives messages from one stream. The inbox reads no further than needed to complete a frame, so that the stream's
+//! flow control slows the sender down.
 
 use quinn::RecvStream;
 use serde::de::DeserializeOwned;
@@ -31,7 +31,8 @@ impl Inbox {
         self.0.lock().await.next().await
     }
 
-    /// Waits for one message, then also takes those that have arrived, at most `max` in total.
+    /// Waits for one message, then appends it and any others that have already arrived to `into`, at most `max` in
+    /// total. Returns the number of messages appended.
     pub(super) async fn recv_many<T: DeserializeOwned>(
         &self,
         into: &mut Vec<T>,

@@ -19,7 +19,7 @@ pub(super) enum PushResult {
 pub(super) struct Outbox {
     limits: QueueLimits,
     state: Mutex<OutboxState>,
-    /// Notifies the writer of new data or of the end.
+    /// Notifies the writer that there is new data or that the stream is ending.
     ready: Notify,
     /// Notifies senders that the queue has space or that the stream has ended.
     changed: Notify,
@@ -66,7 +66,7 @@ impl Outbox {
         PushResult::Taken
     }
 
-    /// Waits until the queue has space. Returns `false` if the stream has ended.
+    /// Queues `frame`, waiting until the queue has space. Returns `false` if the stream has ended.
     pub(super) async fn push(&self, frame: &[u8]) -> bool {
         loop {
             // Created before the attempt, so that a notification in between is not missed.
@@ -79,7 +79,7 @@ impl Outbox {
         }
     }
 
-    /// Accepts no more frames, and waits until the peer has received all. Returns `false` if the connection
+    /// Stops accepting frames, and waits until the peer has received all queued ones. Returns `false` if the connection
     /// was lost first.
     pub(super) async fn finish(&self) -> bool {
         {

@@ -22,8 +22,8 @@ pub(crate) enum ConnectionSide {
 }
 
 impl Link {
-    /// Does the version handshake and opens the streams, within the configured time. On failure it closes the
-    /// connection and tells the peer the reason.
+    /// Performs the version handshake and opens the streams, within `config.handshake_timeout`. On failure, closes the
+    /// connection and sends the reason to the peer.
     pub(crate) async fn establish(
         connection: Connection,
         side: ConnectionSide,
@@ -139,7 +139,7 @@ async fn accept_stream(connection: &Connection) -> Result<(MessageClass, RecvStr
     }
 }
 
-/// The close code that the peer gets when the handshake fails on this side.
+/// Returns the close code to send to the peer when the handshake fails on this side with `error`.
 fn close_code(error: &HelloError) -> CloseCode {
     match error {
         HelloError::Cluster { .. } => CloseCode::Cluster,

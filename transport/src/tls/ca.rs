@@ -19,9 +19,10 @@ use super::{
 };
 use crate::error::{SealError, TlsError};
 
-/// A copy of the certificate, for people and other programs.
+/// The name of the file that holds a copy of the CA's certificate, for people and other programs.
 const CERT_FILE: &str = "ca.pem";
-/// Holds the key together with the CA's certificates, so that a renewal replaces them atomically.
+/// The name of the file that holds the CA's key together with its certificates, so that a renewal replaces them
+/// atomically.
 const KEY_FILE: &str = "ca.key";
 const BEGIN_CERTIFICATE: &str = "-----BEGIN CERTIFICATE-----";
 const END_CERTIFICATE: &str = "-----END CERTIFICATE-----";
@@ -39,7 +40,8 @@ pub struct Validity {
 }
 
 impl Validity {
-    /// From one day ago, for clocks that are behind, until `duration` from now, at most twenty years.
+    /// Returns a period that starts one day ago, to allow for clocks that are behind, and ends `duration` from now.
+    /// `duration` is capped at twenty years.
     pub fn from_duration(duration: Duration) -> Self {
         let now = SystemTime::now();
         Self { not_before: now - CLOCK_SKEW, not_after: now + duration.min(YEAR * CA_YEARS) }
@@ -98,17 +100,17 @@ impl CaCert {
         Ok(Self { der, pem: pem.to_owned(), cluster })
     }
 
-    /// The certificate in PEM format.
+    /// Returns the certificate in PEM format.
     pub fn pem(&self) -> &str {
         &self.pem
     }
 
-    /// The name of the CA's cluster.
+    /// Returns the name of the CA's cluster.
     pub fn cluster(&self) -> &str {
         &self.cluster
     }
 
-    /// SHA-256 of the certificate.
+    /// Returns the SHA-256 fingerprint of the certificate.
     pub fn fingerprint(&self) -> Fingerprint {
         Fingerprint::of(&self.der)
     }
@@ -150,16 +152,17 @@ impl fmt::Debug for ClusterCa {
     }
 }
 
-/// The CA that was renewed.
+/// The CA that a renewal has replaced.
 #[derive(Clone)]
 pub(super) struct PreviousCa {
     pub(super) cert: CaCert,
-    /// The certificate in PEM format by which it confirms its successor.
+    /// The certificate, in PEM format, that the previous CA signed to confirm its successor.
     pub(super) proof: String,
 }
 
 impl PreviousCa {
-    /// Reads it from a text of [`ClusterCa::certificates`]; `None` if the renewal has ended.
+    /// Parses the previous CA from the output of [`ClusterCa::certificates`]. Returns `None` if the text contains no
+    /// previous CA, as after the end of a renewal.
     fn read(certificates: &str) -> Result<Option<Self>, TlsError> {
         let mut texts = certificate_texts(certificates).skip(1);
         let (Some(proof), Some(cert)) = (texts.next(), texts.next()) else { return Ok(None) };
@@ -221,13 +224,13 @@ impl ClusterCa {
         Ok(Self { cert, key, previous: PreviousCa::read(certificates)? })
     }
 
-    /// The private key in PEM format. Keep it secret: with it, anyone can issue a certificate for a controller.
+    /// Returns the private key in PEM format. Keep it secret: with it, anyone can issue a certificate for a controller.
     pub fn key_pem(&self) -> String {
         self.key.serialize_pem()
     }
 
-    /// Writes `ca.key` (mode 0600) and `ca.pem` to `dir` (mode 0700), each atomically. The first is complete by itself, so a
-    /// crash at any moment leaves either the earlier CA there or this one.
+    /// Writes `ca.key` (mode 0600) and `ca.pem` to `dir` (mode 0700), each atomically. `ca.key` holds the complete CA,
+    /// so a crash at any moment leaves either the old or the new CA in `dir`.
     ///
     /// # Errors
     ///
@@ -239,7 +242,8 @@ impl ClusterCa {
         self.complete(dir)
     }
 
-    /// Writes `ca.pem` again if a crash has interrupted [`ClusterCa::save`] before that.
+    /// Rewrites `ca.pem` if it is missing or out of date, as when a crash interrupted [`ClusterCa::save`] before it
+    /// wrote that file.
     ///
     /// # Errors
     ///
@@ -261,7 +265,7 @@ impl ClusterCa {
         key.wrap_key(&self.wrapping_key())
     }
 
-    /// Reads a key that [`ClusterCa::wrap_key`] has encrypted.
+    /// Decrypts a key that [`ClusterCa::wrap_key`] has encrypted.
     ///
     /// # Errors
     ///
@@ -270,7 +274,8 @@ impl ClusterCa {
         SealingKey::unwrap_key(wrapped, &self.wrapping_key())
     }
 
-    /// The key that the members of a gang share from one start to the next. All who have the CA's key derive the same.
+    /// Derives the key that the members of a gang share until the gang's next start. `start` identifies the current
+    /// start. Every process that has the CA's key derives the same key.
     pub fn gang_key(&self, start: &[u8]) -> SealingKey {
         SealingKey::derived(self.key.serialized_der(), &[b"members of a gang: ", start].concat())
     }
@@ -279,22 +284,23 @@ impl ClusterCa {
         self.sealing_key(b"keys of stored secrets")
     }
 
-    /// The secret of a token. It depends only on the CA's key and `seed`, so every controller derives the same one.
+    /// Derives the secret of a token. The secret depends only on the CA's key and `seed`, so every controller derives
+    /// the same one.
     pub fn token_secret(&self, seed: &[u8]) -> SealingKey {
         self.sealing_key(&[b"tidegate token ", seed].concat())
     }
 
-    /// A key that everyone who has the CA's key can derive.
+    /// Derives a key for `purpose` from the CA's private key. Every process that has the CA's key derives the same key.
     pub(super) fn sealing_key(&self, purpose: &[u8]) -> SealingKey {
         SealingKey::derived(self.key.serialized_der(), purpose)
     }
 
-    /// The CA's public certificate.
+    /// Returns the CA's public certificate.
     pub fn cert(&self) -> &CaCert {
         &self.cert
     }
 
-    /// SHA-256 of the certificate.
+    /// Returns the SHA-256 fingerprint of the certificate.
     pub fn fingerprint(&self) -> Fingerprint {
         self.cert.fingerprint()
     }
@@ -308,7 +314,7 @@ impl ClusterCa {
         self.issue_within(role, name, Validity::from_duration(valid_for))
     }
 
-    /// As [`ClusterCa::issue`], with an explicit start and end.
+    /// Issues an identity like [`ClusterCa::issue`], but with an explicit validity period.
     ///
     /// # Errors
     ///
@@ -319,8 +325,8 @@ impl ClusterCa {
         Identity::from_pem(&format!("{cert}{}", key.serialize_pem()))
     }
 
-    /// Issues a certificate in PEM format for a public key. During a renewal it appends the proof that the former CA has
-    /// confirmed this one.
+    /// Issues a certificate in PEM format for a public key. During a renewal, appends the proof that the previous CA
+    /// has confirmed this CA.
     pub(super) fn certify(
         &self,
         role: PeerRole,
@@ -355,7 +361,7 @@ fn do_not_match() -> TlsError {
     TlsError::Certificate { reason }
 }
 
-/// What the certificate of a cluster's CA says.
+/// Builds the certificate parameters for the CA of `cluster`.
 pub(super) fn build_ca_params(cluster: &str) -> Result<CertificateParams, TlsError> {
     let validity = Validity::from_duration(YEAR * CA_YEARS);
     let mut params = build_params(&format!("Tidegate cluster {cluster}"), &ca_uri(cluster), validity)?;
@@ -364,7 +370,7 @@ pub(super) fn build_ca_params(cluster: &str) -> Result<CertificateParams, TlsErr
     Ok(params)
 }
 
-/// The certificates in a PEM text, each as a text of its own.
+/// Splits a PEM text into its certificates, and returns each as a separate PEM string.
 pub(super) fn certificate_texts(pem: &str) -> impl Iterator<Item = String> + '_ {
     let part = |part: &str| Some(format!("{}\n", &part[part.find(BEGIN_CERTIFICATE)?..]));
     pem.split_inclusive(END_CERTIFICATE).filter_map(part)

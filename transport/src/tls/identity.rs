@@ -62,22 +62,22 @@ impl Identity {
         Ok(Self { id: peer_id(leaf)?, not_after: not_after(leaf)?, pem: pem.to_owned(), chain, key })
     }
 
-    /// The name, role and cluster in the certificate.
+    /// Returns the name, role and cluster that the certificate states.
     pub fn id(&self) -> &PeerId {
         &self.id
     }
 
-    /// When the certificate expires. Replace it well before.
+    /// Returns the time at which the certificate expires. Replace the identity well before then.
     pub fn not_after(&self) -> SystemTime {
         self.not_after
     }
 
-    /// Whether `authority` itself has issued the certificate, and it is valid now.
+    /// Returns `true` if the certificate was issued directly by `authority` and is valid now.
     pub fn is_from(&self, authority: &CaCert) -> bool {
         self.chain.first().is_some_and(|leaf| is_issued_by(leaf, &[], authority.der()))
     }
 
-    /// Certificate and private key in PEM format. Keep it secret.
+    /// Returns the certificate and the private key in PEM format. Keep the text secret.
     pub fn pem(&self) -> &str {
         &self.pem
     }
@@ -115,7 +115,8 @@ impl Identity {
     }
 }
 
-/// Whether a CA vouches for a certificate that is valid now, directly or by the certificates that came with it.
+/// Returns `true` if `cert` is valid now and was issued by `authority`, either directly or through the intermediate
+/// certificates in `chain`.
 pub(super) fn is_issued_by(
     cert: &CertificateDer<'_>,
     chain: &[CertificateDer<'_>],
@@ -130,7 +131,7 @@ pub(super) fn is_issued_by(
     verify_server_cert_signed_by_trust_anchor(&parsed, &roots, chain, UnixTime::now(), algorithms).is_ok()
 }
 
-/// The peer that a certificate names. Verify the certificate first, unless it is our own.
+/// Returns the ID of the peer that `cert` names. Verify the certificate first, unless it is this process's own.
 pub(super) fn peer_id(cert: &CertificateDer<'_>) -> Result<PeerId, TlsError> {
     only_uri(cert)?.parse()
 }
@@ -143,7 +144,8 @@ fn parse<'a>(cert: &'a CertificateDer<'_>) -> Result<X509Certificate<'a>, TlsErr
     }
 }
 
-/// The only URI among the certificate's alternative names; several would be ambiguous.
+/// Returns the URI that is the certificate's only subject alternative name. Fails if there are several names, which
+/// would be ambiguous.
 pub(super) fn only_uri(cert: &CertificateDer<'_>) -> Result<String, TlsError> {
     let parsed = parse(cert)?;
     let names = parsed
@@ -158,12 +160,12 @@ pub(super) fn only_uri(cert: &CertificateDer<'_>) -> Result<String, TlsError> {
     }
 }
 
-/// The certificate's public key in DER format.
+/// Returns the certificate's public key in DER format.
 pub(super) fn public_key(cert: &CertificateDer<'_>) -> Result<Vec<u8>, TlsError> {
     Ok(parse(cert)?.public_key().raw.to_vec())
 }
 
-/// Whether one of the certificate's alternative names is a URI that `is_wanted`.
+/// Returns `true` if one of the certificate's subject alternative names is a URI for which `is_wanted` returns `true`.
 pub(super) fn has_uri(cert: &CertificateDer<'_>, is_wanted: fn(&str) -> bool) -> bool {
     let Ok(parsed) = parse(cert) else { return false };
     let Ok(Some(names)) = parsed.subject_alternative_name() else { return false };

@@ -1,4 +1,4 @@
-//! Names of peers in certificates: `tidegate://<cluster>/<role>/<name>` is the only URI in each.
+//! Defines how certificates name peers. The only URI in a peer's certificate is `tidegate://<cluster>/<role>/<name>`.
 
 use std::{fmt, str::FromStr};
 
@@ -10,7 +10,7 @@ const MAX_NAME_BYTES: usize = 128;
 /// The role of a process in its cluster.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, PartialOrd, Ord, Hash)]
 pub enum PeerRole {
-    /// Replicates the log and controls agents.
+    /// A controller, which replicates the log and controls agents.
     Controller,
     /// An agent, which executes runs for controllers.
     Worker,
@@ -48,7 +48,7 @@ impl FromStr for PeerRole {
 pub struct PeerId {
     pub cluster: String,
     pub role: PeerRole,
-    /// Unique among the names of this role.
+    /// The peer's name, which is unique among the peers with the same role.
     pub name: String,
 }
 
@@ -83,18 +83,18 @@ impl FromStr for PeerId {
     }
 }
 
-/// The URI in the certificate of a cluster's CA.
+/// Returns the URI that the certificate of `cluster`'s CA contains.
 pub(super) fn ca_uri(cluster: &str) -> String {
     format!("{SCHEME}{cluster}")
 }
 
-/// The cluster that a CA's URI names, if it is valid.
+/// Returns the name of the cluster in a CA's URI, or `None` if `uri` is not a valid CA URI.
 pub(super) fn ca_cluster(uri: &str) -> Option<&str> {
     uri.strip_prefix(SCHEME).filter(|cluster| check_name(cluster).is_ok())
 }
 
-/// The URI in the certificates of a cluster's HTTPS servers. No peer has it, so that the certificate of a node does not
-/// pass for that of a server.
+/// Returns the URI that the certificates of `cluster`'s HTTPS servers contain. No peer has this URI, so a node's
+/// certificate cannot be used as a server's.
 pub(super) fn web_uri(cluster: &str) -> String {
     format!("{SCHEME}{cluster}/web")
 }

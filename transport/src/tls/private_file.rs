@@ -11,7 +11,7 @@ use tidegate_os::atomic_file::{self, Durability};
 
 use crate::error::TlsError;
 
-/// Certificate and key files have a few kilobytes; larger files are refused.
+/// The maximum size of a certificate or key file. Real ones have a few kilobytes; larger files are refused.
 const MAX_FILE_BYTES: u64 = 256 * 1024;
 
 /// Creates `dir` and missing parents, accessible only to the owner.
@@ -25,7 +25,7 @@ pub(super) fn write(path: &Path, text: &str, mode: u32) -> Result<(), TlsError> 
     atomic_file::write(path, text, mode, Durability::Synced).map_err(|error| TlsError::file(path, error))
 }
 
-/// Reads a text file of limited size.
+/// Reads a text file of at most `MAX_FILE_BYTES`.
 pub(super) fn read(path: &Path) -> Result<String, TlsError> {
     let mut text = String::new();
     let file = File::open(path).map_err(|error| TlsError::file(path, error))?;
@@ -36,12 +36,13 @@ pub(super) fn read(path: &Path) -> Result<String, TlsError> {
     Ok(text)
 }
 
-/// As [`read`], but refuses a file that other users may read.
+/// Reads a file like [`read`], but refuses it if other users may read it.
 pub(super) fn read_secret(path: &Path) -> Result<String, TlsError> {
     read_unless(0o077, path)
 }
 
-/// As [`read_secret`], but the file's group may read it, as Debian's group `ssl-cert` reads the keys of services.
+/// Reads a file like [`read_secret`], but allows the file's group to read it, as Debian's group `ssl-cert` does with
+/// the keys of services.
 pub(super) fn read_service_key(path: &Path) -> Result<String, TlsError> {
     read_unless(0o007, path)
 }

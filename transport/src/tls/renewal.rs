@@ -1,7 +1,8 @@
-//! Replaces the CA of a cluster by one with a new key, while the cluster runs.
+//! Replaces the CA of a running cluster with one that has a new key.
 //!
-//! The former CA signs a second certificate over the new key: the proof. It goes with every certificate that the new
-//! CA issues until the renewal has ended, so those who know only the former CA accept them.
+//! The previous CA signs a second certificate for the new key, called the proof. Until the renewal has ended, the proof
+//! accompanies every certificate that the new CA issues, so peers that know only the previous CA accept those
+//! certificates.
 
 use rcgen::KeyPair;
 use rustls::pki_types::{CertificateDer, pem::PemObject};
@@ -15,7 +16,7 @@ use crate::error::{SealError, TlsError};
 const SEALED: &[u8] = b"successor of the authority";
 
 impl ClusterCa {
-    /// Makes the CA that replaces this one, with a new key.
+    /// Creates the CA that replaces `self`, with a new key.
     ///
     /// # Errors
     ///
@@ -30,12 +31,12 @@ impl ClusterCa {
         Ok(Self { cert, key, previous: Some(PreviousCa { cert: self.cert.clone(), proof }) })
     }
 
-    /// The CA that this one replaces, until the renewal has ended.
+    /// Returns the certificate of the CA that `self` replaces, or `None` if no renewal is in progress.
     pub fn previous(&self) -> Option<&CaCert> {
         self.previous.as_ref().map(|previous| &previous.cert)
     }
 
-    /// This CA alone, as after the end of the renewal.
+    /// Returns a copy of this CA without its predecessor, as it is after the end of the renewal.
     ///
     /// # Errors
     ///
@@ -44,19 +45,20 @@ impl ClusterCa {
         Ok(Self { cert: self.cert.clone(), key: KeyPair::from_pem(&self.key_pem())?, previous: None })
     }
 
-    /// The CAs whose certificates are accepted, this one first.
+    /// Returns the CAs whose certificates are accepted: this CA first, then the previous CA during a renewal.
     pub fn trusted(&self) -> Vec<CaCert> {
         [Some(&self.cert), self.previous()].into_iter().flatten().cloned().collect()
     }
 
-    /// The CA's certificate in PEM format, followed by the proof and the former CA until the renewal has ended.
+    /// Returns the CA's certificate in PEM format. During a renewal, it is followed by the proof and the previous CA's
+    /// certificate.
     pub fn certificates(&self) -> String {
         let previous =
             self.previous.as_ref().map(|previous| format!("{}{}", previous.proof, previous.cert.pem()));
         format!("{}{}", self.cert.pem(), previous.unwrap_or_default())
     }
 
-    /// Encrypts the CA that replaces this one, for all who have this one's key.
+    /// Encrypts the key and certificates of `successor` so that only holders of this CA's key can read them.
     ///
     /// # Errors
     ///
@@ -66,7 +68,7 @@ impl ClusterCa {
         self.sealing_key(SEALED).seal(SEALED, text.as_bytes())
     }
 
-    /// Reads what [`ClusterCa::seal_successor`] has encrypted.
+    /// Decrypts a CA that [`ClusterCa::seal_successor`] has encrypted.
     ///
     /// # Errors
     ///
@@ -77,8 +79,8 @@ impl ClusterCa {
         Self::from_pem(&text, &text)
     }
 
-    /// What an HTTPS server sends after its own certificate. The CA itself comes last. While it is renewed, the former
-    /// one is there too, for clients that know nothing but its fingerprint.
+    /// Builds the certificate chain that an HTTPS server sends after its own certificate. This CA comes last. During a
+    /// renewal the chain also contains the previous CA, for clients that know only that CA's fingerprint.
     pub(super) fn build_chain(&self) -> Result<Vec<CertificateDer<'static>>, TlsError> {
         let mut chain = Vec::new();
         if let Some(PreviousCa { cert, proof }) = &self.previous {

@@ -1,4 +1,5 @@
-//! Certificates over keys that other machines made. A machine signs a request with its key, and never sends the key.
+//! Issues certificates for keys that other machines generated. A machine signs a certificate request with its key, and
+//! never sends the key.
 
 use std::{fmt, path::Path, time::Duration};
 
@@ -11,7 +12,7 @@ use rustls::pki_types::{CertificateDer, pem::PemObject};
 use super::{ClusterCa, Identity, PeerRole, Validity, identity, private_file};
 use crate::error::TlsError;
 
-/// The requests of [`MachineKey`] have about 500 bytes.
+/// The maximum size of a certificate request. The requests of [`MachineKey`] have about 500 bytes.
 const MAX_REQUEST_BYTES: usize = 8 << 10;
 
 /// The private key of a machine. It stays the same when certificates are renewed.
@@ -24,7 +25,7 @@ impl fmt::Debug for MachineKey {
 }
 
 impl MachineKey {
-    /// Makes a new key.
+    /// Generates a new key.
     ///
     /// # Errors
     ///
@@ -51,8 +52,8 @@ impl MachineKey {
         private_file::write(path, &self.0.serialize_pem(), 0o600)
     }
 
-    /// A request for a certificate, in PEM format. `name` is for people who read the request: the CA chooses the name
-    /// in the certificate.
+    /// Creates a certificate signing request in PEM format. `name` is only for people who read the request: the CA
+    /// chooses the name in the certificate.
     ///
     /// # Errors
     ///
@@ -64,7 +65,7 @@ impl MachineKey {
         Ok(params.serialize_request(&self.0)?.pem()?)
     }
 
-    /// Joins this key with its certificate, which is in PEM format.
+    /// Combines this key with its `certificate`, which is in PEM format, into an `Identity`.
     ///
     /// # Errors
     ///
@@ -80,7 +81,7 @@ impl MachineKey {
     }
 }
 
-/// A certificate that the CA made for a request.
+/// A certificate that the CA has issued in response to a signing request.
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub struct SignedCertificate {
     /// The certificate in PEM format.
@@ -90,8 +91,8 @@ pub struct SignedCertificate {
 }
 
 impl ClusterCa {
-    /// Makes a certificate for the key that has signed `request`, valid from now for `valid_for`. The names in the request are
-    /// ignored.
+    /// Issues a certificate for the key that has signed `request`, valid from now for `valid_for`. The names in the
+    /// request are ignored.
     ///
     /// # Errors
     ///
@@ -109,7 +110,8 @@ impl ClusterCa {
     }
 }
 
-/// SHA-256 of the public key in a request that is in PEM format. The request proves that its sender has the private key.
+/// Returns the SHA-256 digest of the public key in a PEM-encoded certificate request. The request's signature proves
+/// that its sender has the private key.
 ///
 /// # Errors
 ///

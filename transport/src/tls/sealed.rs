@@ -1,5 +1,5 @@
-//! Encrypts secrets for storage. The key of all secrets is itself stored, encrypted for those who have the key of the
-//! cluster's CA.
+//! Encrypts secrets for storage. The key that encrypts all secrets is stored too, encrypted so that only holders of the
+//! cluster CA's key can read it.
 
 use std::fmt;
 
@@ -24,7 +24,7 @@ impl fmt::Debug for SealingKey {
 }
 
 impl SealingKey {
-    /// Makes a new key.
+    /// Generates a random key.
     ///
     /// # Errors
     ///
@@ -35,12 +35,12 @@ impl SealingKey {
         Ok(Self(bytes))
     }
 
-    /// The key as hexadecimal digits, for a process that must have it too. The text is as secret as the key.
+    /// Encodes the key as hexadecimal digits, to pass it to another process. The text is as secret as the key.
     pub fn to_text(&self) -> String {
         HEXLOWER.encode(&self.0)
     }
 
-    /// Reads the text that [`SealingKey::to_text`] makes.
+    /// Parses a key from the output of [`SealingKey::to_text`].
     ///
     /// # Errors
     ///
@@ -50,7 +50,7 @@ impl SealingKey {
         bytes.and_then(|bytes| bytes.try_into().ok()).map(Self).ok_or(SealError::Unreadable)
     }
 
-    /// The key that `secret` and `purpose` determine.
+    /// Derives a key deterministically from `secret` and `purpose`.
     pub(super) fn derived(secret: &[u8], purpose: &[u8]) -> Self {
         Self(tag(secret, &[purpose]))
     }
@@ -89,7 +89,7 @@ impl SealingKey {
         Ok(value)
     }
 
-    /// This key, encrypted with another one.
+    /// Encrypts this key with the key `with`.
     pub(super) fn wrap_key(&self, with: &SealingKey) -> Result<Vec<u8>, SealError> {
         with.seal(b"sealing key", &self.0)
     }

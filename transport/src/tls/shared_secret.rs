@@ -1,16 +1,16 @@
-//! A CA that follows from a secret, for peers that share one and exchange no files.
+//! Derives a CA from a shared secret, for peers that exchange no files.
 
 use rcgen::{KeyPair, PKCS_ED25519};
 
 use super::{CaCert, ClusterCa, ca::build_ca_params, name::check_name};
 use crate::error::TlsError;
 
-/// What precedes the seed of an Ed25519 key in PKCS #8 (RFC 8410).
+/// The bytes that precede the seed of an Ed25519 key in PKCS #8 (RFC 8410).
 const BEFORE_SEED: [u8; 16] = [0x30, 0x2e, 2, 1, 0, 0x30, 5, 6, 3, 0x2b, 0x65, 0x70, 4, 0x22, 4, 0x20];
 
 impl ClusterCa {
-    /// The CA of all processes that know `secret`. Their copies have the same name and key, so each accepts the identities that
-    /// the others issue. The secret must be random: a certificate lets anyone test guesses.
+    /// Derives a CA from `secret`. All processes that know the secret derive a CA with the same name and key, so each
+    /// accepts the identities that the others issue. The secret must be random: a certificate lets anyone test guesses.
     ///
     /// # Errors
     ///

@@ -26,7 +26,7 @@ use super::{
 };
 use crate::error::TlsError;
 
-/// Peers that do not name this protocol are refused before the version handshake.
+/// The ALPN protocol name. Peers that do not offer it are refused before the version handshake.
 const ALPN: &[u8] = b"tidegate";
 
 /// rustls configurations for one identity.
@@ -38,8 +38,8 @@ pub(crate) struct TlsConfigs {
 }
 
 impl TlsConfigs {
-    /// Configurations that present `identity` and trust only these CAs of its cluster. As a server they accept the
-    /// roles in `accept`.
+    /// Builds configurations that present `identity` and trust only `authorities`, which must belong to the identity's
+    /// cluster. The server configuration accepts only peers with a role in `accept`.
     pub(crate) fn new(
         identity: &Identity,
         authorities: &[CaCert],
@@ -66,7 +66,7 @@ impl TlsConfigs {
         })
     }
 
-    /// The configuration for dialing a peer that must have this role.
+    /// Returns the configuration for dialling a peer that must have the role `expected`.
     pub(crate) fn client(&self, expected: PeerRole) -> Arc<ClientConfig> {
         match expected {
             PeerRole::Controller => self.to_controller.clone(),
@@ -83,12 +83,12 @@ impl TlsConfigs {
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub(crate) struct VerifiedPeer {
     pub(crate) id: PeerId,
-    /// The CA that vouches for it.
+    /// The fingerprint of the CA against which the peer's certificate was verified.
     pub(crate) authority: Fingerprint,
 }
 
-/// Identifies the peer of a completed handshake, and the first of the trusted CAs that vouches for it. `chain` must
-/// come from that handshake.
+/// Identifies the peer of a completed handshake, and the first CA in `trusted` against which its certificate verifies.
+/// `chain` must come from that handshake.
 pub(crate) fn identify(chain: &[CertificateDer<'_>], trusted: &[CaCert]) -> Result<VerifiedPeer, TlsError> {
     let unusable = |reason: &str| TlsError::Certificate { reason: reason.to_owned() };
     let (leaf, rest) = chain.split_first().ok_or_else(|| unusable("the peer sent no certificate"))?;
@@ -137,7 +137,7 @@ fn build_server_config(
     Ok(config)
 }
 
-/// What a certificate must state, besides being valid and signed by the CA.
+/// The cluster and roles that a peer's certificate must match, besides being valid and signed by the CA.
 #[derive(Debug)]
 struct ExpectedPeer {
     cluster: String,
@@ -161,7 +161,8 @@ fn refuse(why: TlsError) -> Error {
     Error::InvalidCertificate(CertificateError::Other(OtherError(Arc::new(ReadableTlsError(why)))))
 }
 
-/// rustls shows this cause with `Debug`, also to the peer, so `Debug` must print the readable message.
+/// A `TlsError` whose `Debug` output is the readable message. rustls formats the cause of an error with `Debug`, also
+/// for the peer.
 struct ReadableTlsError(TlsError);
 
 impl fmt::Debug for ReadableTlsError {

@@ -1,4 +1,5 @@
-//! Certificates for HTTPS. The cluster's CA issues them, or the operator has files from another CA.
+//! Certificates for HTTPS. They are either issued by the cluster's CA, or loaded from files that the operator has from
+//! another CA.
 //!
 //! Tidegate's own clients know the cluster's CA, and accept its servers at any address. Other clients, such as
 //! browsers, compare the address with the names in the certificate.
@@ -33,17 +34,18 @@ use super::{
 };
 use crate::error::TlsError;
 
-/// Renewed certificates replace each other while the server runs, so a short validity costs nothing.
+/// The validity period of an HTTPS certificate. Certificates are renewed while the server runs, so a short period costs
+/// nothing.
 const VALID: Duration = Duration::from_secs(90 * 86_400);
 const HTTP: &[u8] = b"http/1.1";
-/// Clients that trust the cluster's CA name this protocol beside HTTP. They get the cluster's certificate even
-/// if the operator has configured another one for browsers.
+/// The ALPN protocol name that clients offer besides HTTP if they trust the cluster's CA. These clients get the
+/// cluster's certificate even if the operator has configured another one for browsers.
 const CLUSTER: &[u8] = b"tidegate-web";
 
 /// A certificate for HTTPS with its chain and key.
 pub struct WebIdentity {
     key: Arc<CertifiedKey>,
-    /// Known only of certificates that this cluster's CA has issued.
+    /// The certificate's validity period if this cluster's CA issued it, otherwise `None`.
     issued: Option<Validity>,
 }
 
@@ -64,7 +66,7 @@ impl ClusterCa {
         self.issue_web_within(names, Validity::from_duration(VALID))
     }
 
-    /// As [`ClusterCa::issue_web`], with an explicit start and end.
+    /// Issues a server certificate like [`ClusterCa::issue_web`], but with an explicit validity period.
     ///
     /// # Errors
     ///
@@ -117,13 +119,14 @@ impl WebIdentity {
         Ok(Self { key, issued: None })
     }
 
-    /// When the certificate expires; `None` if it cannot be parsed.
+    /// Returns the time at which the certificate expires, or `None` if the certificate cannot be parsed.
     pub fn not_after(&self) -> Option<SystemTime> {
         super::identity::not_after(self.key.cert.first()?).ok()
     }
 
-    /// Whether a certificate of the cluster must be replaced: a third of its validity is left, it was made while the
-    /// clock was wrong, or `authority` did not issue it as it is now.
+    /// Returns `true` if the certificate must be replaced: at most a third of its validity is left, it is not valid yet
+    /// because the clock was wrong when it was issued, or its chain is not the current chain of `authority`. Always
+    /// returns `false` for a certificate that was loaded from files.
     pub fn is_due(&self, authority: &ClusterCa, now: SystemTime) -> bool {
         let Some(Validity { not_before, not_after }) = self.issued else { return false };
         let whole = not_after.duration_since(not_before).unwrap_or_default();

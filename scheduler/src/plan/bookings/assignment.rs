@@ -1,6 +1,7 @@
-//! Chooses the GPUs of the bookings by number.
+//! Chooses the GPUs for bookings that reserve a number of GPUs.
 //!
-//! The choice is stored and changes only when a GPU can no longer serve, because runs have been kept off it in the meantime.
+//! The choice is stored, and changes only when a GPU can no longer be used, because runs have been kept off the chosen
+//! GPUs in the meantime.
 
 use super::PlannedBooking;
 use crate::booking::{BookedResources, BookingWindow};
@@ -14,22 +15,23 @@ use std::cmp::Reverse;
 use std::collections::{BTreeMap, BTreeSet};
 use std::sync::Arc;
 
-/// What it costs to book a GPU. The least is best.
+/// The cost of booking a particular GPU. A smaller value is better.
 #[derive(Clone, Copy, PartialEq, Eq, PartialOrd, Ord)]
 enum Disturbance {
     None,
     /// A run that may cross the booking is stopped.
     Stops,
-    /// A run is stopped that never agreed to that, and may lose all its work.
+    /// A run that never agreed to cross a booking is stopped, and may lose all its work.
     LosesWork,
-    /// A process outside Tidegate uses the GPU, and no notice ends that.
+    /// A process outside Tidegate uses the GPU, and the scheduler cannot stop it.
     Foreign,
 }
 
-/// Gives each booking by number enough working GPUs for its next window. `bookings` are sorted by the start of that window.
+/// Assigns enough working GPUs to each booking of a number of GPUs for its next window. `bookings` must be sorted by
+/// the start of that window.
 ///
-/// Named nodes come first, and then the earlier window. In that order a greedy choice succeeds whenever the GPUs suffice at
-/// every moment.
+/// Bookings of named nodes come first, and then the booking with the earlier window. In that order a greedy choice
+/// succeeds whenever the GPUs suffice at every moment.
 pub(super) fn assign_gpus(input: &PlanInput<'_>, bookings: &mut [PlannedBooking]) {
     for at in 0..bookings.len() {
         let stored = &bookings[at].stored;
@@ -65,7 +67,7 @@ pub(super) fn assign_gpus(input: &PlanInput<'_>, bookings: &mut [PlannedBooking]
     }
 }
 
-/// Lists the GPUs that other bookings hold during the next window of the booking at `at`, as far as those come first.
+/// Lists the GPUs that bookings with higher precedence hold during the next window of `bookings[at]`.
 fn list_taken(input: &PlanInput<'_>, bookings: &[PlannedBooking], at: usize) -> BTreeMap<NodeId, Devices> {
     let window = bookings[at].stored.booking.list_windows_from(input.wall)[0];
     let mut taken: BTreeMap<NodeId, Devices> = BTreeMap::new();

@@ -1,4 +1,4 @@
-//! Finds the attempts that are in the way of a booking, and stops them in time.
+//! Finds the attempts that occupy the resources of a booking, and stops them in time.
 
 use super::PlannedBooking;
 use crate::command::PlanCommand;
@@ -38,10 +38,11 @@ pub(super) fn give_notice(input: &PlanInput<'_>, bookings: &[PlannedBooking], pl
 }
 
 impl PlannedBooking {
-    /// Lists the attempts of others that use the booked part of a node and are not stopping.
+    /// Lists the attempts on `node` that use the booked part, are not stopping, and do not belong to the booking's
+    /// holder.
     ///
-    /// Beside those on booked GPUs, these are as many others as it takes to free the part's CPUs and memory: first those that
-    /// end before the next window anyway, and then the newest.
+    /// In addition to the attempts on booked GPUs, the list has as many others as are needed to free the part's CPUs
+    /// and memory: first those that end before the next window anyway, and then the newest.
     pub(crate) fn list_intruders<'a>(&self, state: &'a State, node: NodeId) -> Vec<(Fence, &'a Attempt)> {
         let size = state.node(node).and_then(|node| Some(node.capacity(state.pool(node.pool)?)));
         let Some((size, part)) = size.zip(self.parts.get(&node)) else { return Vec::new() };
@@ -63,7 +64,8 @@ impl PlannedBooking {
         intruders
     }
 
-    /// Returns when an intruder must be asked to stop for one period, or `None` if it is a borrower that may stay.
+    /// Returns the time at which the intruding `attempt` must be requested to stop for `period`, or `None` if it is a
+    /// borrower that may stay.
     fn find_notice_time(
         &self,
         input: &PlanInput<'_>,

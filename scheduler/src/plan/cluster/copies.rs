@@ -1,20 +1,21 @@
-//! Decides whether the copies of files and history allow a change of members.
+//! Decides whether the controllers have enough copies of files and history to allow a membership change.
 //!
 //! A file is acknowledged once a majority of the voters has it. A new controller therefore votes only when it has all
-//! files, and a voter is removed only when a majority of the remaining ones has them. Each step is a separate change with
-//! its own survey, so a successor already receives new files during the survey for the removal. Only an unreachable voter
-//! is swapped for its successor in a single change.
+//! files, and a voter is removed only when a majority of the remaining voters has them. Each step is a separate change
+//! with its own scan, so a successor already receives new files during the scan for the removal. Only an unreachable
+//! voter is swapped for its successor in a single change.
 
 use crate::consensus::Members;
 use crate::controllers::FileSurvey;
 use crate::ids::ControllerId;
 
-/// Why a learner may not vote yet; `None` if it may.
+/// Returns the reason why `scan` does not allow the learner `id` to become a voter yet, or `None` if it does.
 pub(crate) fn delays_vote(scan: &FileSurvey, id: ControllerId) -> Option<String> {
     describe_missing(scan, id.0)
 }
 
-/// Why a voter may not be removed yet; `None` if it may. `is_reachable` says whether that voter is connected.
+/// Returns the reason why `scan` does not allow the voter `id` to be removed yet, or `None` if it does. `is_reachable`
+/// is whether that voter is connected.
 pub(crate) fn delays_removal(
     scan: &FileSurvey,
     members: &Members,

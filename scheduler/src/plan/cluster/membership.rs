@@ -1,8 +1,8 @@
-//! Finds the next step from the present members of the Raft group to the desired ones.
+//! Finds the next step from the current members of the Raft group to the desired ones.
 //!
-//! A new controller follows as a learner first, and votes once it has caught up, so that it never delays a majority. A
-//! controller that leaves is removed once its successor votes: in the same change, unless files must be copied (`copies.rs`).
-//! A leader transfers leadership before it leaves.
+//! A new controller starts as a learner, and becomes a voter once it has caught up, so that it never delays a majority.
+//! A controller that leaves is removed once its successor is a voter: in the same change, unless files must be copied
+//! (`copies.rs`). A leader transfers leadership before it leaves.
 
 use super::copies;
 use crate::consensus::{Members, MembershipChange, Progress, Role};
@@ -13,18 +13,18 @@ use crate::state::State;
 use crate::version;
 use std::collections::{BTreeMap, BTreeSet};
 
-/// A learner at most this many entries behind the committed ones has caught up.
+/// The maximum number of entries by which a member may lag behind the commit index and still count as caught up.
 const CAUGHT_UP: u64 = 100;
 
-/// What the leader knows of the Raft group.
+/// The leader's view of the Raft group, from which the next membership step is chosen.
 pub struct LeaderView<'a> {
     pub own: ControllerId,
     pub members: &'a Members,
     /// Index of the last committed entry.
     pub committed: u64,
-    /// How far each member's log has come, if that is known.
+    /// A function that returns a member's replication progress, or `None` if it is unknown.
     pub progress: &'a dyn Fn(ControllerId) -> Option<Progress>,
-    /// What the present members lack of files and history; `None` if the driver stores neither.
+    /// The files and history that the current members are missing, or `None` if the driver stores neither.
     pub survey: Option<&'a FileSurvey>,
 }
 
@@ -44,7 +44,7 @@ pub enum MembershipStep {
     Forget(ControllerId),
 }
 
-/// Whether every controller has the role that it should have.
+/// Returns `true` if every controller has its desired role, and the group has no other members.
 pub fn is_settled(state: &State, members: &Members) -> bool {
     let known = state.controllers().count();
     let fits = |(id, controller): (ControllerId, &Controller)| match controller.wish {
@@ -55,7 +55,7 @@ pub fn is_settled(state: &State, members: &Members) -> bool {
     known == members.voters.len() + members.learners.len() && state.controllers().all(fits)
 }
 
-/// The next step; `None` when there is nothing to do, or only to wait.
+/// Returns the next step towards the desired membership, or `None` if there is nothing to do or the leader must wait.
 pub fn next(state: &State, view: &LeaderView<'_>) -> Option<MembershipStep> {
     let members = view.members;
     if members.is_joint() && mutants::is(Mutant::StayJoint) {
@@ -120,8 +120,8 @@ pub fn next(state: &State, view: &LeaderView<'_>) -> Option<MembershipStep> {
     }
 }
 
-/// The controllers that are to be removed. Unreachable ones come first, because each live voter that goes before them brings the
-/// cluster closer to losing its majority.
+/// Lists the controllers that are to be removed. Unreachable ones come first, because each live voter that is removed
+/// before them brings the cluster closer to losing its majority.
 fn list_leaving(state: &State, view: &LeaderView<'_>) -> Vec<ControllerId> {
     let leaving = state.controllers().filter(|(_, controller)| controller.wish == DesiredRole::Leaving);
     let (connected, unreachable): (Vec<_>, Vec<_>) =
@@ -129,7 +129,8 @@ fn list_leaving(state: &State, view: &LeaderView<'_>) -> Vec<ControllerId> {
     [unreachable, connected].concat()
 }
 
-/// Why controllers do not vote yet, or are not removed yet, as text for people.
+/// Returns a human-readable reason for each controller that is not yet a voter although it should be, or is not yet
+/// removed.
 pub fn delays(state: &State, view: &LeaderView<'_>) -> BTreeMap<ControllerId, String> {
     let delay = |id: ControllerId, controller: &Controller| match controller.wish {
         DesiredRole::Voter if view.members.learners.contains(&id.0) => {
@@ -147,7 +148,7 @@ pub fn delays(state: &State, view: &LeaderView<'_>) -> BTreeMap<ControllerId, St
     state.controllers().filter_map(|(id, controller)| Some((id, delay(id, controller)?))).collect()
 }
 
-/// Why a learner may not vote yet.
+/// Returns the reason why the learner `id` may not become a voter yet, or `None` if it may.
 fn delays_vote(
     state: &State,
     view: &LeaderView<'_>,
@@ -163,7 +164,7 @@ fn delays_vote(
     copies::delays_vote(view.survey?, id)
 }
 
-/// Why a member may not be removed in one change with `steps`.
+/// Returns the reason why the member `id` may not be removed in the same change as `steps`, or `None` if it may.
 fn delays_removal(
     state: &State,
     view: &LeaderView<'_>,
@@ -192,13 +193,13 @@ fn delays_removal(
     copies::delays_removal(scan, view.members, id, view.is_connected(id.0))
 }
 
-/// Whether a controller can apply entries of the version in force. One that cannot stops as soon as it learns of that
-/// version, and never votes.
+/// Returns `true` if `controller` can apply entries of the cluster's current machine version. A controller that cannot
+/// stops as soon as it learns of that version, and never votes.
 fn supports_version(state: &State, controller: &Controller) -> bool {
     state.version() == version::FIRST || controller.card.supports >= state.version()
 }
 
-/// Whether a majority of the voters after these steps is heard.
+/// Returns `true` if a majority of the voters that remain after `steps` is connected.
 fn leaves_a_majority(steps: &[(u64, Role)], view: &LeaderView<'_>) -> bool {
     let promoted = steps.iter().filter(|(_, role)| *role == Role::Voter).map(|(id, _)| *id);
     let left = view
@@ -211,14 +212,17 @@ fn leaves_a_majority(steps: &[(u64, Role)], view: &LeaderView<'_>) -> bool {
     voters.iter().filter(|id| view.is_connected(**id)).count() * 2 > voters.len()
 }
 
-/// Whether a member is heard, and has nearly all committed entries.
+/// Returns `true` if the member with this `progress` is active, and has nearly all entries up to `committed`.
 pub(crate) fn has_caught_up(progress: &Progress, committed: u64) -> bool {
     // Raft counts a new member as active before it was heard at all.
     progress.active && progress.matched > 0 && progress.matched + CAUGHT_UP >= committed
 }
 
-/// The voter that leads after the present leader: one that stays, with the most entries. Any voter can end joint consensus.
-/// It must have caught up: Raft refuses all proposals during a transfer, and a failed one is repeated at once.
+/// Returns the voter that should take over from the current leader: one that stays in the group, with the most entries.
+/// Any voter can end joint consensus.
+///
+/// The successor must have caught up, because Raft refuses all proposals during a transfer, and a failed transfer is
+/// retried immediately.
 fn successor(state: &State, view: &LeaderView<'_>) -> Option<ControllerId> {
     let rank = |id: ControllerId| {
         let progress = (view.progress)(id).filter(|progress| has_caught_up(progress, view.committed))?;

@@ -4,7 +4,8 @@ use crate::command::PlanCommand;
 use crate::ids::RunId;
 use crate::plan::pass::{Plan, PlanInput};
 
-/// How many ended runs one pass checks. If users keep more than that, newer runs are not dropped either.
+/// The maximum number of ended runs that one pass checks. If users keep more than that, newer runs are not dropped
+/// either.
 const RUNS_PER_PASS: usize = 65_536;
 
 pub(crate) fn retain(input: &PlanInput<'_>, plan: &mut Plan) {

@@ -2,7 +2,8 @@
 
 use crate::state::State;
 
-/// The version that all controllers support, if it is above the one in force. `own` is what this controller supports.
+/// Returns the highest machine version that all controllers support, if it is above the cluster's current version.
+/// `own` is the version that this controller supports.
 pub fn next(state: &State, own: u32) -> Option<u32> {
     let all = state.controllers().map(|(_, known)| known.card.supports).min()?;
     Some(all.min(own)).filter(|to| *to > state.version())

@@ -1,4 +1,5 @@
-//! Decides what an attempt that waits for its children lends them, and finds the deadlocks that no loan can end.
+//! Decides which resources an attempt that waits for its children lends to them, and finds the deadlocks that no loan
+//! can resolve.
 
 use super::{HeldCapacity, youngest_stuck};
 use crate::command::LoanOffer;
@@ -10,11 +11,12 @@ use crate::time::Millis;
 use crate::version;
 use std::collections::BTreeSet;
 
-/// A place that has not become free in this time may be held for good, by an endpoint or by a reservation that waits for the
-/// lender.
+/// The time after which a waiting child no longer expects other capacity to become free. That capacity may be held
+/// indefinitely, by an endpoint or by a reservation that waits for the lender.
 const RELEASE_TIMEOUT: Millis = Millis::seconds(600);
 
-/// A loan that starts a child of the lender's run now. `waiting` has the attempts that wait for their children.
+/// Returns a loan from `lender` that starts a child of its run now, or `None` if there is none. `waiting` contains the
+/// attempts that wait for their children.
 pub fn offer(state: &State, lender: Fence, waiting: &BTreeSet<Fence>) -> Option<LoanOffer> {
     if state.version() < version::LOANS {
         return None;
@@ -34,8 +36,9 @@ pub fn offer(state: &State, lender: Fence, waiting: &BTreeSet<Fence>) -> Option<
     })
 }
 
-/// The children that this attempt must give up, because they, or the runs below them, need what waiting attempts hold and
-/// cannot lend: nodes, quota, or a share of a limit on running elements.
+/// Returns the children that `attempt` must give up because they are deadlocked: they, or their descendants, need
+/// resources that waiting attempts hold and cannot lend. Such resources are nodes, quota, or a share of a limit on
+/// running elements.
 pub fn deadlocked_children(state: &State, attempt: Fence, waiting: &BTreeSet<Fence>) -> Vec<RunId> {
     // A run that is held, or exceeds a limit by itself, waits for a person and not for its parent.
     let could_start = |id: &RunId| {
@@ -64,8 +67,10 @@ pub fn deadlocked_children(state: &State, attempt: Fence, waiting: &BTreeSet<Fen
     children.into_iter().collect()
 }
 
-/// The open runs for which an attempt waits. A child that only waits for its own children without being on a node, such as a
-/// pipeline, cannot lend to them, so they stand in its place.
+/// Returns the open runs for which `attempt` waits.
+///
+/// A child that only waits for its own children without being on a node, such as a pipeline, cannot lend to them, so
+/// its children are returned instead.
 fn find_awaited(state: &State, attempt: Fence) -> Vec<RunId> {
     fn collect(state: &State, parent: RunId, found: &mut Vec<RunId>) {
         for id in state.trees().children(parent) {
@@ -87,7 +92,8 @@ fn find_awaited(state: &State, attempt: Fence) -> Vec<RunId> {
     found
 }
 
-/// Whether a loan could start the child once all attempts on the lender's node wait or have ended.
+/// Returns `true` if a loan from `lender` could start `child` once all attempts on the lender's node are waiting or
+/// have ended.
 fn could_borrow(state: &State, lender: Fence, child: RunId, waiting: &BTreeSet<Fence>) -> bool {
     let is_single = state.run(child).is_some_and(|run| run.gang().is_none() && run.startable() > 0);
     let keeps = |fence: Fence, run: RunId| waiting.contains(&fence) && state.owner(run) != state.owner(child);
@@ -106,7 +112,7 @@ fn could_borrow(state: &State, lender: Fence, child: RunId, waiting: &BTreeSet<F
     state.version() >= version::LOANS && is_single && state.attempt(lender).is_some_and(can_host)
 }
 
-/// Whether the child can expect memory and GPUs that no waiting attempt holds.
+/// Returns `true` if `child` can expect to get memory and GPUs that no waiting attempt holds.
 fn has_other_place(state: &State, child: RunId, waiting: &BTreeSet<Fence>) -> bool {
     let Some(run) = state.run(child) else { return false };
     if run.elements.counts().placed == 0 && state.now().since(run.waits_since) >= RELEASE_TIMEOUT {
@@ -122,7 +128,7 @@ fn has_other_place(state: &State, child: RunId, waiting: &BTreeSet<Fence>) -> bo
     state.nodes().any(|(id, node)| (node.is_ready() || node.is_coming()) && has_capacity(id) == Some(true))
 }
 
-/// The capacity of a node without the attempts that keep their place.
+/// Returns the capacity of the node `id` minus the resources of the attempts for which `keeps` returns `true`.
 fn remaining_capacity(state: &State, id: NodeId, keeps: &dyn Fn(Fence, RunId) -> bool) -> Option<Resources> {
     let node = state.node(id)?;
     let mut kept = state.attempts_on(id).filter(|(fence, attempt)| keeps(*fence, attempt.slot.run));

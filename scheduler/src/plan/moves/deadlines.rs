@@ -16,7 +16,7 @@ use crate::state::runs::Run;
 use crate::time::Millis;
 use std::collections::BTreeMap;
 
-/// How many runs with a deadline one pass checks; the next pass begins with another run.
+/// The maximum number of runs with a deadline that one pass checks. The next pass starts with a different run.
 const RUNS_PER_PASS: usize = 1024;
 
 /// The dedicated pools to which the runs of each pool may move.
@@ -59,8 +59,10 @@ pub(crate) fn keep_deadlines<'a>(
     }
 }
 
-/// The run's deadline, if a change of VMs takes `change`. At least 1/40 of the work is counted for a change, so that
-/// long runs do not change VMs all the time.
+/// Returns the `Deadline` of `run`, given that moving to another VM takes `change`, or `None` if the run has no
+/// deadline or no expected time.
+///
+/// At least 1/40 of the work is counted for a move, so that long runs do not change VMs all the time.
 fn deadline(run: &Run, change: Millis) -> Option<Deadline> {
     let settings = run.terms.as_deref()?;
     let work = settings.expected_time?;
@@ -71,18 +73,20 @@ fn worked(run: &Run) -> Millis {
     run.terms.as_ref().map_or(Millis::default(), |settings| settings.worked)
 }
 
-/// Until when a run may wait for a low-priority VM if it can move to one of these dedicated pools after that.
+/// Returns the time until which `run` may wait for a low-priority VM, given that it can then move to one of the
+/// `dedicated` pools. Returns `None` if the run has no deadline or `dedicated` is empty.
 pub(crate) fn behind_at(run: &Run, dedicated: &[(PoolId, &Pool)]) -> Option<Millis> {
     let deadline = deadline(run, move_time(dedicated)?)?;
     Some(run.queued.after(deadline.behind_after(worked(run))).after(Millis(1)))
 }
 
-/// How long a run may need until it continues in one of these pools.
+/// Returns the time that a run may need to resume in one of the `dedicated` pools, which is their longest boot time.
 fn move_time(dedicated: &[(PoolId, &Pool)]) -> Option<Millis> {
     dedicated.iter().map(|(_, other)| other.usual_boot_time()).max()
 }
 
-/// Moves a run that waits for a low-priority VM once it is behind schedule and no VM is coming.
+/// Moves a run that waits for a low-priority VM to a dedicated pool, once the run is behind schedule and no VM is
+/// coming for it.
 fn wait_or_move(
     input: &PlanInput<'_>,
     index: &Index,
@@ -103,7 +107,7 @@ fn wait_or_move(
     }
 }
 
-/// Whether the run's pool has enough nodes on their way, or can request them.
+/// Returns `true` if `pool` has already requested enough nodes for `run`, or can request them.
 fn is_coming(index: &Index, run: &Run, pool: &Pool, growth: &mut Growth<'_>) -> bool {
     let demand = run.demand();
     let needed = u64::from(demand.members.div_ceil(elements_per_node(pool.capacity(), &demand.need)));
@@ -111,7 +115,8 @@ fn is_coming(index: &Index, run: &Run, pool: &Pool, growth: &mut Growth<'_>) -> 
     coming + growth.nodes(run.pool, pool) >= needed
 }
 
-/// Moves a run that waits for a dedicated VM to any other pool that has one, if none is coming.
+/// Moves a run that waits for a dedicated VM to any other pool that has a VM for it, unless its own pool is getting
+/// one.
 fn move_anywhere(
     input: &PlanInput<'_>,
     index: &Index,
@@ -128,7 +133,7 @@ fn move_anywhere(
     move_run(input, id, &anywhere, PoolsView::of(index), growth, plan);
 }
 
-/// Sends a run back to the low-priority pool from which it came, once it is far enough ahead of schedule.
+/// Sends `run` back to the low-priority pool from which it came, once it is far enough ahead of schedule.
 fn return_to_low_priority(input: &PlanInput<'_>, id: RunId, run: &Run, pool: &Pool, plan: &mut Plan) {
     let Some(settings) = run.terms.as_deref() else { return };
     let first = run.elements.placed().next().and_then(|(_, fence)| input.state.attempt(fence));

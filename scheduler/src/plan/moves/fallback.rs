@@ -1,5 +1,5 @@
-//! Moves runs from a pool that can get no node: to its fallbacks, back to their home, or to a dedicated pool if their
-//! low-priority VMs were evicted too often.
+//! Moves waiting runs out of a pool that can get no node: to the pool's fallbacks, back to the runs' home pool, or to a
+//! dedicated pool if their low-priority VMs were evicted too often.
 
 use super::routes::{FallbackRoute, Routes, fallback_delay};
 use super::run_moves::{MoveObstacle, find_dedicated_pools, find_obstacle, is_settled, may_take, move_run};
@@ -17,11 +17,11 @@ use crate::state::runs::Run;
 use crate::time::Millis;
 use std::collections::BTreeSet;
 
-/// How many runs of a pool move in one pass, and how many with the same demand are tried.
+/// The maximum number of a pool's runs that move in one pass, and also of runs with the same demand that are tried.
 const MOVES_PER_PASS: usize = 256;
-/// How many runs of a pool one pass tries to move.
+/// The maximum number of a pool's runs that one pass tries to move.
 const TRIES_PER_PASS: usize = 1024;
-/// How many waiting guests one pass checks; the next pass begins with another one.
+/// The maximum number of waiting guests that one pass checks. The next pass starts with a different guest.
 const GUESTS_PER_PASS: usize = 128;
 
 /// Moves the runs that a pool could not place to its fallbacks, in queue order.
@@ -51,8 +51,10 @@ pub(crate) fn fall_back(
     }
 }
 
-/// Moves waiting guests back to their home, or on to another of its fallbacks. Every pass does this, since the capacity
-/// that they wait for appears in other pools than the one that they are in.
+/// Moves waiting guests, which are runs outside the pool that they were submitted to, back to their home pool or on to
+/// another of its fallbacks.
+///
+/// Every pass does this, since the capacity that guests wait for appears in pools other than the one that they are in.
 pub(crate) fn move_guests(input: &PlanInput<'_>, index: &Index, growth: &mut Growth<'_>, plan: &mut Plan) {
     let state = input.state;
     let find = |id| {
@@ -72,7 +74,8 @@ pub(crate) fn move_guests(input: &PlanInput<'_>, index: &Index, growth: &mut Gro
     }
 }
 
-/// Whether a pool has nodes on their way or can request some. They are for the runs that wait, which therefore stay.
+/// Returns `true` if `pool` has requested nodes that are not ready yet, or can request some. Those nodes are for the
+/// pool's waiting runs, which therefore do not move.
 fn gets_nodes(id: PoolId, pool: &Pool, pools: PoolsView<'_>, growth: &mut Growth<'_>) -> bool {
     pools.nodes.pool(id).is_some_and(|nodes| nodes.coming().next().is_some())
         || (growth.nodes(id, pool) > 0 && !mutants::is(Mutant::LeaveHome))
@@ -85,7 +88,8 @@ struct Mover<'a, 'g> {
     growth: &'a mut Growth<'g>,
     plan: &'a mut Plan,
     routes: Routes<'a>,
-    /// The runs that earlier stages have started or moved, and those that stay for what a preemption frees.
+    /// The runs that earlier stages have started or moved, and those that stay because they have claimed what a
+    /// preemption frees.
     decided: BTreeSet<RunId>,
     moves_left: usize,
     tries_left: usize,
@@ -116,7 +120,8 @@ impl<'a, 'g> Mover<'a, 'g> {
         self.moves_left == 0 || self.tries_left == 0
     }
 
-    /// Skips every branch of the queue that is too young or too large, so that its length does not matter.
+    /// Moves runs from `queue` to the fallbacks of `pool`. Every branch of the queue whose runs have not waited long
+    /// enough or are too large is skipped, so that the queue's length does not matter.
     fn move_queue(&mut self, id: PoolId, pool: &Pool, queue: &Queue) {
         let input = self.input;
         let fallbacks = self.routes.find_fallbacks(id).to_vec();
@@ -193,7 +198,7 @@ impl<'a, 'g> Mover<'a, 'g> {
         routes.into_iter().filter(|route| self.is_due(route.due)).map(|route| route.to).collect()
     }
 
-    /// Whether a moment has come. If not, the leader plans again at that moment.
+    /// Returns `true` if the time `due` has been reached. If it has not, schedules another pass for that time.
     fn is_due(&mut self, due: Millis) -> bool {
         if due > self.input.now {
             self.plan.look_again_at(due);
@@ -202,15 +207,16 @@ impl<'a, 'g> Mover<'a, 'g> {
     }
 }
 
-/// Why a waiting run has not moved to other pools, which are given by name.
+/// The reasons why a waiting run has not moved to other pools, which are given by name.
 #[derive(Default)]
 pub(crate) struct FallbackObstacles {
-    /// The pools that the run may use only later, each with that moment.
+    /// The pools that the run may use only later, each with the time from which it may.
     pub(crate) delayed: Vec<(Millis, String)>,
     pub(crate) blocked: Vec<(MoveObstacle, String)>,
 }
 
-/// Finds what keeps a run from its home and its fallbacks. There is nothing to explain while its pool gets nodes.
+/// Returns what keeps the run `id` from moving to its home pool and its fallbacks. The result is empty while the run's
+/// current pool can get nodes, since there is then nothing to explain.
 pub(crate) fn find_fallback_obstacles(input: &PlanInput<'_>, index: &Index, id: RunId) -> FallbackObstacles {
     let state = input.state;
     let mut found = FallbackObstacles::default();

@@ -16,11 +16,12 @@ use std::collections::BTreeMap;
 #[derive(Clone, Copy)]
 pub(super) struct FallbackRoute<'a> {
     pub(super) to: (PoolId, &'a Pool),
-    /// The run may not move there before this moment.
+    /// The earliest time at which the run may move to the pool.
     pub(super) due: Millis,
 }
 
-/// Finds the routes of runs, and looks up the names of each pool's fallbacks only once.
+/// A lookup of the pools to which runs may move. It caches each pool's fallbacks, so that their names are resolved only
+/// once.
 pub(super) struct Routes<'a> {
     state: &'a State,
     now: Millis,
@@ -32,7 +33,7 @@ impl<'a> Routes<'a> {
         Routes { state: input.state, now: input.now, fallbacks: BTreeMap::new() }
     }
 
-    /// The fallbacks of a pool that exist, in order of preference.
+    /// Returns the existing fallbacks of the pool `id`, in order of preference.
     pub(super) fn find_fallbacks(&mut self, id: PoolId) -> &[(PoolId, &'a Pool)] {
         let state = self.state;
         self.fallbacks.entry(id).or_insert_with(|| {
@@ -42,7 +43,8 @@ impl<'a> Routes<'a> {
         })
     }
 
-    /// The routes of a run in order of preference: its home, the fallbacks of its home, and those of its present pool.
+    /// Returns the routes of `run` in order of preference: its home pool, the fallbacks of its home pool, and the
+    /// fallbacks of its current pool.
     pub(super) fn find(&mut self, id: RunId, run: &Run) -> Vec<FallbackRoute<'a>> {
         let state = self.state;
         let mut routes = Vec::new();
@@ -74,18 +76,22 @@ impl<'a> Routes<'a> {
     }
 }
 
-/// How long a run waits before it may use the fallbacks of a pool.
+/// Returns the time that a run must wait before it may use the fallbacks of `pool`.
 pub(super) fn fallback_delay(state: &State, pool: PoolId) -> Millis {
     if mutants::is(Mutant::FallBackEarly) { Millis(0) } else { state.pool_options(pool).fallback_after }
 }
 
-/// When the present wait of a run began. A promotion resets `waits_since`, but must not restart the delay.
+/// Returns the time at which the current wait of `run` started. A promotion resets `waits_since`, but must not restart
+/// the fallback delay.
 fn waiting_since(run: &Run) -> Millis {
     if run.band > Band::of(run.priority) { run.queued } else { run.waits_since }
 }
 
-/// The fallbacks that suit a run. A serverless run has its own order, and another run may have added sizes with another GPU
-/// model. The pools that an operator has added come first.
+/// Returns the fallbacks in `all` that suit `run`, in order of preference. The pools that an operator has added come
+/// first.
+///
+/// A serverless run has its own order of the serverless pools, and another run may have added sizes with a different
+/// GPU model.
 fn find_suitable<'a>(state: &State, run: RunId, all: &[(PoolId, &'a Pool)]) -> Vec<(PoolId, &'a Pool)> {
     let suitable = state.settings(run).map_or(&[][..], |settings| &settings.suitable_pools);
     let own = suitable.iter().filter_map(|wanted| all.iter().find(|(id, _)| id == wanted));

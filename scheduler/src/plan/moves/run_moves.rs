@@ -17,11 +17,12 @@ use crate::state::runs::Run;
 use crate::time::Millis;
 use serde::{Deserialize, Serialize};
 
-/// How long a guest that has not started since its move waits before it follows free capacity again. That capacity can be
-/// gone when it arrives, and it must not move back and forth in every pass.
+/// The time that a guest that has not started since its move must wait before it moves to free capacity again. That
+/// capacity can be gone when the run arrives, and the run must not move back and forth in every pass.
 const SETTLE_TIME: Millis = Millis::seconds(30);
 
-/// The dedicated pools to which runs of this pool may move, the cheapest first. Their VMs offer at least as much.
+/// Returns the dedicated pools to which runs of `pool` may move, the cheapest first. Their VMs have at least the
+/// capacity of those of `pool`.
 pub(crate) fn find_dedicated_pools<'a>(state: &'a State, pool: &Pool) -> Vec<(PoolId, &'a Pool)> {
     let fits = |(id, other): &(PoolId, &Pool)| {
         other.workspace == pool.workspace
@@ -35,7 +36,7 @@ pub(crate) fn find_dedicated_pools<'a>(state: &'a State, pool: &Pool) -> Vec<(Po
     dedicated
 }
 
-/// Why a run cannot move to a pool.
+/// The reason why a run cannot move to a pool.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord, Serialize, Deserialize)]
 #[serde(rename_all = "snake_case")]
 #[non_exhaustive]
@@ -52,11 +53,12 @@ pub enum MoveObstacle {
     Full,
     /// The run exceeds a limit that the pool sets for runs, such as that on their time.
     Limits,
-    /// A quota on what runs hold would keep the run from starting there.
+    /// A run quota would keep the run from starting in the pool.
     Quota,
 }
 
-/// Moves a run to the first of these pools in which it can start, at once or on new nodes. Returns whether it has moved.
+/// Moves the run `id` to the first pool in `to` in which it can start, immediately or on new nodes. Returns `true` if
+/// the run was moved.
 pub(crate) fn move_run(
     input: &PlanInput<'_>,
     id: RunId,
@@ -76,7 +78,7 @@ pub(crate) fn move_run(
     true
 }
 
-/// What keeps a run from moving to a pool; `None` if it can start there.
+/// Returns the obstacle that keeps `run` from moving to the pool `to`, or `None` if it can start there.
 pub(super) fn find_obstacle(
     input: &PlanInput<'_>,
     id: RunId,
@@ -106,7 +108,8 @@ pub(super) fn find_obstacle(
     }
 }
 
-/// Whether a pool may take any run that demands at least `min`, and requires the same labels as the run `first`.
+/// Returns `true` if the pool `to` may be able to take a run whose demand is at least `min`, and that requires the same
+/// labels as the run `first`.
 pub(super) fn may_take(
     input: &PlanInput<'_>,
     (min, first): (&Demand, RunId),
@@ -134,13 +137,15 @@ fn has_quota_in(
     })
 }
 
-/// Whether a run has started since its last move, or has waited for [`SETTLE_TIME`].
+/// Returns `true` if `run` has started since its last move, has waited for [`SETTLE_TIME`] since then, or has never
+/// moved.
 pub(super) fn is_settled(input: &PlanInput<'_>, id: RunId, run: &Run) -> bool {
     let moved = input.state.guests.get(&id).map(|guest| guest.moved);
     moved.is_none_or(|moved| run.waits_since > moved || moved.after(SETTLE_TIME) <= input.now)
 }
 
-/// Whether a pool has enough idle nodes for a demand, or can request them, beyond those that its own queue needs.
+/// Returns `true` if `pool` has enough idle nodes for `demand`, or can request them, beyond those that its own queue
+/// needs.
 fn has_spare_nodes(
     input: &PlanInput<'_>,
     demand: &Demand,
@@ -159,7 +164,7 @@ fn has_spare_nodes(
     are_alike && is_healthy && needed <= *growth.spare(id, pool, pools)
 }
 
-/// How many empty nodes of a pool a demand needs to start.
+/// Returns the number of empty nodes of `pool` that `demand` needs to start.
 fn count_nodes(pool: &Pool, demand: &Demand) -> u64 {
     demand.members.div_ceil(elements_per_node(pool.capacity(), &demand.need)).into()
 }

@@ -33,7 +33,7 @@ pub(crate) fn release_unused(input: &PlanInput<'_>, plan: &mut Plan) {
     plan.commands.extend(unused.map(|(run, _)| PlanCommand::ReleaseClaim { run }));
 }
 
-/// Lists the claims in a pool in the order in which they are served: by rank, and then the oldest first.
+/// Lists the claims in `pool` in the order in which they are served: by rank, and then the oldest first.
 pub(crate) fn list_claims(state: &State, pool: PoolId) -> Vec<LiveClaim<'_>> {
     let ranked = state.claims().filter(|(_, claim)| claim.pool == pool).filter_map(|(id, claim)| {
         let run = find_waiting_run(state, id, claim)?;
@@ -53,17 +53,19 @@ impl LiveClaim<'_> {
 }
 
 impl PoolTimeline {
-    /// Returns how the run fits on its claimed nodes now, beside the claims that were served before, or `None` if it does not.
+    /// Returns the `Eligibility` under which the claiming run fits on its claimed nodes now, alongside the claims that
+    /// were served before, or `None` if it does not fit.
     pub(crate) fn find_redemption(&self, view: PoolInPass<'_>, claim: LiveClaim<'_>) -> Option<Eligibility> {
         let demand = claim.run.demand();
         let mut alternatives = Eligibility::new(claim.id, &demand).list_alternatives(view).into_iter();
         alternatives.find(|who| self.narrow_hosts(view, who, &demand, claim.nodes) == claim.nodes)
     }
 
-    /// Reserves the resources of a claim from now on, so that what one victim frees waits for the other victims.
+    /// Reserves the resources of `claim` from now on, so that what one victim frees is kept until the other victims
+    /// have ended.
     ///
-    /// Returns when the last victim should have ended, or `None` if the attempts that are stopping free too little. A run
-    /// that moves is its own victim.
+    /// Returns the time by which the last victim should have ended, or `None` if the attempts that are stopping free
+    /// too little. A run that moves is its own victim.
     pub(crate) fn reserve_claim(&mut self, view: PoolInPass<'_>, claim: LiveClaim<'_>) -> Option<Millis> {
         let (state, now, demand) = (view.input.state, view.input.now, claim.run.demand());
         let on_nodes =

@@ -1,7 +1,9 @@
-//! What keeps runs of a pool from free capacity: the quota on what runs hold, and the CPUs and memory that GPUs need.
+//! The constraints that keep a pool's runs from using free capacity: run quotas, and the CPUs and memory that are
+//! reserved for GPUs.
 //!
-//! A pass asks about a whole branch of a lane at once, by its first run and its least demand. All runs of a lane have the
-//! same accounts, and the answers only get stricter for larger demands and as the pass goes on.
+//! A pass checks a whole branch of a lane at once, using the branch's first run and its minimum demand. This is valid
+//! because all runs of a lane have the same accounts, and the results only get stricter for larger demands and as the
+//! pass proceeds.
 
 use crate::demand::Demand;
 use crate::ids::{NodeId, PoolId, RunId};
@@ -17,21 +19,21 @@ use crate::state::runs::Attempt;
 use std::cell::OnceCell;
 use std::collections::{BTreeMap, BTreeSet};
 
-/// The constraints of one pool, as a pass has left them so far.
+/// The constraints of one pool, updated with the placements that the pass has made so far.
 #[derive(Clone)]
 pub(crate) struct PoolConstraints<'a> {
     input: &'a PlanInput<'a>,
     id: PoolId,
     pool: &'a Pool,
-    /// The pass's copy of the ledger.
+    /// The pass's copy of the run quota ledger.
     pub(crate) quota: RunQuotas,
     /// Whether the pool's machines may differ in a GPU model that a quota names.
     has_models: bool,
     /// The ready nodes, grouped by size and GPU model. A run is charged the same on all nodes of a group.
     kinds: OnceCell<Vec<Vec<NodeId>>>,
-    /// What runs without GPUs leave to each GPU, or `None` if they may take everything.
+    /// The CPUs and memory that runs without GPUs must leave for each GPU, or `None` if they may take everything.
     share_of_gpu: Option<Resources>,
-    /// What runs without GPUs may still take of each ready node that has GPUs.
+    /// The resources that runs without GPUs may still take on each ready node that has GPUs.
     spare: OnceCell<BTreeMap<NodeId, Resources>>,
 }
 
@@ -76,7 +78,8 @@ impl<'a> PoolConstraints<'a> {
         self.input.state.find_holding(run, self.pool, need, members, node)
     }
 
-    /// Returns the groups of nodes on which a need is charged differently, or `None` if it is charged the same on all.
+    /// Returns the groups of nodes on which `need` is charged differently, or `None` if it is charged the same on all
+    /// nodes.
     fn find_kinds(&self, need: Need) -> Option<&[Vec<NodeId>]> {
         let group = || {
             let state = self.input.state;
@@ -100,14 +103,15 @@ impl<'a> PoolConstraints<'a> {
         count_fits_on(state, self.pool, Some(node), &need) > 0 && state.fulfils(node, run)
     }
 
-    /// Lists one suitable node of each of these kinds.
+    /// Lists one node that suits `run` from each group in `kinds`.
     fn list_examples(&self, run: RunId, need: Need, kinds: &[Vec<NodeId>]) -> impl Iterator<Item = NodeId> {
         kinds
             .iter()
             .filter_map(move |nodes| nodes.iter().copied().find(|node| self.is_suitable(*node, run, need)))
     }
 
-    /// Returns how many more runs with this demand quota allows, at most.
+    /// Returns an upper bound on the number of further runs with `demand` that quota allows, using the accounts of
+    /// `run`.
     pub(crate) fn count_allowed(&self, run: RunId, demand: &Demand) -> u64 {
         let (subject, now) = (self.find_subject(run), self.input.moment());
         let anywhere = self.quota.count_allowed(
@@ -125,7 +129,7 @@ impl<'a> PoolConstraints<'a> {
         members.map_or(anywhere, |members| anywhere.min(members / u64::from(demand.members)))
     }
 
-    /// Returns whether a run with this demand stays within its team's guarantee on some node.
+    /// Returns whether `run`, with `demand`, stays within its team's guarantee on at least one node.
     pub(crate) fn is_guaranteed(&self, run: RunId, demand: &Demand) -> bool {
         self.is_guaranteed_where_fitting(run, demand, demand.need)
     }
@@ -156,7 +160,8 @@ impl<'a> PoolConstraints<'a> {
         self.quota.count_guaranteed(&self.find_subject(run), holding) > 0
     }
 
-    /// Lists the suitable nodes on which a run would borrow, if that depends on the node.
+    /// Lists the suitable nodes on which `run` would borrow quota. The list is empty unless borrowing depends on the
+    /// node.
     pub(crate) fn list_borrowed_nodes(&self, run: RunId, demand: &Demand) -> impl Iterator<Item = NodeId> {
         let kinds = self.find_kinds(demand.need).into_iter().flatten();
         kinds
@@ -178,14 +183,15 @@ impl<'a> PoolConstraints<'a> {
         exhausted.chain(needed_by_gpus).copied().collect()
     }
 
-    /// Returns whether a run may start the given number of elements on each of these nodes.
+    /// Returns whether the constraints allow `run` to start the given number of elements on each of `nodes`.
     pub(crate) fn admits(&self, run: RunId, need: Need, nodes: &[(NodeId, u32)]) -> bool {
         let holdings = self.input.state.list_holdings(run, self.pool, need, nodes);
         nodes.iter().all(|(node, members)| self.count_spare_fits(*node, need) >= *members)
             && self.quota.count_allowed(&self.find_subject(run), &holdings, self.input.moment()) > 0
     }
 
-    /// Lowers the number of members on each host until a gang may take all that remain. Earlier hosts are served first.
+    /// Lowers the number of members on each of `hosts` until the constraints allow the gang `run` to take all that
+    /// remain, and returns the result. Earlier hosts are served first.
     pub(crate) fn trim_hosts(
         &self,
         run: RunId,
@@ -206,7 +212,8 @@ impl<'a> PoolConstraints<'a> {
         hosts
     }
 
-    /// Counts a run that starts the given number of elements on each of these nodes, or has a claim on them.
+    /// Charges the constraints for a run that starts the given number of elements on each of `nodes`, or has a claim on
+    /// them.
     pub(crate) fn charge(&mut self, run: RunId, need: Need, nodes: &[(NodeId, u32)]) {
         self.charge_holdings(run, need, nodes, true);
     }
@@ -245,38 +252,41 @@ impl<'a> PoolConstraints<'a> {
         }
     }
 
-    /// Takes back the quota with which the pass's ledger has charged a claim in advance.
+    /// Refunds the quota that the pass's ledger has charged in advance for the claim of `run`.
     pub(crate) fn refund_claim(&mut self, run: RunId, need: Need, nodes: &[(NodeId, u32)]) {
         let holdings = self.input.state.list_holdings(run, self.pool, need, nodes);
         self.quota.refund(&self.find_subject(run), &holdings, self.input.moment());
     }
 
-    /// Counts `count` runs with this demand that will start on nodes which do not exist yet.
+    /// Charges the ledger for `count` runs with `demand` that will start on nodes which do not exist yet.
     pub(crate) fn charge_future(&mut self, run: RunId, demand: &Demand, count: u64) {
         let each = self.find_holding(run, demand.need, demand.members, None);
         let all = Holding { elements: each.elements * count, running: count, ..each };
         self.quota.charge(&self.find_subject(run), &[all], self.input.moment());
     }
 
-    /// Returns how many elements fit in what a node's GPUs leave.
+    /// Returns the number of elements of `need` that fit in the capacity of `node` that is not reserved for its GPUs,
+    /// or `u32::MAX` if there is no such restriction.
     fn count_spare_fits(&self, node: NodeId, need: Need) -> u32 {
         let spare = self.find_spare(need).and_then(|spare| spare.get(&node));
         spare.map_or(u32::MAX, |spare| u32::try_from(spare.times(&need.on(spare))).unwrap_or(u32::MAX))
     }
 
-    /// Returns how many elements fit in what the GPUs of a new node leave.
+    /// Returns the number of elements of `need` that fit in the capacity of a new node that is not reserved for its
+    /// GPUs, or `u32::MAX` if there is no such restriction.
     pub(crate) fn count_spare_fits_on_new_node(&self, need: Need) -> u32 {
         let spare =
             self.find_share_of_gpu(need).map(|share| find_spare_capacity(self.pool.capacity(), &share));
         spare.map_or(u32::MAX, |spare| elements_on(&spare, &need))
     }
 
-    /// Returns what this need must leave to each GPU, or `None` if it may take everything.
+    /// Returns the CPUs and memory that `need` must leave for each GPU, or `None` if it may take everything.
     fn find_share_of_gpu(&self, need: Need) -> Option<Resources> {
         self.share_of_gpu.filter(|_| matches!(need, Need::Part(Resources { gpu_milli: 0, .. })))
     }
 
-    /// Returns what the GPUs of each node leave to this need, or `None` if the need is not restricted to that.
+    /// Returns the capacity of each GPU node that is not reserved for its GPUs, or `None` if `need` is not restricted
+    /// to that capacity.
     pub(crate) fn find_spare(&self, need: Need) -> Option<&BTreeMap<NodeId, Resources>> {
         let share = self.find_share_of_gpu(need)?;
         Some(self.spare.get_or_init(|| {
@@ -293,7 +303,8 @@ impl<'a> PoolConstraints<'a> {
     }
 }
 
-/// Subtracts CPUs and memory down to zero. Runs that started before the rule was set may hold more than it leaves.
+/// Subtracts the CPUs and memory of `part` from `from`, saturating at zero. Runs that started before the rule was set
+/// may hold more than the rule allows.
 fn subtract(from: Resources, part: &Resources) -> Resources {
     Resources {
         vcpu: from.vcpu.saturating_sub(part.vcpu),

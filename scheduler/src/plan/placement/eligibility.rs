@@ -1,7 +1,8 @@
-//! Narrows what is free on a node to what one run may use: GPUs that work and suit it, and that no booking keeps from it.
+//! Narrows the free capacity of a node to what one run may use: GPUs that work, that suit the run, and from which no
+//! booking excludes it.
 //!
-//! Placement, reservations, claims and every search for victims see a node through [`PoolTimeline::restrict`], so they agree
-//! on where a run fits.
+//! Placement, reservations, claims and every search for victims see a node through [`PoolTimeline::restrict`], so they
+//! agree on where a run fits.
 
 use super::node_timeline::Window;
 use super::timeline::{PoolInPass, PoolTimeline};
@@ -30,7 +31,7 @@ pub(crate) struct Eligibility {
     pub(crate) may_cross: bool,
     /// A hash of the only GPU model that may be used, if the search is for GPUs of one model.
     model: Option<u64>,
-    /// Whether GPUs with foreign use are left out.
+    /// Whether GPUs that a process outside Tidegate uses are excluded.
     pub(crate) avoids_foreign: bool,
     /// The position of the booking within which the run must stay, while that booking's holder is served.
     pub(crate) within: Option<usize>,
@@ -62,7 +63,8 @@ impl Eligibility {
             && !mutants::is(Mutant::MixGpuModels)
     }
 
-    /// Lists the ways in which the run can be placed: one for each GPU model of the pool if it must keep to one.
+    /// Lists the alternative eligibilities under which the run can be placed: one for each GPU model of the pool if the
+    /// run must use a single model, and otherwise just `self`.
     pub(crate) fn list_alternatives(self, view: PoolInPass<'_>) -> Vec<Eligibility> {
         let nodes = view.nodes.pool(view.id).into_iter().flat_map(PoolNodes::free).map(|(_, node)| node);
         let by_model =
@@ -76,7 +78,7 @@ impl Eligibility {
         Eligibility { model: device.map(|device| hash_model(state, place.node, device)), ..self }
     }
 
-    /// Returns a copy for each GPU model on these nodes, which may use only that model.
+    /// Returns one copy of `self` for each GPU model on `nodes`, each restricted to that model.
     pub(crate) fn split_by_model(
         self,
         state: &State,
@@ -108,7 +110,7 @@ impl Eligibility {
 }
 
 impl PoolTimeline {
-    /// Returns what a run that starts at `start` may use of a window on a node.
+    /// Returns the part of `window` on `node` that the run `who` may use if it starts at `start`.
     pub(crate) fn restrict(
         &self,
         view: PoolInPass<'_>,
@@ -135,7 +137,8 @@ impl PoolTimeline {
         window
     }
 
-    /// Returns the booked GPUs of a node from which a run that starts now would have to be stopped.
+    /// Returns the booked GPUs of `node` that the run `who` could only borrow: if it started on them now, it would have
+    /// to be stopped for the booking.
     pub(crate) fn find_borrowed_gpus(
         &self,
         view: PoolInPass<'_>,
@@ -156,7 +159,8 @@ impl PoolTimeline {
     }
 }
 
-/// Takes a booked part out of a window. Attempts on the booked GPUs already hold some of its CPUs and memory.
+/// Removes the booked `part` from `window`. The CPUs and memory that attempts on the booked GPUs already hold are not
+/// subtracted again.
 fn withhold(state: &State, node: NodeId, window: Window, part: &BookedPart) -> Window {
     if part.is_whole {
         return window.close();

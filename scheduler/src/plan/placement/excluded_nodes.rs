@@ -6,8 +6,8 @@ use crate::plan::pass::PlanInput;
 use crate::state::pools::Pool;
 use std::collections::BTreeSet;
 
-/// The silent nodes, plus the pool's surplus over `max_instances`. The surplus consists of the nodes that should be free
-/// first, so that they can be released soon.
+/// Returns the nodes on which a pass places nothing: the silent nodes, plus the pool's surplus over `max_instances`.
+/// The surplus consists of the nodes that should be free first, so that they can be released soon.
 pub(crate) fn find_excluded_nodes(
     input: &PlanInput<'_>,
     pool: &Pool,

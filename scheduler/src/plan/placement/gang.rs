@@ -10,7 +10,7 @@ use crate::resources::Need;
 use crate::state::State;
 use std::collections::{BTreeMap, BTreeSet};
 
-/// The nodes with free capacity for `need`, each with the number of members that fit.
+/// Returns the nodes outside `without` that have free capacity for `need`, each with the number of members that fit.
 pub(crate) fn hosts(nodes: &PoolNodes, need: &Need, without: &BTreeSet<NodeId>) -> Vec<(NodeId, u32)> {
     let mut hosts = nodes.hosts(need);
     hosts.retain(|(node, _)| !without.contains(node));
@@ -24,7 +24,7 @@ pub(crate) fn count_members(nodes: &[NodeId]) -> Vec<(NodeId, u32)> {
     counts.into_iter().collect()
 }
 
-/// Groups the nodes by domain.
+/// Groups `hosts` by the domain of their nodes.
 fn by_domain(state: &State, hosts: Vec<(NodeId, u32)>) -> Vec<Vec<(NodeId, u32)>> {
     let mut domains: BTreeMap<&str, Vec<(NodeId, u32)>> = BTreeMap::new();
     for host in hosts {
@@ -34,12 +34,12 @@ fn by_domain(state: &State, hosts: Vec<(NodeId, u32)>) -> Vec<Vec<(NodeId, u32)>
     domains.into_values().collect()
 }
 
-/// How many members fit on these nodes in total.
+/// Returns the total number of members that fit on `hosts`.
 pub(crate) fn members_that_fit(hosts: &[(NodeId, u32)]) -> u32 {
     hosts.iter().fold(0, |sum, (_, times)| sum.saturating_add(*times))
 }
 
-/// The nodes with free capacity in the domain that has the most.
+/// Returns the nodes with free capacity for `need` in the domain where the most members fit.
 pub(crate) fn nearest(
     state: &State,
     nodes: &PoolNodes,
@@ -51,8 +51,8 @@ pub(crate) fn nearest(
     max.into_iter().flatten().map(|(node, _)| node).collect()
 }
 
-/// For a gang that fits only across several domains: for how many members the best domain lacks room. The result is capped
-/// so that the total free capacity grows to at most twice the gang's size.
+/// Returns the number of members that do not fit in the best domain, for a gang that fits only across several domains.
+/// The result is capped so that the total free capacity grows to at most twice the gang's size.
 pub(crate) fn count_missing_nearby(
     state: &State,
     nodes: &PoolNodes,
@@ -66,7 +66,8 @@ pub(crate) fn count_missing_nearby(
     demand.members.saturating_sub(nearby).min(max)
 }
 
-/// A node for each member; one node may host several. `None` if not all members fit, or not near enough to each other.
+/// Chooses a node for each member of a gang; one node may host several. Returns `None` if not all members fit, or if
+/// they would not be near enough to each other.
 pub(crate) fn choose(
     state: &State,
     nodes: &PoolNodes,
@@ -76,7 +77,8 @@ pub(crate) fn choose(
     choose_among(state, nodes, demand, hosts(nodes, &demand.need, without))
 }
 
-/// Like [`choose`], on these hosts, each with the number of members that it may take.
+/// Chooses a node for each member like [`choose`], but among `hosts`, each given with the number of members that it may
+/// take.
 pub(crate) fn choose_among(
     state: &State,
     nodes: &PoolNodes,

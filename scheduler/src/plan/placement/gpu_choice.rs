@@ -5,15 +5,16 @@ use crate::gpus::Devices;
 use crate::mutants::{self, Mutant};
 use std::cmp::Reverse;
 
-/// What speaks against a set of GPUs, the worst first. The default is a set without any drawback.
+/// The drawbacks of a set of GPUs, with fields ordered from the most to the least serious. The default value is a set
+/// without any drawback.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq, PartialOrd, Ord)]
 pub(crate) struct Drawbacks {
-    /// How many of the GPUs a process outside Tidegate uses.
+    /// The number of GPUs in the set that a process outside Tidegate uses.
     foreign: usize,
     /// Whether a booking will stop the run.
     is_borrowed: bool,
     has_several_models: bool,
-    /// How many of the GPUs have no link to another one in the set, on a node that has links.
+    /// The number of GPUs that have no link to another GPU in the set, on a node that has links.
     unlinked: usize,
 }
 
@@ -50,10 +51,11 @@ impl GpuRater<'_> {
         self.list_records(from).map(|record| record.links.intersection(to).count()).sum()
     }
 
-    /// Returns the best set that is as large as `preferred`, out of the `free` GPUs. `preferred` wins a tie.
+    /// Returns the best subset of the `free` GPUs that is as large as `preferred`. `preferred` wins a tie.
     ///
-    /// Sets with equal drawbacks are compared by their own links, and then by how few links to other free GPUs they cut, which
-    /// keeps pairs whole for later runs. A set is grown greedily from each GPU, since 16 GPUs have too many subsets.
+    /// Sets with equal drawbacks are compared by their internal links, and then by how few links to other free GPUs
+    /// they cut, which keeps pairs whole for later runs. A set is grown greedily from each GPU, since 16 GPUs have too
+    /// many subsets.
     pub(crate) fn choose(&self, free: Devices, preferred: Devices) -> Devices {
         let count = preferred.count();
         let measure_cost = |devices: Devices| {

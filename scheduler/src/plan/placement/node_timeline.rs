@@ -18,7 +18,7 @@ pub(crate) struct NodeAmount {
 }
 
 impl NodeAmount {
-    /// Returns what an element takes if it has these resources on these devices.
+    /// Returns the amount that an element takes if it has `resources` on `devices`.
     pub(crate) fn from_placement(resources: &Resources, devices: Devices) -> NodeAmount {
         let each = resources.gpus().map_or(0, |need| need.parts().1);
         let gpus = std::array::from_fn(|device| if devices.contains(device) { each } else { 0 });
@@ -61,7 +61,7 @@ impl NodeAmount {
 /// The part of a reservation that lies on one node.
 #[derive(Clone, Copy, Debug)]
 pub(crate) struct Hold {
-    /// The position of the reservation among those of the pass.
+    /// The index of the reservation among those of the pass.
     pub(crate) reservation: usize,
     pub(crate) from: Millis,
     /// The end of the hold, exclusive.
@@ -75,16 +75,16 @@ impl Hold {
         (self.from..self.to).contains(&time)
     }
 
-    /// Returns whether the hold is active at `from`, or begins before `to`.
+    /// Returns whether the hold is active at `from`, or starts between `from` and `to`.
     pub(crate) fn overlaps(&self, from: Millis, to: Millis) -> bool {
         self.is_active_at(from) || (from..to).contains(&self.from)
     }
 }
 
-/// What a node can give to a run during all of a period.
+/// The resources that a node can provide to a run throughout a period of time.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub(crate) struct Window {
-    /// `None` if the whole node is reserved at some time in the period.
+    /// The free resources, or `None` if the whole node is reserved at some time in the period.
     free: Option<NodeAmount>,
     /// Whether no run is on the node, or has reserved any of it, in the period.
     is_empty: bool,
@@ -95,7 +95,7 @@ pub(crate) struct Window {
 }
 
 impl Window {
-    /// Returns the window of a node on which nothing is reserved, and whose attempts stay.
+    /// Creates the window of a node on which nothing is reserved, assuming that its attempts do not end.
     pub(crate) fn from_free(free: &FreeCapacity, is_empty: bool) -> Window {
         Window {
             free: Some(NodeAmount::from_free(free)),
@@ -109,7 +109,8 @@ impl Window {
         self.gpus
     }
 
-    /// Returns what is free, or `None` if the window is closed. A GPU that the run may not use counts as full.
+    /// Returns the free capacity in the window, or `None` if the window is closed. A GPU that the run may not use
+    /// counts as full.
     pub(crate) fn to_free(self) -> Option<FreeCapacity> {
         self.free.map(NodeAmount::to_free)
     }
@@ -119,7 +120,7 @@ impl Window {
         self.gpus.iter().filter(|device| self.free.is_some_and(|free| free.gpus[*device] >= each)).collect()
     }
 
-    /// Leaves out all other GPUs than these. A node without one of its GPUs cannot be taken whole.
+    /// Restricts the window to the GPUs in `devices`. A node from which any GPU is removed cannot be taken whole.
     #[must_use]
     pub(crate) fn keep_gpus(mut self, devices: Devices) -> Window {
         for device in self.gpus.difference(devices).iter() {
@@ -129,14 +130,14 @@ impl Window {
         Window { gpus: self.gpus.intersection(devices), ..self }
     }
 
-    /// Leaves out what an element takes that has these resources on these devices.
+    /// Returns the window without the amount that an element takes if it has `resources` on `devices`.
     #[must_use]
     pub(crate) fn subtract(self, resources: &Resources, devices: Devices) -> Window {
         let amount = NodeAmount::from_placement(resources, devices);
         Window { free: self.free.map(|free| free.saturating_sub(&amount)), is_empty: false, ..self }
     }
 
-    /// Leaves out the whole node.
+    /// Returns a closed window, in which nothing of the node is available.
     #[must_use]
     pub(crate) fn close(self) -> Window {
         Window { free: None, is_empty: false, ..self }
@@ -148,7 +149,7 @@ impl Window {
         Window { is_for_one: true, ..self }
     }
 
-    /// Returns how many elements with this need fit at once.
+    /// Returns the number of elements of `need` that fit in the window at the same time.
     pub(crate) fn count_fitting(&self, need: &Need) -> u32 {
         match need {
             Need::WholeNode => self.is_empty.into(),
@@ -169,7 +170,8 @@ impl Window {
         self.free.is_none()
     }
 
-    /// Returns `preferred` if an element fits on those devices, and otherwise the fullest devices on which it does.
+    /// Returns `preferred` if an element with `resources` fits on those devices, and otherwise the fullest devices on
+    /// which it does. Returns `None` if it does not fit at all.
     pub(crate) fn choose_devices(&self, resources: &Resources, preferred: Devices) -> Option<Devices> {
         let (free, shape) = (self.free?.to_free(), packing::task_shape(resources)?);
         if free.minus(&shape, preferred).is_some() {
@@ -184,7 +186,7 @@ impl Window {
 pub(crate) struct NodeTimeline {
     size: Resources,
     free_now: NodeAmount,
-    /// Each known end in ascending order, with all that is free from then on.
+    /// The known ends of attempts in ascending order, each with the total that is free from then on.
     steps: Vec<(Millis, NodeAmount)>,
     /// Whether an attempt has no known end, so that the node is never known to be empty.
     has_unknown_end: bool,
@@ -222,12 +224,12 @@ impl NodeTimeline {
         self.steps[..self.steps.partition_point(|(end, _)| *end <= time)].last()
     }
 
-    /// Returns the last end up to `time`, or `None` if no attempt ends by then.
+    /// Returns the latest end of an attempt at or before `time`, or `None` if no attempt ends by then.
     pub(crate) fn find_last_end(&self, time: Millis) -> Option<Millis> {
         self.find_step(time).map(|(end, _)| *end)
     }
 
-    /// Returns what is free at `from` and stays free until `to`, beside these holds.
+    /// Returns the resources that are free at `from` and stay free until `to`, after subtracting `holds`.
     pub(crate) fn find_window(&self, holds: &[Hold], from: Millis, to: Millis) -> Window {
         let overlapping = || holds.iter().filter(|hold| hold.overlaps(from, to));
         if overlapping().any(|hold| hold.amount.is_none()) {
@@ -250,7 +252,8 @@ impl NodeTimeline {
         }
     }
 
-    /// Like [`NodeTimeline::find_window`] from `now`, but an attempt that is due to end now still has its resources.
+    /// Returns the window from `now` until `to` like [`NodeTimeline::find_window`], except that an attempt that is due
+    /// to end now still holds its resources.
     pub(crate) fn find_opening(&self, holds: &[Hold], now: Millis, to: Millis) -> Window {
         let window = self.find_window(holds, now, to);
         Window {
@@ -260,7 +263,8 @@ impl NodeTimeline {
         }
     }
 
-    /// Returns the largest share of the node, in millionths, that the window is short of for one element.
+    /// Returns how far `window` falls short of fitting one element of `need`, as the largest missing fraction of any of
+    /// the node's resources, in millionths. Returns 0 if the element fits, and `u64::MAX` if the window is closed.
     pub(crate) fn measure_shortfall(&self, window: &Window, need: &Need) -> u64 {
         let Some(free) = window.free else { return u64::MAX };
         if window.count_fitting(need) > 0 {
@@ -278,10 +282,10 @@ impl NodeTimeline {
         missing.dominant_part(&self.size).max(1)
     }
 
-    /// Chooses the resources to reserve for `members` elements in a window, or `None` for the whole node.
+    /// Chooses the resources to reserve for `members` elements in `window`. Returns `None` to reserve the whole node.
     ///
-    /// Of the GPUs that are free in the window, the ones that are busiest now are reserved, which leaves the idle ones to
-    /// other runs. If too few are free, the emptiest of the others are reserved too.
+    /// Of the GPUs that are free in the window, the ones that are busiest now are reserved, which leaves the idle ones
+    /// to other runs. If too few are free, the emptiest of the others are reserved too.
     pub(crate) fn choose_amount(&self, window: &Window, need: &Need, members: u32) -> Option<NodeAmount> {
         let Need::Part(part) = need else { return None };
         let (count, each) = part.gpus()?.parts();

@@ -1,7 +1,8 @@
 //! Places runs in queue order: each element where it leaves the fewest gaps, and all members of a gang at once.
 //!
-//! A pass walks demands, not runs: free capacity only shrinks during a pass, so a demand that did not fit
-//! once is done. It takes them from their trees branch by branch, and skips each branch that cannot matter.
+//! A pass iterates over demands, not runs: free capacity only shrinks during a pass, so a demand that did not fit once
+//! need not be tried again. The pass takes demands from their trees branch by branch, and skips each branch that cannot
+//! affect the result.
 
 mod blocked;
 mod borrowing;
@@ -37,7 +38,7 @@ use std::collections::{BTreeMap, BTreeSet};
 use std::rc::Rc;
 use turns::RunGroup;
 
-/// Places the runs of one pool during a pass. Its result borrows from the queue for `'q`.
+/// The working state for placing the runs of one pool during a pass. The result borrows from the queue for `'q`.
 pub(crate) struct PoolPlacement<'a, 'q> {
     input: &'q PlanInput<'q>,
     id: PoolId,
@@ -45,21 +46,22 @@ pub(crate) struct PoolPlacement<'a, 'q> {
     queue: &'q Queue,
     nodes: &'a mut Nodes,
     taken: &'a mut Vec<TakenCapacity>,
-    /// How many more elements the pool's workspace may run.
+    /// The number of further elements that the pool's workspace may run.
     limit: &'a mut RunningLimit,
-    /// How many more nodes the pool could request now.
+    /// The number of further nodes that the pool could request now.
     growth: u32,
     timeline: PoolTimeline,
-    /// Caches where runs may start.
+    /// A cache of where runs may start.
     openings: BTreeMap<OpeningsKey, Rc<Openings>>,
     known: KnownFits,
-    /// How many runs of each spread group this pass has put on each node.
+    /// The number of runs of each spread group that this pass has placed on each node.
     spread: BTreeMap<(u64, NodeId), usize>,
-    /// Whether only runs within their team's guarantee are served at present.
+    /// Whether only runs within their team's guarantee are currently being served.
     is_owners_round: bool,
-    /// Is set while only the holder of a booking is served.
+    /// The booking whose holder alone is currently being served, if any.
     holder_turn: Option<HolderTurn>,
-    /// The runs of holders that wait for what is lent, each with the borrowers that must stop for it.
+    /// The runs of booking holders that wait for resources that are lent out, each with the borrowing attempts that
+    /// must stop for it.
     recalls: Vec<(RunId, Vec<Fence>)>,
     /// The runs that have started on their claims in this pass, and that the walk has not passed yet.
     started_claimants: BTreeSet<RunId>,
@@ -68,13 +70,13 @@ pub(crate) struct PoolPlacement<'a, 'q> {
     unplaced: Unplaced<'q>,
 }
 
-/// What runs with the same openings have in common.
+/// The cache key for `Openings`: the attributes that runs with the same openings have in common.
 #[derive(Clone, PartialEq, Eq, PartialOrd, Ord)]
 struct OpeningsKey {
     /// The [normalized](PoolTimeline::normalize_time) expected time.
     time: Millis,
     require: u64,
-    /// For each booking, whether it keeps the run out.
+    /// For each booking, whether it excludes the run.
     exclusions: Vec<bool>,
 }
 
@@ -83,17 +85,17 @@ pub(crate) struct QueuedPool<'q> {
     pub(crate) id: PoolId,
     pub(crate) pool: &'q Pool,
     pub(crate) queue: &'q Queue,
-    /// How many more nodes the pool could request now.
+    /// The number of further nodes that the pool could request now.
     pub(crate) growth: u32,
     pub(crate) constraints: Option<PoolConstraints<'q>>,
     pub(crate) bookings: Vec<PlannedBooking>,
 }
 
-/// How many elements of a run were placed.
+/// The result of placing the elements of a run, with the number of elements that were placed.
 enum PlaceResult {
-    /// This many were placed, and more may fit.
+    /// The given number of elements were placed, and more may fit.
     Placed(u32),
-    /// This many were placed, and the next one does not fit.
+    /// The given number of elements were placed, and the next one does not fit.
     Blocked(u32),
 }
 
@@ -150,8 +152,10 @@ impl<'a, 'q> PoolPlacement<'a, 'q> {
         who
     }
 
-    /// Works out where a run with this demand may start: not on excluded nodes, nor on those without the labels that it
-    /// requires, nor on resources that are reserved or booked before it would end. Returns the key of the result in `openings`.
+    /// Computes where a run with `demand` may start, caches the result in `openings`, and returns its key.
+    ///
+    /// The run may not start on excluded nodes, on nodes without the labels that it requires, or on resources that are
+    /// reserved or booked before it would end.
     fn load_openings(&mut self, who: &Eligibility, demand: &Demand) -> OpeningsKey {
         let (state, now) = (self.input.state, self.input.now);
         let exclusions =
@@ -172,14 +176,14 @@ impl<'a, 'q> PoolPlacement<'a, 'q> {
         key
     }
 
-    /// The barred nodes plus those on which the run has failed; `None` if it has failed nowhere. The run returns to such a
-    /// node only if it fits nowhere else.
+    /// Returns the `barred` nodes plus those on which `run` has failed, or `None` if it has failed nowhere. The run
+    /// returns to a node where it has failed only if it fits nowhere else.
     fn find_avoided_nodes(&self, run: RunId, barred: &BTreeSet<NodeId>) -> Option<BTreeSet<NodeId>> {
         let failed_on = self.input.state.run(run)?.failed_on()?;
         (!mutants::is(Mutant::RetryOnSameNode)).then(|| failed_on | barred)
     }
 
-    /// The excluded nodes, and those that lack a label which the run requires.
+    /// Returns the excluded nodes, plus those that are missing a label which `run` requires.
     fn without_labels(&self, run: RunId, demand: &Demand) -> BTreeSet<NodeId> {
         let mut without = self.unplaced.excluded.clone();
         if demand.require != 0 {
@@ -219,13 +223,13 @@ impl<'a, 'q> PoolPlacement<'a, 'q> {
         self.constraints().is_some_and(|constraints| constraints.is_guaranteed(run, demand))
     }
 
-    /// Lists the nodes that a run must leave alone during the owners' round, because it would borrow there.
+    /// Lists the nodes that `run` may not use during the owners' round, because it would borrow quota there.
     fn list_borrowed_nodes(&self, run: RunId, demand: &Demand) -> impl Iterator<Item = NodeId> {
         let constraints = self.constraints().filter(|_| self.is_owners_round);
         constraints.into_iter().flat_map(move |constraints| constraints.list_borrowed_nodes(run, demand))
     }
 
-    /// Returns the nodes that the pool's constraints close to a run at present.
+    /// Returns the nodes that the pool's constraints currently forbid for `run`.
     fn find_forbidden(&self, run: RunId, demand: &Demand) -> BTreeSet<NodeId> {
         let forbidden = self.constraints().map(|constraints| constraints.find_forbidden(run, demand.need));
         let mut forbidden = forbidden.unwrap_or_default();
@@ -301,7 +305,7 @@ impl<'a, 'q> PoolPlacement<'a, 'q> {
         PlaceResult::Placed(max)
     }
 
-    /// Takes the capacity for one element from a node.
+    /// Takes the capacity for one element of `demand` from a node, for the rest of the pass.
     fn take_place(&mut self, Place { node, devices }: Place, demand: &Demand) -> Option<()> {
         let (resources, until) = (self.takes(&demand.need, node), self.input.now.after(demand.time));
         self.taken.push(self.nodes.take_capacity(node, &resources, devices, until)?);
@@ -310,7 +314,7 @@ impl<'a, 'q> PoolPlacement<'a, 'q> {
         Some(())
     }
 
-    /// Takes the capacity for one element on each of these nodes, which may repeat.
+    /// Takes the capacity for one element on each of `nodes`, which may repeat, and returns the resulting places.
     fn take_places(&mut self, nodes: Vec<NodeId>, demand: &Demand, who: &Eligibility) -> Option<Vec<Place>> {
         let take = |node| {
             let (node, preferred) = self.nodes.pool(self.id)?.devices_on(node, &demand.need)?;

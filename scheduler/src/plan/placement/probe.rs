@@ -1,4 +1,4 @@
-//! Asks whether a waiting run would start at once in another pool, and places nothing.
+//! Checks whether a waiting run would start immediately in another pool, without placing anything.
 
 use super::claims::list_claims;
 use super::constraints::PoolConstraints;
@@ -17,7 +17,7 @@ use crate::plan::scaling::pool_growth::PoolsView;
 use crate::policy::{Backfill, Topology};
 use std::collections::BTreeSet;
 
-/// For how many demands of a pool's own queue a probe tries to reserve.
+/// The maximum number of demands in a pool's own queue for which a probe tries to make reservations.
 const MAX_DEMANDS: usize = 16;
 
 /// Returns whether `run` would start at once on the ready nodes of `pool`, behind that pool's own runs and after the moves
@@ -87,7 +87,8 @@ struct Probe<'a> {
 }
 
 impl Probe<'_> {
-    /// Returns the excluded nodes, and those that lack a label which the run requires or that constraints close to it.
+    /// Returns the nodes that `run` cannot use: the excluded nodes, those that are missing a label which it requires,
+    /// and those that constraints forbid.
     fn find_unusable(&self, demand: &Demand, run: RunId) -> BTreeSet<NodeId> {
         let mut unusable = self.excluded.clone();
         if demand.require != 0 {
@@ -114,8 +115,8 @@ impl Probe<'_> {
             .any(|who| choose(self.timeline.narrow_hosts(self.view, who, demand, &hosts)))
     }
 
-    /// Makes the reservations of the pool's own runs. Returns `None` if it is uncertain what they leave: one of them is about
-    /// to start, no run may pass them, or they are too many to tell.
+    /// Makes the reservations of the pool's own runs. Returns `None` if the capacity that they leave is uncertain: one
+    /// of them is about to start, no run may overtake them, or there are too many to check.
     fn reserve_for_queue(&mut self, queue: &Queue) -> Option<()> {
         let view @ PoolInPass { input, pool, .. } = self.view;
         let backfill = Some(pool.settings.policy.backfill).filter(|backfill| *backfill != Backfill::None)?;

@@ -1,7 +1,7 @@
 //! Finds the earliest start of a run that does not fit now, and reserves resources for it from then on.
 //!
-//! Nodes that do not exist yet count only for what the existing ones leave missing, since a pool requests no more than
-//! that. An idle node that is not reserved would be released, and be missing when the new ones are ready.
+//! Nodes that do not exist yet are counted only for the members that existing nodes cannot take, since a pool requests
+//! no more than that. An idle node that is not reserved would be released, and be missing when the new nodes are ready.
 
 use super::eligibility::Eligibility;
 use super::node_timeline::{AFTER_KNOWN_ENDS, Window};
@@ -17,9 +17,9 @@ use crate::time::Millis;
 use std::cmp::Reverse;
 use std::collections::{BTreeMap, BTreeSet};
 
-/// How many runs get a reservation at most.
+/// The maximum number of runs that get a reservation.
 const MAX_RESERVATIONS: usize = 64;
-/// How many nodes beyond the necessary ones are compared for a run whose start is unknown.
+/// The number of nodes, beyond the necessary ones, that are compared for a run whose start is unknown.
 const SPARE_NODES_CONSIDERED: usize = 256;
 
 /// A run's demand, and the nodes that may be reserved for it.
@@ -29,21 +29,22 @@ pub(crate) struct ReservationRequest<'a> {
     pub(crate) who: Eligibility,
     /// Nodes on which the run may not be placed.
     pub(crate) without: &'a BTreeSet<NodeId>,
-    /// How many nodes the pool could request, beside those on their way; `None` if neither may be counted on.
+    /// The number of nodes that the pool could request, in addition to those already requested. `None` if neither kind
+    /// of node may be counted on.
     pub(crate) growth: Option<u32>,
 }
 
-/// When and where a waiting run can start.
+/// The time at which, and the nodes on which, a waiting run can start.
 #[derive(Clone, Debug)]
 pub(crate) struct PlannedStart {
-    /// [`Millis::NEVER`] if the run waits for attempts without a known end.
+    /// The start time, or [`Millis::NEVER`] if the run waits for attempts without a known end.
     pub(crate) at: Millis,
     /// The existing nodes, each with the number of members that it gets.
     pub(crate) nodes: Vec<(NodeId, u32)>,
     future_nodes: usize,
-    /// How many members have a place only when an attempt without a known end has ended.
+    /// The number of members that fit only once an attempt without a known end has ended.
     uncertain: u32,
-    /// The eligibility under which the run fits there.
+    /// The eligibility under which the run fits on `nodes`.
     who: Eligibility,
     /// The moment up to which attempts are trusted to end as expected.
     horizon: Millis,
@@ -53,14 +54,14 @@ pub(crate) struct PlannedStart {
 #[derive(Clone, Copy)]
 struct HostCapacity {
     node: NodeId,
-    /// How many members are known to fit.
+    /// The number of members that are known to fit.
     known: u32,
-    /// How many members fit at most, which is more than `known` only if the start may be unknown.
+    /// The maximum number of members that fit, which exceeds `known` only if the start may be unknown.
     max: u32,
 }
 
 impl PoolTimeline {
-    /// Returns whether the pool's backfill policy gives another run of the queue a reservation.
+    /// Returns whether the backfill `policy` allows a reservation for one more run of the queue.
     pub(crate) fn takes_reservations(&self, policy: Backfill) -> bool {
         let max = match policy {
             // Without backfill no run may pass the first one, but its nodes must not be released.
@@ -70,9 +71,10 @@ impl PoolTimeline {
         self.reservations().iter().filter(|reservation| !reservation.is_claim).count() < max
     }
 
-    /// Reserves the resources of a planned start.
+    /// Reserves the resources of the planned `start` for `run`.
     ///
-    /// If the start is unknown, they are held from now on. Whatever becomes free then stays free until there is enough.
+    /// If the start time is unknown, the resources are held from now on. Whatever becomes free then stays free until
+    /// there is enough.
     pub(crate) fn reserve(
         &mut self,
         view: PoolInPass<'_>,
@@ -99,13 +101,13 @@ impl PoolTimeline {
     }
 }
 
-/// A search for the start of one demand.
+/// A search for the earliest start of one demand.
 #[derive(Clone)]
 pub(crate) struct StartSearch<'a> {
     timeline: &'a PoolTimeline,
     view: PoolInPass<'a>,
     request: ReservationRequest<'a>,
-    /// When each node that is on its way, or could be requested, should be ready; the earliest first.
+    /// The expected ready time of each node that has been requested or could be requested, the earliest first.
     new_nodes: Vec<Millis>,
 }
 
@@ -143,8 +145,9 @@ impl<'a> StartSearch<'a> {
         u32::try_from(count).unwrap_or(u32::MAX)
     }
 
-    /// Returns the start to reserve. A run that has waited too long gets one even if its time is unknown, or new runs could
-    /// delay it for ever.
+    /// Returns the start for which to reserve resources, if there is one. With `is_overdue`, for a run that has waited
+    /// too long, a start is returned even if its time is unknown, because new runs could otherwise delay the run for
+    /// ever.
     pub(crate) fn find_start(&self, is_overdue: bool) -> Option<PlannedStart> {
         let known = self.find_best(&StartSearch::find_known);
         known.or_else(|| {
@@ -152,12 +155,13 @@ impl<'a> StartSearch<'a> {
         })
     }
 
-    /// Returns a start that relies on no attempt to end as expected, so that no wrong prediction can delay it further.
+    /// Returns a start that does not rely on any attempt ending as expected, so that no wrong prediction can delay it
+    /// further.
     pub(crate) fn find_start_without_ends(&self) -> Option<PlannedStart> {
         self.find_best(&|search| search.find_unknown(self.view.input.now))
     }
 
-    /// Searches under each alternative of the run's eligibility, and returns the earliest and most certain start.
+    /// Calls `find` under each alternative of the run's eligibility, and returns the earliest and most certain start.
     fn find_best(&self, find: &dyn Fn(&Self) -> Option<PlannedStart>) -> Option<PlannedStart> {
         let alternatives = self.request.who.list_alternatives(self.view).into_iter();
         let starts = alternatives.filter_map(|who| {
@@ -172,7 +176,7 @@ impl<'a> StartSearch<'a> {
 
     /// Returns the earliest start that delays no reservation, or `None` if known ends and new nodes free too little.
     ///
-    /// The search visits the ends in their order, so its cost depends on how many come before the start.
+    /// The search visits the ends of attempts in order, so its cost depends on how many come before the start.
     pub(crate) fn find_known(&self) -> Option<PlannedStart> {
         let ReservationRequest { demand, without, .. } = self.request;
         let mut ends =
@@ -212,7 +216,7 @@ impl<'a> StartSearch<'a> {
         }
     }
 
-    /// Returns how many members fit on a node at a time if nothing is reserved there.
+    /// Returns the number of members that fit on `node` at the time `at`, ignoring reservations.
     fn count_unreserved(&self, node: NodeId, at: Millis) -> u32 {
         let need = &self.request.demand.need;
         // The index knows when a node's last attempt ends, which saves building most timelines.
@@ -224,8 +228,8 @@ impl<'a> StartSearch<'a> {
         timeline.map_or(0, |node| node.find_window(&[], at, at).count_fitting(need))
     }
 
-    /// Places all members at a time, if they fit. Nodes that become free last are taken first, which leaves the others to
-    /// backfill for longer.
+    /// Returns a start that places all members on `nodes` at the time `at`, or `None` if they do not fit. Nodes that
+    /// become free last are taken first, which leaves the others to backfill for longer.
     fn try_start(&self, at: Millis, nodes: impl Iterator<Item = NodeId>) -> Option<PlannedStart> {
         let demand = self.request.demand;
         let hosts = nodes.filter_map(|id| {
@@ -241,8 +245,9 @@ impl<'a> StartSearch<'a> {
         self.assign(at, hosts.collect::<BTreeMap<_, _>>().into_values().collect())
     }
 
-    /// Chooses nodes for a run that waits for attempts without a known end: those that lack the least. Only the ends up
-    /// to `horizon` count. Returns `None` if the pool has too few nodes that are large enough.
+    /// Chooses nodes for a run that waits for attempts without a known end, preferring the nodes with the smallest
+    /// shortfall. Only the ends up to `horizon` count. Returns `None` if the pool has too few nodes that are large
+    /// enough.
     fn find_unknown(&self, horizon: Millis) -> Option<PlannedStart> {
         let (ReservationRequest { demand, without, .. }, now) = (self.request, self.view.input.now);
         let nodes = self.view.nodes.pool(self.view.id).into_iter().flat_map(PoolNodes::clearing);
@@ -264,7 +269,8 @@ impl<'a> StartSearch<'a> {
         Some(PlannedStart { horizon, ..start })
     }
 
-    /// Like [`StartSearch::count_when_empty`], but only in what the run may use of the node now.
+    /// Returns the number of members that fit on an empty node like [`StartSearch::count_when_empty`], but counts only
+    /// the part of the node that the run may use now.
     fn count_usable_when_empty(&self, id: NodeId) -> u32 {
         let empty = self.timeline.load_node(self.view, id).map(|node| node.find_empty_window());
         let restricted = empty.map(|window| self.restrict(id, window, self.view.input.now));
@@ -274,7 +280,7 @@ impl<'a> StartSearch<'a> {
         }
     }
 
-    /// Returns whether the pool's present and new nodes could hold all members if they were empty.
+    /// Returns whether the pool's existing and new nodes could hold all members if they were empty.
     pub(crate) fn has_enough_nodes(&self) -> bool {
         let nodes = self.view.nodes.pool(self.view.id).into_iter().flat_map(PoolNodes::clearing);
         let usable = nodes.map(|(_, node)| node).filter(|node| !self.request.without.contains(node));
@@ -306,7 +312,8 @@ impl<'a> StartSearch<'a> {
         starts.min_by_key(|start| (start.uncertain, start.future_nodes))
     }
 
-    /// Gives the members first the places that are known to be free, then new nodes, and then the other places.
+    /// Assigns the members first to the capacity that is known to be free, then to new nodes, and then to the remaining
+    /// capacity of `hosts`.
     fn fill(&self, at: Millis, hosts: &[HostCapacity], new_nodes: usize) -> Option<PlannedStart> {
         let mut missing = self.request.demand.members;
         let mut counts = Vec::with_capacity(hosts.len());

@@ -1,5 +1,7 @@
-//! How many more elements each workspace may run. Part of that is reserved for a gang that has waited long: smaller
-//! runs would take it one by one for ever.
+//! Tracks how many more elements each workspace may run.
+//!
+//! Part of that allowance is reserved for a gang that has waited for a long time, because smaller runs would otherwise
+//! keep taking it one element at a time.
 
 use super::eligibility::Eligibility;
 use super::excluded_nodes::find_excluded_nodes;
@@ -20,14 +22,14 @@ use crate::time::Millis;
 use std::cmp::Reverse;
 use std::collections::{BTreeMap, BTreeSet};
 
-/// How many more elements a workspace may run, and the gang for which some are reserved.
+/// The number of further elements that a workspace may run, and the gang for which some of them are reserved.
 #[derive(Clone, Copy, Debug, Default)]
 pub(crate) struct RunningLimit {
     all: u32,
     gang: Option<WaitingGang>,
 }
 
-/// A gang that has waited long, sorted by band and then by the time when it was queued.
+/// A gang that has waited for a long time. Gangs are ordered by band, and then by the time at which they were queued.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord)]
 struct WaitingGang {
     band: Reverse<Band>,
@@ -41,12 +43,13 @@ impl RunningLimit {
         self.all
     }
 
-    /// How many more elements any run may have.
+    /// Returns the number of further elements that any run may start, which excludes those reserved for the gang.
     pub(crate) fn unreserved(&self) -> u32 {
         self.all.saturating_sub(self.gang.map_or(0, |gang| gang.members))
     }
 
-    /// How many more elements this run may have.
+    /// Returns the number of further elements that `run` may start. Only the gang itself and runs of a higher band may
+    /// use the reserved part.
     pub(crate) fn of(&self, state: &State, run: RunId) -> u32 {
         let Some(gang) = self.gang.filter(|gang| gang.run != run) else { return self.all };
         if state.run(run).is_some_and(|run| run.band > gang.band.0) {
@@ -61,14 +64,14 @@ impl RunningLimit {
         self.all = self.all.saturating_add(ended);
     }
 
-    /// Counts elements of a run that were placed.
+    /// Subtracts `placed` elements of `run` from the limit, and ends the reservation if `run` is the gang.
     pub(crate) fn take(&mut self, run: RunId, placed: u32) {
         self.all -= placed;
         self.gang = self.gang.filter(|gang| gang.run != run || placed == 0);
     }
 }
 
-/// The limits of the workspaces that a pass has looked at.
+/// The `RunningLimit` of each workspace that a pass has visited.
 #[derive(Default)]
 pub(crate) struct RunningLimits(BTreeMap<WorkspaceId, RunningLimit>);
 
@@ -96,7 +99,8 @@ impl RunningLimits {
     }
 }
 
-/// The gang for which a workspace reserves elements, and how many, as the planner would decide now.
+/// Returns the gang for which `workspace` reserves elements, and the number of elements, as the planner would decide
+/// now.
 pub(crate) fn find_reserved_gang(
     input: &PlanInput<'_>,
     index: &Index,
@@ -108,8 +112,10 @@ pub(crate) fn find_reserved_gang(
     Some((gang.run, gang.members))
 }
 
-/// The first gang of a workspace that has waited long and would start but for this limit. A gang that lacks nodes
-/// waits for those: other runs are not in its way. Nodes that this pass has `released` do not count.
+/// Returns the first gang of `workspace` that has waited for a long time and would start if not for `max_running`.
+///
+/// A gang that is short of nodes is skipped: it waits for nodes, and other runs are not in its way. Nodes that this
+/// pass has `released` do not count.
 fn find_gang_to_reserve(
     input: &PlanInput<'_>,
     index: &Index,
@@ -152,7 +158,8 @@ fn find_gang_to_reserve(
     found
 }
 
-/// Returns whether its requirements or a booking keep a gang from the free capacity of a pool of machines.
+/// Returns whether the gang `run` is kept from the free capacity of a pool of machines by its own requirements or by a
+/// booking.
 fn is_kept_out(view: PoolInPass<'_>, run: RunId, demand: &Demand) -> bool {
     let state = view.input.state;
     let Some(nodes) = view.nodes.pool(view.id).filter(|_| state.machines().has_pool(view.id)) else {
@@ -168,7 +175,8 @@ fn is_kept_out(view: PoolInPass<'_>, run: RunId, demand: &Demand) -> bool {
         .all(|who| count_places(who) < demand.members)
 }
 
-/// Whether a gang fits on the pool's nodes, with those on their way and those that the pool could request.
+/// Returns `true` if a gang with `demand` fits on the pool's nodes, counting those already requested and the `growth`
+/// nodes that the pool could request.
 fn fits_pool(
     input: &PlanInput<'_>,
     pool: &Pool,

@@ -1,8 +1,8 @@
-//! The resources of a pool over time, during one pass: what its attempts free when, what is reserved for waiting runs,
-//! and what is booked.
+//! Models the resources of a pool over time, during one pass: when its attempts free which resources, what is reserved
+//! for waiting runs, and what is booked.
 //!
-//! Backfill, preemption and fallbacks all ask this one model where a run fits. It is rebuilt in each pass, so an attempt
-//! that ends early or late moves the reservations.
+//! Backfill, preemption and fallbacks all query this one model for where a run fits. The model is rebuilt in each pass,
+//! so an attempt that ends early or late moves the reservations.
 
 use super::eligibility::Eligibility;
 use super::node_timeline::{Hold, NodeAmount, NodeTimeline, Window};
@@ -21,7 +21,7 @@ use std::cell::RefCell;
 use std::collections::{BTreeMap, BTreeSet};
 use std::rc::Rc;
 
-/// A pool with its nodes as the pass has left them so far.
+/// A view of a pool and its nodes, including the placements that the pass has made so far.
 #[derive(Clone, Copy)]
 pub(crate) struct PoolInPass<'a> {
     pub(crate) input: &'a PlanInput<'a>,
@@ -34,29 +34,32 @@ pub(crate) struct PoolInPass<'a> {
 #[derive(Clone, Copy, Debug)]
 pub(crate) struct Reservation {
     pub(crate) run: RunId,
-    /// Whether the reservation is a stored [claim](crate::state::claims::PreemptionClaim), and not the run's place in the queue.
+    /// Whether the reservation comes from a stored [claim](crate::state::claims::PreemptionClaim), and not from the
+    /// run's position in the queue.
     pub(crate) is_claim: bool,
-    /// When other runs must have left the resources. This is the present if it is uncertain when the run can start.
+    /// The time by which other runs must have left the resources. It is the current time if it is uncertain when the
+    /// run can start.
     pub(crate) from: Millis,
     pub(crate) to: Millis,
-    /// How many nodes that do not exist yet are reserved. They have no ids, so only their number counts.
+    /// The number of reserved nodes that do not exist yet. They have no ids, so only their number is stored.
     pub(crate) future_nodes: usize,
 }
 
-/// The reservations and starts of a pass in one pool.
+/// The bookings of one pool, and the reservations and starts that a pass has made in it.
 #[derive(Default)]
 pub(crate) struct PoolTimeline {
     pub(crate) bookings: Vec<PlannedBooking>,
     reservations: Vec<Reservation>,
     holds: BTreeMap<NodeId, Vec<Hold>>,
-    /// The elements with a known end that the pass has started, which the state does not have yet. The last part of
-    /// the key only tells equal entries apart.
+    /// The elements with a known end that the pass has started, which are not in the state yet. The second part of the
+    /// key only distinguishes entries on the same node.
     started: BTreeMap<(NodeId, usize), (Millis, NodeAmount)>,
     started_ends: BTreeSet<(Millis, NodeId)>,
     cache: RefCell<BTreeMap<NodeId, Rc<NodeTimeline>>>,
 }
 
-/// Returns when an attempt should end. An overdue one is expected to be as late again, since there is no better estimate.
+/// Returns the predicted end of an attempt whose expected end is `until`. An overdue attempt is assumed to continue for
+/// as long as it is already late, since there is no better estimate.
 pub(crate) fn predict_end(until: Millis, now: Millis) -> Millis {
     if until < now { now.after(now.since(until)) } else { until }
 }
@@ -83,7 +86,7 @@ impl PoolTimeline {
         }
     }
 
-    /// Adds a reservation with the amount that it holds on each node, where `None` stands for the whole node.
+    /// Adds a reservation with the amount that it holds on each node, where `None` means the whole node.
     pub(crate) fn add(&mut self, reservation: Reservation, amounts: Vec<(NodeId, Option<NodeAmount>)>) {
         let Reservation { from, to, .. } = reservation;
         for (node, amount) in amounts {
@@ -128,7 +131,7 @@ impl PoolTimeline {
         Some(NodeTimeline::new(*node.capacity(view.pool), free, ends, has_unknown_end))
     }
 
-    /// Returns the known ends in the pool with their nodes, the earliest first.
+    /// Returns the known ends of the pool's attempts, each with its node, the earliest first.
     pub(crate) fn list_ends<'a>(
         &'a self,
         view: PoolInPass<'a>,
@@ -140,7 +143,8 @@ impl PoolTimeline {
         merge(merge(overdue, due), self.started_ends.iter().copied())
     }
 
-    /// Returns what a run that starts now and takes `time` can have of a node without delaying a reservation.
+    /// Returns the resources of `node` that the run `who` can use without delaying a reservation, if it starts now and
+    /// takes `time`. Returns `None` if the node is not ready.
     pub(crate) fn find_opening(
         &self,
         view: PoolInPass<'_>,
@@ -157,7 +161,8 @@ impl PoolTimeline {
         Some(self.restrict(view, node, window, who, now))
     }
 
-    /// Lowers the number of members on each host to what a run with this eligibility can have there now.
+    /// Returns `hosts` with the number of members on each lowered to what the run `who` can use there now. Hosts that
+    /// can take no member are dropped.
     pub(crate) fn narrow_hosts(
         &self,
         view: PoolInPass<'_>,
@@ -174,13 +179,13 @@ impl PoolTimeline {
         narrowed.filter(|(_, count)| *count > 0).collect()
     }
 
-    /// Returns whether a run that starts now and takes `time` meets a reservation on this node.
+    /// Returns whether a run that starts at `now` and takes `time` overlaps a reservation on `node`.
     pub(crate) fn is_restricted(&self, node: NodeId, now: Millis, time: Millis) -> bool {
         self.holds(node).iter().any(|hold| hold.overlaps(now, now.after(time)))
             && !mutants::is(Mutant::IgnorePromises)
     }
 
-    /// Lists where a run that starts now and takes `time` may go, apart from the nodes in `barred`.
+    /// Computes where the run `who` may be placed if it starts now and takes `time`, excluding the nodes in `barred`.
     pub(crate) fn find_openings(
         &self,
         view: PoolInPass<'_>,
@@ -212,7 +217,8 @@ impl PoolTimeline {
         Openings { barred, limited }
     }
 
-    /// Returns the shortest run time that meets the same reservations as `time`, so that both have the same openings.
+    /// Returns the shortest run time that overlaps the same reservations as `time`, so that both have the same
+    /// openings.
     pub(crate) fn normalize_time(&self, time: Millis, now: Millis) -> Millis {
         let begins = self.reservations.iter().map(|reservation| reservation.from);
         let last = begins.filter(|from| now < *from && *from < now.after(time)).max();
@@ -220,11 +226,11 @@ impl PoolTimeline {
     }
 }
 
-/// Where runs of one length can start now.
+/// The restrictions on where runs of one duration can start now.
 pub(crate) struct Openings {
-    /// The nodes whose free capacity such a run cannot simply take. This includes those in `limited`.
+    /// The nodes whose free capacity the runs cannot use without restriction. This includes the nodes in `limited`.
     pub(crate) barred: BTreeSet<NodeId>,
-    /// The nodes of which such a run can have only a part, each with that part.
+    /// The nodes of which the runs can use only a part, each with that part.
     pub(crate) limited: BTreeMap<NodeId, Window>,
 }
 

@@ -3,8 +3,8 @@
 use crate::policy::Topology;
 use std::cmp::Reverse;
 
-/// How many members each domain takes, if `capacities` is how many fit in each. `None` if they do not all fit, or not
-/// as near to each other as `topology` requires.
+/// Returns the number of `members` to place in each domain, given the number that fit in each in `capacities`. Returns
+/// `None` if the members do not all fit, or not as near to each other as `topology` requires.
 pub(crate) fn share_out(capacities: &[u32], members: u32, topology: Topology) -> Option<Vec<u32>> {
     let all: u64 = capacities.iter().map(|capacity| u64::from(*capacity)).sum();
     let smallest = |min: u32| {

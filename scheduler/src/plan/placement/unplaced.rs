@@ -1,5 +1,5 @@
-//! What remains in a pool's queue after a pass. It refers to the queue and copies nothing, so that later stages read only
-//! as much as they need.
+//! Describes what remains in a pool's queue after placement. The description refers to the queue and copies nothing, so
+//! that later stages read only as much as they need.
 
 use super::constraints::PoolConstraints;
 use super::running_limit::RunningLimit;
@@ -19,7 +19,8 @@ use crate::state::run_quota::RunQuotas;
 use crate::state::runs::Run;
 use std::collections::{BTreeMap, BTreeSet};
 
-/// For how many demands one pass works out what quota would allow on new nodes. Later passes see the rest.
+/// The maximum number of demands for which one pass computes what quota would allow on new nodes. Later passes handle
+/// the rest.
 const MAX_LIMITED_DEMANDS: usize = 4096;
 
 /// Gangs with the same need and the same number of members.
@@ -28,16 +29,16 @@ pub(crate) struct EqualGangs {
     pub(crate) first: RunId,
     pub(crate) need: Need,
     pub(crate) members: u32,
-    /// How many such gangs wait.
+    /// The number of these gangs that are waiting.
     pub(crate) count: u64,
 }
 
-/// Gangs that lack nodes.
+/// Gangs that cannot start because the pool has too few nodes.
 #[derive(Clone, Copy)]
 pub(crate) enum BlockedGangs<'a> {
-    /// The pass has tried the first of them.
+    /// Equal gangs, of which the pass has tried the first.
     Tried(EqualGangs),
-    /// The pass has skipped these demands.
+    /// A branch of demands that the pass has skipped.
     Skipped(&'a Demands),
 }
 
@@ -46,46 +47,49 @@ pub(crate) enum BlockedGangs<'a> {
 pub(crate) struct ScatteredGang {
     pub(crate) run: RunId,
     pub(crate) members: u32,
-    /// How many more nodes may bring its members together.
+    /// The number of additional nodes that may bring the gang's members into one domain.
     pub(crate) shortfall: u64,
 }
 
-/// The runs that did not fit.
+/// The result of placing a pool's queue: the runs that did not fit, and what later stages need to know about them.
 #[derive(Default)]
 pub(crate) struct Unplaced<'a> {
     pub(crate) queue: Option<&'a Queue>,
     /// The pool's constraints after the starts of this pass, if it has any.
     pub(crate) constraints: Option<PoolConstraints<'a>>,
-    /// Elements that start one by one, and were placed.
+    /// The elements outside gangs that were placed, counted by need.
     pub(super) placed: NeedCounts,
-    /// The same for a pool with constraints, by the first run of each demand of a lane.
+    /// In a pool with constraints, the number of placed elements outside gangs for each demand of a lane, keyed by the
+    /// demand's first run.
     pub(super) placed_by_demand: BTreeMap<RunId, u64>,
-    /// How many unplaced elements outside gangs the pool may request nodes for.
+    /// The number of unplaced elements outside gangs that the pool may request nodes for.
     pub(crate) singles: u64,
-    /// How many of these wait for a node each, to be apart from other runs of their group.
+    /// The number of `singles` that each wait for a node of their own, to be apart from other runs of their spread
+    /// group.
     pub(crate) apart: u64,
-    /// In the order of their first runs, each with its lane and the rank of that run.
+    /// The blocked gangs in the order of their first runs, each with its lane and the rank of that run.
     pub(crate) gangs: Vec<(&'a Lane, Rank, BlockedGangs<'a>)>,
-    /// The first of these gangs that the workspace may run.
+    /// The first of `gangs` that the workspace may run.
     pub(crate) first_gang: Option<RunId>,
     pub(crate) scattered: Option<ScatteredGang>,
     /// Whether any run was tried and did not fit.
     pub(crate) has_blocked: bool,
     /// Whether quota has kept any run from being tried.
     pub(crate) has_limited: bool,
-    /// How many of the timeline's reservations, from the first on, are for owners. In a pool with owners, all claims count.
+    /// The number of leading reservations in `timeline` that belong to runs within their team's guarantee. In a pool
+    /// with owners, all claims count.
     pub(crate) reservations_of_owners: usize,
     /// The runs for which others may be stopped.
     pub(crate) candidates: Candidates,
-    /// What the pass has started and reserved.
+    /// The starts and reservations that the pass has made.
     pub(crate) timeline: PoolTimeline,
-    /// The first run that lacks a node and whose elements start one by one.
+    /// The first run that is not a gang and needs another node.
     pub(crate) first_single: Option<RunId>,
     /// Nodes that are not released, because waiting runs will have them.
     pub(crate) kept: BTreeSet<NodeId>,
     /// Nodes on which nothing may be placed.
     pub(crate) excluded: BTreeSet<NodeId>,
-    /// How many more elements the workspace may run; some may be reserved for a gang.
+    /// The number of further elements that the workspace may run. Some may be reserved for a gang.
     pub(crate) limit: RunningLimit,
     /// The elastic run that has just saved a checkpoint, and for which enough is free to grow.
     pub(crate) growing: Option<RunId>,
@@ -119,7 +123,7 @@ impl<'a> Unplaced<'a> {
         run.members() <= self.limit.of(state, id) && self.constraints.as_ref().is_none_or(is_admitted)
     }
 
-    /// Counts placed elements that start one by one.
+    /// Records that `count` elements of `demand`, which are not part of a gang, were placed.
     pub(super) fn count_placed(&mut self, lane: &Lane, demand: &Demand, count: u32) {
         self.placed.add(demand.need, count.into());
         self.singles -= u64::from(count);
@@ -130,8 +134,8 @@ impl<'a> Unplaced<'a> {
         }
     }
 
-    /// Drops the elements that the workspace may not run, since they need no node. `saw_whole_queue` tells whether the pass has
-    /// seen the whole queue.
+    /// Drops the elements that the workspace's `limit` does not allow to run, since they need no node.
+    /// `saw_whole_queue` is whether the pass has visited the whole queue.
     pub(crate) fn within(
         mut self,
         input: &PlanInput<'_>,
@@ -154,8 +158,8 @@ impl<'a> Unplaced<'a> {
         self
     }
 
-    /// Passes the charges of this pool's starts on to the pools that are planned later, and makes sure that runs which
-    /// wait for quota are planned again. An attempt that ends marks their pools by itself.
+    /// Copies the charges of this pool's starts into `quota`, for the pools that are planned later, and makes sure that
+    /// runs which wait for quota are planned again. An attempt that ends already marks the pools of those runs dirty.
     pub(crate) fn hand_over_quota(
         &self,
         input: &PlanInput<'_>,
@@ -180,7 +184,8 @@ impl<'a> Unplaced<'a> {
         self.singles.min(max.into())
     }
 
-    /// How many empty nodes hold the elements that start one by one, within this limit of the workspace; up to `max`.
+    /// Returns the number of empty nodes, up to `max`, that are needed for the unplaced elements outside gangs, within
+    /// the workspace's `limit`.
     pub(crate) fn nodes_for_singles(
         &self,
         state: &State,
@@ -227,7 +232,7 @@ impl<'a> Unplaced<'a> {
         Some(allowed)
     }
 
-    /// Begins a walk over the gangs that the workspace may run.
+    /// Starts a walk over the blocked gangs that the workspace may run.
     pub(crate) fn walk_gangs<'b>(&'b self, input: &PlanInput<'b>, pool: &Pool) -> GangWalk<'b> {
         let mut gangs = self.gangs.clone();
         gangs.sort_unstable_by_key(|(lane, rank, _)| (lane.team(), lane.user(), *rank));
@@ -242,16 +247,17 @@ impl<'a> Unplaced<'a> {
         }
     }
 
-    /// Whether another node would help no run.
+    /// Returns `true` if another node would help no run.
     pub(crate) fn is_empty(&self) -> bool {
         self.singles == 0 && self.first_gang.is_none()
     }
 }
 
-/// The gangs that lack nodes, in queue order; only the first ones of each need and number of members.
+/// A walk, in queue order, over the gangs that need more nodes. It returns only the first gangs of each need and number
+/// of members.
 pub(crate) struct GangWalk<'a> {
     limit: RunningLimit,
-    /// A copy that is charged with the gangs that the walk has returned.
+    /// A copy of the pool's constraints, which is charged with the gangs that the walk has returned.
     constraints: Option<PoolConstraints<'a>>,
     state: &'a State,
     walk: QueueWalk<'a, BlockedGangs<'a>>,

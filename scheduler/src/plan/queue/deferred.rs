@@ -1,4 +1,4 @@
-//! Queues the runs whose earliest start has come.
+//! Queues the runs whose earliest start time has been reached.
 
 use crate::command::PlanCommand;
 use crate::plan::pass::{Plan, PlanInput};

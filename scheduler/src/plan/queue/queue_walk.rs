@@ -12,16 +12,16 @@ use crate::state::runs::Band;
 use std::cmp::{Ordering, Reverse};
 use std::collections::BinaryHeap;
 
-/// The place of a team among teams, or of a person in a team: the band of its next run, its share, the rank of that run,
-/// and its index in the walk. The greatest is next.
+/// The sort key of a team among teams, or of a person in a team: the band of its next run, its share, the rank of that
+/// run, and its index in the walk. The greatest key is next.
 type Turn = Reverse<(Reverse<Band>, Ratio, Rank, usize)>;
 
-/// A part of a lane. The first part is the greatest.
+/// A part of a lane, ordered so that the part to serve first is the greatest.
 struct QueuePart<'q, T> {
     lane: &'q Lane,
-    /// The rank of its first run.
+    /// The rank of the part's first run.
     rank: Rank,
-    /// The rank by which the walk orders it.
+    /// The rank by which the walk orders the part.
     order: Rank,
     part: T,
 }
@@ -52,7 +52,8 @@ impl<T> PartialEq for QueuePart<'_, T> {
 
 impl<T> Eq for QueuePart<'_, T> {}
 
-/// The parts that have one share and so are taken by rank: those of one person, or of a whole team if people do not count.
+/// The parts that have the same share, and so are taken in order of rank: those of one person, or of a whole team if
+/// the pool's order ignores people.
 struct PersonTurns<'q, T> {
     /// The first of the person's lanes, which names the team and the user.
     lane: &'q Lane,
@@ -63,29 +64,30 @@ struct PersonTurns<'q, T> {
 
 struct TeamTurns {
     share: Ratio,
-    /// For a team of several people, the rank of its first run when the walk was created. It decides between equal shares.
-    /// The rank of its next run would depend on which parts the caller skips, since its people do not go by rank.
+    /// For a team of several people, the rank of its first run when the walk was created, which breaks ties between
+    /// equal shares. The rank of the team's next run would depend on which parts the caller skips, since its people are
+    /// not served in order of rank.
     first: Option<Rank>,
     people: BinaryHeap<Turn>,
 }
 
-/// The parts that are still to come.
+/// A priority queue over parts of a pool's queue, which yields them in the order in which runs start.
 pub(crate) struct QueueWalk<'q, T> {
     people: Vec<PersonTurns<'q, T>>,
     teams: Vec<TeamTurns>,
     order: BinaryHeap<Turn>,
-    /// The person of the last part. Neither the person nor the team has a turn yet, since their shares and their next run
-    /// may still change.
+    /// The index of the person whose part was returned last. Neither the person nor the team is back in its heap yet,
+    /// since their shares and their next run may still change.
     current: Option<usize>,
-    /// The parts that were put off, each with the index of its person.
+    /// The parts that were deferred, each with the index of its person.
     deferred: Vec<(usize, QueuePart<'q, T>)>,
-    /// Orders the parts of one band and share in place of their ranks, if it is set.
+    /// If set, a key that orders the parts of one band and share instead of their ranks.
     sort_key: Option<fn(&T) -> u64>,
 }
 
 impl<'q, T> QueueWalk<'q, T> {
-    /// Begins a walk with the shares that the state has. The parts must be sorted by team and then by user, as the lanes
-    /// of a queue are.
+    /// Creates a walk over `parts`, using the shares in the state. The parts must be sorted by team and then by user,
+    /// as the lanes of a queue are.
     pub(crate) fn new(
         input: &PlanInput<'_>,
         pool: &Pool,
@@ -170,7 +172,7 @@ impl<'q, T> QueueWalk<'q, T> {
         }
     }
 
-    /// Orders the parts that are still to come by a key, the smallest first. Bands and shares still come before it.
+    /// Orders the remaining parts by `key`, the smallest first. Bands and shares still take precedence over the key.
     pub(crate) fn sort_by(&mut self, key: fn(&T) -> u64) {
         self.sort_key = Some(key);
         for person in &mut self.people {
@@ -221,7 +223,7 @@ impl<'q, T> QueueWalk<'q, T> {
         }
     }
 
-    /// Adds millionths of a node to the shares of the person and the team that were served last.
+    /// Adds `part` millionths of a node to the shares of the person and the team that were served last.
     pub(crate) fn charge(&mut self, part: u64) {
         let Some(person) = self.current.map(|person| &mut self.people[person]) else { return };
         if !mutants::is(Mutant::IgnorePeople) {
@@ -232,12 +234,12 @@ impl<'q, T> QueueWalk<'q, T> {
         }
     }
 
-    /// Puts off a part of the lane that was served last, until [`QueueWalk::resume_deferred`].
+    /// Defers a part of the lane that was served last, until [`QueueWalk::resume_deferred`] is called.
     pub(crate) fn defer(&mut self, lane: &'q Lane, rank: Rank, part: T) {
         self.deferred.extend(self.current.map(|person| (person, QueuePart::new(lane, rank, part, None))));
     }
 
-    /// Continues a walk that has ended with the parts that were put off.
+    /// Restarts a finished walk with the parts that were deferred.
     pub(crate) fn resume_deferred(&mut self) {
         self.current = None;
         for (person, QueuePart { lane, rank, part, .. }) in self.deferred.drain(..) {

@@ -9,7 +9,8 @@ use crate::state::run_quota::Meter;
 use crate::time::Millis;
 use std::cmp::Reverse;
 
-/// The shares in one pool: present and recent use by the dominant resource, divided by a weight.
+/// A calculator for the shares in one pool. A share is current and recent usage of the dominant resource, divided by a
+/// weight.
 pub(crate) struct PoolShares<'a> {
     input: &'a PlanInput<'a>,
     pool: &'a Pool,
@@ -35,11 +36,13 @@ impl<'a> PoolShares<'a> {
         compute_share(history, more, self.find_user_weight(user), self.input.now)
     }
 
-    /// Returns the shares of the people of a team who wait. `people` has each one's name and first waiting run.
+    /// Returns the shares of the people of `team` who have waiting runs. `people` contains each person's name and first
+    /// waiting run.
     ///
-    /// Runs are indivisible, so present use alone would round each person's part of the pool the same way for ever.
-    /// A person who has had more than the others is therefore charged most of their next run in advance, and so gets the odd
-    /// place only after the others have caught up. A whole run would also upset a pool that divides evenly.
+    /// Runs are indivisible, so current usage alone would round each person's part of the pool the same way for ever. A
+    /// person who has had more than the others is therefore charged most of their next run in advance, and so gets an
+    /// odd remaining slot only after the others have caught up. Charging a whole run would also upset a pool that
+    /// divides evenly.
     pub(crate) fn list_personal_shares(&self, team: &str, people: &[(&str, RunId)]) -> Vec<Ratio> {
         let (histories, capacity) = (self.pool.people.get(team), self.pool.capacity());
         let find_use = |(user, _): &(&str, RunId)| {
@@ -60,7 +63,8 @@ impl<'a> PoolShares<'a> {
         uses.iter().zip(people).map(compute).collect()
     }
 
-    /// Returns the weight of a team, from the quota on what runs hold or else from that of the pool's VMs.
+    /// Returns the weight of `team`, taken from the run quota or else from the quota on the pool's VMs. The default
+    /// is 1.
     pub(crate) fn find_team_weight(&self, team: &str) -> u32 {
         self.meters.iter().find_map(|meter| meter.find_team_weight(team)).unwrap_or_else(|| {
             let Account { region, family, tier, workspace, .. } = self.pool.account();

@@ -22,43 +22,45 @@ use crate::time::Millis;
 use std::cmp::Reverse;
 use std::collections::{BTreeMap, BTreeSet, BinaryHeap};
 
-/// For how many pools one pass drains nodes of others; the next pass begins with other pools.
+/// The maximum number of pools for which one pass drains the nodes of others. The next pass starts with different
+/// pools.
 const RECEIVERS_PER_PASS: usize = 32;
-/// How many nodes one pass drains.
+/// The maximum number of nodes that one pass drains.
 const NODES_PER_PASS: usize = 64;
-/// The search ends after this many refusals: the accounts with the largest shares are tried first.
+/// The number of refusals after which a search for nodes ends. The accounts with the largest shares are tried first.
 const MAX_REFUSALS: usize = 8;
 
-/// Accounts that may take quota from each other: a region, a tier, and the family if each family has its own quota.
+/// The key of a group of accounts that may take quota from each other: a region, a tier, and the family if each family
+/// has its own quota.
 pub(crate) type QuotaGroup = (String, Tier, Option<String>);
 
 pub(crate) fn quota_group(quota: &Quota, account: &Account) -> QuotaGroup {
     (account.region.clone(), account.tier, quota.rivals(account))
 }
 
-/// A pool that can spare nodes; the greatest is tried first.
+/// A pool that can spare nodes. The greatest `DonorPool` is tried first.
 #[derive(Debug, PartialEq, Eq, PartialOrd, Ord)]
 struct DonorPool {
-    /// Idle nodes that are not headroom: they are taken first.
+    /// The number of idle nodes that are not headroom. These are taken first.
     idle: u32,
     /// The share of the pool's owner.
     share: Standing,
-    /// The vCPU of the pool's nodes. Cordoned nodes are excluded, or the pool could lose its last usable node because of
-    /// them.
+    /// The total vCPUs of the pool's nodes. Cordoned nodes are excluded, or the pool could lose its last usable node
+    /// because of them.
     has: u64,
     pool: Reverse<PoolId>,
     spare: u32,
 }
 
-/// Finds the nodes that one pass drains for fair share.
+/// The state of one pass's search for nodes to drain for fair share.
 pub(crate) struct FairShareDrain {
     now: Now,
     /// Pools for which nodes are drained in this pass.
     receivers: BTreeSet<PoolId>,
-    /// Pools for which too little could be drained, each with the vCPU that it needed.
+    /// The pools for which too little could be drained, each with the number of vCPUs that it needed.
     failed: BTreeMap<PoolId, u64>,
     donors: BTreeMap<QuotaGroup, BinaryHeap<DonorPool>>,
-    /// How many more nodes may be drained.
+    /// The number of further nodes that this pass may drain.
     nodes_left: usize,
 }
 
@@ -78,12 +80,13 @@ impl FairShareDrain {
         }
     }
 
-    /// A pool got a node back, so the next search lists the donors again.
+    /// Clears the cached donors, so that the next search lists them again. This is needed after a pool has got a node
+    /// back.
     pub(crate) fn forget_donors(&mut self) {
         self.donors.clear();
     }
 
-    /// Drains as many nodes as one batch needs, or none. Returns whether quota will be enough then.
+    /// Drains as many nodes as one batch of `request` needs, or none. Returns `true` if quota will then be enough.
     pub(crate) fn drain_for(
         &mut self,
         input: &PlanInput<'_>,
@@ -132,7 +135,7 @@ impl FairShareDrain {
     }
 }
 
-/// The pools of a quota group that can spare nodes.
+/// Returns the pools of a quota group that can spare nodes.
 fn find_donors(
     input: &PlanInput<'_>,
     index: &Index,
@@ -168,7 +171,7 @@ fn find_donors(
     donors
 }
 
-/// The pools that need not be asked again once one of them could not spare a node.
+/// The set of pools that need not be tried again once one of them could not spare a node.
 #[derive(PartialEq, Eq, PartialOrd, Ord)]
 enum RefusalScope {
     /// A workspace other than the requester's.
@@ -192,7 +195,8 @@ struct DrainSearch<'a> {
 }
 
 impl<'a> DrainSearch<'a> {
-    /// Takes nodes pool by pool, and puts all of them back if they are not enough.
+    /// Takes up to `max` nodes from `donors`, pool by pool, and puts all of them back if they do not free enough quota.
+    /// Returns `true` if they do.
     fn find_nodes(
         &mut self,
         donors: &mut BinaryHeap<DonorPool>,
@@ -287,7 +291,7 @@ impl<'a> DrainSearch<'a> {
         state.pool(state.node(node)?.pool)
     }
 
-    /// The next node of a pool, if its owner can spare it.
+    /// Returns the next node to drain from `donor`, or `None` if the pool's owner cannot spare one.
     fn spare_node(&mut self, donor: &DonorPool, pool: &Pool) -> Option<NodeId> {
         if donor.idle > 0 {
             let mut idle = self.index.pool_nodes(donor.pool.0)?.idle().map(|(_, node)| node);
@@ -300,7 +304,7 @@ impl<'a> DrainSearch<'a> {
         leaves.then_some(node)
     }
 
-    /// Whether the pool's owner keeps at least the share that the requesting account reaches.
+    /// Returns `true` if the donor pool's owner keeps at least the share that the requesting account reaches.
     fn leaves_enough(&self, donor: &DonorPool, pool: &Pool) -> bool {
         let request = self.request;
         let account = pool.account();
@@ -323,8 +327,8 @@ impl<'a> DrainSearch<'a> {
             && stands(&account, vcpu) > stands(&request.account, needed)
     }
 
-    /// The busy node that should be free first. If a drain in this pool took too long, another node is tried; the slow
-    /// one is taken only if there is no other.
+    /// Returns the busy node of the pool `id` that should be free first. If a drain in this pool took too long, another
+    /// node is tried; the slow one is taken only if there is no other.
     fn next_node(&self, id: PoolId) -> Option<NodeId> {
         let free = |node: &NodeId| !self.projected.gone.contains(node);
         // Idle nodes of a pool with queued runs are kept for those runs.

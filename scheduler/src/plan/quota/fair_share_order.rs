@@ -9,20 +9,20 @@ use crate::state::quota::{Level, Now, Quota, Standing};
 use std::cmp::Reverse;
 use std::collections::{BTreeMap, BinaryHeap};
 
-/// A request's rank in its workspace: the share, then the vCPU that the pool has already, which decides between pools
-/// of one team.
+/// A request's rank within its workspace: the share, then the vCPUs that the pool already has, which breaks ties
+/// between pools of one team.
 type RequestRank = (Level, u64);
 
-/// Open requests by rank. A grant can only move other requests back, so an old rank is corrected when its
-/// request comes up.
+/// A priority queue of open node requests in fair-share order. A grant can only move other requests back, so an
+/// outdated rank is corrected lazily, when its request reaches the front.
 pub(crate) struct FairShareOrder {
     requests: Vec<NodeRequest>,
     /// The requests of each workspace.
     groups: Vec<BinaryHeap<Reverse<(RequestRank, usize)>>>,
     /// The workspaces by rank, each with its first request.
     best: BinaryHeap<Reverse<(Level, usize, usize)>>,
-    /// Caches standings by pool and batch size until the next grant, since many gangs in a long queue need equally many
-    /// nodes.
+    /// A cache of standings by pool and batch size, valid until the next grant. Many gangs in a long queue need the
+    /// same number of nodes.
     standings: BTreeMap<(PoolId, u64), Standing>,
     now: Now,
 }
@@ -45,7 +45,8 @@ impl FairShareOrder {
         order
     }
 
-    /// The next request. The caller must call `granted` or `refused` on it, or its workspace gets no further nodes.
+    /// Returns the next request in fair-share order, or `None` if none is left. The caller must call `record_grant` or
+    /// `record_refusal` on the result, or its workspace gets no further nodes.
     pub(crate) fn next(&mut self, quota: &Quota) -> Option<NextRequest<'_>> {
         loop {
             let Reverse((known, _, group)) = self.best.pop()?;
@@ -79,7 +80,8 @@ impl FairShareOrder {
         })
     }
 
-    /// The first request of a workspace by the present shares.
+    /// Returns the index of the first request of the workspace `group` according to the current shares, correcting
+    /// outdated ranks on the way.
     fn find_first(&mut self, group: usize, quota: &Quota) -> Option<usize> {
         loop {
             let Reverse((known, at)) = *self.groups[group].peek()?;
@@ -100,7 +102,7 @@ impl FairShareOrder {
     }
 }
 
-/// The request that may get the next nodes.
+/// A handle to the request that may get the next nodes.
 pub(crate) struct NextRequest<'a> {
     order: &'a mut FairShareOrder,
     group: usize,
@@ -112,7 +114,7 @@ impl NextRequest<'_> {
         &self.order.requests[self.at]
     }
 
-    /// Counts one granted batch.
+    /// Records that one batch of the request was granted, and requeues its workspace.
     pub(crate) fn record_grant(self, quota: &Quota) {
         self.order.standings.clear();
         let request = &mut self.order.requests[self.at];

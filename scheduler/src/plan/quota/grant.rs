@@ -1,9 +1,9 @@
-//! Grants nodes within quota, one request after another in fair-share order. A gang gets all nodes that it
-//! lacks, or none.
+//! Grants nodes within quota, one request after another in fair-share order. A gang gets all the nodes that it is
+//! missing, or none.
 //!
-//! If quota is short for the first request, it gets the quota of nodes that leave anyway, then its own quota is
-//! reclaimed, then nodes of accounts with larger shares are drained. The next request follows only if none of
-//! this is enough.
+//! If quota is short for the first request, the request first gets the quota of nodes that are leaving anyway. Then its
+//! own quota is reclaimed, and then nodes of accounts with larger shares are drained. The next request is served only
+//! if none of this is enough.
 
 mod taken_nodes;
 
@@ -68,9 +68,9 @@ struct QuotaGrants<'a> {
     input: &'a PlanInput<'a>,
     index: &'a Index,
     now: Now,
-    /// Includes all grants of this pass, and quota that is reserved.
+    /// A copy of the quota that includes all grants of this pass, and the quota that is reserved.
     quota: Quota,
-    /// Computed only once a request exceeds the free quota.
+    /// The projected quota, which is computed only once a request exceeds the free quota.
     projected: Option<ProjectedQuota>,
     reclaim: QuotaReclaim,
     drains: FairShareDrain,
@@ -82,7 +82,8 @@ struct QuotaGrants<'a> {
 }
 
 impl QuotaGrants<'_> {
-    /// The fast path for a single request: grants all that the free quota allows.
+    /// Grants as many nodes of `single` as the free quota allows. This is the fast path for a pass that has only one
+    /// request.
     fn grant_at_once(&mut self, single: &mut NodeRequest, plan: &mut Plan) {
         let headroom = self.quota.room(&single.account, single.vcpu, self.now).min(single.nodes);
         let granted = headroom - headroom % single.batch;
@@ -92,7 +93,8 @@ impl QuotaGrants<'_> {
         single.has += single.vcpu * granted;
     }
 
-    /// Grants a batch, now or as soon as quota is free; returns whether it did.
+    /// Grants one batch of `request`, either now or by reserving quota that will become free. Returns `true` if the
+    /// batch was granted.
     fn grant_batch(&mut self, request: &NodeRequest, plan: &mut Plan) -> bool {
         let requester = (request.pool, request.may_take);
         if self.refused.get(&requester).is_some_and(|batch| *batch <= request.batch) {
@@ -122,7 +124,8 @@ impl QuotaGrants<'_> {
         true
     }
 
-    /// Whether quota for a batch will be free; reclaims or drains nodes if it would not.
+    /// Returns `true` if the quota for one batch of `request` will become free, reclaiming or draining nodes if that is
+    /// necessary.
     fn will_have_quota(&mut self, request: &NodeRequest, plan: &mut Plan) -> bool {
         // Only time renews a budget.
         if let Some(span) = self.quota.resets_in(&request.account, self.now) {

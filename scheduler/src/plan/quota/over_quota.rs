@@ -1,8 +1,8 @@
-//! Sheds the nodes above a quota that was lowered, or beyond a monthly limit in money: no run starts on them, and each is
-//! released once it is idle.
+//! Sheds the nodes that exceed a lowered quota or a monthly spending limit: no run starts on them, and each is released
+//! once it is idle.
 //!
-//! Nothing is stored. Each pass chooses the nodes anew, so whichever node is idle first goes, and a quota that is raised
-//! again holds at once.
+//! Nothing is stored. Each pass chooses the nodes afresh, so whichever node is idle first is released, and a quota that
+//! is raised again takes effect immediately.
 
 use crate::allowance::Period;
 use crate::command::{PlanCommand, ReleaseReason};
@@ -17,7 +17,8 @@ use crate::time::Millis;
 use std::cmp::Reverse;
 use std::collections::{BTreeMap, BTreeSet};
 
-/// Stops the runs and releases the VMs of the pools that have reached a cap, also during a drain of the cluster.
+/// Stops the runs and releases the VMs of the pools that have reached a spending cap, even during a drain of the
+/// cluster.
 pub(crate) fn enforce_caps(input: &PlanInput<'_>, index: &Index, plan: &mut Plan) {
     let state = input.state;
     if !state.is_billing() || mutants::is(Mutant::RunPastCap) {
@@ -62,8 +63,10 @@ pub(crate) fn shed_unpaid(input: &PlanInput<'_>, index: &Index, plan: &mut Plan)
     }
 }
 
-/// Chooses the nodes, and releases the idle ones. Nodes of accounts that borrow come first, then those that should be free
-/// first. Machines that joined are never released.
+/// Chooses the nodes that exceed a quota, adds them to `plan.over_quota`, and releases the idle ones.
+///
+/// Nodes of accounts that borrow are chosen first, then those that should be free first. Machines that joined are never
+/// released.
 pub(crate) fn shed(input: &PlanInput<'_>, plan: &mut Plan) {
     let state = input.state;
     if input.drain != DrainMode::No || !state.quota().is_exceeded() || mutants::is(Mutant::KeepOverQuota) {

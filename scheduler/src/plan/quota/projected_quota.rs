@@ -11,28 +11,29 @@ use crate::state::quota::{Account, Now, Quota, Stage};
 use crate::time::Millis;
 use std::collections::{BTreeMap, BTreeSet};
 
-/// How long to wait for a node that is leaving: one that takes longer may never be gone.
+/// The maximum time to count on a node that is leaving. A node that takes longer may never be gone.
 const LEAVE_TIMEOUT: Millis = Millis::seconds(300);
 
-/// The quota of the near future, updated during a pass.
+/// Projections of the quota into the near future, which are updated during a pass.
 pub(crate) struct ProjectedQuota {
     now: Now,
     /// The quota once the stopped and released nodes are gone.
     pub(crate) soon: Quota,
     /// Like `soon`, but also without the nodes in fair-share drain, which wait for their runs to end.
     pub(crate) later: Quota,
-    /// Like `later`, but also without the released nodes that are overdue. Shares are compared on this.
+    /// Like `later`, but also without the released nodes that are overdue. Shares are compared using this projection.
     pub(crate) held: Quota,
     /// Nodes in fair-share drain that a request may still need.
     pub(crate) draining: Vec<NodeId>,
-    /// Nodes whose fair-share drain takes too long, by pool: they stay if another node can be drained.
+    /// The nodes whose fair-share drain takes too long, by pool. Their drain is cancelled if another node can be
+    /// drained.
     pub(crate) slow: BTreeMap<PoolId, Vec<NodeId>>,
     /// Nodes that this pass releases or drains.
     pub(crate) gone: BTreeSet<NodeId>,
 }
 
 impl ProjectedQuota {
-    /// Starts from the present quota, with all grants of this pass.
+    /// Creates the projections from the current `quota`, which includes all grants of this pass.
     pub(crate) fn of(input: &PlanInput<'_>, index: &Index, quota: &Quota, plan: &mut Plan) -> ProjectedQuota {
         let [soon, later, held] = [quota, quota, quota].map(Quota::clone);
         let released = plan.commands.iter().filter_map(|command| match command {
@@ -87,7 +88,7 @@ impl ProjectedQuota {
         }
     }
 
-    /// Counts vCPU that an account gets, now or as soon as they are free.
+    /// Adds to the projections `vcpu` vCPUs that `account` gets, now or as soon as they are free.
     pub(crate) fn grant(&mut self, account: &Account, vcpu: u64) {
         // Quota that waits for a fair-share drain gives no claim: no run is stopped for it.
         let soon = u64::try_from(self.soon.available(account, self.now)).unwrap_or(0).min(vcpu);
@@ -96,7 +97,7 @@ impl ProjectedQuota {
         self.held.grant(account, vcpu, self.now);
     }
 
-    /// Counts a node of this pool as drained.
+    /// Refunds one node of `pool` in the `later` and `held` projections, because the node is being drained.
     pub(crate) fn count_drained(&mut self, pool: &Pool) {
         count(&mut self.later, pool, Quota::refund, self.now);
         count(&mut self.held, pool, Quota::refund, self.now);
@@ -109,7 +110,7 @@ impl ProjectedQuota {
     }
 }
 
-/// Applies a charge or a refund for one node of a pool.
+/// Applies `how`, which is a charge or a refund, to `quota` for one node of `pool`.
 pub(crate) fn count(
     quota: &mut Quota,
     pool: &Pool,

@@ -1,7 +1,7 @@
-//! Reclaim: an account that needs its own quota takes it back from those that borrowed it.
+//! Reclaim: an account that needs its own quota takes it back from the accounts that borrowed it.
 //!
 //! Idle nodes are taken first, then those on which the least work is lost. Nothing is reclaimed if quota becomes free
-//! anyway, and a pool whose runs were stopped rests before it loses more.
+//! anyway, and a pool whose runs were stopped has a cooldown before it loses more.
 
 use super::projected_quota::{self, ProjectedQuota};
 use crate::command::PlanCommand;
@@ -15,9 +15,9 @@ use crate::state::pools::Pool;
 use crate::state::quota::{Account, Claim, Now, Quota, Stage};
 use std::collections::{BTreeMap, BTreeSet};
 
-/// How many nodes are reclaimed for one batch.
+/// The maximum number of nodes that are reclaimed for one batch.
 const NODES_PER_BATCH: usize = 64;
-/// How many nodes of each pool are considered.
+/// The maximum number of nodes of each pool that are considered.
 const NODES_CONSIDERED: usize = 1024;
 
 /// A node that could be reclaimed, and the work that is lost with it.
@@ -28,24 +28,25 @@ struct ReclaimCandidate {
     pool: PoolId,
 }
 
-/// From which borrowers an account may reclaim.
+/// The set of borrowers from which an account may reclaim.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 struct ReclaimScope {
     other_workspaces: bool,
-    /// Whether it may reclaim within its own workspace. That takes the team's own quota, because siblings share the
-    /// workspace's.
+    /// Whether the account may reclaim within its own workspace. That requires the team's own quota, because sibling
+    /// teams share the workspace's.
     siblings: bool,
 }
 
-/// The nodes that could be reclaimed, as far as this pass has listed them.
+/// A cache of the nodes that could be reclaimed, as far as this pass has listed them.
 #[derive(Debug, Default)]
 pub(crate) struct QuotaReclaim {
-    /// By requesting pool: the claim, and the nodes, the cheapest first.
+    /// For each requesting pool, the scope of its claim and the candidate nodes, the cheapest first.
     candidates: BTreeMap<PoolId, (ReclaimScope, Vec<ReclaimCandidate>)>,
 }
 
 impl QuotaReclaim {
-    /// Reclaims nodes for a batch if the account has a claim to them. Returns whether quota is enough then.
+    /// Reclaims nodes for one batch of `request`, if its account has a claim to them. Returns `true` if quota is then
+    /// enough.
     pub(crate) fn reclaim_for(
         &mut self,
         input: &PlanInput<'_>,
@@ -128,7 +129,7 @@ fn reclaimable_nodes(
     nodes
 }
 
-/// The nodes on which this pass starts runs.
+/// Returns the nodes on which `plan` starts runs.
 fn collect_starting_nodes(plan: &Plan) -> BTreeSet<NodeId> {
     let nodes = plan.commands.iter().flat_map(|command| match command {
         PlanCommand::Start { node, .. } => vec![*node],
@@ -138,8 +139,8 @@ fn collect_starting_nodes(plan: &Plan) -> BTreeSet<NodeId> {
     nodes.collect()
 }
 
-/// Takes the cheapest nodes until quota is enough, then spares each that is not needed. `None` if all of them
-/// are not enough.
+/// Chooses a minimal set of `candidates` that frees enough quota for `request`: takes the cheapest nodes until quota is
+/// enough, then spares each that is not needed. Returns `None` if all of them are not enough.
 fn choose_fewest<'a>(
     input: &PlanInput<'_>,
     request: &NodeRequest,
@@ -184,7 +185,8 @@ fn choose_fewest<'a>(
     Some(taken)
 }
 
-/// Whether the pool's nodes reduce the quota that is available to `from`. Nodes of another family may not.
+/// Returns `true` if a node of `pool` reduces the quota that is available to `from`. A node of another VM family might
+/// not.
 pub(crate) fn takes_from(quota: &mut Quota, pool: &Pool, from: &Account, now: Now) -> bool {
     let account = pool.account();
     let vcpu = pool.capacity().vcpu.into();
@@ -195,7 +197,7 @@ pub(crate) fn takes_from(quota: &mut Quota, pool: &Pool, from: &Account, now: No
     has < had
 }
 
-/// Whether a pool belongs to another owner and counts in a quota tree in which the account has a claim.
+/// Returns `true` if `pool` belongs to another owner, and counts in a quota tree in which `account` has a claim.
 fn competes(pool: &Pool, account: &Account, claim: ReclaimScope) -> bool {
     let other = &pool.settings;
     let is_in_scope =

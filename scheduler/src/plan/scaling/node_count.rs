@@ -1,5 +1,5 @@
-//! Counts the nodes that waiting elements would fill, without walking the elements: large needs first, each into the
-//! first node with enough free capacity.
+//! Counts the nodes that waiting elements would fill, without iterating over the elements. It uses first-fit
+//! decreasing: large needs first, each into the first node with enough free capacity.
 
 use crate::ids::NodeId;
 use crate::index::NeedCounts;
@@ -9,7 +9,8 @@ use crate::state::pools::Pool;
 use std::collections::BTreeMap;
 use std::ops::Bound;
 
-/// How many empty nodes hold the largest `elements` of those that wait and were not placed, counted up to `max`.
+/// Returns the number of empty nodes, up to `max`, that are needed for the largest `elements` of those that are
+/// `waiting` and were not `placed`.
 pub(crate) fn nodes_for_singles(
     waiting: &NeedCounts,
     placed: &NeedCounts,
@@ -31,7 +32,8 @@ pub(crate) fn nodes_for_singles(
     nodes_for(largest, pool.capacity(), max)
 }
 
-/// How many empty nodes hold these elements, which are sorted by need, the largest first; counted up to `max`.
+/// Returns the number of empty nodes, up to `max`, that are needed for `singles`, which must be sorted by need, the
+/// largest first.
 fn nodes_for(singles: impl Iterator<Item = (Need, u64)>, capacity: &Resources, max: u64) -> u64 {
     let mut nodes: u64 = 0;
     // Partly filled nodes, by free capacity.
@@ -72,18 +74,19 @@ fn nodes_for(singles: impl Iterator<Item = (Need, u64)>, capacity: &Resources, m
     nodes.min(max)
 }
 
-/// How many times `need` fits on an empty node; at least once, since the pool accepted it.
+/// Returns the number of times that `need` fits on an empty node of size `capacity`. The result is at least 1, since
+/// the pool accepted the need.
 pub(crate) fn elements_per_node(capacity: &Resources, need: &Need) -> u32 {
     elements_on(capacity, need).max(1)
 }
 
-/// How many times `need` fits on this node of the pool when it is empty; `None` stands for a new node.
+/// Returns the number of times that `need` fits on `node` when that node is empty. `None` means a new node of `pool`.
 pub(crate) fn count_fits_on(state: &State, pool: &Pool, node: Option<NodeId>, need: &Need) -> u64 {
     let own = node.filter(|_| pool.is_unequal()).and_then(|node| state.node(node)?.size);
     own.map_or_else(|| elements_per_node(pool.capacity(), need), |size| elements_on(&size, need)).into()
 }
 
-/// How many times `need` fits on an empty node of this size.
+/// Returns the number of times that `need` fits on an empty node of size `capacity`.
 pub(crate) fn elements_on(capacity: &Resources, need: &Need) -> u32 {
     let times = match need {
         Need::WholeNode => 1,
@@ -99,8 +102,10 @@ pub(crate) fn elements_on(capacity: &Resources, need: &Need) -> u32 {
     u32::try_from(times).unwrap_or(u32::MAX)
 }
 
-/// How often `part` fits into the free capacity of a node. A share must fit on one GPU, but only the sum over all GPUs
-/// is known: whole GPUs in it are counted as free ones, and the rest as one more.
+/// Returns the number of times that `part` fits into the `free` capacity of a node.
+///
+/// A share must fit on one GPU, but only the sum over all GPUs is known. The whole GPUs in that sum are counted as free
+/// ones, and the remainder as one more.
 fn times(free: &Resources, part: &Resources) -> u64 {
     match part.gpu_milli {
         milli @ 1..1000 => {

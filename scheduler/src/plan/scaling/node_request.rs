@@ -1,4 +1,4 @@
-//! Requests of pools for nodes.
+//! Defines `NodeRequest`, a pool's request for more nodes.
 
 use crate::ids::PoolId;
 use crate::state::quota::Account;
@@ -7,20 +7,21 @@ use crate::state::quota::Account;
 pub(crate) struct NodeRequest {
     pub(crate) pool: PoolId,
     pub(crate) account: Account,
-    /// vCPU of one node.
+    /// The number of vCPUs of one node.
     pub(crate) vcpu: u64,
-    /// How many nodes must be granted together: 1, or all that a gang lacks.
+    /// The number of nodes that must be granted together: 1, or all that a gang is missing.
     pub(crate) batch: u64,
-    /// How many nodes, in whole batches.
+    /// The number of nodes requested, which is a multiple of `batch`.
     pub(crate) nodes: u64,
-    /// vCPU that the pool has already: among pools of one owner the one with the least comes first.
+    /// The number of vCPUs that the pool already has. Among the pools of one owner, the one with the fewest comes
+    /// first.
     pub(crate) has: u64,
     /// Whether other accounts may lose nodes for this request.
     pub(crate) may_take: bool,
 }
 
 impl NodeRequest {
-    /// vCPU of one batch.
+    /// Returns the number of vCPUs in one batch.
     pub(crate) fn batch_vcpu(&self) -> u64 {
         self.vcpu * self.batch
     }

@@ -1,4 +1,4 @@
-//! How many more nodes each pool can get, and how many of them are for runs from other pools.
+//! Computes how many more nodes each pool can get, and how many of them are available to runs from other pools.
 
 use super::node_count::{elements_per_node, nodes_for_singles};
 use crate::demand::Demand;
@@ -8,7 +8,7 @@ use crate::plan::pass::PlanInput;
 use crate::state::pools::Pool;
 use std::collections::BTreeMap;
 
-/// How many more nodes each pool can get; computed when a pool is first asked for.
+/// The number of further nodes that each pool can get, computed lazily the first time that a pool is queried.
 pub(crate) struct Growth<'a> {
     input: &'a PlanInput<'a>,
     limits: BTreeMap<PoolId, GrowthLimit>,
@@ -19,8 +19,9 @@ pub(crate) struct Growth<'a> {
 #[derive(Default)]
 struct GrowthLimit {
     open: u64,
-    /// How many of these nodes, and of the idle ones, runs from other pools may still have; computed on the first such
-    /// request. The pool's own decisions must not depend on it, or they would depend on which other pools are planned.
+    /// The number of `open` and idle nodes that runs from other pools may still take, computed on the first such
+    /// request. The pool's own decisions must not depend on this value, or they would depend on which other pools are
+    /// planned.
     spare: Option<u64>,
 }
 
@@ -29,12 +30,12 @@ impl<'a> Growth<'a> {
         Growth { input, limits: BTreeMap::new(), moved: Vec::new() }
     }
 
-    /// How many more nodes a pool could request now.
+    /// Returns the number of further nodes that `pool` could request now.
     pub(crate) fn nodes(&mut self, id: PoolId, pool: &Pool) -> u64 {
         self.limit(id, pool).open
     }
 
-    /// How many nodes of a pool runs that move to it may still take.
+    /// Returns a mutable reference to the number of nodes of `pool` that runs moving to it may still take.
     pub(crate) fn spare(&mut self, id: PoolId, pool: &Pool, pools: PoolsView<'_>) -> &mut u64 {
         let input = self.input;
         let GrowthLimit { open, spare } = self.limit(id, pool);
@@ -67,7 +68,7 @@ impl<'a> PoolsView<'a> {
         PoolsView { queues: index.queues(), nodes: index.nodes() }
     }
 
-    /// How many nodes a pool has idle or could request, beyond those that its own queue needs.
+    /// Returns the number of nodes that `pool` has idle or could request, beyond those that its own queue needs.
     fn spare(&self, input: &PlanInput<'_>, id: PoolId, pool: &Pool, open: u64) -> u64 {
         let nodes = self.nodes.pool(id);
         let idle = nodes.into_iter().flat_map(PoolNodes::idle);
@@ -80,8 +81,8 @@ impl<'a> PoolsView<'a> {
     }
 }
 
-/// How many nodes the queue of a pool needs, up to `max`. A gang that cannot have all of its members at
-/// once needs none.
+/// Returns the number of nodes that `queue` needs, up to `max`. A gang that cannot have all of its members at once
+/// needs none.
 fn count_needed_nodes(input: &PlanInput<'_>, pool: &Pool, queue: &Queue, max: u64) -> u64 {
     let state = input.state;
     let limits = state.workspace_of(pool.workspace).map(|workspace| &workspace.limits);

@@ -1,4 +1,4 @@
-//! Sets how many nodes a pool has: more for queued runs, fewer after the idle time.
+//! Scales a pool: requests more nodes for queued runs, and releases nodes after their idle time.
 
 use super::node_count::elements_per_node;
 use super::node_request::NodeRequest;
@@ -18,11 +18,12 @@ use crate::state::runs::Run;
 use crate::time::Millis;
 use std::collections::BTreeSet;
 
-/// For how many gangs one pass requests nodes.
+/// The maximum number of gangs for which one pass requests nodes.
 const GANGS_PER_PASS: usize = 64;
-/// A pool with this many failures in a row to get a node may not take nodes from other accounts.
+/// The number of consecutive failures to get a node after which a pool may not take nodes from other accounts.
 const MAX_FAILURES: u32 = 3;
-/// A pool may take nodes again if it has not tried for this long after its next try was due.
+/// The time after which a failing pool may take nodes from other accounts again, if it has made no retry since its next
+/// retry was due.
 const FAILURE_COOLDOWN: Millis = Millis::seconds(900);
 
 /// A pool whose size is being decided.
@@ -31,7 +32,7 @@ pub(crate) struct ScaledPool<'a> {
     pub(crate) id: PoolId,
     pub(crate) pool: &'a Pool,
     pub(crate) nodes: Option<&'a PoolNodes>,
-    /// How many more nodes the pool could request now.
+    /// The number of further nodes that the pool could request now.
     pub(crate) growth: u64,
 }
 
@@ -118,7 +119,8 @@ pub(crate) fn drain(input: &PlanInput<'_>, nodes: Option<&PoolNodes>, plan: &mut
     }
 }
 
-/// Releases a node that may be busy. The first such command only asks its attempts to stop.
+/// Releases `node`, which may be busy. The first release command only requests its attempts to stop, and the next is
+/// issued once they have had time to do so.
 pub(crate) fn stop_and_release(input: &PlanInput<'_>, node: NodeId, reason: ReleaseReason, plan: &mut Plan) {
     match stop_deadline(input, node).filter(|by| *by > input.now) {
         Some(by) => plan.look_again_at(by),
@@ -126,9 +128,10 @@ pub(crate) fn stop_and_release(input: &PlanInput<'_>, node: NodeId, reason: Rele
     }
 }
 
-/// Until when a release waits for a node's attempts. `None` if one is still to be asked, or the node cannot answer.
+/// Returns the time until which a release waits for the attempts on `node`. Returns `None` if an attempt has not been
+/// requested to stop yet, or the node cannot respond.
 fn stop_deadline(input: &PlanInput<'_>, node: NodeId) -> Option<Millis> {
-    /// The time after the grace period in which results are stored.
+    /// The time allowed after the grace period for storing results.
     const STORING: Millis = Millis::seconds(120);
     let state = input.state;
     if state.version() < crate::version::DRAIN_WITH_NOTICE || input.silent.contains(&node) {
@@ -138,7 +141,8 @@ fn stop_deadline(input: &PlanInput<'_>, node: NodeId) -> Option<Millis> {
     attempts.try_fold(Millis(0), |by, attempt| attempt.stopping.map(|_| by.max(attempt.until.after(STORING))))
 }
 
-/// The least number of nodes for the pool: its minimum, or the busy ones and its headroom if that is more.
+/// Returns the minimum number of nodes that `pool` should have: its `min_instances`, or its busy nodes plus its
+/// headroom if that is more.
 pub(crate) fn min_nodes(pool: &Pool, nodes: Option<&PoolNodes>) -> u32 {
     let settings = &pool.settings;
     let busy = nodes.map_or(0, |nodes| nodes.ready() - nodes.idle().len()) as u32;
@@ -150,7 +154,7 @@ pub(crate) fn min_nodes(pool: &Pool, nodes: Option<&PoolNodes>) -> u32 {
     if pool.deleting { 0 } else { settings.min_instances.max(headroom) }
 }
 
-/// What the pool requests now.
+/// Returns the requests for nodes that the pool makes in this pass.
 fn plan_node_requests(
     input: &PlanInput<'_>,
     ScaledPool { id, pool, nodes, growth }: ScaledPool<'_>,
@@ -208,7 +212,8 @@ fn plan_node_requests(
     batches.chain(singles).chain(extra).collect()
 }
 
-/// An upper bound on the nodes that one pass can grant to a pool, even if all other pools lose theirs.
+/// Returns an upper bound on the number of nodes that one pass can grant to `pool`, even if all other pools lose
+/// theirs.
 fn max_grantable(state: &State, pool: &Pool, growth: u64) -> u64 {
     let region = pool.settings.region.clone();
     let tier = pool.settings.tier;
@@ -216,22 +221,23 @@ fn max_grantable(state: &State, pool: &Pool, growth: u64) -> u64 {
     growth + used.total().div_ceil(pool.capacity().vcpu.max(1).into()) + 1
 }
 
-/// Where the next nodes of a pool come from.
+/// The remaining sources of new nodes for a pool, while its requests are being planned.
 struct NodeSupply {
-    /// Nodes on their way that no gang has been given yet.
+    /// The number of nodes that are already requested, and not yet assigned to a gang.
     coming: u64,
-    /// How many more nodes the pool may have.
+    /// The number of further nodes that the pool may have.
     open: u64,
-    /// How many of these it could request now.
+    /// The number of `open` nodes that the pool could request now.
     growth: u64,
-    /// How many more elements the workspace may run; some may be reserved for a gang.
+    /// The number of further elements that the workspace may run. Some may be reserved for a gang.
     limit: RunningLimit,
 }
 
-/// Returns the number of nodes that each gang lacks beyond those that are free or booting. A gang requests nodes even
-/// beyond the free quota, since its own quota may be lent out. Such requests take nodes from others, so together they stay
-/// within the pool's maximum. The exception is a gang that lacks fewer nodes than all earlier ones, because those may be
-/// refused.
+/// Returns the number of nodes that each gang needs beyond those that are free or booting.
+///
+/// A gang requests nodes even beyond the free quota, since its own quota may be lent out. Such requests take nodes from
+/// others, so together they stay within the pool's maximum. The exception is a gang that needs fewer nodes than all
+/// earlier gangs, because those may be refused.
 fn plan_gang_requests(
     input: &PlanInput<'_>,
     nodes: Option<&PoolNodes>,
@@ -297,8 +303,8 @@ fn plan_gang_requests(
     batches
 }
 
-/// How many nodes the pool requests for a gang that has enough free nodes, but too far apart: a new one may be near
-/// enough to some of them. Such nodes come only from free quota.
+/// Returns the number of nodes that the pool requests for a gang whose free nodes are enough, but too far apart. A new
+/// node may be near enough to some of them. Such nodes come only from free quota.
 fn count_extra_nodes(
     input: &PlanInput<'_>,
     gang: ScatteredGang,
@@ -316,7 +322,8 @@ fn count_extra_nodes(
     requested
 }
 
-/// Whether nodes may be requested for a gang now. One that could not be completed is not tried again at once.
+/// Returns `true` if nodes may be requested for `gang` now, and otherwise schedules a pass for when they may. A gang
+/// that could not get all its nodes is not retried immediately.
 fn may_request(input: &PlanInput<'_>, gang: RunId, plan: &mut Plan) -> bool {
     let at = input.state.run(gang).map_or(Millis::default(), Run::gang_at);
     if at > input.now {
@@ -325,7 +332,7 @@ fn may_request(input: &PlanInput<'_>, gang: RunId, plan: &mut Plan) -> bool {
     at <= input.now
 }
 
-/// Releases nodes that have been idle for long; returns how many.
+/// Releases the nodes that have been idle for too long, and returns their number.
 fn release_idle(
     input: &PlanInput<'_>,
     nodes: &PoolNodes,

@@ -1,5 +1,5 @@
-//! Deletes pools that were made for runs without a pool, once they have been empty as long as ended runs are kept. Until
-//! then their runs can be retried.
+//! Deletes serverless pools, which were created for runs that name no pool, once they have been empty for as long as
+//! ended runs are kept. Until then their runs can be retried.
 
 use crate::command::ClientCommand;
 use crate::plan::pass::{Plan, PlanInput};
@@ -9,11 +9,11 @@ use crate::state::quota::DecayingUse;
 use crate::time::Millis;
 use crate::version;
 
-/// How long such a pool stays at least without a run or a node.
+/// The minimum time for which a serverless pool is kept without a run or a node.
 const UNUSED: Millis = Millis::seconds(24 * 3600);
 
-/// Proposes the deletion as a client would ask for it: every release can apply that, and refuses it if a run
-/// was submitted meanwhile.
+/// Proposes the deletion of unused serverless pools. The deletion is a client command, because every release can apply
+/// that, and it is refused if a run was submitted in the meantime.
 pub(crate) fn delete_unused(input: &PlanInput<'_>, plan: &mut Plan) {
     let state = input.state;
     let now = input.now;
@@ -39,14 +39,15 @@ pub(crate) fn delete_unused(input: &PlanInput<'_>, plan: &mut Plan) {
     }
 }
 
-/// Whether runs of `from` may move to `to`.
+/// Returns `true` if runs of the pool `from` may move to the pool `to`.
 fn may_move(from: &Pool, to: &Pool) -> bool {
     let is_fallback = from.settings.policy.fallbacks.contains(&to.settings.name);
     let is_dearer = (from.settings.tier, to.settings.tier) == (Tier::LowPriority, Tier::Dedicated);
     from.workspace == to.workspace && (is_fallback || (from.is_serverless() && is_dearer))
 }
 
-/// When the pool last had a run. A run that moved to another pool did not end here, so the teams' use is consulted too.
+/// Returns the time at which `pool` last had a run, or `now` if it has nodes or open runs. A run that moved to another
+/// pool did not end in this one, so the teams' usage is consulted too.
 fn last_use(pool: &Pool, now: Millis) -> Millis {
     if pool.nodes > 0 || pool.open_runs > 0 {
         now

@@ -1,4 +1,4 @@
-//! Finds the waiting runs for which others may yield or move, and searches their victims.
+//! Finds the waiting runs for which others may yield or move, and searches for their victims.
 
 use super::victim_search::{VictimChoice, VictimLimit, VictimSearch};
 use super::victims::{NODES_CONSIDERED, Victim};
@@ -15,14 +15,14 @@ use crate::resources::Resources;
 use crate::state::runs::Run;
 use std::collections::BTreeSet;
 
-/// How many branches of the queue one search looks at.
+/// The maximum number of branches of the queue that one search visits.
 const MAX_STEPS: usize = 1024;
 
-/// Selects waiting runs for which it is worth searching victims.
+/// A query that selects the waiting runs for which it is worth searching for victims.
 pub(super) struct ChallengerQuery {
-    /// No element that needs more than this can be helped.
+    /// The largest need that stopping others can satisfy. Runs whose elements need more are skipped.
     pub(super) max_need: Resources,
-    /// Orders the demands of one band and share, or `None` for the order of the queue.
+    /// A key that orders the demands of one band and share, or `None` for the order of the queue.
     pub(super) sort_key: Option<fn(&&Demands) -> u64>,
     pub(super) max_runs: usize,
 }
@@ -68,8 +68,8 @@ impl ChallengerQuery {
     }
 }
 
-/// Chooses victims for a waiting run on some of these nodes, and leaves the reservations of all other runs intact. Returns
-/// `None` if that does not help, or if nothing needs to stop.
+/// Chooses victims for the waiting run `id` on some of `nodes`, leaving the reservations of all other runs intact.
+/// Returns `None` if stopping victims does not help, or if nothing needs to stop.
 pub(super) fn search_victims(
     view: PoolInPass<'_>,
     unplaced: &Unplaced<'_>,

@@ -1,4 +1,5 @@
-//! Moves runs that have a checkpoint to other nodes, if that makes room for a waiting run.
+//! Defragments a pool: moves runs that have a checkpoint to other nodes, if that frees enough capacity for a waiting
+//! run.
 //!
 //! Every moved run claims its new place in the same entry, so it starts again as soon as it has stopped.
 
@@ -24,11 +25,11 @@ use crate::time::Millis;
 use std::cmp::Reverse;
 use std::collections::BTreeSet;
 
-/// For how many waiting runs one pass considers moves.
+/// The maximum number of waiting runs for which one pass considers moves.
 const RUNS_PER_PASS: usize = 4;
-/// How many sets of nodes are tried for one waiting run.
+/// The maximum number of sets of nodes that are tried for one waiting run.
 const CHOICES_PER_RUN: usize = 4;
-/// How long a moved run is assumed to need until it works again.
+/// The time that a moved run is assumed to need before it makes progress again.
 const RESTART_TIME: Millis = Millis::seconds(60);
 
 /// The search for moves that let one waiting run start.
@@ -119,7 +120,8 @@ impl MoveSearch<'_> {
         sorted.filter(|node| self.could_host(*node)).take(max).collect()
     }
 
-    /// Returns whether an element of the waiting run would fit on a node beside the attempts that cannot be moved.
+    /// Returns whether an element of the waiting run would fit on the node `id` alongside the attempts that cannot be
+    /// moved.
     fn could_host(&self, id: NodeId) -> bool {
         let state = self.view.input.state;
         let Some(size) = state.node(id).map(|node| node.capacity(self.view.pool)) else { return false };
@@ -150,7 +152,8 @@ impl MoveSearch<'_> {
         })
     }
 
-    /// Returns whether the waiting run gains more than the victims lose, both in resources times time.
+    /// Returns whether the waiting run gains more than the `victims` lose, both measured in resources multiplied by
+    /// time.
     fn is_worthwhile(&self, victims: &[Fence]) -> bool {
         let (state, now, capacity) = (self.view.input.state, self.view.input.now, self.view.pool.capacity());
         let attempts = || victims.iter().filter_map(|fence| state.attempt(*fence));
@@ -203,7 +206,8 @@ impl MoveSearch<'_> {
         Some(moves)
     }
 
-    /// Places a moved run on a node beside the earlier `moves`, if that delays no reservation of a third run.
+    /// Returns a placement of the moved `run` on `node` alongside the earlier `moves`, or `None` if it does not fit or
+    /// would delay the reservation of a third run.
     fn try_place(&self, run: RunId, node: NodeId, moves: &[Relocation]) -> Option<Relocation> {
         let (state, now, timeline) = (self.view.input.state, self.view.input.now, &self.unplaced.timeline);
         let demand = state.run(run)?.demand();

@@ -1,5 +1,7 @@
-//! Preemption: a waiting run gets the resources of less entitled runs if the pool can get no node for it. The run claims
-//! what they free, so that no other run takes it. A pool makes one decision at a time and then rests.
+//! Preemption: a waiting run gets the resources of less entitled runs if the pool can get no node for it.
+//!
+//! The waiting run claims what the victims free, so that no other run takes it. A pool makes one decision at a time,
+//! followed by a cooldown.
 
 use super::ranking::{Challenger, ClaimRank};
 use super::tenure::Tenures;
@@ -19,11 +21,11 @@ use crate::time::Millis;
 use crate::version;
 use std::collections::BTreeSet;
 
-/// How long a pool rests between two preemptions: stopped runs need time to end, and other runs that end by themselves
-/// free capacity without a loss.
+/// The minimum time between two preemptions in a pool. Stopped runs need time to end, and other runs that end by
+/// themselves free capacity without any loss.
 const COOLDOWN: Millis = Millis::seconds(10);
 
-/// For how many runs one pass considers preemption.
+/// The maximum number of runs for which one pass considers preemption.
 const RUNS_PER_PASS: usize = 4;
 
 /// A run that did not fit, and for which others may be stopped.
@@ -31,7 +33,8 @@ const RUNS_PER_PASS: usize = 4;
 pub(crate) struct Candidate {
     pub(crate) run: RunId,
     pub(crate) rank: ClaimRank,
-    /// How many reservations the pass had made when it reached the run. Those are for runs ahead of it.
+    /// The number of reservations that the pass had made when it reached the run. Those reservations belong to runs
+    /// ahead of it.
     pub(crate) reservations_ahead: usize,
 }
 
@@ -40,7 +43,7 @@ pub(crate) struct Candidate {
 pub(crate) struct Candidates(Vec<Candidate>);
 
 impl Candidates {
-    /// Returns whether a run of this rank, which is behind all runs so far, would be among the candidates.
+    /// Returns whether a run of `rank`, which is queued behind all runs added so far, would be among the candidates.
     pub(crate) fn accepts(&self, pool: &Pool, rank: ClaimRank) -> bool {
         (rank.is_guaranteed || pool.settings.policy.preemption != Preemption::None)
             && self.0.get(RUNS_PER_PASS - 1).is_none_or(|last| last.rank < rank)
@@ -54,21 +57,23 @@ impl Candidates {
         self.0.truncate(RUNS_PER_PASS);
     }
 
-    /// Removes a run that has found a place after all, as an owner can among the borrowers.
+    /// Removes a run that has been placed after all, as a run within its team's guarantee can be in the borrowers'
+    /// round.
     pub(crate) fn remove(&mut self, run: RunId) {
         self.0.retain(|candidate| candidate.run != run);
     }
 }
 
-/// The end of the cooldown after the pool last lost a run or a node.
+/// Returns the time at which the cooldown ends that started when `pool` last lost a run or a node.
 pub(crate) fn cooldown_ends(pool: &Pool) -> Millis {
     if pool.preempted.0 == 0 { Millis(0) } else { pool.preempted.after(COOLDOWN) }
 }
 
-/// Stops what is in the way of the first candidate for which that helps. A run that needs more than there is, or that may
-/// not preempt, does not hold up the runs behind it.
+/// Preempts the attempts that block the first candidate for which that helps. A run that needs more than the pool has,
+/// or that may not preempt, does not hold up the runs behind it.
 ///
-/// `taken` has the runs that this pass has started. They cannot be stopped yet, so their nodes are left to the next pass.
+/// `taken` is the capacity of the runs that this pass has started. Those runs cannot be stopped yet, so their nodes are
+/// left to the next pass.
 pub(crate) fn preempt(
     view: PoolInPass<'_>,
     unplaced: &Unplaced<'_>,
@@ -116,7 +121,7 @@ pub(crate) fn preempt(
     }
 }
 
-/// Chooses the victims of a candidate on some of these nodes. Also returns, for each reservation, whether it stays intact.
+/// Chooses the victims of a candidate on some of `nodes`. Also returns, for each reservation, whether it stays intact.
 fn choose_victims(
     view: PoolInPass<'_>,
     unplaced: &Unplaced<'_>,

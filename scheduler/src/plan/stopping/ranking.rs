@@ -16,19 +16,19 @@ use crate::state::pools::Pool;
 use crate::state::quota::Ratio;
 use crate::state::runs::{Attempt, Run};
 
-/// How a run comes to want or to have resources.
+/// A run's relation to the resources in dispute: it either waits for them or holds them.
 #[derive(Clone, Copy)]
 pub(crate) enum Stake<'a> {
     /// The run waits for resources, with or without a reservation.
     Waiting(&'a Run),
-    /// The run has resources.
+    /// The run holds resources.
     Running(&'a Run),
 }
 
-/// The strength of a claim on resources. The greater one wins.
+/// The strength of a claim on resources. The greater rank wins.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord)]
 pub(crate) struct ClaimRank {
-    /// Whether the run waits for what its team owns.
+    /// Whether the run waits for resources that are within its team's guarantee.
     pub(crate) is_guaranteed: bool,
     band: Band,
 }
@@ -40,10 +40,11 @@ impl ClaimRank {
     }
 }
 
-/// Ranks a claim. `is_guaranteed` depends on the node and on the team's other runs, so the caller supplies it.
+/// Returns the rank of a claim. `is_guaranteed` depends on the node and on the team's other runs, so the caller
+/// supplies it.
 ///
-/// Waiting raises a run's band, and so its place in the queue, but gives it no right to stop others. Once the run has
-/// started, the raised band protects it. Otherwise it would be stopped and come first again, in a loop.
+/// Waiting raises a run's band, and so its position in the queue, but gives it no right to stop others. Once the run
+/// has started, the raised band protects it. Otherwise it would be stopped and come first again, in a loop.
 pub(crate) fn rank(stake: Stake<'_>, is_guaranteed: bool) -> ClaimRank {
     let band = match stake {
         Stake::Waiting(run) if !mutants::is(Mutant::PreemptByAge) => Band::of(run.priority),
@@ -62,7 +63,7 @@ pub(crate) struct Challenger<'a> {
     /// The team whose quota the run uses.
     pub(crate) charged_team: &'a str,
     band: Band,
-    /// The share that its team would have; `None` if shares do not count.
+    /// The share that the run's team would have with the run started, or `None` if shares do not count.
     share: Option<Ratio>,
 }
 
@@ -76,8 +77,8 @@ impl<'a> Challenger<'a> {
         Challenger { state, pool, shares, id, run, charged_team: state.charged_team(id), band, share }
     }
 
-    /// Returns whether the challenger may stop an attempt. `is_owner` tells whether it stays within its team's guarantee on
-    /// that attempt's node.
+    /// Returns whether the challenger may stop `attempt`. `is_owner` is whether the challenger stays within its team's
+    /// guarantee on that attempt's node.
     pub(crate) fn may_stop(
         &self,
         attempt: &Attempt,
@@ -117,10 +118,11 @@ impl<'a> Challenger<'a> {
         }
     }
 
-    /// Returns whether an attempt that has had its turn may yield to the challenger.
+    /// Returns whether `attempt`, which has had its turn, may yield to the challenger.
     ///
-    /// It never yields to a lower priority, nor out of its team's guarantee. Between teams or people, the challenger's must not
-    /// end up with more than the other has now, so splitting work into short runs gains no share.
+    /// An attempt never yields to a lower priority, nor to another team if it is within its own team's guarantee.
+    /// Between teams or people, the challenger's share must not end up larger than the other's is now, so splitting
+    /// work into short runs gains no share.
     pub(crate) fn may_take_turn_from(&self, attempt: &Attempt, tenure: Tenure<'_>) -> bool {
         let (state, id) = (self.state, attempt.slot.run);
         let Some(run) = state.run(id).filter(|_| id != self.id) else { return false };
@@ -146,8 +148,8 @@ impl<'a> Challenger<'a> {
         }
     }
 
-    /// Returns whether the challenger may take what is reserved for a run ahead of it. `is_for_owner` tells whether that
-    /// run is within its team's guarantee.
+    /// Returns whether the challenger may take what is reserved for the run `other`, which is ahead of it.
+    /// `is_for_owner` is whether `other` is within its team's guarantee.
     pub(crate) fn may_displace(&self, other: RunId, is_for_owner: bool) -> bool {
         let has_higher_band =
             self.state.run(other).is_none_or(|run| rank(Stake::Waiting(run), false).band < self.band);

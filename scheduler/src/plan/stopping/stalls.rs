@@ -1,4 +1,4 @@
-//! Stops the runs that have stood still for as long as their rules allow.
+//! Stops the runs that have been stalled for as long as their rules allow.
 
 use crate::command::PlanCommand;
 use crate::ids::Fence;
@@ -6,8 +6,10 @@ use crate::node_monitor::NodeMonitor;
 use crate::state::State;
 use crate::time::Millis;
 
-/// One stop for each attempt or gang whose rule is due. A stall may have ended while its agent could not say so, which is why
-/// the leader must be in touch with the nodes of all members.
+/// Returns one stop command for each stalled attempt or gang whose rule is due.
+///
+/// A stall may have ended while its agent could not report that, so the leader must have current reports from the nodes
+/// of all members.
 pub(crate) fn due_stops(state: &State, monitor: &NodeMonitor, now: Millis) -> Vec<PlanCommand> {
     let is_due = |fence: &Fence| {
         state.gang_members(*fence).next().is_some_and(|(first, _)| first == *fence)

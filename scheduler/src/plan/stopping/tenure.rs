@@ -1,5 +1,5 @@
-//! Tells the attempts that are within their team's guarantee from those that borrow, and bounds how many borrowers of one
-//! team a preemption may stop.
+//! Distinguishes the attempts that are within their team's guarantee from those that borrow, and limits how many
+//! borrowers of one team a preemption may stop.
 
 use super::victims::Victim;
 use crate::ids::{Fence, RunId, Slot};
@@ -14,23 +14,23 @@ use std::collections::{BTreeMap, BTreeSet};
 /// The account of one team in one scope.
 type TeamAccount<'a> = (&'a QuotaScope, &'a str);
 
-/// On what basis an attempt holds its resources.
+/// The basis on which an attempt holds its resources.
 #[derive(Clone, Copy)]
 pub(crate) enum Tenure<'a> {
     /// No team owns the resource that the attempt holds on its node.
     Unowned,
-    /// Its team holds no more than it owns, or the attempt is a protected one that the guarantee covers.
+    /// The attempt's team holds no more than it owns, or the attempt is a protected one that the guarantee covers.
     Guaranteed,
     Borrowed(Debt<'a>),
 }
 
-/// What an attempt contributes to its team's borrowing.
+/// An attempt's contribution to its team's borrowing.
 #[derive(Clone, Copy)]
 pub(crate) struct Debt<'a> {
     account: TeamAccount<'a>,
-    /// What the team gives up if the attempt stops, together with the rest of its gang.
+    /// The amount that the team gives up if the attempt stops, together with the rest of its gang.
     amount: u64,
-    /// What the team holds beyond its guarantee, without the attempts that are stopping already.
+    /// The amount that the team holds beyond its guarantee, excluding the attempts that are already stopping.
     excess: u64,
 }
 
@@ -45,21 +45,23 @@ impl Debt<'_> {
 pub(crate) struct Tenures<'a> {
     state: &'a State,
     has_owners: bool,
-    /// What the attempts that are stopping still hold.
+    /// The amount that stopping attempts still hold, by account.
     stopping: BTreeMap<TeamAccount<'a>, u64>,
-    /// What each gang and each protected attempt holds. The members of a gang may be on nodes of different sizes and models.
+    /// The amount that each gang and each protected attempt holds. The members of a gang may be on nodes of different
+    /// sizes and models.
     units: BTreeMap<(Slot, &'a QuotaScope), u64>,
-    /// The protected attempts that their team's guarantee covers, the oldest first, even if the team borrows beside them.
+    /// The protected attempts that their team's guarantee covers, chosen oldest first, even if the team's other
+    /// attempts borrow.
     covered: BTreeSet<(Slot, &'a QuotaScope)>,
 }
 
-/// Returns the slot that stands for an attempt and, in a gang, for all that stop with it.
+/// Returns the slot that identifies `attempt` or, in a gang, all the members that stop with it.
 fn find_unit(run: &Run, attempt: &Attempt) -> Slot {
     if run.gang().is_some() { Slot { element: 0, ..attempt.slot } } else { attempt.slot }
 }
 
 impl<'a> Tenures<'a> {
-    /// Reads all attempts, unless no team owns anything in `pool`.
+    /// Computes the tenures by scanning all attempts. The scan is skipped if no team owns anything in `pool`.
     pub(crate) fn new(state: &'a State, pool: &Pool) -> Tenures<'a> {
         let has_owners = state.run_quota().has_owners(&pool.settings);
         let (stopping, units, covered) = Default::default();
@@ -131,7 +133,8 @@ impl<'a> Tenures<'a> {
         find().unwrap_or(Tenure::Unowned)
     }
 
-    /// Returns the debt of an attempt that borrows for another team than `team`, with its run if that is a gang.
+    /// Returns the debt of the attempt `fence`, and its run if that is a gang. Returns `None` unless the attempt
+    /// borrows for a team other than `team`.
     fn find_debt(&self, fence: Fence, team: &str) -> Option<(Debt<'a>, Option<RunId>)> {
         let attempt = self.state.attempt(fence)?;
         let Tenure::Borrowed(debt) = self.find(attempt) else { return None };
@@ -139,11 +142,12 @@ impl<'a> Tenures<'a> {
         (debt.account.1 != team).then_some((debt, gang))
     }
 
-    /// Keeps only so many of these victims, which are sorted by cost, that stopping all of them and those in `chosen`
-    /// takes from no other team more than it borrows.
+    /// Removes entries from `victims`, which must be sorted by cost, so that stopping the rest and those in `chosen`
+    /// takes no more from any other team than that team borrows.
     ///
-    /// A run cannot be stopped in part. So an owner that reclaims `may_overshoot` by one victim, which leaves the other team below
-    /// its guarantee. Any other challenger may not, or that team would at once reclaim from the challenger.
+    /// A run cannot be stopped in part. An owner that reclaims therefore `may_overshoot` by one victim, which leaves
+    /// the other team below its guarantee. No other challenger may, or that team would immediately reclaim from the
+    /// challenger.
     pub(crate) fn limit_victims(
         &self,
         victims: &mut Vec<Victim>,

@@ -1,5 +1,5 @@
-//! Chooses the attempts to stop so that a waiting run fits: the least entitled ones, that lose the least work, and no
-//! more than it needs.
+//! Chooses the attempts to stop so that a waiting run fits: the least entitled attempts, that lose the least work, and
+//! no more of them than the run needs.
 
 use super::ranking::ClaimRank;
 use super::tenure::Tenures;
@@ -16,13 +16,13 @@ use std::collections::{BTreeMap, BTreeSet};
 
 /// The attempts to stop for a run, and where the run then starts.
 pub(crate) struct VictimChoice {
-    /// Empty if the run fits once the attempts that are already stopping have ended.
+    /// The attempts to stop. Empty if the run fits once the attempts that are already stopping have ended.
     pub(crate) victims: Vec<Fence>,
     /// The nodes, each with the number of members that it gets.
     pub(crate) nodes: Vec<(NodeId, u32)>,
 }
 
-/// Keeps a search from taking more from another team than that team borrows.
+/// A limit that keeps a search from taking more from another team than that team borrows.
 #[derive(Clone, Copy)]
 pub(crate) struct VictimLimit<'a> {
     pub(crate) tenures: &'a Tenures<'a>,
@@ -41,20 +41,20 @@ pub(crate) struct VictimSearch<'a> {
     pub(crate) demand: Demand,
     /// For each reservation of the timeline, whether the run must leave it intact.
     pub(crate) honoured: &'a [bool],
-    /// Lists the attempts on a node that may be stopped for the run, the cheapest first.
+    /// A function that lists the attempts on a node that may be stopped for the run, the cheapest first.
     pub(crate) list_victims: &'a dyn Fn(NodeId) -> Vec<Victim>,
     pub(crate) limit: Option<VictimLimit<'a>>,
 }
 
 impl VictimSearch<'_> {
-    /// Chooses victims on these nodes; `None` if the run does not fit even without all attempts that may be stopped.
+    /// Chooses victims on `nodes`. Returns `None` if the run would not fit even if all stoppable attempts were stopped.
     pub(crate) fn choose(&self, nodes: &[NodeId]) -> Option<VictimChoice> {
         let alternatives = self.who.list_alternatives(self.view).into_iter();
         let choices = alternatives.filter_map(|who| VictimSearch { who, ..*self }.choose_victims(nodes));
         choices.min_by_key(|choice| choice.victims.len())
     }
 
-    /// Returns how many elements, up to `max`, fit on these nodes without all attempts that may be stopped.
+    /// Returns the number of elements, up to `max`, that would fit on `nodes` if all stoppable attempts were stopped.
     pub(crate) fn count_places(&self, nodes: &[NodeId], max: u32) -> u32 {
         let choices = nodes.iter().filter_map(|node| self.choose_on_node(*node, max, &[]));
         choices.fold(0, |sum, choice| choice.members.saturating_add(sum)).min(max)
@@ -77,8 +77,8 @@ impl VictimSearch<'_> {
         Some(VictimChoice { victims: victims.into_iter().collect(), nodes: nodes.into_iter().collect() })
     }
 
-    /// Chooses what must stop on a node so that as many members as possible, up to `max`, fit there. `chosen` has the
-    /// victims on other nodes.
+    /// Chooses the attempts to stop on the node `id` so that as many members as possible, up to `max`, fit there.
+    /// `chosen` contains the victims on other nodes.
     fn choose_on_node(&self, id: NodeId, max: u32, chosen: &[Fence]) -> Option<NodePreemption> {
         let (state, now) = (self.view.input.state, self.view.input.now);
         let (victims, mut others) = group_by_gang(state, (self.list_victims)(id));
@@ -120,7 +120,7 @@ impl VictimSearch<'_> {
         Some(NodePreemption { rank, lost, node: id, members, victims: chosen })
     }
 
-    /// Chooses the first nodes that together hold all members; `None` if all of them are too few.
+    /// Returns the first of `choices` that together hold all members, or `None` if all of them are too few.
     fn choose_enough(&self, choices: Vec<NodePreemption>) -> Option<Vec<NodePreemption>> {
         let mut unplaced = self.demand.members;
         let (mut chosen, mut victims) = (Vec::new(), Vec::new());
@@ -142,7 +142,8 @@ impl VictimSearch<'_> {
         None
     }
 
-    /// Chooses enough nodes in one domain: of several domains the one whose most expensive node costs least.
+    /// Chooses enough of `choices` within one domain. If several domains qualify, takes the one whose most expensive
+    /// node costs least.
     fn choose_in_one_domain(&self, choices: Vec<NodePreemption>) -> Option<Vec<NodePreemption>> {
         let mut domains: BTreeMap<&str, Vec<NodePreemption>> = BTreeMap::new();
         for choice in choices {
@@ -154,8 +155,8 @@ impl VictimSearch<'_> {
     }
 }
 
-/// What must stop on a node. The cheapest comes first: by protection and rank, then by the work that is lost for each
-/// member that fits.
+/// The attempts that must stop on one node, and the number of members that then fit. Values are ordered cheapest first:
+/// by protection and rank, then by the work that is lost for each member that fits.
 #[derive(Debug, PartialEq, Eq, PartialOrd, Ord)]
 struct NodePreemption {
     rank: Option<(Protection, ClaimRank)>,

@@ -11,28 +11,28 @@ use crate::state::quota::Now;
 use crate::time::Millis;
 use std::cmp::Reverse;
 
-/// How many nodes of a pool are considered.
+/// The maximum number of a pool's nodes that are considered.
 pub(crate) const NODES_CONSIDERED: usize = 4096;
 
-/// Why an attempt is spared, unless it borrows what another team owns.
+/// The reason why an attempt is exempt from preemption, unless it borrows what another team owns.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord)]
 pub(crate) enum Protection {
     None,
-    /// It has been preempted as often as any attempt should be.
+    /// The attempt has reached the maximum number of preemptions.
     Exhausted,
-    /// Its job says `preemptible: false`.
+    /// The attempt's job has `preemptible: false`.
     Requested,
 }
 
-/// An attempt that could be stopped; the cheapest comes first.
+/// An attempt that could be stopped. Victims are ordered cheapest first.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord)]
 pub(crate) struct Victim {
     pub(crate) protection: Protection,
     pub(crate) rank: ClaimRank,
-    /// vCPU times milliseconds since its last checkpoint. An attempt with a larger part of its node's GPUs or memory
-    /// counts with that part of the vCPU.
+    /// The work that would be lost, as vCPUs multiplied by the milliseconds since the attempt's last checkpoint. An
+    /// attempt that holds a larger fraction of its node's GPUs or memory counts with that fraction of the vCPUs.
     pub(crate) lost: u64,
-    /// The newest attempt first.
+    /// The time at which the attempt was placed, reversed so that the newest attempt sorts first.
     placed: Reverse<Millis>,
     pub(crate) fence: Fence,
 }
@@ -44,21 +44,22 @@ pub(crate) fn stoppable(state: &State, node: NodeId, now: Now) -> Option<Vec<Vic
     Some(victims)
 }
 
-/// Lists the attempts on a node that have had their `min_run_time` and are not stopping, the cheapest first.
+/// Lists the attempts on `node` that have run for their `min_run_time` and are not stopping, the cheapest first.
 pub(crate) fn list_victims(state: &State, node: NodeId, now: Now) -> Option<Vec<Victim>> {
     let node = state.node(node)?;
     let pool = state.pool(node.pool)?;
     Some(sort(node.attempts.iter().filter_map(|fence| find_victim(state, pool, *fence, now))))
 }
 
-/// Collects victims, the cheapest first.
+/// Collects `victims` into a vector, sorted cheapest first.
 pub(crate) fn sort(victims: impl Iterator<Item = Victim>) -> Vec<Victim> {
     let mut victims: Vec<Victim> = victims.collect();
     victims.sort_unstable();
     victims
 }
 
-/// When the next attempt in a pool has run for `min_run_time`, before which it is not stopped.
+/// Returns the next time after `now` at which an attempt in `pool` reaches its `min_run_time`, before which it is not
+/// stopped. Returns `None` if there is no such attempt.
 pub(crate) fn next_stoppable_at(
     state: &State,
     pool: &Pool,
@@ -83,7 +84,7 @@ pub(crate) fn find_victim(state: &State, pool: &Pool, fence: Fence, now: Now) ->
     (!is_spared).then(|| rate_victim(state, fence, now.time))?
 }
 
-/// Works out what it costs to stop an attempt, whether or not that is allowed.
+/// Computes the cost of stopping the attempt `fence`, whether or not stopping it is allowed.
 pub(crate) fn rate_victim(state: &State, fence: Fence, now: Millis) -> Option<Victim> {
     let attempt = state.attempt(fence)?;
     let run = state.run(attempt.slot.run)?;
@@ -109,8 +110,10 @@ pub(crate) fn rate_victim(state: &State, fence: Fence, now: Millis) -> Option<Vi
     })
 }
 
-/// The victims without which the run would not fit: takes the cheapest until it fits, then spares those that are not
-/// needed, the most expensive first. `None` if all of them are not enough.
+/// Returns a minimal subset of `victims` for which `fits` is `true`, or `None` if all of them are not enough.
+///
+/// The cheapest victims are taken until the run fits. Then those that are not needed are spared, the most expensive
+/// first.
 pub(crate) fn fewest(victims: Vec<Victim>, fits: impl Fn(&[Victim]) -> bool) -> Option<Vec<Victim>> {
     let mut taken: Vec<Victim> = Vec::new();
     let mut rest = victims.into_iter();

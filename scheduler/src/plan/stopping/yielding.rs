@@ -1,8 +1,9 @@
-//! Lets long runs give way, just after a checkpoint, to runs that have had less time.
+//! Lets long-running runs yield, just after a checkpoint, to runs that have had less execution time.
 //!
-//! This is least attained service in levels that double (Gu et al., "Tiresias", NSDI'19). A run that has yielded keeps its
-//! place in the queue, so it gets the next resources that become free by themselves. Only attempts whose checkpoints are fresh
-//! at the same moment stop together: gathering several over time keeps GPUs idle, and lengthens the mean wait.
+//! This is least attained service in levels that double (Gu et al., "Tiresias", NSDI'19). A run that has yielded keeps
+//! its position in the queue, so it gets the next resources that become free by themselves. Only attempts whose
+//! checkpoints are fresh at the same moment stop together: gathering several over time keeps GPUs idle, and lengthens
+//! the mean wait.
 
 use super::challengers::{ChallengerQuery, search_victims};
 use super::ranking::Challenger;
@@ -23,16 +24,16 @@ use crate::state::runs::{Attempt, find_service_level};
 use crate::time::Millis;
 use std::collections::{BTreeMap, BTreeSet};
 
-/// For how many waiting runs one pass searches attempts that could yield.
+/// The maximum number of waiting runs for which one pass searches for attempts that could yield.
 const RUNS_PER_PASS: usize = 16;
 
-/// Returns for how long after a checkpoint an attempt may yield. This bounds the lost work to a sixtieth of its turn, but
-/// leaves the leader time for a pass.
+/// Returns the time after a checkpoint during which an attempt may yield, where `share` is the length of a turn (the
+/// pool's `yield_after`). This bounds the lost work to a sixtieth of a turn, but leaves the leader time for a pass.
 pub fn find_fresh_time(share: Millis) -> Millis {
     Millis(share.0 / 60).clamp(Millis::seconds(2), Millis::seconds(60))
 }
 
-/// Returns whether a run can be stopped and resumed without anyone noticing more than the delay.
+/// Returns whether the run `id` can be stopped and resumed with no effect other than the delay.
 pub(crate) fn is_interruptible(state: &State, id: RunId) -> bool {
     let is_attended = state.settings(id).is_some_and(|settings| settings.is_session || settings.is_service);
     // A parent may have lent its place to its children, and a deadline allows for no wait.
@@ -40,7 +41,8 @@ pub(crate) fn is_interruptible(state: &State, id: RunId) -> bool {
     !is_attended && !is_tied
 }
 
-/// Returns the level of an attempt's run if the attempt has had its turn, and would yield just after a checkpoint.
+/// Returns the service level of the run of `attempt`, if the attempt has run for its turn of `share` and would yield
+/// just after a checkpoint. Otherwise returns `None`.
 pub(crate) fn find_yielding_level(
     state: &State,
     attempt: &Attempt,
@@ -55,7 +57,7 @@ pub(crate) fn find_yielding_level(
     may_yield.then(|| find_service_level(service.served.after(ran), share))
 }
 
-/// Lists the attempts of a pool that could yield now, each with the level of its run.
+/// Lists the attempts of a pool that could yield now, each with the service level of its run.
 fn list_fresh_attempts(view: PoolInPass<'_>, share: Millis) -> BTreeMap<Fence, u8> {
     let (state, now) = (view.input.state, view.input.now);
     let has_saved = |attempt: &Attempt| attempt.saved > attempt.placed;
@@ -78,7 +80,8 @@ fn list_fresh_attempts(view: PoolInPass<'_>, share: Millis) -> BTreeMap<Fence, u
     fresh
 }
 
-/// Returns the most of each resource that any node has free once these attempts have ended.
+/// Returns, for each resource, the largest amount that any of `nodes` has free once the `fresh` attempts and those that
+/// are stopping have ended.
 fn find_max_need(state: &State, nodes: &BTreeSet<NodeId>, fresh: &BTreeMap<Fence, u8>) -> Resources {
     nodes.iter().fold(Resources::default(), |max, &node| {
         let leaving = state
@@ -89,7 +92,7 @@ fn find_max_need(state: &State, nodes: &BTreeSet<NodeId>, fresh: &BTreeMap<Fence
     })
 }
 
-/// Lets attempts yield to the waiting run that has had the least, among those that they can help.
+/// Makes attempts yield to the waiting run that has had the least execution time, among the runs that a yield can help.
 pub(super) fn yield_at_checkpoints(
     view: PoolInPass<'_>,
     unplaced: &Unplaced<'_>,

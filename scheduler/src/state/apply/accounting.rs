@@ -1,4 +1,4 @@
-//! Keeps fair share and the quota of runs equal to what attempts hold, and applies changes of that quota.
+//! Keeps the fair-share usage and the run quota ledger equal to what attempts hold, and applies changes to run quotas.
 
 use super::client::CommandReply;
 use super::{ApplyContext, IndexUpdate, State};
@@ -15,7 +15,7 @@ use crate::state::runs::Attempt;
 use std::collections::BTreeMap;
 
 impl State {
-    /// Adds what an attempt holds to the use of its team and its owner.
+    /// Adds the resources that `attempt` holds to the usage of its team and its owner.
     pub(super) fn add_use(&mut self, attempt: &Attempt) {
         self.count_quota_use(attempt, 1);
         self.count_share(attempt, 1);
@@ -64,7 +64,8 @@ impl State {
         sums
     }
 
-    /// Counts the use of a pool's people anew, after a change of its order, its unit of shares, or a user's name.
+    /// Recomputes the usage of each person in the pool `id`, after a change to the pool's order, its unit of shares, or
+    /// a user's name.
     pub(super) fn recount_personal_use(&mut self, id: PoolId) {
         let sums = self.sum_personal_use(id);
         if let Some(pool) = self.pools.get_mut(&id) {
@@ -72,7 +73,7 @@ impl State {
         }
     }
 
-    /// Counts all use anew and rebuilds the queues, after a change of the accounts that runs are charged to.
+    /// Recomputes all usage and rebuilds the queues, after a change to the accounts that runs are charged to.
     pub(super) fn recount_accounts(&mut self, context: &mut ApplyContext<'_>) {
         self.run_quota = self.recount_quota();
         let pools: Vec<PoolId> = self.pools().map(|(id, _)| id).collect();
@@ -93,7 +94,7 @@ impl State {
         })
     }
 
-    /// Updates the count of queued runs for all that one command has changed.
+    /// Updates the run quotas' count of queued runs for all the `changes` that one command has caused.
     pub(super) fn count_queue_changes(&mut self, changes: &[IndexUpdate]) {
         if self.run_quota.is_empty() {
             return;
@@ -152,7 +153,7 @@ impl State {
         Ok(Outcome::Done)
     }
 
-    /// Gives a key the spelling under which it is stored. Names of pools and GPU models ignore case.
+    /// Converts `key` to the spelling under which it is stored. Names of pools and GPU models are case-insensitive.
     pub fn normalize_key(&self, key: &mut RunQuotaKey) {
         if let PoolSelector::Named(name) = &mut key.scope.pools {
             let workspace = key.scope.workspace.as_deref().and_then(|workspace| self.workspace(workspace));
@@ -189,7 +190,7 @@ fn check_key(key: &RunQuotaKey) -> Result<(), Refusal> {
     }
 }
 
-/// Returns why an allowance cannot have its full effect under a key.
+/// Returns the reason why `allowance` cannot have its full effect under `key`, or `None` if it can.
 fn find_flaw(key: &RunQuotaKey, allowance: &Allowance) -> Option<&'static str> {
     let Allowance { nominal, borrowing_limit, lending_limit, weight, budget } = *allowance;
     let amounts = [Some(nominal), borrowing_limit, lending_limit, budget.map(|budget| budget.vcpu_hours)];

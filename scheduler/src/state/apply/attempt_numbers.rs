@@ -5,7 +5,8 @@ use crate::mutants::{self, Mutant};
 use crate::state::elements::Tries;
 use crate::state::runs::{Run, RunExtras};
 
-/// The usual number of attempts of an element with this ending. Only other counts are stored, since arrays can be large.
+/// Returns the number of attempts that is assumed for an element with `ending`. Only counts that differ from this are
+/// stored, since arrays can be large.
 fn default_count(retries: u16, ending: Ending) -> u32 {
     if ending == Ending::Failed { u32::from(retries) + 1 } else { 0 }
 }
@@ -27,7 +28,7 @@ pub(super) fn note_cancel(run: &mut Run, only: Option<u32>) {
     }
 }
 
-/// The attempt counters of a retried element: its retries are reset, and its numbering continues.
+/// Returns the attempt counters of a retried element, in which its retries are reset and its numbering continues.
 pub(super) fn tries_after_retry(
     extras: &mut Option<Box<RunExtras>>,
     retries: u16,

@@ -16,7 +16,7 @@ use crate::run_quota::TeamChange;
 use crate::version;
 use std::collections::BTreeSet;
 
-/// A change as the audit log names it.
+/// The description of a change in the audit log.
 #[derive(Clone)]
 pub(super) struct Description {
     action: String,
@@ -69,7 +69,7 @@ pub(super) fn note(
 }
 
 impl State {
-    /// The entries of the audit log for a command that is not applied yet.
+    /// Returns the audit log entries for `command`, which must not have been applied yet.
     pub(super) fn describe(&self, command: &ClientCommand) -> Vec<Description> {
         let plain = summary(command);
         // Details are omitted until every controller writes them, so that all histories stay identical.
@@ -152,7 +152,8 @@ impl State {
         }
     }
 
-    /// A change of a user concerns each workspace in which the user has a role, and is in the log of each.
+    /// Returns one description of a user change for each scope in which the user has a role, because the change
+    /// concerns each of those workspaces and belongs in the log of each.
     fn describe_in_each_scope(&self, change: &UserChange, plain: Description) -> Vec<Description> {
         let name = change.name();
         let described: Vec<Description> = match change {
@@ -183,7 +184,8 @@ impl State {
         if described.is_empty() { vec![plain] } else { described }
     }
 
-    /// Tells each workspace in which a person had or gets a role what that role is now.
+    /// Returns one description for each scope in which a person had or gets a role, which states the person's new role
+    /// there.
     fn describe_group_rights(
         &self,
         name: &str,

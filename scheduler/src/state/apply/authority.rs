@@ -25,7 +25,8 @@ impl State {
         Ok(Outcome::Done)
     }
 
-    /// From now on the former CA is not trusted. Does nothing if that renewal has ended already.
+    /// Ends the renewal of the CA `id`, after which the previous CA is not trusted. Does nothing if that renewal has
+    /// already ended.
     pub(super) fn end_renewal(&mut self, id: ContentId, context: &mut ApplyContext<'_>) -> Outcome {
         let is_in_progress = self.authority.renewal().is_some_and(|renewal| renewal.new.id == id);
         if is_in_progress && let Some(new) = self.authority.end() {

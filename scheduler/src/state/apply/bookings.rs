@@ -1,4 +1,4 @@
-//! Applies changes of bookings.
+//! Applies changes to bookings.
 
 mod conflicts;
 
@@ -135,7 +135,8 @@ impl State {
         flaw.map_or(Ok(()), |reason| Err(refuse(booking, &reason)))
     }
 
-    /// Forgets the booking that ended first if there is no space for another one.
+    /// Removes the booking that ended first if the maximum number of bookings is reached. Returns an error if none has
+    /// ended.
     fn make_space_for_booking(&mut self) -> Result<(), Refusal> {
         let count = self.bookings().count() as u64;
         let find_end = |stored: &StoredBooking| stored.booking.windows.last().map(|window| window.until);

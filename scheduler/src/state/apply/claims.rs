@@ -1,4 +1,4 @@
-//! Applies the beginning and the end of claims.
+//! Applies the creation and removal of claims.
 
 use super::{ApplyContext, IndexUpdate, State};
 use crate::ids::{NodeId, RunId};
@@ -22,7 +22,8 @@ impl State {
         Some(())
     }
 
-    /// Removes a claim that can no longer be met. One that has been met in the meantime is gone already.
+    /// Removes the claim of `run`, which can no longer be met. Does nothing if the claim has been met in the meantime,
+    /// and so is already gone.
     pub(super) fn release_claim(&mut self, run: RunId, context: &mut ApplyContext<'_>) {
         if let Some(claim) = self.claims.remove(&run) {
             context.touch(IndexUpdate::Pool(claim.pool));

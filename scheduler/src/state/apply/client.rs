@@ -140,7 +140,8 @@ impl State {
         Ok(outcome)
     }
 
-    /// Applies a command of machine version 2, which has no revisions and another reply.
+    /// Applies an environment command of machine version 2, which has no revisions and replies with
+    /// `Outcome::Environment`.
     fn change_environment(&mut self, command: &AssetCommand, context: &ApplyContext<'_>) -> CommandReply {
         let revision = if self.version < version::ASSETS { 0 } else { self.applied };
         Ok(match self.change_asset(command, revision, context.user())? {
@@ -173,7 +174,7 @@ impl State {
         Ok(Outcome::Done)
     }
 
-    /// The number of a run, or a refusal if it does not exist.
+    /// Returns the id of the run called `run` in `workspace`, or a refusal if it does not exist.
     pub(super) fn resolve_run(&self, workspace: &str, run: &str) -> Result<RunId, Refusal> {
         let unknown = || Refusal::UnknownRun(run.chars().take(300).collect());
         self.find_run(workspace, run).map(|(id, _)| id).ok_or_else(unknown)
@@ -241,7 +242,8 @@ impl State {
         }
     }
 
-    /// Cancels waiting elements, and asks those on nodes to stop.
+    /// Cancels the waiting elements of the run `id`, and requests those on nodes to stop. `only` restricts this to one
+    /// element. Returns the number of elements affected.
     pub(super) fn cancel_elements(
         &mut self,
         id: RunId,
@@ -283,7 +285,7 @@ impl State {
         touched
     }
 
-    /// A run that is retried would wait for ever if its pool is gone or being deleted.
+    /// Refuses the retry of `run` if its pool is gone or being deleted, because the run would then wait for ever.
     pub(super) fn check_pool_remains(&self, run: &Run) -> Result<(), Refusal> {
         match self.pools.get(&run.pool) {
             Some(pool) if pool.deleting => Err(Refusal::PoolDeleting(pool.settings.name.clone())),
@@ -292,7 +294,7 @@ impl State {
         }
     }
 
-    /// Queues failed and cancelled elements of one run again. Returns how many.
+    /// Queues the failed and cancelled elements of one run again, and returns their number.
     pub(super) fn retry_elements(
         &mut self,
         id: RunId,
@@ -389,7 +391,7 @@ impl State {
         Ok(Outcome::Done)
     }
 
-    /// History gets the settings of pools, including prices, so that it can be replayed.
+    /// Emits the events that record a pool's settings, including its price, so that history can be replayed.
     pub(super) fn record_pool(&self, settings: &PoolSettings, context: &mut ApplyContext<'_>) {
         let workspace = settings.workspace.clone();
         let pool = settings.name.clone();
@@ -499,7 +501,7 @@ impl State {
         Ok(Outcome::Done)
     }
 
-    /// The state of one element; `None` if it does not exist.
+    /// Returns the state of the element `slot`, or `None` if it does not exist.
     pub fn element(&self, slot: Slot) -> Option<ElementState> {
         self.runs.get(slot.run)?.elements.state(slot.element)
     }

@@ -1,5 +1,5 @@
-//! Applies changes of the table of controllers. The leader then proposes matching membership changes as entries
-//! of their own.
+//! Applies changes to the table of controllers. The leader then proposes matching membership changes as separate
+//! entries.
 
 use super::{ApplyContext, IndexUpdate, State};
 use crate::command::Outcome;

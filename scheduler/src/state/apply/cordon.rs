@@ -1,4 +1,5 @@
-//! Applies drains by clients. That of a node or a pool releases no node, and stops runs only at a deadline.
+//! Applies the drains that clients request. Draining a node or a pool releases no node, and stops runs only at a
+//! deadline.
 
 use super::client::CommandReply;
 use super::{ApplyContext, IndexUpdate, State};
@@ -18,7 +19,7 @@ fn shortened(reason: &str) -> String {
 }
 
 impl State {
-    /// Lets no run start on a node until it is resumed.
+    /// Cordons the node `id`, so that no run starts on it until it is resumed.
     pub(super) fn cordon(
         &mut self,
         id: NodeId,
@@ -80,7 +81,7 @@ impl State {
         Ok(outcome)
     }
 
-    /// Asks the runs on a node to stop, if the deadline of its drain has passed.
+    /// Requests the runs on the node `id` to stop, if the deadline of its drain has passed.
     pub(super) fn vacate(&mut self, id: NodeId, context: &mut ApplyContext<'_>) -> Option<()> {
         let node =
             self.nodes.get(&id).filter(|node| node.drain_deadline.is_some_and(|at| at <= self.wall))?;
@@ -129,7 +130,8 @@ impl State {
         Ok(Outcome::Done)
     }
 
-    /// The number of a pool that is not being deleted.
+    /// Returns the id of the pool called `name` in `workspace`, or a refusal if the pool does not exist or is being
+    /// deleted.
     pub(super) fn open_pool(&self, workspace: &str, name: &str) -> Result<PoolId, Refusal> {
         let found = self.workspace(workspace).and_then(|workspace| self.find_pool(workspace, name));
         match found {

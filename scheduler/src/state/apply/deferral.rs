@@ -17,7 +17,8 @@ impl State {
         }
     }
 
-    /// Queues the runs whose earliest start has come. Their waiting time counts from now, so deferring a run gains no rank.
+    /// Queues those of `runs` whose earliest start has been reached, and returns whether there were any. Their waiting
+    /// time counts from now, so deferring a run gains no rank.
     pub(super) fn begin_runs(&mut self, runs: &[RunId], context: &mut ApplyContext<'_>) -> bool {
         let before = self.deferred.len();
         for &id in runs {
@@ -35,7 +36,7 @@ impl State {
         self.deferred.len() < before
     }
 
-    /// Drops a run if it has ended, and returns whether it has.
+    /// Removes the run `id` from the state if it has ended, and returns whether it was removed.
     pub(super) fn forget_run(&mut self, id: RunId) -> bool {
         let forgotten = self.runs.forget(id);
         if let Some(begin) = forgotten.as_ref().and_then(Run::begin) {

@@ -121,7 +121,7 @@ impl State {
         Ok(found)
     }
 
-    /// The first prerequisite that did not end as required.
+    /// Returns the first prerequisite in `after` that has ended, but not as required.
     pub(super) fn first_unmet(&self, after: &[(RunId, DependsOn)]) -> Option<RunId> {
         let meets = |(run, on): &&(RunId, DependsOn)| self.runs.get(*run)?.meets(*on);
         after.iter().find(|after| meets(after) == Some(false)).map(|(run, _)| *run)
@@ -170,7 +170,7 @@ impl State {
         }
     }
 
-    /// The ends of `ended` that `dependent` requires.
+    /// Returns the conditions that the run `dependent` places on how the run `ended` must end.
     fn required_ends(&self, dependent: RunId, ended: RunId) -> impl Iterator<Item = DependsOn> + '_ {
         let extras = self.runs.get(dependent).and_then(|run| run.terms.as_ref());
         let after = extras.map(|extras| extras.after.as_slice()).unwrap_or_default();
@@ -200,7 +200,7 @@ impl State {
         }
     }
 
-    /// A prerequisite's name, and how it ended if it has.
+    /// Returns the name of the prerequisite `run`, and its ending if it has ended.
     pub fn prerequisite(&self, run: RunId) -> Option<(&str, Option<Ending>)> {
         self.runs.get(run).map(|run| (&*run.name, run.ending()))
     }

@@ -1,5 +1,5 @@
-//! Applies the stops of runs that give way to a booking or to another run, and keeps what later decisions need to know about
-//! a run: whether it has a checkpoint, how long it has run, and how long it may still run.
+//! Applies the stops of runs that are displaced by a booking or by another run, and records what later decisions need
+//! to know about a run: whether it has a checkpoint, how long it has run, and how long it may still run.
 
 use super::client::CommandReply;
 use super::{ApplyContext, IndexUpdate, State};
@@ -52,7 +52,8 @@ impl State {
         Some(())
     }
 
-    /// Takes an element's yields and moves off its count of preemptions, because it has shown that it loads its checkpoint.
+    /// Removes an element's yields and moves from its count of preemptions, because the element has shown that it loads
+    /// its checkpoint.
     pub(super) fn confirm_progress(&mut self, fence: Fence) -> CommandReply {
         let gang = self
             .attempt(fence)
@@ -67,7 +68,7 @@ impl State {
         Ok(Outcome::Done)
     }
 
-    /// Changes settings of a run on which its demand may depend.
+    /// Applies `change` to the `RunExtras` of the run `id`, and updates the index if that changes the run's demand.
     pub(super) fn change_extras(
         &mut self,
         id: RunId,
@@ -82,7 +83,7 @@ impl State {
         }
     }
 
-    /// Notes that a run has stored a checkpoint, so that it may now cross a booking, yield or move.
+    /// Records that a run has stored a checkpoint, so that it may now cross a booking, yield or move.
     pub(super) fn on_checkpoint_stored(&mut self, id: RunId, context: &mut ApplyContext<'_>) {
         let Some(run) = self.run(id).filter(|_| self.version >= version::BOOKINGS) else { return };
         let options = self.pool_options.get(&run.pool);

@@ -41,8 +41,8 @@ impl State {
         }
     }
 
-    /// Drains a node: no run starts there any more, and its runs are asked to stop. In a fair-share drain they
-    /// end by themselves.
+    /// Drains a node: no run starts there any more, and its runs are requested to stop. In a fair-share drain they are
+    /// left to finish instead.
     fn drain_node(&mut self, id: NodeId, why: Draining, context: &mut ApplyContext<'_>) {
         if !mutants::is(Mutant::StayReady) {
             self.set_phase(id, NodePhase::Draining { why }, context);
@@ -57,7 +57,8 @@ impl State {
         }
     }
 
-    /// A drill: does the same as an eviction by the provider.
+    /// Simulates an eviction of the node `id` at a client's request, with the same effect as an eviction by the
+    /// provider.
     pub(super) fn evict(
         &mut self,
         id: NodeId,
@@ -125,7 +126,7 @@ impl State {
         Some(())
     }
 
-    /// Stops attempts for a more entitled run: all of them, or none.
+    /// Stops `victims` for the more entitled run `by`. Either all of them are stopped, or none.
     pub(super) fn preempt(
         &mut self,
         by: RunId,
@@ -156,7 +157,7 @@ impl State {
         Some(())
     }
 
-    /// Sets the expected end of an attempt that was asked to stop.
+    /// Sets the expected end of an attempt that was requested to stop.
     pub(super) fn expect_end(&mut self, fence: Fence, by: Millis, context: &mut ApplyContext<'_>) {
         let Some(attempt) = self.attempts.get_mut(&fence) else { return };
         let before = std::mem::replace(&mut attempt.until, by);
@@ -188,7 +189,7 @@ impl State {
         }
     }
 
-    /// Stores a new checkpoint. That of a superseded attempt is ignored.
+    /// Stores a new checkpoint. The checkpoint of a superseded attempt is ignored.
     pub(super) fn store_checkpoint(
         &mut self,
         fence: Fence,

@@ -18,33 +18,37 @@ use crate::time::Millis;
 use crate::version;
 use std::collections::BTreeSet;
 
-/// This many elements must fail on a node, with no success between them.
+/// The number of elements that must fail on a node, with no success between them, to form a streak.
 const FAILURES: usize = 3;
-/// How many failures of a node, and how many nodes of a run, are remembered.
+/// The maximum number of failures that are stored for a node, and of failing nodes that are stored for a run.
 const REMEMBERED: usize = 32;
 /// The length of the first quarantine. It doubles with each further one, up to about a day, until an attempt succeeds on
 /// the node.
 const FIRST_QUARANTINE: Millis = Millis::seconds(300);
 const DOUBLINGS: u32 = 8;
-/// The length of a quarantine for a high rate of failures.
+/// The length, in days, of a quarantine for a high rate of failures.
 const LONG_QUARANTINE_DAYS: u64 = 7;
-/// Only the first elements of an array count for the rate, so that it does not crowd out all other runs.
+/// The number of leading elements of an array that count towards the failure rate, so that one array does not crowd out
+/// all other runs.
 const COUNTED_ELEMENTS: u32 = 16;
-/// The failure of a gang on more nodes says too little about any one of them.
+/// The maximum number of nodes of a gang whose outcome counts. The failure of a gang on more nodes is too little
+/// evidence about any one of them.
 const LARGEST_GANG: usize = 256;
 
 impl State {
-    /// When the quarantine of a node ends; `None` if it is not quarantined.
+    /// Returns the time at which the quarantine of `node` ends, or `None` if the node is not quarantined.
     pub fn set_aside_until(&self, node: NodeId) -> Option<Millis> {
         self.failing.get(&node)?.until
     }
 
-    /// Why a node is quarantined for its rate of failures; `None` if it is not.
+    /// Returns the evidence for which `node` is quarantined for its rate of failures, or `None` if it has no such
+    /// quarantine.
     pub fn quarantine_evidence(&self, node: NodeId) -> Option<&QuarantineEvidence> {
         self.failing.get(&node)?.evidence.as_deref()
     }
 
-    /// Remembers how an attempt is ending. Returns its nodes if it has failed or stalled.
+    /// Records the outcome of the attempt that `report` ends, for the failure rates. Returns the attempt's nodes if it
+    /// has failed or stalled.
     pub(super) fn record_outcome(&mut self, report: &Report) -> Option<Vec<NodeId>> {
         let attempt = self.attempt(report.fence).filter(|_| self.version >= version::FAILURE_RATES)?;
         let slot = attempt.slot;
@@ -80,7 +84,8 @@ impl State {
         suspects
     }
 
-    /// Classifies the end of an attempt; `None` if its cause is unrelated to the node, such as a time limit or a preemption.
+    /// Classifies the end of `attempt`. Returns `None` if the cause is unrelated to the node, such as a time limit or a
+    /// preemption.
     fn outcome_kind(&self, attempt: &Attempt, report: &Report) -> Option<OutcomeKind> {
         if report.end == End::Succeeded {
             return Some(OutcomeKind::Succeeded);
@@ -120,14 +125,14 @@ impl State {
         Some(())
     }
 
-    /// How many nodes of a node's pool may be quarantined at once.
+    /// Returns the maximum number of nodes that may be quarantined at once in the pool of the node `id`.
     fn max_quarantined(&self, id: NodeId) -> usize {
         let in_pool =
             self.node(id).and_then(|node| self.pool(node.pool)).map_or(0, |pool| pool.nodes as usize);
         (in_pool / 3).clamp(1, REMEMBERED - 1)
     }
 
-    /// Whether a node is in use, and its pool can spare it.
+    /// Returns `true` if the node `id` is ready, and its pool can spare it.
     fn may_quarantine(&self, id: NodeId) -> bool {
         let Some(node) = self.node(id).filter(|node| node.is_ready()) else { return false };
         let is_of_pool = |other: NodeId| self.nodes.get(&other).is_some_and(|other| other.pool == node.pool);
@@ -140,7 +145,8 @@ impl State {
             && !mutants::is(Mutant::KeepBadNode)
     }
 
-    /// Updates the streaks when an attempt ends. `reported` is `None` if the attempt was lost or never started.
+    /// Updates the failure streaks and quarantines when `attempt` ends. `reported` is `None` if the attempt was lost or
+    /// never started.
     pub(super) fn update_quarantines(
         &mut self,
         attempt: &Attempt,
@@ -204,7 +210,7 @@ impl State {
         self.failing.insert(attempt.node, failing);
     }
 
-    /// Begins or ends the quarantine of a node according to the current evidence.
+    /// Starts or ends the quarantine of a node according to the current evidence.
     fn review_quarantine(&mut self, id: NodeId, context: &mut ApplyContext<'_>) {
         let Some(failing) = self.failing.get(&id).filter(|failing| failing.evidence.is_none()) else {
             return;
@@ -226,7 +232,8 @@ impl State {
         }
     }
 
-    /// Whether a run fails on at most `max` nodes, and has succeeded on another or lasts there twice as long.
+    /// Returns `true` if `run` has failed on at most `max` nodes, and has either succeeded on another node or been
+    /// running there for twice the time `lasted`.
     fn works_elsewhere(&self, run: RunId, lasted: Millis, max: usize) -> bool {
         let Some(run) = self.runs.get(run) else { return false };
         let Some(past) = run.terms.as_ref().map(|extras| &extras.past) else { return false };

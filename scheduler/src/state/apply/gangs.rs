@@ -15,11 +15,11 @@ use crate::resources::Resources;
 use crate::version;
 use std::collections::BTreeMap;
 
-/// Ports on which the members of rank 0 listen.
+/// The range of ports from which the port of a gang's rank 0 is chosen.
 const PORTS: std::ops::Range<u64> = 20_000..30_000;
 
 impl State {
-    /// Places all members, or none.
+    /// Starts all members of the gang `id` at `places`, or none of them. Returns `None` if the gang no longer fits.
     pub(super) fn start_gang(
         &mut self,
         id: RunId,
@@ -71,7 +71,7 @@ impl State {
         Some(())
     }
 
-    /// Whether all placements fit together, also several on one node.
+    /// Returns `true` if all `places` fit together, including several on one node.
     fn placements_fit(&self, run: RunId, places: &[Place]) -> bool {
         let mut left: BTreeMap<NodeId, (Resources, Gpus)> = BTreeMap::new();
         places.iter().all(|place| {
@@ -128,7 +128,7 @@ impl State {
         }
     }
 
-    /// A gang may start again once none of its members is on a node.
+    /// Ends the restart of the gang `id` if none of its members is on a node any more, so that it may start again.
     pub(super) fn end_gang_restart(&mut self, id: RunId) {
         if let Some(run) = self.runs.get_mut(id)
             && run.elements.counts().placed == 0
@@ -138,7 +138,8 @@ impl State {
         }
     }
 
-    /// How the members of a run's gang find each other.
+    /// Returns the addresses and port by which the members of `run` find each other, or `None` if the run is not a
+    /// gang.
     pub(super) fn rendezvous(&self, run: &crate::state::runs::Run) -> Option<Rendezvous> {
         run.gang()?;
         let address = |fence: Fence| {

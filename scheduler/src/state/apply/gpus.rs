@@ -1,4 +1,4 @@
-//! Applies the reports and the drains of single GPUs. Runs that already have such a GPU go on.
+//! Applies the reports about individual GPUs, and their drains. Runs that already use an affected GPU continue.
 
 use super::client::CommandReply;
 use super::{ApplyContext, IndexUpdate, State};
@@ -31,7 +31,7 @@ impl State {
         }
     }
 
-    /// Drains a GPU for a reason, or resumes it if there is none.
+    /// Drains a GPU with the given `reason`, or resumes it if `reason` is `None`.
     pub(super) fn set_gpu_drain(
         &mut self,
         id: NodeId,
@@ -67,7 +67,8 @@ impl State {
         context.touch(IndexUpdate::Node(id));
     }
 
-    /// Lets the index look again at the nodes of a pool whose policy for foreign GPUs may have changed.
+    /// Marks the GPU nodes of `pool` for an index update, because the pool's policy for GPUs with foreign use may have
+    /// changed.
     pub(super) fn touch_gpu_nodes(&self, pool: PoolId, context: &mut ApplyContext<'_>) {
         for (id, _) in self.gpus.iter().filter(|(id, _)| self.node(*id).is_some_and(|node| node.pool == pool))
         {

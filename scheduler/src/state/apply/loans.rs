@@ -1,4 +1,5 @@
-//! Starts children in the place of parents that wait, and keeps that place for them if a parent ends first.
+//! Starts children on the resources of parents that wait for them, and keeps those resources for the children if a
+//! parent ends first.
 
 use super::{ApplyContext, State};
 use crate::command::{LoanOffer, Outcome, Place};
@@ -7,11 +8,11 @@ use crate::ids::{Fence, Slot};
 use crate::resources::Resources;
 use crate::state::runs::Attempt;
 
-/// The most elements that one command starts.
+/// The maximum number of elements that one command starts.
 const MAX_STARTS: u64 = 256;
 
 impl State {
-    /// Starts as many elements as the offer still covers.
+    /// Starts as many elements of the child as `offer` still covers.
     pub(super) fn lend(&mut self, offer: &LoanOffer, context: &mut ApplyContext<'_>) -> Outcome {
         let mut elements = 0;
         while elements < MAX_STARTS && self.start_borrower(offer, context).is_some() {
@@ -31,7 +32,8 @@ impl State {
         Some(())
     }
 
-    /// Keeps what an ended attempt had lent from being given to a third run.
+    /// Transfers the resources that the `ended` attempt had lent to its borrowers, so that they are not given to a
+    /// third run.
     pub(super) fn pass_to_borrowers(&mut self, fence: Fence, ended: &Attempt) {
         // Only parents lend, so other runs do not pay for the search.
         if self.trees.children(ended.slot.run).next().is_none() {
@@ -46,7 +48,7 @@ impl State {
         }
     }
 
-    /// Replaces as much of a loan as possible by free capacity of the node.
+    /// Replaces as much as possible of the loan of the attempt `fence` with free capacity of its node.
     fn take_free_capacity(&mut self, fence: Fence) -> Option<()> {
         let attempt = self.attempts.get_mut(&fence)?;
         let node = self.nodes.get_mut(&attempt.node)?;

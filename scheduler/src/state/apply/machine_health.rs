@@ -1,4 +1,5 @@
-//! Applies the health checks of nodes. While a check fails, no run starts on the node, and runs that are there go on.
+//! Applies the health checks of nodes. While a check fails, no run starts on the node, but runs that are already there
+//! continue.
 
 use super::{ApplyContext, State};
 use crate::ids::NodeId;
@@ -8,7 +9,7 @@ use crate::state::nodes::{Node, NodePhase};
 use crate::version;
 
 impl State {
-    /// Why a health check of a node fails.
+    /// Returns the reason why a health check of the node `id` fails, or `None` if none does.
     pub fn health_problem(&self, id: NodeId) -> Option<&str> {
         match self.machines.node(id) {
             Some(machine) => machine.problem.as_deref(),
@@ -16,13 +17,14 @@ impl State {
         }
     }
 
-    /// The failing health check of a node that is cordoned for it, and not by a client or a quarantine.
+    /// Returns the failing health check for which the node `id` is cordoned. Returns `None` if the node is not
+    /// cordoned, or is cordoned by a client or a quarantine.
     pub fn cordoning_problem(&self, id: NodeId) -> Option<&str> {
         let NodePhase::Cordoned { with_pool: false, reason } = &self.node(id)?.phase else { return None };
         self.health_problem(id).filter(|problem| *problem == reason.as_str())
     }
 
-    /// A node reports whether its health checks pass.
+    /// Applies a node's report of its health checks. `problem` is `None` if all checks pass.
     pub(super) fn on_machine_checked(
         &mut self,
         id: NodeId,
@@ -73,7 +75,8 @@ impl State {
         }
     }
 
-    /// Whether an attempt has not started because a health check of its node fails. The agent reports the check first.
+    /// Returns `true` if the attempt in `report` did not start because a health check of `node` fails. The agent
+    /// reports the check before the attempt.
     pub(super) fn is_refused_start(&self, node: NodeId, report: &Report) -> bool {
         self.version >= version::REFUSED_STARTS
             && report.end.is_system()
@@ -82,7 +85,7 @@ impl State {
             && !mutants::is(Mutant::ChargeRejection)
     }
 
-    /// Lets no run start on a ready node if one of its health checks fails.
+    /// Cordons the node `id` if it is ready and one of its health checks fails.
     pub(super) fn cordon_unhealthy(&mut self, id: NodeId, context: &mut ApplyContext<'_>) {
         let is_ready =
             self.nodes.get(&id).is_some_and(Node::is_ready) && !mutants::is(Mutant::UseRejectingNode);

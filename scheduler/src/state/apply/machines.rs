@@ -20,7 +20,7 @@ use crate::version;
 use std::collections::BTreeMap;
 use std::sync::Arc;
 
-/// Shown until the agent of a machine that joined attaches.
+/// The reason shown for the node of a machine that has joined, until its agent attaches.
 const NOT_CONNECTED: &str = "its agent has not connected yet";
 
 impl State {
@@ -89,7 +89,7 @@ impl State {
         if self.machines.remove_token(id) { Ok(Outcome::Done) } else { Err(Refusal::BadJoinToken) }
     }
 
-    /// What a token admits, if it can be used now.
+    /// Returns what the join token `id` admits, or a refusal if the token is unknown, expired or used up.
     fn check_join_token(&self, id: &ContentId) -> Result<Admits, Refusal> {
         let token = self.machines.token(id).filter(|token| token.expires > self.wall && token.uses > 0);
         token.map(|token| token.admits.clone()).ok_or(Refusal::BadJoinToken)
@@ -249,7 +249,8 @@ impl State {
         }
     }
 
-    /// A pool of machines has exactly the nodes that joined, so the planner changes nothing.
+    /// Sets the minimum and maximum size of a pool of machines to its number of nodes. Such a pool has exactly the
+    /// nodes that joined, so the planner must not scale it.
     pub(super) fn count_machine_nodes(&mut self, id: PoolId, context: &mut ApplyContext<'_>) {
         if !self.machines.has_pool(id) {
             return;
@@ -292,8 +293,8 @@ impl State {
         Ok(Outcome::Done)
     }
 
-    /// Removes a machine's node. If it has attempts, it is only cordoned until their leases expire, since they may still be
-    /// running.
+    /// Removes a machine's node. A node with attempts is only cordoned until their leases expire, since they may still
+    /// be running.
     fn end_membership(&mut self, id: NodeId, why: &str, context: &mut ApplyContext<'_>) {
         context.send(id, ToWorker::Leave);
         if let Some(machine) = self.machines.node_mut(id) {
@@ -310,7 +311,7 @@ impl State {
     }
 }
 
-/// The refusal of a machine, or of a join token, for a pool whose nodes come from a provider.
+/// Returns the refusal for a machine, or a join token, that names a pool whose nodes come from a provider.
 fn pool_of_vms(pool: &str) -> Refusal {
     let reason = "its nodes are VMs of a provider, and no machine can join them; choose another name, and the \
                   pool is made for the first machine";

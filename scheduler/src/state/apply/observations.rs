@@ -108,7 +108,8 @@ impl State {
         }
     }
 
-    /// A machine that joined, or was silent for long, has attached.
+    /// Makes a machine's node ready when its agent attaches after joining, or after a long silence. Any drain or
+    /// failing health check is applied again.
     fn on_machine_returned(&mut self, id: NodeId, incarnation: u64, context: &mut ApplyContext<'_>) {
         self.set_phase(id, NodePhase::Ready, context);
         if let Some(node) = self.nodes.get_mut(&id) {
@@ -213,7 +214,8 @@ impl State {
         }
     }
 
-    /// The state has forgotten where the attempt ran, so history checks that it was on this node.
+    /// Forwards to history a report about an attempt that has already ended. The state no longer records where the
+    /// attempt ran, so history checks that it was on `node`.
     fn on_late_report(&self, node: NodeId, report: &Report, context: &mut ApplyContext<'_>) {
         if self.version >= version::LATE_REPORTS && self.attempts.get(&report.fence).is_none() {
             context.event(What::ReportedLate { node, report: Box::new(report.clone()) });

@@ -1,4 +1,4 @@
-//! What the end of an attempt means for its element and its run.
+//! Applies the end of an attempt to its element and its run.
 
 use super::{ApplyContext, IndexUpdate, State, attempt_numbers};
 use crate::event::{Ending, What, requeue_reason};
@@ -12,15 +12,17 @@ use crate::state::stalls::StallStop;
 use crate::time::Millis;
 use crate::version;
 
-/// What happens to an element whose attempt ended.
+/// The decision on whether an element whose attempt has ended also ends, or is queued again.
 pub(super) enum AttemptVerdict {
     Ended(Ending),
     Requeued(Tries),
 }
 
+/// Decides whether the element of `attempt` ends or is queued again.
+///
 /// Each kind of failure has its own limit. A failure of the program uses up one of the run's retries. Failures of the
-/// system and evictions have fixed limits. A preempted or drained element is always queued again, and so is one
-/// that an unhealthy machine has refused, or a worker has given back. For a stalled one, its rule has decided.
+/// system and evictions have fixed limits. A preempted or drained element is always queued again, and so is one that an
+/// unhealthy machine has refused, or that a worker has given back. For a stalled element, its stall rule decides.
 fn verdict(
     run: &Run,
     attempt: &Attempt,
@@ -74,7 +76,7 @@ fn verdict(
     }
 }
 
-/// How the end of an attempt became known.
+/// The way in which the end of an attempt became known.
 #[derive(Clone, Copy)]
 enum EndSource<'a> {
     Reported(&'a Report),
@@ -220,7 +222,8 @@ impl State {
         }
     }
 
-    /// Removes an attempt from its node. Later reports with its number are superseded.
+    /// Removes an attempt from the state and from its node, and returns it. Later reports with its fencing number are
+    /// treated as superseded.
     fn remove_attempt(&mut self, fence: Fence, context: &mut ApplyContext<'_>) -> Option<Attempt> {
         let attempt = self.attempts.remove(&fence)?;
         debug_assert_eq!(self.element(attempt.slot), Some(ElementState::Placed(fence)));
@@ -253,7 +256,8 @@ impl State {
         Some(attempt)
     }
 
-    /// Removes an attempt from the use of its workspace, team and owner, and wakes the pools that share a limit with it.
+    /// Removes an attempt from the usage of its workspace, team and owner, and marks dirty the pools that share a limit
+    /// with it.
     fn uncount_attempt(&mut self, attempt: &Attempt, context: &mut ApplyContext<'_>) {
         let Some(run) = self.runs.get(attempt.slot.run) else { return };
         if let Some(workspace) = self.workspaces.get_mut(&run.workspace) {
@@ -272,7 +276,7 @@ impl State {
         self.remove_use(attempt);
     }
 
-    /// Run times of completed attempts are estimates for later runs.
+    /// Records the run time of a completed attempt in its pool, as an estimate for later runs.
     fn record_run_time(&mut self, attempt: &Attempt) {
         let Some(pool) = self.runs.get(attempt.slot.run).map(|run| run.pool) else { return };
         if let Some(pool) = self.pools.get_mut(&pool) {
@@ -280,7 +284,8 @@ impl State {
         }
     }
 
-    /// Asks the agent to stop an attempt. Returns whether this is the first such request, or the first cancel.
+    /// Requests the agent to stop an attempt. Returns `true` if this is the first request to stop it, or the first
+    /// cancel.
     pub(super) fn request_stop(
         &mut self,
         fence: Fence,

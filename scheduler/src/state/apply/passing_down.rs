@@ -1,4 +1,4 @@
-//! Passes what clients do to a run down to its children.
+//! Propagates what clients do to a run, such as cancels, holds and retries, to its descendants.
 
 use super::client::CommandReply;
 use super::{ApplyContext, IndexUpdate, State};
@@ -37,8 +37,8 @@ impl State {
         }
     }
 
-    /// Passes a new priority or team on to the descendants that had the former value. A descendant with running elements
-    /// keeps its team, because their use is charged to it.
+    /// Propagates a new priority or team to the descendants that had the previous value. A descendant with running
+    /// elements keeps its team, because their usage is charged to that team.
     pub(super) fn set_descendants(
         &mut self,
         id: RunId,
@@ -76,7 +76,8 @@ impl State {
         }
     }
 
-    /// Retries a run, and all below it that failed or was cancelled. What has completed stays as it is.
+    /// Retries a run, and all its descendants that failed or were cancelled. Runs that have completed are left
+    /// unchanged.
     pub(super) fn retry_tree(
         &mut self,
         id: RunId,
@@ -154,7 +155,8 @@ impl State {
         self.trees.ancestors(id).filter_map(|run| self.runs.get(run)).filter(|run| !run.takes_children())
     }
 
-    /// The descendants that a retry applies to, parents first. Runs that are still stopping are left out.
+    /// Returns the descendants of the run `id` that a retry applies to, parents first. Runs that are still stopping are
+    /// left out.
     fn not_completed_below(&self, id: RunId) -> Vec<RunId> {
         let is_due = |run: &Run| run.ending().map_or(run.takes_children(), |end| end != Ending::Completed);
         let is_poor = |child: &RunId| {

@@ -14,7 +14,8 @@ use crate::state::runs::Attempt;
 use crate::time::Millis;
 
 impl State {
-    /// Returns whether the command still fitted.
+    /// Applies one of the planner's commands. Returns `true` if the command still fitted, and `false` if it was
+    /// refused.
     pub(super) fn apply_plan(&mut self, command: &PlanCommand, context: &mut ApplyContext<'_>) -> bool {
         match command {
             PlanCommand::Start { slot, node, devices } => {
@@ -74,7 +75,8 @@ impl State {
         Some(())
     }
 
-    /// Returns whether the quota on what runs hold allows a start in these places. A booking needs none.
+    /// Returns whether run quotas allow the run `id` to start in `places`. A start within the run's own booking needs
+    /// no quota.
     pub(super) fn has_quota_for(&self, id: RunId, places: &[Place]) -> bool {
         let skips_check = mutants::is(Mutant::SkipRunQuotaCheck) || mutants::is(Mutant::IgnoreRunQuota);
         let is_booked = |place: &Place| self.is_within_booking(id, place.node, place.devices, self.wall);
@@ -85,8 +87,8 @@ impl State {
         self.list_obstacles_on(&self.run_quota, id, &nodes, self.moment()).is_empty()
     }
 
-    /// The free capacity of a node after one more element of the run is placed on it; `None` if it does not fit. `before`
-    /// overrides the node's free capacity, to account for other members of a gang.
+    /// Returns the free capacity of a node after one more element of the run `id` is placed at `place`, or `None` if
+    /// the element does not fit. `before` overrides the node's free capacity, to account for other members of a gang.
     pub(super) fn capacity_after(
         &self,
         id: RunId,
@@ -114,7 +116,8 @@ impl State {
         Some((free.minus(&need)?, gpus.minus(need.gpus()?, place.devices)?))
     }
 
-    /// Places an element; `None` if it does not fit any more.
+    /// Starts an attempt of the element `slot` at `place`, and returns its fencing number. Returns `None` if the
+    /// element no longer fits.
     pub(super) fn place(
         &mut self,
         slot: Slot,
@@ -134,7 +137,8 @@ impl State {
         Some(fence)
     }
 
-    /// Adds the attempt of an element. The caller takes its resources from the node.
+    /// Adds an attempt of the element `slot`, and returns its fencing number. The caller must subtract the attempt's
+    /// resources from the node.
     pub(super) fn add_attempt(
         &mut self,
         slot: Slot,
@@ -200,7 +204,7 @@ impl State {
         Some(fence)
     }
 
-    /// What an agent must know to start an attempt.
+    /// Returns the `Assignment` that an agent needs to start the attempt `fence`, or `None` if the attempt has ended.
     pub fn assignment(&self, fence: Fence) -> Option<Assignment> {
         let attempt = self.attempts.get(&fence)?;
         let run = self.runs.get(attempt.slot.run)?;
@@ -228,7 +232,7 @@ impl State {
         })
     }
 
-    /// Requests this many nodes: all, or none.
+    /// Requests `count` nodes for a pool, either all of them or none. Returns `None` if the request is refused.
     fn request_nodes(&mut self, pool_id: PoolId, count: u32, context: &mut ApplyContext<'_>) -> Option<()> {
         let pool = self.pools.get(&pool_id)?;
         let max = pool.settings.max_instances;
@@ -314,7 +318,8 @@ impl State {
         true
     }
 
-    /// Holds the runs on a node. Otherwise one that hangs would move to a fallback pool, or spend the next month's money too.
+    /// Puts the runs on `node` on hold. Otherwise a run that hangs would move to a fallback pool, or spend the next
+    /// month's money too.
     fn hold_runs_on(&mut self, node: NodeId, context: &mut ApplyContext<'_>) {
         for fence in self.fences_on(node) {
             let Some(id) = self.attempts.get(&fence).map(|attempt| attempt.slot.run) else { continue };
@@ -328,7 +333,7 @@ impl State {
         }
     }
 
-    /// Asks all attempts on a node to stop. Returns whether any of them was not stopping already.
+    /// Requests all attempts on a node to stop. Returns whether any of them was not already stopping.
     fn request_stop_all(&mut self, id: NodeId, cause: StopCause, context: &mut ApplyContext<'_>) -> bool {
         let mut fences = self.fences_on(id);
         fences.retain(|fence| self.attempts.get(fence).is_some_and(|attempt| attempt.stopping.is_none()));
@@ -364,7 +369,7 @@ impl State {
         self.forget_runs(due, context)
     }
 
-    /// Drops ended runs with all below them; returns whether there was any.
+    /// Removes the ended runs in `due` from the state, with all their descendants. Returns whether any run was removed.
     pub(super) fn forget_runs(&mut self, due: Vec<RunId>, context: &mut ApplyContext<'_>) -> bool {
         let mut runs: Vec<RunId> = due.into_iter().filter(|run| self.forget_run(*run)).collect();
         let below: Vec<RunId> = runs.iter().flat_map(|run| self.descendants(*run)).collect();

@@ -37,14 +37,16 @@ impl State {
         Ok(Outcome::Done)
     }
 
-    /// Returns the defaults and limits for runs of a class in a pool. A class that the pool lacks has the pool's own.
+    /// Returns the defaults and limits for runs of `class` in `pool`. If the pool has no such class, returns the pool's
+    /// own rules.
     pub fn find_run_rules(&self, pool: PoolId, class: Option<&str>) -> RunRules {
         let Some(options) = self.pool_options.get(&pool) else { return RunRules::default() };
         let class = class.and_then(|class| options.classes.get(class));
         class.map_or(options.rules, |class| options.rules.with_class(class))
     }
 
-    /// Returns the class of a parent, if the child's pool has it too or the child only passes it on to its steps.
+    /// Returns the class that `child` inherits from `parent`. A child inherits the class only if its pool has that
+    /// class too, or if it only passes the class on to its steps.
     pub(super) fn find_inherited_class(
         &self,
         parent: RunId,
@@ -67,10 +69,11 @@ impl State {
             || mutants::is(Mutant::SkipPoolLimits)
     }
 
-    /// Gives a job the defaults of a pool, as its submission does.
+    /// Applies the defaults of the pool `id` to a job, and checks the pool's limits, as submitting the job does.
     ///
     /// # Errors
-    /// The job names a class that the pool lacks, exceeds a limit, or could start only by leaving GPUs without CPUs.
+    /// The job names a class that the pool does not have, exceeds a limit, or could start only by leaving GPUs without
+    /// CPUs.
     pub fn apply_run_rules(
         &self,
         id: PoolId,
@@ -100,7 +103,8 @@ impl State {
         self.describe_stranding(id, pool, submit.need).map_or(Ok(()), |reason| Err(refuse(None, reason)))
     }
 
-    /// Describes why a run without GPUs fits on no node of a pool beside the CPUs and memory that its GPUs need.
+    /// Returns a message if a run without GPUs fits on no node of `pool` once the CPUs and memory that the GPUs need
+    /// are reserved. Otherwise returns `None`.
     fn describe_stranding(&self, id: PoolId, pool: &Pool, need: Need) -> Option<String> {
         let share = self.find_run_rules(id, None).find_share_of_gpu()?;
         let Need::Part(part @ Resources { gpu_milli: 0, .. }) = need else { return None };
@@ -195,7 +199,8 @@ impl State {
         max.filter(|_| !self.is_exempt(self.owner(id), self.workspace_name(run.workspace)))
     }
 
-    /// Returns whether a run may move to a pool as far as that pool's limits are concerned. Its home always takes it back.
+    /// Returns whether the limits of the pool `to` allow the run `id` to move there. A run may always return to its
+    /// home pool.
     pub(crate) fn meets_limits_of(&self, id: RunId, to: PoolId) -> bool {
         let Some((run, pool)) = self.run(id).zip(self.pool(to)) else { return false };
         if !self.pool_options.contains(&to) || self.home_pool(id) == Some(to) {

@@ -1,4 +1,4 @@
-//! Applies what happens to provider accounts, to their pools and to their VMs.
+//! Applies the commands and events that concern provider accounts, their pools and their VMs.
 
 use super::client::CommandReply;
 use super::machines::check_labels;
@@ -18,9 +18,9 @@ use crate::time::Millis;
 use crate::version;
 use std::sync::Arc;
 
-/// The pool backs off for longer after this many consecutive rounds in which VMs were billed but did not join.
+/// The number of consecutive rounds in which VMs were billed but did not join, after which a pool backs off for longer.
 const FAILED_BOOTS: u32 = 3;
-/// The longest such pause.
+/// The maximum back-off after VMs were billed but did not join.
 const LONGEST_PAUSE: Millis = Millis::seconds(3600);
 
 impl State {
@@ -86,7 +86,7 @@ impl State {
         self.rentals.account(name).map(|account| &account.terms).ok_or_else(unknown)
     }
 
-    /// Each quota becomes the cloud's limit, unless an operator has set a lower one.
+    /// Sets each quota of the account `name` to the cloud's limit, unless an operator has set a lower one.
     fn import_quota(
         &mut self,
         name: &str,
@@ -170,7 +170,8 @@ impl State {
         Ok(())
     }
 
-    /// The token of a VM works once. The same key again gets the same answer, since the first may have been lost.
+    /// Admits the VM of the node `id` as a machine. A VM's token works only once, but a repeated request with the same
+    /// `key` gets the same response, since the first response may have been lost.
     fn join_vm(&mut self, id: NodeId, key: ContentId, labels: &Labels) -> CommandReply {
         check_labels(labels)?;
         let is_awaited =
@@ -191,7 +192,7 @@ impl State {
         Ok(Outcome::Machine { nodes: vec![id] })
     }
 
-    /// Changes the meters of a pool and of its account.
+    /// Applies `change` to the spending meters of `pool` and of its account.
     fn meter(&mut self, pool: PoolId, change: impl Fn(&mut SpendingMeter)) -> Option<()> {
         change(&mut self.rentals.pools.get_mut(&pool)?.meter);
         change(&mut self.rentals.accounts.get_mut(&self.pools.get(&pool)?.settings.region)?.meter);
@@ -238,7 +239,8 @@ impl State {
         Some(())
     }
 
-    /// A VM that was billed did not become ready. Unlike a stock-out, each further try costs money.
+    /// Records that a VM that was billed did not become ready, and backs off its pool after repeated failures. Unlike
+    /// after a stock-out, each retry costs money.
     pub(super) fn on_vm_failed(&mut self, id: NodeId, reason: &str) -> Option<()> {
         let vm = self.rentals.vms.get(&id).filter(|vm| vm.billed_until.is_some())?;
         let node = self.nodes.get(&id)?;

@@ -13,16 +13,17 @@ use crate::state::users::expiry;
 use crate::time::Millis;
 use crate::version;
 
-/// The role that a change needs, and where.
+/// The role that a change requires, and the scope in which it is required.
 struct Right<'a> {
     role: AccessRole,
-    /// `None` means the whole cluster.
+    /// The workspace in which the role is required, or `None` for the whole cluster.
     workspace: Option<&'a str>,
-    /// A run that its owner may change as a contributor.
+    /// The name of the run that the change concerns, if its owner needs only the role of a contributor to make the
+    /// change.
     own_run: Option<&'a str>,
 }
 
-/// The right that creating or deleting a join token needs.
+/// Returns the right that is required to create or delete the join token `token`.
 fn right_for_token(token: Option<&JoinToken>) -> Right<'_> {
     match token.map(|token| &token.admits) {
         Some(Admits::Workers { workspace, .. }) => {
@@ -34,8 +35,10 @@ fn right_for_token(token: Option<&JoinToken>) -> Right<'_> {
     }
 }
 
-/// Returns the workspace whose operators may set a quota, or `None` if only those of the cluster may. Quota of runs only divides
-/// the pools of one workspace, but that for the region of static pools has always belonged to the cluster.
+/// Returns the workspace whose operators may set the run quota `key`, or `None` if only operators of the cluster may.
+///
+/// A run quota only divides the pools of one workspace, but the quota for the region of static pools has always
+/// belonged to the cluster.
 fn find_managing_workspace(key: &RunQuotaKey) -> Option<&str> {
     key.scope.workspace.as_deref().filter(|_| key.to_machines_key().is_none())
 }
@@ -46,7 +49,7 @@ fn find_rental_workspace(command: &RentalCommand) -> Option<&str> {
 }
 
 impl State {
-    /// Refuses the request if the user lacks the role, or if what it changes belongs to another user.
+    /// Refuses `request` if the user does not have the required role, or if what it changes belongs to another user.
     pub(super) fn check_right(&self, request: &UserRequest) -> Result<(), Refusal> {
         let user = request.by.user.as_str();
         if let ClientCommand::ChangeUser(change) = &request.command {
@@ -96,7 +99,7 @@ impl State {
         self.users.role(user, Some(workspace)) >= Some(AccessRole::Operator)
     }
 
-    /// Refuses a user who may not start a command inside a run, or stay there.
+    /// Checks that `user` may start a command inside `run`, or keep one running there.
     ///
     /// # Errors
     /// The role that the user lacks.
@@ -130,13 +133,16 @@ impl State {
         }
     }
 
-    /// The user who submitted a run.
+    /// Returns the principal that submitted `run`, or the server user if none is recorded.
     pub fn owner(&self, run: RunId) -> &str {
         self.settings(run).and_then(|settings| settings.owner.as_deref()).unwrap_or(SERVER_USER)
     }
 
-    /// A command inside a run gets all rights of the run's Unix user on that machine. These reach beyond the workspace, so
-    /// entering another user's run then needs an operator of the whole cluster.
+    /// Refuses `user` entry to another user's run that executes as a separate Unix user, unless `user` is an operator
+    /// of the whole cluster.
+    ///
+    /// A command inside a run gets all rights of the run's Unix user on that machine, and these reach beyond the
+    /// workspace.
     fn check_unix_user_access(&self, user: &str, workspace: &str, run: &str) -> Result<(), Refusal> {
         let found = self.find_run(workspace, run).map(|(id, _)| (id, self.owner(id)));
         let others = found
@@ -152,8 +158,8 @@ impl State {
         }
     }
 
-    /// Whether a user's attempts execute as a separate Unix user; `run` limits the question to one run. An attempt keeps
-    /// the Unix user with which it started, even after the mapping is removed.
+    /// Returns `true` if the attempts of `owner` execute as a separate Unix user. `run` restricts the check to one run.
+    /// An attempt keeps the Unix user with which it started, even after the mapping is removed.
     pub(super) fn has_unix_user(&self, owner: &str, run: Option<RunId>) -> bool {
         let owner = principal::user_of(owner);
         let has_attempt_up_to = |last: &Fence| {
@@ -202,8 +208,8 @@ impl State {
         }
     }
 
-    /// Whether a new token would outlast the user's current one. Users may not do that themselves, or they could avoid
-    /// expiry forever.
+    /// Returns `true` if a new `token` with `lifetime` would outlast the current token of the user `name`. Users may
+    /// not extend their own expiry, or they could avoid it for ever.
     fn extends_expiry(&self, name: &str, token: &ContentId, lifetime: Option<Millis>) -> bool {
         // A repeated request carries the current token, and extends nothing.
         let present = self.users.get(name).filter(|user| user.token != *token).and_then(|user| user.expires);
@@ -211,7 +217,8 @@ impl State {
             && present.is_some_and(|present| expiry(self.wall, lifetime).is_none_or(|new| new > present))
     }
 
-    /// The right that a change needs; `None` if it carries its own credential, such as a join token.
+    /// Returns the right that `command` requires, or `None` if the command carries its own credential, such as a join
+    /// token.
     fn required_right<'a>(&'a self, command: &'a ClientCommand) -> Option<Right<'a>> {
         let within = |role, workspace: &'a str| Right { role, workspace: Some(workspace), own_run: None };
         let cluster = |role| Right { role, workspace: None, own_run: None };
@@ -282,7 +289,7 @@ impl State {
         })
     }
 
-    /// The workspace of a node's pool; `None` if there is no such node.
+    /// Returns the name of the workspace that owns the pool of `node`, or `None` if there is no such node.
     pub fn workspace_of_node(&self, node: NodeId) -> Option<&str> {
         let pool = self.pool(self.node(node)?.pool)?;
         Some(&pool.settings.workspace)

@@ -1,5 +1,5 @@
-//! Chooses the pool of a run that names none: that of the cheapest VM size that quota allows. Missing
-//! pools are created.
+//! Chooses the pool for a run that names none: the pool of the cheapest VM size that quota allows. Missing pools are
+//! created.
 
 use super::{ApplyContext, IndexUpdate, State};
 use crate::command::{PoolSettings, QueueOrder, Scheduling, Submit};
@@ -14,25 +14,26 @@ use crate::state::rentals::RentedPool;
 use crate::time::Millis;
 use crate::version;
 
-/// How many VM sizes of one account are fallbacks for each other.
+/// The maximum number of one account's VM sizes that are fallbacks for each other.
 const FALLBACK_GROUP_SIZE: usize = 3;
-/// The maximum number of nodes of a pool that is created for runs.
+/// The maximum number of nodes in a serverless pool, which is one created automatically for runs.
 const MAX_INSTANCES: u32 = 1000;
-/// How long such a pool keeps an idle node.
+/// The time for which a serverless pool keeps an idle node.
 const IDLE_TIME: Millis = Millis::seconds(120);
 
-/// Ranks VM sizes: the lowest value is the best. The most serious obstacle is the first field.
+/// The obstacles to using a VM size for a run, by which sizes are ranked. The lowest value is the best, and the most
+/// serious obstacle is the first field.
 #[derive(PartialEq, Eq, PartialOrd, Ord)]
 struct SizeObstacles {
-    /// The run would not fit even if all quota were free.
+    /// Whether the run would not fit even if all quota were free.
     exceeds_quota: bool,
     is_drained: bool,
     is_out_of_quota: bool,
 }
 
 impl State {
-    /// The pool for a run that names none, and its [`suitable_pools`](crate::job::JobSettings::suitable_pools). Creates
-    /// those that do not exist.
+    /// Returns the pool for a run that names none, and the run's
+    /// [`suitable_pools`](crate::job::JobSettings::suitable_pools). Pools that do not exist are created.
     pub(super) fn ensure_serverless_pools(
         &mut self,
         workspace: WorkspaceId,
@@ -82,7 +83,7 @@ impl State {
         Ok((first, if spans_accounts { pools } else { Vec::new() }))
     }
 
-    /// The pools of one account that could hold the run, the best first.
+    /// Returns the settings of a pool for each of one account's VM sizes that could hold the run, the best first.
     fn rank_sizes(
         &self,
         workspace: WorkspaceId,
@@ -125,8 +126,10 @@ impl State {
         id
     }
 
-    /// Runs with different needs share a pool, so it collects the fallbacks of all of them. At the limit the oldest go. A
-    /// pool that an operator has changed stays as it is.
+    /// Adds `wanted` to the fallbacks of the serverless pool `id`.
+    ///
+    /// Runs with different needs share a pool, so it collects the fallbacks of all of them. At the limit, the oldest
+    /// fallbacks are dropped. A pool that an operator has changed is left as it is.
     fn add_fallbacks(
         &mut self,
         id: PoolId,
@@ -147,8 +150,8 @@ impl State {
         Some(())
     }
 
-    /// Whether a pool still has the settings of an automatically created one. The name alone proves nothing, since clients
-    /// can use it too.
+    /// Returns `true` if `pool` still has the settings of an automatically created pool. The name alone proves nothing,
+    /// since clients can use it too.
     pub(crate) fn is_as_created_for_runs(&self, id: PoolId, pool: &Pool) -> bool {
         let found = &pool.settings;
         let region = found.region.clone();
@@ -165,7 +168,7 @@ impl State {
             }
     }
 
-    /// What speaks against a VM size for this run.
+    /// Returns the obstacles to running `submit` in a pool with the settings `choice`.
     fn obstacles(&self, workspace: WorkspaceId, choice: &PoolSettings, submit: &Submit) -> SizeObstacles {
         let account = choice.account();
         let members = if submit.scheduling.gang.is_some() { submit.count } else { 1 };
@@ -181,7 +184,7 @@ impl State {
     }
 }
 
-/// Whether the run may move from low-priority to dedicated VMs.
+/// Returns `true` if a run with these settings may move from low-priority to dedicated VMs.
 fn may_need_dedicated(scheduling: &Scheduling) -> bool {
     scheduling.dedicated_after.is_some() || scheduling.deadline.is_some()
 }

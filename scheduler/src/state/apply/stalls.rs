@@ -32,7 +32,8 @@ impl State {
         Ok(Outcome::Done)
     }
 
-    /// Replaces what is known about the stalls on a node. An attempt that is stopping keeps its stall until it ends.
+    /// Replaces the recorded stalls of the attempts on `node` with `reports`. An attempt that is stopping keeps its
+    /// stall until it ends.
     pub(super) fn on_stalls_reported(
         &mut self,
         node: NodeId,
@@ -66,7 +67,8 @@ impl State {
         }
     }
 
-    /// What the reports on all members of an attempt's gang have in common. `before` is what was confirmed until now.
+    /// Returns the stalls that the reports on all members of the gang of `fence` have in common. `before` is what was
+    /// previously confirmed.
     fn common_standstill(&self, fence: Fence, before: Standstill) -> Standstill {
         let members = || self.gang_members(fence).map(|(member, _)| self.stalls.get(&member));
         let latest = |since: fn(Standstill) -> Option<Millis>| {
@@ -81,7 +83,7 @@ impl State {
         Standstill { no_progress, idle_gpus: latest(|reported| reported.idle_gpus) }
     }
 
-    /// Begins or ends the stall of an attempt and its gang, according to the reports.
+    /// Starts or ends the stall of an attempt and its gang, according to the reports.
     fn confirm_stalls(&mut self, fence: Fence, context: &mut ApplyContext<'_>) -> Option<()> {
         let run = self.attempt(fence).filter(|attempt| attempt.stopping.is_none())?.slot.run;
         let before = self.stalls.get(&fence)?.confirmed;
@@ -110,7 +112,7 @@ impl State {
         Some(())
     }
 
-    /// Tells webhooks of a stall, unless another element of the run is stalled already.
+    /// Notifies webhooks of a stall, unless another element of `run` is already stalled.
     fn notify_stall(&mut self, run: RunId, since: Millis) {
         let is_of_run = |fence| self.attempt(fence).is_some_and(|attempt| attempt.slot.run == run);
         if !self.webhooks.is_empty() && !self.stalled_attempts().any(|(fence, _)| is_of_run(fence)) {
@@ -119,13 +121,14 @@ impl State {
         }
     }
 
-    /// Looks at a gang again after a member has ended, which may have been the only one that still advanced.
+    /// Re-evaluates the stall of the gang `id` after a member has ended, because that member may have been the only one
+    /// that still made progress.
     pub(super) fn review_gang_stall(&mut self, id: RunId, context: &mut ApplyContext<'_>) -> Option<()> {
         let (_, first) = self.run(id).filter(|run| run.gang().is_some())?.elements.placed().next()?;
         self.confirm_stalls(first, context)
     }
 
-    /// Asks an attempt and its gang to stop, if a rule is still due.
+    /// Requests an attempt and its gang to stop, if a stall rule is still due.
     pub(super) fn stop_stalled(&mut self, fence: Fence, context: &mut ApplyContext<'_>) -> Option<()> {
         let stop = self.due_stop(fence, self.now)?;
         for member in self.gang_members(fence).map(|(member, _)| member).collect::<Vec<_>>() {
@@ -137,13 +140,14 @@ impl State {
         Some(())
     }
 
-    /// The decision by which a rule is stopping an attempt. A cancel overrides it.
+    /// Returns the decision by which a stall rule is stopping the attempt `fence`. Returns `None` if there is none, or
+    /// a cancel has overridden it.
     pub(super) fn stall_stop(&self, fence: Fence) -> Option<&StallStop> {
         let stop = self.stalls.get(&fence)?.stop.as_ref()?;
         (self.attempt(fence)?.stopping == Some(StopCause::Stalled)).then_some(stop)
     }
 
-    /// Hands the stalls of an attempt that is ending over to history.
+    /// Emits the time spent by an attempt that is ending to history, and removes the attempt's stalls from the state.
     pub(super) fn close_stalls(&mut self, fence: Fence, context: &mut ApplyContext<'_>) {
         let time = self.spent(fence, self.now);
         if self.version >= version::STALLS

@@ -19,12 +19,13 @@ use crate::state::pools::Pool;
 use crate::state::runs::{Band, Run, RunExtras};
 use std::borrow::Cow;
 
-/// In which role a run is submitted. Steps were accepted with their parent, so the limit on open runs does not refuse them.
+/// The role in which a run is submitted. Steps were accepted together with their parent, so the limit on open runs does
+/// not refuse them.
 #[derive(Clone, Copy, PartialEq, Eq)]
 pub(super) enum SubmittedAs {
     Run,
     Step,
-    /// It gets its result at once, and is never placed.
+    /// A step that gets its result immediately, and is never placed.
     EndedStep,
 }
 
@@ -139,7 +140,7 @@ impl State {
         Ok(Outcome::Submitted { run, known: false })
     }
 
-    /// Gives a new run its earliest start, its predicted time, and its choice about bookings.
+    /// Sets a new run's earliest start, its predicted time, and whether it may cross bookings.
     fn set_planning_inputs(&mut self, id: RunId, settings: &JobSettings) {
         settings.begin.into_iter().for_each(|begin| self.defer_run(id, begin));
         let (predicted_time, may_cross) =
@@ -172,7 +173,8 @@ impl State {
         }
     }
 
-    /// Checks a job against the limits of its pool, and returns it with the pool's defaults unless there are none.
+    /// Checks a job against the limits of the pool `id`, and returns a copy with the pool's defaults applied. Returns
+    /// `Ok(None)` if there are no defaults to apply.
     fn admit_to_pool(
         &self,
         id: PoolId,
@@ -200,7 +202,8 @@ impl State {
         settings.owner.as_ref().map_or(Ok(()), |owner| self.check_team(owner, workspace, Some(team)))
     }
 
-    /// A pool spends the quota of its team, so the members of other teams cannot use it.
+    /// Resolves the pool of `submit`, and checks that the run's owner may use it. A pool spends the quota of its team,
+    /// so the members of other teams cannot use it.
     fn find_permitted_pool(
         &self,
         workspace: WorkspaceId,
@@ -256,7 +259,8 @@ impl State {
         }
     }
 
-    /// Counts the need for packing, which uses the usual needs to avoid GPUs that no run can use.
+    /// Adds the need of `submit` to the pool's typical needs, which packing uses to avoid leaving GPUs that no run can
+    /// use.
     fn count_need(&mut self, id: PoolId, submit: &Submit, context: &mut ApplyContext<'_>) {
         if let Some(pool) = self.pools.get_mut(&id)
             && pool.capacity().gpu_milli > 0
@@ -299,7 +303,8 @@ impl State {
     }
 }
 
-/// The settings that the state keeps: the pools that were chosen replace the sizes from which they were.
+/// Returns the `settings` in the form that the state stores, in which the chosen `suitable_pools` replace the VM sizes
+/// from which they were chosen.
 fn select_stored(
     settings: &JobSettings,
     suitable_pools: Vec<PoolId>,
@@ -345,7 +350,7 @@ fn new_run(
     }
 }
 
-/// Rarely used settings; `None` for most runs.
+/// Builds the rarely used settings of a run from `submit`. Returns `None` if the run uses none of them, as most do.
 fn build_extras(
     submit: &Submit,
     settings: &JobSettings,

@@ -50,7 +50,7 @@ impl State {
         self.add_child(parent, job, None, SubmittedAs::Run, context)
     }
 
-    /// Whether a prerequisite of the job cannot end before `parent` does.
+    /// Returns `true` if a prerequisite of `job` cannot end before `parent` does.
     fn would_wait_for(&self, job: &Job, parent: RunId) -> bool {
         let named = job.submit.scheduling.after.iter();
         let mut next: Vec<RunId> =
@@ -181,7 +181,7 @@ impl State {
         Ok(outcome)
     }
 
-    /// Gives a run that is never placed its result.
+    /// Ends the run `id`, which is never placed, with `result`.
     fn conclude(&mut self, id: RunId, fence: Fence, result: &RunResult, context: &mut ApplyContext<'_>) {
         let Some(run) = self.runs.get_mut(id) else { return };
         run.elements.place(0, fence);
@@ -208,8 +208,8 @@ impl State {
         self.close_if_over(id, context);
     }
 
-    /// Whether a run whose own elements have ended must still wait for children. Unless it has completed, they are cancelled,
-    /// and the last one ends it.
+    /// Returns `true` if the run `id`, whose own elements have ended, must still wait for its children. Unless the run
+    /// has completed, the children are cancelled, and the last one to end ends the run.
     pub(super) fn waits_for_children(&mut self, id: RunId, context: &mut ApplyContext<'_>) -> bool {
         if self.trees.children(id).next().is_none() {
             return false;
@@ -231,7 +231,7 @@ impl State {
         true
     }
 
-    /// Tells the tree that a run has ended, which may end its parent.
+    /// Updates the tree after the run `id` has ended, which may end its parent.
     pub(super) fn on_child_ended(&mut self, id: RunId, context: &mut ApplyContext<'_>) {
         self.trees.revisions.remove(&id);
         if !mutants::is(Mutant::MissEndOfStep) {

@@ -9,10 +9,11 @@ use crate::refusal::Refusal;
 use crate::resources::Resources;
 use crate::state::nodes::Node;
 
-/// The capacity of such a pool while it is empty. It has one vCPU because quota calculations divide by that number.
+/// The capacity of a pool of unequal machines while it is empty. It has one vCPU because quota calculations divide by
+/// that number.
 pub(super) const NO_MACHINE: Resources = Resources { vcpu: 1, memory_mib: 0, gpu_milli: 0 };
 
-/// Refuses a machine that cannot be a node.
+/// Refuses a machine whose `size` is not valid for a node.
 pub(super) fn check_size(pool: &str, size: &Resources) -> Result<(), Refusal> {
     if size.vcpu > 0 && size.gpu_milli.is_multiple_of(1000) && size.gpu_milli <= 1000 * Gpus::COUNT as u32 {
         return Ok(());
@@ -22,7 +23,7 @@ pub(super) fn check_size(pool: &str, size: &Resources) -> Result<(), Refusal> {
     Err(Refusal::BadPool { pool: pool.to_owned(), reason })
 }
 
-/// The refusal of a size that is stated for such a pool.
+/// Returns the refusal for stating a node size for a pool of unequal machines.
 pub(super) fn stated_size(pool: &str) -> Refusal {
     let reason = "each of its machines is one node with what it has; leave the size of a node out, or make another pool";
     Refusal::BadPool { pool: pool.to_owned(), reason: reason.to_owned() }

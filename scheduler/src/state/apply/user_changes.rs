@@ -1,4 +1,5 @@
-//! Applies changes of users, with what follows for their homes, their roles and the things that they own.
+//! Applies changes to users, including the consequences for their home workspaces, their roles and the objects that
+//! they own.
 
 use super::{ApplyContext, State, audit};
 use crate::access::{
@@ -13,7 +14,8 @@ use crate::version;
 use std::collections::BTreeSet;
 
 impl State {
-    /// Changes a user. If the user loses a Unix user, the attempts that still have it are remembered.
+    /// Applies `change` to a user. If the user's Unix user is removed, records which attempts still execute as that
+    /// Unix user.
     pub(super) fn change_user(
         &mut self,
         change: &UserChange,
@@ -76,7 +78,8 @@ impl State {
             .retain_unix_users(&|owner| !owner.contains(REMOVED_USER_MARKER) || with_runs.contains(owner));
     }
 
-    /// A new role adds its workspace to the home only if the requester manages the user.
+    /// Updates a user's home workspaces after a change of roles. A new role adds its workspace to the home only if
+    /// `requester` manages the user.
     fn update_home(&mut self, change: &UserChange, before: &Users, requester: &str) -> Result<(), Refusal> {
         let UserChange::SetRole { name, workspace: Some(workspace), role } = change else { return Ok(()) };
         let mut home = before.get(name).map(User::home).unwrap_or_default();
@@ -86,8 +89,11 @@ impl State {
         self.users.set_home(name, home)
     }
 
-    /// Replacing another user's token locks that user out, so it revokes the named tokens too. It also revokes the roles that
-    /// the new token must not give to the user who has made it. The audit log has each of these.
+    /// Revokes the named tokens of the user `name` when another user has replaced that user's token, since the
+    /// replacement locks the user out.
+    ///
+    /// Also revokes the roles that the new token must not give to the user who has created it. Each revocation is
+    /// recorded in the audit log.
     fn revoke_with_token(&mut self, name: &str, context: &mut ApplyContext<'_>) -> Result<(), Refusal> {
         let Some(by) = context.by.filter(|by| by.user != name) else { return Ok(()) };
         let tokens = self.users.get(name).into_iter().flat_map(User::tokens);

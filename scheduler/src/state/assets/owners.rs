@@ -1,4 +1,4 @@
-//! The rule of ownership, for assets of all kinds.
+//! The ownership rules for assets of all kinds.
 
 use super::{Asset, AssetVersion, Assets};
 use crate::access::principal;
@@ -10,7 +10,7 @@ use crate::time::WallMicros;
 use std::sync::Arc;
 
 impl AssetVersion {
-    /// The user who added this version; `None` if an earlier release stored it without an author.
+    /// Returns the user who added this version, or `None` if an earlier release stored it without an author.
     pub fn author(&self, kind: AssetKind) -> Option<&str> {
         self.labels.get(AUTHOR).map(String::as_str).or_else(|| owner_in_definition(kind, &self.definition))
     }
@@ -23,7 +23,8 @@ impl AssetVersion {
 }
 
 impl Asset {
-    /// The owner of a standalone asset. [`Assets::owner`] also handles assets that are part of another.
+    /// Returns the owner of a standalone asset, or `None` if it has none. [`Assets::owner`] also handles assets that
+    /// are part of another.
     pub fn owner(&self, kind: AssetKind) -> Option<&str> {
         if kind.ownership == Ownership::LatestAuthor {
             return self.versions.last()?.author(kind);
@@ -35,7 +36,7 @@ impl Asset {
         }
     }
 
-    /// Whether a change puts a version that the asset has already, and so does nothing.
+    /// Returns `true` if `change` adds a version that the asset already has, and so does nothing.
     fn already_has(&self, change: &AssetChange) -> bool {
         let AssetChange::Put { version, definition, .. } = change else { return false };
         self.version(version.as_deref().unwrap_or(LATEST))
@@ -44,7 +45,8 @@ impl Asset {
 }
 
 impl Assets {
-    /// The owner of an asset; `None` if an earlier release stored it without an author.
+    /// Returns the owner of the asset `key`. Returns `None` if the asset does not exist, is built in, or was stored
+    /// without an author by an earlier release.
     pub fn owner(&self, key: &AssetKey) -> Option<&str> {
         if let Ownership::PartOf(kind) = key.kind.ownership {
             let (whole, _) = key.name.split_once('.')?;
@@ -91,7 +93,8 @@ impl Assets {
         })
     }
 
-    /// As [`Assets::apply`], but notes the author of what is added, and keeps the owner when the first version is deleted.
+    /// Applies `command` like [`Assets::apply`], but records `author` on what is added, and keeps the owner when the
+    /// first version is deleted.
     pub(crate) fn apply_as(
         &mut self,
         author: Option<&str>,
@@ -116,7 +119,8 @@ impl Assets {
         Ok(outcome)
     }
 
-    /// Renames a user wherever that user is an owner or author. The assets that change get `revision`.
+    /// Renames the user `from` to `to` wherever that user is an owner or author. The revision of each asset that
+    /// changes is set to `revision`.
     pub(crate) fn rename_owner(&mut self, from: &str, to: &str, revision: u64) {
         let names_user = |labels: &Labels, label: &str| labels.get(label).is_some_and(|user| user == from);
         let concerned = self.iter().filter(|(key, asset)| {
@@ -140,7 +144,7 @@ impl Assets {
     }
 }
 
-/// Whether every contributor may make this change of an asset that is open to versions.
+/// Returns `true` if every contributor may make `change` to an asset whose ownership is `Ownership::OpenToVersions`.
 fn is_open_to_all(kind: AssetKind, change: &AssetChange) -> bool {
     match change {
         AssetChange::Put { .. } | AssetChange::Append { .. } | AssetChange::Create { .. } => true,

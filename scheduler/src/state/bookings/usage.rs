@@ -1,4 +1,4 @@
-//! Counts what each booking has held and what its holder has used of that, by calendar month.
+//! Counts, by calendar month, the resources that each booking has reserved and how much of them its holder has used.
 
 use super::StoredBooking;
 use crate::allowance::Period;
@@ -10,26 +10,27 @@ use serde::{Deserialize, Serialize};
 use std::collections::BTreeMap;
 use std::sync::Arc;
 
-/// The use of all bookings but those for maintenance. It outlasts the bookings.
+/// The usage of all bookings except those for maintenance. It is kept after the bookings are deleted.
 pub type BookingUsage = BTreeMap<BookingUsageKey, BookingUse>;
 
-/// One booking in one month.
+/// The key of one booking's usage in one month.
 #[derive(Clone, Debug, PartialEq, Eq, PartialOrd, Ord, Serialize, Deserialize)]
 #[non_exhaustive]
 pub struct BookingUsageKey {
-    /// When the month begins, in UTC.
+    /// The start of the month, in UTC.
     pub month: WallMicros,
     pub workspace: String,
     pub booking: String,
     pub holder: BookingHolder,
 }
 
-/// Amounts times milliseconds. GPUs count in thousandths.
+/// The booked and used resources of a booking, each as an amount multiplied by milliseconds. GPUs are counted in
+/// thousandths.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
 #[non_exhaustive]
 pub struct BookingUse {
     pub booked_gpu: u64,
-    /// What the holder's runs have held of the booked GPUs. What was lent to others does not count.
+    /// The part of `booked_gpu` that the holder's runs have held. GPUs that were lent to others do not count.
     pub used_gpu: u64,
     pub booked_vcpu: u64,
     pub used_vcpu: u64,
@@ -46,14 +47,15 @@ impl BookingUse {
 }
 
 impl State {
-    /// Returns the use of bookings up to `wall`, which may be after the last entry.
+    /// Returns the usage of bookings up to `wall`, which may be after the last entry.
     pub fn booking_usage_at(&self, wall: WallMicros) -> BookingUsage {
         let mut state = self.fork();
         state.count_booking_use(wall);
         Arc::unwrap_or_clone(state.bookings.usage)
     }
 
-    /// Counts the time from the last entry until `wall`. Only entries start and end attempts, so the use was constant.
+    /// Adds the usage of bookings from the last entry until `wall`. Only entries start and end attempts, so the usage
+    /// was constant in that time.
     pub(in crate::state) fn count_booking_use(&mut self, wall: WallMicros) {
         if self.bookings.by_pool.is_empty() {
             return;
@@ -85,7 +87,7 @@ impl State {
         }
     }
 
-    /// Returns what a booking holds now, and what its holder uses of that.
+    /// Returns the resources that a booking reserves now, and how much of them its holder uses.
     fn measure_booking(&self, stored: &StoredBooking) -> BookingUse {
         let mut rate = BookingUse::default();
         for (node, part) in self.list_booked_parts(stored) {

@@ -1,11 +1,11 @@
-//! Keeps steps of the wall clock out of the ledger.
+//! Keeps steps of the wall clock out of the cost ledger.
 //!
-//! The wall clock dates cost, but only the cluster's time measures it. When the two disagree, every VM is billed for the time
-//! that has elapsed, and goes on from the new date.
+//! The wall clock dates cost, but only the cluster time measures it. When the two disagree, every VM is billed for the
+//! time that has elapsed, and billing continues from the new date.
 //!
-//! Clouds also bill while no controller leads and the cluster's time stands still, so a new leader reports that outage. After
-//! a restart of all controllers only its wall clock can measure it. An outage is therefore remembered, and is shortened if the
-//! clock is set back into it.
+//! Clouds also bill while the cluster has no leader and the cluster time does not advance, so a new leader reports that
+//! outage. After a restart of all controllers, only the leader's wall clock can measure the outage. An outage is
+//! therefore stored, and is shortened if the clock is set back into it.
 
 use super::{CostKey, CostLedger, CostParts, by_day, nanos};
 use crate::allowance::Period;
@@ -17,19 +17,20 @@ use serde::{Deserialize, Serialize};
 use std::collections::BTreeMap;
 use std::sync::Arc;
 
-/// Up to this many microseconds, a difference between the clocks is drift or rounding.
+/// The largest difference between the two clocks, in microseconds, that counts as drift or rounding instead of a step.
 const TOLERANCE: u64 = 500_000;
-/// Bounds the work and the ledger entries that a wrong clock can cause.
+/// The maximum length of an outage that is billed. It bounds the work and the ledger entries that a wrong clock can
+/// cause.
 const LONGEST_OUTAGE: Millis = Millis::seconds(92 * 24 * 3600);
-/// How many outages can still be shortened.
+/// The number of recent outages that are stored, and so can still be shortened.
 const OUTAGES_KEPT: usize = 8;
 
-/// A time without a leader, which is in the ledger as idle time.
+/// A period without a leader, which the ledger records as idle time.
 #[derive(Clone, Debug, PartialEq, Serialize, Deserialize)]
 pub(in crate::state) struct BookedOutage {
     from: WallMicros,
     until: WallMicros,
-    /// Its end in the cluster's time.
+    /// The end of the outage, in cluster time.
     ended: Millis,
     pools: BTreeMap<CostKey, BilledVms>,
 }
@@ -37,7 +38,7 @@ pub(in crate::state) struct BookedOutage {
 #[derive(Clone, Copy, Debug, Default, PartialEq, Serialize, Deserialize)]
 struct BilledVms {
     count: u64,
-    /// The sum of their prices.
+    /// The sum of the VMs' hourly prices, in millionths of a US dollar.
     hourly: u64,
 }
 
@@ -73,25 +74,29 @@ impl BookedOutage {
 }
 
 impl State {
-    /// Whether there are VMs that are billed by the cluster's time.
+    /// Returns `true` if there are VMs that are billed by the cluster time.
     pub(crate) fn is_billing(&self) -> bool {
         self.version >= version::BILLED_TIME && !self.rentals.vms.is_empty()
     }
 
-    /// The moment up to which a controller whose clock shows `wall` reports cost. The leader writes entries regularly while
-    /// there are VMs, so a clock that is far from the last one is wrong.
+    /// Returns the time up to which a controller whose clock shows `wall` reports cost. That is `wall`, or the time of
+    /// the last entry if `wall` is implausibly far ahead.
+    ///
+    /// The leader writes entries regularly while there are VMs, so a clock that is far from the last entry is wrong.
     pub fn plausible_wall(&self, wall: WallMicros) -> WallMicros {
         let latest = self.wall.after(LONGEST_QUIET).after(LONGEST_QUIET);
         let is_wrong = self.is_billing() && !self.is_standby && wall > latest;
         if is_wrong { self.wall } else { wall }
     }
 
-    /// What the wall clock shows at `now`, unless it has been set since the last entry.
+    /// Returns the time that the wall clock should show at the cluster time `now`, if it has not been set since the
+    /// last entry.
     fn expected_wall(&self, now: Millis) -> WallMicros {
         self.wall.after(now.since(self.now))
     }
 
-    /// Whether an entry with these times would move the ledger to another date.
+    /// Returns `true` if an entry with the times `now` and `wall` shows a step of the wall clock, which would move the
+    /// ledger to another date.
     pub(crate) fn is_clock_step(&self, now: Millis, wall: WallMicros) -> bool {
         self.version >= version::BILLED_TIME
             && !self.rentals.is_empty()
@@ -99,7 +104,7 @@ impl State {
             && !mutants::is(Mutant::BillClockSteps)
     }
 
-    /// Adopts the times of an entry.
+    /// Sets the state's clocks to the times of an entry, and corrects the ledger if the wall clock has stepped.
     pub(in crate::state) fn set_clocks(&mut self, now: Millis, wall: WallMicros) {
         if self.is_clock_step(now, wall) {
             self.wall = self.expected_wall(now);
@@ -118,7 +123,7 @@ impl State {
         self.wall = wall;
     }
 
-    /// Bills all VMs for a time without a leader, which has just ended.
+    /// Bills all VMs for a period of `span` without a leader, which has just ended.
     pub(in crate::state) fn book_outage(&mut self, span: Millis) {
         let mut pools: BTreeMap<CostKey, BilledVms> = BTreeMap::new();
         for (id, vm) in self.rentals.vms.iter().filter(|(_, vm)| vm.billed_until.is_some()) {
@@ -139,8 +144,8 @@ impl State {
         self.recount_meters(self.wall);
     }
 
-    /// Measures the outages again with a clock that was set back. If one would end before it began, it is this clock that is
-    /// wrong.
+    /// Measures the stored outages again after the wall clock was set back to `wall`. If an outage would end before it
+    /// started, the new clock is the wrong one, and the outage is left unchanged.
     fn shorten_outages(&mut self, now: Millis, wall: WallMicros) {
         for outage in Arc::make_mut(&mut self.rentals.outages) {
             let end = wall.before(now.since(outage.ended));
@@ -154,7 +159,7 @@ impl State {
         }
     }
 
-    /// Sets every meter to what the ledger, which must be up to date, has for the month of `wall`.
+    /// Sets every spending meter to the ledger's total for the month of `wall`. The ledger must be up to date.
     fn recount_meters(&mut self, wall: WallMicros) {
         let (month, next) = Period::Month.around(wall);
         let ledger = &self.rentals.ledger;

@@ -12,13 +12,14 @@ use crate::time::WallMicros;
 use serde::{Deserialize, Serialize};
 use std::collections::BTreeSet;
 
-/// How many of a node's latest attempts are weighed. A pool remembers as many for each node, within the next two limits.
+/// The number of a node's latest attempts that the test considers. A pool stores this many outcomes for each node,
+/// within the bounds `FEWEST_REMEMBERED` and `MAX_REMEMBERED`.
 const WINDOW: usize = 32;
 const FEWEST_REMEMBERED: usize = 256;
 const MAX_REMEMBERED: usize = 4096;
-/// At least this many unrelated runs must have failed on a node.
+/// The minimum number of unrelated runs that must have failed on a node.
 const FEWEST_INCIDENTS: usize = 5;
-/// At most this many runs of one owner count although they have not succeeded elsewhere.
+/// The maximum number of one owner's runs that count against a node although they have not succeeded elsewhere.
 const UNPROVEN_PER_OWNER: usize = 2;
 
 const STALLS: &[OutcomeKind] = &[OutcomeKind::Stalled];
@@ -26,12 +27,13 @@ const ALL_FAILURES: &[OutcomeKind] = &[OutcomeKind::Failed, OutcomeKind::Stalled
 
 /// The probability 1, in fixed point.
 const CERTAIN: u128 = 1 << 64;
-/// Failures that are less likely than this are blamed on the node. It is low because every failure of every node is tested.
+/// The probability below which failures are blamed on the node. It is low because every failure of every node is
+/// tested.
 const SIGNIFICANCE: u128 = CERTAIN / 10_000_000;
-/// The failures must still be this unlikely when the gangs that included any one other node are left out.
+/// The probability below which the failures must remain when the gangs that included any one other node are left out.
 const SIGNIFICANCE_WITHOUT_NEIGHBOUR: u128 = CERTAIN / 1000;
 
-/// What the end of an attempt says about its nodes.
+/// The kind of an attempt's outcome, as evidence about its nodes.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, Serialize, Deserialize)]
 pub enum OutcomeKind {
     Succeeded,
@@ -39,7 +41,7 @@ pub enum OutcomeKind {
     Stalled,
 }
 
-/// How an attempt of an element, or of a whole gang, has ended.
+/// The outcome of an attempt of one element, or of a whole gang.
 #[derive(Clone, Debug, PartialEq, Serialize, Deserialize)]
 pub(crate) struct AttemptOutcome {
     pub(crate) slot: Slot,
@@ -47,9 +49,10 @@ pub(crate) struct AttemptOutcome {
     pub(crate) root: RunId,
     /// A hash of the owner's name.
     pub(crate) owner: u64,
-    /// On how many nodes it ran.
+    /// The number of nodes on which the attempt ran.
     pub(crate) size: u32,
-    /// In ascending order. If the element has failed several times, only the nodes that all those attempts had in common.
+    /// The attempt's nodes, in ascending order. If the element has failed several times, these are only the nodes that
+    /// all those attempts had in common.
     pub(crate) nodes: Vec<NodeId>,
     pub(crate) kind: OutcomeKind,
     pub(crate) ended: WallMicros,
@@ -65,7 +68,8 @@ impl AttemptOutcome {
     }
 }
 
-/// The share of attempts that have failed or stalled. A gang counts once, and so do the repeated failures of an element.
+/// The fraction of attempts that have failed or stalled. A gang counts once, and so do the repeated failures of an
+/// element.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
 pub struct FailureRate {
     pub failures: u32,
@@ -80,7 +84,8 @@ impl FailureRate {
         })
     }
 
-    /// Multiplies a probability by that of one more failure. By Laplace's rule of succession, a short record proves little.
+    /// Multiplies the probability `chance` by the probability of one more failure at this rate. The estimate uses
+    /// Laplace's rule of succession, so a short record proves little.
     fn times(self, chance: u128) -> u128 {
         chance * u128::from(self.failures + 1) / u128::from(self.attempts + 2)
     }
@@ -91,19 +96,19 @@ impl FailureRate {
 pub struct NodeIncident {
     /// The name of the run.
     pub run: String,
-    /// Whether it stalled, rather than failed.
+    /// Whether the attempt stalled, as opposed to failing.
     pub has_stalled: bool,
     pub ended: WallMicros,
 }
 
-/// Why a node is quarantined for its rate of failures.
+/// The evidence for which a node is quarantined for its rate of failures.
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
 pub struct QuarantineEvidence {
     /// Failures of unrelated runs, the latest first.
     pub incidents: Vec<NodeIncident>,
-    /// The attempts on the node since the earliest incident.
+    /// The failure rate of the attempts on the node since the earliest incident.
     pub here: FailureRate,
-    /// The recent attempts on the rest of the pool.
+    /// The failure rate of the recent attempts on the rest of the pool.
     pub elsewhere: FailureRate,
 }
 
@@ -152,7 +157,8 @@ impl RecentOutcomes {
         }
     }
 
-    /// The evidence against a node, if it suffices. `name` gives the name of a run.
+    /// Returns the evidence against `node` if it is enough for a quarantine, otherwise `None`. `name` returns the name
+    /// of a run.
     pub(crate) fn evidence_against(
         &self,
         node: NodeId,
@@ -180,14 +186,14 @@ impl RecentOutcomes {
     }
 }
 
-/// Failures of unrelated runs that a healthy node would hardly have had.
+/// A set of failures of unrelated runs that would be very unlikely on a healthy node.
 struct UnlikelyFailures<'a> {
     incidents: Vec<&'a AttemptOutcome>,
     /// The number of attempts on the node since the earliest incident, including it.
     attempts: usize,
 }
 
-/// The [`unlikely_failures`] of a node, unless another node could explain them.
+/// Returns the [`unlikely_failures`] of `node`, or `None` if there are none or another node could explain them.
 fn own_failures<'a>(
     node: NodeId,
     here: &[&'a AttemptOutcome],
@@ -205,8 +211,8 @@ fn own_failures<'a>(
     Some(failures)
 }
 
-/// Goes back through a node's outcomes until it has found at least `fewest` failures of unrelated runs that together are less
-/// likely than `limit`.
+/// Scans a node's outcomes `here`, the latest first, until it has found at least `fewest` failures of unrelated runs
+/// that together are less likely than `limit`. Returns `None` if there are no such failures.
 fn unlikely_failures<'a>(
     here: &[&'a AttemptOutcome],
     elsewhere: &[&'a AttemptOutcome],

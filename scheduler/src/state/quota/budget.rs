@@ -1,4 +1,4 @@
-//! Use of a budget: vCPU times time in the current calendar period.
+//! Tracks the usage of a budget: vCPUs multiplied by time in the current calendar period.
 
 use crate::allowance::Budget;
 use crate::mutants::{self, Mutant};
@@ -7,29 +7,29 @@ use serde::{Deserialize, Serialize};
 
 const HOUR: u64 = 3_600_000;
 
-/// The cluster's time and the calendar's, as of one entry.
+/// The cluster time and the wall-clock time of one moment, such as that of an entry.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
 pub struct Now {
-    /// Measures how long something was used.
+    /// The cluster time, which measures how long something was used.
     pub time: Millis,
-    /// The leader's wall clock, which decides the period.
+    /// The leader's wall clock, which determines the calendar period.
     pub wall: WallMicros,
 }
 
 /// Use of a budget in the current period.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
 pub(in crate::state) struct BudgetUse {
-    /// vCPU times milliseconds since the period began, up to `until`.
+    /// The usage from the start of the period up to `until`, in vCPU-milliseconds.
     used: u64,
     until: Millis,
-    /// vCPU in use since `until`.
+    /// The number of vCPUs in use since `until`.
     rate: u64,
     /// Start of the current period and of the next one.
     period: (WallMicros, WallMicros),
 }
 
 impl BudgetUse {
-    /// vCPU times milliseconds in the current period, up to `now`.
+    /// Returns the usage in the current period up to `now`, in vCPU-milliseconds.
     pub(in crate::state) fn used(&self, budget: &Budget, now: Now) -> u64 {
         let since = now.time.since(self.until);
         // A wall clock that was set back does not begin a period again.
@@ -42,12 +42,12 @@ impl BudgetUse {
         self.rate.saturating_mul(since.min(of_period).0)
     }
 
-    /// Whether the budget is used up.
+    /// Returns `true` if `budget` is used up at `now`.
     pub(in crate::state) fn is_used_up(&self, budget: &Budget, now: Now) -> bool {
         self.used(budget, now) >= budget.vcpu_hours.saturating_mul(HOUR)
     }
 
-    /// Sets how many vCPU are in use from now on.
+    /// Sets the number of vCPUs that are in use from `now` on to `rate`.
     pub(in crate::state) fn set_rate(&mut self, budget: &Budget, now: Now, rate: u64) {
         self.used = self.used(budget, now);
         self.until = self.until.max(now.time);

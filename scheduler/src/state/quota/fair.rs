@@ -1,8 +1,9 @@
-//! Fair-share order: free quota goes first to the account that has borrowed the least for its weight, now and lately.
+//! Fair-share order: free quota goes first to the account that has borrowed the least relative to its weight, now and
+//! recently.
 //!
-//! Accounts are compared with their siblings, from the region down. So all teams of one workspace come before all
-//! teams of a workspace with a higher share, as in Slurm's Fair Tree. An account that stays within its nominal quota
-//! comes before all that borrow (KEP-1714).
+//! Accounts are compared with their siblings, from the region down. So all teams of one workspace come before all teams
+//! of a workspace with a higher share, as in Slurm's Fair Tree. An account that stays within its nominal quota comes
+//! before all that borrow (KEP-1714).
 
 use std::cmp::Ordering;
 
@@ -16,7 +17,7 @@ pub struct Ratio {
 }
 
 impl Ratio {
-    /// The ratio of an account that has nothing.
+    /// The ratio of an account that uses nothing.
     pub const NOTHING: Ratio = Ratio { over: 0, under: 1 };
 }
 
@@ -52,15 +53,16 @@ pub type Level = (bool, Ratio);
 /// An account's position in the fair-share order, after a grant. The lowest comes first.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord)]
 pub struct Standing {
-    /// The workspace, compared with all others.
+    /// The standing of the account's workspace among all workspaces.
     pub workspace: Level,
-    /// The team, compared with others of its workspace. A pool without a team is compared with them too.
+    /// The standing of the account's team among the other teams of its workspace. A pool without a team is compared
+    /// with those teams too.
     pub own: Level,
 }
 
 impl Standing {
-    /// From which accounts this one may reclaim quota, if any. An account within its nominal quota may reclaim from
-    /// its siblings, whatever its parent has borrowed.
+    /// Returns the accounts from which an account with this standing may reclaim quota, or `None` if it may not
+    /// reclaim. An account within its nominal quota may reclaim from its siblings, whatever its parent has borrowed.
     pub fn claim(&self) -> Option<Claim> {
         match (self.workspace, self.own) {
             ((false, _), _) => Some(Claim::Region),
@@ -73,9 +75,9 @@ impl Standing {
 /// The accounts from which quota may be reclaimed.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub enum Claim {
-    /// Borrowers in other workspaces too.
+    /// Quota may be reclaimed from borrowers in the whole region, including other workspaces.
     Region,
-    /// Only teams of the same workspace.
+    /// Quota may be reclaimed only from teams of the same workspace.
     Workspace,
 }
 

@@ -5,10 +5,10 @@
 use crate::time::Millis;
 use serde::{Deserialize, Serialize};
 
-/// Use from this long ago counts half.
+/// The age at which past usage counts half.
 pub const HALF_LIFE: Millis = Millis::seconds(7 * 24 * 3600);
-/// A grant counts at once as if it had been used for this long. Otherwise an account could take everything before its
-/// use is noticed.
+/// The usage time that a grant is charged immediately. Without this penalty, an account could take everything before
+/// its usage is noticed.
 pub const ENTRY_PENALTY: Millis = Millis::seconds(60);
 
 /// The number 1 in this fixed-point format.
@@ -51,7 +51,7 @@ const ROOTS: [u128; 32] = [
     1_152_921_504_420_781_697,
 ];
 
-/// What is left of `ONE` after this time.
+/// Returns the fraction of past usage that is left after `span`, scaled by `ONE`.
 fn decay(span: Millis) -> u128 {
     let whole = span.0 / HALF_LIFE.0;
     if whole >= 60 {
@@ -70,7 +70,7 @@ fn decay(span: Millis) -> u128 {
     left
 }
 
-/// Decaying use. Its unit is that of the rate, times a millisecond.
+/// A total of past usage that decays exponentially. Its unit is that of the rate, multiplied by a millisecond.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
 pub struct DecayingUse {
     value: u64,
@@ -79,7 +79,7 @@ pub struct DecayingUse {
 }
 
 impl DecayingUse {
-    /// The use at `now`, if the rate stays the same until then.
+    /// Returns the decayed total at `now`, assuming that the rate stays the same until then.
     pub fn value(&self, now: Millis) -> u64 {
         let span = now.since(self.at);
         if span.0 == 0 {
@@ -93,12 +93,12 @@ impl DecayingUse {
         u64::try_from(sum).unwrap_or(u64::MAX)
     }
 
-    /// What is in use now.
+    /// Returns the amount that is currently in use.
     pub fn rate(&self) -> u64 {
         self.rate
     }
 
-    /// When the use last changed.
+    /// Returns the time at which the rate was last set.
     pub fn changed(&self) -> Millis {
         self.at
     }
@@ -110,13 +110,13 @@ impl DecayingUse {
         self.rate = rate;
     }
 
-    /// The constant rate that would give the same use, in thousandths.
+    /// Returns the constant rate that would give the same decayed total at `now`, in thousandths.
     pub fn average_milli(&self, now: Millis) -> u64 {
         let forever = (u128::from(HALF_LIFE.0) * PER_LN_2) >> 32;
         (u128::from(self.value(now)) * 1000 / forever) as u64
     }
 
-    /// Whether nothing is in use, and all earlier use has decayed.
+    /// Returns `true` if nothing is in use, and all earlier usage has decayed to zero.
     pub fn is_forgotten(&self, now: Millis) -> bool {
         self.rate == 0 && self.value(now) == 0
     }

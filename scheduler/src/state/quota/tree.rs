@@ -1,7 +1,7 @@
-//! One quota tree, for one family and tier: a region above its workspaces, a workspace above its teams.
+//! One quota tree, for one family and tier: a region above its workspaces, and each workspace above its teams.
 //!
-//! The arithmetic is that of Kueue's cohorts (KEP-79, KEP-1224): use beyond what an account never lends is passed on
-//! to its parent. So every question and every charge is one walk between a leaf and the root.
+//! The arithmetic is that of Kueue's cohorts (KEP-79, KEP-1224): usage beyond what an account never lends is passed on
+//! to its parent. So every query and every charge is one walk between a leaf and the root.
 
 use super::budget::{BudgetUse, Now};
 use super::fair::{Ratio, Standing};
@@ -12,10 +12,10 @@ use crate::mutants::{self, Mutant};
 use serde::{Deserialize, Serialize};
 use std::collections::BTreeMap;
 
-/// The quota of a region without an allowance: more than any cluster needs, and far from an overflow.
+/// The quota, in vCPUs, of a region without an allowance: more than any cluster needs, and far from an overflow.
 pub(super) const UNLIMITED: i64 = 1 << 50;
 
-/// An account: the region, a workspace, or a team. A workspace comes before its teams.
+/// Identifies an account in the tree: the region, a workspace, or a team. A workspace sorts before its teams.
 #[derive(Clone, Debug, PartialEq, Eq, PartialOrd, Ord, Serialize, Deserialize)]
 pub(super) enum Scope {
     Region,
@@ -32,7 +32,7 @@ impl Scope {
         }
     }
 
-    /// All accounts from the region down to this one.
+    /// Returns all accounts from the region down to this one.
     pub(super) fn path(&self) -> Vec<Scope> {
         let mut path = vec![self.clone()];
         while let Some(parent) = path[path.len() - 1].parent() {
@@ -43,13 +43,13 @@ impl Scope {
     }
 }
 
-/// An account's allowance and use, with the sums that are derived from them.
+/// An account's allowance and usage, with the sums that are derived from them.
 #[derive(Clone, Debug, Default, PartialEq, Serialize, Deserialize)]
 pub(super) struct Branch {
     pub(super) allowance: Option<Allowance>,
-    /// Use by the nodes of this account and of those below.
+    /// The usage by the nodes of this account and of its descendants.
     pub(super) usage: Usage,
-    /// The use that counts against `subtree`: the account's own, plus what each child uses beyond its `local` quota.
+    /// The usage that counts against `subtree`: the account's own, plus what each child uses beyond its `local` quota.
     pub(super) charged: i64,
     /// The quota of this account and its descendants, minus what the descendants never lend.
     pub(super) subtree: i64,
@@ -64,17 +64,17 @@ impl Branch {
         self.allowance?.borrowing_limit.map(signed)
     }
 
-    /// How many vCPU the account borrows.
+    /// Returns the number of vCPUs that the account borrows.
     pub(super) fn borrowed(&self) -> u64 {
         (self.charged - self.subtree).max(0) as u64
     }
 
-    /// The most that the account may have; `None` without a borrowing limit.
+    /// Returns the maximum number of vCPUs that the account may have, or `None` if it has no borrowing limit.
     fn max_allowed(&self) -> Option<i64> {
         Some(self.subtree + self.borrowing_limit()?)
     }
 
-    /// Whether the account uses more than it may, as after its quota was lowered.
+    /// Returns `true` if the account uses more than it may, as after its quota was lowered.
     fn is_exceeded(&self, scope: &Scope) -> bool {
         let max = if *scope == Scope::Region { Some(self.subtree) } else { self.max_allowed() };
         max.is_some_and(|max| self.charged > max)
@@ -85,17 +85,17 @@ pub(super) fn signed(amount: u64) -> i64 {
     i64::try_from(amount).unwrap_or(UNLIMITED).min(UNLIMITED)
 }
 
-/// Sums over the children of an account, in vCPU.
+/// Sums over the children of an account, in vCPUs.
 #[derive(Default)]
 struct ChildSums {
     nominal: i64,
     lendable: i64,
     used: i64,
-    /// The use beyond what the children never lend, which is charged to the parent.
+    /// The usage beyond what the children never lend, which is charged to the parent.
     passed_up: i64,
 }
 
-/// What blocks a grant.
+/// The reason why an account blocks a grant.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub(super) enum GrantObstacle {
     /// The account would exceed its limit.
@@ -137,17 +137,17 @@ impl QuotaTree {
         self.branches.iter()
     }
 
-    /// Whether no account has an allowance, use or remembered use.
+    /// Returns `true` if no account has an allowance, any current usage, or any past usage that has not decayed.
     pub(super) fn is_empty(&self, now: Now) -> bool {
         self.branches.values().all(|branch| is_idle(branch, now))
     }
 
-    /// Whether any account has an allowance.
+    /// Returns `true` if any account has an allowance.
     pub(super) fn has_allowances(&self) -> bool {
         self.branches.values().any(|branch| branch.allowance.is_some())
     }
 
-    /// Whether any workspace or team owns quota. Without owners no account borrows from another.
+    /// Returns `true` if any workspace or team owns quota. Without owners, no account borrows from another.
     pub(super) fn has_owners(&self) -> bool {
         self.has_owners
     }
@@ -168,7 +168,8 @@ impl QuotaTree {
         self.rebuild(now);
     }
 
-    /// Counts `vcpu` at a stage, from `scope` up to the region. `granted` means that the use is new.
+    /// Charges `vcpu` vCPUs in `stage` to every account from `scope` up to the region. `granted` means that the usage
+    /// is new.
     pub(super) fn charge(&mut self, scope: &Scope, stage: Stage, vcpu: u64, granted: bool, now: Now) {
         let path = scope.path();
         let mut passed = signed(vcpu);
@@ -184,7 +185,7 @@ impl QuotaTree {
         }
     }
 
-    /// Removes what `charge` counted.
+    /// Reverses a `charge` with the same arguments.
     pub(super) fn refund(&mut self, scope: &Scope, stage: Stage, vcpu: u64, now: Now) {
         let path = scope.path();
         let mut passed = signed(vcpu);
@@ -201,7 +202,8 @@ impl QuotaTree {
         }
     }
 
-    /// How many more vCPU the account may have; negative if more is used than exists.
+    /// Returns the number of further vCPUs that the account `scope` may have. The result is negative if the usage
+    /// exceeds the quota.
     pub(super) fn available(&self, scope: &Scope, now: Now) -> i64 {
         let mut available = 0;
         for scope in scope.path() {
@@ -231,14 +233,14 @@ impl QuotaTree {
         }
     }
 
-    /// Whether any account uses more than it may.
+    /// Returns `true` if any account uses more than it may.
     pub(super) fn is_exceeded(&self) -> bool {
         self.region_headroom().is_some_and(|headroom| headroom < 0)
             || self.branches.iter().any(|(scope, branch)| branch.is_exceeded(scope))
     }
 
-    /// Counts the levels, from `scope` up to an exceeded account, that stay within their own quota. Borrowers thus rank
-    /// lowest, and shed nodes first. `None` if `scope` contributes to no excess.
+    /// Returns the number of levels, from `scope` up to an exceeded account, that stay within their own quota.
+    /// Borrowers thus rank lowest, and shed nodes first. Returns `None` if `scope` contributes to no excess.
     pub(super) fn excess_rank(&self, scope: &Scope) -> Option<u8> {
         let mut rank = 0;
         let mut is_passed_on = true;
@@ -253,14 +255,15 @@ impl QuotaTree {
         self.region_headroom().is_some_and(|headroom| headroom < 0).then_some(rank)
     }
 
-    /// How much more a region with a limit may have, counting all its use, lent or not.
+    /// Returns the number of further vCPUs that the region may have, counting all its usage, lent or not. Returns
+    /// `None` if the region has no limit.
     fn region_headroom(&self) -> Option<i64> {
         let root = self.branches.get(&Scope::Region)?;
         let max = root.allowance?.most()?;
         Some(signed(max) - signed(root.usage.total()))
     }
 
-    /// Everything that blocks a grant of `vcpu`, from the region down.
+    /// Returns every account that blocks a grant of `vcpu` vCPUs to `scope`, with the reason, from the region down.
     pub(super) fn obstacles(&self, scope: &Scope, vcpu: u64, now: Now) -> Vec<(Scope, GrantObstacle)> {
         let path = scope.path();
         let mut obstacles = Vec::new();
@@ -295,8 +298,9 @@ impl QuotaTree {
         obstacles
     }
 
-    /// The fair-share position after a grant of `vcpu`: whether the workspace and the team would borrow, and how much
-    /// for their weight, now and lately. Without `lately` only present use counts.
+    /// Returns the fair-share position of `scope` after a grant of `vcpu` vCPUs: whether the workspace and the team
+    /// would borrow, and how much relative to their weight, now and recently. If `lately` is `None`, only current usage
+    /// counts.
     pub(super) fn compute_standing(&self, scope: &Scope, vcpu: u64, lately: Option<Now>) -> Standing {
         let none = Branch::default();
         let of = |scope: &Scope| self.branches.get(scope).unwrap_or(&none);
@@ -327,7 +331,7 @@ impl QuotaTree {
         }
     }
 
-    /// Use by pools of a workspace that have no team.
+    /// Returns the number of vCPUs used by those pools of the workspace `scope` that have no team.
     fn without_team(&self, scope: &Scope, branch: &Branch) -> u64 {
         let Scope::Workspace(name) = scope else { return 0 };
         let teams = self.branches.range(Scope::Team(name.clone(), String::new())..);
@@ -335,7 +339,7 @@ impl QuotaTree {
         branch.usage.total().saturating_sub(teams.map(|(_, team)| team.usage.total()).sum())
     }
 
-    /// Computes all derived sums anew from the allowances and the use of each account.
+    /// Recomputes all derived sums from the allowances and the usage of each account.
     pub(super) fn rebuild(&mut self, now: Now) {
         let owns = |(scope, branch): (&Scope, &Branch)| {
             *scope != Scope::Region && branch.allowance.is_some_and(|allowance| allowance.nominal > 0)
@@ -396,7 +400,7 @@ fn is_used_up(branch: &Branch, now: Now) -> bool {
     budget.is_some_and(|budget| branch.spent.is_used_up(&budget, now))
 }
 
-/// Borrowed quota counts for the history, and all use for the budget.
+/// Updates the usage history of `branch` with the quota that it borrows, and its budget with all its usage.
 fn record_use(branch: &mut Branch, granted: u64, now: Now) {
     let borrowed = branch.borrowed();
     branch.history.set_rate(now.time, borrowed, granted);

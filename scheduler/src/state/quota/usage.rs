@@ -1,4 +1,4 @@
-//! vCPU that count against an allowance, by the stage of their nodes.
+//! The vCPUs that count against an allowance, by the stage of their nodes.
 
 use serde::{Deserialize, Serialize};
 
@@ -13,7 +13,7 @@ pub enum Stage {
     Bound,
 }
 
-/// vCPU that count against one allowance, by the stage of their nodes.
+/// The number of vCPUs that count against one allowance, by the stage of their nodes.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
 pub struct Usage {
     pub reserved: u64,
@@ -22,7 +22,7 @@ pub struct Usage {
 }
 
 impl Usage {
-    /// The sum of all stages.
+    /// Returns the number of vCPUs in all stages together.
     pub fn total(&self) -> u64 {
         self.reserved + self.provisioning + self.bound
     }

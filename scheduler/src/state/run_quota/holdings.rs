@@ -25,7 +25,7 @@ pub(crate) struct QuotaSubject<'a> {
     pub(crate) is_session: bool,
 }
 
-/// What a run holds, or would hold, on nodes of one kind.
+/// The resources that a run holds, or would hold, on nodes of one kind.
 #[derive(Clone, Copy, Debug, Default)]
 pub(crate) struct Holding<'a> {
     /// The resources of each element.
@@ -33,17 +33,17 @@ pub(crate) struct Holding<'a> {
     pub(crate) elements: u64,
     /// The models of the node's GPUs.
     pub(crate) names: GpuNames<'a>,
-    /// The devices that each element has. Before it is placed, these are all that it could get, so on a node with several
-    /// models it needs quota for each model that it does not rule out.
+    /// The devices that each element has. Before an element is placed, these are all devices that it could get, so on a
+    /// node with several models it needs quota for each model that it does not rule out.
     pub(crate) devices: Devices,
-    /// How many running runs this counts as.
+    /// The number of running runs that the holding counts as.
     pub(crate) running: u64,
-    /// How many queued runs this counts as.
+    /// The number of queued runs that the holding counts as.
     pub(crate) queued: u64,
 }
 
 impl State {
-    /// Returns the ledger of quota on what runs hold.
+    /// Returns the ledger of run quotas.
     pub fn run_quota(&self) -> &RunQuotas {
         &self.run_quota
     }
@@ -62,8 +62,8 @@ impl State {
         }
     }
 
-    /// Returns what a run holds that starts `members` elements on a node. Without a node, returns the least that it holds
-    /// on any node of the pool.
+    /// Returns the `Holding` of `run` if it starts `members` elements on `node`. If `node` is `None`, returns the
+    /// minimum that the run would hold on any node of `pool`.
     pub(crate) fn find_holding(
         &self,
         run: RunId,
@@ -79,7 +79,7 @@ impl State {
         }
     }
 
-    /// Like [`State::find_holding`], for a run that can use any GPU.
+    /// Returns a holding like [`State::find_holding`], for a run that can use any GPU.
     fn find_unrestricted_holding(
         &self,
         pool: &Pool,
@@ -97,7 +97,7 @@ impl State {
         Holding { resources, elements, names, devices: Devices::ALL, running: 1, queued: 0 }
     }
 
-    /// Returns what a run holds that starts the given number of elements on each of these nodes.
+    /// Returns the holdings of `run` if it starts the given number of elements on each of `nodes`.
     pub(crate) fn list_holdings(
         &self,
         run: RunId,
@@ -112,7 +112,8 @@ impl State {
         nodes.iter().enumerate().map(find).collect()
     }
 
-    /// Returns the accounts of an attempt and what it holds. Of a gang, only the first member on a node counts as a run.
+    /// Returns the accounts that `attempt` is charged to, and what it holds. Of a gang, only the first placed member
+    /// counts as a running run.
     pub(crate) fn find_charge(&self, attempt: &Attempt) -> Option<(QuotaSubject<'_>, Holding<'_>)> {
         let run = self.run(attempt.slot.run)?;
         let first = run.elements.placed().next().map(|(element, _)| element);
@@ -140,8 +141,8 @@ impl State {
         })
     }
 
-    /// Returns whether quota would allow a run to start on `node`, or anywhere, once the attempts that `ends` selects have
-    /// ended. Budgets count as they stand.
+    /// Returns whether quota would allow the run `id` to start on `node`, or anywhere if that is `None`, once the
+    /// attempts that `ends` selects have ended. Budgets are taken at their current usage.
     pub(crate) fn allows_start_after(
         &self,
         id: RunId,
@@ -161,8 +162,8 @@ impl State {
         quota.count_allowed(&self.find_subject(id, pool), &[holding], now) > 0
     }
 
-    /// Lists the accounts of `quota` that forbid a run to start on these nodes. Without nodes, lists those that forbid it
-    /// everywhere in its pool.
+    /// Lists the accounts of `quota` that forbid the run `id` to start on `nodes`. If `nodes` is empty, lists those
+    /// that forbid it everywhere in its pool.
     pub(crate) fn list_obstacles_on(
         &self,
         quota: &RunQuotas,
@@ -180,7 +181,7 @@ impl State {
         quota.list_obstacles(&self.find_subject(id, pool), &holdings, now)
     }
 
-    /// Returns the ledger as a planning pass begins with it.
+    /// Returns a copy of the run quota ledger for the start of a planning pass.
     ///
     /// Claims are charged in advance. Otherwise other runs could take the quota that a claimant needs, and a team could
     /// reclaim its guarantee several times over while its victims are still stopping.
@@ -222,7 +223,7 @@ impl State {
         quota
     }
 
-    /// Charges an attempt that starts, or refunds one that ends.
+    /// Charges the run quotas for an attempt that starts (`sign` 1), or refunds one that ends (`sign` -1).
     pub(in crate::state) fn count_quota_use(&mut self, attempt: &Attempt, sign: i64) {
         let mut quota = std::mem::take(&mut self.run_quota);
         if !quota.is_empty()
@@ -237,7 +238,7 @@ impl State {
         self.run_quota = quota;
     }
 
-    /// Updates what these runs are charged for their waiting elements.
+    /// Updates the amounts that `runs` are charged for their waiting elements.
     pub(in crate::state) fn count_queued_runs(&mut self, runs: &mut dyn Iterator<Item = RunId>) {
         if !self.run_quota.counts_queued_runs() {
             return;
@@ -273,7 +274,7 @@ impl State {
         }
     }
 
-    /// Returns the ledger with all use counted anew from the attempts and the waiting runs.
+    /// Returns a copy of the ledger with all usage recomputed from the attempts and the waiting runs.
     pub(in crate::state) fn recount_quota(&self) -> RunQuotas {
         let (mut quota, now) =
             (RunQuotas { meters: self.run_quota.meters.clone(), ..RunQuotas::default() }, self.moment());

@@ -1,4 +1,4 @@
-//! The allowances and the use of one scope: for all its runs together, for each team and for each user.
+//! The allowances and the usage of one run quota scope: for all its runs together, for each team and for each user.
 
 use super::{Holding, QuotaCause, QuotaSubject, RunQuotaAccount};
 use crate::allowance::{Allowance, Budget};
@@ -11,7 +11,7 @@ use serde::{Deserialize, Serialize};
 use std::collections::{BTreeMap, BTreeSet};
 use std::sync::Arc;
 
-/// The accounts of one scope. Amounts of use are in [steps](QuotaUnit::scale) of its unit.
+/// The accounts of one run quota scope. Amounts of usage are in [steps](QuotaUnit::scale) of its unit.
 #[derive(Clone, Debug, Default, PartialEq, Serialize, Deserialize)]
 pub(crate) struct Meter {
     scope: QuotaScope,
@@ -23,7 +23,8 @@ pub(crate) struct Meter {
     each_user: Option<Allowance>,
     /// Whether any team has a nominal amount.
     has_owners: bool,
-    /// The most that the pools of the scope can hold. Only the planner's copy has it, and only if a team withholds a part.
+    /// The total capacity of the scope's pools. It is set only in the planner's copy, and only if a team may withhold a
+    /// part.
     #[serde(skip)]
     capacity: Option<u64>,
 }
@@ -54,7 +55,7 @@ impl MeterAccount {
     }
 }
 
-/// Which of a subject's three accounts is meant.
+/// One of the three accounts that a subject is charged to.
 #[derive(Clone, Copy)]
 pub(super) enum AccountLevel {
     Everyone,
@@ -72,7 +73,7 @@ impl AccountLevel {
     }
 }
 
-/// One bound on what a subject may add to its use.
+/// One bound on how much a subject may add to its usage.
 pub(super) struct UseBound {
     pub(super) level: AccountLevel,
     pub(super) cause: QuotaCause,
@@ -93,13 +94,15 @@ impl Meter {
         self.has_owners
     }
 
-    /// Ranks meters that count the same node: one for a GPU model is the most specific, and then one for a single pool.
+    /// Returns a key that ranks meters that count the same node by how specific they are: a meter for a GPU model is
+    /// the most specific, then one for GPUs, and then one for selected pools.
     pub(crate) fn specificity(&self) -> (bool, bool, bool) {
         let QuotaScope { unit, pools, .. } = &self.scope;
         (matches!(unit, QuotaUnit::GpusOfModel(_)), unit.is_gpus(), *pools != PoolSelector::All)
     }
 
-    /// Returns how many GPUs of each element the meter counts at most. That is all, unless the meter is for one model.
+    /// Returns the maximum number of each element's GPUs that the meter counts. That is all of them, unless the meter
+    /// is for one model.
     pub(crate) fn count_devices(&self, pool: &PoolSettings, holding: &Holding<'_>) -> u32 {
         let all = Gpus::COUNT as u32;
         let QuotaUnit::GpusOfModel(wanted) = &self.scope.unit else { return all };
@@ -140,17 +143,17 @@ impl Meter {
         self.teams.get(team).map_or(0, |account| account.used)
     }
 
-    /// Returns the weight of a team, unless it has the default.
+    /// Returns the weight of `team`, or `None` if it has the default weight.
     pub(crate) fn find_team_weight(&self, team: &str) -> Option<u32> {
         Some(self.teams.get(team)?.allowance?.weight).filter(|weight| *weight != 1)
     }
 
-    /// Returns the weight of a user, unless it has the default.
+    /// Returns the weight of `user`, or `None` if the user has the default weight.
     pub(crate) fn find_user_weight(&self, user: &str) -> Option<u32> {
         Some(self.users.get(user)?.allowance?.weight).filter(|weight| *weight != 1)
     }
 
-    /// Calls `visit` with each bound on what a subject may add.
+    /// Calls `visit` with each bound on how much `subject` may add to its usage.
     pub(super) fn visit_bounds(&self, subject: &QuotaSubject<'_>, now: Now, visit: &mut dyn FnMut(UseBound)) {
         let (scale, unused) = (self.scope.unit.scale(), MeterAccount::default());
         let accounts = [
@@ -188,8 +191,8 @@ impl Meter {
 
     /// Returns the bound that follows from what other teams own and do not lend.
     ///
-    /// If a limit on all runs is below the capacity, no team lends. Stopping a borrower makes room on a node, so an owner
-    /// for which only that limit is in the way could not get its guarantee back.
+    /// If a limit on all runs is below the capacity, no team lends. Stopping a borrower frees capacity on a node, so an
+    /// owner that only that limit blocks could not get its guarantee back.
     fn find_lending_bound(&self, team: &str) -> Option<UseBound> {
         let capacity = self.capacity?;
         let kept @ 1.. = self.list_withheld(team).map(|(_, kept)| kept).sum() else { return None };
@@ -210,7 +213,7 @@ impl Meter {
         (limit < self.capacity?).then_some(limit)
     }
 
-    /// Lists the teams beside `team` that own an amount which they neither use nor lend, each with that amount.
+    /// Lists the teams other than `team` that own an amount which they neither use nor lend, each with that amount.
     pub(super) fn list_withheld<'a>(&'a self, team: &'a str) -> impl Iterator<Item = (&'a str, u64)> {
         let (lends, scale) = (self.find_binding_limit().is_none(), self.scope.unit.scale());
         self.teams.iter().filter(move |(name, _)| &***name != team).filter_map(move |(name, account)| {
@@ -232,7 +235,7 @@ impl Meter {
         self.capacity = Some(capacity);
     }
 
-    /// Changes the use of all three accounts of a subject.
+    /// Changes the usage of all three accounts of `subject` by `amount`.
     pub(super) fn add(&mut self, subject: &QuotaSubject<'_>, amount: i64, now: Now) {
         let add = |account: &mut MeterAccount, inherited: Option<&Allowance>| {
             debug_assert!(account.used.checked_add_signed(amount).is_some(), "a refund exceeds the charge");
@@ -243,7 +246,7 @@ impl Meter {
         update_account(&mut self.users, subject.user, &mut |account| add(account, self.each_user.as_ref()));
     }
 
-    /// Sets the use of all accounts to zero. What they have spent of their budgets stays.
+    /// Sets the usage of all accounts to zero. What the accounts have spent of their budgets is kept.
     pub(super) fn clear_use(&mut self, now: Now) {
         self.everyone.set_used(0, None, now);
         for (accounts, inherited) in [(&mut self.teams, None), (&mut self.users, self.each_user.as_ref())] {
@@ -332,7 +335,7 @@ impl Meter {
     }
 }
 
-/// Changes the account with this name. Accounts are created on demand, and dropped once they hold nothing.
+/// Applies `change` to the account called `name`. Accounts are created on demand, and dropped once they hold nothing.
 fn update_account(
     accounts: &mut BTreeMap<Arc<str>, MeterAccount>,
     name: &str,

@@ -11,10 +11,12 @@ use crate::refusal::Refusal;
 use crate::state::names::check_name;
 use crate::time::{Millis, WallMicros};
 
-/// Stands in place of a person's default token.
+/// The placeholder digest that is stored as a person's default token.
 const NO_TOKEN: ContentId = ContentId([0; 32]);
 
 impl GroupRights {
+    /// Checks that all workspace and team names in the rights are valid.
+    ///
     /// # Errors
     /// The first name that no workspace or team can have.
     pub fn check_names(&self) -> Result<(), Refusal> {
@@ -24,12 +26,13 @@ impl GroupRights {
 }
 
 impl Users {
-    /// The user of a person who has signed in before.
+    /// Returns the name and user record of the person `id`, or `None` if that person has not signed in before.
     pub fn of_person(&self, id: &PersonId) -> Option<(&str, &User)> {
         self.iter().find(|(_, user)| user.person().is_some_and(|person| person.id == *id))
     }
 
-    /// A free name for a new person, made from the name or address that the issuer knows.
+    /// Returns an unused user name for a new person, derived from `claimed`, the name or email address that the issuer
+    /// provides.
     pub fn free_name(&self, claimed: &str) -> String {
         let local = claimed.split('@').next().unwrap_or_default();
         let is_plain = |c: char| c.is_ascii_alphanumeric() || "-_.".contains(c);
@@ -45,19 +48,21 @@ impl Users {
         name
     }
 
-    /// People may choose their names at the issuer, so a name must not bring the Unix user of a deleted user with it.
+    /// Returns `true` if `name` can be given to a new person. A name that still has a Unix user is not free: people may
+    /// choose their names at the issuer, and must not inherit the Unix user of a deleted user.
     fn is_free(&self, name: &str) -> bool {
         name != SERVER_USER && self.get(name).is_none() && self.unix_user(name).is_none()
     }
 
-    /// The teams that a [`principal`] has from sign-in in a workspace. The first is the default.
+    /// Returns the teams in `workspace` that a [`principal`] received at sign-in. The first team is the default.
     pub fn teams(&self, principal: &str, workspace: &str) -> &[String] {
         let person = self.account(principal).and_then(User::person);
         person.and_then(|person| person.teams.get(workspace)).map_or(&[], Vec::as_slice)
     }
 
-    /// Refuses the run of a person without a Unix user if other users have one. Agents are root in such a cluster, so the run
-    /// would be too. An owner who creates a local user accepts that, but people create their users by signing in.
+    /// Refuses a run submitted by a person who has no Unix user, if other users have one. In a cluster that maps Unix
+    /// users, agents run as root, so the run would too. An owner who creates a local user accepts that risk, but people
+    /// create their own users by signing in.
     pub(crate) fn check_mapped(&self, principal: &str, run: &str) -> Result<(), Refusal> {
         let is_unmapped =
             self.account(principal).and_then(User::person).is_some() && self.unix_user(principal).is_none();
@@ -71,7 +76,8 @@ impl Users {
         Err(Refusal::BadRun { run: run.to_owned(), reason })
     }
 
-    /// Refuses a change that the issuer's next answer would undo, or that would let a person in without the issuer.
+    /// Checks that the user `name` is not a person who signs in at the issuer. Guards changes that the issuer's next
+    /// response would undo, or that would give a person access without the issuer.
     pub(super) fn check_local(&self, name: &str) -> Result<(), Refusal> {
         match self.get(name).and_then(User::person) {
             Some(_) => Err(Refusal::SignsInAtIssuer(name.to_owned())),
@@ -148,7 +154,8 @@ impl Users {
 }
 
 impl User {
-    /// Keeps the revoked sign-in that can be renewed for longest, so that the person's groups are still checked at the issuer.
+    /// Keeps the revoked sign-in `revoked` as a signed-out token if it can be renewed and no other signed-out token
+    /// lasts longer. Keeping one such sign-in lets the person's groups still be checked at the issuer.
     pub(super) fn keep_for_renewals(&mut self, token_name: &str, mut revoked: NamedToken) {
         let Some(sign_in) = &mut revoked.sign_in else { return };
         let ends = sign_in.ends;
@@ -165,7 +172,8 @@ impl User {
         self.tokens.insert(token_name.to_owned(), revoked);
     }
 
-    /// At the limit, the sign-in that was unused for longest ends. A refusal could lock the person out.
+    /// Removes the least recently used sign-in if the person has reached the limit on sign-ins. Refusing the new
+    /// sign-in instead could lock the person out.
     fn evict_oldest_sign_in(&mut self) {
         let sign_ins =
             || self.tokens().filter(|(_, token)| token.sign_in.is_some() && !token.is_signed_out());

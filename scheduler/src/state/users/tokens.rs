@@ -9,7 +9,8 @@ use crate::state::names::check_name;
 use crate::time::{Millis, WallMicros};
 
 impl Users {
-    /// The user who has a token with this digest, which may have expired.
+    /// Returns the name and record of the user who has a token with this digest, or `None` if no user has one. The
+    /// token may have expired.
     pub fn with_token(&self, digest: &ContentId) -> Option<(&str, &User)> {
         let is_default = |user: &User| user.token == *digest && user.person().is_none();
         self.iter().find(|(_, user)| is_default(user) || user.named_token(digest).is_some())
@@ -33,7 +34,8 @@ impl Users {
         Ok(())
     }
 
-    /// An expired token is kept until its user gets another one, so that a request with it is told what is wrong.
+    /// Adds a named token to the user `name`, and removes the user's expired tokens. Expired tokens are kept until this
+    /// point so that a request with one gets an error that explains the problem.
     pub(super) fn add_token(
         &mut self,
         name: &str,
@@ -65,7 +67,8 @@ impl Users {
         Ok(())
     }
 
-    /// Does nothing if the token has been revoked since its use.
+    /// Records `wall` as the last use of the token with this digest. Does nothing if the token has been revoked since
+    /// it was used.
     pub(crate) fn note_use(&mut self, name: &str, digest: &ContentId, wall: WallMicros) {
         let Ok(user) = self.user_mut(name) else { return };
         if user.token == *digest {

@@ -17,8 +17,8 @@ use tokio_rustls::TlsAcceptor;
 use super::{CLUSTER, HTTP, WebIdentity};
 use crate::error::TlsError;
 
-/// From the connection to the end of the handshake. A client on a busy machine may load its certificates only after it has
-/// connected, and some never try again.
+/// The timeout from accepting a connection to the end of its handshake. It is long because a client on a busy machine
+/// may load its certificates only after it has connected, and some clients never retry.
 const HANDSHAKE_TIMEOUT: Duration = Duration::from_secs(30);
 /// The first byte that a TLS client sends.
 const TLS_HANDSHAKE: u8 = 0x16;
@@ -26,10 +26,10 @@ const TLS_HANDSHAKE: u8 = 0x16;
 /// An encrypted connection to a client.
 pub type WebServerStream = tokio_rustls::server::TlsStream<TcpStream>;
 
-/// What a client turned out to speak.
+/// An accepted connection, classified by whether the client speaks TLS.
 pub enum Accepted {
     Tls(Box<WebServerStream>),
-    /// The client has sent something else, such as plain HTTP. None of it has been read.
+    /// The client has sent something other than TLS, such as plain HTTP. No bytes have been consumed from the stream.
     Plain(TcpStream),
 }
 
@@ -42,14 +42,14 @@ pub struct WebAcceptor {
 
 #[derive(Debug, Default)]
 struct Certificates {
-    /// Issued by the cluster's CA.
+    /// The certificate that the cluster's CA has issued, once it is set.
     cluster: RwLock<Option<Arc<CertifiedKey>>>,
-    /// The operator's own, for clients that do not know the cluster's CA.
+    /// The operator's own certificate, if any, for clients that do not know the cluster's CA.
     own: RwLock<Option<Arc<CertifiedKey>>>,
 }
 
 impl WebAcceptor {
-    /// Without a certificate every handshake fails.
+    /// Creates an acceptor without certificates. Every handshake fails until a certificate is set.
     ///
     /// # Errors
     ///
@@ -75,7 +75,8 @@ impl WebAcceptor {
         set(&self.certificates.own, identity);
     }
 
-    /// Makes the handshake with a client that has connected.
+    /// Performs the TLS handshake with a client that has connected. Returns `Accepted::Plain` if the client does not
+    /// start one.
     ///
     /// # Errors
     ///

@@ -38,7 +38,7 @@ use crate::{
 /// Which servers a client accepts.
 #[derive(Debug, Clone)]
 pub enum WebTrust {
-    /// Servers whose certificate is valid for their address, by the certificates that this machine trusts.
+    /// Servers whose certificate is valid for their address, according to this machine's trusted CAs.
     System,
     /// Servers of the cluster with this CA, at any address.
     Authority(CaCert),
@@ -46,7 +46,7 @@ pub enum WebTrust {
     Fingerprint(Fingerprint),
 }
 
-/// Makes encrypted connections to the servers that it trusts.
+/// Opens TLS connections to trusted servers.
 #[derive(Clone)]
 pub struct WebClient {
     config: Arc<ClientConfig>,
@@ -54,7 +54,7 @@ pub struct WebClient {
     authority: Option<Fingerprint>,
 }
 
-/// An encrypted connection on tokio's sockets.
+/// A client's TLS connection over a tokio `TcpStream`.
 pub type WebClientDuplex = tokio_rustls::client::TlsStream<TcpStream>;
 
 /// An encrypted connection over a blocking socket.
@@ -64,6 +64,8 @@ pub struct WebClientStream<S: Read + Write> {
 }
 
 impl WebClient {
+    /// Creates a client that accepts the servers that `trust` describes.
+    ///
     /// # Errors
     ///
     /// The machine has no trusted certificates, or the TLS library does not support its own defaults.
@@ -86,8 +88,8 @@ impl WebClient {
         }
     }
 
-    /// A client that trusts `authorities`, or this machine's CAs if there are none. `identity` is the client's certificate
-    /// chain and its key.
+    /// Creates a client that trusts `authorities`, or this machine's CAs if `authorities` is `None`. `identity` is the
+    /// client's certificate chain and its key. All texts are in PEM format.
     ///
     /// # Errors
     ///
@@ -143,7 +145,8 @@ impl WebClient {
         Ok(Self { config: Arc::new(config), authority: None })
     }
 
-    /// As [`WebClient::connect`], for a connection whose two directions are used at the same time.
+    /// Performs the handshake like [`WebClient::connect`], but asynchronously, for a connection that is read and
+    /// written at the same time.
     ///
     /// # Errors
     ///
@@ -154,7 +157,7 @@ impl WebClient {
         connected.map_err(WebError::from_handshake)
     }
 
-    /// Makes the handshake with the server `host`, to which `socket` is connected.
+    /// Performs the TLS handshake with the server `host`, to which `socket` is connected.
     ///
     /// # Errors
     ///
@@ -177,8 +180,8 @@ fn parse_server_name(host: &str) -> Result<ServerName<'static>, WebError> {
     name.map_err(|_| WebError::Name(host.to_owned()))
 }
 
-/// The fingerprint of the CA that a server presents, so that a person can compare it. The server is not yet trusted, so no
-/// request is sent.
+/// Returns the fingerprint of the CA that a server presents, so that a person can verify it. The server is not yet
+/// trusted, so no request is sent.
 ///
 /// # Errors
 ///
@@ -193,8 +196,9 @@ pub fn fetch_authority<S: Read + Write>(host: &str, socket: S) -> Result<Fingerp
     }
 }
 
-/// The CA that has replaced the known one. The server was accepted, so the known one has confirmed the key that its
-/// certificate is signed with.
+/// Returns the fingerprint of the CA in `chain` that has replaced `known`, or `None` if there is no such CA. The server
+/// must already have been accepted, which means that `known` has confirmed the key that signed the server's
+/// certificate.
 fn successor(known: Fingerprint, chain: &[CertificateDer<'_>]) -> Option<Fingerprint> {
     let [leaf, .., newest] = chain else { return None };
     let newest = Some(newest).filter(|newest| is_issued_by(leaf, &[], newest))?;
@@ -206,7 +210,8 @@ impl<S: Read + Write> WebClientStream<S> {
         &mut self.stream.sock
     }
 
-    /// The CA that the client must know from now on, because the one that it knows was renewed.
+    /// Returns the fingerprint of the CA that the client must trust from now on, or `None` if the CA that the client
+    /// knows has not been renewed.
     pub fn successor(&self) -> Option<Fingerprint> {
         self.successor
     }
@@ -238,7 +243,7 @@ impl<S: Read + Write> fmt::Debug for WebClientStream<S> {
 enum Expected {
     Authority(CertificateDer<'static>),
     Fingerprint(Fingerprint),
-    /// Only for [`fetch_authority`], which sends nothing.
+    /// Accepts any CA. Used only by [`fetch_authority`], which sends nothing.
     Any,
 }
 
@@ -252,7 +257,8 @@ impl Expected {
     }
 }
 
-/// Accepts the HTTPS servers of one cluster. The address is not checked: the same server has many.
+/// A verifier that accepts the HTTPS servers of one cluster. It does not check the address, because one server has
+/// many.
 #[derive(Debug)]
 struct VerifyWebServer {
     expected: Expected,

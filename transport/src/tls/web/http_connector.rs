@@ -1,5 +1,5 @@
-//! Connects the HTTP client `ureq` over TLS. Its own TLS support accepts a server only under the names in the certificate, and a
-//! controller has more addresses than those.
+//! A TLS connector for the HTTP client `ureq`. The TLS support built into `ureq` accepts a server only under the names
+//! in its certificate, and a controller has more addresses than those.
 
 use super::{WebClient, WebClientStream, WebTrust};
 use crate::error::WebError;
@@ -11,12 +11,13 @@ use ureq::unversioned::transport::{
     Buffers, ConnectionDetails, Connector, Either, LazyBuffers, NextTimeout, Transport, TransportAdapter,
 };
 
-/// Stores the fingerprint of the CA that has replaced the known one.
+/// A callback that stores the fingerprint of a new CA when the CA that the client knows has been renewed.
 pub type LearnAuthority = Arc<dyn Fn(Fingerprint) + Send + Sync>;
 
-/// Encrypts connections to `https` URLs, and passes others on.
+/// A `ureq` connector that encrypts connections to `https` URLs, and passes other connections through unchanged.
 pub struct HttpsConnector {
-    /// Made for the first connection: most commands use plain HTTP on loopback.
+    /// The servers to trust, and the TLS client. The client is created lazily for the first connection, because most
+    /// commands use plain HTTP on loopback.
     state: Mutex<(WebTrust, Option<WebClient>)>,
     learn: LearnAuthority,
 }
@@ -26,7 +27,8 @@ impl HttpsConnector {
         HttpsConnector { state: Mutex::new((trust, None)), learn }
     }
 
-    /// A connector for servers other than controllers. Without a client it trusts this machine's CAs.
+    /// Creates a connector for servers other than controllers. If `client` is `None`, the connector trusts this
+    /// machine's CAs.
     pub fn with_client(client: Option<WebClient>) -> HttpsConnector {
         HttpsConnector { state: Mutex::new((WebTrust::System, client)), learn: Arc::new(|_| {}) }
     }
@@ -40,7 +42,8 @@ impl HttpsConnector {
         }
     }
 
-    /// Switches to the successor that the known CA has confirmed. The former CA will soon be retired.
+    /// Trusts only `successor` from now on, and passes it to the `learn` callback. The previous CA has confirmed
+    /// `successor` and will soon be retired.
     fn trust_only(&self, successor: Fingerprint) {
         *self.state.lock().unwrap_or_else(PoisonError::into_inner) = (WebTrust::Fingerprint(successor), None);
         (self.learn)(successor);

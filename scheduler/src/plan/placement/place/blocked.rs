@@ -17,9 +17,10 @@ use crate::time::Millis;
 use std::collections::BTreeSet;
 use std::ops::RangeInclusive;
 
-/// The first run waits on predictions for this many times the longest expected time of the runs in its way.
+/// The time for which the first run's start relies on predictions, as a multiple of the longest expected time of the
+/// runs that block it.
 const TRUSTED_RUN_TIMES: u64 = 24;
-/// The bounds of that wait.
+/// The minimum and maximum time for which a waiting run's start relies on predictions.
 const TRUSTED_WAIT: RangeInclusive<Millis> = Millis::seconds(24 * 3600)..=Millis::seconds(7 * 24 * 3600);
 
 impl<'q> PoolPlacement<'_, 'q> {
@@ -74,7 +75,8 @@ impl<'q> PoolPlacement<'_, 'q> {
         self.timeline.reservations().iter().any(|other| other.is_claim == is_claim && other.run == run)
     }
 
-    /// Makes the most entitled run of a blocked group a candidate for preemption. It may be behind promoted runs.
+    /// Makes the most entitled run of a blocked group a candidate to preempt others. That run may be queued behind
+    /// promoted runs.
     fn add_candidate(&mut self, first: Rank, group: &RunGroup<'q>) {
         let (state, policy) = (self.input.state, &self.pool.settings.policy);
         let may_preempt = self.is_owners_round || policy.preemption != Preemption::None;
@@ -150,10 +152,12 @@ impl<'q> PoolPlacement<'_, 'q> {
         self.timeline.takes_reservations(self.pool.settings.policy.backfill)
     }
 
-    /// Returns whether a run has waited so long that predictions are no longer trusted with its start.
+    /// Returns whether a run that was queued at `queued` has waited so long that its start should no longer depend on
+    /// predictions.
     ///
-    /// Each run that is backfilled by a wrong prediction can delay it again. Holding resources from now on ends that, but
-    /// leaves them idle, so it begins only when the wait is far longer than the runs that are in the way.
+    /// Each run that is backfilled by a wrong prediction can delay the waiting run again. Holding resources from now on
+    /// ends that, but leaves them idle, so it starts only when the wait is far longer than the runs that are in the
+    /// way.
     fn has_lost_trust(&self, queued: Millis, start: &PlannedStart) -> bool {
         let (state, waited) = (self.input.state, self.input.now.since(queued));
         if self.pool.settings.policy.backfill != Backfill::Predicted || waited < *TRUSTED_WAIT.start() {
@@ -165,13 +169,15 @@ impl<'q> PoolPlacement<'_, 'q> {
         waited >= Millis(longest.0.saturating_mul(TRUSTED_RUN_TIMES)).min(*TRUSTED_WAIT.end())
     }
 
-    /// Returns whether a run gets a reservation even if its start is unknown. An owner gets one at once, because borrowers
-    /// would otherwise keep taking what becomes free.
+    /// Returns whether a run gets a reservation even if its start is unknown, which is from the time `reserve_at`. A
+    /// run within its team's guarantee gets one immediately, because borrowers would otherwise keep taking what becomes
+    /// free.
     pub(super) fn is_overdue(&self, reserve_at: Millis) -> bool {
         self.is_owners_round || reserve_at <= self.input.now
     }
 
-    /// Whether the free capacity is enough for a gang, but not within one domain.
+    /// Returns `true` if the gang with `demand` requires a single domain, and the free capacity would be enough for it
+    /// across domains.
     fn is_scattered(&self, demand: &Demand, without: &BTreeSet<NodeId>) -> bool {
         let anywhere = Demand { topology: Topology::Any, ..*demand };
         demand.topology == Topology::Required

@@ -1,7 +1,7 @@
 //! Chooses where a run that fits starts: its nodes, and its GPUs on each.
 //!
-//! Packing proposes a node. It knows only free amounts, so the next best nodes are compared too if the GPUs there have a
-//! [drawback](Drawbacks).
+//! Packing proposes a node, but considers only free amounts. So if the GPUs there have a [drawback](Drawbacks), the
+//! next best nodes are compared too.
 
 use super::PoolPlacement;
 use crate::command::Place;
@@ -15,7 +15,7 @@ use crate::resources::{Need, Resources};
 use std::borrow::Cow;
 use std::collections::BTreeSet;
 
-/// How many nodes with drawbacks are compared before the best of them is taken.
+/// The maximum number of nodes with drawbacks that are compared before the best of them is taken.
 const NODES_COMPARED: usize = 32;
 
 impl PoolPlacement<'_, '_> {
@@ -52,8 +52,8 @@ impl PoolPlacement<'_, '_> {
         found.into_iter().min_by_key(|(drawbacks, _)| *drawbacks).map(|(_, place)| place)
     }
 
-    /// Chooses the GPUs of one element on a node, where packing has `preferred` some. Returns `None` if it does not fit in what
-    /// it may use.
+    /// Chooses the GPUs for one element on `node`, and returns them with their drawbacks. `preferred` is the choice of
+    /// packing. Returns `None` if the element does not fit in the capacity that it may use.
     pub(super) fn choose_devices(
         &self,
         who: &Eligibility,
@@ -113,7 +113,7 @@ impl PoolPlacement<'_, '_> {
         nodes.devices_on(node, need)
     }
 
-    /// Returns what an element takes of a node.
+    /// Returns the resources that an element with `need` takes on `node`.
     pub(super) fn takes(&self, need: &Need, node: NodeId) -> Resources {
         let own = if self.pool.is_unequal() {
             self.input.state.node(node).and_then(|node| node.size)

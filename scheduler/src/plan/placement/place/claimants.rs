@@ -9,7 +9,8 @@ use crate::plan::placement::eligibility::Eligibility;
 use crate::plan::placement::timeline::PoolInPass;
 
 impl PoolPlacement<'_, '_> {
-    /// Starts, reserves or releases each claim of the pool, and returns whether any run has started.
+    /// Processes each claim in the pool by starting its run, reserving its resources or releasing it. Returns whether
+    /// any run has started.
     pub(super) fn serve_claims(&mut self, plan: &mut Plan) -> bool {
         let state = self.input.state;
         let mut has_started = false;

@@ -1,7 +1,7 @@
-//! Serves the holders of the bookings that are in force, before any claim and before the queue.
+//! Serves the holders of active bookings, before any claim and before the queue.
 //!
-//! Their runs start on the booked resources without regard to quota. If one does not fit there only because of borrowers,
-//! nothing more is lent, and enough of them are stopped.
+//! A holder's runs start on the booked resources without regard to quota. If a run does not fit there only because of
+//! borrowers, nothing more is lent, and enough borrowers are stopped.
 
 use super::turns::RunGroup;
 use super::{KnownFits, PoolPlacement};
@@ -15,13 +15,13 @@ use crate::plan::placement::unplaced::Unplaced;
 use crate::plan::stopping::victim_search::VictimSearch;
 use crate::plan::stopping::victims;
 
-/// How many demands of one holder may fail to fit before the rest are left to the queue.
+/// The maximum number of one holder's demands that may fail to fit before the rest are left to the queue.
 const MAX_BLOCKED_DEMANDS: usize = 64;
 
-/// The turn of one booking's holder.
+/// The state of the turn in which only the runs of one booking's holder are served.
 #[derive(Clone, Copy)]
 pub(super) struct HolderTurn {
-    /// The position of the booking in the timeline.
+    /// The index of the booking in the timeline's `bookings`.
     pub(super) booking: usize,
     blocked_demands: usize,
 }
@@ -33,7 +33,7 @@ impl HolderTurn {
 }
 
 impl<'q> PoolPlacement<'_, 'q> {
-    /// Gives each holder its turn until one starts a run, and returns whether one has.
+    /// Serves the holder of each active booking in turn, until one starts a run. Returns whether any run has started.
     pub(super) fn serve_holders(&mut self, plan: &mut Plan) -> bool {
         let (state, taken_before) = (self.input.state, self.taken.len());
         for booking in 0..self.timeline.bookings.len() {
@@ -61,7 +61,8 @@ impl<'q> PoolPlacement<'_, 'q> {
         self.taken.len() > taken_before
     }
 
-    /// Handles a run of the holder that does not fit in its booking: finds the borrowers that must stop for it and its equals.
+    /// Finds the borrowers that must stop for a holder's `run` that does not fit in its booking, and for the equal runs
+    /// in `group`.
     pub(super) fn recall_loans(&mut self, turn: HolderTurn, run: RunId, group: &RunGroup<'q>) -> Option<()> {
         self.holder_turn = Some(HolderTurn { blocked_demands: turn.blocked_demands + 1, ..turn });
         let (state, now, booking) = (self.input.state, self.input.now, &self.timeline.bookings[turn.booking]);

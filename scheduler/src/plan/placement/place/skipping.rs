@@ -1,8 +1,8 @@
-//! Decides which demands a pass need not look at: those that neither fit, nor get a reservation, nor tell a later stage
-//! anything.
+//! Decides which demands a pass can skip: those that neither fit, nor get a reservation, nor provide information that a
+//! later stage needs.
 //!
-//! Many demands are judged at once by the least that any of them asks for. What is skipped stays skipped, because free
-//! capacity only shrinks during a pass, and reservations only grow.
+//! Many demands are checked at once, using the minimum that any of them requests. A skipped demand stays skipped,
+//! because free capacity only shrinks during a pass, and reservations only grow.
 
 use super::PoolPlacement;
 use crate::command::QueueOrder;
@@ -16,16 +16,16 @@ use crate::policy::{Backfill, Topology};
 use crate::resources::Resources;
 use crate::time::Millis;
 
-/// How many demands that did not fit are remembered.
+/// The maximum number of failed demands that a `TooLarge` cache holds.
 const TOO_LARGE: usize = 16;
 
-/// Caches the latest results of `may_fit` and `may_reserve`, which settle most further calls.
+/// A cache of the latest results of `may_fit` and `may_reserve`, which decide most further calls.
 #[derive(Default)]
 pub(super) struct KnownFits {
-    /// A node that had room.
+    /// The last node that had enough capacity.
     host: Option<NodeId>,
     too_large: TooLarge,
-    /// Demands for which the known ends free too little.
+    /// The demands for which the known ends of attempts free too little capacity.
     without_start: TooLarge,
 }
 
@@ -55,7 +55,7 @@ fn is_at_least(demand: &Demand, other: &Demand) -> bool {
 }
 
 impl PoolPlacement<'_, '_> {
-    /// Whether the workspace may run none of these demands now.
+    /// Returns `true` if the workspace's limit on running elements allows none of `demands` now.
     pub(super) fn is_beyond_limit(&self, demands: &DemandBounds) -> bool {
         // In fair order no run has a higher band than the first, and so none may use more of what is kept for a gang.
         let is_like_first = demands.min.members == 1 && self.pool.settings.order != QueueOrder::Strict;
@@ -64,7 +64,7 @@ impl PoolPlacement<'_, '_> {
         demands.min.members > limit
     }
 
-    /// Whether any of these demands may change the plan.
+    /// Returns `true` if any of `demands` may change the plan.
     pub(super) fn may_matter(&mut self, demands: &DemandBounds, plan: &mut Plan) -> bool {
         if let Some(turn) = self.holder_turn {
             return turn.may_go_on();
@@ -81,8 +81,8 @@ impl PoolPlacement<'_, '_> {
             || self.may_reserve(demands, plan)
     }
 
-    /// Returns the demand under which a result is cached for the runs of all lanes, or `None` if the run holds a booking and
-    /// so sees more of the pool than others.
+    /// Returns the form of `demand` under which a result is cached for the runs of all lanes. Returns `None` if `run`
+    /// is the holder of a booking, and so may use more of the pool than other runs.
     fn generalize(&self, run: RunId, demand: &Demand) -> Option<Demand> {
         let (state, bookings) = (self.input.state, &self.timeline.bookings);
         let is_holder = bookings.iter().any(|booking| state.is_booking_holder(run, &booking.stored.booking));
@@ -90,7 +90,8 @@ impl PoolPlacement<'_, '_> {
             .then_some(Demand { lead: if bookings.is_empty() { Millis(0) } else { demand.lead }, ..*demand })
     }
 
-    /// Whether there is room for all members, near each other or not, without a delay for a reservation.
+    /// Returns `true` if there is capacity for all members of `demand`, ignoring topology, without delaying a
+    /// reservation.
     fn may_fit(&mut self, run: RunId, demand: &Demand) -> bool {
         let shared = self.generalize(run, demand);
         if shared.is_some_and(|shared| self.known.too_large.covers(&shared)) {
@@ -114,7 +115,8 @@ impl PoolPlacement<'_, '_> {
         host.is_some()
     }
 
-    /// Whether a gang that must be in one domain may be scattered, or keep idle nodes while others come or leave.
+    /// Returns `true` if a gang that must be in one domain may be scattered across domains, or may keep idle nodes
+    /// while other nodes are being added or released.
     fn may_keep_nodes(&self, run: RunId, demand: &Demand) -> bool {
         if demand.topology != Topology::Required {
             return false;
@@ -126,7 +128,8 @@ impl PoolPlacement<'_, '_> {
         })
     }
 
-    /// Whether any of these demands may get a reservation. If one does so later, the plan is told when.
+    /// Returns `true` if any of `demands` may get a reservation now. If one could get a reservation later, schedules
+    /// another pass for that time.
     fn may_reserve(&mut self, demands: &DemandBounds, plan: &mut Plan) -> bool {
         if !self.timeline.takes_reservations(self.pool.settings.policy.backfill) {
             return false;

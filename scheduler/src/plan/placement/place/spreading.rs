@@ -7,12 +7,12 @@ use crate::resources::Need;
 use crate::time::Millis;
 use std::collections::BTreeSet;
 
-/// After this time in the queue a run shares a node, however promising the pool looks.
+/// The time in the queue after which a run shares a node, even if the pool still expects a new one.
 const LONGEST_WAIT: Millis = Millis::seconds(600);
 
-/// Where a run of a group goes.
+/// The decision on where a run of a spread group is placed.
 pub(super) enum SpreadChoice {
-    /// To any node but these, which are barred or have more runs of the group than others.
+    /// The run may go to any node except these, which are barred or have more runs of the group than other nodes.
     Without(BTreeSet<NodeId>),
     NewNode,
 }
@@ -46,7 +46,8 @@ impl PoolPlacement<'_, '_> {
         planned + spreads.filter(|spread| spread.group == group).count()
     }
 
-    /// Whether the pool will soon have another node. All runs wait for it, since an earlier one may still be cancelled.
+    /// Returns `true` if the pool will soon have another node that `run` should wait for. All runs wait for that node,
+    /// since an earlier run may still be cancelled.
     fn expects_node_for(&self, run: RunId) -> bool {
         let state = self.input.state;
         let Some(nodes) = self.nodes.pool(self.id) else { return false };

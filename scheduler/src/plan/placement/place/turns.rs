@@ -1,7 +1,8 @@
 //! Walks the queue of a pool, and gives each group of equal runs its turn.
 //!
-//! If teams own a part of the pool, the walk has two rounds. The first serves only the runs that stay within their team's
-//! guarantee, and puts off all others. So an owner never waits behind a borrower, whatever their bands and shares are.
+//! If teams own a part of the pool, the walk has two rounds. The first serves only the runs that stay within their
+//! team's guarantee, and defers all others. An owner therefore never waits behind a borrower, whatever their bands and
+//! shares are.
 
 use super::{PlaceResult, PoolPlacement};
 use crate::demand::Demand;
@@ -37,12 +38,12 @@ type PlacementWalk<'q> = QueueWalk<'q, WaitingPart<'q>>;
 pub(super) struct RunGroup<'q> {
     pub(super) lane: &'q Lane,
     pub(super) demand: Demand,
-    /// How many runs wait in total.
+    /// The total number of waiting runs in the group.
     pub(super) count: u64,
     runs: Ranked<'q>,
-    /// How many elements of the current run may still be placed.
+    /// The number of the current run's elements that may still be placed.
     pub(super) remaining: u32,
-    /// The numbers of these elements; looked up only once one fits.
+    /// The indexes of the current run's waiting elements. They are looked up only once an element fits.
     elements: Option<Waiting<'q>>,
 }
 
@@ -101,7 +102,8 @@ impl<'q> PoolPlacement<'_, 'q> {
         ControlFlow::Continue(())
     }
 
-    /// Descends to the demand of the first run, and leaves the other branches for their turns. `None` if it is skipped.
+    /// Descends `demands` to the demand of its first run, and returns that demand's runs. The other branches go back
+    /// into `walk` for their own turns. Returns `None` if the demand is skipped.
     fn find_first_group(
         &mut self,
         lane: &'q Lane,
@@ -148,7 +150,8 @@ impl<'q> PoolPlacement<'_, 'q> {
         group.next_run().map(|_| group)
     }
 
-    /// Returns whether quota forbids all runs of a lane that demand at least `min`, and notes that for the later stages.
+    /// Returns whether quota forbids all runs in the lane of `run` that demand at least `min`, and records that for the
+    /// later stages.
     ///
     /// Such runs get no reservation and hold up no other run, since free capacity would not help them.
     fn is_beyond_quota(&mut self, run: RunId, min: &Demand) -> bool {
@@ -218,7 +221,8 @@ impl<'q> PoolPlacement<'_, 'q> {
         ControlFlow::Continue(())
     }
 
-    /// Counts placed elements for the workspace, the shares and the pool's size.
+    /// Accounts for `count` placed elements of `run` in the workspace's limit, the shares, and the demand from which
+    /// the pool's size is computed.
     fn count_placed(
         &mut self,
         run: RunId,
@@ -244,7 +248,7 @@ impl<'q> PoolPlacement<'_, 'q> {
 }
 
 impl<'q> RunGroup<'q> {
-    /// Moves on to the next run, and returns its rank.
+    /// Advances to the next run of the group, and returns its rank.
     fn next_run(&mut self) -> Option<Rank> {
         let (rank, startable) = self.runs.next()?;
         self.remaining = startable;
@@ -259,7 +263,7 @@ impl<'q> RunGroup<'q> {
         if self.demand.members == 1 && self.remaining > 0 { Some(rank) } else { self.next_run() }
     }
 
-    /// Takes the next element of the current run.
+    /// Removes and returns the index of the current run's next waiting element.
     pub(super) fn next_element(
         &mut self,
         state: &'q State,

@@ -9,19 +9,22 @@ use crate::plan::scaling::node_request::NodeRequest;
 use crate::state::quota::Quota;
 use std::collections::BTreeMap;
 
-/// Nodes that are alike for quota: those of one pool, either reclaimed or drained.
+/// A class of nodes that are interchangeable for quota: those of one pool that are either all reclaimed or all drained.
 #[derive(Debug, PartialEq, Eq, PartialOrd, Ord)]
 struct TakenNodeKind {
-    /// First in the order, so that reclaimed nodes are spared first: they lose work.
+    /// Whether the nodes are drained, as opposed to reclaimed. This field is first in the sort order so that reclaimed
+    /// nodes, which lose work, are spared first.
     is_drained: bool,
     pool: PoolId,
 }
 
-/// By the pool that gets the quota; the cheapest node of each kind is the first.
+/// The nodes that one pass has taken, by the pool that gets their quota and by kind. The cheapest node of each kind is
+/// the first.
 #[derive(Debug, Default)]
 pub(super) struct NodesTakenInPass(BTreeMap<PoolId, BTreeMap<TakenNodeKind, Vec<NodeId>>>);
 
-/// The node that a command takes, and whether it is only drained.
+/// Returns the node that `command` takes, and whether the node is only drained. Returns `None` for a command that takes
+/// no node.
 fn taken_node(command: &PlanCommand) -> Option<(NodeId, bool)> {
     match command {
         PlanCommand::ReclaimNode { node, .. } => Some((*node, false)),
@@ -31,8 +34,8 @@ fn taken_node(command: &PlanCommand) -> Option<(NodeId, bool)> {
 }
 
 impl NodesTakenInPass {
-    /// Adds the nodes that the commands from `first` on take for a batch, and spares each earlier node without which
-    /// the batch still fits. Returns whether any was spared.
+    /// Adds the nodes that the plan's commands from index `first` on take for a batch, and spares each earlier node
+    /// without which the batch still fits. Returns `true` if any node was spared.
     pub(super) fn add(
         &mut self,
         input: &PlanInput<'_>,

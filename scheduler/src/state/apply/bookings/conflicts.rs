@@ -9,7 +9,7 @@ use crate::state::bookings::StoredBooking;
 use crate::time::WallMicros;
 use std::collections::BTreeSet;
 
-/// Returns the number and the model of the GPUs of a booking that names no nodes.
+/// Returns the number and the model of the GPUs that a booking reserves, or `None` if the booking names nodes instead.
 fn find_gpu_count(stored: &StoredBooking) -> Option<(u32, Option<&str>)> {
     match &stored.booking.resources {
         BookedResources::Gpus { count, model } => Some((*count, model.as_deref())),
@@ -51,7 +51,8 @@ impl State {
         named.unwrap_or_default().into_keys().collect()
     }
 
-    /// Returns a booking that names one of the same nodes, and describes the overlap.
+    /// Returns the name of a booking in `others` that names one of the same nodes as `new`, and a description of the
+    /// overlap. Returns `None` if there is no overlap.
     fn find_overlap(&self, new: &StoredBooking, others: &[&StoredBooking]) -> Option<(Vec<String>, String)> {
         let own = self.list_named_nodes(new);
         others.iter().find_map(|other| {
@@ -68,8 +69,8 @@ impl State {
         })
     }
 
-    /// Returns the other bookings and describes the shortage, if the GPUs that no booking names are too few for those that
-    /// are booked by number.
+    /// Returns the names of `others` and a description of the shortage, if the GPUs outside the named nodes are too few
+    /// for the bookings of a number of GPUs. Otherwise returns `None`.
     fn find_excess(&self, new: &StoredBooking, others: &[&StoredBooking]) -> Option<(Vec<String>, String)> {
         let all = || others.iter().copied().chain([new]);
         let named: BTreeSet<NodeId> = all().flat_map(|stored| self.list_named_nodes(stored)).collect();
