@@ -1,5 +1,5 @@
-//! A simulated agent: attempts with virtual durations, and the rule by which an agent follows one leader. It
-//! does no I/O; the caller carries its messages.
+//! A simulated agent, which executes attempts in virtual time and follows one leader by the real agent's rule. It does
+//! no I/O; the caller delivers its messages.
 
 mod lease;
 mod stalls;
@@ -15,17 +15,17 @@ use tidegate_scheduler::message::{Assignment, End, FromWorker, Phase, Report, To
 use tidegate_scheduler::time::WallMicros;
 use tidegate_sim_base::Micros;
 
-/// After this time without a controller, attempts stop if their run asks for it.
+/// The time without a controller after which attempts are stopped, if their run is configured to stop on a disconnect.
 const LEASE: Micros = Micros::seconds(3);
 
-/// How an attempt goes if nothing interrupts it.
+/// The course of an attempt if nothing interrupts it.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub struct AttemptScript {
     pub prepare: Micros,
     pub run: Micros,
     pub finalize: Micros,
     pub end: End,
-    /// The interval of checkpoints, if the program saves any.
+    /// The interval between checkpoints, or `None` if the program saves none.
     pub saves: Option<Micros>,
     pub stall: Option<ScriptedStall>,
 }
@@ -35,7 +35,7 @@ pub struct AttemptScript {
 pub enum AgentAction {
     /// Send a message to a controller.
     Send { link: u64, message: FromWorker },
-    /// Call `wake` for this attempt at a moment.
+    /// Call `wake` for the attempt `fence` at time `at`.
     Wake { at: Micros, fence: Fence },
     /// The message was ignored: a later leader has replaced its sender.
     Ignored,
@@ -48,12 +48,12 @@ struct SimulatedAttempt {
     phase: Phase,
     since: Micros,
     started: Micros,
-    /// When the current phase ends.
+    /// The time at which the current phase ends.
     due: Micros,
-    /// It begins once its machine has a lease.
+    /// Whether the attempt is waiting for its machine to get a lease before it begins.
     waits: bool,
     stopped: bool,
-    /// Since when its command is frozen.
+    /// The time since which the attempt's command has been frozen, or `None` if it is not frozen.
     frozen: Option<Micros>,
     /// The newest checkpoint.
     saved: Option<SavedCheckpoint>,
@@ -68,7 +68,7 @@ struct SavedCheckpoint {
     is_known: bool,
 }
 
-/// The content id of a checkpoint: its attempt's fencing number, and the checkpoint's number.
+/// Returns the content ID of a checkpoint, which encodes the attempt's fencing number and the checkpoint's `number`.
 fn content(fence: Fence, number: u64) -> ContentId {
     let mut content = [0; 32];
     content[..8].copy_from_slice(&fence.0.to_be_bytes());
@@ -89,15 +89,16 @@ pub struct SimulatedAgent {
     acknowledged: Option<Report>,
     left: bool,
     executions: u64,
-    /// The keeper has it even while the agent is dead.
+    /// The machine's lease, if any. The keeper holds it even while the agent is dead.
     lease: Option<MachineLease>,
-    /// Whether this agent was granted the lease, and not one before it.
+    /// Whether the lease was granted to this agent process, rather than to one before a restart.
     knows_lease: bool,
-    /// The attempts that the leader has named for its next answer, and those that `lease` names.
+    /// The attempts that the leader has declared valid for its next lease renewal. The renewal moves them to `named`,
+    /// the attempts that `lease` covers.
     valid: Vec<Fence>,
     named: Vec<Fence>,
     thaws: u64,
-    /// The attempts in its last report of stalls.
+    /// The attempts in the agent's last stall report, or `None` if it has never sent one.
     stalled: Option<Vec<Fence>>,
 }
 
@@ -106,7 +107,7 @@ fn wall(at: Micros) -> WallMicros {
 }
 
 impl SimulatedAgent {
-    /// An agent with an empty folder.
+    /// Creates an agent with an empty data folder.
     pub fn new(node: NodeId, incarnation: u64, now: Micros) -> SimulatedAgent {
         SimulatedAgent {
             node,
@@ -131,17 +132,17 @@ impl SimulatedAgent {
         self.node
     }
 
-    /// Whether the agent was told to leave.
+    /// Returns `true` if a controller has ordered the agent to leave.
     pub fn has_left(&self) -> bool {
         self.left
     }
 
-    /// Attempts that have not ended.
+    /// Returns the fencing numbers of the attempts that have not ended.
     pub fn live(&self) -> impl Iterator<Item = Fence> + '_ {
         self.attempts.iter().filter(|(_, attempt)| attempt.report.is_none()).map(|(fence, _)| *fence)
     }
 
-    /// Attempts whose command runs.
+    /// Returns the assignments of the attempts whose command is running and not frozen.
     pub fn running(&self) -> impl Iterator<Item = &Assignment> {
         self.attempts
             .values()
@@ -149,7 +150,7 @@ impl SimulatedAgent {
             .map(|one| &one.assignment)
     }
 
-    /// Whether it has rejected an attempt, and no controller has acknowledged that yet.
+    /// Returns `true` if the agent has rejected an attempt, and no controller has acknowledged that yet.
     pub(crate) fn has_rejection(&self) -> bool {
         self.attempts
             .values()
@@ -157,17 +158,18 @@ impl SimulatedAgent {
             .any(|report| is_rejection(&report.end))
     }
 
-    /// Number of attempts that were started.
+    /// Returns the number of attempts that the agent has started.
     pub fn executions(&self) -> u64 {
         self.executions
     }
 
-    /// The controller that the agent follows.
+    /// Returns the link to the controller that the agent follows, if any.
     pub fn current(&self) -> Option<u64> {
         self.current
     }
 
-    /// Handles a message of a controller. `script` decides how a new attempt goes.
+    /// Handles a `message` from the controller on `link`, and returns the resulting actions. `script` decides the
+    /// course of a new attempt.
     pub fn receive(
         &mut self,
         now: Micros,
@@ -299,7 +301,7 @@ impl SimulatedAgent {
         Some(AgentAction::Wake { at: attempt.due, fence })
     }
 
-    /// Handles a wake-up that was asked for with `AgentAction::Wake`.
+    /// Handles a wake-up that was requested with `AgentAction::Wake`.
     pub fn wake(&mut self, now: Micros, fence: Fence) -> Vec<AgentAction> {
         self.end_with_lease(now, fence);
         let is_due = |attempt: &&mut SimulatedAttempt| {
@@ -351,7 +353,8 @@ impl SimulatedAgent {
         vec![AgentAction::Send { link, message }]
     }
 
-    /// Must be called every second.
+    /// Does the agent's periodic work: saves checkpoints, reports stalls, sends a heartbeat, and stops attempts after a
+    /// long disconnect. Must be called every second.
     pub fn tick(&mut self, now: Micros) -> Vec<AgentAction> {
         if self.left {
             return Vec::new();
@@ -368,7 +371,7 @@ impl SimulatedAgent {
         }
     }
 
-    /// Saves the checkpoints that are due.
+    /// Saves the checkpoints that are due, and returns the messages that report them.
     fn save(&mut self, now: Micros) -> Vec<FromWorker> {
         let mut messages = Vec::new();
         for (fence, attempt) in self
@@ -392,8 +395,8 @@ impl SimulatedAgent {
         fences.into_iter().filter_map(|fence| self.stop(now, fence)).collect()
     }
 
-    /// Messages that the agent repeats without being asked: reports that are not acknowledged, the last one
-    /// that was, and the newest checkpoint of each attempt.
+    /// Returns the messages that the agent resends on its own: unacknowledged reports, the last acknowledged report,
+    /// and the newest checkpoint of each attempt.
     pub fn repeat(&self) -> Vec<AgentAction> {
         let Some(link) = self.current else { return Vec::new() };
         let reports = self
@@ -415,7 +418,7 @@ impl SimulatedAgent {
         }
     }
 
-    /// Restarts the agent; the keeper and its attempts live on.
+    /// Restarts the agent process. The keeper and its attempts survive.
     pub fn restart_agent(&mut self, now: Micros) {
         self.term = 0;
         self.current = None;
@@ -434,7 +437,8 @@ impl SimulatedAgent {
         }
     }
 
-    /// Lets the current phase of each attempt end at `by` at the latest.
+    /// Makes the current phase of each live attempt end no later than `by`, and caps each attempt's run time at one
+    /// second. Returns the wake-ups to schedule.
     pub fn shorten(&mut self, by: Micros) -> Vec<AgentAction> {
         let running = self.attempts.iter_mut().filter(|(_, attempt)| attempt.report.is_none());
         running

@@ -1,4 +1,5 @@
-//! The promises, one file each. They are checked after every applied entry unless a file says otherwise.
+//! The checkers of the simulator's guarantees, with one file for each guarantee. They run after every applied entry
+//! unless a file says otherwise.
 
 mod bookings;
 mod elastic;
@@ -22,28 +23,29 @@ use tidegate_scheduler::ids::NodeId;
 use tidegate_scheduler::state::apply::Changes;
 use tidegate_scheduler::{Limits, State};
 
-/// An entry that was applied.
+/// An applied log entry, with the states before and after it.
 pub(crate) struct AppliedEntry<'a> {
     pub(crate) index: u64,
     pub(crate) commands: &'a [Command],
     pub(crate) before: &'a State,
     pub(crate) after: &'a State,
     pub(crate) changes: &'a Changes,
-    /// Nodes that were silent when the leader planned the entry.
+    /// The nodes that were silent when the leader planned the entry, or `None` if that is not known.
     pub(crate) silent: Option<&'a BTreeSet<NodeId>>,
     pub(crate) limits: &'a Limits,
 }
 
-/// A promise about the committed history. Each problem that it finds begins with its title.
+/// A checker of one guarantee about the committed history. Each problem that it reports begins with the guarantee's
+/// title.
 pub(crate) trait Checker {
-    /// Checks an entry.
+    /// Checks the applied entry `at`, and appends any violations to `problems`.
     fn check_entry(&mut self, at: &AppliedEntry<'_>, coverage: &mut Coverage, problems: &mut Vec<String>);
 
-    /// Checks the whole state again when everything is at rest.
+    /// Checks the whole state again once the simulation is at rest.
     fn at_rest(&mut self, _: &State, _: &mut Vec<String>) {}
 }
 
-/// All checkers that need only the committed history.
+/// Creates all checkers that need only the committed history.
 pub(crate) fn all() -> Vec<Box<dyn Checker>> {
     vec![
         // These come first, so that a failure is reported by its effect rather than as a difference from a model.
@@ -112,7 +114,8 @@ pub(crate) fn all() -> Vec<Box<dyn Checker>> {
     ]
 }
 
-/// Whether it is time for a check of the whole state: always for small states, now and then for large ones.
+/// Returns `true` if the whole state should be checked after entry `index`: always for small states, and periodically
+/// for large ones.
 pub(crate) fn is_due(index: u64, state: &State) -> bool {
     let every = 1 + state.runs().len() as u64 / 24;
     index.is_multiple_of(every)

@@ -9,19 +9,20 @@ pub(crate) struct ClientRequest {
     pub(crate) what: CallKind,
     pub(crate) attempt: u32,
     pub(crate) has_response: bool,
-    /// The controller that the requested one replaces.
+    /// For a request that adds a controller, the controller that the new one replaces, if any.
     pub(crate) replaces: Option<u64>,
 }
 
 impl ClientRequest {
-    /// Describes a request that was never answered.
+    /// Describes the request, for reporting that it never got a response.
     pub(crate) fn describe(&self) -> String {
         let mut text = format!("{:?}", self.what);
         text.truncate(text.floor_char_boundary(200));
         format!("client {} after {} attempts: {text}", self.client, self.attempt)
     }
 
-    /// Whether the request may still change membership.
+    /// Returns `true` if the request adds or removes a controller and has no response yet, so that it may still change
+    /// the membership.
     pub(crate) fn changes_members(&self) -> bool {
         let CallKind::Command { command, .. } = &self.what else { return false };
         let changes =

@@ -5,10 +5,11 @@ use tidegate_sim_base::Micros;
 
 /// The rate of an exact clock, in millionths.
 pub const TRUE_RATE: u64 = 1_000_000;
-/// Start of the wall clock in every simulation: five minutes before midnight UTC, so that each simulation sees a day end.
+/// The wall time at which every simulation starts, in microseconds since 1970. It is five minutes before midnight UTC,
+/// so that each simulation sees a day end.
 const WALL_BEGINS: u64 = 1_700_006_100_000_000;
 
-/// Returns what a correct wall clock shows at this time.
+/// Returns what a correct wall clock shows at the virtual time `now`.
 pub(crate) fn read_true_wall(now: Micros) -> WallMicros {
     WallMicros(WALL_BEGINS + now.0)
 }
@@ -17,14 +18,15 @@ pub(crate) fn read_true_wall(now: Micros) -> WallMicros {
 #[derive(Clone, Debug)]
 pub struct HostClock {
     rate: u64,
-    /// `rate` holds since this moment; `shown` is what the monotonic clock showed then, in microseconds.
+    /// The virtual time since which `rate` has applied. `shown` is the reading of the monotonic clock at that time, in
+    /// microseconds.
     since: Micros,
     shown: u64,
     wall_offset: i64,
 }
 
 impl HostClock {
-    /// Starts the clocks, with a rate in millionths.
+    /// Starts the clocks at `now`, with `rate` in millionths of the true rate.
     pub fn start(now: Micros, rate: u64) -> HostClock {
         HostClock { rate, since: now, shown: 0, wall_offset: 0 }
     }
@@ -41,7 +43,7 @@ impl HostClock {
             + (u128::from(now.since(self.since).0) * u128::from(self.rate) / u128::from(TRUE_RATE)) as u64
     }
 
-    /// The first moment at which the monotonic clock shows `elapsed`.
+    /// Returns the first virtual time at which the monotonic clock shows `elapsed`.
     pub fn time_at(&self, elapsed: Millis) -> Micros {
         let missing = u128::from(elapsed.0.saturating_mul(1000).saturating_sub(self.shown));
         let span = (missing * u128::from(TRUE_RATE)).div_ceil(u128::from(self.rate.max(1)));
@@ -60,7 +62,7 @@ impl HostClock {
         self.wall_offset = self.wall_offset.saturating_add(micros);
     }
 
-    /// Restarts the monotonic clock at 0, as a restart of the process does; the wall clock goes on.
+    /// Resets the monotonic clock to 0, as a restart of the process does. The wall clock is not affected.
     pub fn restart(&mut self, now: Micros) {
         self.shown = 0;
         self.since = now;

@@ -1,4 +1,4 @@
-//! The real VMs of a simulated cloud. Callers see them late and incompletely.
+//! A simulated cloud, which holds the true state of its VMs. Callers see that state late and incompletely.
 
 use std::collections::{BTreeMap, BTreeSet};
 use tidegate_scheduler::ids::NodeId;
@@ -21,15 +21,15 @@ pub struct CloudSettings {
     pub list_lag: Micros,
     /// Rate of VMs that never boot.
     pub never_boots: u32,
-    /// Rate of requests that time out although the VM is made.
+    /// Rate of requests that time out although the VM is created.
     pub create_times_out: u32,
-    /// Rate of requests that make two VMs.
+    /// Rate of requests that create two VMs.
     pub creates_twice: u32,
-    /// Rate of deletions that are accepted and forgotten.
+    /// Rate of deletions that are accepted but never carried out.
     pub delete_ignored: u32,
-    /// Rate of deletions that are confirmed and forgotten.
+    /// Rate of deletions that are confirmed as done but never carried out.
     pub confirms_falsely: u32,
-    /// How long a VM that has ended, and is no longer billed, shows as shutting down.
+    /// The time for which a VM that has ended, and is no longer billed, is listed as shutting down.
     pub shutdown: Micros,
     /// Rate of requests that fail with a stock-out.
     pub refuses: u32,
@@ -37,23 +37,23 @@ pub struct CloudSettings {
     pub list_fails: u32,
     /// Whether listings show VMs that have ended, as those of EC2 do.
     pub lists_gone: bool,
-    /// Number of racks; with 0, the cloud does not say in which rack a VM is.
+    /// The number of racks. If 0, the cloud does not report which rack a VM is in.
     pub racks: u64,
 }
 
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub struct Vm {
-    /// The node for which the VM was made, as a tag.
+    /// The node for which the VM was created, stored as a tag.
     pub node: NodeId,
-    /// The VM is billed from this moment.
+    /// The time from which the VM is billed.
     pub billed_since: Micros,
-    /// Its agent has used the token of the node, which works once.
+    /// Whether the VM's agent has used the node's join token, which works only once.
     pub has_joined: bool,
-    /// It has powered off, because its token was used.
+    /// Whether the VM has powered off because another VM had already used its token.
     is_stopped: bool,
-    /// When the agent will start; `None` once it has, or if it never will.
+    /// The time at which the agent will start, or `None` if it has started or never will.
     boots_at: Option<Micros>,
-    /// When the VM will be gone, once it is deleted or evicted.
+    /// The time at which the VM will be gone, or `None` until it is deleted or evicted.
     ends_at: Option<Micros>,
     ended_at: Option<Micros>,
 }
@@ -67,7 +67,7 @@ pub enum CloudError {
     Quota,
     /// The cloud got too many requests.
     Throttled,
-    /// No answer came: the VM may have been made.
+    /// No response arrived. The VM may have been created nevertheless.
     TimedOut,
 }
 
@@ -79,7 +79,8 @@ pub enum CloudEvent {
     Gone { vm: u64 },
 }
 
-/// The longest time for which a new VM is denied. The reconciler's `settle` must outlast it, also by a clock at twice the speed.
+/// The maximum time for which the cloud denies that a new VM exists. The reconciler's `settle` must outlast it, even on
+/// a clock that runs at double speed.
 const MAX_DENIAL: Micros = Micros::seconds(4);
 
 /// A simulated provider of VMs.
@@ -89,17 +90,17 @@ pub struct Cloud {
     random: Random,
     vms: BTreeMap<u64, Vm>,
     next: u64,
-    /// Why no VM can be had, during an outage.
+    /// The error with which all requests for VMs fail during an outage, or `None` if there is no outage.
     scarce: Option<CloudError>,
-    /// The first zone is out of stock.
+    /// Whether the first zone is out of stock.
     pub is_zone_out: bool,
-    /// All deletions are accepted and forgotten.
+    /// Whether all deletions are accepted but never carried out.
     pub are_deletions_stuck: bool,
     /// The nodes whose token was used.
     joined: BTreeSet<NodeId>,
     /// A rack that is out of service.
     failed_rack: Option<u64>,
-    /// Announced evictions by VM: until when it stays.
+    /// The time until which each VM with an announced eviction stays, by VM ID.
     notices: BTreeMap<u64, Micros>,
     tally: CloudTally,
 }
@@ -113,10 +114,10 @@ pub struct CloudTally {
     /// Random stock-outs, outside of an outage.
     pub refused: u64,
     pub timed_out: u64,
-    /// Requests that made two VMs.
+    /// Requests that created two VMs.
     pub doubled: u64,
     pub never_boots: u64,
-    /// Deletions that were forgotten.
+    /// Deletions that were accepted but not carried out.
     pub ignored: u64,
     /// Listings that differed from the real VMs.
     pub stale_lists: u64,
@@ -142,7 +143,7 @@ impl Cloud {
         }
     }
 
-    /// Makes a VM for a node.
+    /// Creates a VM for `node` in `zone`.
     ///
     /// # Errors
     /// If no VM is available, or if no answer came.
@@ -200,7 +201,8 @@ impl Cloud {
         self.next
     }
 
-    /// Deletes a VM. Returns whether it is gone, which the cloud also says of one that it does not list yet.
+    /// Requests the deletion of `vm`. Returns whether the cloud reports the VM as gone, which it also does for a VM
+    /// that it does not list yet.
     pub fn delete(&mut self, now: Micros, vm: u64) -> bool {
         let lag = self.settings.list_lag.min(MAX_DENIAL);
         let is_found = |vm: &Vm| vm.ended_at.is_none() && vm.billed_since <= now.since(lag);
@@ -229,7 +231,8 @@ impl Cloud {
         }
     }
 
-    /// Fails the rack of this node: its VMs disappear, and no new VM is made there until `repair_racks`.
+    /// Fails the rack of `node`. The rack's VMs disappear, and no new VM is created there until `repair_racks` is
+    /// called.
     pub fn fail_rack(&mut self, now: Micros, node: NodeId) {
         let rack = self.rack_number(node);
         self.failed_rack = Some(rack);
@@ -247,7 +250,7 @@ impl Cloud {
         node.0 % self.settings.racks.max(1)
     }
 
-    /// Announces an eviction after `notice`. If it is not `is_real`, the VM stays.
+    /// Announces that VM `id` will be evicted after `notice`. If `is_real` is `false`, the VM stays nevertheless.
     pub fn evict(&mut self, now: Micros, id: u64, notice: Micros, is_real: bool) {
         let until = now.after(notice);
         if let Some(vm) = self.vms.get_mut(&id) {
@@ -305,17 +308,17 @@ impl Cloud {
         Ok(listed)
     }
 
-    /// The VMs that exist and are billed.
+    /// Returns the VMs that exist and are billed, with their IDs.
     pub fn existing_vms(&self) -> impl Iterator<Item = (u64, &Vm)> {
         self.vms.iter().filter(|(_, vm)| vm.ended_at.is_none()).map(|(id, vm)| (*id, vm))
     }
 
-    /// When the next VM boots or disappears.
+    /// Returns the time at which the next VM boots or disappears, if any.
     pub fn next_at(&self) -> Option<Micros> {
         self.existing_vms().filter_map(|(_, vm)| [vm.boots_at, vm.ends_at].into_iter().flatten().min()).min()
     }
 
-    /// The VMs that booted or disappeared since the last call.
+    /// Advances the cloud to `now`, and returns an event for each VM that booted or disappeared since the last call.
     pub fn advance(&mut self, now: Micros) -> Vec<CloudEvent> {
         let mut events = Vec::new();
         for (id, vm) in self.vms.iter_mut().filter(|(_, vm)| vm.ended_at.is_none()) {
@@ -335,7 +338,7 @@ impl Cloud {
         events
     }
 
-    /// Begins an outage for this reason, or ends it.
+    /// Starts an outage in which requests fail with `why`, or ends the outage if `why` is `None`.
     pub fn set_scarce(&mut self, why: Option<CloudError>) {
         self.scarce = why;
     }
@@ -344,7 +347,7 @@ impl Cloud {
         self.tally
     }
 
-    /// Ends all faults of the cloud. Listings stay late.
+    /// Ends all faults of the cloud. Listings still lag behind.
     pub fn end_faults(&mut self) {
         self.scarce = None;
         self.failed_rack = None;

@@ -15,9 +15,9 @@ use tidegate_sim_base::Random;
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub(crate) enum Status {
     Up,
-    /// Paused; messages wait in the mailbox.
+    /// The process is paused, and messages wait in its mailbox.
     Paused,
-    /// Crashed; it will be started again.
+    /// The process has crashed, and will be restarted.
     Down,
     /// The disk is damaged: another controller must replace this one.
     Refuses(DiskDamage),
@@ -29,19 +29,19 @@ pub(crate) struct SimulatedController {
     pub(crate) member: Member,
     pub(crate) disk: Disk,
     pub(crate) clock: HostClock,
-    /// Generator for the disk and for crashes.
+    /// The random number generator for the disk and for crashes.
     pub(crate) random: Random,
     pub(crate) status: Status,
-    /// Number of starts: messages to an earlier process are lost.
+    /// The number of times that the controller has been started. Messages to an earlier process are lost.
     pub(crate) life: u32,
     pub(crate) core: Option<Core>,
     /// Messages that arrived while the controller was paused.
     pub(crate) mailbox: Vec<ToController>,
-    /// When the next wake-up is scheduled.
+    /// The time for which the next wake-up is scheduled, if any.
     pub(crate) armed: Option<tidegate_sim_base::Micros>,
     /// Terms of the entries in the log, by index.
     pub(crate) terms: BTreeMap<u64, u64>,
-    /// The last entry that was compared with the reference.
+    /// The index of the last entry that was compared with the reference replica.
     pub(crate) observed: u64,
     /// Links to agents, by node: the VM, and the link's number.
     pub(crate) links: BTreeMap<NodeId, (u64, u64)>,
@@ -49,24 +49,24 @@ pub(crate) struct SimulatedController {
     pub(crate) looking: bool,
     /// Snapshots that are being written to the disk.
     pub(crate) saving: VecDeque<(SnapshotPoint, Vec<u8>)>,
-    /// Number of effects until the controller crashes.
+    /// The number of effects after which the controller crashes, if a crash is scheduled.
     pub(crate) countdown: Option<u32>,
     pub(crate) disk_full: bool,
     pub(crate) motion: DiskMotion,
     /// The highest machine version that the release supports.
     pub(crate) release: u32,
-    /// The core knows that its controller was removed; the driver is about to stop.
+    /// Whether the core knows that its controller was removed, so that the driver is about to stop.
     pub(crate) removed: bool,
-    /// A replacement was requested.
+    /// Whether a replacement for this controller was requested.
     pub(crate) replacing: bool,
-    /// Since when the controller has been removed without knowing it.
+    /// The time since which the controller has been removed without knowing it, if that is the case.
     pub(crate) left_since: Option<tidegate_sim_base::Micros>,
     /// The newest membership that the controller knew.
     pub(crate) members: Members,
 }
 
 impl SimulatedController {
-    /// A controller that has not started yet, with an empty disk.
+    /// Creates a controller that has not started yet, with an empty disk.
     pub(crate) fn new(member: Member, disk: Disk, clock: HostClock, random: Random) -> SimulatedController {
         SimulatedController {
             member,
@@ -103,12 +103,12 @@ impl SimulatedController {
         self.motion == DiskMotion::Working
     }
 
-    /// Whether the process exists, running or paused.
+    /// Returns `true` if the process exists, whether running or paused.
     pub(crate) fn is_there(&self) -> bool {
         matches!(self.status, Status::Up | Status::Paused)
     }
 
-    /// Whether the controller believes that it leads.
+    /// Returns `true` if the controller believes that it is the leader.
     pub(crate) fn leads(&self) -> bool {
         self.core.as_ref().is_some_and(Core::is_leading)
     }

@@ -1,11 +1,12 @@
-//! What happened in simulations. A sweep in which something never happened proves nothing about it.
+//! Counts the situations and faults that occurred in simulations. A sweep in which something never happened proves
+//! nothing about it.
 
 use std::collections::BTreeMap;
 use std::fmt;
 
 macro_rules! marks {
     ($($(#[$doc:meta])* $name:ident = $description:literal, $required:literal;)*) => {
-        /// Something that a sweep should have seen.
+        /// A situation that a sweep should have reached.
         #[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord)]
         pub enum Mark {
             $($(#[$doc])* $name,)*
@@ -14,12 +15,12 @@ macro_rules! marks {
         impl Mark {
             pub const ALL: &[Mark] = &[$(Mark::$name,)*];
 
-            /// The description. It is also a JSON key of `tidegate sim fuzz`, so it must not change.
+            /// Returns the mark's description. It is also a JSON key of `tidegate sim fuzz`, so it must not change.
             pub fn description(self) -> &'static str {
                 match self { $(Mark::$name => $description,)* }
             }
 
-            /// Whether a sweep in which this never happened fails.
+            /// Returns `true` if a sweep fails when this situation never occurred.
             pub fn is_required(self) -> bool {
                 match self { $(Mark::$name => $required,)* }
             }
@@ -31,7 +32,7 @@ marks! {
     Elected = "a controller began to lead", true;
     LeaderLostInFlight = "a leader was lost with work in flight", true;
     TornWrite = "a crash tore a write", true;
-    /// The write reached the disk, but the crash came before the core was told.
+    /// The write reached the disk, but the crash came before the core was notified.
     UnacknowledgedWrite = "a crash left a write whole that nobody was told of", true;
     LostWrite = "a crash took unsynced writes", true;
     CrashedBetweenEffects = "a crash came between two effects of one step", true;
@@ -78,7 +79,8 @@ marks! {
     TeamRefused = "a run was refused for its team", true;
     RunQuotaReached = "a start reached a limit on what runs hold", true;
     LendingLimitReached = "a start took the last of what other teams lend", true;
-    /// A budget is at least an hour of its unit, which few simulations spend.
+    /// Runs used up a budget. Not required, because a budget is at least an hour of its unit, which few simulations
+    /// spend.
     RunBudgetUsedUp = "runs used up a budget", false;
     GuestStopped = "a guest was stopped for an owner", true;
     ProtectedGuestStopped = "a guest that was not preemptible was stopped", true;
@@ -88,7 +90,8 @@ marks! {
     Backfilled = "something passed a run for which nodes are kept", true;
     OrderChanged = "a pool's order changed while runs waited", true;
     PoolMoved = "a pool with nodes went to another team", true;
-    /// A run is promoted after it has waited for a day; no simulation lasts that long.
+    /// A run was promoted to the next band. Not required, because that takes a day of waiting, and no simulation lasts
+    /// that long.
     RunPromoted = "a run rose to the next band", false;
     FullDisk = "a full disk refused work", true;
     OrphanReaped = "a VM that nobody knew was reaped", true;
@@ -109,12 +112,13 @@ marks! {
     BackfillWithoutEnd = "checked backfill had no expected time", true;
     WaitJudged = "the wait of a run that fits was checked", true;
     LatestStartJudged = "a wait was checked against its forecast", true;
-    /// Forecasts give this bound only if they draw no duration in any pool, which is rare in a simulation.
+    /// A latest start was checked beside runs of unknown duration. Not required, because forecasts give this bound only
+    /// if they draw no duration in any pool, which is rare in a simulation.
     LatestStartBesideUnknownEnds = "a checked forecast depended on runs of unknown duration", false;
     Postponed = "a run that was ahead of its deadline went back to low-priority VMs", false;
     Reclaimed = "lent quota was taken back", true;
     ReclaimJudged = "both sides of a reclaim were checked", true;
-    /// A fair-share drain.
+    /// A node was drained for an account with a smaller share.
     FairShareDrain = "a node gave way to who had less", true;
     Resumed = "an attempt went on from kept work", true;
     GangRestarted = "a member of a gang that had completed started anew", true;
@@ -148,7 +152,8 @@ marks! {
     GangYielded = "a gang yielded at a checkpoint", false;
     YieldedBetweenShares = "a run yielded to another team or person", true;
     ProgressConfirmed = "the progress of a run that had yielded was confirmed", true;
-    /// Few seeds leave their servers fragmented for so long that a move pays.
+    /// A run was moved to free capacity for another. Not required, because few seeds leave their servers fragmented for
+    /// so long that a move pays off.
     Relocated = "a run moved to make room for another", false;
     BorrowedAtStart = "an elastic run started with more than its minimum", true;
     BorrowedBesideReservation = "an elastic run borrowed while resources were reserved", true;
@@ -165,7 +170,7 @@ marks! {
     StallJustified = "work was left for a good reason", false;
 }
 
-/// Counts of what was seen, and of the faults that took effect.
+/// Counts of the marks that were reached, and of the faults that took effect.
 #[derive(Clone, Debug, Default, PartialEq, Eq)]
 pub struct Coverage {
     seen: BTreeMap<Mark, u64>,
@@ -185,7 +190,7 @@ impl Coverage {
         self.seen.get(&mark).copied().unwrap_or_default()
     }
 
-    /// How often faults of a kind took effect.
+    /// Returns how often faults of the kind called `name` took effect.
     pub fn faults(&self, name: &str) -> u64 {
         self.faults.get(name).copied().unwrap_or_default()
     }
@@ -200,7 +205,7 @@ impl Coverage {
         }
     }
 
-    /// What is required and was never seen.
+    /// Describes the required marks and the kinds of faults that never occurred.
     pub fn missing(&self) -> Vec<String> {
         let marks = Mark::ALL.iter().filter(|mark| mark.is_required() && self.count(**mark) == 0);
         let kinds = crate::faults::FaultKind::ALL.iter().filter(|kind| self.faults(kind.name()) == 0);

@@ -1,11 +1,11 @@
-//! One controller's disk: synced writes survive a crash, writes under way may not.
+//! The simulated disk of one controller. Synced writes survive a crash; writes in progress may not.
 //!
-//! Writes that arrive during a sync go together into the next one. A crash leaves the batch under way whole,
-//! torn or lost; recovery cuts off a torn batch, as the real log does.
+//! Writes that arrive during a sync are batched into the next one. A crash leaves the batch in progress whole, torn or
+//! lost; recovery cuts off a torn batch, as the real log does.
 //!
 //! Damage to a record that others follow is found at the next start, which refuses the log and leaves it unchanged.
-//! Damage to the last record cannot be told from a write that a crash cut short: neither Raft nor any log can cope
-//! with a disk that reports a sync as done and then loses it without a trace. None of the faults does that.
+//! Damage to the last record cannot be distinguished from a write that a crash cut short: neither Raft nor any log can
+//! cope with a disk that reports a sync as done and then loses it without a trace. None of the faults does that.
 
 mod snapshots;
 
@@ -38,7 +38,7 @@ pub struct Speed {
 pub enum CrashedWrite {
     /// No sync was under way.
     Nothing,
-    /// The batch reached the disk, but the core was not told.
+    /// The batch reached the disk, but the core was not notified.
     Whole,
     /// The batch was cut short; recovery drops it.
     Torn,
@@ -52,7 +52,7 @@ pub enum DiskDamage {
     /// A record of the log is unreadable, and readable ones follow.
     #[error("the log is damaged")]
     Log,
-    /// A record lies where another one was synced.
+    /// A record has overwritten another one that was synced.
     #[error("the log is damaged: one record lies where another was")]
     Overwritten,
     /// The disk is empty, although its member had acknowledged entries.
@@ -71,9 +71,9 @@ pub struct ReadBack {
     pub image: Option<Vec<u8>>,
     /// Newer snapshots that were refused, newest first.
     pub refused: Vec<DamagedSnapshot>,
-    /// The newest snapshot is missing, and an older one was used.
+    /// Whether the newest snapshot was missing, so that an older one was used.
     pub fell_back: bool,
-    /// The log did not reach the snapshot, and was restarted after it.
+    /// Whether the log did not reach the snapshot, and was restarted after it.
     pub log_restarted: bool,
 }
 
@@ -82,23 +82,23 @@ pub struct Disk {
     speed: Speed,
     slowdown: u32,
     hard_state: HardState,
-    /// Index and term of the last entry that was removed from the log.
+    /// The index of the last entry that was removed from the log. `dropped_term` is its term.
     dropped: u64,
     dropped_term: u64,
     entries: VecDeque<LogEntry>,
     snapshots: StoredSnapshots,
-    /// Writes that are being synced, and writes that wait for the next sync.
+    /// The writes that are being synced. `waiting` holds the writes for the next sync.
     batch: Vec<Persist>,
     waiting: Vec<Persist>,
     /// Damage that makes the disk unusable.
     damage: Option<DiskDamage>,
-    /// A record among those up to this entry lies at the wrong place.
+    /// If set, a record among the entries up to this index was written to the wrong place.
     misdirected: Option<u64>,
-    /// The next sync returns an error.
+    /// Whether the next sync returns an error.
     failing: bool,
-    /// A fault has deleted the newest snapshot.
+    /// Whether a fault has deleted the newest snapshot.
     snapshot_taken: bool,
-    /// A sync took longer because of `slow`.
+    /// Whether a sync took longer because of `slow`.
     was_slow: bool,
 }
 
@@ -122,7 +122,7 @@ impl Disk {
         }
     }
 
-    /// Queues a write. Returns how long the sync takes that begins with it, unless another one is under way.
+    /// Queues a write. Returns the duration of the sync that starts with it, or `None` if another sync is in progress.
     pub fn write(&mut self, persist: Persist, random: &mut Random) -> Option<Micros> {
         self.waiting.push(persist);
         self.begin(random)
@@ -139,7 +139,8 @@ impl Disk {
         Some(Micros(pause.saturating_mul(u64::from(self.slowdown))).min(SLOWEST_SYNC))
     }
 
-    /// Ends the sync under way. Returns the number of its last write, and how long the next sync takes, if one begins.
+    /// Completes the sync in progress. Returns the number of its last write, and the duration of the next sync if one
+    /// starts.
     pub fn finish_sync(&mut self, random: &mut Random) -> (Option<u64>, Option<Micros>) {
         let batch = std::mem::take(&mut self.batch);
         let number = batch.last().map(|persist| persist.number);
@@ -169,7 +170,8 @@ impl Disk {
         self.misdirected = None;
     }
 
-    /// The term of an entry in the log, or of the last entry that was removed.
+    /// Returns the term of the entry at `index` if it is in the log or is the last entry that was removed, and
+    /// otherwise `None`.
     fn term(&self, index: u64) -> Option<u64> {
         match index.checked_sub(self.dropped)? {
             0 => Some(self.dropped_term),
@@ -177,7 +179,8 @@ impl Disk {
         }
     }
 
-    /// The process dies; writes under way may be lost.
+    /// Simulates a crash of the process, in which writes in progress may be lost. Returns what became of the batch that
+    /// was being synced.
     pub fn crash(&mut self, random: &mut Random) -> CrashedWrite {
         self.failing = false;
         self.waiting.clear();
@@ -195,7 +198,7 @@ impl Disk {
         }
     }
 
-    /// Time to write or read this many bytes of a snapshot.
+    /// Returns the time that it takes to write or read `bytes` bytes of a snapshot.
     pub fn transfer(&self, bytes: usize) -> Micros {
         let micros = bytes as u64 * u64::from(MILLION) / self.speed.bytes_per_second.max(1);
         let span = Micros(micros.saturating_mul(u64::from(self.slowdown))).min(SLOWEST_TRANSFER);
@@ -208,7 +211,7 @@ impl Disk {
         self.snapshot_taken = false;
     }
 
-    /// The stored snapshot at this index.
+    /// Returns the stored snapshot at `index`, if any.
     pub fn image(&self, index: u64) -> Option<&StoredSnapshot> {
         self.snapshots.at(index)
     }
@@ -225,12 +228,13 @@ impl Disk {
         }
     }
 
-    /// Slows each sync down by a factor; 1 restores the speed.
+    /// Slows each sync down by the factor `times`. A factor of 1 restores the normal speed.
     pub fn slow(&mut self, times: u32) {
         self.slowdown = times.max(1);
     }
 
-    /// Ends the faults that damage no data. A sync that is to fail may be long in coming on an idle controller.
+    /// Ends the faults that damage no data. This includes a pending sync failure, since an idle controller may not sync
+    /// for a long time.
     pub fn heal(&mut self) {
         self.slowdown = 1;
         self.failing = false;
@@ -241,8 +245,9 @@ impl Disk {
         self.damage = Some(DiskDamage::Log);
     }
 
-    /// Writes the last record over an earlier one, unnoticed; returns false if the log is too short for that.
-    /// The next start finds it, unless both records have been compacted away by then.
+    /// Silently writes the last record over an earlier one. Returns `false` if the log is too short for that.
+    ///
+    /// The next start detects the damage, unless both records have been compacted away by then.
     pub fn misdirect(&mut self) -> bool {
         let last = self.entries.back().filter(|_| self.entries.len() > 2).map(|entry| entry.index);
         self.misdirected = last.or(self.misdirected);
@@ -254,12 +259,13 @@ impl Disk {
         self.failing = true;
     }
 
-    /// Whether the sync under way returns an error. How much of it is on the disk is then unknown.
+    /// Returns `true` if the sync in progress returns an error. It is then unknown how much of the batch is on the
+    /// disk.
     pub fn sync_fails(&self) -> bool {
         self.failing
     }
 
-    /// Whether a sync was slowed down since the last call.
+    /// Returns whether a sync was slowed down since the last call.
     pub fn take_was_slow(&mut self) -> bool {
         std::mem::take(&mut self.was_slow)
     }
@@ -276,7 +282,7 @@ impl Disk {
         damaged
     }
 
-    /// Whether an entry of this term, or a snapshot that covers it, is synced.
+    /// Returns `true` if the entry with `index` and `term`, or a snapshot that covers it, is synced.
     pub fn holds(&self, index: u64, term: u64) -> bool {
         if index <= self.dropped || self.snapshots.newest().is_some_and(|saved| saved.point.index >= index) {
             return true;
@@ -285,17 +291,17 @@ impl Disk {
         self.entries.get(at).is_some_and(|entry| entry.term == term)
     }
 
-    /// The synced term, vote and commit index.
+    /// Returns the synced term, vote and commit index.
     pub fn hard_state(&self) -> HardState {
         self.hard_state
     }
 
-    /// Index of the last synced entry.
+    /// Returns the index of the last synced entry.
     pub fn last(&self) -> u64 {
         self.entries.back().map_or(self.dropped, |last| last.index)
     }
 
-    /// Whether a controller can start from this disk.
+    /// Returns `true` if a controller can start from this disk.
     pub fn is_sound(&self) -> bool {
         self.check().is_ok()
     }

@@ -22,12 +22,12 @@ impl<E> Engine<E> {
         self.now
     }
 
-    /// Number of events handled so far.
+    /// Returns the number of events handled so far.
     pub fn events_handled(&self) -> u64 {
         self.events_handled
     }
 
-    /// Schedules an event; a moment in the past means now.
+    /// Schedules `event` for the time `at`, or for now if `at` is in the past.
     pub fn at(&mut self, at: Micros, event: E) {
         self.queue.push(at.max(self.now), event);
     }
@@ -37,8 +37,8 @@ impl<E> Engine<E> {
         self.queue.push(self.now.after(span), event);
     }
 
-    /// Returns the next event until `end` (inclusive) and moves the clock to it. Without one, moves the
-    /// clock to `end`.
+    /// Returns the next event that is due at or before `end`, and advances the clock to it. If there is none, advances
+    /// the clock to `end` and returns `None`.
     pub fn next(&mut self, end: Micros) -> Option<E> {
         if self.queue.next_at().is_none_or(|at| at > end) {
             self.now = self.now.max(end);

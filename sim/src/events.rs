@@ -7,19 +7,20 @@ use tidegate_scheduler::ids::{Fence, NodeId, RequestKey};
 use tidegate_scheduler::message::{FromWorker, ToWorker};
 use tidegate_scheduler::{Input, Outcome, Refusal};
 
-/// The answer to a client's request.
+/// The response to a client's request.
 pub(crate) type CommandResponse = Result<Outcome, Refusal>;
 
 /// An event of the event loop.
 #[derive(Debug)]
 pub(crate) enum ClusterEvent {
-    /// Something arrives at a controller. It waits while the controller is paused, and is lost if it is dead.
+    /// An event arrives at a controller. It waits while the controller is paused, and is lost if the controller is
+    /// down.
     Controller { to: u64, what: ToController },
-    /// Something arrives at a VM.
+    /// An event arrives at a VM.
     Vm { vm: u64, what: ToVm },
     /// A VM boots or disappears.
     Cloud,
-    /// A client's request makes a step.
+    /// A client's request advances by one step.
     Request { number: usize, step: RequestStep },
     /// A crashed controller restarts.
     Restart { controller: u64 },
@@ -27,30 +28,30 @@ pub(crate) enum ClusterEvent {
     Resume { controller: u64, life: u32 },
     /// The driver of a removed controller stops.
     Stop { controller: u64, life: u32 },
-    /// A client makes the planned request at this position.
+    /// A client sends the request at index `at` of the planned workload.
     Planned { at: usize },
-    /// The client that reads all the time reads again.
+    /// The client that reads continuously performs its next read.
     Watch,
-    /// The fault at this position of the schedule begins.
+    /// The fault at index `at` of the schedule begins.
     Fault { at: usize },
-    /// The fault at this position of the schedule ends.
+    /// The fault at index `at` of the schedule ends.
     FaultEnds { at: usize },
     /// Another second has passed.
     Second,
 }
 
-/// What arrives at a controller.
+/// An event that is delivered to a controller.
 #[derive(Debug)]
 pub(crate) enum ToController {
-    /// The wake-up that the core asked for.
+    /// The wake-up that the core requested.
     Wake { life: u32 },
     /// A sync has ended.
     Synced { life: u32 },
     /// A snapshot of the controller's own state is on the disk.
     SnapshotWritten { life: u32 },
-    /// An input that the driver makes.
+    /// An input that the driver generates.
     Input { life: u32, input: Box<Input> },
-    /// A message of another controller.
+    /// A message from another controller.
     Peer { message: Box<PeerMessage> },
     /// A snapshot of another controller has arrived.
     SnapshotStream { stream: Box<SnapshotTransfer> },
@@ -60,13 +61,13 @@ pub(crate) enum ToController {
     LinkUp { node: NodeId, vm: u64, link: u64 },
     /// The link of an agent is broken.
     LinkDown { node: NodeId, vm: u64, link: u64 },
-    /// A message of an agent.
+    /// A message from an agent.
     Worker { node: NodeId, vm: u64, link: u64, message: Box<FromWorker> },
-    /// The provider must compare its orders with the cloud.
+    /// The provider loop must compare its orders with the cloud.
     Look { life: u32 },
-    /// A request, from a client or passed on by another controller.
+    /// A request, either from a client or forwarded by another controller.
     Request { call: Box<Call> },
-    /// The leader's answer to a request that was passed on.
+    /// The leader's response to a forwarded request.
     Response { call: Box<Call>, response: Box<CommandResponse> },
 }
 
@@ -81,18 +82,18 @@ pub(crate) struct SnapshotTransfer {
     pub(crate) image: Vec<u8>,
 }
 
-/// One attempt at a request, on its way to the controller that answers.
+/// One attempt at a request, on its way to the controller that responds.
 #[derive(Clone, Debug)]
 pub(crate) struct Call {
     pub(crate) request: usize,
     pub(crate) attempt: u32,
     pub(crate) client: SimulatedHost,
-    /// The controller that passed the request on.
+    /// The controller that forwarded the request, if any.
     pub(crate) via: Option<u64>,
     pub(crate) what: CallKind,
 }
 
-/// What a client asks for.
+/// The operation that a client requests.
 #[derive(Clone, Debug)]
 pub(crate) enum CallKind {
     Command { key: RequestKey, command: Box<ClientCommand> },
@@ -100,14 +101,14 @@ pub(crate) enum CallKind {
     Transfer { dice: u64 },
 }
 
-/// What arrives at a VM.
+/// An event that is delivered to a VM.
 #[derive(Debug)]
 pub(crate) enum ToVm {
     /// Another second has passed on the VM.
     Second,
     /// A wake-up for an attempt.
     Attempt { fence: Fence },
-    /// A message of a controller.
+    /// A message from a controller.
     Message { controller: u64, link: u64, message: Box<ToWorker> },
     /// Messages that wait on a link must be sent.
     Pump { controller: u64, link: u64, to_controller: bool },
@@ -120,10 +121,10 @@ pub(crate) enum ToVm {
 /// The next step of a request.
 #[derive(Debug)]
 pub(crate) enum RequestStep {
-    /// The client sends the request, or repeats it.
+    /// The client sends the request, or retries it.
     Try { attempt: u32 },
-    /// An answer reaches the client.
+    /// A response reaches the client.
     Response { attempt: u32, response: Box<CommandResponse>, by: u64 },
-    /// The client has waited too long for an answer.
+    /// The client's request has timed out without a response.
     TimeOut { attempt: u32 },
 }

@@ -1,4 +1,4 @@
-//! Small states for the tests of checkers, and the commands that make them.
+//! Small states for the tests of checkers, and the commands that build them.
 
 use tidegate_scheduler::State;
 use tidegate_scheduler::command::{
@@ -23,7 +23,7 @@ pub(crate) fn part(vcpu: u32) -> Need {
     Need::Part(Resources { vcpu, memory_mib: 0, gpu_milli: 0 })
 }
 
-/// A pool of nodes with 4 vCPU.
+/// Returns the settings of a pool with up to `max` nodes of 4 vCPUs.
 pub(crate) fn settings(name: &str, max: u32) -> PoolSettings {
     let capacity = Resources { vcpu: 4, memory_mib: 1024, gpu_milli: 0 };
     PoolSettings {
@@ -64,7 +64,7 @@ pub(crate) fn submit(name: &str, count: u32, need: Need) -> Submit {
     }
 }
 
-/// A run whose elements each need a whole node.
+/// Returns the submission of a run with `count` elements that each need a whole node.
 pub(crate) fn run(name: &str, count: u32) -> ClientCommand {
     ClientCommand::Submit(Box::new(submit(name, count, Need::WholeNode)))
 }
@@ -73,7 +73,7 @@ pub(crate) fn select(run: &str, element: Option<u32>) -> RunSelector {
     RunSelector { workspace: "default".into(), run: run.into(), element }
 }
 
-/// A quota key that the nodes of the example pools count against.
+/// Returns a quota key that the nodes of the example pools count against.
 pub(crate) fn key(workspace: Option<&str>, team: Option<&str>) -> QuotaKey {
     let [workspace, team] = [workspace, team].map(|name| name.map(str::to_owned));
     QuotaKey { region: "here".into(), family: Some("d".into()), tier: Tier::Dedicated, workspace, team }
@@ -87,7 +87,7 @@ pub(crate) fn apply(state: &mut State, commands: Vec<Command>) -> Changes {
     state.apply(state.applied() + 1, &entry(commands))
 }
 
-/// Requests a node and lets it come up.
+/// Requests a node in `pool`, reports it as ready, and returns its ID.
 pub(crate) fn add_node(state: &mut State, pool: PoolId) -> NodeId {
     let node = NodeId(state.nodes().map(|(id, _)| id.0).max().unwrap_or_default() + 1);
     apply(state, vec![Command::Plan(PlanCommand::RequestNode { pool })]);

@@ -1,5 +1,5 @@
-//! Faults: their kinds, and their schedule, which is drawn before the simulation begins so that single faults can
-//! be left out.
+//! The kinds of faults and their schedule. The schedule is drawn before the simulation begins, so that single faults
+//! can be left out.
 
 mod kinds;
 
@@ -19,11 +19,12 @@ pub struct ScheduledFault {
     pub kind: FaultKind,
     /// How long the fault lasts, if it is not over at once.
     pub span: Micros,
-    /// Seed for the choice of the target.
+    /// The seed for choosing the fault's target.
     pub dice: u64,
 }
 
-/// Draws the faults of a simulation whose first phase lasts `span`. `gaps` has the mean time between two faults of a kind.
+/// Draws the faults of a simulation whose first phase lasts `span`. `gaps` holds the mean time between two faults of
+/// each kind.
 pub fn schedule(seed: u64, gaps: &BTreeMap<FaultKind, Micros>, span: Micros) -> Vec<ScheduledFault> {
     let mut faults = Vec::new();
     for (kind, gap) in gaps {

@@ -1,7 +1,8 @@
-//! Plays a week of trainings on 100 nodes, one of which makes them hang, and measures how much of their time is kept work.
+//! Simulates a week of training runs on 100 nodes, one of which makes runs hang, and measures how much of the runs'
+//! time is work that is kept.
 //!
-//! The real core decides. The other simulation covers faults of controllers and links, so here there is one controller, nodes
-//! send no heartbeats, and time jumps from event to event.
+//! The real core makes the decisions. The main simulation covers faults of controllers and links, so here there is one
+//! controller, nodes send no heartbeats, and time jumps from event to event.
 
 mod trainings;
 
@@ -16,22 +17,22 @@ use tidegate_sim_base::{Micros, Random};
 use trainings::{HOUR, MINUTE, SimulatedTraining, TrainingFate};
 
 const NODES: u32 = 100;
-/// Users submit another run whenever their open ones need fewer nodes than this.
+/// The target demand in nodes. Users submit another run whenever their open runs need fewer nodes than this.
 const DEMAND: u32 = 88;
 const WEEK: Millis = Millis(7 * 24 * HOUR);
-/// When agents report a stall, and when the rule is due.
+/// The duration of a stall after which agents report it, and after which the stall rule applies.
 const STALL_AFTER: Millis = Millis(30 * MINUTE);
-/// The mean time until an owner finds a run hanging.
+/// The mean time until a run's owner notices that it hangs, in milliseconds.
 const OWNER_LOOKS: u64 = 12 * HOUR;
 
-/// What the cluster does about stalls.
+/// How the cluster handles stalled runs.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub enum StallHandling {
-    /// Agents report none.
+    /// Agents do not report stalls.
     Unnoticed,
-    /// They count against nodes, but only owners restart runs.
+    /// Stalls are reported and count against nodes, but only owners restart runs.
     Reported,
-    /// The pool also has a rule that restarts runs.
+    /// Stalls are reported, and the pool also has a rule that restarts stalled runs.
     Restarted,
 }
 
@@ -40,22 +41,22 @@ pub enum StallHandling {
 pub struct GoodputWeek {
     /// The time for which runs held nodes.
     pub held: u64,
-    /// The part of it that was work, and was completed or saved.
+    /// The part of `held` that was work, and was completed or saved.
     pub kept: u64,
-    /// The part of it for which runs hung.
+    /// The part of `held` during which runs hung.
     pub stalled: u64,
     pub attempts: u64,
-    /// When the bad node was quarantined.
+    /// The time at which the bad node was quarantined, or `None` if it never was.
     pub found_after: Option<Millis>,
     /// The reason of each quarantine of a healthy node.
     pub false_quarantines: Vec<String>,
 }
 
-/// The present attempt of a run.
+/// The current attempt of a run.
 struct TrainingAttempt {
     members: Vec<(NodeId, Fence)>,
     started: Millis,
-    /// When it completes, crashes or begins to hang.
+    /// The time at which the attempt completes, crashes or begins to hang.
     works_until: Millis,
 }
 
@@ -63,9 +64,9 @@ struct TrainingAttempt {
 enum TrainingStep {
     End(End),
     ReportStall,
-    /// Ends it if the core has asked for that.
+    /// The attempt ends if the core has ordered it to stop.
     ObeyStop,
-    /// Its owner finds it hanging, and cancels it if the program is broken, or else requeues it.
+    /// The run's owner notices that it hangs, and cancels it if the program is broken, or else requeues it.
     OwnerLooks,
 }
 
@@ -73,7 +74,7 @@ struct TrainingWorld {
     handling: StallHandling,
     cluster: QuietCluster,
     bad_node: NodeId,
-    /// Runs have a generator of their own, so each handling gets the same ones.
+    /// The random number generator for submitted runs. It is separate so that each `StallHandling` gets the same runs.
     submissions: Random,
     fates: Random,
     submitted: u64,
@@ -83,7 +84,7 @@ struct TrainingWorld {
     week: GoodputWeek,
 }
 
-/// Plays the week of a seed.
+/// Simulates one week with `seed` and the given stall `handling`.
 pub fn simulate_goodput(seed: u64, handling: StallHandling) -> GoodputWeek {
     let rule = StallRule { after: STALL_AFTER, action: StallAction::Restart, max_restarts: 3 };
     let mut fates = Random::stream(seed, "fates of trainings");

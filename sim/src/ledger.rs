@@ -1,7 +1,7 @@
-//! Plays the ledger and the limits in money: one controller with a wrong clock and long outages, and a cloud that confirms
-//! deletions falsely, forgets them, or takes minutes for them.
+//! Simulates the cost ledger and the spending limits. There is one controller with a wrong clock and long outages, and
+//! a cloud that confirms deletions falsely, forgets them, or takes minutes for them.
 //!
-//! The other simulation shows that replicas apply the same entries, so one controller is enough here.
+//! The main simulation shows that replicas apply the same entries, so one controller is enough here.
 
 mod controller;
 mod promises;
@@ -21,7 +21,7 @@ use tidegate_scheduler::time::Millis;
 use tidegate_sim_base::{Micros, Random};
 
 const TICK: Micros = Micros::seconds(1);
-/// The ticks during which the controller runs.
+/// The number of ticks for which the controller runs.
 const TICKS: u32 = 1200;
 const ACCOUNT: &str = "cloud";
 /// The cost of a VM for a second, in millionths of a US dollar.
@@ -35,11 +35,11 @@ struct LedgerWorld {
     cloud: Cloud,
     controller: RentingController,
     promises: MoneyPromises,
-    /// By how many microseconds the wall clock is wrong.
+    /// The error of the controller's wall clock, in microseconds.
     clock_error: i64,
 }
 
-/// Plays the ledger and the limits in money of a seed.
+/// Simulates the cost ledger and the spending limits with `seed`, and returns whether their guarantees held.
 pub fn simulate_ledger(seed: u64) -> SimulationVerdict {
     let mut world = LedgerWorld::new(seed);
     for _ in 0..TICKS {
@@ -74,7 +74,7 @@ fn draw_cloud_settings(random: &mut Random) -> CloudSettings {
     }
 }
 
-/// Makes an account and its pool. One of them has the limits.
+/// Returns the commands that create a cloud account and its pool. One of the two, chosen at random, gets `limits`.
 fn set_up(limits: SpendingLimits, random: &mut Random) -> [RentalCommand; 2] {
     let mut both = [limits, SpendingLimits::default()];
     random.shuffle(&mut both);
@@ -169,7 +169,7 @@ impl LedgerWorld {
         self.clock_error = error;
     }
 
-    /// The controller is off for a while, and may return with a clock that is ahead.
+    /// Turns the controller off for a random time, and restarts it, possibly with a clock that is ahead.
     fn simulate_outage(&mut self) {
         for _ in 0..self.random.scale(10..=3000) {
             self.pass_time();
@@ -184,7 +184,7 @@ impl LedgerWorld {
         self.controller.restart(self.now);
     }
 
-    /// Every eighth run hangs, and ignores its notice too.
+    /// Sends the agents' heartbeats, and ends attempts at random. Every eighth run hangs, and ignores its notice too.
     fn run_agents(&mut self) {
         let joined = self.cloud.existing_vms().filter(|(_, vm)| vm.has_joined);
         let nodes: Vec<NodeId> = joined.map(|(_, vm)| vm.node).collect();

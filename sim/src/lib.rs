@@ -1,9 +1,18 @@
-//! Deterministic simulator: the real core of several controllers, with simulated clocks, network, disks, VM
-//! provider, agents and clients, on one thread and from one seed.
+//! A deterministic simulator for Tidegate. It runs the real core of several controllers with simulated clocks, network,
+//! disks, VM provider, agents and clients, on one thread and from one seed.
 //!
-//! A simulation has two phases. First the faults that the seed drew happen, and the promises in `checkers/` are
-//! checked after each entry. Then a quorum is healed, all other controllers stay broken, and the demands in
+//! `simulate` takes a seed and `SimulationOptions`. The seed determines the cluster, the workload and the schedule of
+//! faults (`FaultKind`). An `engine::Engine` then delivers events in virtual time: each becomes an input to a
+//! controller's core, and the core's effects become further events.
+//!
+//! A simulation has two phases. First the faults that the seed drew happen, and the guarantees in `checkers/` are
+//! checked after each entry. Then a quorum is healed, all other controllers stay broken, and the liveness demands in
 //! `liveness/` must be met in time.
+//!
+//! The `SimulationResult` holds a `SimulationVerdict` and the `Coverage` of situations that occurred. A `Sweep`
+//! simulates many seeds, `replay` simulates one seed again with a log of its events, and `shrink` reduces a failing
+//! simulation. `simulate_trees`, `simulate_ledger`, `simulate_starvation`, `simulate_slow_disks` and `simulate_goodput`
+//! are separate simulations that each cover one topic.
 
 pub mod agent;
 pub mod clock;

@@ -1,5 +1,6 @@
-//! What must happen once a quorum is healed and faults have ended, one file each. Until then each demand says what is
-//! missing. If that takes too long, the simulation is stuck, unless there is a reason outside the scheduler.
+//! The liveness demands, with one file each: what must happen once a quorum is healed and faults have ended. Until it
+//! is met, each demand describes what is missing. If that takes too long, the simulation is stuck, unless there is a
+//! reason outside the scheduler.
 
 mod a_leader_is_elected;
 mod drained_nodes_are_released;
@@ -14,26 +15,27 @@ mod vms_match_nodes;
 use crate::world::SimulatedWorld;
 use tidegate_sim_base::Micros;
 
-/// A demand on the second phase.
+/// A condition that must be met in the second phase of a simulation.
 pub(crate) trait LivenessDemand {
-    /// How long it may take, from the healing or from `since`, whichever is later.
+    /// Returns the time within which the demand must be met, counted from the healing or from `since`, whichever is
+    /// later.
     fn within(&self) -> Micros;
 
-    /// Since when something has been missing, if that may be later than the healing.
+    /// Returns the time since which the demand has been unmet, if that may be later than the healing. Defaults to 0.
     fn since(&self) -> Micros {
         Micros(0)
     }
 
-    /// Describes what is missing; the text begins with the demand's title.
+    /// Describes what is missing, or returns `None` if the demand is met. The text begins with the demand's title.
     fn find_missing(&mut self, world: &SimulatedWorld, healed: Micros) -> Option<String>;
 
-    /// Why something may stay missing, if there is a reason outside the scheduler.
+    /// Returns a reason outside the scheduler why the demand may stay unmet, if there is one.
     fn justified(&self, _: &SimulatedWorld) -> Option<String> {
         None
     }
 }
 
-/// The demands on a drained cluster.
+/// Creates the demands that a drained cluster must meet.
 pub(crate) fn drained_demands() -> Vec<Box<dyn LivenessDemand>> {
     vec![
         Box::new(a_leader_is_elected::ALeaderIsElected::default()),

@@ -1,5 +1,5 @@
-//! Recalculations for checkers and demands, made the plain way from single nodes, runs and allowances. They
-//! never use a function whose result they judge.
+//! Naive recalculations for the checkers and liveness demands, computed directly from single nodes, runs and
+//! allowances. They never use a function whose result they judge.
 
 pub(crate) mod bookings;
 pub(crate) mod capacity;

@@ -1,7 +1,8 @@
-//! The simulated network: tells whether and when a message arrives.
+//! The simulated network, which decides whether and when a message arrives.
 //!
-//! `toss` may lose, duplicate and reorder: it carries messages that protocols must be able to lose. `carry` keeps the
-//! order and loses nothing while its path is open; its caller breaks the connection when the path stays closed.
+//! `toss` may lose, duplicate and reorder messages, and is used for those that the protocols must be able to lose.
+//! `carry` keeps the order and loses nothing while its path is open; its caller breaks the connection when the path
+//! stays closed.
 
 mod blocks;
 mod host;
@@ -15,7 +16,8 @@ use std::collections::{BTreeMap, BTreeSet};
 use tidegate_sim_base::Micros;
 use tidegate_sim_base::Random;
 
-/// Quality of all paths. Rates are in millionths.
+/// The delays and fault rates of all network paths. Rates are in millionths, and apply to the messages that are sent
+/// with `toss`.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub struct Quality {
     /// Each message takes at least this long.
@@ -28,7 +30,7 @@ pub struct Quality {
     pub duplicate: u32,
     /// Rate of tossed messages that may arrive out of order.
     pub reorder: u32,
-    /// Number of tossed messages that a path holds at once; more are lost. `None` means no limit.
+    /// The maximum number of tossed messages in flight on one path; further ones are lost. `None` means no limit.
     pub queue: Option<usize>,
 }
 
@@ -40,15 +42,15 @@ pub struct SimulatedNetwork {
     quality: Quality,
     random: Random,
     blocks: Blocks,
-    /// Slow paths: the factor, and the number of the fault.
+    /// The slow paths, each with its slowdown factor and the number of the fault.
     slow: BTreeMap<(SimulatedHost, SimulatedHost), (u32, u32)>,
-    /// Clogged paths: until when, and the number of the fault.
+    /// The clogged paths, each with the end of the clog and the number of the fault.
     clogged: BTreeMap<(SimulatedHost, SimulatedHost), (Micros, u32)>,
     last: BTreeMap<(SimulatedHost, SimulatedHost), Micros>,
-    /// Arrival times of messages under way, where queues are limited.
+    /// The arrival times of the messages in flight on each path. Tracked only if queues are limited.
     under_way: BTreeMap<(SimulatedHost, SimulatedHost), Vec<Micros>>,
     tally: NetworkTally,
-    /// Faults that stopped or delayed a message.
+    /// The numbers of the faults that have stopped or delayed a message.
     effective_faults: RefCell<BTreeSet<u32>>,
 }
 
@@ -58,12 +60,12 @@ pub struct NetworkTally {
     pub lost: u64,
     pub doubled: u64,
     pub overtaken: u64,
-    /// Lost because a queue was full.
+    /// The number of messages that were lost because a queue was full.
     pub overflowed: u64,
 }
 
 impl SimulatedNetwork {
-    /// A network whose only faults are those in `quality`.
+    /// Creates a network whose only faults are those in `quality`.
     pub fn new(quality: Quality, random: Random) -> SimulatedNetwork {
         SimulatedNetwork {
             quality,
@@ -78,7 +80,7 @@ impl SimulatedNetwork {
         }
     }
 
-    /// Sends a message that may be lost, duplicated or reordered.
+    /// Sends a message that may be lost, duplicated or reordered, and returns its arrival times.
     pub fn toss(&mut self, now: Micros, from: SimulatedHost, to: SimulatedHost) -> Arrivals {
         if !self.is_open(from, to) {
             return [None, None];
@@ -125,7 +127,7 @@ impl SimulatedNetwork {
         *last
     }
 
-    /// Whether messages get through.
+    /// Returns `true` if messages get through from `from` to `to`.
     pub fn is_open(&self, from: SimulatedHost, to: SimulatedHost) -> bool {
         let block = self.blocks.stop(from, to);
         self.effective_faults.borrow_mut().extend(block);
@@ -154,12 +156,12 @@ impl SimulatedNetwork {
         self.blocks.add(number, block);
     }
 
-    /// Lifts a block; returns false if there was none.
+    /// Lifts the block with this `number`. Returns `false` if there was none.
     pub fn unblock(&mut self, number: u32) -> bool {
         self.blocks.lift(number)
     }
 
-    /// Ends every block, clog and slowdown between these hosts.
+    /// Ends every block, clog and slowdown between the hosts in `among`.
     pub fn heal(&mut self, among: &HostSet) {
         self.blocks.spare(among);
         self.slow.retain(|(from, to), _| !(among.contains(from) && among.contains(to)));
@@ -171,7 +173,7 @@ impl SimulatedNetwork {
         self.quality = Quality { loss: 0, duplicate: 0, reorder: 0, queue: None, ..self.quality };
     }
 
-    /// Holds back messages on a path until a moment. `number` is that of the fault.
+    /// Holds back the messages from `from` to `to` until `until`. `number` identifies the fault.
     pub fn clog(&mut self, number: u32, from: SimulatedHost, to: SimulatedHost, until: Micros) {
         self.clogged.insert((from, to), (until, number));
     }
@@ -193,7 +195,7 @@ impl SimulatedNetwork {
         self.effective_faults.take()
     }
 
-    /// Number of tossed messages that a path, or a paused controller, holds at most.
+    /// Returns the maximum number of tossed messages that a path, or a paused controller, holds. `None` means no limit.
     pub fn queue(&self) -> Option<usize> {
         self.quality.queue
     }

@@ -4,7 +4,7 @@ use crate::faults::FaultKind;
 use std::collections::BTreeSet;
 use tidegate_scheduler::mutants::Mutant;
 
-/// Everything that is not set here is drawn from the seed.
+/// The options of a simulation. Everything that is not set here is drawn from the seed.
 #[derive(Clone, Debug, Default, PartialEq, Eq)]
 pub struct SimulationOptions {
     /// Kinds of faults to leave out.
@@ -20,7 +20,7 @@ pub struct SimulationOptions {
 }
 
 impl SimulationOptions {
-    /// These options as arguments of `tidegate sim replay --seed S`.
+    /// Formats these options as arguments of `tidegate sim replay --seed S`.
     pub fn arguments(&self) -> String {
         let mut arguments = String::new();
         if !self.without.is_empty() {
@@ -39,7 +39,7 @@ impl SimulationOptions {
     }
 }
 
-/// Writes numbers as `1-4,7`.
+/// Formats `numbers` as a list of ranges, such as `1-4,7`.
 fn ranges(numbers: &BTreeSet<u32>) -> String {
     let mut parts: Vec<(u32, u32)> = Vec::new();
     for number in numbers {

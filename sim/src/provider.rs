@@ -10,7 +10,8 @@ use tidegate_scheduler::time::Millis;
 use tidegate_scheduler::{Core, ProviderEvent, State};
 use tidegate_sim_base::Micros;
 
-/// Shorter than with a real cloud, so that a simulation sees much of it. See `MAX_DENIAL` in `cloud.rs` for `settle`.
+/// The reconciler's intervals. They are shorter than with a real cloud, so that a simulation exercises the reconciler
+/// often. See `MAX_DENIAL` in `cloud.rs` for the constraint on `settle`.
 pub(crate) const PACING: Pacing = Pacing {
     list_busy: Millis::seconds(2),
     list_idle: Millis::seconds(4),
@@ -21,11 +22,11 @@ pub(crate) const PACING: Pacing = Pacing {
     call: Millis(10),
 };
 
-/// The leader's loop for the one account that has all pools.
+/// The leader's reconciliation loop for the single cloud account to which all pools belong.
 #[derive(Debug)]
 pub struct ProviderLoop {
     reconciler: Reconciler,
-    /// Answers that are on their way.
+    /// The cloud's responses that have not yet been delivered to the reconciler.
     responses: Vec<CloudAnswer>,
     /// The VMs that this leader has created.
     created: BTreeSet<u64>,
@@ -38,17 +39,18 @@ impl Default for ProviderLoop {
 }
 
 impl ProviderLoop {
-    /// Whether answers wait for the next step.
+    /// Returns `true` if responses are waiting to be delivered in the next step.
     pub fn has_responses(&self) -> bool {
         !self.responses.is_empty()
     }
 
-    /// What the leader would tell operators.
+    /// Returns the problem that the leader would report to operators, if any.
     pub fn problem(&self) -> Option<String> {
         self.reconciler.problem()
     }
 
-    /// Takes one step and makes its calls. `committed` is the newest state, which a deposed leader does not have.
+    /// Runs one step of the reconciler, makes its calls to `cloud`, and returns the resulting events for the core.
+    /// `committed` is the newest committed state, which a deposed leader does not have.
     pub fn reconcile(
         &mut self,
         now: Micros,

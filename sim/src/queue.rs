@@ -4,7 +4,7 @@ use std::cmp::Reverse;
 use std::collections::BinaryHeap;
 use tidegate_sim_base::Micros;
 
-/// The heap orders small keys; the events stay in their slots.
+/// A priority queue of events. The heap orders only small keys; the events themselves stay in their slots.
 #[derive(Debug)]
 pub struct EventQueue<E> {
     order: BinaryHeap<Reverse<(Micros, u64, usize)>>,
@@ -35,7 +35,7 @@ impl<E> EventQueue<E> {
         self.order.push(Reverse((at, self.sequence, slot)));
     }
 
-    /// The moment of the next event.
+    /// Returns the time of the next event, or `None` if the queue is empty.
     pub fn next_at(&self) -> Option<Micros> {
         self.order.peek().map(|Reverse((at, _, _))| *at)
     }

@@ -1,4 +1,4 @@
-//! One controller and one pool, in which nothing fails and a released node is replaced at once.
+//! A cluster with one controller and one pool, in which nothing fails and a released node is replaced at once.
 
 use tidegate_scheduler::command::{ClientCommand, PoolSettings, RunSelector};
 use tidegate_scheduler::consensus::Restored;
@@ -11,7 +11,7 @@ use tidegate_scheduler::time::{Millis, Moment, WallMicros};
 use tidegate_scheduler::{Core, Effect, Input, Limits, Loaded, Member, ProviderEvent, State};
 
 const POOL: &str = "gpus";
-/// Longer than any simulation, so that nodes need no heartbeats.
+/// The lease of nodes. It is longer than any simulation, so that nodes need no heartbeats.
 const LEASE: Millis = Millis::seconds(365 * 86_400);
 
 pub(crate) struct QuietCluster {
@@ -37,7 +37,8 @@ impl QuietCluster {
         cluster
     }
 
-    /// Creates a pool whose nodes each hold one run.
+    /// Creates a cluster with a pool of `nodes` nodes that each hold one run. `rule` applies to runs that make no
+    /// progress.
     pub(crate) fn with_stall_rule(nodes: u32, rule: Option<StallRule>) -> QuietCluster {
         let capacity = Resources { vcpu: 1, ..Resources::default() };
         let size = VmSize { name: "s".into(), family: "s".into(), capacity, hourly_price_micros: 0 };
@@ -83,7 +84,8 @@ impl QuietCluster {
         std::mem::take(&mut self.events)
     }
 
-    /// Agents read the state, so they need no messages.
+    /// Carries out the core's pending effects. Messages to agents are dropped, because the simulated agents read the
+    /// state directly.
     fn run_effects(&mut self) {
         while let Some(effect) = self.core.poll_effect() {
             match effect {
@@ -113,14 +115,14 @@ impl QuietCluster {
         }
     }
 
-    /// The nodes and attempts of a run, by rank.
+    /// Returns the node and the attempt of each placed element of `run`, by rank.
     pub(crate) fn members(&self, run: RunId) -> Vec<(NodeId, Fence)> {
         let state = self.core.state();
         let placed = state.run(run).into_iter().flat_map(|run| run.elements.placed());
         placed.filter_map(|(_, fence)| Some((state.attempt(fence)?.node, fence))).collect()
     }
 
-    /// Wakes the core, and tells whether it has asked an attempt to stop by now.
+    /// Wakes the core, and returns whether it has ordered the attempt `fence` to stop by now.
     pub(crate) fn wants_stop(&mut self, fence: Fence) -> bool {
         self.step(Input::Wake);
         self.run_effects();

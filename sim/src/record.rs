@@ -1,10 +1,12 @@
-//! Replays the record of a real controller: the same core must behave the same and reach the same state.
+//! Replays the record of a real controller, and checks that the same core behaves in the same way and reaches the same
+//! state.
 
 use std::io::{self, Read};
 use thiserror::Error;
 use tidegate_scheduler::record::{self, Diverged, Recorded, Replay, Replayed};
 
-/// Largest line of a record: the largest state, and all else that a start needs.
+/// The maximum size of one line of a record, in bytes. It allows for the largest state and everything else that a start
+/// needs.
 const LARGEST: u32 = 2 << 30;
 
 /// Why a record cannot be replayed to its end.
@@ -12,7 +14,7 @@ const LARGEST: u32 = 2 << 30;
 pub enum RecordError {
     #[error("the record cannot be read: {0}")]
     Read(#[from] io::Error),
-    /// The record is damaged, or of another release.
+    /// The record is damaged, or was written by another release.
     #[error("line {line} of the record is not of this release: {reason}")]
     Format { line: u64, reason: String },
     /// The core behaved differently.
@@ -23,7 +25,7 @@ pub enum RecordError {
 /// The result of a replay.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub struct Parity {
-    /// How far the replay came.
+    /// How far the replay got.
     pub replayed: Replayed,
     /// Whether the last line is cut short, as when a controller is killed while it writes.
     pub cut_short: bool,
@@ -58,7 +60,7 @@ pub fn replay_record(mut from: impl Read) -> Result<Parity, RecordError> {
     }
 }
 
-/// Fills the buffer, or as much of it as there is data for; returns the number of bytes.
+/// Reads from `from` until `into` is full or the data ends. Returns the number of bytes read.
 fn fill(from: &mut impl Read, into: &mut [u8]) -> io::Result<usize> {
     let mut have = 0;
     while have < into.len() {

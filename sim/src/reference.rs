@@ -1,5 +1,5 @@
-//! The reference replica: each committed entry is applied here once, when the first controller has applied
-//! it, and every promise is checked after it.
+//! The reference replica. Each committed entry is applied here once, when the first controller has applied it, and
+//! every guarantee is checked after it.
 
 use crate::checkers::requests::Requests;
 use crate::checkers::{self, AppliedEntry, Checker};
@@ -50,33 +50,33 @@ impl ReferenceReplica {
         }
     }
 
-    /// The newest state that any controller has reached.
+    /// Returns the newest state that any controller has reached.
     pub(crate) fn state(&self) -> &State {
         &self.state
     }
 
-    /// Index of the newest committed entry.
+    /// Returns the index of the newest committed entry.
     pub(crate) fn index(&self) -> u64 {
         self.state.applied()
     }
 
-    /// The term of a committed entry.
+    /// Returns the term of the committed entry at `index`, if any.
     pub(crate) fn term(&self, index: u64) -> Option<u64> {
         self.terms.get(&index).copied()
     }
 
-    /// The state after an entry, if it is still kept.
+    /// Returns the state after entry `index`, or `None` if that state is not kept.
     pub(crate) fn at(&self, index: u64) -> Option<&State> {
         let back = self.index().checked_sub(index)?;
         self.forks.len().checked_sub(1 + back as usize).and_then(|at| self.forks.get(at))
     }
 
-    /// The events that an entry caused.
+    /// Returns the events that entry `index` caused.
     pub(crate) fn events(&self, index: u64) -> &[Event] {
         self.events.get(&index).map_or(&[], Vec::as_slice)
     }
 
-    /// Attempts whose end is committed.
+    /// Returns the attempts whose end is committed.
     pub(crate) fn settled(&self) -> &BTreeSet<Fence> {
         &self.settled
     }
@@ -85,12 +85,12 @@ impl ReferenceReplica {
         &self.requests
     }
 
-    /// The answers to an idempotency key, each with its entry.
+    /// Returns the responses to requests with the idempotency key `key`, each with the index of its entry.
     pub(crate) fn responses(&self, key: RequestKey) -> &[(u64, CommandResponse)] {
         self.responses.get(&key).map_or(&[], Vec::as_slice)
     }
 
-    /// Notes an entry that a controller wrote. Entries with the same index and term must be equal.
+    /// Records an `entry` that a controller wrote, and checks that entries with the same index and term are equal.
     pub(crate) fn record_write(&mut self, entry: &LogEntry, problems: &mut Vec<String>) {
         match self.written.get(&(entry.index, entry.term)) {
             None => drop(self.written.insert((entry.index, entry.term), entry.clone())),
@@ -102,12 +102,12 @@ impl ReferenceReplica {
         }
     }
 
-    /// Notes which nodes were silent when a leader planned an entry.
+    /// Records which nodes were `silent` when a leader planned the entry with `index` and `term`.
     pub(crate) fn record_plan(&mut self, index: u64, term: u64, silent: &BTreeSet<NodeId>) {
         self.silent.insert((index, term), silent.clone());
     }
 
-    /// Applies the next entry, which was committed in this term.
+    /// Applies the next entry, which was written in `term` and is now committed.
     pub(crate) fn commit(&mut self, term: u64, coverage: &mut Coverage, problems: &mut Vec<String>) {
         let index = self.index() + 1;
         let Some(entry) = self.written.get(&(index, term)) else {
@@ -182,7 +182,8 @@ impl ReferenceReplica {
         }
     }
 
-    /// Checks that a key has one effect and one answer, however often it arrives.
+    /// Records the responses of an entry, and checks that an idempotency key has one effect and one response, however
+    /// often it arrives.
     fn record_responses(
         &mut self,
         index: u64,
@@ -216,9 +217,11 @@ impl ReferenceReplica {
     }
 }
 
-/// Whether a later answer to a key agrees with the earlier ones. The key of a submission is the run's name:
-/// it may be used again once the run is forgotten, and a refusal need not be permanent. `around` is the state before and after the
-/// entry.
+/// Returns `true` if the `later` response to a key agrees with the `known` earlier ones. `around` holds the states
+/// before and after the entry.
+///
+/// The key of a submission is the run's name. That name may be used again once the run is forgotten, and a refusal need
+/// not be permanent.
 fn is_same(
     command: &ClientCommand,
     known: &[(u64, CommandResponse)],

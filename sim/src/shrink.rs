@@ -5,8 +5,9 @@ use crate::options::SimulationOptions;
 use crate::simulation::{SimulationResult, simulate};
 use std::collections::BTreeSet;
 
-/// Shrinks a failing simulation. `budget` limits the number of simulations; `on_progress` is called after each step forward.
-/// Returns the smallest simulation that fails in the same way, or `None` if the simulation does not fail.
+/// Shrinks a failing simulation. `budget` limits the number of simulations, and `on_progress` is called after each
+/// successful reduction. Returns the smallest simulation found that fails in the same way, or `None` if the simulation
+/// does not fail.
 pub fn shrink(
     seed: u64,
     options: &SimulationOptions,
@@ -34,7 +35,8 @@ struct Shrinking<'a> {
 }
 
 impl Shrinking<'_> {
-    /// Simulates with these options. If the simulation still fails in the same way, it is the best so far.
+    /// Simulates with `options`, and returns `true` if the simulation still fails in the same way. It then becomes the
+    /// best result so far. Returns `false` if the budget is used up.
     fn fails(&mut self, options: &SimulationOptions) -> bool {
         if self.budget == 0 {
             return false;
@@ -64,7 +66,8 @@ impl Shrinking<'_> {
         }
     }
 
-    /// Leaves out ever smaller parts of the numbers.
+    /// Tries to leave out ever smaller chunks of `numbers`. `skipped` selects the set in the options to which they are
+    /// added.
     fn bisect(&mut self, numbers: Vec<u32>, skipped: fn(&mut SimulationOptions) -> &mut BTreeSet<u32>) {
         let mut left = numbers;
         let mut part = left.len().div_ceil(2);

@@ -15,7 +15,7 @@ use tidegate_sim_base::Micros;
 const REST: Micros = Micros::seconds(1900);
 /// The first phase lasts at least this long.
 const SHORTEST: Micros = Micros::seconds(600);
-/// Clients send at least this many commands, unless requests are left out.
+/// The minimum number of commands that clients must send, unless requests are left out.
 const FEWEST_COMMANDS: usize = 200;
 
 /// The result of a simulation.
@@ -26,7 +26,7 @@ pub struct SimulationResult {
     pub verdict: SimulationVerdict,
     /// The drawn settings, as text.
     pub drawn: String,
-    /// Hash of all events in order: the same for a seed, whenever and wherever it is simulated.
+    /// The hash of all events in order. It is the same for a seed, whenever and wherever the seed is simulated.
     pub trace_hash: u64,
     pub virtual_time: Micros,
     pub events: u64,
@@ -40,7 +40,7 @@ pub struct SimulationResult {
     pub faults: Vec<(u32, FaultKind)>,
     /// The numbers of the planned requests.
     pub planned: Vec<u32>,
-    /// The log, if the options ask for it.
+    /// The log of events. Empty unless `options.log` is set.
     pub log: Vec<String>,
 }
 
@@ -126,7 +126,7 @@ fn judge(world: &mut SimulatedWorld, options: &SimulationOptions) -> SimulationV
     }
 }
 
-/// A failure message if the simulation had too few commands or too little time to be a useful test.
+/// Returns a failure message if the simulation had too few commands or too little time to be a useful test.
 fn too_short(world: &SimulatedWorld, options: &SimulationOptions) -> Option<String> {
     let commands = world.commands.len();
     let safety = world.swarm.safety;
@@ -139,7 +139,8 @@ fn too_short(world: &SimulatedWorld, options: &SimulationOptions) -> Option<Stri
     })
 }
 
-/// Runs until all demands are met; returns what is overdue without a reason.
+/// Runs the simulation until all `demands` are met. Returns descriptions of the demands that are overdue without a
+/// reason.
 fn run_to_rest(
     world: &mut SimulatedWorld,
     mut demands: Vec<Box<dyn liveness::LivenessDemand>>,
@@ -173,7 +174,7 @@ fn run_to_rest(
 }
 
 impl SimulationResult {
-    /// The command that simulates this again.
+    /// Returns the command line that replays this simulation.
     pub fn replay_command(&self) -> String {
         format!("tidegate sim replay --seed {}{}", self.seed, self.options.arguments())
     }

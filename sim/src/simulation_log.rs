@@ -2,7 +2,7 @@
 
 use tidegate_sim_base::Micros;
 
-/// Lines are kept on request only; the hash is always updated.
+/// The log of a simulation. Its lines are kept only on request; its hash is always updated.
 #[derive(Debug, Default)]
 pub(crate) struct SimulationLog {
     keeps_lines: bool,

@@ -1,4 +1,4 @@
-//! Plays controllers whose disks are slow or hang, on a perfect network, and checks who leads.
+//! Simulates controllers whose disks are slow or hang, on a perfect network, and checks which controller is leader.
 //!
 //! In the main simulation other faults cause elections too, so it cannot show that a slow disk causes none.
 
@@ -13,14 +13,14 @@ const TICK: Millis = Millis(10);
 /// The leader is given an entry to write at this interval.
 const WRITE_EVERY: Millis = Millis(500);
 const FAST_SYNC: Millis = Millis(0);
-/// A sync that is overdue, although it ends.
+/// The duration of a sync that is overdue but does finish.
 const OVERDUE_SYNC: Millis = Millis::seconds(7);
 
 struct DiskWorld {
     now: Millis,
     controllers: Vec<TimedController>,
     messages: VecDeque<PeerMessage>,
-    /// If set, this is how long a sync takes on whichever controller leads.
+    /// If set, the duration of a sync on whichever controller is leader.
     leaders_sync: Option<Millis>,
 }
 
@@ -29,11 +29,11 @@ struct TimedController {
     sync: Millis,
     /// The end of the sync in progress, and the number of its last write.
     syncing: Option<(Millis, u64)>,
-    /// The last write that waits for the next sync.
+    /// The number of the last write that waits for the next sync, if any.
     waiting: Option<u64>,
 }
 
-/// Plays the slow or hanging disks of a seed.
+/// Simulates one scenario of slow or hanging disks, which `seed` selects.
 pub fn simulate_slow_disks(seed: u64) -> SimulationVerdict {
     let mut random = Random::stream(seed, "slow disks");
     let mut world = DiskWorld::new(if random.flip() { 3 } else { 5 });
@@ -61,7 +61,7 @@ impl DiskWorld {
         DiskWorld { now: Millis(0), controllers, messages: VecDeque::new(), leaders_sync: None }
     }
 
-    /// Slow disks elect a leader that stays.
+    /// Checks that controllers with slow disks elect a leader that stays.
     fn play_slow_election(&mut self, random: &mut Random) -> Result<(), SimulationVerdict> {
         self.slow_down(random);
         for _ in 0..8 {
@@ -72,14 +72,14 @@ impl DiskWorld {
         Err(to_stuck(format!("slow disks elect: no leader stays, and the term is {}", self.term())))
     }
 
-    /// A leader stays when disks become slow.
+    /// Checks that a leader stays when disks become slow.
     fn play_slow_disks(&mut self, random: &mut Random) -> Result<(), SimulationVerdict> {
         self.run(Millis::seconds(2));
         self.slow_down(random);
         self.check_steady(Millis::seconds(15))
     }
 
-    /// The others go on when the leader's disk hangs.
+    /// Checks that the other controllers elect a new leader and continue when the leader's disk hangs.
     fn play_hung_leader(&mut self) -> Result<(), SimulationVerdict> {
         self.run(Millis::seconds(2));
         let hung = self
@@ -93,7 +93,7 @@ impl DiskWorld {
         self.check_steady(Millis::seconds(15))
     }
 
-    /// Elections end although each new leader's disk becomes slow.
+    /// Checks that elections come to an end although each new leader's disk becomes slow.
     fn play_load_on_leader(&mut self) -> Result<(), SimulationVerdict> {
         self.run(Millis::seconds(2));
         self.leaders_sync = Some(OVERDUE_SYNC);
@@ -109,7 +109,7 @@ impl DiskWorld {
         }
     }
 
-    /// Runs for a while, and demands that entries are applied without an election.
+    /// Runs for `span`, and checks that entries are applied and no election takes place.
     fn check_steady(&mut self, span: Millis) -> Result<(), SimulationVerdict> {
         let (term, applied) = (self.term(), self.applied());
         self.run(span);

@@ -1,7 +1,8 @@
-//! Plays the days that it takes to starve a run, on one controller without faults.
+//! Simulates the days that it takes to starve a run, on one controller without faults.
 //!
-//! A training needs most of a node. Behind it comes an endless array whose elements are predicted to take a minute and take
-//! hours, and which has always had less time than the training. So backfill and yields both work against the training.
+//! A training run needs most of a node. Behind it comes an endless array whose elements are predicted to take a minute
+//! but take hours, and which has always had less time than the training run. So backfill and yields both work against
+//! the training run.
 
 use crate::agent::report;
 use crate::quiet_cluster::QuietCluster;
@@ -19,18 +20,19 @@ use tidegate_sim_base::{Micros, Random};
 const POOL: &str = "node";
 const TRAINING: &str = "training";
 const HOUR: u64 = 3_600_000;
-/// The training saves once an hour, this many times.
+/// The number of checkpoints that the training run saves, one for each hour of work.
 const CHECKPOINTS: u8 = 30;
-/// The longest time that an element of the array takes.
+/// The maximum run time of an element of the array, in milliseconds.
 const LONGEST_ELEMENT: u64 = 4 * HOUR;
-/// Predictions are trusted for a day, and yields set a run back by a day. Each limit is noticed when an element ends, and the
-/// elements that run then may end first.
+/// The maximum time that the training run may wait in total. Predictions are trusted for a day, and yields set a run
+/// back by a day. Each limit is noticed only when an element ends, and the elements that are running then may end
+/// first.
 const MAX_WAIT: Millis = Millis(2 * (24 * HOUR + 2 * LONGEST_ELEMENT));
 
 struct FloodedNode {
     cluster: QuietCluster,
     random: Random,
-    /// When each attempt next ends or saves, with its node and whether it is the training's.
+    /// The time at which each attempt next ends or saves, with its node and whether it belongs to the training run.
     agenda: BTreeMap<(Millis, Fence), (NodeId, bool)>,
     checkpoints: u8,
     confirms_progress: bool,
@@ -108,7 +110,7 @@ impl FloodedNode {
         }
     }
 
-    /// Moves on to the next end or checkpoint. Returns `None` if nothing runs.
+    /// Advances to the next end or checkpoint. Returns `None` if nothing is running.
     fn advance(&mut self) -> Option<()> {
         let ((at, fence), (node, is_training)) = self.agenda.pop_first()?;
         self.cluster.now = at;

@@ -30,10 +30,10 @@ pub struct Swarm {
     pub cloud: CloudSettings,
     /// Largest deviation of a clock's rate, in millionths.
     pub drift: u64,
-    /// What clients request.
+    /// The mix of requests that clients send.
     pub mix: WorkloadMix,
     pub limits: Limits,
-    /// Whether the cluster is drained at the end, and whether by force.
+    /// `Some(force)` if the cluster is drained at the end, where `force` is whether the drain is forced.
     pub drains: Option<bool>,
     /// Whether quotas, maximum pool sizes and run limits are lifted for the second phase, so that all runs must end.
     pub lifts_limits: bool,
@@ -93,7 +93,8 @@ impl Swarm {
 }
 
 impl Swarm {
-    /// The limits of one controller. Limits that no replicated decision depends on differ between controllers.
+    /// Draws the limits of controller `id`. Limits on which no replicated decision depends may differ between
+    /// controllers.
     pub fn draw_limits(&self, id: u64) -> Limits {
         let mut random = Random::stream(self.seed ^ id.rotate_left(40), "knobs");
         if random.flip() {

@@ -18,19 +18,19 @@ pub struct Sweep {
 }
 
 impl Sweep {
-    /// `count` seeds, beginning with `first`.
+    /// Creates a sweep over `count` consecutive seeds, beginning with `first`.
     pub fn new(first: u64, count: u64, options: SimulationOptions) -> Sweep {
         Sweep { next: AtomicU64::new(first), left: AtomicU64::new(count), options }
     }
 
-    /// Simulates the next seed on the caller's thread; `None` if no seed is left.
+    /// Simulates the next seed on the caller's thread. Returns `None` if no seed is left.
     pub fn simulate_next(&self) -> Option<SimulationResult> {
         let one_less = |left: u64| left.checked_sub(1);
         self.left.fetch_update(Ordering::Relaxed, Ordering::Relaxed, one_less).ok()?;
         Some(simulate(self.next.fetch_add(1, Ordering::Relaxed), &self.options))
     }
 
-    /// Hands out no more seeds.
+    /// Stops the sweep, so that it hands out no more seeds.
     pub fn stop(&self) {
         self.left.store(0, Ordering::Relaxed);
     }
@@ -46,7 +46,7 @@ pub struct SweepTally {
     pub virtual_time: Micros,
     pub events: u64,
     pub requests: u64,
-    /// Commands that clients sent in the first phases.
+    /// The number of commands that clients sent in the first phases.
     pub commands: u64,
 }
 
@@ -64,7 +64,8 @@ impl SweepTally {
         }
     }
 
-    /// The exit code of the sweep: that of its first failure, or 128 if something required was never seen.
+    /// Returns the exit code of the sweep: that of its first failure, or 128 if `demand_coverage` is set and something
+    /// required never occurred, or else 0.
     pub fn exit_code(&self, demand_coverage: bool) -> i32 {
         match self.failed.first() {
             Some(simulated) => simulated.verdict.exit_code(),

@@ -1,6 +1,6 @@
-//! Plays trees of runs on one state: users, a node, and a leader whose decisions come late, twice or never.
+//! Simulates trees of runs on one state, with users, a node, and a leader whose decisions arrive late, twice or never.
 //!
-//! The other simulation shows that replicas apply the same entries, so one state is enough here.
+//! The main simulation shows that replicas apply the same entries, so one state is enough here.
 
 mod promises;
 mod sweeps;
@@ -22,9 +22,9 @@ use tidegate_scheduler::time::{Millis, WallMicros};
 use tidegate_scheduler::tree::{StepGraph, TreeAction};
 use tidegate_sim_base::{Micros, Random};
 
-/// Moves while users act and leaders fail.
+/// The number of random moves during which users act and leaders fail.
 const MOVES: usize = 600;
-/// Rounds in which all must end afterwards.
+/// The number of rounds after the moves within which all runs must end.
 const ROUNDS: usize = 200;
 const NODE: NodeId = NodeId(1);
 const ONE_VCPU: Resources = Resources { vcpu: 1, memory_mib: 0, gpu_milli: 0 };
@@ -33,16 +33,16 @@ struct TreeWorld {
     state: State,
     random: Random,
     promises: TreePromises,
-    /// The graphs of parents, by name.
+    /// The step graph of each parent run, by the run's name.
     graphs: BTreeMap<String, StepGraph>,
-    /// The revisions that the present leader has acted on.
+    /// The revision of each parent on which the current leader has acted.
     seen: BTreeMap<RunId, u64>,
     /// Decisions that are on their way to the log.
     decided: Vec<TreeCommand>,
     names: u32,
 }
 
-/// Plays the trees and the sweep of a seed.
+/// Simulates trees of runs and a sweep with `seed`, and returns whether their guarantees held.
 pub fn simulate_trees(seed: u64) -> SimulationVerdict {
     let mut world = TreeWorld::new(seed);
     for _ in 0..MOVES {
@@ -64,7 +64,7 @@ pub fn simulate_trees(seed: u64) -> SimulationVerdict {
     }
 }
 
-/// Makes a pool with a node for eight runs.
+/// Returns the commands that create a pool with one node that holds eight runs.
 fn one_node() -> [Command; 3] {
     let capacity = Resources { vcpu: 8, ..ONE_VCPU };
     let size = VmSize { name: "s".into(), family: "s".into(), capacity, hourly_price_micros: 0 };
@@ -144,7 +144,7 @@ impl TreeWorld {
         }
     }
 
-    /// Releases all runs, and does everything that is due once.
+    /// Releases all held runs, and performs every action that is due once.
     fn make_progress(&mut self) {
         let open = self.state.runs().iter().filter(|(_, run)| run.ended.is_none());
         let open: Vec<_> = open.map(|(id, run)| (id, run.name.to_string(), run.elements.is_held())).collect();
@@ -166,7 +166,8 @@ impl TreeWorld {
         running.into_iter().for_each(|fence| self.end(fence));
     }
 
-    /// Each job has a new name, so only the core keeps a step from being submitted twice.
+    /// Creates a job, with a random step graph if `has_steps`. Each job has a new name, so only the core keeps a step
+    /// from being submitted twice.
     fn new_job(&mut self, has_steps: bool) -> Box<Job> {
         self.names += 1;
         let mut job =
@@ -180,7 +181,8 @@ impl TreeWorld {
         Box::new(job)
     }
 
-    /// As the real driver, the leader looks at a parent only when its revision has changed.
+    /// Decides the next actions for the parent runs. Like the real driver, the leader examines a parent only when its
+    /// revision has changed.
     fn decide(&mut self) {
         for (parent, revision) in self.state.steered_parents().collect::<Vec<_>>() {
             let graph = self.state.run(parent).and_then(|run| self.graphs.get(&*run.name));
@@ -206,7 +208,8 @@ impl TreeWorld {
         }
     }
 
-    /// A step is nested, reused, refused or a command.
+    /// Decides to submit the step at `position` of `parent`. At random, the step is a nested tree, a reused result, a
+    /// refused step or a command.
     fn step(&mut self, parent: RunId, position: u32) {
         let draw = self.random.below(10);
         let job = self.new_job(draw == 0 && self.state.trees().ancestors(parent).count() < 3);
@@ -219,7 +222,7 @@ impl TreeWorld {
         self.decided.push(TreeCommand::Step { parent, job, record, result });
     }
 
-    /// The planner may have seen any earlier state, so it asks for any run.
+    /// Applies a planned start of `run`. The planner may have seen any earlier state, so it may try to start any run.
     fn start(&mut self, run: RunId) {
         let slot = Slot { run, element: 0 };
         self.apply(Command::Plan(PlanCommand::Start { slot, node: NODE, devices: Devices::default() }));

@@ -10,7 +10,7 @@ pub enum SimulationVerdict {
     Crashed { message: String },
     /// After all faults ended, something did not finish in time.
     Stuck {
-        /// What is unfinished, and since when.
+        /// Descriptions of what is unfinished, and since when.
         what: Vec<String>,
     },
     /// A promise was broken.
@@ -18,7 +18,7 @@ pub enum SimulationVerdict {
 }
 
 impl SimulationVerdict {
-    /// Exit code of the process: 127 crashed, 128 stuck, 129 wrong.
+    /// Returns the process exit code for this verdict: 0 if kept, 127 if crashed, 128 if stuck, and 129 if wrong.
     pub fn exit_code(&self) -> i32 {
         match self {
             SimulationVerdict::Kept => 0,
@@ -32,7 +32,7 @@ impl SimulationVerdict {
         *self == SimulationVerdict::Kept
     }
 
-    /// Tells failures apart: the kind, and the title of the first check that failed.
+    /// Returns a text that identifies the failure: its kind, and the title of the first check that failed.
     pub fn signature(&self) -> String {
         let name = |lines: &[String]| {
             let first = lines.first().map_or("", String::as_str);

@@ -15,15 +15,15 @@ use tidegate_sim_base::Micros;
 /// A VM whose agent has started.
 pub(crate) struct RunningVm {
     pub(crate) agent: SimulatedAgent,
-    /// False while the VM reboots: it then receives nothing.
+    /// Whether the VM is on. `false` while it reboots, during which it receives nothing.
     pub(crate) on: bool,
-    /// While the VM is paused, messages wait in its inbox.
+    /// Whether the VM is paused. Messages then wait in `inbox`.
     pub(crate) paused: bool,
     pub(crate) inbox: Vec<ToVm>,
-    /// The provider will report the VM as failed right after its next report of an ended attempt.
+    /// Whether the provider will report the VM as failed right after the VM's next report of an ended attempt.
     pub(crate) condemned: bool,
     pub(crate) health: VmHealth,
-    /// Its GPUs, if it is a machine whose agent reports them.
+    /// The GPUs, if the VM is a machine whose agent reports them.
     pub(crate) gpus: Option<SimulatedGpus>,
     pub(crate) links: BTreeMap<u64, SimulatedLink>,
 }
@@ -41,11 +41,11 @@ impl<T> Default for LinkLane<T> {
     }
 }
 
-/// A link, as the agent's side knows it. Each end notices on its own that the link is broken.
+/// A link to a controller, as seen from the agent's side. Each end notices on its own that the link is broken.
 #[derive(Debug)]
 pub(crate) struct SimulatedLink {
     pub(crate) number: u64,
-    /// The number of starts of the controller when the link was made.
+    /// The controller's number of starts at the time the link was established.
     pub(crate) life: u32,
     pub(crate) missed: u32,
     pub(crate) up_lane: LinkLane<FromWorker>,

@@ -18,17 +18,17 @@ pub enum ClientAction {
         key: RequestKey,
         command: ClientCommand,
     },
-    /// Sends a command once the node of a machine, or the revision of a booking, has been filled in.
+    /// Sends a command after filling in the node of a machine, or the revision of a booking.
     Template { machine: String, command: ClientCommand },
-    /// Makes a linearizable read.
+    /// Performs a linearizable read.
     Read,
     /// Removes a controller, which is chosen when the request is made.
     Remove {
-        /// Seed for the choice.
+        /// The seed for choosing the controller to remove.
         dice: u64,
     },
     Transfer {
-        /// Seed for the choice.
+        /// The seed for choosing the controller to remove.
         dice: u64,
     },
 }
@@ -47,7 +47,7 @@ pub struct PlannedRequest {
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub struct WorkloadMix {
     pub clients: u64,
-    /// Least number of commands in the first phase. Reads and repeated requests are not counted.
+    /// Minimum number of commands in the first phase. Reads and repeated requests are not counted.
     pub commands: u64,
     pub pools: u64,
     /// Largest `max_instances` of a pool.
@@ -107,13 +107,13 @@ pub struct WorkloadMix {
     pub low_priority_pools: u64,
     /// Rate of actions that are reads.
     pub reads: u32,
-    /// Interval between the reads of a client that reads all the time; 0 for none.
+    /// Interval between the reads of the client that reads continuously, or 0 if there is no such client.
     pub watch_every: Micros,
     /// Rate of actions that change membership or leadership.
     pub membership: u32,
-    /// Rate of runs with which a hold, a change, a deletion or a drain comes along.
+    /// Rate of runs that are accompanied by a hold, a change, a deletion or a drain.
     pub controls: u32,
-    /// Whether each run that shares a node needs another amount of memory, as real ones do.
+    /// Whether each run that shares a node needs a different amount of memory, as real runs do.
     pub are_unlike: bool,
 }
 
@@ -175,7 +175,8 @@ impl WorkloadMix {
         }
     }
 
-    /// Draws how an attempt goes from its fencing number, so that it does not depend on when or where it runs.
+    /// Draws the course of an attempt from its fencing number, so that the course does not depend on when or where the
+    /// attempt runs.
     pub fn script(&self, seed: u64, assignment: &Assignment) -> AttemptScript {
         let Fence(number) = assignment.fence;
         let mut random = Random::stream(seed ^ number.wrapping_mul(0x9e37_79b9_7f4a_7c15), "fate");

@@ -40,7 +40,7 @@ use tidegate_scheduler::time::WallMicros;
 use tidegate_sim_base::Micros;
 use tidegate_sim_base::Random;
 
-/// Once a leader has led for this long, it must have seen to all that waits.
+/// The time after which a leader must have handled all waiting work.
 const STEADY: Micros = Micros::seconds(25);
 
 pub(crate) struct SimulatedWorld {
@@ -54,25 +54,26 @@ pub(crate) struct SimulatedWorld {
     pub(crate) reference: ReferenceReplica,
     pub(crate) log: SimulationLog,
     pub(crate) coverage: Coverage,
-    /// Broken promises; the simulation ends with the first.
+    /// The violated guarantees. The simulation ends with the first one.
     pub(crate) problems: Vec<String>,
-    /// Generator for all draws that no other part makes.
+    /// The random number generator for all draws that no other part makes.
     pub(crate) random: Random,
     pub(crate) planned: Vec<PlannedRequest>,
     /// Keys of the commands that clients sent in the first phase: each counts once.
     pub(crate) commands: BTreeSet<RequestKey>,
     pub(crate) faults: Vec<ScheduledFault>,
-    /// The last transfer of leadership: who led, when it was asked for, and whether a fault caused it.
+    /// The last transfer of leadership: the controller that was leader, the time of the request, and whether a fault
+    /// caused it.
     transferring: Option<(u64, Micros, bool)>,
-    /// Controllers to be replaced, their successors, and whether the old one was healthy.
+    /// The pending replacements, each as the old controller, its successor, and whether the old one was healthy.
     replacements: Vec<(u64, u64, bool)>,
-    /// Requests that a core must answer, and the controller of that core.
+    /// The requests to which a core still has to respond, each with the ID of that core's controller.
     calls: BTreeMap<ClientToken, (Call, u64)>,
-    /// The newest committed entry when a read began.
+    /// For each pending read, the index of the newest committed entry when the read began.
     read_floors: BTreeMap<ClientToken, u64>,
-    /// The newest request of the client that reads all the time.
+    /// The index of the newest request of the client that reads continuously.
     watched: Option<usize>,
-    /// The controller that answered each client last: the client asks it first.
+    /// The controller that last responded to each client. The client sends its next request there first.
     preferred: BTreeMap<SimulatedHost, u64>,
     /// The attempts whose progress the server has confirmed.
     confirmed: BTreeSet<Fence>,
@@ -84,14 +85,15 @@ pub(crate) struct SimulatedWorld {
     /// Some old messages between controllers, to be sent again.
     old_messages: VecDeque<PeerMessage>,
     pub(crate) vm_checker: VmsAreKnown,
-    /// Also looks in the first phase whether something is forgotten.
+    /// The scan for work that the leader has left undone, which also runs in the first phase.
     possible_work: PossibleWork,
     steady: Option<(u64, u32, Micros)>,
     /// The newest membership that any controller has applied.
     pub(crate) members: Members,
-    /// The newest three, oldest first.
+    /// The three newest memberships, oldest first.
     recent_members: Vec<Members>,
-    /// The second phase has begun: what still fails does so for ever, and no new fault begins.
+    /// Whether the second phase has begun. From then on, whatever still fails does so for ever, and no new fault
+    /// begins.
     pub(crate) healed: bool,
     /// The healed quorum, which must meet all demands.
     pub(crate) healed_quorum: BTreeSet<u64>,
@@ -167,7 +169,7 @@ impl SimulatedWorld {
         self.log.add_line(self.engine.now(), line);
     }
 
-    /// Handles events up to a moment, or until a promise is broken.
+    /// Handles events up to `end`, or until a guarantee is violated.
     pub(crate) fn run_until(&mut self, end: Micros) {
         while self.problems.is_empty() {
             let Some(event) = self.engine.next(end) else { return };
@@ -192,7 +194,7 @@ impl SimulatedWorld {
         }
     }
 
-    /// Checks and upkeep of each second.
+    /// Runs the checks and the upkeep that are due every second.
     fn second(&mut self) {
         let now = self.now();
         let leader = self.leader().map(|id| (id, self.controllers[&id].life));
@@ -211,7 +213,7 @@ impl SimulatedWorld {
         self.engine.after(Micros::seconds(1), ClusterEvent::Second);
     }
 
-    /// Under a leader that has led for a while, nothing may be forgotten, whatever fails.
+    /// Checks that a leader that has led for longer than `STEADY` leaves no possible work undone, whatever else fails.
     fn check_possible_work(&mut self, leader: Option<(u64, u32)>) {
         let now = self.now();
         // A leader stays for a while although the disks of its majority hang.
@@ -229,7 +231,8 @@ impl SimulatedWorld {
         }
     }
 
-    /// Looks for work that the leader could do; returns what it has left undone for too long.
+    /// Scans for work that the leader could do. Returns a description of work that it has left undone for too long, if
+    /// any.
     pub(crate) fn scan_possible_work(&self, scan: &mut PossibleWork) -> Option<String> {
         let leads = self.leader();
         let core = leads.and_then(|leader| Some((leader, self.controllers.get(&leader)?.core.as_ref()?)));
@@ -248,13 +251,15 @@ impl SimulatedWorld {
         scan.look(self.now(), self.reference.state(), &context)
     }
 
-    /// Returns what the leader's wall clock shows. That of the state stands still while nothing happens.
+    /// Returns the reading of the leader's wall clock, or the state's wall time if there is no leader. The state's wall
+    /// time does not advance while nothing happens.
     pub(crate) fn read_leader_wall(&self) -> WallMicros {
         self.leader()
             .map_or(self.reference.state().wall(), |id| self.controllers[&id].clock.moment(self.now()).wall)
     }
 
-    /// The leader among the running controllers; if several lead, the one of the latest term.
+    /// Returns the leader among the running controllers whose disks work. If several believe that they lead, returns
+    /// the one with the latest term.
     pub(crate) fn leader(&self) -> Option<u64> {
         let leading =
             self.controllers.iter().filter(|(_, controller)| controller.is_up() && controller.leads());

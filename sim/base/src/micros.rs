@@ -17,13 +17,13 @@ impl Micros {
         Micros(seconds * 1_000_000)
     }
 
-    /// The moment `span` later.
+    /// Returns the moment `span` after `self`, saturating on overflow.
     #[inline]
     pub fn after(self, span: Micros) -> Micros {
         Micros(self.0.saturating_add(span.0))
     }
 
-    /// Time since `earlier`; 0 if `earlier` is in the future.
+    /// Returns the time elapsed from `earlier` to `self`, or 0 if `earlier` is later than `self`.
     #[inline]
     pub fn since(self, earlier: Micros) -> Micros {
         Micros(self.0.saturating_sub(earlier.0))

@@ -3,7 +3,7 @@
 
 use std::ops::RangeInclusive;
 
-/// Probabilities are given in millionths.
+/// The denominator of probabilities, which are given in millionths.
 pub const MILLION: u32 = 1_000_000;
 
 #[derive(Clone, Debug)]
@@ -17,7 +17,8 @@ impl Random {
         Random { state: std::array::from_fn(|_| splitmix(&mut at)) }
     }
 
-    /// An independent generator for one part of the simulation: the draws of one part do not shift those of another.
+    /// Creates an independent generator for the part of the simulation called `name`, so that the draws of one part do
+    /// not shift those of another.
     pub fn stream(seed: u64, name: &str) -> Random {
         let name = name.bytes().fold(0xcbf2_9ce4_8422_2325, |hash: u64, byte| {
             (hash ^ u64::from(byte)).wrapping_mul(0x0000_0100_0000_01b3)
@@ -25,8 +26,8 @@ impl Random {
         Random::new(seed ^ name.rotate_left(17))
     }
 
-    /// An independent generator for one of many entities, such as a VM. `streams` is a number that was drawn for all of
-    /// them and for one purpose.
+    /// Creates an independent generator for one of many entities, such as a VM. `streams` is a random number that all
+    /// the entities share, drawn once for each purpose.
     pub fn for_entity(streams: u64, entity: u64) -> Random {
         // Not the step of splitmix, with which generators would repeat each other's numbers.
         Random::new(streams.wrapping_add(entity.wrapping_mul(0xd134_2543_de82_ef95)))
@@ -45,7 +46,7 @@ impl Random {
         result
     }
 
-    /// A uniform number below `end`; 0 if `end` is 0.
+    /// Returns a uniformly distributed number in `0..end`, or 0 if `end` is 0.
     pub fn below(&mut self, end: u64) -> u64 {
         // Lemire's method: the high half of a product. The few low halves that would cause a bias are drawn again.
         let reject = if end == 0 { 0 } else { end.wrapping_neg() % end };
@@ -57,14 +58,14 @@ impl Random {
         }
     }
 
-    /// A uniform number in `range`.
+    /// Returns a uniformly distributed number in `range`.
     pub fn between(&mut self, range: RangeInclusive<u64>) -> u64 {
         let low = *range.start();
         let high = *range.end();
         low + self.below(high.saturating_sub(low).saturating_add(1))
     }
 
-    /// A log-uniform number in `range`: each doubling is equally likely.
+    /// Returns a log-uniformly distributed number in `range`: each doubling is equally likely.
     pub fn scale(&mut self, range: RangeInclusive<u64>) -> u64 {
         let low = (*range.start()).max(1);
         let high = *range.end();
@@ -73,7 +74,7 @@ impl Random {
         self.between(floor..=floor.saturating_mul(2) - 1).clamp(low, high.max(low))
     }
 
-    /// True with a probability of `per_million` millionths.
+    /// Returns `true` with a probability of `per_million` millionths.
     pub fn chance(&mut self, per_million: u32) -> bool {
         per_million > 0 && self.below(u64::from(MILLION)) < u64::from(per_million)
     }
@@ -82,13 +83,13 @@ impl Random {
         self.next_u64() & 1 == 1
     }
 
-    /// An exponentially distributed number with this mean.
+    /// Returns an exponentially distributed number with the given `mean`.
     pub fn exponential(&mut self, mean: u64) -> u64 {
         let nats = negative_ln(self.next_u64() | 1);
         ((u128::from(mean) * u128::from(nats)) >> FRACTION) as u64
     }
 
-    /// A uniform choice; `None` if `from` is empty.
+    /// Returns a uniformly chosen element of `from`, or `None` if `from` is empty.
     pub fn pick<'a, T>(&mut self, from: &'a [T]) -> Option<&'a T> {
         let at = self.below(from.len() as u64) as usize;
         from.get(at)
@@ -114,8 +115,10 @@ const FRACTION: u32 = 32;
 /// The natural logarithm of 2, with 32 fractional bits.
 const LN_2: u64 = 2_977_044_472;
 
-/// `-ln(x / 2^64)` with 32 fractional bits. The standard library's logarithm differs between machines. This
-/// one squares the mantissa repeatedly, and takes a bit whenever the square reaches 2.
+/// Returns `-ln(x / 2^64)` as a fixed-point number with 32 fractional bits.
+///
+/// The standard library's logarithm differs between machines. This function instead squares the mantissa repeatedly,
+/// and sets a bit whenever the square reaches 2.
 fn negative_ln(x: u64) -> u64 {
     let zeros = x.leading_zeros();
     // In [1, 2), with 63 fractional bits.

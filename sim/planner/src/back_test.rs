@@ -1,4 +1,5 @@
-//! Compares what a simulation predicts with what had happened: the first thing that a reader should see of a plan.
+//! Compares a simulation's predictions with what really happened. This back-test is the first thing that the reader of
+//! a plan should see.
 
 use std::collections::BTreeMap;
 use std::sync::Arc;
@@ -14,39 +15,39 @@ mod nodes;
 
 pub use nodes::{ComparedAmount, ComparedNodes, RecordedNodes};
 
-/// Predicted starts are right if they are this near, in seconds.
+/// The maximum error, in seconds, at which a predicted start counts as correct.
 const NEAR: f64 = 2.0;
-/// A predicted wait is wrong if it is off by more than this part of the longer of the two waits.
+/// The maximum error of a correctly predicted wait, as a fraction of the longer of the recorded and the predicted wait.
 const WAIT_TOLERANCE: f64 = 0.25;
-/// A difference of fewer seconds is never wrong, because real starts take a moment.
+/// The error of a predicted wait, in seconds, that is always tolerated, because real starts take a moment.
 const MIN_WAIT_ERROR: f64 = 10.0;
 
-/// Waits that were recorded, and what a simulation made of the same jobs.
+/// A comparison of recorded waits with the waits that a simulation predicts for the same jobs.
 #[derive(Clone, Debug, PartialEq, Serialize)]
 pub struct BackTest {
-    /// Jobs whose true wait is known.
+    /// The number of jobs whose true wait is known.
     pub jobs: usize,
-    /// The part of the jobs that started within two seconds of the predicted moment, from 0 to 1.
+    /// The fraction of the jobs that started within two seconds of the predicted time, from 0 to 1.
     pub within_two_seconds: f64,
-    /// Half of the starts were predicted this well, in seconds.
+    /// The median absolute error of the predicted starts, in seconds.
     pub median_error: f64,
-    /// Nine of ten starts were predicted this well, in seconds.
+    /// The 90th percentile of the absolute error of the predicted starts, in seconds.
     pub p90_error: f64,
-    /// All pools together come first, without a name.
+    /// The comparison for each pool. The first entry has no name and covers all pools together.
     pub pools: Vec<ComparedWaits>,
-    /// Node hours and cost. Absent if the cluster has no record of them.
+    /// The comparison of node hours and cost, or `None` if the cluster has no record of them.
     #[serde(skip_serializing_if = "Option::is_none")]
     pub nodes: Option<ComparedNodes>,
 }
 
-/// Waits of the jobs of a pool, in seconds.
+/// The recorded and predicted waits of a pool's jobs, in seconds.
 #[derive(Clone, Debug, PartialEq, Serialize)]
 pub struct ComparedWaits {
     pub pool: Option<Arc<str>>,
     pub jobs: usize,
     pub happened: WaitFigures,
     pub predicted: WaitFigures,
-    /// Whether the mean and the 90th percentile are both predicted within a quarter, or within ten seconds.
+    /// Whether the mean and the 90th percentile are both predicted to within 25 % or ten seconds.
     pub holds: bool,
 }
 
@@ -58,7 +59,8 @@ pub struct WaitFigures {
 }
 
 impl BackTest {
-    /// Lists what the simulation got wrong, as sentences. Every report of a plan shows them.
+    /// Returns a sentence for each prediction that the simulation got wrong. Every report of a plan shows these
+    /// sentences.
     pub fn list_failures(&self) -> Vec<String> {
         let failed = || self.pools.iter().filter(|waits| !waits.holds);
         // All pools together say nothing new if one of them is to blame.
@@ -71,7 +73,7 @@ impl BackTest {
 }
 
 impl ComparedWaits {
-    /// Describes the recorded and the predicted waits, for a reader who must not rely on the latter.
+    /// Describes the recorded and the predicted waits, and warns the reader not to rely on the prediction.
     fn describe_failure(&self) -> String {
         let place = self.pool.as_ref().map(|pool| format!(" for pool {pool}")).unwrap_or_default();
         let [happened, predicted] = [self.happened, self.predicted]
@@ -83,7 +85,8 @@ impl ComparedWaits {
     }
 }
 
-/// `None` if the workload does not say how long any job had waited, or none of them has started in the simulation.
+/// Compares the waits recorded in `workload` with those simulated in `outcome`. Returns `None` if no job both has a
+/// recorded wait and started in the simulation.
 pub fn back_test(workload: &Workload, outcome: &ClusterOutcome) -> Option<BackTest> {
     let waits = |(job, simulated): (&WorkloadJob, &super::cluster::SimulatedJob)| {
         let predicted = simulated.outcome.started?.since(job.submitted).0 as f64 / 1e6;

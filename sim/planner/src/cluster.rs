@@ -1,7 +1,8 @@
-//! Simulates a workload on pools of VMs: the decisions are those of production's planner, in virtual time.
+//! Simulates a workload on pools of VMs in virtual time, with the production planner making the decisions.
 //!
-//! The planner sees only what users had requested. True run times end jobs, and the scenario says how long VMs boot, when
-//! the provider has none, and when it takes them away. Ends come before starts at each moment.
+//! The planner sees only what users had requested. Jobs end after their true run times. The scenario determines how
+//! long VMs take to boot, when the provider is out of stock, and when it evicts VMs. At each moment, ends are processed
+//! before starts.
 //!
 //! ```text
 //! simulation   lets jobs arrive, and steps the core

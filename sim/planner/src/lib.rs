@@ -1,4 +1,11 @@
-//! The capacity planner: simulates a workload in virtual time, and tells what it would need, wait and cost.
+//! The capacity planner: simulates a workload in virtual time, and reports the nodes that it would need, how long its
+//! jobs would wait, and what it would cost.
+//!
+//! The inputs are a `Workload`, which holds the jobs, and a `Scenario`, which describes the pools, quotas and prices.
+//! `cluster::simulate` runs the jobs through Tidegate's production planner with one seed and returns a
+//! `ClusterOutcome`. `study::simulate_cases` does so for several plans with the same seeds, and `summary` condenses the
+//! outcomes into a `SeedBand` for each figure. `question::answer` takes a `Question`, such as `p90 wait < 1h`, and
+//! searches over scenarios for an `Answer`. A `PlanReport` collects all results for output.
 //!
 //! ```text
 //! workload   jobs as people submitted them: read from traces, or drawn
@@ -12,7 +19,8 @@
 //! report     all of it as one value: JSON, CSV and a page
 //! ```
 //!
-//! Nothing here reads a file or a clock: callers pass readers, and the same input and seed give the same bytes everywhere.
+//! This crate opens no file and reads no clock: callers pass readers, and the same input and seed give the same bytes
+//! on every machine.
 
 pub mod back_test;
 pub mod cluster;

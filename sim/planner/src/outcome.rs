@@ -1,4 +1,4 @@
-//! What became of the jobs of a workload, and figures over all of them.
+//! The outcome of each job of a workload, and statistics over all jobs.
 
 pub mod figures;
 pub mod sample;
@@ -10,11 +10,11 @@ pub use usage::AmountOverTime;
 
 use tidegate_sim_base::Micros;
 
-/// What became of one job.
+/// The start and end times of one job in a simulation.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
 pub struct JobOutcome {
-    /// When the job started for the first time; `None` if it still waited at the end of the simulation.
+    /// The time at which the job first started, or `None` if it was still waiting at the end of the simulation.
     pub started: Option<Micros>,
-    /// When the job ended for good; `None` if it had not.
+    /// The time at which the job finally ended, or `None` if it had not ended by the end of the simulation.
     pub ended: Option<Micros>,
 }

@@ -1,7 +1,7 @@
-//! The schedulers of the literature, on a machine of identical processors.
+//! Reference scheduling policies from the literature, on a machine of identical processors.
 //!
-//! They are what Tidegate's own planner is compared with. They know neither pools, nodes, quotas nor evictions. A job
-//! takes its processors for as long as it runs, and is stopped when the time that its user had asked for is over.
+//! Tidegate's own planner is compared with these policies. They model no pools, nodes, quotas or evictions. A job holds
+//! its processors for as long as it runs, and is stopped when the time that its user requested is over.
 
 pub mod by_wait;
 pub mod conservative;
@@ -24,28 +24,30 @@ pub use scheduler::{Scheduler, simulate};
 use std::fmt;
 use std::str::FromStr;
 
-/// A reference policy. Shorter and longer are what users have asked for; only "EASY clairvoyant" knows better.
+/// A reference scheduling policy. "Shorter" and "longer" refer to the run times that users requested; only
+/// `EasyClairvoyant` knows the true ones.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord, Hash)]
 pub enum Policy {
     /// No job starts before one that was submitted earlier.
     FirstComeFirstServed,
     /// No job starts before a shorter one.
     ShortestFirst,
-    /// Jobs that have had little of the machine run first, and pause others for that.
+    /// Jobs that have received the least processor time run first, and pause other jobs if necessary.
     LeastAttainedService,
     /// First come first served, but later jobs may start if they do not delay the first one that waits.
     Easy,
-    /// EASY, in which shorter jobs pass the first one before longer ones.
+    /// EASY, but shorter jobs are backfilled before longer ones.
     EasyByShortest,
     /// EASY that knows how long jobs will really run, which no real scheduler does.
     EasyClairvoyant,
     /// Later jobs may start if they delay none of the earlier ones.
     Conservative,
-    /// Few processors, short and early first, by a formula that was found by regression.
+    /// Favours jobs that need few processors, are short and were submitted early, by a formula that was found by
+    /// regression.
     F1,
-    /// Long waits for short jobs count most, then processors.
+    /// Favours jobs that have waited long relative to their length and, less strongly, jobs that need many processors.
     Wfp3,
-    /// Long waits for short and narrow jobs count most.
+    /// Favours jobs that have waited long relative to their length and their number of processors.
     Unicep,
 }
 
@@ -63,7 +65,7 @@ impl Policy {
         Policy::Unicep,
     ];
 
-    /// Whether the policy uses true run times, which no scheduler knows.
+    /// Returns `true` if the policy uses true run times, which no real scheduler knows.
     pub fn sees_run_times(self) -> bool {
         self == Policy::EasyClairvoyant
     }
@@ -90,7 +92,7 @@ impl fmt::Display for Policy {
     }
 }
 
-/// No policy has this name.
+/// The error returned when parsing a name that no policy has.
 #[derive(Clone, Debug, PartialEq, Eq, thiserror::Error)]
 #[error("unknown policy `{0}`; choose from {names}", names = Policy::ALL.map(Policy::name).join(", "))]
 pub struct UnknownPolicy(pub String);
@@ -98,7 +100,7 @@ pub struct UnknownPolicy(pub String);
 impl FromStr for Policy {
     type Err = UnknownPolicy;
 
-    /// Capitals do not matter, and `-` or `_` may stand for a space.
+    /// Parses a policy name. Case is ignored, and `-` or `_` may stand for a space.
     fn from_str(text: &str) -> Result<Policy, UnknownPolicy> {
         let plain = text.trim().replace(['-', '_'], " ");
         let known = Policy::ALL.into_iter().find(|policy| policy.name().eq_ignore_ascii_case(&plain));

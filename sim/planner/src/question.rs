@@ -1,6 +1,7 @@
-//! Answers questions about a cluster: which sizes and pools, how many nodes, which quota, how to pay, and what it costs.
+//! Answers questions about a cluster: which sizes and pools, how many nodes, which quota, how to pay, and what it
+//! costs.
 //!
-//! A search simulates scenarios that differ in these, all with the same seeds.
+//! A search simulates scenarios that differ in these choices, all with the same seeds.
 //!
 //! ```text
 //! forms, target, duration, parse     what can be asked
@@ -72,12 +73,12 @@ pub use target::{JobsOf, Statistic, Target, TargetLimit};
 
 pub use super::summary::SeedBand;
 
-/// The cost of a month, from that of a week.
+/// Converts a cost per week into a cost per month.
 fn monthly(weekly: f64) -> f64 {
     weekly * weeks_in(Period::Month)
 }
 
-/// How many weeks a period has.
+/// Returns the length of `period` in weeks.
 fn weeks_in(period: Period) -> f64 {
     match period {
         Period::Day => 1.0 / 7.0,

@@ -1,4 +1,4 @@
-//! What a plan found, as one value. Programs get it as JSON or CSV, people as a page.
+//! The results of a plan as one value. Programs get the report as JSON or CSV, and people as an HTML page.
 
 mod chart;
 mod job_rows;
@@ -30,27 +30,28 @@ use super::summary::rate::OUTGROWN;
 #[derive(Clone, Debug, Serialize)]
 pub struct PlanReport {
     pub title: String,
-    /// `false` if the simulations were stopped early.
+    /// Whether the simulations ran to their end without being stopped.
     pub is_complete: bool,
     pub seeds: Vec<u64>,
     pub jobs: JobsPart,
-    /// What was predicted beside what had happened. Absent if the jobs have no history on these pools.
+    /// The comparison of predictions with what really happened, or `None` if the jobs have no history on these pools.
     #[serde(skip_serializing_if = "Option::is_none")]
     pub back_test: Option<BackTest>,
-    /// What was asked, and the answers.
+    /// The answers to the questions that were asked.
     #[serde(skip_serializing_if = "Vec::is_empty")]
     pub answers: Vec<Answer>,
-    /// The first one is what the others are compared with.
+    /// The simulated plans. The first one is the base with which the others are compared.
     pub plans: Vec<PlanPart>,
-    /// What a little more or less of each quota and pool would change.
+    /// The effect of slightly raising or lowering each quota and pool.
     #[serde(skip_serializing_if = "Vec::is_empty")]
     pub steps: Vec<StepPart>,
-    /// What was assumed, as sentences.
+    /// The assumptions behind the report, as sentences.
     pub assumptions: Vec<String>,
 }
 
 impl PlanReport {
-    /// Lists the plans of Tidegate's scheduler if any of them stops jobs, and otherwise none.
+    /// Returns the plans that were simulated by Tidegate's scheduler if any plan stops jobs, and otherwise an empty
+    /// list.
     pub fn list_plans_with_interruptions(&self) -> Vec<&PlanPart> {
         let has_stops =
             self.plans.iter().any(|plan| plan.figure(Figure::Stops).is_some_and(|stops| stops.p95 > 0.0));
@@ -63,7 +64,8 @@ impl PlanReport {
         self.plans.iter().filter(|plan| has_ranges && plan.reference.is_none()).collect()
     }
 
-    /// What the costs a week mean: once for each window, since variations may have other jobs.
+    /// Returns sentences that explain the weekly costs. Each cost window is described separately, since variations may
+    /// have different jobs.
     pub fn windows(&self) -> Vec<String> {
         let windows = || self.plans.iter().filter_map(|plan| Some((plan, plan.window.as_ref()?)));
         let Some((_, first)) = windows().next() else { return Vec::new() };

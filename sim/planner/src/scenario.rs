@@ -1,6 +1,8 @@
-//! What a simulation assumes about the cluster: its machines, quotas and prices, and what the provider does.
+//! The assumptions of a simulation about the cluster: its machines, quotas and prices, and the behaviour of the
+//! provider.
 //!
-//! Times are in milliseconds. Money is in millionths of a dollar. Each field has a default unless it says otherwise.
+//! Times are in milliseconds. Money is in millionths of a dollar. Each field has a default unless it is marked as
+//! required.
 
 use serde::{Deserialize, Serialize};
 use tidegate_scheduler::command::QueueOrder;
@@ -32,43 +34,48 @@ pub use run_quota::PlannedRunQuota;
 pub struct Scenario {
     /// The VM sizes of the pools, with their prices.
     pub sizes: Vec<PricedSize>,
-    /// At least one. A job goes to the pool that it names. If there is none of that name, it goes to the first pool of its
-    /// team that can hold it, or else to the first one without a team.
+    /// The pools; at least one is required. A job goes to the pool that it names. If no pool has that name, the job
+    /// goes to the first pool of its team that can hold it, or else to the first pool without a team.
     pub pools: Vec<PlannedPool>,
-    /// Limits in vCPU; what no quota names is unlimited.
+    /// The limits on the vCPUs of VMs. Anything that no quota covers is unlimited.
     pub quotas: Vec<PlannedQuota>,
     /// The weights of teams; 1 for each team that is not listed.
     pub teams: Vec<TeamWeight>,
-    /// Limits, guarantees, budgets and weights on what jobs hold; none when absent.
+    /// Limits, guarantees, budgets and weights on the resources that jobs hold. Empty by default.
     #[serde(skip_serializing_if = "Vec::is_empty")]
     pub run_quotas: Vec<PlannedRunQuota>,
-    /// The users who are exempt from the limits of pools; none when absent.
+    /// The users who are exempt from the limits of pools. Empty by default.
     #[serde(skip_serializing_if = "Vec::is_empty")]
     pub operators: Vec<String>,
-    /// Bookings and maintenance; none when absent.
+    /// Bookings and maintenance windows. Empty by default.
     #[serde(skip_serializing_if = "Vec::is_empty")]
     pub bookings: Vec<ScenarioBooking>,
-    /// Whether jobs may start where a booking will stop them. When absent, they may once they have a checkpoint.
+    /// Whether jobs may start on resources where a booking will stop them. If `None`, a job may do so once it has a
+    /// checkpoint.
     #[serde(skip_serializing_if = "Option::is_none")]
     pub crosses_bookings: Option<bool>,
     /// The jobs that can have any size in a range; none when absent.
     #[serde(skip_serializing_if = "Vec::is_empty")]
     pub elastic: Vec<ElasticJobs>,
-    /// How jobs save their work; when absent, a job that is stopped begins anew.
+    /// How jobs save their work. If `None`, a stopped job restarts from the beginning.
     pub checkpoints: Option<Checkpoints>,
-    /// Whether a job is stopped once the time is over that its user had requested; true when absent. If not, that time is
-    /// only what the scheduler expects.
+    /// Whether a job is stopped when its requested run time is over. Defaults to `true`. If `false`, the requested time
+    /// is only the scheduler's estimate.
     pub stops_at_requested: bool,
-    /// Everything happens at whole multiples of this time, and takes up to that much longer. The planner then decides less
-    /// often, which makes long simulations of large clusters much faster. When absent, a millisecond.
+    /// The time resolution. Every event happens at a whole multiple of this time, and so takes up to that much longer.
+    /// With a coarse resolution the planner decides less often, which makes long simulations of large clusters much
+    /// faster. Defaults to one millisecond.
     pub resolution: Millis,
-    /// When the simulation ends, counted from the beginning of the workload; when absent, after the last job.
+    /// The time at which the simulation ends, relative to the beginning of the workload. If `None`, it ends after the
+    /// last job.
     pub length: Option<Millis>,
-    /// Jobs that were submitted earlier than this are simulated but not judged; 0 when absent.
+    /// The end of the warm-up. Jobs that were submitted earlier are simulated, but left out of the figures. Defaults
+    /// to 0.
     pub warm_up: Millis,
-    /// The seeds of the simulations that are compared; the 20 from 1 on when absent.
+    /// The seeds of the simulations that are compared. Defaults to the seeds 1 to 20.
     pub seeds: Seeds,
-    /// Each seed submits each job up to this much later, so that no result hangs on a coincidence; 0 when absent.
+    /// The maximum random delay that each seed adds to each submission, so that no result depends on a coincidence.
+    /// Defaults to 0.
     pub shake: Millis,
 }
 
@@ -76,18 +83,19 @@ pub struct Scenario {
 #[derive(Clone, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
 #[serde(default, deny_unknown_fields)]
 pub struct Checkpoints {
-    /// The work between two checkpoints; when absent, jobs save nothing unless they are told to stop.
+    /// The amount of work between two checkpoints. If `None`, jobs save nothing unless they are asked to stop.
     pub interval: Option<Millis>,
-    /// How long a checkpoint takes, during which the job does not go on; 0 when absent.
+    /// The time that saving a checkpoint takes, during which the job makes no progress. Defaults to 0.
     pub cost: Millis,
-    /// Whether a job that is told to stop makes a checkpoint first, if its notice is long enough; false when absent.
+    /// Whether a job that is asked to stop first saves a checkpoint, if its notice is long enough. Defaults to `false`.
     pub on_notice: bool,
-    /// How long a job takes to load its checkpoint when it starts again; 0 when absent.
+    /// The time that a job takes to load its checkpoint when it restarts. Defaults to 0.
     pub restore: Millis,
 }
 
 impl Checkpoints {
-    /// What is assumed for recorded jobs if a policy depends on checkpoints. Their run times include the saving already.
+    /// The checkpoints that are assumed for recorded jobs if a policy depends on checkpoints. Saving costs nothing,
+    /// because recorded run times already include it.
     pub const ASSUMED: Checkpoints = Checkpoints {
         interval: Some(Millis::seconds(1800)),
         cost: Millis(0),
@@ -100,13 +108,13 @@ impl Checkpoints {
                                   that save none never yield or move, so the real gain may be smaller.";
 }
 
-/// The seeds of the simulations, which follow each other.
+/// A range of consecutive seeds for simulations.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, Serialize, Deserialize)]
 #[serde(default, deny_unknown_fields)]
 pub struct Seeds {
-    /// 1 when absent.
+    /// The first seed. Defaults to 1.
     pub first: u64,
-    /// 20 when absent.
+    /// The number of seeds. Defaults to 20.
     pub count: u32,
 }
 
@@ -146,33 +154,35 @@ impl Seeds {
 }
 
 impl Scenario {
-    /// The first moment at or after this one at which events happen.
+    /// Rounds `at` up to the next multiple of `resolution`, the first moment at which an event can happen.
     pub(super) fn next_multiple(&self, at: Millis) -> Millis {
         Millis(at.0.checked_next_multiple_of(self.resolution.0).unwrap_or(u64::MAX))
     }
 
-    /// How many VMs of a pool fit into the narrowest of its quotas, if no other pool has any. `None` without a quota.
+    /// Returns how many VMs of `pool` fit into the lowest of its quotas if no other pool has any VMs. Returns `None` if
+    /// no quota applies.
     pub(super) fn within_quota(&self, pool: &PlannedPool, size: &PricedSize) -> Option<u64> {
         let quotas = self.quotas.iter().filter(|quota| quota.counts(pool, size));
         quotas.map(|quota| (quota.vcpu + quota.borrow) / u64::from(size.capacity.vcpu.max(1))).min()
     }
 
-    /// Whether a search may choose the nodes of a pool. Machines that are paid for stay as they are, unless there are no
-    /// others. The server's own machine always does, and so do machines that are listed.
+    /// Returns `true` if a search may choose the number of nodes of `pool`. Pools that are already paid for are fixed,
+    /// unless there are no other pools. The server's own machine and pools with listed machines are always fixed.
     pub(super) fn can_resize(&self, pool: &PlannedPool) -> bool {
         pool.size != THIS_MACHINE
             && !pool.has_machines()
             && (!pool.is_paid || self.pools.iter().all(|pool| pool.is_paid))
     }
 
-    /// The pool with no more nodes than its quotas allow.
+    /// Returns a copy of `pool` with `max_nodes` capped at what its quotas allow.
     pub(super) fn limit_by_quota(&self, pool: &PlannedPool) -> PlannedPool {
         let allowed = self.size(&pool.size).and_then(|size| self.within_quota(pool, size));
         let allowed = allowed.and_then(|nodes| u32::try_from(nodes).ok()).unwrap_or(u32::MAX);
         PlannedPool { max_nodes: pool.max_nodes.min(allowed), ..pool.clone() }
     }
 
-    /// The number of the pool that a question names. `this-machine` is the server's own machine, whatever its pool is called.
+    /// Returns the index of the pool called `name`, if any. `this-machine` refers to the server's own machine, whatever
+    /// its pool is called.
     pub(super) fn find_pool(&self, name: &str) -> Option<usize> {
         let named = self.pools.iter().position(|pool| pool.name == name);
         named.or_else(|| self.pools.iter().position(|pool| name == THIS_MACHINE && pool.size == name))
@@ -184,7 +194,7 @@ impl Scenario {
             || self.pools.iter().any(|pool| pool.order == QueueOrder::People || pool.has_rules())
     }
 
-    /// Returns whether the core must know who submits each job. Simulations are faster if it need not.
+    /// Returns whether the core must know who submits each job. Simulations are faster without that information.
     pub(crate) fn needs_owners(&self) -> bool {
         self.has_rules_for_users()
             || !self.bookings.is_empty()
@@ -198,7 +208,7 @@ impl Scenario {
             || self.pools.iter().any(|pool| pool.options.yield_after.is_some() || pool.options.defragments)
     }
 
-    /// The size with this name.
+    /// Returns the size called `name`, or `None` if the scenario has no such size.
     pub fn size(&self, name: &str) -> Option<&PricedSize> {
         self.sizes.iter().find(|size| size.name == name)
     }

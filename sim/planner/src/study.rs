@@ -1,6 +1,7 @@
-//! Simulates the same jobs under several plans and by several schedulers, with the same seeds.
+//! Simulates the same jobs under several plans and with several schedulers, using the same seeds.
 //!
-//! All plans of a seed come before the next seed, so that a study that is stopped early still compares like with like.
+//! All plans are simulated with one seed before the next seed starts, so that a study that is stopped early still
+//! compares like with like.
 
 use std::borrow::Cow;
 use std::fmt;
@@ -28,7 +29,7 @@ pub use steps::steps;
 pub use supply::PoolSupply;
 pub use time_limits::MissingTimeLimits;
 
-/// Jobs under one plan.
+/// One case of a study: a source of jobs, a scenario, and the scheduler that simulates them.
 #[derive(Clone, Debug)]
 pub struct Case {
     pub name: String,
@@ -37,10 +38,10 @@ pub struct Case {
     pub jobs: Jobs,
 }
 
-/// The scheduler that made a figure.
+/// The scheduler with which a case is simulated.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub enum SimulatedBy {
-    /// The code that decides in production.
+    /// Tidegate's production planner.
     Tidegate,
     Reference(Policy),
 }
@@ -61,7 +62,7 @@ impl fmt::Display for SimulatedBy {
 #[derive(Clone, Debug)]
 pub struct Jobs {
     pub source: StudyWorkload,
-    /// Load in percent of the source.
+    /// The load to simulate, in percent of the source's load.
     pub load: u32,
 }
 
@@ -69,17 +70,17 @@ pub struct Jobs {
 pub enum StudyWorkload {
     /// The same jobs for each seed.
     Trace(Arc<Workload>),
-    /// Each seed draws other jobs.
+    /// A generator from which each seed draws different jobs.
     Drawn(Arc<Generator>),
 }
 
 impl Jobs {
-    /// Returns whether each seed simulates other jobs.
+    /// Returns whether each seed simulates different jobs.
     pub(crate) fn differ_by_seed(&self) -> bool {
         self.load != 100 || matches!(self.source, StudyWorkload::Drawn(_))
     }
 
-    /// The jobs that this seed simulates.
+    /// Returns the workload that `seed` simulates, scaled to `load`.
     pub fn for_seed(&self, seed: u64) -> Result<Cow<'_, Workload>, GeneratorError> {
         let jobs = match &self.source {
             StudyWorkload::Trace(workload) => Cow::Borrowed(&**workload),
@@ -89,17 +90,18 @@ impl Jobs {
     }
 }
 
-/// What the simulations of a case gave.
+/// The results of all simulations of one case.
 #[derive(Clone, Debug)]
 pub struct Simulated {
     pub seeds: Vec<u64>,
-    /// In the order of the seeds.
+    /// The figures of each simulation, in the order of `seeds`.
     pub figures: Vec<SimulationFigures>,
-    /// Nodes and demand over time with the first seed. Reference policies have no pools.
+    /// The nodes and demand of each pool over time, with the first seed. Empty for reference policies, which have no
+    /// pools.
     pub supply: Vec<PoolSupply>,
-    /// The time that the costs of the first seed are for. Reference policies have no costs.
+    /// The cost window of the first seed. `None` for reference policies, which have no costs.
     pub window: Option<CostWindow>,
-    /// Whether the simulations came to their end.
+    /// Whether the simulations ran to their end without being stopped.
     pub is_complete: bool,
 }
 
@@ -111,7 +113,8 @@ pub enum StudyError {
     Jobs(#[from] GeneratorError),
 }
 
-/// Called now and then with the part that is done, from 0 to 1. `Break` ends the study early.
+/// A progress callback that is called periodically with the completed fraction, from 0 to 1. Returning `Break` ends the
+/// study early.
 pub type StudyWatch<'a> = &'a (dyn Fn(f64) -> ControlFlow<()> + Sync);
 
 struct OneSimulation {
@@ -121,10 +124,10 @@ struct OneSimulation {
     is_complete: bool,
 }
 
-/// Simulates each case with each seed, on several threads. The results do not depend on their number.
+/// Simulates each case with each seed, on up to `threads` threads. The results do not depend on the number of threads.
 ///
-/// If `watch` breaks, only seeds that every case has simulated to the end count. If there are none, the first seed counts as far
-/// as it came.
+/// If `watch` returns `Break`, only the seeds that every case has simulated to the end count. If there are none, the
+/// partial results of the first seed are returned.
 ///
 /// # Errors
 /// The first case that cannot be simulated.

@@ -1,4 +1,5 @@
-//! Figures of one simulation, and of several with different seeds: always a band, never one number.
+//! The figures of one simulation, and of several simulations with different seeds. A result over seeds is always a
+//! band, never a single number.
 
 mod band;
 mod change;
@@ -27,7 +28,8 @@ pub type SimulationFigures = BTreeMap<Group, BTreeMap<Figure, Measured<f64>>>;
 /// Figures by group, over seeds.
 pub type Bands = BTreeMap<Group, BTreeMap<Figure, SeedBand>>;
 
-/// The band of each figure over several simulations. A figure that a simulation lacks has no band: the others would not stand for all.
+/// Returns the band of each figure over `simulations`. A figure that is missing from any simulation gets no band,
+/// because the remaining ones would not be representative.
 pub fn bands(simulations: &[SimulationFigures]) -> Bands {
     let Some(first) = simulations.first() else { return Bands::new() };
     let band = |group: &Group, figure: Figure| {

@@ -29,19 +29,20 @@ pub use trace::{
 #[derive(Clone, Debug, Default, PartialEq)]
 pub struct Workload {
     pub jobs: Vec<WorkloadJob>,
-    /// The date of moment 0, if the trace has dates.
+    /// The date of time 0, or `None` if the trace has no dates.
     pub begins: Option<WallMicros>,
-    /// For how long jobs were drawn. A trace does not say for how long it was recorded.
+    /// The period for which jobs were generated. `None` for a trace, which does not state for how long it was recorded.
     pub drawn_for: Option<Micros>,
-    /// The jobs are those of the span of a cluster's history that its user has asked about.
+    /// Whether the jobs come from a period of a cluster's history that the user has selected.
     pub is_history: bool,
-    /// Number of processors of the machine that the trace was recorded on, if the trace says it.
+    /// The number of processors of the machine on which the trace was recorded, if the trace states it.
     pub cpus: Option<u32>,
-    /// What became of each row of the trace.
+    /// The counts of trace rows that were used, repaired or left out.
     pub rows: RowCounts,
-    /// What a reader of the plan must know about these jobs: assumptions where the trace says nothing, as sentences.
+    /// Sentences that a reader of the plan must know about these jobs, such as assumptions made where the trace has no
+    /// data.
     pub notes: Vec<String>,
-    /// How the trace was understood.
+    /// How the trace was interpreted.
     pub reading: reading::TraceReading,
 }
 
@@ -50,53 +51,56 @@ pub struct Workload {
 pub struct WorkloadJob {
     /// The job's name or number in the trace.
     pub name: Arc<str>,
-    /// Since the beginning of the workload.
+    /// The submission time, relative to the beginning of the workload.
     pub submitted: Micros,
-    /// Instances of a distributed job: all of them start, or none.
+    /// The number of instances. The instances of a distributed job either all start or none does.
     pub instances: u32,
     /// The sizes that the job may have instead, if it was submitted as an elastic run.
     pub range: Option<ElasticRange>,
-    /// What each instance needs.
+    /// The resources that each instance needs.
     pub needs: Resources,
-    /// The model of its GPUs, in the [spelling of the catalogue](tidegate_scheduler::gpu_model::canonical).
+    /// The model of the job's GPUs, if known, in the [spelling of the
+    /// catalogue](tidegate_scheduler::gpu_model::canonical).
     pub gpu_model: Option<Arc<str>>,
-    /// The memory that each of its GPUs must have, or 0 if any will do. Only a pool of machines heeds it.
+    /// The memory that each of the job's GPUs must have, or 0 if any amount will do. Only a pool of machines enforces
+    /// it.
     pub gpu_memory_mib: u64,
-    /// Each instance gets a node of its own, of any size. `needs` is then empty.
+    /// Whether each instance gets a whole node of any size. `needs` is then empty.
     pub whole_node: bool,
-    /// How long the job may run, as its user has said. No scheduler sees more than this. Only in Tidegate's own history
-    /// is it an expectation, which a job may exceed.
+    /// The time limit that the job's user requested, if any. Schedulers see only this, not `runs`. In Tidegate's own
+    /// history it is an expected time instead, which a job may exceed.
     pub requested: Option<Micros>,
     /// How long the job really runs.
     pub runs: Micros,
     pub user: Option<Arc<str>>,
     /// The account, group or virtual cluster that the job is charged to.
     pub team: Option<Arc<str>>,
-    /// The pool, partition or queue that the user asked for.
+    /// The pool, partition or queue that the user requested.
     pub pool: Option<Arc<str>>,
-    /// The class of the pool, or Slurm's QOS, that the user asked for.
+    /// The class of the pool, or Slurm's QOS, that the user requested.
     pub class: Option<Arc<str>>,
-    /// From 0 to 100; more urgent jobs have more.
+    /// The priority from 0 to 100, if the job has one. Higher values are more urgent.
     pub priority: Option<u8>,
     /// Whether the job must never be stopped for another one.
     pub is_protected: bool,
-    /// How long the job waited when the trace was recorded.
+    /// The time that the job really waited, if the trace records it.
     pub waited: Option<Micros>,
 }
 
 impl WorkloadJob {
-    /// Processors, if each instance needs one and nothing else matters. A node of its own counts as one.
+    /// Returns the total number of processors that the job's instances need, ignoring all other resources. An instance
+    /// that takes a whole node counts as one processor.
     pub fn cpus(&self) -> u32 {
         let each = if self.whole_node { 1 } else { self.needs.vcpu };
         self.instances.saturating_mul(each)
     }
 
-    /// Microseconds that the job occupies processors, summed over them.
+    /// Returns the job's work in processor-microseconds: its number of processors times its run time.
     pub fn work(&self) -> u128 {
         u128::from(self.cpus()) * u128::from(self.runs.0)
     }
 
-    /// How long the job runs if it is stopped when the time that its user has asked for is over.
+    /// Returns the job's run time, capped at the time that its user requested.
     pub fn runs_within_limit(&self) -> Micros {
         self.requested.map_or(self.runs, |limit| self.runs.min(limit))
     }

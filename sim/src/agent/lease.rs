@@ -1,5 +1,5 @@
-//! The lease of a machine that joined, as a real agent and its keeper keep it. Commands use all the time that they get: they are
-//! frozen at the end if the lease names them, and killed otherwise.
+//! Simulates how a real agent and its keeper maintain the lease of a machine that joined. Commands use all the time
+//! that they get: when the lease ends, they are frozen if the lease names them, and killed otherwise.
 
 use super::{AgentAction, SimulatedAgent, SimulatedAttempt};
 use tidegate_scheduler::command::OnDisconnect;
@@ -8,14 +8,14 @@ use tidegate_scheduler::message::{FromWorker, Phase};
 use tidegate_scheduler::time::Millis;
 use tidegate_sim_base::Micros;
 
-/// The part of `lost_after` that is left at the end.
+/// The divisor of the safety margin: a lease ends `lost_after / MARGIN` before `lost_after` has elapsed.
 const MARGIN: u64 = 20;
-/// The part of `lost_after` before the end in which no attempt begins.
+/// The divisor of the period before a lease's end in which no attempt begins: `lost_after / GRACE`.
 const GRACE: u64 = 4;
 
 #[derive(Clone, Copy, Debug)]
 pub(super) struct MachineLease {
-    /// When the last process is killed.
+    /// The time at which the lease ends and the last process is killed.
     pub(super) end: Micros,
     last_start: Micros,
 }
@@ -27,17 +27,18 @@ impl SimulatedAgent {
         needs.map(|(fence, _)| *fence)
     }
 
-    /// Whether leased attempts may begin.
+    /// Returns `true` if the agent has a lease under which attempts may begin at `now`.
     pub(super) fn has_lease(&self, now: Micros) -> bool {
         self.knows_lease && self.lease.is_some_and(|lease| now < lease.last_start)
     }
 
-    /// How often an attempt was thawed.
+    /// Returns the number of times that the agent has thawed an attempt.
     pub fn thaws(&self) -> u64 {
         self.thaws
     }
 
-    /// Freezes or ends a leased attempt at the end of the lease, or if it is only now prepared and there is none.
+    /// Freezes or ends the leased attempt `fence` if the lease is over. Also ends the attempt if it has just been
+    /// prepared and there is no lease under which it could begin.
     pub(super) fn end_with_lease(&mut self, now: Micros, fence: Fence) {
         let is_over = self.lease.is_some_and(|lease| now >= lease.end);
         let has_lease = self.has_lease(now);
@@ -58,7 +59,7 @@ impl SimulatedAgent {
         }
     }
 
-    /// A request for a new lease, if an attempt needs one.
+    /// Returns a request to renew the lease, or `None` if no attempt needs one.
     pub(super) fn lease_request(&self, now: Micros) -> Option<FromWorker> {
         self.leased().next().map(|_| FromWorker::Renew { sent: Millis(now.0 / 1000) })
     }

@@ -6,10 +6,10 @@ use tidegate_scheduler::stall::{StallKind, StallReport};
 use tidegate_scheduler::time::Millis;
 use tidegate_sim_base::Micros;
 
-/// How long an attempt stands still before its agent says so.
+/// The time for which an attempt must be stalled before its agent reports the stall.
 const NOTICED_AFTER: Micros = Micros::seconds(2);
 
-/// When an attempt stands still, counted from the start of its command.
+/// The period in which an attempt is stalled, relative to the start of its command.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub struct ScriptedStall {
     pub kind: StallKind,
@@ -29,8 +29,8 @@ impl SimulatedAgent {
         reports.collect()
     }
 
-    /// The report, if a stall has begun or ended, or if the leader is new. An agent that has never seen a stall sends none,
-    /// like one of an earlier release.
+    /// Returns a stall report if a stall has begun or ended, or if the leader is new. An agent that has never seen a
+    /// stall sends no report, like an agent of an earlier release.
     pub(super) fn report_stalls(&mut self, now: Micros, is_new_leader: bool) -> Option<FromWorker> {
         let stalls = self.stalls(now);
         let fences: Vec<_> = stalls.iter().map(|stall| stall.fence).collect();

@@ -1,4 +1,5 @@
-//! Promises to the holders of bookings, and to the runs that make way for them. All go by the wall clock of the leader.
+//! Checks the guarantees for the holders of bookings, and for the runs that are displaced for them. All are judged by
+//! the leader's wall clock.
 
 pub(super) mod booked_gpus_work;
 pub(super) mod bookings_are_cleared;

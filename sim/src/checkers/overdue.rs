@@ -1,4 +1,4 @@
-//! Watches for decisions that the planner owes at a moment on the wall clock.
+//! Detects planner decisions that were due at some wall-clock time and are overdue.
 
 use super::AppliedEntry;
 use std::collections::BTreeMap;
@@ -6,9 +6,11 @@ use tidegate_scheduler::time::Millis;
 
 /// How late a decision may be while the wall clock keeps pace with the cluster's time.
 const TOLERANCE: Millis = Millis::seconds(2);
-/// How late it may be otherwise. A leader notices a step of its wall clock only with its next regular pass.
+/// How late a decision may be after the wall clock has jumped or drifted. A leader notices such a step only in its next
+/// regular pass.
 const TOLERANCE_AFTER_STEP: Millis = Millis::seconds(12);
-/// A leader that was held up plans late through no fault of its own, so this many passes must also have missed the decision.
+/// The number of passes that may miss a decision before it counts as overdue. Time alone is not enough, because a
+/// leader that was held up plans late through no fault of its own.
 const MISSED_PASSES: u32 = 3;
 
 /// Returns whether the wall clock has jumped or drifted against the cluster's time since the entry before.
@@ -19,13 +21,14 @@ pub(super) fn is_clock_step(at: &AppliedEntry<'_>) -> bool {
 
 #[derive(Default)]
 pub(super) struct OverdueDecisions {
-    /// Since when each decision has been owed, and how many passes have missed it.
+    /// For each due decision, the time since which it has been due and the number of passes that have missed it.
     owed: BTreeMap<String, (Millis, u32)>,
     last_step: Millis,
 }
 
 impl OverdueDecisions {
-    /// Takes the descriptions of the decisions that the pass of this entry owed and did not make. Returns one that is overdue.
+    /// Records `owed`, the descriptions of the decisions that were due in the pass of entry `at` but were not made.
+    /// Returns a description of one that is overdue, if any.
     pub(super) fn find(&mut self, at: &AppliedEntry<'_>, owed: Vec<String>) -> Option<String> {
         let (now, earlier) = (at.after.now(), std::mem::take(&mut self.owed));
         if at.silent.is_none() || is_clock_step(at) {

@@ -1,4 +1,4 @@
-//! Promises about which run starts, stops or moves, and where.
+//! Checks the guarantees about which run starts, stops or moves, and where.
 
 pub(super) mod allocations_fit;
 pub(super) mod backfill_delays_nothing;

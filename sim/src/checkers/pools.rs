@@ -1,4 +1,4 @@
-//! Promises about pools, their nodes and their VMs.
+//! Checks the guarantees about pools, their nodes and their VMs.
 
 pub(super) mod back_off_ends;
 pub(crate) mod failing_nodes_are_set_aside;

@@ -1,4 +1,4 @@
-//! Promises about quota, budgets, limits and usage.
+//! Checks the guarantees about quota, budgets, limits and usage.
 
 pub(super) mod budgets_restart;
 pub(super) mod limits_are_kept;

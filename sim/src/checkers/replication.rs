@@ -1,4 +1,4 @@
-//! Promises about the log and the replicated state.
+//! Checks the guarantees about the log and the replicated state.
 
 pub(crate) mod acknowledged_is_visible;
 pub(crate) mod committed_is_durable;

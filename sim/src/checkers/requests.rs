@@ -1,6 +1,6 @@
-//! S16: the clients' own account of their requests, kept from the committed requests alone. The effect of a
-//! request is read off the states before and after it, and must stay until another request changes it. The
-//! answers and reads of clients must agree with this account.
+//! S16: keeps an independent record of the clients' requests, built from the committed requests alone. The effect of a
+//! request is derived from the states before and after it, and must persist until another request changes it. The
+//! responses and reads of clients must agree with this record.
 
 mod assets;
 mod bookings;
@@ -103,7 +103,8 @@ impl Requests {
         self.note(key, index, command, effect);
     }
 
-    /// Whether the request must do nothing: its key was used before, or its run exists.
+    /// Returns `true` if the request is a repeat and must have no effect: its `key` was used before, or its run already
+    /// exists.
     fn is_repeated(&self, key: Option<RequestKey>, command: &ClientCommand, before: &State) -> bool {
         if let Some(submit) = command.submission() {
             // The key of a submission is the run's name.
@@ -115,8 +116,8 @@ impl Requests {
         })
     }
 
-    /// Notes runs that were cancelled along with the request, because a run that they depend on did not
-    /// end as required.
+    /// Records the runs that were cancelled along with the request, because a run that they depend on did not end as
+    /// required.
     fn note_canceled_dependents(&mut self, before: &State, after: &State) {
         let waited = before.runs().iter().filter(|(_, run)| run.pending > 0);
         for (id, run) in waited.filter(|(id, _)| after.run(*id).is_some_and(|run| run.ended.is_some())) {
@@ -136,7 +137,7 @@ impl Requests {
         }
     }
 
-    /// Notes what was asked for: it must hold from now on.
+    /// Records the `effect` of `command`, which must hold from now on.
     fn note_effect(&mut self, index: u64, command: &ClientCommand, effect: RequestEffect, before: &State) {
         if let (Some((key, allowance)), RequestEffect::Set) =
             (sharing::find_run_allowance(command, before), effect)
@@ -201,7 +202,7 @@ impl Requests {
         }
     }
 
-    /// Checks all changes in an entry that no client asked for.
+    /// Checks all changes in an entry that no client requested.
     fn check_unrequested_changes(
         &mut self,
         index: u64,
@@ -245,7 +246,7 @@ impl Requests {
         self.requested.allow_removals(entry, after);
     }
 
-    /// Checks an answer that a client received.
+    /// Checks the `response` that a client received for `command` against the committed requests with the same `key`.
     pub(crate) fn check_response(
         &self,
         key: RequestKey,
@@ -297,8 +298,9 @@ impl Requests {
     }
 }
 
-/// Whether the log has the request of a client. While some controllers run an older release, the settings of
-/// a run are left out, and an environment is logged by the commands of that release.
+/// Returns `true` if the `logged` command corresponds to the one that the client `requested`. While some controllers
+/// run an older release, the settings of a run are left out, and an environment is logged with the commands of that
+/// release.
 fn is_same(logged: &ClientCommand, requested: &ClientCommand) -> bool {
     match (logged.submission(), requested.submission()) {
         (Some(logged), Some(requested)) => logged == requested,

@@ -1,4 +1,4 @@
-//! Promises about the life cycle of runs and their attempts.
+//! Checks the guarantees about the life cycle of runs and their attempts.
 
 pub(super) mod attempts_are_numbered;
 pub(super) mod cancels_are_final;

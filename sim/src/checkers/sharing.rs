@@ -1,4 +1,4 @@
-//! Promises to the teams and people who share a pool.
+//! Checks the guarantees for the teams and people who share a pool.
 
 pub(super) mod gpus_keep_their_cpus;
 pub(super) mod guarantees_hold;

@@ -5,12 +5,12 @@ use tidegate_scheduler::consensus::SnapshotPoint;
 use tidegate_scheduler::sorting::CompactSort;
 use tidegate_sim_base::Random;
 
-/// The newest snapshot, and the one before it in case the newest is damaged.
+/// The number of snapshots that are kept: the newest, and the one before it in case the newest is damaged.
 const KEPT: usize = 2;
 
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub enum SnapshotFlaw {
-    /// The end is missing.
+    /// The end of the snapshot is missing.
     Truncated,
     /// A bit was flipped.
     BitFlipped,
@@ -20,11 +20,11 @@ pub enum SnapshotFlaw {
 
 #[derive(Clone, Debug)]
 pub struct StoredSnapshot {
-    /// The position in the log.
+    /// The snapshot's position in the log.
     pub point: SnapshotPoint,
     /// The bytes that can be read; they may be damaged.
     pub image: Vec<u8>,
-    /// Length and checksum of what was written.
+    /// The length in bytes of what was written. `sum` is its checksum.
     len: usize,
     sum: u64,
 }
@@ -34,7 +34,7 @@ pub struct StoredSnapshot {
 pub struct DamagedSnapshot {
     /// The bytes that can be read.
     pub image: Vec<u8>,
-    /// Whether the end is missing.
+    /// Whether the end of the snapshot is missing.
     pub cut_short: bool,
 }
 
@@ -43,13 +43,13 @@ impl StoredSnapshot {
         StoredSnapshot { len: image.len(), sum: checksum(&image), point, image }
     }
 
-    /// Whether the bytes are those that were written.
+    /// Returns `true` if the bytes still have the length and checksum with which they were written.
     pub fn is_whole(&self) -> bool {
         self.image.len() == self.len && checksum(&self.image) == self.sum
     }
 }
 
-/// The FNV-1a hash.
+/// Returns the FNV-1a hash of `bytes`.
 fn checksum(bytes: &[u8]) -> u64 {
     let mix = |sum: u64, byte: &u8| (sum ^ u64::from(*byte)).wrapping_mul(0x0000_0100_0000_01b3);
     bytes.iter().fold(0xcbf2_9ce4_8422_2325, mix)

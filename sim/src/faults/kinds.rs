@@ -1,9 +1,9 @@
 //! The kinds of faults.
 //!
-//! Disk faults damage or delete synced data of a minority at a time, and the next start finds the damage. A
-//! disk that reports a sync as done, and then loses the end of the log without a trace, is not among them: a
-//! controller cannot tell this from a write that a crash cut short, so the majority that counted on the write
-//! never existed. Neither Raft nor anything else that stores data once can cope with such a disk.
+//! Disk faults damage or delete synced data of a minority at a time, and the next start finds the damage. No fault
+//! makes a disk report a sync as done and then lose the end of the log without a trace. A controller cannot distinguish
+//! that from a write that a crash cut short, so the majority that counted on the write never existed. Neither Raft nor
+//! anything else that stores data once can cope with such a disk.
 
 use tidegate_sim_base::Micros;
 
@@ -27,17 +27,17 @@ macro_rules! kinds {
         impl FaultKind {
             pub const ALL: &[FaultKind] = &[$(FaultKind::$name,)*];
 
-            /// The name in options and logs.
+            /// Returns the name of this kind in options and logs.
             pub fn name(self) -> &'static str {
                 match self { $(FaultKind::$name => $word,)* }
             }
 
-            /// When faults of this kind happen.
+            /// Returns when faults of this kind happen.
             pub fn timing(self) -> FaultTiming {
                 match self { $(FaultKind::$name => FaultTiming::$how,)* }
             }
 
-            /// The longest time that a fault of this kind lasts.
+            /// Returns the maximum duration of a fault of this kind.
             pub fn max_span(self) -> Micros {
                 match self { $(FaultKind::$name => Micros::seconds($longest),)* }
             }
@@ -70,9 +70,9 @@ kinds! {
     Isolate = "net.isolate", AtMoments, 60;
     /// The leader is cut off.
     IsolateLeader = "net.isolate-leader", AtMoments, 60;
-    /// The requests of a client, or the answers to it, are lost.
+    /// The requests of a client, or the responses to it, are lost.
     HalfOpenClient = "net.half-open-client", AtMoments, 30;
-    /// An agent reaches no controller, and its attempts go on.
+    /// An agent reaches no controller, and its attempts keep running.
     Zombie = "worker.zombie", AtMoments, 180;
     /// An agent loses only the link to the leader.
     LoseLeaderLink = "worker.lose-leader-link", AtMoments, 30;
@@ -106,7 +106,7 @@ kinds! {
     Pause = "process.pause", AtMoments, 600;
     /// The leader is paused.
     PauseLeader = "process.pause-leader", AtMoments, 60;
-    /// Some controllers run the release before, and are upgraded one by one.
+    /// Some controllers run the previous release, and are upgraded one by one.
     MixedVersions = "process.mixed-versions", Always, 0;
     /// The clocks of controllers run slightly fast or slow.
     Drift = "clock.drift", Always, 0;
@@ -124,7 +124,7 @@ kinds! {
     QuotaError = "cloud.quota-error", AtMoments, 120;
     /// The cloud refuses requests because there were too many.
     Throttled = "cloud.throttled", AtMoments, 60;
-    /// Some of the requests for VMs find none.
+    /// Some of the requests for VMs fail with a stock-out.
     Partial = "cloud.partial", Always, 0;
     /// A VM is evicted, at once or with a notice that may be too short for its runs.
     Evict = "cloud.evict", AtMoments, 1;
@@ -136,13 +136,13 @@ kinds! {
     Condemned = "cloud.condemned", AtMoments, 1;
     /// A VM disappears without notice.
     Vanish = "cloud.vanish", AtMoments, 1;
-    /// A request for a VM times out although the VM is made.
+    /// A request for a VM times out although the VM is created.
     CreateTimesOut = "cloud.create-times-out", Always, 0;
-    /// A request for a VM makes two.
+    /// A request for one VM creates two.
     CreatesTwice = "cloud.creates-twice", Always, 0;
     /// A VM never boots.
     NeverBoots = "cloud.never-boots", Always, 0;
-    /// A deletion is accepted and forgotten.
+    /// A deletion is accepted but never carried out.
     DeleteIgnored = "cloud.delete-ignored", Always, 0;
     /// Listings of VMs are late.
     StaleList = "cloud.stale-list", Always, 0;
@@ -177,7 +177,7 @@ impl std::fmt::Display for FaultKind {
     }
 }
 
-/// No kind of fault has this name.
+/// The error returned when parsing a name that no kind of fault has.
 #[derive(Clone, Debug, PartialEq, Eq, thiserror::Error)]
 #[error("unknown kind of fault `{name}`; the known ones are {}", FaultKind::ALL.iter().map(|kind| kind.name()).collect::<Vec<_>>().join(", "))]
 pub struct UnknownFault {

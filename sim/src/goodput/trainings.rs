@@ -36,7 +36,7 @@ pub(super) struct SimulatedTraining {
 }
 
 impl SimulatedTraining {
-    /// All programs of the first user are broken, and 3% of the others.
+    /// Draws a random training run. All programs of the first user are broken, and 3% of the others.
     pub(super) fn draw(random: &mut Random) -> SimulatedTraining {
         let owner = random.below(USERS);
         let bug = if random.below(4) == 0 { TrainingFate::Hangs } else { TrainingFate::Crashes };
@@ -58,12 +58,12 @@ impl SimulatedTraining {
         ClientCommand::SubmitJob(Box::new(Job::new(submit, settings)))
     }
 
-    /// Whether its owner would rather cancel than restart it.
+    /// Returns `true` if the program is broken, so that its owner would rather cancel than restart it.
     pub(super) fn is_broken(&self) -> bool {
         self.bug.is_some()
     }
 
-    /// How an attempt stops working, and how long after its start.
+    /// Draws how long after its start an attempt stops working, and in what way.
     pub(super) fn draw_fate(&self, is_on_bad_node: bool, random: &mut Random) -> (Millis, TrainingFate) {
         let by_chance = HEALTHY_NODE_FAILS / u64::from(self.nodes);
         let hangs = random.exponential(if is_on_bad_node { BAD_NODE_HANGS } else { by_chance });
@@ -73,7 +73,8 @@ impl SimulatedTraining {
         (Millis(START_UP + works), fate)
     }
 
-    /// Keeps the work of an attempt that advanced for `lasted`: all of it, or up to its last checkpoint. Returns how much.
+    /// Keeps the work of an attempt that made progress for `lasted`: all of it if `keeps_all`, or else up to its last
+    /// checkpoint. Returns the kept work in milliseconds.
     pub(super) fn keep(&mut self, lasted: Millis, keeps_all: bool) -> u64 {
         let worked = lasted.0.saturating_sub(START_UP);
         let kept = if keeps_all { worked } else { worked - worked % SAVES_EVERY };

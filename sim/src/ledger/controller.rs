@@ -53,7 +53,8 @@ impl RentingController {
         self.core.state()
     }
 
-    /// Agents and the reconciler read the state, so only writes and replies need an answer.
+    /// Steps the core with `input`, and handles its effects. Agents and the reconciler read the state directly, so only
+    /// writes and replies need handling.
     pub(super) fn step(&mut self, now: Micros, input: Input) {
         let moment = self.clock.moment(now);
         self.core.step(moment, input);
@@ -72,7 +73,7 @@ impl RentingController {
         self.step(now, Input::Client { token: ClientToken(0), key: None, command });
     }
 
-    /// Delivers a message of an agent, which attaches first.
+    /// Delivers `message` from the agent of `node`, attaching the agent first if necessary.
     pub(super) fn receive(&mut self, now: Micros, node: NodeId, message: FromWorker) {
         if self.attached.insert(node) {
             self.receive(now, node, FromWorker::Attach { incarnation: 1, attempts: Vec::new() });

@@ -1,4 +1,4 @@
-//! Compares the ledger with the cloud's own bill, and the VMs with the limits in money.
+//! Checks the ledger against the cloud's own bill, and the VMs against the spending limits.
 
 use super::controller::RentingController;
 use super::{ACCOUNT, GRACE, HOURLY_PRICE, SECOND_PRICE};
@@ -14,28 +14,28 @@ use tidegate_scheduler::time::{Millis, WallMicros};
 use tidegate_scheduler::{Limits, State};
 use tidegate_sim_base::Micros;
 
-/// The seconds that a leader may take to learn what has happened to a VM.
+/// The maximum time, in seconds, that a leader may take to learn what has happened to a VM.
 const NOTICING: u64 = 20;
-/// The seconds that a new leader takes from its wall clock.
+/// The time, in seconds, that a new leader bridges by its wall clock.
 const BRIDGED: u64 = 60;
-/// The seconds after the grace period in which a stopped run may store its results.
+/// The time after the grace period, in seconds, in which a stopped run may store its results.
 const STORING: u64 = 120;
 
 #[derive(Default)]
 pub(super) struct MoneyPromises {
     pub(super) broken: Vec<String>,
-    /// A wrong clock has measured the last outage, and is not corrected yet.
+    /// Whether the last outage was measured by a wrong clock that has not been corrected yet.
     pub(super) is_outage_false: bool,
     limits: SpendingLimits,
     /// The VM seconds that the cloud has billed, plus those of vanished VMs that the leader has not noticed yet.
     billed: u64,
-    /// By how many VM seconds the ledger may differ from `billed`.
+    /// The number of VM seconds by which the ledger may differ from `billed`.
     excused: u64,
     vms: BTreeSet<u64>,
-    /// From when the leader can know that the VM of a node has vanished.
+    /// For each node whose VM has vanished, the time from which the leader can know that.
     vanished: BTreeMap<NodeId, Micros>,
     started: Micros,
-    /// Since when the monthly limit has been reached.
+    /// The time since which the monthly limit has been reached, or `None` if it is not reached.
     spent_since: Option<Micros>,
     newest_node: Option<NodeId>,
     newest_attempt: Option<Fence>,
@@ -46,7 +46,7 @@ impl MoneyPromises {
         MoneyPromises { limits, ..MoneyPromises::default() }
     }
 
-    /// Bills one second.
+    /// Bills one second for each existing VM.
     pub(super) fn bill(&mut self, cloud: &Cloud) {
         for (id, _) in cloud.existing_vms() {
             self.billed += 1;
@@ -56,7 +56,7 @@ impl MoneyPromises {
         }
     }
 
-    /// Excuses one second of each VM whose beginning or end a controller that is off cannot know.
+    /// Adds one second of tolerance for each VM whose start or end the controller cannot know while it is off.
     pub(super) fn excuse_unobserved(&mut self, state: &State, cloud: &Cloud) {
         for (node, _) in state.nodes() {
             let is_booked = state.rentals().vm(node).is_some_and(|vm| !vm.id.is_empty());
@@ -112,7 +112,7 @@ impl MoneyPromises {
         }
     }
 
-    /// Returns the cost of the month, in millionths of a US dollar.
+    /// Checks the ledger against the bill, and returns the cost of the current month in millionths of a US dollar.
     fn check_ledger(&mut self, state: &State, wall: WallMicros) -> u64 {
         let (month, next) = Period::Month.around(wall);
         let mut total = 0;

@@ -1,4 +1,4 @@
-//! L1: a controller of the healed quorum leads, within a few election timeouts.
+//! L1: a controller of the healed quorum becomes leader within a few election timeouts.
 
 use super::LivenessDemand;
 use crate::world::SimulatedWorld;
@@ -6,7 +6,8 @@ use tidegate_sim_base::Micros;
 
 #[derive(Default)]
 pub(super) struct ALeaderIsElected {
-    /// Since when there has been no leader: on a slow network a leader may lose its role now and then.
+    /// The time since which there has been no leader, or `None` while there is one. On a slow network a leader may lose
+    /// its role now and then.
     since: Option<Micros>,
 }
 

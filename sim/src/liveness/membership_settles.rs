@@ -1,5 +1,6 @@
-//! Membership becomes what the table of controllers asks for: joint consensus ends, each voter that is running votes,
-//! and leaving controllers go. A leaving controller may stay only if the remaining voters could not decide without it.
+//! Membership converges to what the table of controllers requests: joint consensus ends, each running voter votes, and
+//! leaving controllers are removed. A leaving controller may stay only if the remaining voters would have no majority
+//! without it.
 
 use super::LivenessDemand;
 use crate::world::SimulatedWorld;
@@ -19,12 +20,13 @@ pub(super) struct MembershipSettles {
     missing: Option<(String, Micros)>,
 }
 
-/// Whether a majority of the voters is there.
+/// Returns `true` if a majority of `voters` is in `there`.
 fn decide(voters: &BTreeSet<u64>, there: &BTreeSet<u64>) -> bool {
     voters.intersection(there).count() * 2 > voters.len()
 }
 
-/// What is not yet as the table asks. `there` are the controllers that run and have caught up.
+/// Describes how `members` still differs from the table of controllers, or returns `None` if it has settled. `there`
+/// holds the controllers that are running and have caught up.
 fn find_unsettled(state: &State, members: &Members, there: &BTreeSet<u64>) -> Option<String> {
     if members.is_joint() {
         return Some(format!("joint consensus does not end: {members:?}"));
@@ -56,7 +58,8 @@ fn find_unsettled(state: &State, members: &Members, there: &BTreeSet<u64>) -> Op
         .map(|id| format!("{id} should leave, and is still a member"))
 }
 
-/// Whether a leaving member could go: its successor votes, and the remaining voters have a majority.
+/// Returns `true` if the leaving member `id` could be removed: its successor votes, and the remaining voters have a
+/// majority.
 fn may_go(id: u64, state: &State, members: &Members, there: &BTreeSet<u64>) -> bool {
     let awaited = |(other, controller): (ControllerId, &tidegate_scheduler::controllers::Controller)| {
         controller.replaces == Some(ControllerId(id))

@@ -1,4 +1,4 @@
-//! L2: every request is answered.
+//! L2: every request gets a response.
 
 use super::LivenessDemand;
 use crate::world::SimulatedWorld;

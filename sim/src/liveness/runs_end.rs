@@ -26,8 +26,9 @@ fn open(state: &State) -> impl Iterator<Item = (RunId, &Run)> {
     state.runs().iter().filter(|(_, run)| run.ended.is_none())
 }
 
-/// Why a run may wait for ever: no node is allowed for it, by the pool's maximum or by quota; or its
-/// workspace may run nothing; or the quota of runs forbids it; or it depends on a run that waits for ever.
+/// Returns the reason why `run` may wait for ever, or `None` if it must end. For example, the pool's maximum or quota
+/// allows no node for the run, its workspace may run nothing, a run quota forbids it, or it depends on a run that waits
+/// for ever.
 fn reason<'a>(
     state: &'a State,
     quota: &NaiveRunQuota<'a>,
@@ -85,7 +86,8 @@ fn reason<'a>(
     (available < i64::from(pool.capacity().vcpu)).then(|| format!("quota leaves it {available} vCPU"))
 }
 
-/// Why a gang may never get all its nodes; without backfill, that also blocks the runs behind it.
+/// Returns the reason why `run` may never get all its nodes, or is blocked behind a gang that may not. The latter
+/// happens only without backfill.
 fn find_blocker(
     state: &State,
     constraints: &NaiveConstraints<'_>,
@@ -100,7 +102,8 @@ fn find_blocker(
         .or_else(|| behind.then(|| "without backfill, it waits behind a gang that lacks nodes".into()))
 }
 
-/// Why a gang may never get all its nodes, or a run a machine that is large enough.
+/// Returns the reason why a gang may never get all its nodes, or a run may never get a machine that is large enough.
+/// Returns `None` if there is no such reason.
 fn find_shortfall(
     state: &State,
     constraints: &NaiveConstraints<'_>,

@@ -9,7 +9,7 @@ use tidegate_sim_base::Micros;
 
 #[derive(Default)]
 pub(super) struct VmsMatchNodes {
-    /// Nodes that should be gone or that lack their VM, and since when.
+    /// The nodes that should be gone or whose VM is missing, each with the time since which that has been so.
     wrong: BTreeMap<NodeId, Micros>,
     orphans: Option<Micros>,
 }

@@ -1,4 +1,4 @@
-//! What bookings hold, and when.
+//! Recalculates which resources bookings hold, and when.
 
 use super::gpus::count_gpus;
 use std::collections::BTreeMap;
@@ -9,7 +9,7 @@ use tidegate_scheduler::gpus::Devices;
 use tidegate_scheduler::ids::{NodeId, PoolId, RunId};
 use tidegate_scheduler::time::{Millis, WallMicros};
 
-/// Returns the time from one moment on the wall clock to another, or 0 if that one is earlier.
+/// Returns the wall-clock time from `from` to `to`, or 0 if `to` is earlier.
 pub(crate) fn measure_span(from: WallMicros, to: WallMicros) -> Millis {
     Millis(to.0.saturating_sub(from.0) / 1000)
 }
@@ -27,7 +27,7 @@ pub(crate) struct NaiveBooking<'a> {
 }
 
 impl<'a> NaiveBooking<'a> {
-    /// Describes a booking for which the planner has chosen these `gpus`.
+    /// Describes `booking` at the time `wall`. `gpus` are the GPUs that the planner has chosen for it.
     pub(crate) fn new(
         state: &'a State,
         booking: &'a Booking,
@@ -63,14 +63,15 @@ impl<'a> NaiveBooking<'a> {
         self.booking.holder == BookingHolder::Nobody
     }
 
-    /// Returns whether an element on these devices uses anything that is booked.
+    /// Returns whether an element on `devices` of `node` uses any booked resource.
     pub(crate) fn is_used_by(&self, node: NodeId, devices: Devices) -> bool {
         self.parts
             .get(&node)
             .is_some_and(|part| *part == Devices::ALL || devices.iter().any(|one| part.contains(one)))
     }
 
-    /// Returns whether a run holds the booking at present, and an element on these devices lies within it.
+    /// Returns whether `run` holds the booking, the booking is active, and an element on `devices` of `node` lies
+    /// within it.
     pub(crate) fn shelters(&self, run: RunId, node: NodeId, devices: Devices) -> bool {
         self.is_active
             && self.is_held_by(run)
@@ -78,7 +79,7 @@ impl<'a> NaiveBooking<'a> {
             && self.parts.get(&node).is_some_and(|part| devices.is_subset(*part))
     }
 
-    /// Lists the waiting runs of the holder.
+    /// Lists the waiting runs of the booking's holder.
     pub(crate) fn list_waiting_holders(&self) -> impl Iterator<Item = RunId> {
         let of_pool =
             self.state.runs().iter().filter(|(_, run)| run.pool == self.pool && run.ended.is_none());
@@ -86,7 +87,8 @@ impl<'a> NaiveBooking<'a> {
     }
 }
 
-/// Lists the bookings that have windows to come, with the GPUs that these commands choose for them.
+/// Lists the bookings that have a window that has not ended at `wall`. GPUs that `commands` assign to a booking replace
+/// its stored ones.
 pub(crate) fn list_upcoming<'a>(
     state: &'a State,
     wall: WallMicros,

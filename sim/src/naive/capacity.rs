@@ -13,17 +13,17 @@ use tidegate_scheduler::resources::{Need, Resources};
 use tidegate_scheduler::state::pools::Pool;
 use tidegate_scheduler::time::Millis;
 
-/// How many elements with this need fit on an empty node of this size; at least 1.
+/// Returns how many elements with `need` fit on an empty node of `size`, but at least 1.
 pub(crate) fn hosted(size: &Resources, need: &Need) -> u32 {
     count_fitting(size, need).max(1)
 }
 
-/// How many elements with this need fit on an empty node of this size.
+/// Returns how many elements with `need` fit on an empty node of `size`.
 pub(crate) fn count_fitting(size: &Resources, need: &Need) -> u32 {
     NaiveFree::from_size(size).count_fitting(need)
 }
 
-/// How many elements fit on each node.
+/// The number of elements that fit on each node.
 pub(crate) type NodeCounts = BTreeMap<NodeId, u32>;
 
 /// The nodes of a pool on which runs may start.
@@ -41,7 +41,7 @@ impl<'a> NaivePoolCapacity<'a> {
         NaivePoolCapacity::without(state, pool, silent, &BTreeSet::new())
     }
 
-    /// As if these attempts had ended.
+    /// Computes the capacity of `pool` as if the attempts in `gone` had ended. Nodes in `silent` are left out.
     pub(crate) fn without(
         state: &'a State,
         pool: PoolId,
@@ -63,18 +63,18 @@ impl<'a> NaivePoolCapacity<'a> {
         }
     }
 
-    /// How many elements with this need fit on an empty node.
+    /// Returns how many elements with `need` fit on an empty node of the pool's size, but at least 1.
     pub(crate) fn hosted(&self, need: &Need) -> u32 {
         hosted(&self.size, need)
     }
 
-    /// Returns how many elements with this need fit on this node when it is empty.
+    /// Returns how many elements with `need` fit on `node` when it is empty.
     pub(crate) fn count_when_empty(&self, node: NodeId, need: &Need) -> u32 {
         let own = self.nodes.get(&node).filter(|_| self.is_unequal);
         own.map_or(self.hosted(need), |node| count_fitting(&node.size, need))
     }
 
-    /// Lists what is free on each node now, whatever is reserved.
+    /// Lists the resources that are free on each node now, ignoring reservations.
     pub(crate) fn list_free(&self) -> Vec<(NodeId, NaiveFree)> {
         self.nodes.iter().map(|(id, node)| (*id, node.free.clone())).collect()
     }
@@ -85,20 +85,21 @@ impl<'a> NaivePoolCapacity<'a> {
         self.nodes.iter().map(|(id, node)| (*id, count(node))).filter(|(_, count)| *count > 0).collect()
     }
 
-    /// Returns how many elements fit on each node outside `barred`, whatever is reserved.
+    /// Returns how many elements with `need` fit on each node that is not in `barred`, ignoring reservations.
     pub(crate) fn count_free(&self, need: &Need, barred: &BTreeSet<NodeId>) -> NodeCounts {
         let open = self.nodes.iter().filter(|(id, _)| !barred.contains(id));
         open.map(|(id, node)| (*id, node.free.count_fitting(need))).collect()
     }
 
-    /// Whether an element without GPUs goes to a machine although one with fewer GPUs has room for it.
+    /// Returns `true` if an element without GPUs goes to the machine `chosen` although a machine in `open` has fewer
+    /// GPUs.
     pub(crate) fn wastes_gpus(&self, chosen: NodeId, need: &Need, open: &NodeCounts) -> bool {
         let count_gpus = |node: &NodeId| self.nodes.get(node).map_or(0, |node| node.free.gpus.len());
         need.on(&Resources::default()).gpu_milli == 0
             && open.keys().any(|node| count_gpus(node) < count_gpus(&chosen))
     }
 
-    /// How many elements with this need fit in each domain.
+    /// Returns how many elements with `need` fit in each domain, on the nodes that are not in `barred`.
     pub(crate) fn by_domain(&self, need: &Need, barred: &BTreeSet<NodeId>) -> BTreeMap<&'a str, u64> {
         self.sum_by_domain(&self.count_free(need, barred))
     }
@@ -111,12 +112,12 @@ impl<'a> NaivePoolCapacity<'a> {
         domains
     }
 
-    /// Whether there is free capacity for what a run asks for.
+    /// Returns `true` if the nodes that are not in `barred` have enough free capacity for `demand`.
     pub(crate) fn have(&self, demand: &NaiveDemand, barred: &BTreeSet<NodeId>) -> bool {
         self.is_enough(demand, &self.count_free(&demand.need, barred))
     }
 
-    /// Returns whether these places hold all members, as near together as the run requires.
+    /// Returns whether the places in `counts` hold all members of `demand`, as near together as the run requires.
     pub(crate) fn is_enough(&self, demand: &NaiveDemand, counts: &NodeCounts) -> bool {
         let domains = self.sum_by_domain(counts);
         let enough = |elements: u64| elements >= demand.members.into();
@@ -126,8 +127,9 @@ impl<'a> NaivePoolCapacity<'a> {
         }
     }
 
-    /// The fullest of the open nodes; for a whole node, the smallest or the one that became idle
-    /// last. `None` for pools with GPUs, where several rules decide.
+    /// Returns the node in `open` that an element with `need` should get, which is the fullest one. For a whole node,
+    /// it is the smallest one or the one that became idle last. Returns `None` for pools with GPUs, where several rules
+    /// decide.
     pub(crate) fn best(&self, need: &Need, open: &NodeCounts) -> Option<NodeId> {
         let open = self.nodes.iter().filter(|(id, _)| open.contains_key(id));
         match need {
@@ -153,7 +155,8 @@ impl<'a> NaivePoolCapacity<'a> {
             .is_some_and(|node| node.start(&demand.need, place.devices, now, demand.time))
     }
 
-    /// Nodes beyond the maximum size of the pool: those that should be free first.
+    /// Returns the `surplus` nodes that count as beyond the pool's maximum size, which are those that should be free
+    /// first.
     pub(crate) fn surplus(&self, surplus: usize) -> BTreeSet<NodeId> {
         let mut nodes: Vec<(&NodeId, &NaiveNode<'_>)> = self.nodes.iter().collect();
         nodes.sort_by_key(|(id, node)| {
@@ -163,7 +166,8 @@ impl<'a> NaivePoolCapacity<'a> {
     }
 }
 
-/// The nodes on which runs may start: neither silent nodes, nor those beyond the pool's maximum or a quota.
+/// Returns the capacity of the nodes of `pool` on which runs may start. This excludes silent nodes, and nodes beyond
+/// the pool's maximum or a quota.
 pub(crate) fn open<'a>(
     state: &'a State,
     id: PoolId,

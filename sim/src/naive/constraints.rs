@@ -1,4 +1,5 @@
-//! What keeps the runs of one pool from free capacity: quota on what runs hold, and the CPUs and memory that GPUs need.
+//! Recalculates the constraints that keep a pool's runs from using free capacity: run quotas, and the CPUs and memory
+//! that must stay free for GPUs.
 
 use super::capacity::{NodeCounts, count_fitting};
 use super::demand::NaiveDemand;
@@ -12,7 +13,8 @@ use tidegate_scheduler::resources::{Need, Resources};
 use tidegate_scheduler::run_quota::QuotaUnit;
 use tidegate_scheduler::state::pools::Pool;
 
-/// Returns whether quota or the needs of GPUs may keep a run of this pool from free capacity.
+/// Returns whether a run quota, or the resources that must stay free for GPUs, may keep a run of pool `id` from using
+/// free capacity.
 pub(crate) fn is_constrained(state: &State, id: PoolId) -> bool {
     state.pool(id).is_some_and(|pool| state.run_quota().covers(&pool.settings))
         || find_share_of_gpu(state, id).is_some()
@@ -23,11 +25,11 @@ pub(crate) struct NaiveConstraints<'a> {
     pool: &'a Pool,
     pub(crate) quota: NaiveRunQuota<'a>,
     share_of_gpu: Option<(u32, u64)>,
-    /// Whether quota tells the pool's machines apart by their GPU model.
+    /// Whether some quota distinguishes the pool's machines by their GPU model.
     has_models: bool,
     /// The ready nodes, or none if the pool is not constrained.
     nodes: Vec<NodeId>,
-    /// What runs without GPUs have been given in this pass.
+    /// The resources that runs without GPUs have been given in this pass, with their nodes.
     started: Vec<(NodeId, Resources)>,
 }
 
@@ -75,7 +77,7 @@ impl<'a> NaiveConstraints<'a> {
         self.nodes.iter().copied().filter(fits)
     }
 
-    /// Returns whether quota forbids a run on all nodes, so that the planner takes no notice of it.
+    /// Returns whether quota forbids `run` on all nodes, so that the planner ignores the run.
     pub(crate) fn is_limited(&self, run: RunId, demand: &NaiveDemand) -> bool {
         if self.quota.forbids(self.state, run, self.pool) {
             return true;
@@ -109,7 +111,7 @@ impl<'a> NaiveConstraints<'a> {
         self.nodes.iter().copied().filter(|node| !self.admits(run, need, &[*node])).collect()
     }
 
-    /// Returns whether a run may start one element on each of these nodes, which may repeat.
+    /// Returns whether `run` may start one element on each of `nodes`. A node may be listed several times.
     pub(crate) fn admits(&self, run: RunId, need: Need, nodes: &[NodeId]) -> bool {
         let count = |node: &NodeId| nodes.iter().filter(|other| *other == node).count() as u32;
         let parts: Vec<_> =
@@ -118,7 +120,8 @@ impl<'a> NaiveConstraints<'a> {
             && (nodes.is_empty() || self.quota.find_obstacle(run, self.pool, &parts).is_none())
     }
 
-    /// Returns how many elements fit in what the GPUs of a node leave. `None` stands for a new node.
+    /// Returns how many elements with `need` fit in the CPUs and memory of node `id` that are not kept for its GPUs.
+    /// `None` stands for a new node. Returns `u32::MAX` if this constraint does not apply.
     pub(crate) fn count_spare_fits(&self, id: Option<NodeId>, need: Need) -> u32 {
         let size = id
             .and_then(|id| self.state.node(id))
@@ -137,7 +140,7 @@ impl<'a> NaiveConstraints<'a> {
         count_fitting(&spare, &need)
     }
 
-    /// Lowers the number of places on each node to what its GPUs leave.
+    /// Caps the count of each node in `places` at what fits beside the resources that are kept for its GPUs.
     pub(crate) fn limit_to_spare(&self, need: Need, mut places: NodeCounts) -> NodeCounts {
         places.retain(|node, count| {
             *count = self.count_spare_fits(Some(*node), need).min(*count);
@@ -146,7 +149,7 @@ impl<'a> NaiveConstraints<'a> {
         places
     }
 
-    /// Returns whether the quota of GPU models lets a gang take enough of these places.
+    /// Returns whether the quotas on GPU models let the gang `run` take enough of `places` for all its members.
     pub(crate) fn allows_enough(&self, run: RunId, demand: &NaiveDemand, places: &NodeCounts) -> bool {
         if !self.depends_on_node(demand.need) {
             return true;
@@ -163,7 +166,7 @@ impl<'a> NaiveConstraints<'a> {
         taken.len() >= demand.members as usize
     }
 
-    /// Counts one element of a run, or one gang, that starts on these nodes.
+    /// Charges one element of `run`, or one gang, that starts on `nodes`.
     pub(crate) fn charge(&mut self, run: RunId, need: Need, nodes: &[NodeId]) {
         self.quota.charge(self.state, run, nodes);
         if let Need::Part(part) = need {

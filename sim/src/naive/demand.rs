@@ -1,4 +1,4 @@
-//! What a run asks for, and what else a pass over a pool looks at.
+//! The demand of a run, and the other inputs of a pass over a pool.
 
 use std::collections::BTreeSet;
 use tidegate_scheduler::ids::NodeId;
@@ -7,26 +7,26 @@ use tidegate_scheduler::resources::Need;
 use tidegate_scheduler::state::runs::Run;
 use tidegate_scheduler::time::{Millis, WallMicros};
 
-/// How long a run without an expected time is taken to last, to tell whether it crosses a booking.
+/// The duration that is assumed for a run without an expected time, to decide whether it crosses a booking.
 pub(crate) const ASSUMED_TIME: Millis = Millis::seconds(24 * 3600);
 
-/// What a run asks for. Runs of a team that ask for the same start in their order.
+/// The resources and time that a run requests. A team's runs with equal demands start in their queue order.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub(crate) struct NaiveDemand {
     pub(crate) need: Need,
-    /// All members of a gang; otherwise 1, as elements start one by one.
+    /// The number of elements that start together: all members of a gang, and otherwise 1.
     pub(crate) members: u32,
     pub(crate) topology: Topology,
     /// The expected time, or the predicted one if that is shorter.
     pub(crate) time: Millis,
-    /// How long before a booking for others the run must start.
+    /// The minimum time by which the run must start before a booking for others.
     pub(crate) lead: Millis,
     pub(crate) may_cross: bool,
-    /// The hash of what the run requires of a node, and its level of service. They only tell runs apart.
+    /// The hash of the run's requirements for a node, and its level of service. They serve only to distinguish demands.
     pub(crate) kind: (u64, u8),
 }
 
-/// Rounds up to a number with only the four highest bits set.
+/// Rounds `span` up to a number that has at most four significant bits.
 fn round_up(span: Millis) -> Millis {
     let mut unit = 1u64;
     while span.0 / unit >= 16 {
@@ -55,12 +55,12 @@ impl NaiveDemand {
     }
 }
 
-/// What a pass looks at besides the state.
+/// The inputs of a pass besides the state.
 #[derive(Clone, Copy, Debug)]
 pub(crate) struct PassContext<'a> {
     pub(crate) silent: &'a BTreeSet<NodeId>,
     pub(crate) now: Millis,
     pub(crate) wall: WallMicros,
-    /// After this time, nodes are reserved for a waiting run even if it is not known when they will be free.
+    /// The waiting time after which nodes are reserved for a run even if it is not known when they will be free.
     pub(crate) reserve_after: Millis,
 }

@@ -1,4 +1,4 @@
-//! Which GPUs a run may get. Models are looked up in the simulator's own table, and no name is parsed.
+//! Recalculates which GPUs a run may get. Models are looked up in the simulator's own table, and no name is parsed.
 
 use super::capacity::NodeCounts;
 use super::demand::NaiveDemand;
@@ -27,7 +27,7 @@ fn find_model(state: &State, node: NodeId, device: usize) -> Option<SimulatedGpu
     GPU_MODELS.into_iter().find(|model| model.name == name)
 }
 
-/// Returns whether a GPU is of one of the models in a list.
+/// Returns whether GPU `device` of `node` is of one of the models in the comma-separated list `wanted`.
 pub(crate) fn has_model(state: &State, node: NodeId, device: usize, wanted: &str) -> bool {
     if state.version() < GPU_RECORDS {
         return find_model_name(state, node, device).is_some_and(|name| name.contains(wanted));
@@ -59,7 +59,7 @@ pub(crate) fn find_outage(state: &State, node: NodeId, device: usize) -> Option<
     }
 }
 
-/// Returns whether a run requires a model or an amount of memory.
+/// Returns whether `run` requires a certain GPU model or amount of GPU memory.
 fn is_selective(state: &State, run: RunId) -> bool {
     state.settings(run).is_some_and(|job| job.require.contains_key(GPU_LABEL) || job.gpus.min_memory_mib > 0)
 }
@@ -85,8 +85,8 @@ pub(crate) fn is_usable(state: &State, run: RunId, node: NodeId, device: usize) 
     find_outage(state, node, device).is_none() && is_suitable(state, run, node, device)
 }
 
-/// Counts how many elements of a run fit on the GPUs that it may use of these free resources. For a run that must keep to one
-/// model, there is one result for each model.
+/// Counts how many elements of run `id` fit on each of `nodes`, using only the free GPUs that the run may use. For a
+/// run that must keep to one model, there is one result for each model.
 pub(crate) fn list_places(state: &State, id: RunId, nodes: &[(NodeId, NaiveFree)]) -> Vec<NodeCounts> {
     let Some(run) = state.run(id) else { return Vec::new() };
     let mut models = BTreeSet::from([None]);
@@ -112,8 +112,8 @@ pub(crate) fn list_places(state: &State, id: RunId, nodes: &[(NodeId, NaiveFree)
     models.into_iter().map(count_places).collect()
 }
 
-/// Returns whether all members of a run fit on the GPUs that it may use of these free resources. Domains are ignored, since
-/// simulated machines share one.
+/// Returns whether all members of run `id` fit on `nodes`, using only the free GPUs that the run may use. Domains are
+/// ignored, since simulated machines share one.
 pub(crate) fn has_places(state: &State, id: RunId, nodes: &[(NodeId, NaiveFree)]) -> bool {
     let members = state.run(id).map_or(1, |run| u64::from(NaiveDemand::of(run).members));
     list_places(state, id, nodes)

@@ -9,7 +9,7 @@ use tidegate_scheduler::resources::{Need, Resources};
 use tidegate_scheduler::state::nodes::Node;
 use tidegate_scheduler::time::Millis;
 
-/// Later than every known end.
+/// A time that is later than every known end, but earlier than `Millis::NEVER`.
 pub(crate) const LAST: Millis = Millis(u64::MAX - 1);
 
 /// Resources of a node that are in use or reserved for a period.
@@ -19,14 +19,14 @@ pub(crate) struct NaiveUse {
     to: Millis,
     vcpu: u32,
     memory_mib: u64,
-    /// Pairs of a GPU and the thousandths that are taken of it.
+    /// The device number of each GPU that is used, with the thousandths that are taken of it.
     gpus: Vec<(usize, u32)>,
     /// Whether no other run may be on the node.
     is_exclusive: bool,
     is_stopping: bool,
 }
 
-/// What is left of a node.
+/// The free resources of a node.
 #[derive(Clone, Debug)]
 pub(crate) struct NaiveFree {
     pub(crate) vcpu: u32,
@@ -78,7 +78,7 @@ impl NaiveFree {
         self
     }
 
-    /// Returns how many elements with this need fit.
+    /// Returns how many elements with `need` fit into these resources.
     pub(crate) fn count_fitting(&self, need: &Need) -> u32 {
         let part = match need {
             Need::WholeNode => return self.is_empty.into(),
@@ -97,7 +97,8 @@ impl NaiveFree {
         u32::try_from(min).unwrap_or(u32::MAX)
     }
 
-    /// Returns the largest part of a node of this size that is missing for one element, in millionths.
+    /// Returns the shortfall for one element with `need`: the largest missing fraction of any resource of a node of
+    /// `size`, in millionths.
     pub(crate) fn measure_shortfall(&self, need: &Need, size: &Resources) -> u64 {
         if self.is_closed {
             return u64::MAX;
@@ -120,9 +121,9 @@ impl NaiveFree {
 pub(crate) struct NaiveNode<'a> {
     pub(crate) size: Resources,
     pub(crate) domain: &'a str,
-    /// What the attempts leave now.
+    /// The resources that the attempts leave free now.
     pub(crate) free: NaiveFree,
-    /// When the node became idle, if it is.
+    /// The time at which the node became idle, if it is idle.
     pub(crate) since: Millis,
     attempts: Vec<NaiveUse>,
     holds: Vec<NaiveUse>,
@@ -152,19 +153,21 @@ impl<'a> NaiveNode<'a> {
         self.attempts.push(used);
     }
 
-    /// Returns when the last attempt was to end, however late it is.
+    /// Returns the latest expected end of the node's attempts, even if it is in the past.
     pub(crate) fn find_last_until(&self) -> Millis {
         self.attempts.iter().map(|attempt| attempt.to).max().unwrap_or_default()
     }
 
-    /// Lists when the attempts should end, each with whether it is stopping. A late one needs as long again as it is late.
+    /// Lists the expected end of each attempt, with whether the attempt is stopping. An overdue attempt is expected to
+    /// need as long again as it is overdue.
     pub(crate) fn list_ends(&self, now: Millis) -> impl Iterator<Item = (Millis, bool)> + '_ {
         self.attempts
             .iter()
             .map(move |attempt| (attempt.to.max(now.after(now.since(attempt.to))), attempt.is_stopping))
     }
 
-    /// Returns what is free at every moment from `from` until `to`, and at least at `from`.
+    /// Returns the resources that are free at every moment from `from` until `to`. The moment `from` counts even if the
+    /// period is empty.
     pub(crate) fn find_free(&self, now: Millis, from: Millis, to: Millis) -> NaiveFree {
         let free_at = |at: Millis| {
             let running = self.attempts.iter().zip(self.list_ends(now)).filter(|(_, (end, _))| *end > at);
@@ -178,7 +181,7 @@ impl<'a> NaiveNode<'a> {
         changes.map(free_at).fold(free_at(from), NaiveFree::intersect)
     }
 
-    /// Returns what a run that starts now and takes `time` may use.
+    /// Returns the resources that a run may use if it starts at `now` and takes `time`.
     pub(crate) fn find_opening(&self, now: Millis, time: Millis) -> NaiveFree {
         if self.holds.is_empty() {
             return self.free.clone();
@@ -193,7 +196,7 @@ impl<'a> NaiveNode<'a> {
         node
     }
 
-    /// Starts an element that takes `time`, and returns whether it fits on these devices without delaying a reservation.
+    /// Starts an element that takes `time`, and returns whether it fits on `devices` without delaying a reservation.
     pub(crate) fn start(&mut self, need: &Need, devices: Devices, now: Millis, time: Millis) -> bool {
         let (takes, open) = (need.on(&self.size), self.find_opening(now, time));
         let (count, each) = split_gpus(&takes);
@@ -202,8 +205,8 @@ impl<'a> NaiveNode<'a> {
         open.count_fitting(need) > 0 && devices.iter().count() == count && devices.iter().all(is_free)
     }
 
-    /// Reserves resources for `members` elements out of `free`: the GPUs that are busiest now among those that are enough,
-    /// and otherwise the emptiest.
+    /// Reserves resources out of `free` for `members` elements, from `from` until `to`. Among the GPUs with enough free
+    /// capacity, those that are busiest now are taken first; after them, the emptiest of the others.
     pub(crate) fn hold(&mut self, need: &Need, members: u32, mut free: NaiveFree, from: Millis, to: Millis) {
         let takes @ Resources { vcpu, memory_mib, .. } = need.on(&self.size);
         let (count, each) = split_gpus(&takes);

@@ -1,4 +1,5 @@
-//! Which run of a pool starts next, and on which nodes: at each step by a walk over all waiting runs and all nodes.
+//! A naive planning pass, which finds the next run of a pool to start, and its nodes, by walking over all waiting runs
+//! and all nodes at each step.
 
 use super::capacity::{NaivePoolCapacity, NodeCounts, open};
 use super::constraints::NaiveConstraints;
@@ -38,13 +39,14 @@ struct NaiveWaitingRun<'a> {
 pub(crate) struct NextStart {
     pub(crate) run: RunId,
     pub(crate) demand: NaiveDemand,
-    /// The element; for a gang, the first one.
+    /// The index of the element that starts. For a gang, this is the first member.
     pub(crate) element: u32,
-    /// Where the run delays no reservation, without the nodes on which it has failed if it fits elsewhere.
+    /// The nodes on which the run delays no reservation, with the number of elements that fit. Nodes on which the run
+    /// has failed are left out if it fits elsewhere.
     pub(crate) open: NodeCounts,
     /// Whether the run starts on its claim. `open` then has exactly the claimed places.
     pub(crate) is_claimed: bool,
-    /// The run fits only on nodes where it has failed.
+    /// Whether the run fits only on nodes where it has failed.
     is_suspect: bool,
     at: usize,
 }
@@ -63,7 +65,7 @@ pub(crate) struct NaivePass<'a> {
     pub(crate) constraints: NaiveConstraints<'a>,
     /// Whether only runs within their team's guarantee are served at present.
     is_owners_round: bool,
-    /// The runs that have a reservation by their place in the queue.
+    /// The runs that have a reservation because of their position in the queue.
     reserved: BTreeSet<RunId>,
     reservations: NaiveReservations,
     /// The claims that are still to be served, the next one last.
@@ -74,7 +76,7 @@ pub(crate) struct NaivePass<'a> {
     has_redeemed: bool,
     /// Whether an elastic run has started on its claim. It borrows what the queue leaves, so the queue has its turn after all.
     has_elastic_claimant: bool,
-    /// How many more elements the workspace may run.
+    /// The number of further elements that the workspace may run.
     running_limit: NaiveRunningLimit,
     /// The first run that did not fit.
     pub(crate) first: Option<(RunId, NaiveDemand)>,
@@ -105,7 +107,8 @@ fn next_element(waiting: &mut Waiting<'_>, is_suspect: bool) -> Option<u32> {
 }
 
 impl<'a> NaivePass<'a> {
-    /// A pass over a pool, unless it is being deleted. `running_limit` is what its workspace may run.
+    /// Starts a pass over pool `id`. Returns `None` if the pool does not exist or is being deleted. `running_limit` is
+    /// the number of further elements that its workspace may run.
     pub(crate) fn of(
         state: &'a State,
         id: PoolId,
@@ -148,9 +151,11 @@ impl<'a> NaivePass<'a> {
         })
     }
 
-    /// Returns whether the planner's decisions follow from the rules alone. If quota depends on the node, it chooses greedily
-    /// for a gang of whole machines, and may take no notice of a run that is too large for all ready nodes. Restricted pools, and quota on
-    /// the models of a node that has several, are not modelled.
+    /// Returns whether the planner's decisions follow from the rules alone, so that this pass can predict them.
+    ///
+    /// That is not so if quota depends on the node: the planner then chooses greedily for a gang of whole machines, and
+    /// may ignore a run that is too large for all ready nodes. Restricted pools, and quota on the models of a node that
+    /// has several, are not modelled either.
     pub(crate) fn is_exact(&self) -> bool {
         if is_restricted(self.state, self.id, self.wall)
             || !self.running_limit.is_exact
@@ -169,7 +174,7 @@ impl<'a> NaivePass<'a> {
         })
     }
 
-    /// Whether nodes are reserved for a waiting run.
+    /// Returns `true` if nodes are reserved for a waiting run.
     pub(crate) fn has_reservations(&self) -> bool {
         !self.reservations.is_empty()
     }
@@ -181,7 +186,7 @@ impl<'a> NaivePass<'a> {
         format!("backfill {backfill:?} at {now}: {reservations:?}; {first:?} does not fit; {capacity:?}")
     }
 
-    /// The next run that can start. Runs before it that do not fit are skipped.
+    /// Returns the next run that can start, or `None` if there is none. Earlier runs that do not fit are skipped.
     pub(crate) fn next(&mut self) -> Option<NextStart> {
         self.next_preferring(None)
     }
@@ -191,7 +196,8 @@ impl<'a> NaivePass<'a> {
         self.pool.settings.policy.backfill == Backfill::Predicted && self.reservations.count_queued() > 0
     }
 
-    /// Like [`NaivePass::next`]. Where the shortest runs go first, the rules leave ties open, and `preferred` wins those.
+    /// Returns the next start like [`NaivePass::next`]. Where the shortest runs go first, the rules leave ties open,
+    /// and `preferred` wins those ties.
     pub(crate) fn next_preferring(&mut self, preferred: Option<RunId>) -> Option<NextStart> {
         while let Some(run) = self.claims.pop() {
             if let Some(start) = self.serve_claim(run) {
@@ -219,7 +225,7 @@ impl<'a> NaivePass<'a> {
         None
     }
 
-    /// Returns the start of a run if it fits, and otherwise treats it as blocked.
+    /// Returns the start of `self.waiting[at]` if it fits. Otherwise treats the run as blocked and returns `None`.
     fn try_start(&mut self, at: usize) -> Option<NextStart> {
         let NaiveWaitingRun { id, run, demand, ref elements, .. } = self.waiting[at];
         let borrowed: Vec<NodeId> = if self.is_owners_round {
@@ -264,7 +270,8 @@ impl<'a> NaivePass<'a> {
         None
     }
 
-    /// Returns the start of a run that fits on its claimed nodes now. Otherwise holds what is being freed for it.
+    /// Returns the start of run `id` if it fits on its claimed nodes now. Otherwise reserves the resources that are
+    /// being freed for it, and returns `None`.
     fn serve_claim(&mut self, id: RunId) -> Option<NextStart> {
         let claimed = &self.state.claim(id)?.nodes;
         let at = self.waiting.iter().position(|entry| entry.id == id)?;
@@ -313,13 +320,14 @@ impl<'a> NaivePass<'a> {
         of_person.min_by_key(|at| (self.waiting[*at].demand.time, !is_preferred(*at)))
     }
 
-    /// Changes all runs of the same lane that ask for the same.
+    /// Applies `change` to all waiting runs that have the same lane and demand as `self.waiting[at]`.
     fn change_equal_runs(&mut self, at: usize, change: fn(&mut NaiveWaitingRun<'a>)) {
         let NaiveWaitingRun { demand, lane, .. } = self.waiting[at];
         self.waiting.iter_mut().filter(|entry| entry.demand == demand && entry.lane == lane).for_each(change);
     }
 
-    /// Gives a run that does not fit a reservation if it may have one. Returns whether the next equal run is tried too.
+    /// Records that `self.waiting[at]` does not fit, and gives it a reservation if it may have one. Returns whether the
+    /// next run with the same demand is tried too.
     fn record_blocked(&mut self, at: usize, forbidden: &BTreeSet<NodeId>) -> bool {
         let NaiveWaitingRun { id, demand, left, .. } = self.waiting[at];
         self.is_first_an_owner |= self.is_owners_round;
@@ -334,8 +342,10 @@ impl<'a> NaivePass<'a> {
             && self.reservations.count_queued() < max
     }
 
-    /// Reserves the resources that the run can have first. Nodes that may still come count too, unless the existing ones
-    /// suffice and are only scattered, or the provider failed lately and the existing ones will do.
+    /// Reserves the resources that `self.waiting[at]` can have earliest, and returns whether a reservation was made.
+    ///
+    /// Nodes that may still come count too, unless the existing ones suffice and are only scattered, or the provider
+    /// has failed recently and the existing ones will do.
     fn reserve(&mut self, at: usize, forbidden: &BTreeSet<NodeId>) -> bool {
         let NaiveWaitingRun { id, run, demand, .. } = self.waiting[at];
         let mut usable = Cow::Borrowed(&self.capacity);
@@ -369,7 +379,7 @@ impl<'a> NaivePass<'a> {
         self.reserved.insert(id)
     }
 
-    /// When nodes should be ready that are on their way, or that could be requested.
+    /// Returns the expected ready time of each node that is on its way or could be requested.
     fn future_nodes(&self) -> Vec<Millis> {
         let boot = if self.pool.boot_time.0 > 0 { self.pool.boot_time } else { Millis::seconds(60) };
         let requestable_nodes = runs::requestable_nodes(self.state, self.id, self.now);
@@ -378,7 +388,7 @@ impl<'a> NaivePass<'a> {
         coming.chain((0..requestable_nodes).map(|_| self.now.after(boot))).collect()
     }
 
-    /// The run starts on the nodes that were chosen for it.
+    /// Records that the run of `next_start` starts on `nodes`.
     pub(crate) fn start(&mut self, next_start: &NextStart, nodes: &[NodeId]) {
         let entry = &mut self.waiting[next_start.at];
         for _ in 0..next_start.demand.members {

@@ -11,16 +11,16 @@ use tidegate_scheduler::ids::NodeId;
 use tidegate_scheduler::resources::Tier;
 use tidegate_scheduler::state::quota::{Allowance, Ratio};
 
-/// Quota of a region without an allowance.
+/// The quota, in vCPUs, of a region without an allowance. It is effectively unlimited.
 const PLENTY: i64 = 1 << 50;
 
 /// A quota account: a region, a workspace or a team.
 #[derive(Debug, Default)]
 struct NaiveQuotaAccount {
     allowance: Option<Allowance>,
-    /// The nominal quota by its allowance.
+    /// The nominal quota in vCPUs that the account's allowance grants.
     nominal: i64,
-    /// What pools of exactly this account use.
+    /// The vCPUs used by the pools of exactly this account, excluding those of its children.
     own: i64,
     is_used_up: bool,
     children: BTreeMap<String, NaiveQuotaAccount>,
@@ -31,7 +31,7 @@ impl NaiveQuotaAccount {
         self.nominal.max(self.children.values().map(NaiveQuotaAccount::total_nominal).sum())
     }
 
-    /// What the account can use or lend: without what its children keep for themselves.
+    /// Returns the vCPUs that the account can use or lend, excluding what its children keep for themselves.
     fn usable(&self) -> i64 {
         let children: i64 = self.children.values().map(NaiveQuotaAccount::total_nominal).sum();
         let lent: i64 = self.children.values().map(|account| account.usable() - account.keeps_back()).sum();
@@ -45,7 +45,8 @@ impl NaiveQuotaAccount {
         }
     }
 
-    /// The use that is charged to the account.
+    /// Returns the vCPUs that are charged to the account: its own usage, plus what its children use beyond what they
+    /// keep.
     fn charged(&self) -> i64 {
         self.own
             + self
@@ -59,7 +60,7 @@ impl NaiveQuotaAccount {
         self.allowance.is_some() || self.children.values().any(NaiveQuotaAccount::has_allowances)
     }
 
-    /// Whether any account below this one has nominal quota.
+    /// Returns `true` if any account below this one has nominal quota.
     fn has_owners(&self) -> bool {
         self.children.values().any(|account| account.nominal > 0 || account.has_owners())
     }
@@ -68,7 +69,8 @@ impl NaiveQuotaAccount {
         self.own + self.children.values().map(NaiveQuotaAccount::used).sum::<i64>()
     }
 
-    /// The accounts on the way down along `names`, this one first. Ends early if an account does not exist.
+    /// Returns the accounts on the path down along `names`, starting with `self`. The path ends early if an account
+    /// does not exist.
     fn path(&self, names: &[&str]) -> Vec<&NaiveQuotaAccount> {
         let mut path = vec![self];
         for name in names {
@@ -102,7 +104,8 @@ impl NaiveQuotaAccount {
         }
     }
 
-    /// If the account at `names` adds to an excess: on how many levels below the exceeded one it borrows nothing.
+    /// Returns the number of levels below the exceeded account on which the account at `names` borrows nothing. Returns
+    /// `None` if the account at `names` contributes to no excess.
     fn excess_rank(&self, names: &[&str]) -> Option<usize> {
         let path = self.path(names);
         let rank =
@@ -121,14 +124,15 @@ impl NaiveQuotaAccount {
         (0..path.len()).rev().find(is_exceeded).or_else(in_all).map(rank)
     }
 
-    /// The most that the account and those below it may use, whatever is lent.
+    /// Returns the maximum vCPUs that the account and those below it may use, whatever is lent, or `None` if there is
+    /// no such limit.
     fn max_usage(&self) -> Option<i64> {
         let allowance = self.allowance?;
         Some((allowance.nominal + allowance.borrowing_limit?) as i64)
     }
 }
 
-/// Region, family and tier. Without a family, the tree is over all families.
+/// The region, family and tier of a quota tree. If the family is `None`, the tree covers all families.
 type QuotaTreeKey = (String, Option<String>, Tier);
 
 #[derive(Debug, Default)]
@@ -144,7 +148,7 @@ fn names_of(pool: &PoolSettings) -> Vec<&str> {
     [Some(&pool.workspace), pool.team.as_ref()].into_iter().flatten().map(String::as_str).collect()
 }
 
-/// All quota keys that the nodes of a pool count against.
+/// Returns all quota keys that the nodes of `pool` count against.
 pub(crate) fn keys(pool: &PoolSettings) -> Vec<QuotaKey> {
     let names = names_of(pool);
     let of_tree = |(region, family, tier): QuotaTreeKey| {
@@ -160,7 +164,8 @@ pub(crate) fn keys(pool: &PoolSettings) -> Vec<QuotaKey> {
     trees_of(pool).into_iter().flat_map(of_tree).map(key).collect()
 }
 
-/// The ready nodes above a quota: those of borrowers first, then those that should be free first.
+/// Returns the ready nodes that exceed a quota. Nodes of borrowers are chosen first, and then those that should be free
+/// first.
 pub(crate) fn over_quota(state: &State) -> BTreeSet<NodeId> {
     let mut over = BTreeSet::new();
     if !state.quota().is_exceeded() {
@@ -182,7 +187,8 @@ pub(crate) fn over_quota(state: &State) -> BTreeSet<NodeId> {
 }
 
 impl NaiveQuota {
-    /// Uses the allowances of a state, and those of its nodes for which `counts` is true.
+    /// Builds the quota trees from the allowances of `state`, and from those of its nodes for which `counts` returns
+    /// `true`.
     pub(crate) fn of(state: &State, counts: impl Fn(NodeId) -> bool) -> NaiveQuota {
         let mut quota = NaiveQuota::default();
         for key in state.quota().keys() {
@@ -216,12 +222,12 @@ impl NaiveQuota {
         names.iter().fold(root, |account, name| account.children.entry((*name).to_owned()).or_default())
     }
 
-    /// Whether any workspace or team owns quota in a tree in which the pool counts.
+    /// Returns `true` if any workspace or team owns quota in a tree in which `pool` counts.
     pub(crate) fn has_owners(&self, pool: &PoolSettings) -> bool {
         trees_of(pool).iter().filter_map(|tree| self.trees.get(tree)).any(NaiveQuotaAccount::has_owners)
     }
 
-    /// Adds one node of this pool.
+    /// Adds the usage of one node of `pool`.
     pub(crate) fn add(&mut self, pool: &PoolSettings) {
         self.add_vcpu(pool, pool.size.capacity.vcpu);
     }
@@ -232,20 +238,21 @@ impl NaiveQuota {
         }
     }
 
-    /// How many more vCPU a pool may have.
+    /// Returns how many more vCPUs `pool` may have.
     pub(crate) fn available(&self, pool: &PoolSettings) -> i64 {
         let [of_family, over_all] = self.available_in(pool);
         of_family.min(over_all)
     }
 
-    /// The same by each tree alone: that of the VM family, and that over all families.
+    /// Returns how many more vCPUs `pool` may have according to each tree alone: that of its VM family, and that over
+    /// all families.
     pub(crate) fn available_in(&self, pool: &PoolSettings) -> [i64; 2] {
         let tree = |tree: QuotaTreeKey| self.trees.get(&tree).map(|tree| tree.available(&names_of(pool)));
         trees_of(pool).map(|which| tree(which).unwrap_or(PLENTY))
     }
 
-    /// Whether the pool's workspace borrows, and how much of what can be borrowed it has for its weight. With
-    /// `teams`, the same for the pool's team within its workspace.
+    /// Returns whether the workspace of `pool` borrows, and its share of the borrowable quota relative to its weight.
+    /// If `teams` is `true`, returns these values for the pool's team within its workspace.
     pub(crate) fn share(&self, pool: &PoolSettings, teams: bool) -> (bool, Ratio) {
         let trees = trees_of(pool).map(|tree| self.trees.get(&tree));
         let granted: Vec<&NaiveQuotaAccount> =
@@ -272,8 +279,8 @@ impl NaiveQuota {
         shares.fold(none, |one, other| (one.0 || other.0, one.1.max(other.1)))
     }
 
-    /// Whether one more node of a pool is within the quota of each of its accounts, and the region has it to
-    /// give: such a node must never be refused.
+    /// Returns `true` if one more node of `pool` is within the quota of each of its accounts, and the region has it to
+    /// give. Such a node must never be refused.
     pub(crate) fn is_within_nominal(&self, pool: &PoolSettings) -> bool {
         let vcpu = i64::from(pool.size.capacity.vcpu);
         trees_of(pool).into_iter().filter_map(|tree| self.trees.get(&tree)).all(|region| {

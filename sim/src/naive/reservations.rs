@@ -11,10 +11,10 @@ use tidegate_scheduler::time::Millis;
 
 #[derive(Clone, Debug)]
 pub(crate) struct NaiveReservation {
-    /// `NEVER` if the run waits for attempts without a known end.
+    /// The start of the reservation, or `NEVER` if the run waits for attempts without a known end.
     pub(crate) from: Millis,
     to: Millis,
-    /// The node of each member that gets an existing one.
+    /// The node of each member that is placed on an existing node.
     pub(crate) members: Vec<NodeId>,
     new_nodes: usize,
     is_claim: bool,
@@ -25,7 +25,7 @@ pub(crate) struct NaiveReservation {
 pub(crate) struct NaiveReservations(Vec<NaiveReservation>);
 
 impl NaiveReservations {
-    /// Returns how many runs have a reservation by their place in the queue.
+    /// Returns how many runs have a reservation because of their position in the queue, rather than a claim.
     pub(crate) fn count_queued(&self) -> usize {
         self.0.iter().filter(|reservation| !reservation.is_claim).count()
     }
@@ -34,7 +34,8 @@ impl NaiveReservations {
         self.0.is_empty()
     }
 
-    /// Holds what the stopping attempts on these nodes free, and returns whether that is enough for the run.
+    /// Reserves what the stopping attempts on the `claimed` nodes free, and returns whether that is enough for
+    /// `demand`.
     pub(crate) fn add_claim(
         &mut self,
         pool: &mut NaivePoolCapacity<'_>,
@@ -65,7 +66,7 @@ impl NaiveReservations {
         true
     }
 
-    /// Holds the resources of a reservation, from now on if its start is unknown.
+    /// Adds `reservation` and holds its resources, from `now` on if its start is unknown.
     pub(crate) fn add(
         &mut self,
         pool: &mut NaivePoolCapacity<'_>,
@@ -103,8 +104,8 @@ impl NaiveReservations {
         moments.into_iter().find_map(|from| self.place_at(pool, demand, new, from, now))
     }
 
-    /// Places the members at a moment: on existing nodes that are known to have room, then on new ones, and at `NEVER`
-    /// also on nodes whose attempts have no known end.
+    /// Tries to place all members of `demand` at the time `from`: first on existing nodes that are known to have
+    /// capacity, then on new ones, and at `NEVER` also on nodes whose attempts have no known end.
     fn place_at(
         &self,
         pool: &NaivePoolCapacity<'_>,

@@ -1,6 +1,7 @@
-//! Tells the passes that the plain walk does not model, because runs differ in what they may use of a node.
+//! Identifies the passes that the naive pass does not model, because runs differ in which resources of a node they may
+//! use.
 //!
-//! The checkers that count with free amounts alone stand aside for these. Those in `checkers/gpus/` and `checkers/bookings/`,
+//! The checkers that consider only free amounts skip these passes. Those in `checkers/gpus/` and `checkers/bookings/`,
 //! and `fitting_runs_start`, judge them instead.
 
 use super::elastic::{is_resizing, list_elastic, may_gather};

@@ -1,5 +1,5 @@
-//! Quota on what runs hold, recalculated from all attempts. Only the allowances, and what was spent of budgets, come from the
-//! state's ledger; checkers of their own judge those.
+//! Run quotas, which limit the resources that runs hold, recalculated from all attempts. Only the allowances and the
+//! spending of budgets come from the state's ledger; separate checkers judge those.
 
 use super::demand::NaiveDemand;
 use super::elastic::is_resizing;
@@ -20,10 +20,12 @@ use tidegate_scheduler::state::runs::Attempt;
 
 const HOUR: u64 = 3_600_000;
 
-/// What one element holds, on which node if that is known, and on which GPUs: all, until it is placed.
+/// The resources that one element holds, its node if that is known, and its GPUs. Until the element is placed, the GPUs
+/// are `Devices::ALL`.
 pub(crate) type HeldPart = (Resources, Option<NodeId>, Devices);
 
-/// Returns what an element holds on a node. Without a node, returns the least that it holds in the pool.
+/// Returns what an element with `need` holds on `node`. If `node` is `None`, returns the minimum that the element holds
+/// in `pool`.
 pub(crate) fn find_part(state: &State, pool: &Pool, need: Need, node: Option<NodeId>) -> HeldPart {
     let anywhere = if pool.is_unequal() { Resources::default() } else { *pool.capacity() };
     (
@@ -102,7 +104,7 @@ pub(crate) struct NaiveMeter<'a> {
     /// The accounts as the state lists them.
     pub(crate) accounts: Vec<RunQuotaAccount>,
     charges: Vec<NaiveCharge<'a>>,
-    /// What all nodes in the scope can hold. It is absent where lending is not enforced.
+    /// The total capacity of all nodes in the scope, or `None` where lending is not enforced.
     capacity: Option<u64>,
 }
 
@@ -119,7 +121,8 @@ impl<'a> NaiveMeter<'a> {
         is_selected && self.scope.workspace.iter().all(|workspace| *workspace == pool.workspace)
     }
 
-    /// Counts how many of these GPUs have the scope's model, if it names one. A simulated VM size is named after its model.
+    /// Counts how many of `devices` have the scope's GPU model. If the scope names no model, all GPUs count. A
+    /// simulated VM size is named after its model.
     fn count_of_model(&self, pool: &Pool, node: Option<NodeId>, devices: Devices) -> u32 {
         let QuotaUnit::GpusOfModel(model) = &self.scope.unit else { return Devices::ALL.count() as u32 };
         let find_name = |device| match node {
@@ -130,7 +133,7 @@ impl<'a> NaiveMeter<'a> {
         devices.iter().filter_map(find_name).filter(|name| name.contains(model)).count() as u32
     }
 
-    /// Returns how much of the scope's resource these parts hold, which is 0 if the scope counts runs.
+    /// Returns how much of the scope's resource `parts` hold, which is 0 if the scope counts runs.
     fn measure_resource(&self, run: Option<RunId>, pool: &Pool, parts: &[HeldPart]) -> u64 {
         let measure = |&(resources, node, devices): &HeldPart| match self.scope.unit {
             QuotaUnit::Gpus => resources.gpu_milli,
@@ -154,7 +157,7 @@ impl<'a> NaiveMeter<'a> {
         self.applies_to(pool, self.state.settings(run).and_then(|settings| settings.class.as_ref()))
     }
 
-    /// Returns what a run counts as when one element of it, or one gang, holds these parts.
+    /// Returns the amount that `run` is charged in this scope when one of its elements, or one gang, holds `parts`.
     pub(crate) fn measure(&self, run: RunId, pool: &Pool, parts: &[HeldPart]) -> u64 {
         match self.scope.unit {
             _ if !self.counts_run(run, pool) => 0,
@@ -205,7 +208,7 @@ impl<'a> NaiveMeter<'a> {
         self.find_account(holder)?.allowance
     }
 
-    /// Lists the allowances that hold for an account, its own first.
+    /// Lists the allowances that apply to `holder`, starting with its own.
     fn list_allowances(&self, holder: &QuotaHolder) -> impl Iterator<Item = Allowance> {
         let is_user = matches!(holder, QuotaHolder::User(_));
         let inherited = self.find_allowance(&QuotaHolder::EachUser).filter(|_| is_user);
@@ -233,7 +236,7 @@ impl<'a> NaiveMeter<'a> {
         allowance.map_or(0, |allowance| allowance.nominal * self.scope.unit.scale())
     }
 
-    /// Returns what a team owns and does not hold.
+    /// Returns the amount that `team` owns but does not currently hold.
     fn count_unused(&self, team: &str) -> u64 {
         self.find_nominal(team).saturating_sub(self.count_held(&QuotaHolder::Team(team.into())))
     }
@@ -249,7 +252,8 @@ impl<'a> NaiveMeter<'a> {
         self.list_owners().next().is_some()
     }
 
-    /// Returns how much more a team may hold beside what other teams keep for themselves, if they keep anything.
+    /// Returns how much more `team` may hold beside what other teams keep for themselves, or `None` if they keep
+    /// nothing or lending is not enforced.
     pub(crate) fn count_room_beside_owners(&self, team: &str) -> Option<u64> {
         let (capacity, limit) = (self.capacity?, self.find_limit(&QuotaHolder::Everyone));
         let count_kept = |(owner, allowance): (&str, Allowance)| {
@@ -282,7 +286,7 @@ impl<'a> NaiveMeter<'a> {
         own.map(|group| self.measure_group(group)).sum::<u64>().saturating_sub(self.find_nominal(team))
     }
 
-    /// Ranks the scopes that count the same node. The greatest decides.
+    /// Returns a sort key among the scopes that count the same node. The scope with the greatest key decides.
     fn rank(&self) -> (bool, bool, bool, &QuotaScope) {
         let QuotaScope { unit, pools, .. } = &self.scope;
         (matches!(unit, QuotaUnit::GpusOfModel(_)), unit.is_gpus(), *pools != PoolSelector::All, &self.scope)
@@ -331,7 +335,7 @@ impl<'a> NaiveRunQuota<'a> {
         }
     }
 
-    /// Also enforces what owners do not lend.
+    /// Returns this quota with lending limits enforced, so that what owners do not lend is kept for them.
     pub(crate) fn with_lending(mut self) -> NaiveRunQuota<'a> {
         for meter in self.meters.iter_mut().filter(|meter| meter.has_owners()) {
             meter.capacity = Some(meter.sum_capacity());
@@ -350,7 +354,7 @@ impl<'a> NaiveRunQuota<'a> {
         self.meters.iter().filter(|meter| meter.covers(&pool.settings))
     }
 
-    /// Returns the meter whose owners own these GPUs of a node.
+    /// Returns the meter whose owning teams own `devices` of `node`, if any.
     pub(crate) fn find_owning(
         &self,
         pool: &Pool,
@@ -363,7 +367,7 @@ impl<'a> NaiveRunQuota<'a> {
         owning.max_by_key(|meter| meter.rank())
     }
 
-    /// Returns the meter whose owners own what an attempt holds.
+    /// Returns the meter whose owning teams own the resources that the attempt `fence` holds, if any.
     pub(crate) fn find_owning_of(&self, state: &State, fence: Fence) -> Option<&NaiveMeter<'a>> {
         let attempt = state.attempt(fence)?;
         let (pool, part @ (_, node, devices)) =
@@ -379,7 +383,7 @@ impl<'a> NaiveRunQuota<'a> {
         weights.filter(|(_, weight)| *weight != 1).max().map(|(_, weight)| weight)
     }
 
-    /// Returns a meter that forbids one element of a run, or one gang, to take these parts.
+    /// Returns a meter that forbids one element of `run`, or one gang, to take `parts`, if any.
     pub(crate) fn find_obstacle(
         &self,
         run: RunId,
@@ -400,7 +404,7 @@ impl<'a> NaiveRunQuota<'a> {
         })
     }
 
-    /// Returns how many members of a run the quota of resources allows, if each holds this part.
+    /// Returns how many members of `run` the resource quotas allow, if each holds `part`.
     pub(crate) fn count_members_allowed(&self, run: RunId, pool: &Pool, part: HeldPart) -> u64 {
         let meters = self.meters.iter().filter(|meter| meter.counts_run(run, pool));
         let counts = meters.filter_map(|meter| {
@@ -409,7 +413,8 @@ impl<'a> NaiveRunQuota<'a> {
         counts.min().unwrap_or(u64::MAX)
     }
 
-    /// Returns whether a run stays within its team's guarantee if all its members are charged as on this node.
+    /// Returns whether run `id` stays within its team's guarantee if all its members are charged as if they ran on
+    /// `node`.
     pub(crate) fn is_guaranteed(&self, state: &State, id: RunId, node: Option<NodeId>) -> bool {
         let Some((run, pool)) = state.run(id).and_then(|run| Some((run, state.pool(run.pool)?))) else {
             return false;
@@ -421,7 +426,7 @@ impl<'a> NaiveRunQuota<'a> {
         })
     }
 
-    /// Counts one element of a run, or one gang, that starts on these nodes.
+    /// Charges one element of `run`, or one gang, that starts on `nodes`.
     pub(crate) fn charge(&mut self, state: &State, run: RunId, nodes: &[NodeId]) {
         self.add(state, run, nodes, None);
     }

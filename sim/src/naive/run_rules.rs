@@ -1,4 +1,5 @@
-//! The defaults and limits of pools and classes, with each setting as a number of which more asks for more.
+//! Recalculates the defaults and limits of pools and classes. Each setting is represented as a number, where a larger
+//! number is a larger request.
 
 use tidegate_scheduler::State;
 use tidegate_scheduler::access::AccessRole;
@@ -20,7 +21,7 @@ struct NaiveRule {
 pub(crate) struct NaiveRules {
     time: NaiveRule,
     priority: NaiveRule,
-    /// 1 stands for `preemptible: false`.
+    /// The rule for protection from preemption, in which 1 stands for `preemptible: false`.
     protection: NaiveRule,
     cpus_per_gpu: NaiveRule,
     memory_per_gpu: NaiveRule,
@@ -34,7 +35,7 @@ fn find_time_limit(settings: &JobSettings) -> Option<Millis> {
     settings.attempts.time_limit.or(settings.stated.time_limit)
 }
 
-/// Returns what a run with these GPUs gets of an amount that is given for each GPU.
+/// Returns the amount `each`, which is given per GPU, multiplied by the GPUs of `part` and rounded up.
 fn scale_to_gpus(each: u64, part: &Resources) -> u64 {
     (each * u64::from(part.gpu_milli)).div_ceil(1000)
 }
@@ -64,7 +65,7 @@ impl NaiveRules {
         }
     }
 
-    /// Fills in what a job does not state.
+    /// Fills in the defaults for the settings that a job does not specify.
     pub(crate) fn apply_defaults(&self, submit: &mut Submit, settings: &mut JobSettings) {
         if let (None, Some(time)) =
             (find_time_limit(settings), self.time.default.or(self.time.limit).map(Millis))
@@ -89,7 +90,7 @@ impl NaiveRules {
         }
     }
 
-    /// Names a setting of a run that is beyond its limit.
+    /// Returns the name of a setting of the run that exceeds its limit, if any.
     pub(crate) fn find_excess(
         &self,
         need: Need,
@@ -116,7 +117,8 @@ impl NaiveRules {
     }
 }
 
-/// Returns the CPUs and memory that runs without GPUs leave to each GPU of a pool, if they must leave any.
+/// Returns the vCPUs and the MiB of memory that runs without GPUs must leave free for each GPU of `pool`, or `None` if
+/// they need leave nothing.
 pub(crate) fn find_share_of_gpu(state: &State, pool: PoolId) -> Option<(u32, u64)> {
     let rules = state.pool_options(pool).rules;
     let cpus = rules.defaults.cpus_per_gpu.or(rules.limits.cpus_per_gpu);
@@ -124,7 +126,8 @@ pub(crate) fn find_share_of_gpu(state: &State, pool: PoolId) -> Option<(u32, u64
     Some((cpus.unwrap_or(0), memory.unwrap_or(0))).filter(|share| *share != (0, 0))
 }
 
-/// Returns what the GPUs of an empty node of this size leave to runs without GPUs.
+/// Returns the resources of an empty node of `size` that remain for runs without GPUs, after `cpus` and `memory` are
+/// kept for each GPU.
 pub(crate) fn find_spare(size: &Resources, (cpus, memory): (u32, u64)) -> Resources {
     let gpus = size.gpu_milli / 1000;
     Resources {

@@ -1,4 +1,5 @@
-//! How many more elements a workspace may run, and how many of them are held back for a gang that has waited for long.
+//! Recalculates how many more elements a workspace may run, and how many of them are held back for a gang that has
+//! waited for a long time.
 
 use super::capacity::open;
 use super::demand::{NaiveDemand, PassContext};
@@ -13,7 +14,7 @@ use tidegate_scheduler::State;
 use tidegate_scheduler::ids::{RunId, WorkspaceId};
 use tidegate_scheduler::state::runs::Run;
 
-/// How many more elements a workspace may run.
+/// The number of further elements that a workspace may run.
 #[derive(Clone, Copy, Debug)]
 pub(crate) struct NaiveRunningLimit {
     pub(crate) all: u32,
@@ -73,7 +74,7 @@ impl NaiveRunningLimit {
         NaiveRunningLimit { all, kept, is_exact }
     }
 
-    /// How many elements this run may start.
+    /// Returns how many elements `run` may start.
     pub(crate) fn for_run(&self, id: RunId, run: &Run) -> u32 {
         match self.kept {
             Some(kept) if kept.run != id && run.band as u8 <= kept.band => {
@@ -83,14 +84,15 @@ impl NaiveRunningLimit {
         }
     }
 
-    /// Counts elements of a run that start.
+    /// Deducts `elements` starting elements of `run` from the limit, and ends any reservation for that run.
     pub(crate) fn take(&mut self, run: RunId, elements: u32) {
         self.all -= elements;
         self.kept = self.kept.filter(|kept| kept.run != run);
     }
 }
 
-/// Whether the run has nodes or can get them. A run that lacks nodes must not keep others from running.
+/// Returns `true` if `run` has enough nodes or can get them. A run that is short of nodes must not keep others from
+/// running.
 fn has_or_gets_nodes(state: &State, run: &Run, context: &PassContext<'_>) -> bool {
     let Some(pool) = state.pool(run.pool) else { return false };
     let capacity = open(state, run.pool, pool, context.silent);

@@ -1,4 +1,4 @@
-//! Which elements may start, and in what order, recalculated from single elements.
+//! Recalculates from single elements which elements may start, and in what order.
 
 use super::quota::NaiveQuota;
 use std::cmp::Reverse;
@@ -14,7 +14,7 @@ use tidegate_scheduler::state::pools::Pool;
 use tidegate_scheduler::state::runs::Run;
 use tidegate_scheduler::time::Millis;
 
-/// How many elements of a run are in the queue, and how many are on a node.
+/// Returns how many elements of `run` are in the queue, and how many are on a node.
 pub(crate) fn count_elements(run: &Run) -> (u32, u32) {
     let mut waiting = 0;
     let mut placed = 0;
@@ -38,7 +38,7 @@ pub(crate) fn is_particular(run: &Run) -> bool {
         || matches!(run.need, Need::Part(part) if !part.gpu_milli.is_multiple_of(1000))
 }
 
-/// How many elements of a run may start, by the run's own limits.
+/// Returns how many elements of `run` may start, considering only the run's own limits.
 pub(crate) fn startable(run: &Run) -> u32 {
     if run.pending > 0 || run.ended.is_some() || run.elements.is_held() || run.begin().is_some() {
         return 0;
@@ -55,7 +55,7 @@ pub(crate) fn startable(run: &Run) -> u32 {
     }
 }
 
-/// How a run ended, by its elements; `None` while one of them has not ended.
+/// Derives how `run` ended from its elements. Returns `None` while any element has not ended.
 pub(crate) fn compute_ending(run: &Run) -> Option<Ending> {
     let mut worst = Ending::Completed;
     for element in 0..run.elements.count() {
@@ -69,19 +69,19 @@ pub(crate) fn compute_ending(run: &Run) -> Option<Ending> {
     Some(worst)
 }
 
-/// How many elements of a workspace are on nodes.
+/// Returns how many elements of `workspace` are on nodes.
 pub(crate) fn count_running(state: &State, workspace: WorkspaceId) -> u32 {
     let relevant = |run: RunId| state.run(run).is_some_and(|run| run.workspace == workspace);
     state.attempts().filter(|(_, attempt)| relevant(attempt.slot.run)).count() as u32
 }
 
-/// How many more elements a workspace may run.
+/// Returns how many more elements `workspace` may run, or `u32::MAX` if it has no limit.
 pub(crate) fn running_allowance(state: &State, workspace: WorkspaceId) -> u32 {
     let limit = state.workspace_of(workspace).and_then(|workspace| workspace.limits.max_running);
     limit.map_or(u32::MAX, |max| max.saturating_sub(count_running(state, workspace)))
 }
 
-/// How many more nodes a pool may request now.
+/// Returns how many more nodes pool `id` may request at `now`.
 pub(crate) fn requestable_nodes(state: &State, id: PoolId, now: Millis) -> u32 {
     let Some(pool) = state.pool(id).filter(|pool| !pool.deleting) else { return 0 };
     if state.retry_at(pool) > now || state.pool_drain(id).is_some() {
@@ -95,7 +95,8 @@ pub(crate) fn requestable_nodes(state: &State, id: PoolId, now: Millis) -> u32 {
     u32::try_from(available / u64::from(pool.settings.size.capacity.vcpu)).unwrap_or(u32::MAX).min(open)
 }
 
-/// How many nodes a pool keeps: its minimum, or those that work and its headroom.
+/// Returns how many nodes `pool` keeps: its minimum, or its busy nodes plus its headroom if that is more. Nodes in
+/// `starts_on` count as busy.
 pub(crate) fn nodes_to_keep(state: &State, id: PoolId, pool: &Pool, starts_on: &BTreeSet<NodeId>) -> u32 {
     let works = |id: &NodeId, node: &Node| !node.attempts.is_empty() || starts_on.contains(id);
     let relevant =
@@ -108,10 +109,11 @@ pub(crate) fn nodes_to_keep(state: &State, id: PoolId, pool: &Pool, starts_on: &
     settings.min_instances.max(headroom)
 }
 
-/// The band of a run, the time for which it counts as queued, and its number.
+/// The sort key of a run in the queue: its band, its queueing time adjusted for priority, and its ID.
 pub(crate) type QueuePosition = (Reverse<u8>, i128, RunId);
 
-/// Sort key of a run among those with the same shares, or among all runs if the order is strict: the smallest starts first.
+/// Returns the sort key of `run` among the runs with the same shares, or among all runs if the order is strict. The
+/// smallest key starts first.
 pub(crate) fn queue_position(pool: &PoolSettings, id: RunId, run: &Run) -> QueuePosition {
     let priority = i128::from(run.priority);
     match pool.order {

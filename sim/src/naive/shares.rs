@@ -13,7 +13,8 @@ use tidegate_scheduler::state::quota::DecayingUse;
 use tidegate_scheduler::state::runs::Run;
 use tidegate_scheduler::time::Millis;
 
-/// What a team or a person has of a pool, and its weight. One without weight comes after all that have some.
+/// The amount of a pool that a team or a person has, and that holder's weight. A share with weight 0 is served after
+/// all shares with a weight.
 #[derive(Clone, Copy, Debug)]
 pub(crate) struct NaiveShare {
     pub(crate) has: u128,
@@ -58,8 +59,8 @@ impl NaiveShare {
         NaiveShare::new(pool.people.get(team).and_then(|users| users.get(user)), weight.unwrap_or(1), now)
     }
 
-    /// Returns the shares of the people of a team who wait, each given with their first run. A person who has had more than all
-    /// of them together, for their weight, is charged seven eighths of that run in advance.
+    /// Returns the shares of `people`, the waiting members of `team`, each given with their first run. A person whose
+    /// past usage per weight exceeds that of all of them together is charged seven eighths of that run in advance.
     fn of_people(
         quota: &NaiveRunQuota<'_>,
         pool: &Pool,
@@ -96,7 +97,7 @@ impl NaiveShare {
     }
 }
 
-/// What the runs have in common that a pass orders and skips together.
+/// The properties shared by runs that a pass orders and skips together.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
 pub(crate) struct NaiveLane<'a> {
     pub(crate) team: &'a str,
@@ -137,11 +138,12 @@ pub(crate) fn find_person<'a>(state: &'a State, pool: &Pool, id: RunId, run: &'a
 
 struct NaiveTeam {
     share: NaiveShare,
-    /// For a team of several people, the position of its first run when the pass started. It decides between equal shares.
+    /// For a team of several people, the queue position of its first run when the pass started. This breaks ties
+    /// between equal shares.
     first: Option<QueuePosition>,
 }
 
-/// The order of the waiting runs of a pool, which are known by their index.
+/// The order of the waiting runs of a pool. Runs are identified by their index.
 pub(crate) struct NaiveOrder {
     /// The position of each run, and the index of its person.
     runs: Vec<(QueuePosition, usize)>,
@@ -153,7 +155,8 @@ pub(crate) struct NaiveOrder {
 /// A run that competes for the next turn: its position, the share that counts, the position that breaks ties, and its index.
 type Contender = (QueuePosition, NaiveShare, QueuePosition, usize);
 
-/// Keeps the contender with the higher band, or else with the lower share, or else with the earlier position.
+/// Replaces `known` with `new` if `new` comes first: by higher band, or else by lower share, or else by earlier
+/// position.
 fn keep_first(known: &mut Option<Contender>, new: Contender) {
     let is_before =
         |old: Contender| new.0.0.cmp(&old.0.0).then(new.1.compare(old.1)).then(new.2.cmp(&old.2)).is_lt();
@@ -192,7 +195,7 @@ impl NaiveOrder {
         NaiveOrder { runs, people, teams }
     }
 
-    /// Returns the share of a run's owner.
+    /// Returns the share of the owner of the run with index `at`.
     pub(crate) fn find_personal_share(&self, at: usize) -> NaiveShare {
         self.people[self.runs[at].1].0
     }
@@ -205,7 +208,7 @@ impl NaiveOrder {
         self.people.len() > self.teams.len()
     }
 
-    /// Returns which of these runs is next: the first of each person, then of each team, and then of all.
+    /// Returns which of `runs` is next. Finds the first run of each person, then of each team, and then of all.
     pub(crate) fn find_next(&self, runs: impl Iterator<Item = usize>) -> Option<usize> {
         let (mut of_people, mut of_teams, mut next) =
             (vec![None; self.people.len()], vec![None; self.teams.len()], None);
@@ -229,7 +232,7 @@ impl NaiveOrder {
         (self.runs[one].0.0 == self.runs[other].0.0, self.runs[one].1 == self.runs[other].1)
     }
 
-    /// Adds millionths of a node to the shares of a run's person and team.
+    /// Adds `part` millionths of a node to the shares of the person and the team of the run with index `at`.
     pub(crate) fn charge(&mut self, at: usize, part: u128) {
         let (share, team) = &mut self.people[self.runs[at].1];
         share.has += part * 1000;

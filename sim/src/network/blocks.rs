@@ -1,8 +1,8 @@
-//! Partitions: which hosts do not reach which others, per direction.
+//! Network partitions: which hosts cannot reach which others, per direction.
 
 use super::host::{HostSet, SimulatedHost};
 
-/// Nothing that `from` sends reaches `to`.
+/// A one-way partition, in which nothing that a host in `from` sends reaches a host in `to`.
 #[derive(Clone, Debug, Default, PartialEq, Eq)]
 pub struct Block {
     pub from: HostSet,
@@ -24,13 +24,13 @@ impl Blocks {
         self.0.len() < before
     }
 
-    /// The number of a fault that blocks this path.
+    /// Returns the number of a fault that blocks the path from `from` to `to`, or `None` if the path is open.
     pub(super) fn stop(&self, from: SimulatedHost, to: SimulatedHost) -> Option<u32> {
         let stops = |(_, block): &&(u32, Block)| block.from.contains(&from) && block.to.contains(&to);
         self.0.iter().find(stops).map(|(number, _)| *number)
     }
 
-    /// Opens all paths between these hosts; the rest of each block stays.
+    /// Opens all paths between the hosts in `among`. The rest of each block stays in force.
     pub(super) fn spare(&mut self, among: &HostSet) {
         let mut rest = Vec::new();
         for (number, block) in self.0.drain(..) {

@@ -1,4 +1,4 @@
-//! The promises about trees of runs. They are checked against a model that is built from requests and events.
+//! Checks the guarantees about trees of runs against a model that is built from requests and events.
 
 use std::collections::BTreeMap;
 use tidegate_scheduler::State;
@@ -90,7 +90,8 @@ impl TreePromises {
             .all(|need| self.step(parent, *need).is_some_and(|run| run.ending == Some(Ending::Completed)))
     }
 
-    /// Changes a run and all below it. Children have higher numbers than their parents.
+    /// Applies `change` to the run called `name` and to all its descendants. One pass is enough, because children have
+    /// higher IDs than their parents.
     fn update_subtree(&mut self, name: &str, change: impl Fn(&mut ModelledRun)) {
         let mut marked = Vec::new();
         for (id, run) in &mut self.runs {

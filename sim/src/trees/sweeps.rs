@@ -1,4 +1,4 @@
-//! Plays a sweep on one state: trials that report, fail and lose their node, a user, and leaders that change.
+//! Simulates a sweep on one state, with trials that report, fail and lose their node, a user, and leaders that change.
 
 use super::{NODE, ONE_VCPU, one_node};
 use tidegate_scheduler::State;
@@ -24,22 +24,22 @@ struct SweepWorld {
     state: State,
     random: Random,
     rules: SweepRules,
-    /// By position. Each report costs 1.
+    /// The metric values that each trial has reported, by position. Each report costs 1.
     reports: Vec<Vec<f64>>,
-    /// What the leader has decided. It decides again once these have arrived.
+    /// The current leader's decisions that have not arrived yet. The leader decides again once they have.
     decided: Vec<TreeCommand>,
-    /// Decisions of former leaders, which may arrive at any time, and twice.
+    /// Decisions of previous leaders, which may arrive at any time, and twice.
     stale: Vec<TreeCommand>,
-    /// The positions that were submitted, and the runs that were stopped as poor.
+    /// The positions that were submitted. `poor` holds the runs that were stopped for poor results.
     submitted: Vec<u32>,
     poor: Vec<RunId>,
     was_retried: bool,
-    /// A stale decision may have arrived after a retry, and may have started one trial too many.
+    /// Whether a stale decision may have arrived after a retry, and so may have started one trial too many.
     may_exceed_concurrency: bool,
     broken: Vec<String>,
 }
 
-/// Plays the sweep of a seed. Returns the promises that were broken.
+/// Simulates a sweep with `seed`. Returns descriptions of the guarantees that were violated.
 pub(super) fn play(seed: u64) -> Vec<String> {
     let mut world = SweepWorld::new(Random::stream(seed, "sweeps"));
     (0..MOVES).for_each(|_| world.make_move());
@@ -246,7 +246,8 @@ impl SweepWorld {
         }
     }
 
-    /// The formulas once more, on the reports themselves, as losses.
+    /// Recomputes whether the trial at `position` is poor under the stopping policy, directly from the reports
+    /// converted to losses. Returns `None` if that cannot be decided.
     fn is_poor(&self, position: usize, &Poor { reports, .. }: &Poor) -> Option<bool> {
         let goal = self.rules.goal;
         let policy = self.rules.policy?;
@@ -287,7 +288,8 @@ impl SweepWorld {
         }
     }
 
-    /// An attempt that stops unasked is queued again, as after the loss of its node.
+    /// Ends the attempt `fence` with a random result. An attempt that stops without being ordered to is queued again,
+    /// as after the loss of its node.
     fn end(&mut self, fence: Fence) {
         let ends = [End::Exited { code: 1 }, End::Stopped, End::Succeeded, End::Succeeded];
         let end = ends[self.random.below(4) as usize].clone();

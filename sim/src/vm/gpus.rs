@@ -4,17 +4,17 @@ use tidegate_scheduler::gpu_record::{GpuHealth, GpuRecord};
 use tidegate_scheduler::message::FromWorker;
 use tidegate_sim_base::{Micros, Random};
 
-/// An agent repeats an unchanged report after this time.
+/// The interval at which an agent repeats an unchanged GPU report.
 const CHECK_INTERVAL: Micros = Micros::seconds(10);
 
 /// A model of simulated GPUs.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub(crate) struct SimulatedGpuModel {
-    /// The name that its driver reports.
+    /// The model name that the GPU driver reports.
     pub(crate) name: &'static str,
-    /// The names by which a job or a booking gets this model.
+    /// The names by which a job or a booking can request this model.
     pub(crate) aliases: &'static [&'static str],
-    /// The memory with which it is sold.
+    /// The advertised memory of the model, in GiB.
     pub(crate) memory_gib: u64,
     reported_mib: u64,
 }
@@ -27,7 +27,7 @@ pub(crate) const GPU_MODELS: [SimulatedGpuModel; 4] = [
     SimulatedGpuModel { name: "NVIDIA A10", aliases: &["A10"], memory_gib: 24, reported_mib: 23_028 },
 ];
 
-/// What a machine is built of. Its client and its agent draw the same.
+/// The GPU hardware of a machine. The client that joins the machine and the machine's agent draw the same layout.
 pub(crate) struct GpuLayout {
     /// The models of the first two GPUs, and of the others.
     models: [SimulatedGpuModel; 2],
@@ -85,7 +85,8 @@ pub(crate) struct SimulatedGpus {
 }
 
 impl SimulatedGpus {
-    /// Draws the `count` GPUs of a machine, with incidents that end by `span`. Returns `None` if its agent reports none.
+    /// Draws the `count` GPUs of `machine`, with incidents that end by `span`. Returns `None` if the machine's agent
+    /// reports no GPUs.
     pub(crate) fn draw(seed: u64, machine: &str, count: usize, span: Micros) -> Option<SimulatedGpus> {
         let layout = Some(GpuLayout::draw(seed, machine)).filter(|layout| layout.has_records && count > 0)?;
         let mut random = Random::stream(seed, &format!("incidents of {machine}"));
@@ -100,7 +101,7 @@ impl SimulatedGpus {
         Some(SimulatedGpus { records, incidents: incidents.collect(), next_check: Micros(0) })
     }
 
-    /// Returns what a check finds at this time.
+    /// Returns the GPU records that a check finds at `now`.
     pub(crate) fn check(&self, now: Micros) -> Vec<GpuRecord> {
         let mut records = self.records.clone();
         for incident in
@@ -115,7 +116,7 @@ impl SimulatedGpus {
         records
     }
 
-    /// Returns the report that goes before `message`, if one is due.
+    /// Returns the GPU report to send before `message`, if one is due.
     pub(crate) fn report_before(&mut self, message: &FromWorker, now: Micros) -> Option<FromWorker> {
         let is_due = match message {
             FromWorker::Attach { .. } => true,

@@ -6,7 +6,7 @@ use tidegate_sim_base::Micros;
 
 const PROBLEM: &str = "its disk is nearly full";
 
-/// The end of an attempt that a node rejects.
+/// Returns the end with which a node rejects an attempt.
 pub(crate) fn make_rejection() -> End {
     End::System { reason: PROBLEM.to_owned() }
 }
@@ -17,9 +17,9 @@ pub(crate) fn is_rejection(end: &End) -> bool {
 
 #[derive(Debug, Default)]
 pub(crate) struct VmHealth {
-    /// When the latest fault ends, if the VM has had one.
+    /// The time at which the latest fault ends, or `None` if the VM has had none.
     until: Option<Micros>,
-    /// The agent learns of the fault only from a run that it cannot prepare.
+    /// Whether the agent has noticed the fault. It learns of the fault only from a run that it cannot prepare.
     is_noticed: bool,
 }
 
@@ -36,7 +36,8 @@ impl VmHealth {
         self.until.is_some_and(|until| now < until)
     }
 
-    /// The report that goes before `message`, if any. The problem lasts until each rejection is acknowledged.
+    /// Returns the health report to send before `message`, if one is due. The problem is reported until each rejection
+    /// is acknowledged.
     pub(crate) fn report_before(
         &mut self,
         message: &FromWorker,

@@ -26,7 +26,7 @@ use tidegate_sim_base::Micros;
 use tidegate_sim_base::Random;
 
 const MILLION: u64 = 1_000_000;
-/// VM sizes, by vCPU.
+/// The vCPU counts of the VM sizes.
 const VCPU: [u32; 3] = [2, 4, 8];
 
 /// Draws all requests of a simulation whose first phase lasts `span`.
@@ -61,14 +61,14 @@ pub fn plan(seed: u64, mix: &WorkloadMix, span: Micros) -> Vec<PlannedRequest> {
 
 struct Draw<'a> {
     random: Random,
-    /// A separate generator for serverless runs and deadlines, which do not shift other draws.
+    /// A separate generator for serverless runs and deadlines, so that they do not shift other draws.
     sizes: Random,
     mix: &'a WorkloadMix,
     span: Micros,
     planned: Vec<PlannedRequest>,
     /// Runs that were submitted so far, and when.
     runs: Vec<(Submit, Micros)>,
-    /// Number of commands that are sent in the first phase for certain: no reads, and nothing that is repeated.
+    /// The number of commands that are certain to be sent in the first phase, excluding reads and repeats.
     commands: u64,
 }
 
@@ -159,7 +159,8 @@ impl Draw<'_> {
         self.push(at, action);
     }
 
-    /// What an element needs: part of a GPU or whole GPUs, if the pool has any.
+    /// Draws the need of an element in `pool`. If the pool has GPUs, the need may include a fraction of a GPU or a
+    /// whole one.
     fn need(&mut self, pool: u64) -> Need {
         if self.random.below(5) == 0 {
             return Need::WholeNode;
@@ -418,7 +419,8 @@ impl Draw<'_> {
     }
 }
 
-/// Four runs in a row have the same owner, and every seventh run is kept.
+/// Returns the settings of run `number`, which belongs to person `owner`. Four runs in a row have the same owner, and
+/// every seventh run is kept.
 fn settings(owner: u64, number: u64) -> JobSettings {
     let mut settings = JobSettings::default();
     settings.owner = Some(format!("person-{owner}"));

@@ -1,4 +1,4 @@
-//! Controllers' processes: starting, stepping, pausing, crashing.
+//! Starts, steps, pauses and crashes the processes of the simulated controllers.
 
 use super::SimulatedWorld;
 use crate::clock::{HostClock, TRUE_RATE};
@@ -17,7 +17,8 @@ use tidegate_scheduler::{Core, Effect, Input, Limits, Loaded, Member, State, ver
 use tidegate_sim_base::Micros;
 use tidegate_sim_base::Random;
 
-/// How many messages wait for a paused controller; more are lost.
+/// The maximum number of peer messages that wait for a paused controller, unless the network's queues are limited.
+/// Further ones are lost.
 const MAILBOX: usize = 2000;
 
 impl SimulatedWorld {
@@ -89,7 +90,8 @@ impl SimulatedWorld {
         self.exchange_cards_with_all(id);
     }
 
-    /// Notes which damage was found. The real loader must cope with what can be read of a damaged image.
+    /// Records which damage controller `id` found when it read its disk. Also passes the readable part of each damaged
+    /// image to the real loader, which must cope with it.
     fn note_read_back(&mut self, id: u64, back: &ReadBack) {
         for DamagedSnapshot { image, cut_short } in &back.refused {
             self.coverage.mark(Mark::SnapshotRefused);
@@ -140,7 +142,7 @@ impl SimulatedWorld {
         }
     }
 
-    /// Something arrives at a controller.
+    /// Delivers `what` to controller `to`. The event is queued if the controller is paused, and lost if it is down.
     pub(super) fn reach_controller(&mut self, to: u64, what: ToController) {
         let Some(controller) = self.controllers.get_mut(&to) else { return };
         match controller.status {
@@ -213,14 +215,14 @@ impl SimulatedWorld {
         }
     }
 
-    /// Messages to a dead controller are lost. The sender of a snapshot is told.
+    /// Discards an event for a dead controller. If the event is a snapshot, its sender is notified of the failure.
     fn lose_message(&mut self, what: ToController) {
         if let ToController::SnapshotStream { stream } | ToController::SnapshotStored { stream, .. } = what {
             self.snapshot_failed(&stream);
         }
     }
 
-    /// Passes an input to the core, and follows its effects.
+    /// Passes `input` to the core of controller `id`, and carries out the resulting effects.
     pub(super) fn step(&mut self, id: u64, input: Input) {
         let now = self.now();
         if self.log.keeps_lines() {
@@ -249,7 +251,7 @@ impl SimulatedWorld {
         self.log_line(|| line);
     }
 
-    /// Follows the effects of the core, unless the controller crashes between two of them.
+    /// Carries out the pending effects of controller `id`'s core, unless the controller crashes between two of them.
     pub(super) fn follow_effects(&mut self, id: u64) {
         let Some(core) = self.controllers.get_mut(&id).and_then(|controller| controller.core.as_mut()) else {
             return;
@@ -294,7 +296,8 @@ impl SimulatedWorld {
         }
     }
 
-    /// Schedules the wake-up that the core asked for; one that comes too early is scheduled again.
+    /// Schedules the wake-up that the core of controller `id` has requested. A wake-up that fires too early is
+    /// scheduled again.
     pub(super) fn schedule_wakeup(&mut self, id: u64) {
         let now = self.now();
         let Some(controller) = self.controllers.get_mut(&id) else { return };
@@ -307,7 +310,7 @@ impl SimulatedWorld {
         }
     }
 
-    /// A controller dies at once, and restarts after a pause, if there is one.
+    /// Crashes controller `id` at once. If `pause` is `Some`, the controller restarts after that time.
     pub(crate) fn crash(&mut self, id: u64, why: &str, pause: Option<Micros>) {
         let waiting = self.calls.values().filter(|(_, at)| *at == id).count();
         let Some(controller) = self.controllers.get_mut(&id) else { return };
@@ -360,7 +363,7 @@ impl SimulatedWorld {
         }
     }
 
-    /// Now and then the operator upgrades a controller: it is stopped and started again.
+    /// With a small probability, upgrades one outdated controller by stopping and restarting it, as an operator would.
     pub(super) fn upgrade_now_and_then(&mut self) {
         if self.healed || !self.random.chance(20_000) {
             return;
@@ -374,7 +377,8 @@ impl SimulatedWorld {
         }
     }
 
-    /// The others follow rules that this release does not know: the controller stops, and the operator upgrades it.
+    /// Stops controller `id` because the cluster follows rules that its release does not know, and upgrades it as an
+    /// operator would.
     pub(super) fn stop_outdated(&mut self, id: u64, why: &Unsupported) {
         self.coverage.mark(Mark::ReleaseTooOld);
         self.log_line(|| format!("controller {id} stops: {why}"));
@@ -423,7 +427,7 @@ impl SimulatedWorld {
         self.engine.after(pause, ClusterEvent::Controller { to: id, what });
     }
 
-    /// On a new connection, both ends exchange their member info.
+    /// Exchanges member info between controller `id` and every other controller, as both ends of a new connection do.
     fn exchange_cards_with_all(&mut self, id: u64) {
         let others: Vec<u64> = self.controllers.keys().copied().filter(|other| *other != id).collect();
         for other in others {
@@ -446,7 +450,8 @@ impl SimulatedWorld {
         }
     }
 
-    /// Broken connections are made again: member info that the leader does not know is sent to it.
+    /// Sends the leader the member info that it does not know yet, as happens when broken connections are
+    /// re-established.
     pub(super) fn exchange_cards(&mut self) {
         let Some(leader) = self.leader() else { return };
         let ids: Vec<u64> = self.controllers.keys().copied().collect();

@@ -1,4 +1,4 @@
-//! Carries out the effects of a core, without any decision.
+//! Carries out the effects of a core, without making any decision.
 
 use super::SimulatedWorld;
 use crate::checkers::replication::promises_are_durable;
@@ -14,11 +14,11 @@ use tidegate_sim_base::Micros;
 
 /// Interval at which a provider compares orders with the cloud.
 const LOOK_EVERY: Micros = Micros::seconds(1);
-/// Mean time until the cloud answers a call.
+/// Mean time until the cloud responds to a call.
 const RESPONSE_TIME: Micros = Micros::millis(200);
 /// How many old messages are kept to be sent again.
 const OLD_MESSAGES: usize = 64;
-/// Pause before a provider looks after a change.
+/// The delay between a change and the provider's next comparison with the cloud.
 const LOOK_SOON: Micros = Micros::millis(10);
 
 impl SimulatedWorld {
@@ -89,7 +89,7 @@ impl SimulatedWorld {
         }
     }
 
-    /// Keeps one message in a hundred, for later.
+    /// Keeps `message` with a probability of one in a hundred, to replay it later.
     fn remember_message(&mut self, message: &PeerMessage) {
         if self.random.chance(10_000) {
             self.old_messages.push_back(message.clone());
@@ -99,7 +99,8 @@ impl SimulatedWorld {
         }
     }
 
-    /// Now and then a driver notices that a peer is unreachable.
+    /// If controller `to` is unreachable from `from`, reports that to the core of `from` with a probability of one in
+    /// ten, as a driver would now and then.
     fn note_unreachable(&mut self, from: u64, to: u64) {
         let there = self.controllers.get(&to).is_some_and(|controller| controller.status != Status::Down);
         let open = self.network.is_open(SimulatedHost::Controller(from), SimulatedHost::Controller(to));
@@ -131,7 +132,7 @@ impl SimulatedWorld {
         }
     }
 
-    /// The leader's provider compares its orders with the cloud.
+    /// Runs one step of the provider loop of the leader `id`, which compares its orders with the cloud.
     pub(super) fn run_provider(&mut self, id: u64) {
         let now = self.now();
         let Some(controller) = self.controllers.get_mut(&id) else { return };
@@ -153,7 +154,8 @@ impl SimulatedWorld {
         }
     }
 
-    /// The driver stops a little later: until then, inputs still reach the core.
+    /// Marks controller `id` as removed, and schedules the stop of its driver a little later. Until then, inputs still
+    /// reach the core.
     fn handle_removal(&mut self, id: u64) {
         self.coverage.mark(Mark::Removed);
         let pause = Micros(self.random.exponential(500_000));
@@ -163,7 +165,7 @@ impl SimulatedWorld {
         self.engine.after(pause, ClusterEvent::Stop { controller: id, life });
     }
 
-    /// The driver of a removed controller has stopped.
+    /// Stops the removed controller `id` for good, unless it has restarted since `life`.
     pub(super) fn stop(&mut self, id: u64, life: u32) {
         if !self
             .controllers

@@ -1,4 +1,4 @@
-//! Which faults took effect: a fault that changed nothing proves nothing.
+//! Records which faults took effect. A fault that changed nothing proves nothing.
 
 use super::SimulatedWorld;
 use crate::coverage::Mark;
@@ -7,7 +7,7 @@ use tidegate_scheduler::Input;
 use tidegate_scheduler::ids::ControllerId;
 use tidegate_sim_base::Micros;
 
-/// A later change of leader has another cause than the transfer.
+/// The time within which a change of leader is attributed to a transfer. A later change has another cause.
 const TRANSFER: Micros = Micros::seconds(3);
 
 impl SimulatedWorld {
@@ -15,7 +15,7 @@ impl SimulatedWorld {
         self.coverage.fault(kind.name());
     }
 
-    /// Notes the lasting faults that have stopped, delayed or slowed something down.
+    /// Records the lasting faults that have stopped, delayed or slowed something down.
     pub(super) fn note_lasting_faults(&mut self) {
         for number in self.network.take_effective_faults() {
             let fault = self.faults.binary_search_by_key(&number, |fault| fault.number);
@@ -31,7 +31,7 @@ impl SimulatedWorld {
         (0..slowed).for_each(|_| self.note_fault(FaultKind::SlowDisk));
     }
 
-    /// Notes the random faults that have happened at least once.
+    /// Records the random faults that have happened at least once.
     pub(super) fn note_random_faults(&mut self) {
         let network = self.network.tally();
         let cloud = self.cloud.tally();
@@ -65,7 +65,7 @@ impl SimulatedWorld {
         self.step(id, Input::Transfer { to });
     }
 
-    /// A controller begins to lead: perhaps because of a transfer.
+    /// Records a completed transfer of leadership if controller `id` has become leader because of one.
     pub(super) fn note_transfer(&mut self, id: u64) {
         let now = self.now();
         let Some((from, at, by_fault)) = self.transferring.take() else { return };
@@ -78,7 +78,7 @@ impl SimulatedWorld {
         }
     }
 
-    /// Membership has changed: perhaps a replacement is complete.
+    /// Records the replacements of controllers that the latest change of membership has completed.
     pub(super) fn note_replaced(&mut self) {
         let members = self.members.clone();
         let is_done = |(old, new, _): &(u64, u64, bool)| members.contains(*new) && !members.contains(*old);

@@ -1,4 +1,4 @@
-//! The faults of the schedule: which hosts they hit, what they do, and how they end.
+//! Injects the faults of the schedule: chooses the hosts that they hit, applies them, and ends them.
 
 use super::SimulatedWorld;
 use crate::agent::SimulatedAgent;
@@ -13,11 +13,11 @@ use tidegate_scheduler::Input;
 use tidegate_sim_base::Micros;
 use tidegate_sim_base::Random;
 
-/// No simulation gives a controller an ID as high as this.
+/// An exclusive upper bound on the IDs of controllers in any simulation.
 const NUMBERS: u64 = 64;
 
-/// Whether a fault of this kind has taken effect as soon as it has hit a target. The others are counted where
-/// they take effect.
+/// Returns `true` if a fault of this `kind` has taken effect as soon as it has hit a target. Other kinds are counted
+/// where they take effect.
 fn takes_effect_at_once(kind: FaultKind) -> bool {
     use FaultKind::*;
     match kind {
@@ -60,7 +60,7 @@ impl SimulatedWorld {
         }
     }
 
-    /// A random controller that is running.
+    /// Picks a random running controller, or returns `None` if none is running.
     fn pick_running_controller(&self, random: &mut Random) -> Option<u64> {
         let up: Vec<u64> =
             self.controllers.iter().filter(|(_, controller)| controller.is_up()).map(|(id, _)| *id).collect();
@@ -377,7 +377,7 @@ impl SimulatedWorld {
         Some(())
     }
 
-    /// The rack of a VM fails.
+    /// Fails the rack of VM `id`. Returns `None` if that VM is not running.
     fn fail_rack_of(&mut self, id: u64) -> Option<()> {
         let node = self.vms.get(&id)?.agent.node();
         self.cloud.fail_rack(self.now(), node);
@@ -385,7 +385,8 @@ impl SimulatedWorld {
         Some(())
     }
 
-    /// Evicts a VM or all VMs of its pool, or only announces it.
+    /// Evicts VM `id` or all VMs of its pool, or only announces an eviction, depending on `kind`. Returns a description
+    /// for the log.
     fn evict(&mut self, kind: FaultKind, id: u64, random: &mut Random) -> String {
         let now = self.now();
         let state = self.reference.state();
@@ -432,7 +433,7 @@ impl SimulatedWorld {
         }
     }
 
-    /// All disks have space again.
+    /// Ends the full-disk fault on all controllers.
     pub(super) fn free_disks(&mut self) {
         let full: Vec<u64> = self
             .controllers
@@ -457,7 +458,8 @@ impl SimulatedWorld {
     }
 }
 
-/// How the cloud refuses requests while a fault of this kind lasts.
+/// Returns the error with which the cloud refuses requests while a fault of this `kind` lasts, or `None` if it refuses
+/// none.
 fn scarcity(kind: FaultKind) -> Option<CloudError> {
     match kind {
         FaultKind::StockOut => Some(CloudError::StockOut),

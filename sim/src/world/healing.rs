@@ -1,4 +1,4 @@
-//! The step from the first phase to the second: the faults of a quorum end for good, all others stay.
+//! The transition from the first phase to the second: the faults of a quorum end for good, and all others stay.
 
 use super::SimulatedWorld;
 use crate::agent::AgentAction;
@@ -16,11 +16,11 @@ use tidegate_scheduler::run_quota::RunQuotaChange;
 use tidegate_sim_base::Micros;
 use tidegate_sim_base::Random;
 
-/// Stands for the number of the fault in blocks that are never lifted.
+/// The fault number of network blocks that are never lifted.
 const FOR_EVER: u32 = u32::MAX;
 
 impl SimulatedWorld {
-    /// Whether a controller must stay broken.
+    /// Returns `true` if controller `id` must stay broken, because it is outside the healed quorum.
     pub(super) fn is_frozen(&self, id: u64) -> bool {
         self.healed && !self.healed_quorum.contains(&id)
     }
@@ -40,7 +40,8 @@ impl SimulatedWorld {
         quorum
     }
 
-    /// Whether these controllers are a quorum, by the newest membership and by what each of them remembers.
+    /// Returns `true` if the controllers in `quorum` form a quorum, both by the newest membership and by the membership
+    /// that each of them remembers.
     pub(crate) fn is_quorum(&self, quorum: &BTreeSet<u64>) -> bool {
         let majority = |voters: &[u64]| {
             voters.is_empty() || voters.iter().filter(|id| quorum.contains(id)).count() * 2 > voters.len()
@@ -86,7 +87,7 @@ impl SimulatedWorld {
         }
     }
 
-    /// Lifts all quotas and run limits, and lets every pool have nodes: then all runs must end.
+    /// Lifts all quotas and run limits, and lets every pool have nodes, so that all runs must end.
     fn lift_limits(&mut self) {
         let state = self.reference.state();
         let of_vms = state.pools().filter(|(id, _)| !state.machines().has_pool(*id));
@@ -110,7 +111,7 @@ impl SimulatedWorld {
         }
     }
 
-    /// Removes all quota on what runs hold.
+    /// Removes all run quotas.
     fn lift_run_quota(&mut self) {
         let state = self.reference.state();
         let accounts = state.run_quota().list_accounts(state.moment());
@@ -153,7 +154,7 @@ impl SimulatedWorld {
         commands.into_iter().for_each(|command| self.send_as_operator(command));
     }
 
-    /// Tells every controller to release all nodes, as when a cluster is stopped.
+    /// Orders every controller of the healed quorum to release all nodes, as when a cluster is stopped.
     pub(crate) fn drain(&mut self, force: bool) {
         let ids: Vec<u64> = self.healed_quorum.iter().copied().collect();
         for id in ids {
@@ -171,8 +172,9 @@ impl SimulatedWorld {
         self.reference.check_at_rest(&mut self.problems);
     }
 
-    /// Every controller outside of the quorum fails for ever: dead, paused, deaf, mute, cut off or without a disk. If only
-    /// its links to agents failed, it could lead for ever, which no consensus prevents.
+    /// Makes every controller outside the healed quorum fail for ever: crashed, paused, unable to receive, unable to
+    /// send, cut off, or with a hung disk. Failing only a controller's links to agents is not an option, because it
+    /// could then lead for ever, which no consensus prevents.
     fn freeze_others(&mut self) {
         let mut random = Random::stream(self.swarm.seed, "others");
         let others: Vec<u64> =

@@ -1,4 +1,4 @@
-//! Disks whose syncs do not return, while their controllers go on running.
+//! Simulates disks whose syncs do not return while their controllers keep running.
 
 use super::SimulatedWorld;
 use crate::faults::FaultKind;
@@ -11,7 +11,7 @@ pub(crate) enum DiskMotion {
     Working,
     /// The next sync will not return.
     Hung,
-    /// A sync of the process with this number of starts has not returned.
+    /// A sync has not returned. `life` is the number of starts of the process that issued it.
     HungInSync {
         life: u32,
     },
@@ -25,7 +25,7 @@ impl SimulatedWorld {
         }
     }
 
-    /// Keeps back the end of a sync until the disk works again.
+    /// Holds back the completion of controller `id`'s sync until its disk works again.
     pub(super) fn hold_sync(&mut self, id: u64) {
         if let Some(controller) = self.controllers.get_mut(&id) {
             controller.motion = DiskMotion::HungInSync { life: controller.life };
@@ -33,7 +33,7 @@ impl SimulatedWorld {
         }
     }
 
-    /// Lets every disk work again.
+    /// Ends all disk hangs, and completes the syncs that were held back.
     pub(super) fn resume_disks(&mut self) {
         let all: Vec<u64> = self.controllers.keys().copied().collect();
         for id in all {
@@ -45,7 +45,8 @@ impl SimulatedWorld {
         }
     }
 
-    /// The real driver probes its disk, and so notices a hang although the log is idle.
+    /// Sends `Input::ProbeDisk` to each running controller whose disk hangs. The real driver probes its disk too, and
+    /// so notices a hang although the log is idle.
     pub(super) fn probe_hung_disks(&mut self) {
         let hung =
             self.controllers.iter().filter(|(_, controller)| controller.is_up() && !controller.can_write());

@@ -1,4 +1,4 @@
-//! Impossible messages of agents and providers: the core must refuse them and never panic.
+//! Generates impossible messages from agents and providers. The core must refuse them and never panic.
 
 use super::SimulatedWorld;
 use tidegate_scheduler::ids::{Fence, NodeId};
@@ -8,7 +8,8 @@ use tidegate_scheduler::{Input, ProviderEvent};
 use tidegate_sim_base::Random;
 
 impl SimulatedWorld {
-    /// Sends a few impossible messages to the leader.
+    /// Sends a few impossible messages to the leader. Returns a description for the log, or `None` if there is no
+    /// leader.
     pub(super) fn send_invalid_inputs(&mut self, random: &mut Random) -> Option<String> {
         let leader = self.leader()?;
         let count = random.between(1..=8);

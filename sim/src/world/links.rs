@@ -1,5 +1,5 @@
-//! Links between agents and controllers. They keep the order and lose nothing while they are up, and break
-//! when a side dies or when nothing gets through for a while.
+//! The simulated links between agents and controllers. A link keeps the order and loses nothing while it is up, and
+//! breaks when one side dies or when nothing gets through for a while.
 
 use super::SimulatedWorld;
 use crate::events::{ClusterEvent, ToController, ToVm};
@@ -10,13 +10,14 @@ use tidegate_scheduler::ids::NodeId;
 use tidegate_scheduler::message::{FromWorker, ToWorker};
 use tidegate_sim_base::Micros;
 
-/// A link breaks after this many seconds without a way through.
+/// The number of seconds for which a link's path may be closed before the link breaks.
 const TIMEOUT_SECS: u32 = 3;
-/// Pause before messages are sent again on a closed path.
+/// The delay before sending is retried on a closed path.
 const AGAIN: Micros = Micros::millis(200);
 
 impl SimulatedWorld {
-    /// Runs every second: dials controllers without a link, and gives up links on which nothing gets through.
+    /// Maintains the links of VM `id`: dials controllers to which it has no link, and drops links on which nothing gets
+    /// through. Runs every second.
     pub(super) fn maintain_links(&mut self, id: u64) {
         let controllers: Vec<u64> = self.controllers.keys().copied().collect();
         for controller in controllers {
@@ -127,7 +128,7 @@ impl SimulatedWorld {
         }
     }
 
-    /// Sends the messages that wait on a link, or tries again soon.
+    /// Sends the messages that wait on a link in one direction, or schedules a retry if the path is closed.
     pub(super) fn pump(&mut self, id: u64, controller: u64, number: u64, to_controller: bool) {
         let now = self.now();
         let Some(vm) = self.vms.get_mut(&id) else { return };

@@ -1,4 +1,5 @@
-//! The operator of the cluster: starts new controllers, replaces those that lost their disks, and stops removed ones.
+//! Simulates the cluster's operator, who starts new controllers, replaces those that lost their disks, and stops
+//! removed ones.
 
 use super::SimulatedWorld;
 use crate::client_request::ClientRequest;
@@ -11,7 +12,7 @@ use tidegate_scheduler::plan::membership::is_settled;
 use tidegate_sim_base::Micros;
 use tidegate_sim_base::Random;
 
-/// The operator's client.
+/// The client ID of the operator.
 const OPERATOR: u64 = 99;
 /// The cluster has at most this many controllers.
 const MAX_CONTROLLERS: usize = 7;
@@ -19,7 +20,7 @@ const MAX_CONTROLLERS: usize = 7;
 const STOPPED_AFTER: Micros = Micros::seconds(60);
 
 impl SimulatedWorld {
-    /// Runs every second: requests replacements for controllers that refuse to start, and stops removed ones.
+    /// Requests replacements for controllers that refuse to start, and stops removed ones. Runs every second.
     pub(super) fn maintain_membership(&mut self) {
         let now = self.now();
         let state = self.reference.state();
@@ -59,7 +60,7 @@ impl SimulatedWorld {
         self.start_request(OPERATOR, what, None);
     }
 
-    /// A new controller may join: starts it with an empty disk.
+    /// Starts the new controller `id` with an empty disk, once it has been allowed to join.
     pub(super) fn start_new_controller(&mut self, id: u64, replaces: Option<u64>) {
         if self.controllers.contains_key(&id) {
             return;
@@ -76,7 +77,8 @@ impl SimulatedWorld {
         self.start(id);
     }
 
-    /// Chooses a controller that a client may remove without endangering the cluster.
+    /// Returns a command that removes a controller without endangering the cluster, or `None` if no controller can be
+    /// removed. `dice` seeds the choice.
     pub(super) fn pick_removal(&mut self, dice: u64) -> Option<ClientCommand> {
         let state = self.reference.state();
         let voters = state.controllers().filter(|(_, known)| known.wish == DesiredRole::Voter).count();
@@ -93,17 +95,17 @@ impl SimulatedWorld {
         Random::new(dice).pick(&candidates).map(|id| ClientCommand::RemoveController { id: *id })
     }
 
-    /// Whether all voters are healthy and no change of membership is under way.
+    /// Returns `true` if all voters are healthy and no change of membership is in progress.
     pub(super) fn may_replace_healthy(&self) -> bool {
         self.all_sound() && is_settled(self.reference.state(), &self.members)
     }
 
-    /// Whether one more controller may be added.
+    /// Returns `true` if one more controller may be added.
     pub(super) fn may_add(&self) -> bool {
         self.reference.state().controllers().count() < MAX_CONTROLLERS
     }
 
-    /// Whether a controller still has all data that it acknowledged.
+    /// Returns `true` if controller `id` still has all data that it acknowledged.
     pub(super) fn is_sound(&self, id: u64) -> bool {
         self.controllers.get(&id).is_some_and(|controller| {
             !matches!(controller.status, Status::Refuses(_) | Status::Gone) && controller.disk.is_sound()
@@ -114,8 +116,8 @@ impl SimulatedWorld {
         self.members.voters.iter().chain(&self.members.outgoing).all(|id| self.is_sound(*id))
     }
 
-    /// Whether acknowledged data of this controller may be damaged: only on a minority of disks, and only
-    /// while membership does not change.
+    /// Returns `true` if a fault may damage acknowledged data of controller `id`. That is allowed only on a minority of
+    /// disks, and only while the membership is not changing.
     pub(super) fn may_damage(&self, id: u64) -> bool {
         let members = &self.members;
         let settled = is_settled(self.reference.state(), members) && !members.is_joint();

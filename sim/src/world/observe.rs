@@ -7,7 +7,8 @@ use crate::coverage::Mark;
 use tidegate_scheduler::{Core, Effect};
 
 impl SimulatedWorld {
-    /// Must be called with all effects of a step, before any of them is carried out.
+    /// Checks what controller `id` wrote, applied and recorded in a step. Must be called with all `effects` of the
+    /// step, before any of them is carried out.
     pub(super) fn observe(&mut self, id: u64, effects: &[Effect]) {
         self.note_written(id, effects);
         let Some(controller) = self.controllers.get_mut(&id) else { return };
@@ -97,7 +98,7 @@ impl SimulatedWorld {
         }
     }
 
-    /// Membership has changed, or may have.
+    /// Records coverage if controller `id` is in joint consensus. Called when the membership may have changed.
     pub(super) fn note_members(&mut self, id: u64) {
         let Some(members) =
             self.controllers.get(&id).and_then(|controller| controller.core.as_ref()).map(Core::members)

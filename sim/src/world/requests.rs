@@ -1,4 +1,5 @@
-//! Clients' requests: each is repeated with the same key, also at other controllers, until it is answered.
+//! Simulates the requests of clients. Each request is retried with the same key, also at other controllers, until it
+//! gets a response.
 
 use super::SimulatedWorld;
 use crate::checkers::replication::acknowledged_is_visible::{self, is_undecided};
@@ -15,14 +16,14 @@ use tidegate_scheduler::ids::{ClientToken, ControllerId};
 use tidegate_scheduler::{Input, Outcome, Refusal};
 use tidegate_sim_base::Micros;
 
-/// How long a client waits for an answer before it repeats the request.
+/// The time for which a client waits for a response before it retries the request.
 const TIMEOUT: Micros = Micros::millis(2500);
 
-/// The client that reads all the time.
+/// The ID of the client that reads continuously.
 const WATCHER: u64 = 98;
 
 impl SimulatedWorld {
-    /// Makes the next planned request.
+    /// Sends the planned request with index `at`, and schedules the next one.
     pub(super) fn send_planned(&mut self, at: usize) {
         if let Some(next) = self.planned.get(at + 1) {
             self.engine.at(next.at, ClusterEvent::Planned { at: at + 1 });
@@ -76,8 +77,8 @@ impl SimulatedWorld {
         Some(command)
     }
 
-    /// Confirms, as the server does, that an attempt went on from the checkpoint at which it had yielded. Every other run reports
-    /// no steps, and so gets no confirmation.
+    /// Sends `ConfirmProgress`, as the server does, for attempts that have progressed beyond the checkpoint at which
+    /// they had yielded. Every second run reports no steps, and so gets no confirmation.
     pub(super) fn confirm_progress(&mut self) {
         let attempts = self.reference.state().attempts().filter(|(_, attempt)| {
             attempt.tries.yielded > 0
@@ -137,7 +138,8 @@ impl SimulatedWorld {
         }
     }
 
-    /// Chooses the controller to ask: the one that answered last, until it does not answer.
+    /// Chooses the controller to which `client` sends its request: the one that last responded, until it fails to
+    /// respond, or else a random one.
     fn pick_controller(&mut self, client: SimulatedHost) -> u64 {
         let is_known = |controller: &SimulatedController| {
             !matches!(controller.status, Status::Gone | Status::Refuses(_))
@@ -161,7 +163,7 @@ impl SimulatedWorld {
         }
     }
 
-    /// A controller receives a request: it answers, or passes the request on to the leader.
+    /// Handles a request at controller `id`, which either responds itself or forwards the request to the leader.
     pub(super) fn handle_call(&mut self, id: u64, call: Call) {
         let now = self.now();
         let Some(core) = self.controllers.get(&id).and_then(|controller| controller.core.as_ref()) else {
@@ -206,7 +208,7 @@ impl SimulatedWorld {
         }
     }
 
-    /// Notes that the core will answer with this token.
+    /// Registers `call` as pending at controller `id`, and returns the token with which the core will respond.
     fn wait_for(&mut self, id: u64, call: Call) -> ClientToken {
         self.next_token += 1;
         let token = ClientToken(self.next_token);
@@ -239,7 +241,7 @@ impl SimulatedWorld {
         }
     }
 
-    /// The core allows a read.
+    /// Checks and completes the read with `token`, once the core of controller `id` allows it.
     pub(super) fn readable(&mut self, id: u64, token: ClientToken) {
         let Some((call, _)) = self.calls.remove(&token) else { return };
         let floor = self.read_floors.remove(&token).unwrap_or_default();
@@ -253,7 +255,7 @@ impl SimulatedWorld {
         self.reply(id, call, Ok(Outcome::Done));
     }
 
-    /// Sends an answer from a controller: to the one that passed the request on, or to the client.
+    /// Sends `response` from controller `id` to the controller that forwarded the request, or else to the client.
     pub(super) fn reply(&mut self, id: u64, call: Call, response: CommandResponse) {
         let now = self.now();
         if let Some(via) = call.via.filter(|via| *via != id) {
@@ -273,7 +275,7 @@ impl SimulatedWorld {
         }
     }
 
-    /// An answer arrives at the client.
+    /// Handles the arrival of `response` at the client of request `number`.
     fn receive_response(&mut self, number: usize, attempt: u32, response: CommandResponse, by: u64) {
         let request = &mut self.requests[number];
         let client = SimulatedHost::Client(request.client);

@@ -8,7 +8,7 @@ use tidegate_scheduler::consensus::{PeerMessage, SnapshotPoint};
 use tidegate_scheduler::{Input, Loaded, State};
 use tidegate_sim_base::Micros;
 
-/// The sender gives up a transfer that does not get through after this time.
+/// The time after which the sender gives up a transfer that does not get through.
 const GIVEN_UP: Micros = Micros::seconds(2);
 
 impl SimulatedWorld {
@@ -59,7 +59,8 @@ impl SimulatedWorld {
         self.engine.at(at, ClusterEvent::Controller { to, what: ToController::SnapshotStream { stream } });
     }
 
-    /// A snapshot has arrived, if the path stayed open. It is synced before the sender is told.
+    /// Handles the arrival of a snapshot, which fails if the path has closed or the receiver's disk is full. The
+    /// snapshot is synced before the sender is notified.
     pub(super) fn on_snapshot_received(&mut self, stream: SnapshotTransfer) {
         let from = SimulatedHost::Controller(stream.from);
         let to = SimulatedHost::Controller(stream.to);

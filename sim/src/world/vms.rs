@@ -1,4 +1,4 @@
-//! VMs with agents, and the cloud that makes them.
+//! Runs the simulated VMs with their agents, and the cloud that creates them.
 
 use super::SimulatedWorld;
 use crate::agent::{AgentAction, SimulatedAgent};
@@ -16,9 +16,9 @@ use tidegate_scheduler::version::{GPU_RECORDS, NODE_HEALTH};
 use tidegate_scheduler::{Input, ProviderEvent};
 use tidegate_sim_base::{Micros, Random};
 
-/// Of a million VMs, this many fail every attempt.
+/// The rate of VMs on which every attempt fails, in millionths.
 const BAD_VMS: u32 = 30_000;
-/// Machines that joined are numbered from here on. The cloud does not know them.
+/// The first VM number for machines that joined. The cloud does not know these machines.
 const FIRST_MACHINE: u64 = 1 << 32;
 
 impl SimulatedWorld {
@@ -168,7 +168,8 @@ impl SimulatedWorld {
         self.act(id, actions);
     }
 
-    /// The provider reports a running node as failed, right after the last message of its agent to this controller.
+    /// If VM `id` is condemned, makes the provider report its running node as failed, right after the agent's last
+    /// message to `controller`.
     pub(super) fn report_retired_host(&mut self, controller: u64, id: u64) {
         let Some(vm) = self.vms.get_mut(&id) else { return };
         if std::mem::take(&mut vm.condemned) && id < FIRST_MACHINE {

@@ -11,28 +11,29 @@ use crate::summary::Unit;
 use crate::summary::text::value;
 
 const HOUR: f64 = 3_600_000.0;
-/// A prediction that is off by more than this part is not to be trusted.
+/// The maximum relative error at which a prediction is still trusted.
 const TOLERANCE: f64 = 0.1;
 
-/// What a cluster knows of the time of its nodes.
+/// The node usage that a real cluster has recorded.
 #[derive(Clone, Debug, PartialEq)]
 pub enum RecordedNodes {
-    /// The bill for the VMs of these pools between two moments of the workload, in hours and dollars.
+    /// The bill for the VMs of `pools` between the workload times `from` and `until`, in hours and dollars.
     Billed { pools: Vec<String>, from: Millis, until: Millis, hours: f64, cost: f64 },
-    /// Without a bill: for how long the nodes of each pool had runs.
+    /// The time for which the nodes of each pool had runs, by pool name. Used if there is no bill.
     Busy(BTreeMap<String, Millis>),
 }
 
 /// Node hours and dollars, as recorded and as simulated.
 #[derive(Clone, Debug, PartialEq, Serialize)]
 pub struct ComparedNodes {
-    /// Whether these are the billed hours of rented VMs. If not, they are those in which nodes had runs, at the plan's prices.
+    /// Whether the figures are the billed hours of rented VMs. If `false`, they are the hours in which nodes had runs,
+    /// at the plan's prices.
     pub is_billed: bool,
     pub node_hours: ComparedAmount,
-    /// Absent if a price is unknown.
+    /// The cost in dollars, or `None` if a price is unknown.
     #[serde(skip_serializing_if = "Option::is_none")]
     pub cost: Option<ComparedAmount>,
-    /// Whether both are predicted within 10 %.
+    /// Whether node hours and cost are both predicted to within 10 %.
     pub holds: bool,
 }
 
@@ -49,7 +50,8 @@ impl ComparedAmount {
 }
 
 impl RecordedNodes {
-    /// `outcome` is a simulation of the recorded runs under `scenario`.
+    /// Compares the recorded node hours and cost with those of `outcome`, which must be a simulation of the recorded
+    /// runs under `scenario`.
     pub fn compare(&self, scenario: &Scenario, outcome: &ClusterOutcome) -> ComparedNodes {
         // Hours and dollars of all pools.
         let sum = |time: &dyn Fn(&PlannedPool, &PoolOutcome) -> f64| {
@@ -86,7 +88,8 @@ impl RecordedNodes {
     }
 }
 
-/// Milliseconds of a pool's VMs between two moments. Those that always exist do so before the first job and after the last.
+/// Returns the total time for which a pool's VMs existed between `from` and `until`, in VM-milliseconds. The pool's
+/// `min_nodes` VMs also count before the first job (`first`) and after the end of the simulation (`ended`).
 fn sum_vm_time(
     plan: &PlannedPool,
     pool: &PoolOutcome,
@@ -105,7 +108,7 @@ fn sum_vm_time(
 }
 
 impl ComparedNodes {
-    /// The comparison as sentences.
+    /// Describes the comparison in sentences.
     pub fn describe(&self) -> String {
         let [happened, predicted] = [
             (self.node_hours.happened, self.cost.map(|cost| cost.happened)),

@@ -1,6 +1,7 @@
-//! A record of how many VMs a provider had, simulated from one of its moments on and repeated.
+//! Replays a trace of how many VMs a provider had available, starting at some point of the trace and repeating it.
 //!
-//! VMs have places from 0 on, and one at place 3 exists only while there are more than three.
+//! Each VM occupies a place, numbered from 0. The VM at place 3, for example, exists only while more than three VMs are
+//! available.
 
 use tidegate_scheduler::time::Millis;
 
@@ -10,7 +11,7 @@ use crate::scenario::TraceStep;
 pub(super) struct Availability<'a> {
     steps: &'a [TraceStep],
     length: Millis,
-    /// For how many VMs each one of the record stands.
+    /// The factor by which the trace's VM counts are multiplied.
     times: u32,
     begins: Millis,
 }
@@ -25,7 +26,7 @@ impl<'a> Availability<'a> {
         Availability { steps, length, times, begins }
     }
 
-    /// The step in force at `now`, and the moment of the record that `now` falls on.
+    /// Returns the index of the step in force at `now`, and the time within the trace to which `now` corresponds.
     fn step(&self, now: Millis) -> (usize, Millis) {
         let at = Millis((self.begins.0 + now.0) % self.length.0);
         (self.steps.partition_point(|step| step.from <= at) - 1, at)
@@ -35,12 +36,12 @@ impl<'a> Availability<'a> {
         self.steps[step].available.saturating_mul(self.times)
     }
 
-    /// How many VMs there are at `now`.
+    /// Returns the number of VMs available at `now`.
     pub(super) fn at(&self, now: Millis) -> u32 {
         self.count(self.step(now).0)
     }
 
-    /// How long the VM at this place still exists; `None` for ever.
+    /// Returns the time from `now` until the VM at `place` becomes unavailable, or `None` if it never does.
     pub(super) fn time_until_unavailable(&self, place: u32, now: Millis) -> Option<Millis> {
         let (first, at) = self.step(now);
         let steps = self.steps.len();

@@ -9,7 +9,7 @@ use tidegate_scheduler::time::Millis;
 use super::gauge::{PoolGauge, VmUse};
 use super::waits::Limit;
 
-/// The limit for jobs that wait in a pool after the planner has decided.
+/// Returns the limit that blocks the jobs that are still waiting in `pool` after a planning pass.
 pub(super) fn find_binding_limit(
     state: &State,
     id: PoolId,

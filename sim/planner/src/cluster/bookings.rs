@@ -13,7 +13,7 @@ use super::set_up::execute;
 use super::teams::Teams;
 use crate::scenario::{Scenario, ScenarioBooking, ScenarioError, ScenarioResources};
 
-/// Makes all bookings that are not drains. `wall` is the beginning of the workload.
+/// Creates all of the scenario's bookings except drains. `wall` is the wall time at which the workload begins.
 pub(super) fn make_bookings(
     state: &mut State,
     scenario: &Scenario,
@@ -60,7 +60,7 @@ fn build_booking(planned: &ScenarioBooking, pool: &str, teams: &Teams<'_>, wall:
     booking
 }
 
-/// Lists the commands that drain and resume machines, each with its moment, the latest first.
+/// Returns the commands that drain and resume machines, each with the time at which it is due, the latest first.
 pub(super) fn list_drains(state: &State, scenario: &Scenario) -> Vec<(Millis, ClientCommand)> {
     let mut commands = Vec::new();
     for planned in &scenario.bookings {

@@ -1,4 +1,4 @@
-//! Divides the time of VMs, and what it costs, by reason and by team. Parts always add up to the whole.
+//! Breaks VM time and its cost down by reason and by team. The parts always add up to the whole.
 
 use std::iter::Sum;
 
@@ -7,20 +7,20 @@ use tidegate_scheduler::time::Millis;
 
 use crate::workload::WorkloadJob;
 
-/// An amount by what it was spent on.
+/// An amount of VM time or money, broken down by what it was spent on.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
 pub struct ByReason {
-    /// Work that was kept.
+    /// The amount spent on work that was kept.
     pub work: u64,
-    /// The part of a VM with jobs that none of them had taken.
+    /// The amount spent on the capacity of busy VMs that no job was using.
     pub unused: u64,
-    /// Work that was lost with a VM, or when another job came first.
+    /// The amount spent on work that was lost with a VM, or because the job was stopped for another job.
     pub lost: u64,
-    /// Saving and loading checkpoints, and stopping.
+    /// The amount spent on saving and loading checkpoints, and on stopping.
     pub checkpoints: u64,
     pub boot: u64,
     pub idle: u64,
-    /// From the release of a VM, or from its eviction, until it was gone.
+    /// The amount spent between the release or eviction of a VM and the time it was gone.
     pub drain: u64,
 }
 
@@ -29,7 +29,7 @@ impl ByReason {
         self.parts().iter().sum()
     }
 
-    /// In the order of the fields.
+    /// Returns the amounts in the order of the fields.
     pub fn parts(&self) -> [u64; 7] {
         let ByReason { work, unused, lost, checkpoints, boot, idle, drain } = *self;
         [work, unused, lost, checkpoints, boot, idle, drain]
@@ -39,7 +39,7 @@ impl ByReason {
         ByReason { work, unused, lost, checkpoints, boot, idle, drain }
     }
 
-    /// What this time of VMs costs at a price per hour.
+    /// Converts this VM time, in milliseconds, into its cost at `hourly_price`.
     pub(super) fn cost(&self, hourly_price: u64) -> ByReason {
         ByReason::of_parts(divide(cost(self.total(), hourly_price), self.parts()))
     }
@@ -55,14 +55,15 @@ impl Sum for ByReason {
     }
 }
 
-/// How much of a resource jobs had taken, and how much the VMs had while they were paid for. Both are times milliseconds.
+/// The amount of a resource that jobs had allocated (`taken`), and that the VMs offered while they were paid for
+/// (`paid`). Both are in units of the resource times milliseconds.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
 pub struct ResourceUse {
     pub taken: u128,
     pub paid: u128,
 }
 
-/// What a team has used of a pool, in milliseconds of whole VMs.
+/// A team's usage of a pool, in VM-milliseconds (one whole VM for one millisecond).
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
 pub(super) struct TeamUse {
     pub(super) work: u64,
@@ -76,18 +77,19 @@ impl TeamUse {
     }
 }
 
-/// What the instances of an attempt hold together. Their nodes may differ in size.
+/// The resources that all instances of an attempt hold together. The instances' nodes may differ in size.
 #[derive(Clone, Copy, Debug, Default)]
 pub(super) struct HeldResources {
     instances: u64,
-    /// The sum of each instance's largest part of any resource of its node, in millionths.
+    /// The sum of the instances' dominant shares, in millionths. An instance's dominant share is the largest fraction
+    /// that it takes of any resource of its node.
     millionths: u64,
     vcpu: u64,
     gpu_milli: u64,
 }
 
 impl HeldResources {
-    /// Adds an instance of a job on a node of this capacity.
+    /// Adds one instance of `job`, running on a node with the given `capacity`.
     pub(super) fn add(&mut self, job: &WorkloadJob, capacity: &Resources) {
         let needs = if job.whole_node { capacity } else { &job.needs };
         self.instances += 1;
@@ -96,33 +98,34 @@ impl HeldResources {
         self.gpu_milli += u64::from(needs.gpu_milli);
     }
 
-    /// Converts a time of instances, summed over them, into a time of whole nodes.
+    /// Converts `time`, which is summed over all instances, into the equivalent time of whole nodes.
     pub(super) fn to_node_time(self, time: u64) -> u64 {
         (u128::from(time) * u128::from(self.millionths))
             .div_ceil(u128::from(self.instances.max(1)) * 1_000_000) as u64
     }
 
-    /// Converts such a time into vCPU and thousandths of GPUs, each times milliseconds.
+    /// Converts `time`, in milliseconds summed over all instances, into vCPU-milliseconds and thousandths of a GPU
+    /// times milliseconds.
     pub(super) fn to_resource_time(self, time: u64) -> [u128; 2] {
         let instances = u128::from(self.instances.max(1));
         [self.vcpu, self.gpu_milli].map(|amount| u128::from(time) * u128::from(amount) / instances)
     }
 }
 
-/// The cost of VMs for this many milliseconds.
+/// Returns the cost of `vm_time` VM-milliseconds at `hourly_price`.
 fn cost(vm_time: u64, hourly_price: u64) -> u64 {
     let hour = u128::from(Millis::seconds(3600).0);
     u64::try_from(u128::from(vm_time) * u128::from(hourly_price) / hour).unwrap_or(u64::MAX)
 }
 
-/// Divides a whole in proportion to `weights`. The last weight above 0 gets what rounding leaves.
+/// Splits `whole` in proportion to `weights`. The last non-zero weight gets the rounding remainder.
 pub(super) fn divide<const N: usize>(whole: u64, weights: [u64; N]) -> [u64; N] {
     let mut parts = [0; N];
     parts.copy_from_slice(&divide_all(whole, &weights));
     parts
 }
 
-/// Like [`divide`], for any number of parts. Without any weight, the first part gets all.
+/// Splits `whole` like [`divide`], but into any number of parts. If all weights are 0, the first part gets everything.
 pub(super) fn divide_all(whole: u64, weights: &[u64]) -> Vec<u64> {
     let all: u128 = weights.iter().map(|weight| u128::from(*weight)).sum();
     let mut before = 0;

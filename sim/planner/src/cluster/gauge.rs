@@ -1,4 +1,4 @@
-//! What a pool has at each moment: VMs by what they do, and the demand of its jobs.
+//! Tracks, over time, the number of a pool's VMs in each state and the demand of the pool's jobs.
 
 use tidegate_scheduler::time::Millis;
 
@@ -6,18 +6,19 @@ use super::series::LoadSeries;
 use super::waits::{Limit, WaitsByLimit};
 use super::window::CostWindow;
 
-/// What a VM does.
+/// The state of a VM, for accounting.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub(super) enum VmUse {
     Boot,
-    /// At least one job is on it.
+    /// The VM runs at least one job.
     Busy,
     Idle,
-    /// It takes no new job, and is released or taken away.
+    /// The VM takes no new job, and is being released or evicted.
     Drain,
 }
 
-/// What the series of a pool shows: VMs, and the demand of running and of waiting jobs, in thousandths of a VM.
+/// The number of quantities in a pool's time series: the number of VMs, the demand of running jobs and the demand of
+/// waiting jobs, each in thousandths of a VM.
 pub const QUANTITIES: usize = 3;
 
 /// Counts the VMs and the demand of one pool over time.
@@ -25,28 +26,29 @@ pub const QUANTITIES: usize = 3;
 pub(super) struct PoolGauge {
     at: Millis,
     vms: [u32; 4],
-    /// Milliseconds of VMs, by what they did.
+    /// The total time that VMs have spent in each state, in VM-milliseconds, indexed by `VmUse`.
     pub(super) spent: [u64; 4],
-    /// So many VMs exist even without jobs. They are paid for the window only, however long the simulation takes.
+    /// The number of standing VMs, which exist even without jobs. They are paid for only during `window`, however long
+    /// the simulation takes.
     pub(super) standing: u32,
     pub(super) window: CostWindow,
-    /// Milliseconds of standing VMs outside the window.
+    /// The time that standing VMs existed outside `window`, in VM-milliseconds.
     pub(super) outside: u64,
     pub(super) running: u64,
     pub(super) waiting: u64,
-    /// How many jobs wait.
+    /// The number of waiting jobs.
     pub(super) jobs_waiting: u32,
-    /// What the jobs wait for now.
+    /// The limit that currently blocks the waiting jobs, if any.
     pub(super) limit: Option<Limit>,
     pub(super) waits: WaitsByLimit,
     pub(super) series: LoadSeries<QUANTITIES>,
     pub(super) peak: u32,
-    /// Whether something has changed that may have changed the limit.
+    /// Whether `limit` may be out of date and must be recomputed.
     pub(super) has_changed: bool,
 }
 
 impl PoolGauge {
-    /// Counts the time until now. Must be called before anything changes.
+    /// Accounts for the time elapsed up to `now`. Must be called before any count changes.
     pub(super) fn advance(&mut self, now: Millis) {
         let span = now.since(self.at);
         if span.0 == 0 {
@@ -67,7 +69,8 @@ impl PoolGauge {
         self.at = now;
     }
 
-    /// Milliseconds of standing VMs from the end of the simulation to that of the window.
+    /// Returns the time of standing VMs from the end of the simulation to the end of the cost window, in
+    /// VM-milliseconds.
     pub(super) fn rest_of_window(&self) -> u64 {
         u64::from(self.size().min(self.standing)) * self.window.until.since(self.at).0
     }
@@ -76,7 +79,7 @@ impl PoolGauge {
         self.vms[what as usize]
     }
 
-    /// The VMs that are paid for.
+    /// Returns the number of VMs that are being paid for, in any state.
     pub(super) fn size(&self) -> u32 {
         self.vms.iter().sum()
     }

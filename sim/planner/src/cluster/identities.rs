@@ -1,5 +1,5 @@
-//! What must hold in every simulation, whatever the scenario: two independent counts of the same thing agree. A difference is an
-//! error of the simulator, and its figures would be wrong.
+//! Checks the accounting identities that must hold in every simulation, whatever the scenario: two independent counts
+//! of the same thing must agree. A difference is a bug in the simulator, and means that its figures are wrong.
 
 use thiserror::Error;
 use tidegate_scheduler::State;
@@ -8,7 +8,7 @@ use tidegate_scheduler::time::Millis;
 use super::ledger::Ledger;
 use super::outcome::{ClusterOutcome, Fate};
 
-/// Two counts of the same thing differ.
+/// The error returned when two independent counts of the same thing differ.
 #[derive(Clone, Debug, PartialEq, Eq, Error)]
 #[error(
     "the simulator has counted wrongly: {what} is {one}, but {other} by another count; please report this with the scenario and the seed"
@@ -19,20 +19,20 @@ pub struct BrokenIdentity {
     pub other: u64,
 }
 
-/// Integrates over time what the core's own state counts.
+/// The counts of open and running jobs in the core's own state, integrated over time.
 #[derive(Debug, Default)]
 pub(super) struct StateCounts {
     at: Millis,
     open: u32,
     running: u32,
-    /// Milliseconds of jobs that have not ended.
+    /// The total time that jobs have spent between submission and end, in job-milliseconds.
     in_system: u64,
-    /// Milliseconds of instances on VMs.
+    /// The total time that instances have spent on VMs, in instance-milliseconds.
     on_vms: u64,
 }
 
 impl StateCounts {
-    /// Counts the time until `now`, for which the last reading held.
+    /// Accounts for the time elapsed up to `now`, using the counts of the last `read`.
     pub(super) fn advance(&mut self, now: Millis) {
         let span = now.since(self.at).0;
         self.in_system += u64::from(self.open) * span;
@@ -54,7 +54,8 @@ fn same(what: impl Into<String>, one: u64, other: u64) -> Result<(), BrokenIdent
     if one == other { Ok(()) } else { Err(BrokenIdentity { what: what.into(), one, other }) }
 }
 
-/// Checks a simulation that has ended. `requested` jobs were given to the core, each at its moment in `submitted`.
+/// Checks the identities of a finished simulation. `requested` is the number of jobs given to the core, and `submitted`
+/// holds each job's submission time.
 pub(super) fn check(
     ledger: &Ledger<'_>,
     counts: &StateCounts,

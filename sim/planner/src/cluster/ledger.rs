@@ -1,4 +1,5 @@
-//! Follows the jobs of a simulation through the events of the core, and tells the core how long everything takes.
+//! Tracks the jobs of a simulation through the core's events, and supplies the core with the durations of boots,
+//! attempts, checkpoints and stops.
 
 use std::collections::BTreeMap;
 
@@ -24,7 +25,7 @@ use crate::scenario::elastic::scale_time;
 use crate::workload::{Workload, WorkloadJob};
 use tidegate_sim_base::Micros;
 
-/// How long an attempt takes to end if it saves nothing.
+/// The time that an attempt takes to stop if it saves no checkpoint.
 const STOPS: Millis = Millis::seconds(1);
 
 /// The jobs and VMs of a simulation.
@@ -38,20 +39,20 @@ pub(super) struct Ledger<'a> {
     pub(super) jobs: Vec<SimulatedJob>,
     /// How long each job works in all, with the number of instances that it has in the workload.
     work: Vec<u64>,
-    /// The job of each run, from the first run on.
+    /// The job number of each run, in the order in which the runs were submitted.
     of_run: Vec<u32>,
     pub(super) open: BTreeMap<u32, OpenJob>,
-    /// How long instances were on VMs, in total.
+    /// The total time that instances have spent on VMs, in milliseconds.
     pub(super) held: u64,
-    /// Runs that have ended.
+    /// The number of runs that have ended.
     pub(super) ended: u64,
     /// Whether the core is told of the checkpoints of jobs with a fixed size. Each is a step of the simulation, so it is told only
     /// if a policy needs them.
     reports_checkpoints: bool,
     now: Millis,
-    /// When a job was last queued or started.
+    /// The time at which any job was last queued or started.
     pub(super) last_change: Millis,
-    /// All entries, from which a test derives the state again.
+    /// All log entries, from which a test rebuilds the state.
     #[cfg(test)]
     pub(super) log: Vec<tidegate_scheduler::command::Entry>,
 }
@@ -61,7 +62,7 @@ pub(super) struct Ledger<'a> {
 enum Leaves {
     Done,
     Failed,
-    /// It is queued again.
+    /// The instance is queued again.
     Queued,
 }
 
@@ -69,7 +70,7 @@ enum Leaves {
 #[derive(Debug)]
 pub(super) struct OpenJob {
     pub(super) pool: usize,
-    /// The part of a VM that an instance takes, in thousandths.
+    /// The fraction of a VM that one instance takes, in thousandths.
     part: u64,
     /// The work that is left to do, summed over all instances.
     left: u64,
@@ -77,12 +78,12 @@ pub(super) struct OpenJob {
     size: u32,
     /// The number of instances of its last attempt that has ended.
     last_size: Option<u32>,
-    /// When it was last queued, with the pool's clocks then.
+    /// The time at which the job was last queued, and the pool's wait clocks at that time.
     queued: (Millis, WaitsByLimit),
     pub(super) attempt: Option<JobAttempt>,
 }
 
-/// A job whose instances are on VMs.
+/// The current attempt of a job whose instances are on VMs.
 #[derive(Debug)]
 pub(super) struct JobAttempt {
     started_at: Millis,
@@ -91,16 +92,17 @@ pub(super) struct JobAttempt {
     work: AttemptWork,
     /// The VM of each instance, and `None` for one that has ended.
     vms: Vec<Option<NodeId>>,
-    /// How many instances have not ended.
+    /// The number of instances that have not ended.
     open: u32,
-    /// How long the instances that have ended were on their VMs.
+    /// The total time that the ended instances spent on their VMs, in milliseconds.
     held: u64,
     resources: HeldResources,
-    /// Set once the attempt can no longer succeed.
+    /// The work that the attempt has kept and lost. Set once the attempt can no longer succeed.
     stopped: Option<WorkDone>,
-    /// Why it was first told to stop.
+    /// The cause of the first request to stop the attempt, if any.
     cause: Option<StopCause>,
-    /// When the VM was requested for which the job waited last, with the pool's clocks then.
+    /// The time at which the last VM that the job had to wait for was requested, and the pool's wait clocks at that
+    /// time.
     booted: Option<(Millis, WaitsByLimit)>,
 }
 
@@ -147,7 +149,7 @@ impl<'a> Ledger<'a> {
         }
     }
 
-    /// A time from `now` on, extended so that it ends at a multiple of the resolution.
+    /// Extends `span`, which starts at `now`, so that it ends at a multiple of the scenario's time resolution.
     fn until_multiple(&self, now: Millis, span: Millis) -> Millis {
         self.scenario.next_multiple(now.after(span)).since(now)
     }
@@ -169,7 +171,7 @@ impl<'a> Ledger<'a> {
         self.queue(job, pool, now);
     }
 
-    /// Counts a job as waiting in this pool from now on.
+    /// Counts job `number` as waiting in `pool` from `now` on.
     fn queue(&mut self, number: u32, pool: usize, now: Millis) {
         let Some(open) = self.open.get_mut(&number) else { return };
         let job = &self.workload.jobs[number as usize];
@@ -186,7 +188,7 @@ impl<'a> Ledger<'a> {
         open.queued = (now, ledger.gauge.waits);
     }
 
-    /// Counts a job as no longer waiting in its pool, and the time that it has waited there.
+    /// Stops counting job `number` as waiting in its pool, and adds the time that it waited there to its waits.
     fn unqueue(&mut self, number: u32, booted: Option<(Millis, WaitsByLimit)>, now: Millis) {
         let Some(open) = self.open.get(&number) else { return };
         let job = &self.workload.jobs[number as usize];
@@ -234,7 +236,7 @@ impl<'a> Ledger<'a> {
         self.unqueue(number, booted, now);
     }
 
-    /// An instance has left its VM.
+    /// Records that the instance in `slot` has left its VM.
     fn on_left(&mut self, slot: Slot, how: Leaves, now: Millis) {
         let Some(number) = self.job_of(slot.run) else { return };
         let Some(open) = self.open.get_mut(&number) else { return };
@@ -258,7 +260,7 @@ impl<'a> Ledger<'a> {
         }
     }
 
-    /// Counts what an attempt has done, and perhaps queues the job again.
+    /// Accounts for the work of the finished attempt of job `number`, and queues the job again if `is_queued`.
     fn close_attempt(&mut self, number: u32, is_queued: bool, now: Millis) {
         let Some(open) = self.open.get_mut(&number) else { return };
         let Some(attempt) = open.attempt.take() else { return };
@@ -308,7 +310,7 @@ impl<'a> Ledger<'a> {
         };
     }
 
-    /// Counts everything until the end of the simulation.
+    /// Accounts for all VMs and open jobs up to `end`, the end of the simulation.
     pub(super) fn finish(&mut self, end: Millis) {
         self.vms.finish(end);
         for (number, open) in &self.open {
@@ -334,13 +336,13 @@ impl<'a> Ledger<'a> {
     }
 }
 
-/// How long a job works in all: perhaps no longer than its user has requested.
+/// Returns the total run time of `job`, capped at the requested time if the scenario sets `stops_at_requested`.
 pub(crate) fn total_work(job: &WorkloadJob, scenario: &Scenario) -> Millis {
     let runs = if scenario.stops_at_requested { job.runs_within_limit() } else { job.runs };
     Millis(runs.0.div_ceil(1000).max(1))
 }
 
-/// The part of a VM that each instance takes, in thousandths.
+/// Returns the fraction of a VM with `capacity` that each instance of `job` takes, in thousandths.
 pub(crate) fn part_of_vm(job: &WorkloadJob, capacity: &Resources) -> u64 {
     let whole = if job.whole_node { capacity } else { &job.needs };
     (whole.dominant_part(capacity) / 1000).clamp(1, 1000)
@@ -350,8 +352,9 @@ pub(super) fn micros(at: Millis) -> Micros {
     Micros::millis(at.0)
 }
 
-/// The wait of a job from one reading of its pool's clocks to another. From the request for the VM that the job waited for
-/// last, the boot of that VM is what it waited for.
+/// Returns the wait of `job`, by limit, between two readings of its pool's wait clocks, `queued` and `now`. `booted` is
+/// the reading when the last VM that the job had to wait for was requested; the wait from then on is attributed to
+/// `Limit::Boot`.
 fn waits(
     job: &WorkloadJob,
     queued: (Millis, WaitsByLimit),
@@ -472,7 +475,8 @@ impl DurationModel for Ledger<'_> {
     }
 }
 
-/// The core knows pools by their number in the scenario, since it allows fewer names.
+/// Returns the core's name for the pool with this index in the scenario. Pools are named by index because the core
+/// restricts names more than scenarios do.
 pub(super) fn pool_name(number: usize) -> String {
     format!("p{number}")
 }

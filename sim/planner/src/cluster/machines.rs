@@ -1,4 +1,4 @@
-//! Lets the listed machines of a pool join the simulated cluster.
+//! Joins the listed machines of a pool to the simulated cluster.
 
 use tidegate_scheduler::command::{ClientCommand, Command, Observation};
 use tidegate_scheduler::ids::ContentId;
@@ -11,7 +11,8 @@ use super::ledger::pool_name;
 use super::set_up::{apply, execute};
 use crate::scenario::{PlannedGpu, Scenario};
 
-/// Lets the machines of the pool with this number join and report their GPUs. Their agents have not attached yet.
+/// Joins the machines of pool `number` to the cluster and reports their GPUs. The machines' agents are not attached
+/// yet.
 pub(super) fn join_machines(
     state: &mut State,
     scenario: &Scenario,

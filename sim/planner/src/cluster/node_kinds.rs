@@ -15,7 +15,7 @@ pub(super) struct EqualNodes<'a> {
     gpus: Vec<PlannedGpu>,
 }
 
-/// What a job asks of the GPUs of a pool of machines. By default any will do.
+/// A job's requirements for the GPUs of a pool of machines. The default accepts any GPU.
 #[derive(Clone, Copy, Debug, Default)]
 pub(super) struct GpuWish<'a> {
     pub(super) model: Option<&'a str>,
@@ -23,7 +23,7 @@ pub(super) struct GpuWish<'a> {
 }
 
 impl<'a> EqualNodes<'a> {
-    /// Groups the nodes that a pool can have.
+    /// Groups the nodes that `pool` can have by size and GPUs.
     pub(super) fn group(scenario: &'a Scenario, pool: &PlannedPool) -> Vec<EqualNodes<'a>> {
         if !pool.has_machines() {
             let of_size = |size| {
@@ -43,7 +43,8 @@ impl<'a> EqualNodes<'a> {
         kinds
     }
 
-    /// Counts the instances of a job that one such node holds, if each of them `needs` this.
+    /// Returns the number of instances of `job` that fit on one node of this group, if each instance requires `needs`
+    /// and GPUs that match `wish`.
     pub(super) fn count_instances(&self, job: &WorkloadJob, needs: &Resources, wish: GpuWish<'_>) -> u64 {
         let mut capacity = self.size.capacity;
         if wish.model.is_some() || wish.memory_mib > 0 {
@@ -61,9 +62,10 @@ impl<'a> EqualNodes<'a> {
     }
 }
 
-/// Chooses what a job requires of these nodes: its own model of GPU if they can hold it on that, or else the nearest one.
+/// Chooses the GPU requirements of `job` for the nodes in `kinds`: the job's own GPU model if the nodes can hold the
+/// job on it, or else the most similar model.
 ///
-/// A job of a trace may come from other hardware, so it gets any model if none is near.
+/// A job from a trace may have run on other hardware, so any model is accepted if none is similar.
 pub(super) fn choose_gpus<'a>(kinds: &'a [EqualNodes<'_>], job: &'a WorkloadJob) -> GpuWish<'a> {
     let any = GpuWish { model: None, memory_mib: job.gpu_memory_mib };
     let Some(wanted) = job.gpu_model.as_deref().filter(|wanted| wanted.len() <= agreed::LABEL_BYTES) else {

@@ -1,4 +1,4 @@
-//! What a simulation of a cluster gives.
+//! The results of a cluster simulation.
 
 use std::fmt;
 use std::sync::Arc;
@@ -20,43 +20,43 @@ use tidegate_sim_base::Micros;
 #[derive(Clone, Debug, PartialEq)]
 pub struct ClusterOutcome {
     pub seed: u64,
-    /// What became of each job, in the order of the workload.
+    /// The outcome of each job, in the order of the workload.
     pub jobs: Vec<SimulatedJob>,
-    /// In the order of the scenario.
+    /// The outcome of each pool, in the order of the scenario.
     pub pools: Vec<PoolOutcome>,
-    /// Teams by name; jobs without a team come first.
+    /// The usage of each team, sorted by name. The entry for jobs without a team comes first.
     pub teams: Vec<TeamOutcome>,
-    /// The time that the costs are for.
+    /// The period that the costs cover.
     pub window: CostWindow,
     /// The last moment of the simulation, counted from the beginning of the workload.
     pub ended: Micros,
-    /// Whether the simulation came to its end. If not, it was stopped, and later jobs are missing.
+    /// Whether the simulation ran to its end. If `false`, it was stopped early, and later jobs are missing.
     pub is_complete: bool,
 }
 
-/// What became of a job.
+/// The outcome of one job in a simulation.
 #[derive(Clone, Copy, Debug, Default, PartialEq)]
 pub struct SimulatedJob {
     pub outcome: JobOutcome,
     pub fate: Fate,
-    /// How often it was stopped and queued again.
+    /// The number of times the job was stopped and queued again.
     pub stops: u32,
-    /// How many of those stops were yields at a checkpoint.
+    /// The number of `stops` that were yields at a checkpoint.
     pub yields: u32,
-    /// How many of them were moves that made room for a waiting job.
+    /// The number of `stops` that were moves to free capacity for a waiting job.
     pub moves: u32,
-    /// How long it waited, also after it was stopped, by limit.
+    /// The time that the job waited, including waits after a stop, by the limit that blocked it.
     pub waits: WaitsByLimit,
-    /// The part of that after a later job of another team, no smaller, had started.
+    /// The part of the job's wait that came after a later job of another team, at least as large, had started.
     pub overtaken: Millis,
-    /// The number of the pool in which it was last queued.
+    /// The index of the pool in which the job was last queued, or `None` if it never was.
     pub pool: Option<u16>,
     /// Work of each instance that was kept, or that nothing had taken away when the simulation ended. For an elastic job, this
     /// and the next two times are converted to the number of instances that it has in the workload.
     pub done: Millis,
-    /// Work of each instance that was done more than once.
+    /// The work that each instance lost and had to repeat.
     pub lost: Millis,
-    /// How long each instance spent on loading checkpoints.
+    /// The time that each instance spent loading checkpoints.
     pub loading: Millis,
     /// How long its attempts lasted.
     pub run_time: Millis,
@@ -64,24 +64,24 @@ pub struct SimulatedJob {
     pub instance_time: Millis,
     /// How often an attempt had another number of instances than the one before it.
     pub resizes: u32,
-    /// How long it held GPUs in all attempts, in milliseconds times thousandths of a GPU.
+    /// The job's GPU usage over all attempts, in milliseconds times thousandths of a GPU.
     pub gpu_time: u64,
 }
 
 /// The state of a job at the end of a simulation.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq, PartialOrd, Ord)]
 pub enum Fate {
-    /// It is submitted only after the end of the simulation.
+    /// The job's submission time is after the end of the simulation.
     #[default]
     Later,
-    /// It can never start, or was rejected, so it was not queued.
+    /// The job was not queued, because it can never start or was rejected.
     NeverFits(Misfit),
     Waiting,
     Running,
     Completed,
-    /// It ran into the time that its user had requested.
+    /// The job was stopped at the time limit that its user had requested.
     StoppedAtLimit,
-    /// Its VMs broke too often.
+    /// The job's VMs failed too often.
     Failed,
 }
 
@@ -91,16 +91,17 @@ pub enum Misfit {
     TooLarge,
     TooManyAtOnce,
     BeyondQuota,
-    /// The core refuses such a job, however large the cluster is.
+    /// The job has more instances than the core accepts, however large the cluster is.
     TooManyInstances,
     BeyondPoolLimits,
     BeyondRunQuota,
-    /// It came when a limit on queued runs was reached. This depends on the other jobs.
+    /// The job was submitted while a limit on queued runs was reached. This depends on the other jobs.
     QueueFull,
 }
 
 impl Misfit {
-    /// Returns whether a limit that an operator has set keeps the job out, and not the size of the cluster.
+    /// Returns `true` if the job is kept out by a limit that an operator has set, rather than by the size of the
+    /// cluster.
     pub fn is_rejection(self) -> bool {
         matches!(self, Misfit::BeyondPoolLimits | Misfit::BeyondRunQuota | Misfit::QueueFull)
     }
@@ -124,53 +125,55 @@ impl fmt::Display for Misfit {
     }
 }
 
-/// What became of a pool.
+/// The usage and cost of one pool in a simulation.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub struct PoolOutcome {
     pub name: String,
-    /// What its VMs did while they were paid for, in milliseconds of VMs. VMs that always exist count for the window.
+    /// The paid time of the pool's VMs by what it was spent on, in VM-milliseconds. VMs that always exist count for the
+    /// length of the cost window.
     pub vm_time: ByReason,
-    /// In millionths of a dollar; `None` if the price is unknown.
+    /// The cost of `vm_time` in millionths of a dollar, or `None` if the price is unknown.
     pub cost: Option<ByReason>,
     pub vcpu: ResourceUse,
-    /// In thousandths of a GPU.
+    /// The GPU usage, in thousandths of a GPU times milliseconds.
     pub gpus: ResourceUse,
-    /// Milliseconds of VMs that had a job.
+    /// The time during which VMs had at least one job, in VM-milliseconds.
     pub busy: u64,
-    /// VMs that existed.
+    /// The total number of VMs that existed.
     pub vms: u64,
-    /// The most VMs at one moment.
+    /// The peak number of VMs that existed at the same time.
     pub max_vms: u32,
     pub evictions: u64,
-    /// VMs that the provider did not have.
+    /// The number of VM requests that the provider refused because it was out of stock.
     pub refused: u64,
-    /// The average number of VMs, and the demand of running and of waiting jobs, in thousandths of a VM. It begins with the
-    /// first job.
+    /// The time series of the average number of VMs, and of the demand of running and of waiting jobs, in thousandths
+    /// of a VM. The series begins with the first job.
     pub series: LoadSeries<QUANTITIES>,
 }
 
-/// What a team used in all pools. Boots, idle VMs and drains are divided by what the teams used of each pool.
+/// A team's usage of all pools. The boot, idle and drain time of each pool is shared among the teams in proportion to
+/// their usage of that pool.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub struct TeamOutcome {
-    /// `None` for jobs without a team.
+    /// The team's name, or `None` for jobs without a team.
     pub team: Option<Arc<str>>,
-    /// In milliseconds of VMs.
+    /// The team's VM time, in VM-milliseconds.
     pub vm_time: u64,
-    /// In millionths of a dollar; `None` if the price of a pool that it used is unknown.
+    /// The team's cost in millionths of a dollar, or `None` if the team used a pool whose price is unknown.
     pub cost: Option<u64>,
 }
 
-/// The parts of the work that the cost of a simulation does not pay for, from 0 to 1.
+/// The fractions of the work, from 0 to 1, that the cost of a simulation does not cover.
 #[derive(Clone, Copy, Debug, Default, PartialEq, serde::Serialize)]
 pub struct UnpaidWork {
-    /// Of jobs that can never start.
+    /// The fraction of the work that belongs to jobs that can never start.
     pub never_starts: f64,
-    /// Of jobs that have not started when the simulation ends.
+    /// The fraction of the work that belongs to jobs that have not started when the simulation ends.
     pub still_waits: f64,
 }
 
 impl UnpaidWork {
-    /// Whether the cost is only a lower bound.
+    /// Returns `true` if so much work is unpaid that the cost is only a lower bound.
     pub(crate) fn is_much(&self) -> bool {
         self.never_starts + self.still_waits > MUCH_WORK
     }
@@ -189,7 +192,7 @@ impl ClusterOutcome {
         }
     }
 
-    /// The cost of all pools by reason, or the names of those whose price is unknown.
+    /// Returns the total cost of all pools by reason, or the names of the pools whose price is unknown.
     ///
     /// # Errors
     /// The price of some pools that had VMs is unknown, so that any sum would be too low.

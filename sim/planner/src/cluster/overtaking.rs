@@ -1,15 +1,16 @@
-//! Finds jobs that waited because later ones of other teams came first. Another order would have shortened their wait,
-//! and so would more of the limit that they waited for.
+//! Finds jobs that waited because later jobs of other teams started first. A different queue order would have shortened
+//! such a wait, and so would raising the limit that blocked the job.
 
 use tidegate_scheduler::time::Millis;
 
 use super::ledger::{Ledger, part_of_vm};
 use tidegate_sim_base::Micros;
 
-/// Jobs are compared by size in steps of a factor of two.
+/// The number of size classes by which jobs are compared. Each class spans a factor of two.
 const SIZES: usize = 40;
 
-/// When a later job first started, by team: the first one, and the first one of any other team.
+/// The earliest starts among a set of later-submitted jobs, each with its team: the earliest of all (`first`), and the
+/// earliest of any other team (`other`).
 #[derive(Clone, Copy, Debug, Default)]
 struct FirstStarts {
     first: Option<(Micros, usize)>,
@@ -38,8 +39,8 @@ impl FirstStarts {
     }
 }
 
-/// Notes how long jobs waited after a later one of another team, no smaller, had started in their pool.
-/// `pools` has the pool of each job that was submitted, and `order` the jobs by submission.
+/// Records how long each job waited after a later job of another team, at least as large, had started in the same pool.
+/// `pools` holds the pool of each submitted job, and `order` the job numbers in order of submission.
 pub(super) fn blame_overtaking(ledger: &mut Ledger<'_>, pools: &[Option<u16>], order: &[u32], end: Millis) {
     if ledger.teams.count() < 3 {
         return;

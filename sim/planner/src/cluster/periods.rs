@@ -1,4 +1,4 @@
-//! Random moments and random periods. They are drawn only as far as a simulation asks for them.
+//! Sequences of random moments and random periods, which are drawn lazily as a simulation needs them.
 
 use tidegate_scheduler::time::Millis;
 
@@ -17,7 +17,7 @@ impl Moments {
         Moments { random, every, known: Vec::new() }
     }
 
-    /// The number of the first moment after `now`.
+    /// Returns the index of the first moment after `now`.
     pub(super) fn find_first_after(&mut self, now: Millis) -> usize {
         while self.known.last().is_none_or(|last| *last <= now) {
             self.extend();
@@ -45,7 +45,7 @@ pub(super) struct Periods {
     random: Random,
     every: Millis,
     lasts: Millis,
-    /// The latest known period: earlier ones are over.
+    /// The start and end of the most recently drawn period. All earlier periods are over.
     period: (Millis, Millis),
 }
 
@@ -54,7 +54,7 @@ impl Periods {
         Periods { random, every, lasts, period: (Millis(0), Millis(0)) }
     }
 
-    /// Whether a period covers `now`, which must not go back.
+    /// Returns `true` if a period covers `now`. `now` must not decrease between calls.
     pub(super) fn covers(&mut self, now: Millis) -> bool {
         while self.period.1 <= now {
             let begins = self.period.1.after(Millis(self.random.exponential(self.every.0)));

@@ -1,7 +1,7 @@
-//! What the provider of each pool does: how long its VMs boot, when it has none, and when it takes them away.
+//! Models the provider of each pool: how long its VMs take to boot, when it is out of stock, and when it evicts VMs.
 //!
-//! Each VM draws its own numbers, by its pool and its place among the VMs of that pool. So the VMs of two scenarios
-//! have the same fate as far as their pools are alike.
+//! Each VM draws its own random numbers, determined by its pool and its index among the VMs of that pool. So the VMs of
+//! two scenarios have the same fate as far as their pools are alike.
 
 use std::collections::BTreeSet;
 
@@ -13,7 +13,7 @@ use super::periods::{Moments, Periods};
 use crate::scenario::{Evictions, HazardPhase, PlannedPool, Spread};
 use tidegate_sim_base::Random;
 
-/// Fractional bits of the hazard that a VM has survived.
+/// The fixed-point representation of 1, with 32 fractional bits, used for the cumulative hazard that a VM survives.
 const UNIT: u64 = 1 << 32;
 
 /// The provider of one pool.
@@ -23,10 +23,10 @@ pub(super) struct PoolProviderModel<'a> {
     boots: u64,
     losses: u64,
     stock_outs: Option<Periods>,
-    /// One for each entry of the pool's evictions that has shocks.
+    /// The times of the shocks, with one sequence for each `Evictions::Shocks` entry of the pool.
     shocks: Vec<Moments>,
     available: Option<Availability<'a>>,
-    /// Places of the record of available VMs that are taken.
+    /// The places in the availability trace that VMs currently occupy.
     taken: BTreeSet<u32>,
 }
 
@@ -57,7 +57,8 @@ impl<'a> PoolProviderModel<'a> {
         }
     }
 
-    /// Whether the provider has a VM now. If it has a record, the VM gets a place in it.
+    /// Requests a VM at `now`. Returns the place that the VM takes in the availability trace, or `None` if the pool has
+    /// no trace. Fails if the provider is out of stock.
     pub(super) fn request(&mut self, now: Millis) -> Result<Option<u32>, OutOfStock> {
         if self.stock_outs.as_mut().is_some_and(|outs| outs.covers(now)) {
             return Err(OutOfStock);
@@ -68,7 +69,7 @@ impl<'a> PoolProviderModel<'a> {
         Ok(Some(place))
     }
 
-    /// Gives back the place of a VM that is gone.
+    /// Frees the place in the availability trace of a VM that is gone.
     pub(super) fn give_back(&mut self, place: Option<u32>) {
         if let Some(place) = place {
             self.taken.remove(&place);
@@ -79,7 +80,7 @@ impl<'a> PoolProviderModel<'a> {
         draw(&self.plan.boot, &mut Random::for_entity(self.boots, vm))
     }
 
-    /// When a VM that is ready now is lost, and how.
+    /// Draws when and how a VM that becomes ready at `now` is lost. Returns `None` if the VM is never lost.
     pub(super) fn sample_loss(
         &mut self,
         vm: u64,
@@ -112,11 +113,11 @@ impl<'a> PoolProviderModel<'a> {
     }
 }
 
-/// The provider has no VM to give.
+/// The error returned when the provider has no VM available.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub(super) struct OutOfStock;
 
-/// Draws a time from a spread.
+/// Draws a duration from the distribution that a `Spread` describes.
 fn draw(Spread(times): &Spread, random: &mut Random) -> Millis {
     let steps = times.len().saturating_sub(1) as u64;
     let at = random.below(steps * UNIT);
@@ -127,7 +128,8 @@ fn draw(Spread(times): &Spread, random: &mut Random) -> Millis {
     Millis(from.0 + (u128::from(to.since(from).0) * u128::from(part) / u128::from(UNIT)) as u64)
 }
 
-/// The age at which a VM is evicted that survives this much hazard; `None` if it never is.
+/// Returns the age at which a VM is evicted if it survives a cumulative `hazard` (in multiples of `1 / UNIT`), or
+/// `None` if it is never evicted.
 fn survives(phases: &[HazardPhase], mut hazard: u64) -> Option<Millis> {
     for (at, phase) in phases.iter().enumerate() {
         let lasts = phases.get(at + 1).map_or(Millis::NEVER, |next| next.from.since(phase.from));
@@ -141,7 +143,8 @@ fn survives(phases: &[HazardPhase], mut hazard: u64) -> Option<Millis> {
     None
 }
 
-/// When a shock takes a VM that is ready now.
+/// Draws the time from `now` until a shock evicts a VM that becomes ready at `now`. Each shock hits the VM with a
+/// probability of `percent`.
 fn sample_first_hit(shocks: &mut Moments, percent: u32, random: &mut Random, now: Millis) -> Millis {
     let mut at = shocks.find_first_after(now);
     while !random.chance(percent * 10_000) {

@@ -39,8 +39,10 @@ fn pool(scenario: &Scenario, pool: &PoolLedger<'_>) -> PoolOutcome {
     }
 }
 
-/// The time that is paid for the jobs. Standing VMs count for the window: what they work outside it fills time that they
-/// have free within it, as it would if such windows followed each other. Only work beyond that costs more.
+/// Returns the VM time of `pool` that is paid for, by reason.
+///
+/// Standing VMs count for the length of the cost window. Work that they do outside the window fills their free time
+/// within it, as it would if such windows followed each other. Only work beyond that costs more.
 fn vm_time(pool: &PoolLedger<'_>) -> ByReason {
     let spent = |what: VmUse| pool.gauge.spent[what as usize];
     let sum = |part: fn(&TeamUse) -> u64| pool.teams.iter().map(part).sum::<u64>();
@@ -59,7 +61,7 @@ fn vm_time(pool: &PoolLedger<'_>) -> ByReason {
     ByReason { work, unused, lost, checkpoints, boot: spent(VmUse::Boot), idle, drain: spent(VmUse::Drain) }
 }
 
-/// `None` if the price is unknown, unless there was nothing to pay.
+/// Returns the cost of `vm_time` in `pool`. Returns `None` if the price is unknown, unless there was nothing to pay.
 fn cost(pool: &PoolLedger<'_>, vm_time: &ByReason) -> Option<ByReason> {
     let price = pool.plan.hourly_price(pool.size);
     price.or_else(|| (vm_time.total() == 0).then_some(0)).map(|price| vm_time.cost(price))

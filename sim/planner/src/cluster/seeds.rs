@@ -11,8 +11,11 @@ use super::simulation::{SimulationError, SimulationProgress, Watch, simulate};
 use crate::scenario::Scenario;
 use crate::workload::Workload;
 
-/// Simulates each seed of the scenario, and returns what `summarise` makes of each outcome, in the order of the seeds. If
-/// `watch` breaks, only simulations that had ended are returned; if none had, the one that had come farthest is, as far as it came.
+/// Simulates each seed of the scenario, and returns the result of `summarise` for each outcome, in the order of the
+/// seeds.
+///
+/// If `watch` returns `Break`, only the simulations that had finished are returned. If none had, the partial outcome of
+/// the most advanced one is returned.
 ///
 /// # Errors
 /// The first seed with an error, as [`simulate`] returns it.

@@ -1,8 +1,9 @@
-//! A series of bounded length: once it is full, neighbours are merged, and each point covers twice the time.
+//! A time series of bounded length. Once it is full, neighbouring points are merged, and each point covers twice the
+//! time.
 
 use tidegate_scheduler::time::Millis;
 
-/// The most points of a series.
+/// The maximum number of points in a series.
 const POINTS: usize = 1024;
 /// The time that each point covers at first.
 const FIRST_WIDTH: Millis = Millis::seconds(60);
@@ -11,7 +12,7 @@ const FIRST_WIDTH: Millis = Millis::seconds(60);
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub struct LoadSeries<const N: usize> {
     width: Millis,
-    /// Each quantity times milliseconds.
+    /// For each point, the integral of each quantity over time (value times milliseconds).
     sums: Vec<[u64; N]>,
     end: Millis,
 }
@@ -23,7 +24,7 @@ impl<const N: usize> Default for LoadSeries<N> {
 }
 
 impl<const N: usize> LoadSeries<N> {
-    /// Adds a span of time from the end of the last one, during which the quantities had these values.
+    /// Extends the series from its current end to `until`, with the quantities constant at `values`.
     pub(super) fn add(&mut self, until: Millis, values: [u64; N]) {
         while self.end < until {
             let at = (self.end.0 / self.width.0) as usize;
@@ -50,7 +51,7 @@ impl<const N: usize> LoadSeries<N> {
         self.width = Millis(self.width.0 * 2);
     }
 
-    /// The points in order: when each one begins, and the average of each quantity.
+    /// Returns the points in order, each as its start time and the average of each quantity.
     pub fn points(&self) -> impl Iterator<Item = (Millis, [u64; N])> + '_ {
         (0..).zip(&self.sums).map(|(at, sums)| {
             let from = Millis(at * self.width.0);
@@ -59,7 +60,7 @@ impl<const N: usize> LoadSeries<N> {
         })
     }
 
-    /// The time that each point covers; the last one may cover less.
+    /// Returns the time that each point covers. The last point may cover less.
     pub fn width(&self) -> Millis {
         self.width
     }

@@ -1,4 +1,5 @@
-//! Makes the cluster of a scenario, as a client would: quotas, then pools. The VMs that always exist are ready.
+//! Creates the cluster of a scenario as a client would: first quotas, then pools. The VMs that always exist start out
+//! ready.
 
 use std::collections::{BTreeMap, BTreeSet};
 
@@ -64,7 +65,7 @@ pub(super) fn configure(
     Ok(state)
 }
 
-/// Adds the operators and the users who hold a booking. The core need not know the others.
+/// Adds the operators and the users who hold a booking to `state`. The core does not need to know other users.
 fn add_users(
     state: &mut State,
     scenario: &Scenario,
@@ -98,12 +99,12 @@ fn add_users(
     Ok(())
 }
 
-/// Refuses a booking that a cluster would refuse.
+/// Returns an error if the scenario has a booking that a cluster would refuse.
 pub(crate) fn check_bookings(scenario: &Scenario) -> Result<(), ScenarioError> {
     configure(scenario, &Teams::of(&Workload::default(), scenario), WallMicros(0)).map(drop)
 }
 
-/// Refuses a quota of runs that a cluster would refuse.
+/// Returns an error if the scenario has a run quota that a cluster would refuse.
 pub(crate) fn check_run_quotas(scenario: &Scenario) -> Result<(), ScenarioError> {
     set_run_quotas(&mut State::new(), scenario, &Teams::of(&Workload::default(), scenario), WallMicros(0))
 }
@@ -139,14 +140,15 @@ fn set_run_quotas(
     Ok(())
 }
 
-/// Returns the core's name of a size. One that a quota names gets a number, because the core allows fewer names there.
+/// Returns the core's name for `size`. A size that a run quota refers to is named by its index, because the core
+/// restricts names in quotas more.
 fn encode_size(scenario: &Scenario, size: &PricedSize) -> String {
     let is_named = scenario.run_quotas.iter().any(|quota| quota.names_model_of(size));
     let number = scenario.sizes.iter().position(|known| is_named && known.name == size.name);
     number.map_or_else(|| size.name.clone(), |number| format!("s{number}"))
 }
 
-/// The state at the beginning of a simulation.
+/// Builds the cluster state at the beginning of a simulation.
 pub(super) fn set_up(
     scenario: &Scenario,
     ledger: &mut Ledger<'_>,
@@ -217,7 +219,8 @@ fn settings(
     }
 }
 
-/// All allowances, each with the field that it comes from. The weight of a team holds wherever the team could have VMs.
+/// Returns all quota allowances of the scenario, each with its key and the scenario field that it comes from. A team's
+/// weight applies wherever the team could have VMs.
 fn allowances(scenario: &Scenario, teams: &Teams<'_>) -> Vec<(String, QuotaKey, Allowance)> {
     let weight = |team: Option<&str>| {
         let known = scenario.teams.iter().find(|known| Some(&*known.team) == team);
@@ -254,8 +257,8 @@ fn allowances(scenario: &Scenario, teams: &Teams<'_>) -> Vec<(String, QuotaKey, 
     all
 }
 
-/// The core's name of a region, which is never empty. glibc compares empty strings very slowly on some processors, and each
-/// look at a quota compares regions: that took a quarter of a simulation.
+/// Returns the core's name for `region`, which is never empty. glibc compares empty strings very slowly on some
+/// processors, and every quota lookup compares regions: that took a quarter of a simulation's time.
 fn region_name(region: &str) -> String {
     format!("r{region}")
 }

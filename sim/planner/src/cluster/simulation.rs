@@ -27,27 +27,29 @@ use crate::scenario::{Scenario, ScenarioError};
 use crate::workload::reading::MUCH_WORK;
 use crate::workload::{Workload, WorkloadJob};
 
-/// After so many jobs the caller is told how far the simulation is, and ended runs are dropped.
+/// The number of ended jobs after which progress is reported to the caller and ended runs are dropped.
 const ROUND: u64 = 4096;
-/// A simulation ends when jobs wait but nothing has happened to any for this long: what they wait for does not come.
+/// The time after which a simulation ends if jobs are waiting but none has been queued or started. Whatever they are
+/// waiting for will not come.
 const STALL_TIMEOUT: Millis = Millis::seconds(30 * 24 * 3600);
-/// It also ends when no job has come or ended for that long and so many times the longest run: jobs that are evicted again
-/// and again may never end.
+/// A multiple of the longest run time. A simulation also ends when no job has arrived or ended for `STALL_TIMEOUT` and
+/// this many times the longest run, because jobs that are evicted again and again may never end.
 const LONGEST_RUNS: u64 = 20;
 
-/// How far a simulation is.
+/// The progress of a simulation.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub struct SimulationProgress {
     pub seed: u64,
-    /// Jobs that have ended or can never start.
+    /// The number of jobs that have ended or can never start.
     pub done: u64,
     pub jobs: u64,
 }
 
-/// Called now and then by a simulation, on its thread. `Break` ends the simulation early.
+/// A progress callback that a simulation calls periodically on its own thread. Returning `Break` ends the simulation
+/// early.
 pub type Watch<'a> = &'a (dyn Fn(SimulationProgress) -> ControlFlow<()> + Sync);
 
-/// Why there is no outcome.
+/// An error that prevents a simulation from producing an outcome.
 #[derive(Clone, Debug, PartialEq, Eq, Error)]
 pub enum SimulationError {
     #[error(transparent)]
@@ -60,21 +62,21 @@ struct ClusterSimulation<'a> {
     simulation: Simulation<Ledger<'a>>,
     counts: StateCounts,
     choice: PoolChoice<'a>,
-    /// The jobs by the moment of their submission, the latest first.
+    /// The jobs still to be submitted, as submission time and job number, the latest first.
     coming: Vec<(Millis, u32)>,
     /// The commands that drain and resume machines, the latest first.
     drains: Vec<(Millis, ClientCommand)>,
     /// The pool of each job that was submitted.
     pools: Vec<Option<u16>>,
-    /// Jobs that can never start.
+    /// The number of jobs that can never start.
     misfits: u64,
-    /// Runs that have ended when the caller was last told.
+    /// The number of runs that had ended at the last progress report.
     reported: u64,
-    /// How many runs had ended at the last step.
+    /// The number of runs that had ended at the last step.
     ended: u64,
-    /// When a job last came or ended.
+    /// The time at which a job last arrived or ended.
     last_progress: Millis,
-    /// For how long the simulation goes on after `last_progress`.
+    /// The maximum time for which the simulation continues after `last_progress`.
     endurance: Millis,
     seed: u64,
 }
@@ -96,7 +98,8 @@ pub fn simulate(
     simulation.finish(scenario.length.filter(|_| is_complete), is_complete)
 }
 
-/// Like [`simulate`], but returns `None` as soon as `is_lost` is true of the jobs so far. It is asked a few dozen times.
+/// Simulates like [`simulate`], but returns `None` as soon as `is_lost` returns `true` for the job outcomes so far.
+/// `is_lost` is called a few dozen times.
 pub(crate) fn simulate_unless(
     workload: &Workload,
     scenario: &Scenario,
@@ -151,7 +154,7 @@ impl<'a> ClusterSimulation<'a> {
         })
     }
 
-    /// Simulates until this moment, or until all jobs have ended.
+    /// Simulates until `end`, or until all jobs have ended. Returns `Break` if `watch` stopped the simulation.
     fn run_until(&mut self, end: Millis, watch: Watch<'_>) -> ControlFlow<()> {
         loop {
             let next = self.coming.last().map_or(Millis::NEVER, |(at, _)| *at);
@@ -176,7 +179,7 @@ impl<'a> ClusterSimulation<'a> {
         }
     }
 
-    /// Submits the jobs that come at this moment.
+    /// Submits the jobs that arrive at `now`.
     fn submit_jobs(&mut self, now: Millis) {
         let (mut numbers, mut requests) = (Vec::new(), Vec::new());
         while let Some((_, number)) = self.coming.pop_if(|(at, _)| *at == now) {
@@ -207,7 +210,7 @@ impl<'a> ClusterSimulation<'a> {
         self.misfits += 1;
     }
 
-    /// Counts the time since the last step, and finds what jobs wait for from now on.
+    /// Accounts for the time since the last step, and updates the limit that blocks the waiting jobs of each pool.
     fn count(&mut self) {
         let now = self.simulation.now();
         let ended = self.simulation.outside().ended;
@@ -236,7 +239,7 @@ impl<'a> ClusterSimulation<'a> {
         }
     }
 
-    /// Tells the caller how far the simulation is, once per round.
+    /// Calls `watch` with the simulation's progress and drops ended runs, once every `ROUND` ended runs.
     fn report_progress(&mut self, watch: Watch<'_>) -> ControlFlow<()> {
         let ended = self.simulation.outside().ended;
         if ended < self.reported + ROUND {
@@ -251,7 +254,8 @@ impl<'a> ClusterSimulation<'a> {
         })
     }
 
-    /// Whether nothing more will happen that matters: all jobs have ended and surplus VMs are gone, or none can start or end.
+    /// Returns `true` if nothing that matters will happen any more: all jobs have ended and surplus VMs are gone, or no
+    /// job can start or end.
     fn is_over(&self) -> bool {
         let ledger = self.simulation.outside();
         if ledger.open.is_empty() {
@@ -296,7 +300,8 @@ impl<'a> ClusterSimulation<'a> {
     }
 }
 
-/// When each job is submitted, the latest first. Each seed moves each job by another time of at most the scenario's `shake`.
+/// Returns the submission time and number of each job, the latest first. Each seed delays each job by a different time
+/// of at most the scenario's `shake`.
 fn submissions(workload: &Workload, scenario: &Scenario, seed: u64) -> Vec<(Millis, u32)> {
     let later = arrival_jitter(scenario, seed);
     let moment = |number: u32, job: &WorkloadJob| {

@@ -19,15 +19,16 @@ use super::teams::Teams;
 use crate::scenario::{ElasticRange, PlannedPool, PricedSize, Scenario};
 use crate::workload::{Workload, WorkloadJob};
 
-/// The pools that jobs can go to, with what they can hold.
+/// The pools to which jobs can be submitted, with what each pool can hold.
 #[derive(Debug)]
 pub(super) struct PoolChoice<'a> {
     scenario: &'a Scenario,
     pools: Vec<PoolLimit<'a>>,
-    /// How long a job may take to stop.
+    /// The time that a job may take to stop.
     grace: Millis,
     needs_owners: bool,
-    /// A cluster with the scenario's pools, which applies their defaults and limits. It is absent if there are none.
+    /// A cluster state with the scenario's pools, used to apply their defaults and limits to jobs. `None` if no pool
+    /// has defaults or limits.
     rules: Option<State>,
 }
 
@@ -35,7 +36,7 @@ pub(super) struct PoolChoice<'a> {
 struct PoolLimit<'a> {
     plan: &'a PlannedPool,
     kinds: Vec<EqualNodes<'a>>,
-    /// The most VMs within the quota, if no other pool has any.
+    /// The maximum number of VMs that the quota allows if no other pool has any.
     within_quota: u64,
 }
 
@@ -58,7 +59,7 @@ impl<'a> PoolChoice<'a> {
         }
     }
 
-    /// The number of the pool for a job.
+    /// Returns the index of the first pool that is open to `job` and can hold it, or the reason why there is none.
     pub(super) fn choose_pool(&self, job: &WorkloadJob) -> Result<usize, Misfit> {
         let job = &*self.scenario.scale_to_minimum(job);
         if job.instances > agreed::MEMBERS {
@@ -74,7 +75,7 @@ impl<'a> PoolChoice<'a> {
         Err(misfit)
     }
 
-    /// Checks that a job could start in the pool with this number, if no other job were there.
+    /// Checks that `job` could start in pool `number` if there were no other jobs.
     fn check_pool(&self, job: &WorkloadJob, number: usize) -> Result<(), Misfit> {
         let pool = &self.pools[number];
         let mut needs = job.needs;
@@ -142,7 +143,7 @@ fn find_requested_time(job: &WorkloadJob) -> Option<Millis> {
     job.requested.map(|span| Millis(span.0.div_ceil(1000)))
 }
 
-/// Returns the settings from which a pool learns which of its defaults and limits apply to a job.
+/// Builds the settings that determine which of `pool`'s defaults and limits apply to `job`.
 fn build_settings(job: &WorkloadJob, pool: &PlannedPool) -> JobSettings {
     let mut settings = JobSettings::default();
     settings.class = pool.find_class(job).map(str::to_owned);
@@ -153,12 +154,13 @@ fn build_settings(job: &WorkloadJob, pool: &PlannedPool) -> JobSettings {
 }
 
 impl<'a> PoolLimit<'a> {
-    /// Chooses what a job requires of the pool's GPUs. Equal nodes leave no choice.
+    /// Chooses the GPU requirements of `job` in this pool. A pool of identical VMs offers no choice, so any GPU is
+    /// accepted there.
     fn choose_gpus<'b>(&'b self, job: &'b WorkloadJob) -> GpuWish<'b> {
         if self.plan.has_machines() { choose_gpus(&self.kinds, job) } else { GpuWish::default() }
     }
 
-    /// Lists the sizes of the nodes that can hold an instance of a job, if it `needs` this.
+    /// Returns the sizes of the nodes that can hold one instance of `job`, if an instance requires `needs`.
     fn list_hosts<'b>(
         &'b self,
         job: &'b WorkloadJob,
@@ -168,7 +170,7 @@ impl<'a> PoolLimit<'a> {
         self.kinds.iter().filter(move |kind| kind.count_instances(job, needs, wish) > 0).map(|kind| kind.size)
     }
 
-    /// Whether the pool can hold all instances of a job at once, if each of them `needs` this.
+    /// Checks that the pool can hold all instances of `job` at once, if each instance requires `needs`.
     fn holds(&self, job: &WorkloadJob, needs: &Resources) -> Result<(), Misfit> {
         let (wish, instances) = (self.choose_gpus(job), u64::from(job.instances));
         let (mut max_on_one, mut on_all) = (0, 0_u64);
@@ -189,14 +191,14 @@ impl<'a> PoolLimit<'a> {
     }
 }
 
-/// Why each of these jobs can never start, if it cannot.
+/// Returns, for each of `jobs`, the reason why it can never start, or `None` if it can start.
 pub fn misfits(scenario: &Scenario, jobs: &[WorkloadJob]) -> Vec<Option<Misfit>> {
     let choice = PoolChoice::of(scenario);
     jobs.iter().map(|job| choice.choose_pool(job).err()).collect()
 }
 
-/// The numbers of the pools that are open to a job: the one that it names, or else those of its team, or else those without a
-/// team. If some of these can hold it on its model of GPU, the others are closed.
+/// Returns the indices of the pools that are open to `job`: the pool that the job names, or else the pools of its team,
+/// or else the pools without a team. If some of these can hold the job on its GPU model, the others are left out.
 pub(crate) fn open_pools(scenario: &Scenario, job: &WorkloadJob) -> impl Iterator<Item = usize> {
     let pools = &scenario.pools;
     let is_named = |pool: &PlannedPool| {
@@ -216,7 +218,8 @@ pub(crate) fn open_pools(scenario: &Scenario, job: &WorkloadJob) -> impl Iterato
     (0..pools.len()).filter(is_open).filter(move |number| suits(*number) == best)
 }
 
-/// Lists the jobs that get another model of GPU than they had, each as that model and a size that it gets.
+/// Returns an entry for each job that gets a different GPU model than it originally had: the original model, and a size
+/// that the job gets instead.
 pub fn list_replaced_gpus<'a>(
     scenario: &'a Scenario,
     jobs: &'a [WorkloadJob],
@@ -234,7 +237,7 @@ pub fn list_replaced_gpus<'a>(
     jobs.iter().filter_map(find_replacement).collect()
 }
 
-/// Each job that can start, with the size of its first pool.
+/// Returns each job that can start, with the VM size of the pool to which it is first submitted.
 pub fn sizes_of_jobs<'a>(
     scenario: &'a Scenario,
     jobs: &'a [WorkloadJob],

@@ -1,4 +1,5 @@
-//! The teams and users of a simulation by number. The core knows them by it, since it allows fewer names than traces have.
+//! Assigns numbers to the teams and users of a simulation. The core knows them by number, because it restricts names
+//! more than traces do.
 
 use std::collections::BTreeMap;
 use std::sync::Arc;
@@ -9,16 +10,18 @@ use tidegate_scheduler::run_quota::QuotaHolder;
 use crate::scenario::Scenario;
 use crate::workload::{Workload, WorkloadJob};
 
-/// Number 0 stands for jobs without a team, the others follow in the order of their names.
+/// The numbers of teams and users. Number 0 stands for jobs without a team; the teams follow in the order of their
+/// names.
 #[derive(Debug)]
 pub(super) struct Teams<'a> {
     numbers: BTreeMap<&'a str, usize>,
-    /// The users are numbered in the same way, if any rule depends on them.
+    /// The number of each user, assigned in the same way as for teams. Users are numbered only if some rule depends on
+    /// them.
     users: BTreeMap<&'a str, usize>,
 }
 
 impl<'a> Teams<'a> {
-    /// All teams that jobs or assumptions name.
+    /// Numbers all teams that the jobs of `workload` or the `scenario` name.
     pub(super) fn of(workload: &'a Workload, scenario: &'a Scenario) -> Teams<'a> {
         let of_jobs = workload.jobs.iter().filter_map(|job| job.team.as_deref());
         let of_pools = scenario.pools.iter().filter_map(|pool| pool.team.as_deref());
@@ -45,7 +48,7 @@ impl<'a> Teams<'a> {
         Teams { numbers: assign_numbers(of_jobs.chain(teams)), users: assign_numbers(owners.chain(users)) }
     }
 
-    /// Returns what the core calls a user. All jobs without a user belong to one more.
+    /// Returns the core's name for `user`. All jobs without a user belong to one additional user.
     pub(super) fn encode_user(&self, user: Option<&str>) -> String {
         format!("u{:07}", user.and_then(|user| self.users.get(user)).unwrap_or(&0))
     }
@@ -62,12 +65,13 @@ impl<'a> Teams<'a> {
         self.numbers.get(team).copied().unwrap_or(0)
     }
 
-    /// The names by number.
+    /// Returns the team names in the order of their numbers, starting with `None` for jobs without a team.
     pub(super) fn names(&self) -> impl Iterator<Item = Option<Arc<str>>> + '_ {
         std::iter::once(None).chain(self.numbers.keys().map(|team| Some(Arc::from(*team))))
     }
 
-    /// What the core calls a team. The names are in the order of the numbers, which decides between equal shares.
+    /// Returns the core's name for team `number`. The names sort in the order of the numbers, which breaks ties between
+    /// equal shares.
     pub(super) fn code(number: usize) -> String {
         format!("t{number:07}")
     }

@@ -1,4 +1,4 @@
-//! The VMs of all pools: what each one does, and for how long it is paid for.
+//! Tracks the VMs of all pools: the state of each VM, and the time for which it is billed.
 
 use std::collections::BTreeMap;
 
@@ -14,7 +14,7 @@ use super::provider::PoolProviderModel;
 use super::waits::WaitsByLimit;
 use crate::scenario::{PlannedPool, PricedSize, Scenario};
 
-/// A pool, and what its VMs and jobs have done.
+/// A pool and the accumulated usage of its VMs and jobs.
 #[derive(Debug)]
 pub(super) struct PoolLedger<'a> {
     pub(super) plan: &'a PlannedPool,
@@ -24,45 +24,45 @@ pub(super) struct PoolLedger<'a> {
     requested: u64,
     pub(super) refused: u64,
     pub(super) evictions: u64,
-    /// How long its VMs were paid for, counted from the beginning and the end of each.
+    /// The total billed time of the pool's VMs, in milliseconds, computed from the start and the end of each VM.
     pub(super) billed: u64,
-    /// By number of the team.
+    /// The usage of each team, indexed by team number.
     pub(super) teams: Vec<TeamUse>,
-    /// The vCPU and the thousandths of GPUs that jobs had taken, times milliseconds.
+    /// The vCPUs and the thousandths of GPUs that jobs had allocated, each times milliseconds.
     pub(super) taken: [u128; 2],
-    /// The numbers of the quotas that its VMs count against.
+    /// The indices of the scenario's quotas that the pool's VMs count against.
     quotas: Vec<usize>,
 }
 
-/// A VM as the provider sees it.
+/// The phase of a VM, as the provider sees it.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 enum VmPhase {
-    /// The provider had none.
+    /// The provider was out of stock and refused the request.
     Refused,
     Booting,
     Ready,
-    /// No job starts on it any more.
+    /// The VM still exists, but no new job starts on it.
     Leaving,
-    /// The provider has taken it away, and nobody pays for it.
+    /// The provider has evicted the VM, which is no longer billed.
     Taken,
 }
 
 #[derive(Clone, Copy, Debug)]
 struct SimulatedVm {
     pool: usize,
-    /// Its number among the VMs of the pool.
+    /// The VM's index among all VMs requested for its pool.
     number: u64,
-    /// What it offers, if it is a machine with a size of its own.
+    /// The node's resources if it is a machine with a size of its own, or `None` if it has the pool's size.
     capacity: Option<Resources>,
     phase: VmPhase,
     jobs: u32,
     requested: Millis,
-    /// What the pool's clocks showed then.
+    /// The pool's wait clocks at the time the VM was requested.
     waits: WaitsByLimit,
-    /// When it became ready; `None` once a job has started on it.
+    /// The time at which the VM became ready, or `None` if it is not ready yet or a job has started on it.
     fresh: Option<Millis>,
     was_notified: bool,
-    /// Its place in the provider's record, if there is one.
+    /// The VM's place in the provider's availability trace, if the pool has a trace.
     place: Option<u32>,
 }
 
@@ -83,7 +83,7 @@ impl SimulatedVm {
 pub(super) struct Vms<'a> {
     pub(super) pools: Vec<PoolLedger<'a>>,
     vms: BTreeMap<NodeId, SimulatedVm>,
-    /// The vCPU that count against each quota of the scenario: now, and at most.
+    /// The current and the peak number of vCPUs that count against each quota of the scenario.
     quotas: Vec<(u64, u64)>,
 }
 
@@ -111,7 +111,8 @@ impl<'a> PoolLedger<'a> {
         }
     }
 
-    /// Counts the time that instances of a job have spent on VMs. Each has its largest part of any resource of a VM.
+    /// Charges `team` for the `time` that a job's instances have spent on VMs. Each instance is charged for the largest
+    /// fraction that it takes of any resource of its VM.
     pub(super) fn charge(&mut self, team: usize, held: HeldResources, time: TeamUse) {
         let used = &mut self.teams[team];
         used.work += held.to_node_time(time.work);
@@ -122,7 +123,7 @@ impl<'a> PoolLedger<'a> {
         }
     }
 
-    /// VMs that existed.
+    /// Returns the total number of VMs that have existed in the pool.
     pub(super) fn vms(&self) -> u64 {
         self.requested - self.refused
     }
@@ -138,7 +139,7 @@ impl<'a> Vms<'a> {
         }
     }
 
-    /// The most vCPU that counted against a quota of the scenario at once.
+    /// Returns the peak number of vCPUs that counted against the scenario's quota with index `number`.
     pub(super) fn peak_quota_use(&self, number: usize) -> u64 {
         self.quotas[number].1
     }
@@ -153,7 +154,7 @@ impl<'a> Vms<'a> {
         }
     }
 
-    /// Changes a VM, and counts it anew.
+    /// Applies `change` to VM `id`, and updates the pool's counts, bill and quota usage accordingly.
     fn update(&mut self, id: NodeId, now: Millis, change: impl FnOnce(&mut SimulatedVm)) {
         let Some(vm) = self.vms.get_mut(&id) else { return };
         let before = vm.current_use();
@@ -169,7 +170,7 @@ impl<'a> Vms<'a> {
         }
     }
 
-    /// Adds a node to a pool. Only a machine has a `capacity` of its own.
+    /// Requests node `id` from the provider of `pool`. `capacity` is `Some` only for a machine with a size of its own.
     pub(super) fn request(&mut self, id: NodeId, pool: usize, capacity: Option<Resources>, now: Millis) {
         let ledger = &mut self.pools[pool];
         ledger.gauge.advance(now);
@@ -196,7 +197,7 @@ impl<'a> Vms<'a> {
         self.vms.insert(id, vm);
     }
 
-    /// Follows an event. `pool` is the number of the VM's pool.
+    /// Records the `change` of node `id`. `pool` is the index of the node's pool.
     pub(super) fn sees(&mut self, id: NodeId, pool: usize, change: &NodeChange, now: Millis) {
         match change {
             NodeChange::Requested => self.request(id, pool, None, now),
@@ -231,8 +232,8 @@ impl<'a> Vms<'a> {
         }
     }
 
-    /// Puts an instance of a job on a VM. Returns when the VM was requested, with the pool's clocks then, if the job had
-    /// to wait until it was ready.
+    /// Starts an instance of a job on VM `id`. If the job had to wait for this VM to boot, returns the time at which
+    /// the VM was requested and the pool's wait clocks at that time.
     pub(super) fn start_job(&mut self, id: NodeId, now: Millis) -> Option<(Millis, WaitsByLimit)> {
         let vm = self.vms.get(&id)?;
         let booted = vm.fresh.filter(|ready| *ready == now).map(|_| (vm.requested, vm.waits));
@@ -243,7 +244,7 @@ impl<'a> Vms<'a> {
         booted
     }
 
-    /// Returns what a node of this pool offers.
+    /// Returns the resources of node `id` in `pool`.
     pub(super) fn find_capacity(&self, id: NodeId, pool: usize) -> Resources {
         self.vms.get(&id).and_then(|vm| vm.capacity).unwrap_or(self.pools[pool].size.capacity)
     }
@@ -256,7 +257,8 @@ impl<'a> Vms<'a> {
         self.vms.get(&id).is_some_and(|vm| vm.phase == VmPhase::Refused)
     }
 
-    /// When a VM was requested, and how long it boots from then on.
+    /// Returns the time at which VM `id` was requested and the time that it takes to boot, or `None` if the VM is
+    /// unknown.
     pub(super) fn boots_in(&self, id: NodeId) -> Option<(Millis, Millis)> {
         let vm = self.vms.get(&id)?;
         Some((vm.requested, self.pools[vm.pool].provider.boots_in(vm.number)))
@@ -272,7 +274,7 @@ impl<'a> Vms<'a> {
         vm.map_or(Millis(0), |vm| self.pools[vm.pool].plan.release)
     }
 
-    /// Counts everything until the end of the simulation.
+    /// Accounts for all VMs up to `end`, the end of the simulation.
     pub(super) fn finish(&mut self, end: Millis) {
         self.pools.iter_mut().for_each(|pool| pool.gauge.advance(end));
         for vm in self.vms.values().filter(|vm| vm.current_use().is_some()) {

@@ -1,16 +1,18 @@
-//! Which limit jobs wait for. Each pool has a clock for each limit. While jobs wait in the pool, one clock runs: that of the
-//! limit that keeps them waiting. What the clocks gain between two moments is the wait between them, by limit.
+//! Attributes waiting time to the limits that cause it.
+//!
+//! Each pool has one wait clock for each limit. While jobs wait in the pool, only the clock of the limit that blocks
+//! them runs. The difference between two readings of the clocks is the wait between them, by limit.
 
 use tidegate_scheduler::time::Millis;
 
-/// What a job waits for.
+/// The limit that keeps a job waiting.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord)]
 pub enum Limit {
-    /// The pool may have no more VMs within its quota, or the quota of runs holds all jobs that wait.
+    /// The pool's quota allows no more VMs, or a run quota blocks all waiting jobs.
     Quota,
-    /// The pool has as many VMs as it may, and they are in use.
+    /// The pool has its maximum number of VMs, and all are in use.
     Capacity,
-    /// The provider has no VM.
+    /// The provider is out of stock.
     Stock,
     /// VMs are booting.
     Boot,
@@ -38,7 +40,7 @@ impl WaitsByLimit {
         Millis(self.0.iter().sum())
     }
 
-    /// The limit that explains most of the wait; `None` if there was none.
+    /// Returns the limit that accounts for the largest part of the wait, or `None` if there was no wait.
     pub fn main(&self) -> Option<Limit> {
         let longest = Limit::ALL.into_iter().rev().max_by_key(|limit| self.of(*limit))?;
         Some(longest).filter(|limit| self.of(*limit) > Millis(0))
@@ -52,14 +54,15 @@ impl WaitsByLimit {
         self.0.iter_mut().zip(more.0).for_each(|(one, more)| *one += more);
     }
 
-    /// What these clocks have gained since they showed `before`.
+    /// Returns the time that each clock has gained since the reading `before`.
     pub(super) fn since(&self, before: &WaitsByLimit) -> WaitsByLimit {
         let mut gained = *self;
         gained.0.iter_mut().zip(before.0).for_each(|(one, before)| *one -= before);
         gained
     }
 
-    /// The same wait of a gang: VMs that were free were too few.
+    /// Reattributes the wait for a gang: time counted as `Limit::Fairness` becomes `Limit::Gang`, because the free VMs
+    /// were too few.
     pub(super) fn for_gang(mut self) -> WaitsByLimit {
         self.0[Limit::Gang as usize] += std::mem::take(&mut self.0[Limit::Fairness as usize]);
         self

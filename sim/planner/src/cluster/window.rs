@@ -1,7 +1,7 @@
-//! The time that costs are spread over: that in which the bulk of the jobs was submitted.
+//! Determines the cost window: the period over which costs are spread, in which the bulk of the jobs was submitted.
 //!
-//! Every job is paid for in full, also one that came outside the window or ran beyond it. So neither where the clock begins,
-//! nor a stray job, nor a long one lowers the cost of a week.
+//! Every job is paid for in full, even one that arrived outside the window or ran beyond it. So neither the origin of
+//! the clock, nor a stray job, nor a long one lowers the cost of a week.
 
 use tidegate_scheduler::time::Millis;
 
@@ -10,33 +10,38 @@ use crate::scenario::Scenario;
 use crate::workload::Workload;
 
 const WEEK: Millis = Millis::seconds(7 * 24 * 3600);
-/// Jobs that come within less than this are a batch. How fast it was submitted says nothing of when the next one comes.
+/// The window length below which the jobs count as one batch. The rate at which a batch was submitted does not indicate
+/// when the next one will arrive.
 const BATCH: Millis = Millis::seconds(24 * 3600);
-/// Jobs with no longer pause between them came on one occasion, as those of a sweep do.
+/// The longest pause between jobs that count as submitted on one occasion, like the jobs of a sweep.
 const OCCASION: Millis = Millis::seconds(3600);
-/// At each end, strays are at most one of so many jobs, and of so many hours in which jobs came.
+/// Limits the stray jobs at each end of the workload to one in this many jobs, and to one in this many of the hours in
+/// which jobs arrived.
 const STRAYS: usize = 10;
-/// Jobs that come on more occasions than this keep coming, however few they are.
+/// The maximum number of occasions on which stray jobs may arrive. Jobs that arrive more often count as regular,
+/// however few they are.
 const MAX_OCCASIONS: usize = 5;
-/// A pause sets strays apart if it is more than so many times the longest one within the bulk.
+/// The factor by which a pause must exceed the longest pause within the bulk in order to separate stray jobs from the
+/// bulk.
 const APART: u64 = 2;
 
-/// From the first submission of the bulk until the next one after its last would be due.
+/// The period over which costs are spread. It runs from the first submission of the bulk of the jobs until the time at
+/// which the next job after the bulk would be due.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
 pub struct CostWindow {
-    /// Counted from the beginning of the workload.
+    /// The start of the window, relative to the beginning of the workload.
     pub from: Millis,
     pub until: Millis,
-    /// When the first job came, also if it is a stray; 0 for drawn jobs.
+    /// The submission time of the first job, even if that job is a stray. 0 for generated workloads.
     pub first_job: Millis,
-    /// Jobs that were submitted long before or after all others.
+    /// The number of jobs that were submitted long before or after all others.
     pub strays: usize,
-    /// The jobs are a span of a cluster's history, whose cost is told as it is.
+    /// Whether the jobs are a period of a cluster's history, whose cost is reported without extrapolation.
     pub is_history: bool,
 }
 
 impl CostWindow {
-    /// The window of the jobs that this scenario simulates. It is never empty.
+    /// Computes the cost window of the jobs of `workload` that `scenario` simulates. The window is never empty.
     pub fn of(workload: &Workload, scenario: &Scenario) -> CostWindow {
         let end = scenario.length.unwrap_or(Millis::NEVER);
         let window = |first_job: u64, from: u64, length: u64, strays| {
@@ -70,17 +75,17 @@ impl CostWindow {
         self.until.since(self.from)
     }
 
-    /// Whether the jobs came within less than a day, which says nothing of a week.
+    /// Returns `true` if the jobs arrived within less than a day, which is too short to extrapolate to a week.
     pub fn is_batch(&self) -> bool {
         self.length() < BATCH
     }
 
-    /// What a cost is divided by to give that of a week.
+    /// Returns the length of the window in weeks. Divide a cost by this to get the cost per week.
     pub fn weeks(&self) -> f64 {
         self.length().0 as f64 / WEEK.0 as f64
     }
 
-    /// How much of the time between two moments is outside the window.
+    /// Returns how much of the time between `from` and `until` lies outside the window.
     pub(super) fn outside(&self, from: Millis, until: Millis) -> Millis {
         until.since(from).since(until.min(self.until).since(from.max(self.from)))
     }
@@ -90,8 +95,8 @@ fn pauses(moments: &[u64]) -> Vec<u64> {
     moments.windows(2).map(|pair| pair[1] - pair[0]).collect()
 }
 
-/// The pause into which a moment falls on average: a night, if jobs come by day only. One of more than a day is usual only
-/// if there were two.
+/// Returns the mean length of the pause into which a random moment falls, such as a night if jobs arrive only by day.
+/// The result exceeds a day only if there were two pauses that long.
 fn typical_pause(moments: &[u64]) -> u64 {
     let mut pauses = pauses(moments);
     let squares: u128 = pauses.iter().map(|pause| u128::from(*pause).pow(2)).sum();
@@ -100,7 +105,7 @@ fn typical_pause(moments: &[u64]) -> u64 {
     mean.min(pauses.iter().rev().nth(1).map_or(mean, |second| BATCH.0.max(*second)))
 }
 
-/// Sorted moments without the strays at both ends.
+/// Returns the sorted `moments` without the strays at both ends.
 fn bulk(moments: &[u64]) -> &[u64] {
     if moments.len() < 4 {
         return moments;

@@ -1,31 +1,32 @@
-//! How far an attempt comes: it loads its checkpoint, then works, with a checkpoint after each interval but the last.
+//! Models the progress of an attempt. An attempt loads its checkpoint, then works, and saves a checkpoint after each
+//! interval except the last.
 
 use tidegate_scheduler::time::Millis;
 
 use crate::scenario::Checkpoints;
 
-/// One attempt at what is left of a job.
+/// One attempt at the remaining work of a job. All times are in milliseconds.
 #[derive(Clone, Copy, Debug)]
 pub(super) struct AttemptWork {
-    /// Before the work begins.
+    /// The time spent loading the checkpoint before the work begins.
     loads: u64,
     left: u64,
-    /// At least 1.
+    /// The amount of work between two checkpoints. At least 1.
     interval: u64,
     cost: u64,
 }
 
-/// What became of the time of an attempt; the rest went into checkpoints.
+/// The work that an attempt did, in milliseconds. The rest of the attempt's time went into checkpoints.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
 pub(super) struct WorkDone {
-    /// Work that is done for good.
+    /// The work that was saved and need not be repeated.
     pub(super) kept: u64,
     /// Work that must be done again.
     pub(super) lost: u64,
 }
 
 impl AttemptWork {
-    /// `is_first` tells that there is no checkpoint to load.
+    /// Creates an attempt at `left` milliseconds of work. If `is_first`, there is no checkpoint to load.
     pub(super) fn new(left: u64, is_first: bool, checkpoints: Option<&Checkpoints>) -> AttemptWork {
         let Some(checkpoints) = checkpoints else {
             return AttemptWork { loads: 0, left, interval: u64::MAX, cost: 0 };
@@ -35,14 +36,14 @@ impl AttemptWork {
         AttemptWork { loads, left, interval, cost: checkpoints.cost.0 }
     }
 
-    /// How long the attempt takes if nothing stops it.
+    /// Returns how long the attempt takes if nothing stops it.
     pub(super) fn takes(&self) -> Millis {
         let checkpoints = self.left.div_ceil(self.interval).saturating_sub(1);
         Millis(self.loads + self.left + checkpoints * self.cost)
     }
 
-    /// Returns how much longer the attempt takes to complete its next checkpoint, after it has run for `span`. Returns `None`
-    /// if it saves no more.
+    /// Returns how much longer the attempt takes to complete its next checkpoint, after it has run for `span`. Returns
+    /// `None` if the attempt saves no further checkpoint.
     pub(super) fn find_next_save(&self, span: Millis) -> Option<Millis> {
         let round = self.interval.saturating_add(self.cost);
         let next = span.0.saturating_sub(self.loads) / round + 1;
@@ -54,7 +55,8 @@ impl AttemptWork {
         Millis(self.loads.min(span.0))
     }
 
-    /// What was done if the attempt stopped working after this time; `saves` tells that it then made a checkpoint.
+    /// Returns the work that is kept and lost if the attempt stops working after `span`. `saves` is `true` if the
+    /// attempt then saves a final checkpoint.
     pub(super) fn after(&self, span: Millis, saves: bool) -> WorkDone {
         let worked = span.0.saturating_sub(self.loads);
         let rounds = worked / self.interval.saturating_add(self.cost);

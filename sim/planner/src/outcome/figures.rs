@@ -1,31 +1,32 @@
-//! Figures over jobs: how long they waited, and how much longer than their run time they took.
+//! Statistics over jobs: how long they waited, and how much longer than their run time they took.
 
 use super::sample::{Measured, Sample, Span};
 use crate::percentile::position;
 use std::collections::BTreeMap;
 use tidegate_sim_base::Micros;
 
-/// Figures over some jobs. Means and percentiles take each job as often as its weight says.
+/// Statistics over a set of jobs. Means and percentiles are weighted by each job's weight.
 #[derive(Clone, Copy, Debug, PartialEq)]
 pub struct Figures {
     pub jobs: u64,
-    /// Jobs that had not started at the end of the simulation.
+    /// The number of jobs that had not started at the end of the simulation.
     pub still_waiting: u64,
-    /// Jobs that had started at the end of the simulation, but not ended.
+    /// The number of jobs that had started but not ended at the end of the simulation.
     pub still_running: u64,
     pub wait: Waits,
     /// Mean time from submission to end, in seconds.
     pub turnaround: Measured<f64>,
     pub worst_turnaround: Measured<Micros>,
-    /// Mean of the time from submission to end, divided by the run time. It is at least 1, and run times below 10
-    /// seconds count as 10.
+    /// The mean slowdown: the time from submission to end, divided by the run time. A slowdown is at least 1, and run
+    /// times below 10 seconds count as 10 seconds.
     pub bounded_slowdown: Measured<f64>,
     pub worst_bounded_slowdown: Measured<f64>,
     /// Time from the first submission to the last end.
     pub makespan: Measured<Micros>,
 }
 
-/// How long jobs waited until they started. A percentile is the shortest wait that so many jobs did not exceed.
+/// Statistics of the time that jobs waited until they started. A percentile is the shortest wait that the given
+/// percentage of jobs did not exceed.
 #[derive(Clone, Copy, Debug, PartialEq)]
 pub struct Waits {
     pub p50: Measured<Micros>,
@@ -38,14 +39,14 @@ pub struct Waits {
 }
 
 impl Figures {
-    /// Figures over the jobs that were submitted in this time; `None` if there are none.
+    /// Computes the statistics of the jobs that were submitted within `span`. Returns `None` if there are no such jobs.
     pub fn of(samples: impl IntoIterator<Item = Sample>, span: Span) -> Option<Figures> {
         let mut sums = Sums::default();
         samples.into_iter().filter(|sample| sample.is_in(&span)).for_each(|sample| sums.add(&sample, &span));
         sums.figures()
     }
 
-    /// Figures by group, such as a team or a pool.
+    /// Computes separate statistics for each group of jobs, such as a team or a pool.
     pub fn by_group<K: Ord>(
         samples: impl IntoIterator<Item = (K, Sample)>,
         span: Span,
@@ -63,7 +64,7 @@ struct Sums {
     still_waiting: u64,
     still_running: u64,
     weight: u64,
-    /// The wait of each job, whether it goes on, and the job's weight.
+    /// For each job: its wait, whether it is still waiting, and its weight.
     waits: Vec<(Micros, bool, u64)>,
     wait: u128,
     turnaround: u128,

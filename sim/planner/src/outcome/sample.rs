@@ -1,15 +1,16 @@
-//! One job as the figures see it.
+//! The per-job samples from which statistics are computed.
 
 use super::JobOutcome;
 use crate::workload::WorkloadJob;
 use std::fmt;
 use tidegate_sim_base::Micros;
 
-/// The slowdown of jobs that run for less than this is taken as if they ran so long. Otherwise a job of a second that
-/// waits for a minute would outweigh all others.
+/// The minimum run time used in computing a slowdown. Without it, a one-second job that waits for a minute would
+/// outweigh all others.
 const SHORTEST_RUN: Micros = Micros::seconds(10);
 
-/// A figure. If jobs had not ended at the end of the simulation, it may be only a lower bound.
+/// A measured value. If `at_least` is set, the value is only a lower bound, because jobs had not ended at the end of
+/// the simulation.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq, PartialOrd)]
 pub struct Measured<T> {
     pub value: T,
@@ -25,45 +26,48 @@ impl<T: fmt::Display> fmt::Display for Measured<T> {
     }
 }
 
-/// The time that figures are about.
+/// The period that statistics cover.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub struct Span {
-    /// Jobs that were submitted earlier are left out.
+    /// The end of the warm-up. Jobs that were submitted earlier are left out.
     pub warm_up: Micros,
     /// The end of the simulation.
     pub end: Micros,
 }
 
-/// A job, what became of it, and how much it counts.
+/// A job, its outcome, and its weight in the statistics.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub struct Sample {
     pub submitted: Micros,
     /// How long the job runs if nothing interrupts it.
     pub runs: Micros,
-    /// 1 if all jobs count the same; its processors, if a processor that waits is what matters.
+    /// The job's weight: 1 if all jobs count the same, or its number of processors if waiting processors are what
+    /// matters.
     pub weight: u64,
     pub outcome: JobOutcome,
 }
 
 impl Sample {
-    /// A job that counts like any other.
+    /// Creates a sample for `job` with a weight of 1.
     pub fn of(job: &WorkloadJob, outcome: JobOutcome) -> Sample {
         Sample { submitted: job.submitted, runs: job.runs_within_limit(), weight: 1, outcome }
     }
 
-    /// Whether the job belongs to the figures of this time.
+    /// Returns `true` if the job was submitted within `span`, and so counts in its statistics.
     pub fn is_in(&self, span: &Span) -> bool {
         (span.warm_up..=span.end).contains(&self.submitted)
     }
 
-    /// Time until the job started. If it has not, it waits at least until the end of the simulation.
+    /// Returns the time from submission to start. If the job has not started, returns the wait until the end of the
+    /// simulation as a lower bound.
     pub fn wait(&self, span: &Span) -> Measured<Micros> {
         let started = self.outcome.started;
         let value = started.unwrap_or(span.end).since(self.submitted);
         Measured { value, at_least: started.is_none() }
     }
 
-    /// Time until the job ended. If it has not, it takes at least the rest of its run time.
+    /// Returns the time from submission to end. If the job has not ended, returns a lower bound that includes the rest
+    /// of its run time.
     pub fn turnaround(&self, span: &Span) -> Measured<Micros> {
         if let Some(ended) = self.outcome.ended {
             return Measured { value: ended.since(self.submitted), at_least: false };
@@ -72,7 +76,8 @@ impl Sample {
         Measured { value: without_interruption.max(span.end.since(self.submitted)), at_least: true }
     }
 
-    /// How many times longer the job took than it runs.
+    /// Returns the job's turnaround divided by its run time. The result is at least 1, and run times below
+    /// `SHORTEST_RUN` count as `SHORTEST_RUN`.
     pub fn bounded_slowdown(&self, span: &Span) -> Measured<f64> {
         let turnaround = self.turnaround(span);
         let slowdown = turnaround.value.0 as f64 / self.runs.max(SHORTEST_RUN).0 as f64;

@@ -1,8 +1,8 @@
-//! How much of something was in use over time.
+//! Measures the usage of a resource over time.
 
 use tidegate_sim_base::Micros;
 
-/// Adds up an amount over time, such as busy processors or waiting jobs, from a moment on.
+/// Integrates an amount over time, such as the number of busy processors or waiting jobs, from a given moment on.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub struct AmountOverTime {
     from: Micros,
@@ -12,7 +12,7 @@ pub struct AmountOverTime {
 }
 
 impl AmountOverTime {
-    /// What happens before `from` is left out.
+    /// Creates an amount of 0 that ignores the time before `from`.
     pub fn new(from: Micros) -> AmountOverTime {
         AmountOverTime { from, counted: from, now: 0, total: 0 }
     }
@@ -23,23 +23,23 @@ impl AmountOverTime {
         self.now += amount;
     }
 
-    /// Takes back what was added.
+    /// Decreases the current amount by `amount` at time `at`.
     pub fn remove(&mut self, at: Micros, amount: u64) {
         self.add(at, 0);
         self.now = self.now.saturating_sub(amount);
     }
 
-    /// The amount at present.
+    /// Returns the current amount.
     pub fn now(&self) -> u64 {
         self.now
     }
 
-    /// The amount multiplied by its time in microseconds, until `end`.
+    /// Returns the integral of the amount up to `end`, as amount times microseconds.
     pub fn total(&self, end: Micros) -> u128 {
         self.total + u128::from(end.since(self.counted).0) * u128::from(self.now)
     }
 
-    /// The mean amount until `end`; 0 if no time has passed.
+    /// Returns the mean amount up to `end`, or 0 if no time has passed.
     pub fn mean(&self, end: Micros) -> f64 {
         match end.since(self.from).0 {
             0 => 0.0,

@@ -1,4 +1,4 @@
-//! Starts the job whose waiting time, multiplied by a weight, is the highest. If it does not fit, no other starts.
+//! A policy that starts the job with the highest weighted waiting time. If that job does not fit, no other job starts.
 
 use super::machine::ReferenceMachine;
 use super::request::Request;
@@ -9,7 +9,8 @@ use tidegate_sim_base::Micros;
 pub struct ByWait<'a> {
     requests: &'a [Request],
     weight: fn(&Request) -> f64,
-    /// Jobs with the same request keep the order of submission for ever. So only the first of each are compared.
+    /// The waiting jobs, grouped by processor count and estimate. Jobs in a group always keep their order of
+    /// submission, so only the first job of each group is compared.
     alike: BTreeMap<(u32, Micros), JobsAlike>,
 }
 
@@ -18,13 +19,14 @@ struct JobsAlike {
     jobs: VecDeque<usize>,
 }
 
-/// The weight for WFP3, which goes by `(wait / estimate)^3 * processors` (Tang et al., CLUSTER'09). Its cube root has the
-/// same order.
+/// Returns the weight of `request` under WFP3, which ranks jobs by `(wait / estimate)^3 * processors` (Tang et al.,
+/// CLUSTER'09). The weight is based on the cube root of that score, which gives the same order.
 pub fn wfp3(request: &Request) -> f64 {
     libm::cbrt(f64::from(request.cpus)) / estimate(request)
 }
 
-/// The weight for UNICEP, which goes by `wait / (log2(processors) * estimate)` (Tang et al., CLUSTER'09).
+/// Returns the weight of `request` under UNICEP, which ranks jobs by `wait / (log2(processors) * estimate)` (Tang et
+/// al., CLUSTER'09).
 pub fn unicep(request: &Request) -> f64 {
     // The logarithm is 0 for one processor: such jobs come before all others.
     let width = libm::log2(f64::from(request.cpus.max(1))).max(1e-9);

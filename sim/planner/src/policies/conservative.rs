@@ -11,22 +11,23 @@ use tidegate_sim_base::Micros;
 
 const FOREVER: Micros = Micros(u64::MAX);
 
-/// When a job ends before its estimate, each reservation in turn moves to the earliest time that the others leave. So
-/// none ever moves to a later time.
+/// The conservative backfill scheduler. When a job ends before its estimate, each reservation in turn moves to the
+/// earliest time that the other reservations allow. So no reservation ever moves to a later time.
 pub struct Conservative<'a> {
     requests: &'a [Request],
-    /// Jobs without a reservation, in the order of submission. They stay there only behind a job that waits for others
-    /// without estimates.
+    /// Jobs without a reservation, in the order of submission. A job stays here only while it is behind a job that
+    /// waits for jobs without estimates.
     unreserved: VecDeque<usize>,
     /// Jobs with a reservation, in the order of submission.
     reserved: WaitingJobs,
-    /// The same jobs by the time of their reservation.
+    /// The jobs in `reserved`, ordered by the start of their reservation.
     agenda: BTreeSet<(Micros, usize)>,
-    /// When each job is to begin, or has begun.
+    /// The planned or actual start time of each job.
     begins: Vec<Micros>,
-    /// What running jobs and reservations leave free.
+    /// The processors that running jobs and reservations leave free over time.
     profile: FreeProfile,
-    /// What has become free since the last pass, or in it, behind jobs that had been looked at.
+    /// The capacity that has become free since the last pass, or during that pass after some jobs had already been
+    /// examined.
     freed: FreedTimes,
     ended_early: bool,
 }

@@ -7,20 +7,21 @@ use super::scheduler::Scheduler;
 use super::waiting::{BackfillCapacity, WaitingJobs};
 use tidegate_sim_base::Micros;
 
-/// Counts processors by estimates alone. So no job may run longer than its estimate.
+/// The EASY backfill scheduler. It predicts free processors from estimates alone, so no job may run longer than its
+/// estimate.
 pub struct Easy<'a> {
     requests: &'a [Request],
-    /// In the order of submission.
+    /// The waiting jobs, in the order of submission.
     queue: WaitingJobs,
-    /// The same jobs in the order in which they may pass the first one, if that is another order.
+    /// The waiting jobs in the order in which they are backfilled, or `None` if that is the order of `queue`.
     candidates: Option<WaitingJobs>,
     running: FreeProfile,
-    /// When each job that has started is expected to end.
+    /// The expected end of each job that has started.
     expected_ends: Vec<Micros>,
 }
 
 impl<'a> Easy<'a> {
-    /// Jobs pass the first one in the order of submission.
+    /// Creates a scheduler for `cpus` processors that backfills jobs in the order of submission.
     pub fn new(requests: &'a [Request], cpus: u32) -> Easy<'a> {
         Easy {
             requests,
@@ -31,7 +32,7 @@ impl<'a> Easy<'a> {
         }
     }
 
-    /// Jobs pass the first one in this order.
+    /// Sets the order in which jobs are backfilled.
     pub fn passing_in(self, order: JobOrder) -> Easy<'a> {
         Easy { candidates: Some(WaitingJobs::new(order)), ..self }
     }
@@ -47,7 +48,7 @@ impl<'a> Easy<'a> {
         machine.start(job);
     }
 
-    /// Starts jobs that do not delay `first`, which waits for processors.
+    /// Backfills jobs that do not delay `first`, the job at the head of the queue, which is waiting for processors.
     fn pass_by(&mut self, now: Micros, first: usize, machine: &mut ReferenceMachine) {
         let needed = self.requests[first].cpus;
         // If nobody knows when the first job can start, nobody knows either what would delay it.

@@ -1,9 +1,9 @@
-//! Which reservations might move up: those that could use processors that have become free.
+//! Tracks processors that have become free, to find the reservations that might move to an earlier time.
 
 use tidegate_sim_base::Micros;
 
-/// Times that have become free, each with its beginning and with how many processors are free at most. Only those are kept
-/// that matter: a later one has more processors than all earlier ones.
+/// The periods that have become free, each as its start time and the maximum number of free processors in it. A period
+/// is kept only if it has more free processors than all earlier ones.
 #[derive(Clone, Debug, Default)]
 pub struct FreedTimes(Vec<(Micros, u32)>);
 
@@ -17,7 +17,8 @@ impl FreedTimes {
         self.0.splice(at..at + less, [(begin, free)]);
     }
 
-    /// The most processors that are free in any of these times that begins before `end`.
+    /// Returns the maximum number of free processors in any period that begins before `end`, or 0 if there is no such
+    /// period.
     pub fn max_before(&self, end: Micros) -> u32 {
         let at = self.0.partition_point(|(begin, _)| *begin < end);
         self.0[..at].last().map_or(0, |(_, max)| *max)

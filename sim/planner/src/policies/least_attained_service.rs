@@ -1,4 +1,5 @@
-//! Least attained service: jobs that have had little of the machine run first, and pause others for that.
+//! Least attained service: jobs that have received the least processor time run first, and pause other jobs if
+//! necessary.
 
 use super::machine::ReferenceMachine;
 use super::request::Request;
@@ -7,11 +8,12 @@ use std::cmp::Reverse;
 use std::collections::{BTreeMap, BTreeSet, BinaryHeap, btree_set};
 use tidegate_sim_base::Micros;
 
-/// Processor time after which a job falls behind new ones for the first time: a minute of one processor.
+/// The processor time, in microseconds, after which a job first ranks behind new jobs: one minute of one processor.
 const FIRST_STEP: u64 = 60_000_000;
 
-/// Jobs are compared by how often their processor time has doubled, and jobs alike run in the order of submission. So a
-/// job is paused a few times and not all the time (Tiresias does the same, NSDI'19).
+/// The least-attained-service scheduler. Jobs are ranked by how often their processor time has doubled, and jobs of
+/// equal rank run in the order of submission. So a job is paused only a few times, not constantly (Tiresias does the
+/// same, NSDI'19).
 pub struct LeastAttained<'a> {
     requests: &'a [Request],
     cpus: u32,
@@ -21,12 +23,12 @@ pub struct LeastAttained<'a> {
     running: BTreeSet<usize>,
 }
 
-/// Doublings of the processor time, then the job.
+/// A job's sort key: the number of doublings of its processor time, then its index.
 type Place = (u32, usize);
 
 #[derive(Clone, Copy, Debug, Default)]
 struct AttainedService {
-    /// Processor time in microseconds, until `counted`.
+    /// The processor time that the job had received at `counted`, in microseconds.
     time: u64,
     counted: Micros,
 }
@@ -36,7 +38,7 @@ impl AttainedService {
         (self.time / FIRST_STEP).checked_ilog2().map_or(0, |times| times + 1)
     }
 
-    /// When a running job will have doubled its time once more.
+    /// Returns the time at which the job's processor time next doubles, if the job keeps running on `cpus` processors.
     fn next_doubling(&self, cpus: u32) -> Micros {
         let missing = (FIRST_STEP << self.doublings()) - self.time;
         self.counted.after(Micros(missing.div_ceil(cpus.max(1).into())))
@@ -92,7 +94,8 @@ impl<'a> LeastAttained<'a> {
         self.running = running;
     }
 
-    /// The jobs that should run: each in turn, if it fits beside those before it.
+    /// Returns the jobs that should run. Jobs are considered in rank order, and each is chosen if it fits beside those
+    /// already chosen.
     fn choose(&self) -> BTreeSet<usize> {
         let mut free = self.cpus;
         let mut chosen = BTreeSet::new();

@@ -8,13 +8,14 @@ use tidegate_sim_base::Micros;
 
 const NEVER: Micros = Micros(u64::MAX);
 
-/// Runs the jobs that a scheduler starts. How long each job really runs is known here alone.
+/// A machine that runs the jobs that a scheduler starts. Only the machine knows the true run times.
 #[derive(Debug)]
 pub struct ReferenceMachine {
     now: Micros,
     free: u32,
     jobs: Vec<MachineJob>,
-    /// Ends of running jobs, each with the number of its start. An entry is void if the job has another end by now.
+    /// The ends of running jobs, as end time, start sequence number and job index. An entry is stale if the job's end
+    /// has changed since.
     ends: BinaryHeap<Reverse<(Micros, u32, u32)>>,
     starts: u32,
     wake_ups: BinaryHeap<Reverse<Micros>>,
@@ -26,13 +27,14 @@ struct MachineJob {
     cpus: u32,
     /// Run time that was left when the job last started.
     left: Micros,
-    /// When the job ends; `NEVER` unless it runs.
+    /// The time at which the job ends, or `NEVER` if it is not running.
     ends: Micros,
     outcome: JobOutcome,
 }
 
 impl ReferenceMachine {
-    /// An idle machine, for jobs that run this long. Its use is measured from `measured_from` on.
+    /// Creates an idle machine with `cpus` processors for `requests`, whose true run times are `runs`. Usage is
+    /// measured from `measured_from` on.
     pub fn new(cpus: u32, requests: &[Request], runs: &[Micros], measured_from: Micros) -> ReferenceMachine {
         let job = |(request, runs): (&Request, &Micros)| MachineJob {
             cpus: request.cpus,
@@ -73,7 +75,7 @@ impl ReferenceMachine {
         self.usage.add(at, started.cpus.into());
     }
 
-    /// Takes the processors of a running job, which can go on later and loses nothing.
+    /// Pauses a running job and frees its processors. The job can be resumed later and loses no work.
     pub fn pause(&mut self, job: usize) {
         let paused = &mut self.jobs[job];
         assert!(paused.ends != NEVER, "job {job} does not run");
@@ -83,12 +85,12 @@ impl ReferenceMachine {
         self.usage.remove(self.now, paused.cpus.into());
     }
 
-    /// Has the scheduler asked at this time, even if nothing else happens.
+    /// Schedules a scheduler pass at `at`, even if nothing else happens then.
     pub fn wake_up(&mut self, at: Micros) {
         self.wake_ups.push(Reverse(at));
     }
 
-    /// When a job ends, or the scheduler wants to be asked.
+    /// Returns the time of the next job end or wake-up, or `None` if there is neither.
     pub fn next_event(&mut self) -> Option<Micros> {
         while let Some(Reverse((at, _, job))) = self.ends.peek()
             && self.jobs[*job as usize].ends != *at
@@ -100,7 +102,7 @@ impl ReferenceMachine {
         end.into_iter().chain(wake_up).min()
     }
 
-    /// Moves the clock.
+    /// Advances the clock to `now`, and discards the wake-ups that are due.
     pub fn advance(&mut self, now: Micros) {
         self.now = now;
         while self.wake_ups.peek().is_some_and(|Reverse(at)| *at <= now) {
@@ -108,7 +110,8 @@ impl ReferenceMachine {
         }
     }
 
-    /// Ends the next job that has run long enough by now. Jobs that end at the same time do so in the order of their starts.
+    /// Ends the next job that is due by now and returns its index, or `None` if no job is due. Jobs that are due at the
+    /// same time end in the order in which they started.
     pub fn end_next(&mut self) -> Option<usize> {
         while let Some(Reverse((at, _, job))) = self.ends.peek().copied()
             && at <= self.now
@@ -127,7 +130,7 @@ impl ReferenceMachine {
         None
     }
 
-    /// What became of each job, and how much of the machine was used.
+    /// Consumes the machine, and returns the outcome of each job and the processor usage.
     pub fn into_outcomes(self) -> (Vec<JobOutcome>, AmountOverTime) {
         (self.jobs.into_iter().map(|job| job.outcome).collect(), self.usage)
     }

@@ -1,11 +1,12 @@
-//! How many processors will be free at which time, if each job runs as long as was estimated.
+//! Predicts how many processors will be free at each time, assuming that each job runs as long as estimated.
 
 use tidegate_sim_base::Micros;
 
-/// Groups are split when they have more steps than this.
+/// The maximum number of steps in a group. Larger groups are split.
 const LARGEST_GROUP: usize = 64;
 
-/// Free processors as a function of time, in steps. The steps are grouped, so that a search passes over whole groups.
+/// The number of free processors as a step function of time. The steps are grouped, so that a search can skip whole
+/// groups.
 #[derive(Clone, Debug)]
 pub struct FreeProfile {
     free_now: i64,
@@ -15,22 +16,22 @@ pub struct FreeProfile {
 #[derive(Clone, Copy, Debug)]
 struct ProfileStep {
     at: Micros,
-    /// By how much the number of free processors changes.
+    /// The change in the number of free processors.
     change: i64,
 }
 
 #[derive(Clone, Debug, Default)]
 struct StepGroup {
-    /// In the order of time; never empty.
+    /// The steps in chronological order. Never empty.
     steps: Vec<ProfileStep>,
     /// Sum of all changes.
     sum: i64,
-    /// The lowest and the highest sum after any step.
+    /// The lowest cumulative change after any step. `highest` is the highest.
     lowest: i64,
     highest: i64,
 }
 
-/// A time from which on enough processors are free, and how many are free then.
+/// A time from which enough processors are free, and the number of processors that are free at that time.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub struct Opening {
     pub at: Micros,
@@ -65,13 +66,14 @@ impl FreeProfile {
         u32::try_from(self.free_now).unwrap_or(0)
     }
 
-    /// Takes processors from `begin` until `end`. Both may be in the past, which the profile has forgotten.
+    /// Reserves `cpus` processors from `begin` until `end`. Both may be in the past, which the profile no longer
+    /// stores.
     pub fn take(&mut self, now: Micros, begin: Micros, end: Micros, cpus: u32) {
         self.change(now, begin, -i64::from(cpus));
         self.change(now, end, i64::from(cpus));
     }
 
-    /// Undoes what [`FreeProfile::take`] did with the same numbers.
+    /// Undoes a call of [`FreeProfile::take`] with the same `begin`, `end` and `cpus`.
     pub fn give_back(&mut self, now: Micros, begin: Micros, end: Micros, cpus: u32) {
         self.change(now, begin, i64::from(cpus));
         self.change(now, end, -i64::from(cpus));
@@ -109,7 +111,7 @@ impl FreeProfile {
         group.sum_up();
     }
 
-    /// The most processors that are free at any time from `begin` until `end`.
+    /// Returns the maximum number of processors that are free at any time from `begin` until `end`.
     pub fn max_free(&self, begin: Micros, end: Micros) -> u32 {
         let mut free = self.free_now;
         let mut max = 0;
@@ -131,8 +133,8 @@ impl FreeProfile {
         u32::try_from(max.max(free)).unwrap_or(0)
     }
 
-    /// The first time from which on `cpus` are free for as long as `span`; `None` if that never happens. From
-    /// `horizon` on, all processors count as free.
+    /// Returns the earliest time from which `cpus` processors are free for the duration `span`, or `None` if there is
+    /// no such time. From `horizon` on, all processors count as free.
     pub fn earliest(&self, now: Micros, cpus: u32, span: Micros, horizon: Micros) -> Option<Opening> {
         let needed = i64::from(cpus);
         let mut free = self.free_now;

@@ -1,4 +1,4 @@
-//! Simulates the jobs of a workload by a reference policy.
+//! Simulates the jobs of a workload under a reference policy.
 
 use super::Policy;
 use super::by_wait::{ByWait, unicep, wfp3};
@@ -13,35 +13,37 @@ use crate::outcome::{AmountOverTime, Figures, JobOutcome, Sample, Span};
 use crate::workload::WorkloadJob;
 use tidegate_sim_base::Micros;
 
-/// The machine, and the time that is simulated.
+/// The size of the machine and the period to simulate.
 #[derive(Clone, Copy, Debug)]
 pub struct PolicyOptions {
     pub cpus: u32,
-    /// Jobs that are submitted earlier are simulated, but not in the figures: the machine fills up first.
+    /// The end of the warm-up, during which the machine fills up. Jobs that are submitted earlier are simulated, but
+    /// left out of the statistics.
     pub warm_up: Micros,
-    /// When the simulation ends, if that is before the last job does.
+    /// The time at which the simulation ends at the latest, or `None` to run until the last job has ended.
     pub until: Option<Micros>,
 }
 
-/// What a policy made of a workload.
+/// The result of simulating a workload under a reference policy.
 #[derive(Clone, Debug)]
 pub struct PolicyReplay {
     pub policy: Policy,
-    /// What became of each job, in the order of the workload.
+    /// The outcome of each job, in the order of the workload.
     pub outcomes: Vec<JobOutcome>,
-    /// Jobs that need more processors than the machine has. They were left out.
+    /// The indices of the jobs that were left out because they need more processors than the machine has.
     pub too_large: Vec<usize>,
-    /// Jobs that were stopped because the time that their users had asked for was over.
+    /// The number of jobs that were stopped at the time limit that their users had requested.
     pub stopped_at_limit: usize,
-    /// Busy processors after the warm-up.
+    /// The number of busy processors over time, after the warm-up.
     pub usage: AmountOverTime,
     pub cpus: u32,
-    /// The jobs in the figures, and the end of the simulation.
+    /// The period that the statistics cover, from the end of the warm-up to the end of the simulation.
     pub span: Span,
 }
 
 impl PolicyReplay {
-    /// Figures over the jobs that fit the machine, all of which count the same.
+    /// Computes the statistics of the `jobs` that fit the machine, all weighted equally. Returns `None` if no such job
+    /// was submitted within `span`.
     pub fn figures(&self, jobs: &[WorkloadJob]) -> Option<Figures> {
         let mut too_large = self.too_large.iter().peekable();
         let fits = |at: &usize| too_large.next_if(|large| *large == at).is_none();
@@ -49,13 +51,14 @@ impl PolicyReplay {
         Figures::of(samples, self.span)
     }
 
-    /// The part of the machine that was in use after the warm-up, from 0 to 1.
+    /// Returns the fraction of the machine that was in use after the warm-up, from 0 to 1.
     pub fn utilisation(&self) -> f64 {
         self.usage.mean(self.span.end) / f64::from(self.cpus.max(1))
     }
 }
 
-/// Simulates jobs by a policy. They may have any order, and those of one moment are served as they come.
+/// Simulates `jobs` under `policy`. The jobs need not be sorted; jobs with the same submission time are submitted in
+/// the order in which they are listed.
 pub fn replay(jobs: &[WorkloadJob], policy: Policy, options: &PolicyOptions) -> PolicyReplay {
     let (mut order, too_large): (Vec<usize>, Vec<usize>) =
         (0..jobs.len()).partition(|at| jobs[*at].cpus() <= options.cpus);

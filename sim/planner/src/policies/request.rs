@@ -1,11 +1,11 @@
-//! What a scheduler knows of a job, and orders of jobs that follow from it.
+//! The information that a scheduler has about a job, and the job orders that are derived from it.
 
 use tidegate_sim_base::Micros;
 
-/// The estimate of a job whose user has not said how long it may run.
+/// The estimate of a job for which no run time was requested.
 pub const UNKNOWN: Micros = Micros(u64::MAX);
 
-/// What the user of a job has asked for. A scheduler knows no more than this.
+/// The resources and run time that a job's user has requested. This is all that a scheduler knows about the job.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub struct Request {
     pub submitted: Micros,
@@ -24,14 +24,14 @@ pub struct JobOrder {
 }
 
 impl JobOrder {
-    /// Lowest key first; jobs with equal keys in the order of their submission.
+    /// Orders jobs by ascending `key`. Jobs with equal keys stay in the order of submission.
     pub fn by_key<K: Ord>(requests: &[Request], key: impl Fn(&Request) -> K) -> JobOrder {
         let mut job: Vec<u32> = (0..requests.len() as u32).collect();
         job.sort_by_cached_key(|job| (key(&requests[*job as usize]), *job));
         JobOrder::of(job)
     }
 
-    /// Lowest score first; jobs with equal scores in the order of their submission.
+    /// Orders jobs by ascending `score`. Jobs with equal scores stay in the order of submission.
     pub fn by_score(requests: &[Request], score: impl Fn(&Request) -> f64) -> JobOrder {
         let scores: Vec<f64> = requests.iter().map(score).collect();
         let mut job: Vec<u32> = (0..requests.len() as u32).collect();
@@ -39,12 +39,12 @@ impl JobOrder {
         JobOrder::of(job)
     }
 
-    /// The order of submission, which is that of the requests.
+    /// Orders jobs by submission, which is the order of `requests`.
     pub fn by_submission(requests: &[Request]) -> JobOrder {
         JobOrder::of((0..requests.len() as u32).collect())
     }
 
-    /// The shortest estimate first.
+    /// Orders jobs by estimate, the shortest first.
     pub fn by_estimate(requests: &[Request]) -> JobOrder {
         JobOrder::by_key(requests, |request| request.estimate)
     }
@@ -74,7 +74,7 @@ impl JobOrder {
     }
 }
 
-/// The score of F1: the lower, the earlier (Carastan-Santos and de Camargo, SC'17).
+/// Returns the F1 score of `request`. Jobs with lower scores start earlier (Carastan-Santos and de Camargo, SC'17).
 pub fn f1(request: &Request) -> f64 {
     let seconds = |time: Micros| if time.0 == 0 { 0.1 } else { time.0 as f64 / 1e6 };
     libm::log10(seconds(request.estimate)) * f64::from(request.cpus)

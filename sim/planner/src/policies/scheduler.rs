@@ -1,23 +1,24 @@
-//! The rule by which a scheduler is told what happens, and asked what to start.
+//! The interface of a reference scheduler, and the event loop that drives it.
 
 use super::machine::ReferenceMachine;
 use super::request::Request;
 use tidegate_sim_base::Micros;
 
-/// Decides which jobs run. A job is named by its place among the requests, which are in the order of submission.
+/// Decides which jobs run. A job is identified by its index among the requests, which are in the order of submission.
 pub trait Scheduler {
     fn on_submitted(&mut self, now: Micros, job: usize);
 
     fn on_ended(&mut self, now: Micros, job: usize);
 
-    /// Starts what should start now.
+    /// Runs one scheduling pass, starting on `machine` the jobs that should start at `now`.
     fn pass(&mut self, now: Micros, machine: &mut ReferenceMachine);
 }
 
-/// Simulates all jobs, or those that happen until `until`, and returns the time of the last event.
+/// Simulates all events, or only those up to `until`, and returns the time of the last event.
 ///
-/// All events of one instant come before its only pass: first ends, in the order in which the jobs started, then
-/// submissions. A job without run time that the pass starts ends in another round of the same instant.
+/// Each instant has a single pass, which follows all of its events: first the ends, in the order in which the jobs
+/// started, then the submissions. If the pass starts a job with a run time of zero, that job ends in another round at
+/// the same instant.
 pub fn simulate(
     machine: &mut ReferenceMachine,
     requests: &[Request],

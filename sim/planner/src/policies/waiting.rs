@@ -3,8 +3,8 @@
 use super::request::{JobOrder, Request};
 use tidegate_sim_base::Micros;
 
-/// A job may start if it needs no more than `free` processors, and either ends within `ends_within` or needs no
-/// more than `extra`.
+/// The capacity available for backfilling. A job may start if it needs no more than `free` processors, and either ends
+/// within `ends_within` or needs no more than `extra`.
 #[derive(Clone, Copy, Debug)]
 pub struct BackfillCapacity {
     pub free: u32,
@@ -12,7 +12,7 @@ pub struct BackfillCapacity {
     pub extra: u32,
 }
 
-/// The least that any job below this point of the tree needs.
+/// The minimum processor count and the minimum estimate among the jobs in a subtree.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 struct MinNeeds {
     cpus: u32,
@@ -22,7 +22,8 @@ struct MinNeeds {
 const NONE: MinNeeds = MinNeeds { cpus: u32::MAX, estimate: Micros(u64::MAX) };
 
 impl MinNeeds {
-    /// Whether a job with this need may start. For several jobs: whether one of them might.
+    /// Returns `true` if a job with these needs may start within `capacity`. For a subtree with several jobs, `true`
+    /// means only that one of them might.
     fn fits(&self, capacity: &BackfillCapacity) -> bool {
         self.cpus <= capacity.free
             && (self.estimate <= capacity.ends_within || self.cpus <= capacity.extra)
@@ -30,8 +31,9 @@ impl MinNeeds {
     }
 }
 
-/// A binary tree over all ranks. The children of node `n` are `2n` and `2n + 1`, and the last half are the jobs. So a
-/// search passes over parts of the queue in which nothing fits, however long they are.
+/// A queue of waiting jobs, stored as a binary tree over all ranks. The children of node `n` are `2n` and `2n + 1`, and
+/// the second half of the nodes are the jobs. A search can therefore skip parts of the queue in which nothing fits,
+/// however long they are.
 #[derive(Clone, Debug)]
 pub struct WaitingJobs {
     ranking: JobOrder,
@@ -41,7 +43,7 @@ pub struct WaitingJobs {
 }
 
 impl WaitingJobs {
-    /// An empty queue.
+    /// Creates an empty queue that is ordered by `ranking`.
     pub fn new(ranking: JobOrder) -> WaitingJobs {
         let leaves = ranking.len().next_power_of_two();
         WaitingJobs { ranking, tree: vec![NONE; 2 * leaves], leaves, len: 0 }
@@ -80,18 +82,20 @@ impl WaitingJobs {
         }
     }
 
-    /// The first job of the queue.
+    /// Returns the first job in the queue, or `None` if the queue is empty.
     pub fn first(&self) -> Option<usize> {
         self.search(0, |min| *min != NONE)
     }
 
-    /// The first job that may start, among those behind job `after`, or among all.
+    /// Returns the first job that may start within `capacity`. If `after` is given, only the jobs behind it are
+    /// considered.
     pub fn next_fitting(&self, after: Option<usize>, capacity: &BackfillCapacity) -> Option<usize> {
         let from = after.map_or(0, |job| self.ranking.rank(job) + 1);
         self.search(from, |min| min.fits(capacity))
     }
 
-    /// The first job from a rank on that passes. A part of the tree that does not pass has no such job.
+    /// Returns the first job at rank `from` or later for which `passes` returns `true`. A subtree for which `passes`
+    /// returns `false` is assumed to contain no such job.
     fn search(&self, from: usize, passes: impl Fn(&MinNeeds) -> bool) -> Option<usize> {
         if from >= self.leaves {
             return None;

@@ -7,12 +7,12 @@ use super::reply::{Inquiry, QuestionFailure};
 use crate::cluster::SimulationError;
 use crate::scenario::{Commitment, CommitmentKind, PlannedMachine, PlannedPool, Scenario};
 
-/// A scenario with further servers.
+/// A scenario to which servers were added.
 pub(super) struct AddedServers {
     pub(super) scenario: Scenario,
-    /// The number of the pool that has them.
+    /// The index of the pool that the servers joined.
     pub(super) pool: usize,
-    /// A sentence that says what each server has.
+    /// A sentence that describes the resources of each server.
     pub(super) note: String,
 }
 
@@ -40,7 +40,7 @@ pub(super) fn add_servers(
     Ok(AddedServers { scenario, pool: number, note })
 }
 
-/// Returns the number of the pool that the servers join.
+/// Returns the index of the pool of machines that the servers of `change` join.
 fn find_own_pool(change: &ServerChange, scenario: &Scenario) -> Result<usize, QuestionFailure> {
     let is_own = |(_, pool): &(usize, &PlannedPool)| pool.is_paid && pool.size != THIS_MACHINE;
     let own: Vec<(usize, &PlannedPool)> = scenario.pools.iter().enumerate().filter(is_own).collect();

@@ -1,4 +1,4 @@
-//! What a question is answered with.
+//! The types that make up the answer to a question.
 
 pub(super) mod policies;
 
@@ -14,74 +14,76 @@ use super::target::Target;
 use crate::cluster::CostWindow;
 use crate::scenario::Scenario;
 
-/// The answer to a question. Its text is what a terminal shows.
+/// The answer to a question. Its `Display` output is the text shown in a terminal.
 #[derive(Clone, Debug, PartialEq, Serialize)]
 pub struct Answer {
     pub question: Question,
     /// The whole answer in one sentence: nodes, quota, cost and wait.
     pub sentence: String,
-    /// What the sentence rests on, and a reader may not expect. Sentences that stand right below it.
+    /// Sentences about assumptions behind `sentence` that a reader may not expect. They are shown directly below it.
     pub caveats: Vec<String>,
-    /// Cost against wait around the answer, the longest wait first.
+    /// The cost and wait of scenarios near the answer, the longest wait first.
     pub curve: Vec<CurvePoint>,
-    /// Which wait the curve shows, such as `p90 wait`.
+    /// The name of the wait statistic that `curve` shows, such as `p90 wait`.
     pub curve_shows: String,
-    /// The time in which the jobs came, in seconds. Costs of a week or a month are for jobs that go on like this.
+    /// The length of the period in which the jobs arrived, in seconds. Weekly and monthly costs assume that jobs keep
+    /// arriving at the same rate.
     pub window_seconds: f64,
     #[serde(skip)]
     pub(super) window: CostWindow,
-    /// Jobs that no VM of their pool can hold, whatever is bought. They come first, and count in no figure.
+    /// The jobs that no VM of their pool can hold, whatever is bought. They are reported first, and are left out of all
+    /// figures.
     pub never_start: Vec<NeverStart>,
-    /// What [`Answer::best`] keeps: the targets of the question, or those that the planner has found for it.
+    /// The targets that [`Answer::best`] meets: those of the question, or those that the planner has derived for it.
     pub targets: Vec<Target>,
-    /// What to buy, or the change that was asked about; `None` if nothing answers the question.
+    /// The recommended purchase, or the change that the question is about. `None` if nothing answers the question.
     pub best: Option<Choice>,
-    /// Why nothing does, as a sentence.
+    /// A sentence that explains why `best` is `None`.
     pub why_none: Option<String>,
-    /// The same with one node, or one step of quota, less.
+    /// The choice that has one node, or one step of quota, less than `best`.
     pub one_less: Option<Choice>,
     /// The scenario as it was given.
     pub today: Option<Choice>,
-    /// What else could be bought.
+    /// Alternative choices that could be bought instead.
     pub others: Vec<Choice>,
     /// For a question about policies, the figures of today's pools and then those of each policy.
     #[serde(skip_serializing_if = "Vec::is_empty")]
     pub policies: Vec<PolicyEffect>,
-    /// When reserving or owning the nodes of each pool pays.
+    /// For each pool, the utilisation from which reserving or owning its nodes pays off.
     pub owning: Vec<Owning>,
-    /// What a reader must know: assumptions, unknown prices, and where figures do not move as expected. Sentences.
+    /// Sentences that a reader must know: assumptions, unknown prices, and figures that do not move as expected.
     pub notes: Vec<String>,
-    /// How many simulations the answer took, with its table and its curve.
+    /// The number of simulations that the answer took, including those for its table and its curve.
     pub simulations: u32,
-    /// How many of them were ended as soon as their target was lost.
+    /// The number of those simulations that were ended early because they could no longer meet their target.
     pub ended_early: u32,
-    /// False if the search was stopped: then `best` is the best that was found.
+    /// Whether the search ran to its end. If `false`, it was stopped, and `best` is the best choice found until then.
     pub is_complete: bool,
 }
 
-/// Something that can be bought, with what it gives.
+/// A set of pools and quotas that could be bought, with its simulated figures.
 #[derive(Clone, Debug, PartialEq, Serialize)]
 pub struct Choice {
-    /// In a few words, such as `12 nodes in pool main`.
+    /// A short description, such as `12 nodes in pool main`.
     pub what: String,
-    /// Its nodes by size, such as `6 x D4s_v5`.
+    /// The choice's nodes by size, such as `6 x D4s_v5`.
     pub nodes: String,
-    /// The commands that make it from the scenario as it was given; none if nothing changes.
+    /// The commands that turn the given scenario into this choice. Empty if nothing changes.
     pub commands: Vec<String>,
-    /// The same as files for `tidegate apply`.
+    /// The changes of `commands` as files for `tidegate apply`.
     pub files: Vec<SuggestedFile>,
-    /// The quota to ask the provider for.
+    /// The quota to request from the provider.
     pub quota_requests: Vec<QuotaRequest>,
     pub figures: ChoiceFigures,
     pub scenario: Scenario,
 }
 
-/// A scenario near the answer, with the middle of its seeds.
+/// A point on the curve of cost against wait: a scenario near the answer, with the median figures of its seeds.
 #[derive(Clone, Debug, PartialEq, Serialize)]
 pub struct CurvePoint {
-    /// Its nodes, such as `6 x D4s_v5`.
+    /// The scenario's nodes, such as `6 x D4s_v5`.
     pub what: String,
-    /// In dollars; `None` if a price is unknown.
+    /// The monthly cost in dollars, or `None` if a price is unknown.
     pub cost_per_month: Option<f64>,
     pub wait_seconds: f64,
     pub is_answer: bool,

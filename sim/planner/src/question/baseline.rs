@@ -12,26 +12,26 @@ use super::target::{JobsOf, Target};
 use crate::cluster::{SimulationProgress, simulate};
 use crate::scenario::{Commitment, CommitmentKind, PlannedPool};
 
-/// Jobs that can never start.
+/// A group of jobs that can never start, all for the same reason.
 #[derive(Clone, Debug, PartialEq, Eq, Serialize)]
 pub struct NeverStart {
-    /// The first of them.
+    /// The name of the first job in the group.
     pub job: String,
     pub jobs: u64,
     pub why: String,
 }
 
-/// What jobs use without limits.
+/// The resources that the jobs use if there are no limits.
 #[derive(Clone, Debug)]
 pub(super) struct UnlimitedBaseline {
-    /// The most VMs of each pool at one moment.
+    /// The peak number of VMs in each pool.
     pub(super) max_vms: Vec<u32>,
-    /// What the jobs of a week then cost, in dollars; `None` if a price is unknown.
+    /// The weekly cost without limits, in dollars, or `None` if a price is unknown.
     pub(super) cost: Option<f64>,
     pub(super) demands: Vec<PoolDemand>,
-    /// What reserving or owning a node of each pool costs, if that was given.
+    /// The cost of reserving or owning a node of each pool, or `None` for a pool without such a price.
     pub(super) commitments: Vec<Option<Commitment>>,
-    /// The pools whose nodes can be chosen.
+    /// The indices of the pools whose number of nodes the search may choose.
     pub(super) pools: Vec<usize>,
 }
 
@@ -64,14 +64,14 @@ pub(super) fn measure_baseline(
     })
 }
 
-/// The pools with jobs in question whose nodes can be chosen.
+/// Returns the indices of the resizable pools that have jobs to which `targets` apply.
 pub(super) fn pools_in_question(subject: &Subject<'_>, targets: &[Target]) -> Vec<usize> {
     let mut pools = pools_with_jobs(subject, targets);
     pools.retain(|pool| subject.free.can_resize(&subject.free.pools[*pool]));
     pools
 }
 
-/// The pools with jobs in question.
+/// Returns the indices of the pools that have jobs to which `targets` apply.
 pub(super) fn pools_with_jobs(subject: &Subject<'_>, targets: &[Target]) -> Vec<usize> {
     let pools = &subject.free.pools;
     let mut targeted = vec![false; pools.len()];
@@ -81,7 +81,7 @@ pub(super) fn pools_with_jobs(subject: &Subject<'_>, targets: &[Target]) -> Vec<
     (0..pools.len()).filter(|pool| targeted[*pool]).collect()
 }
 
-/// The jobs that can never start, by reason.
+/// Returns the jobs that can never start, grouped by reason.
 pub(super) fn never_start(subject: &Subject<'_>) -> Vec<NeverStart> {
     let mut never: BTreeMap<String, NeverStart> = BTreeMap::new();
     for (job, misfit) in subject.workload.jobs.iter().zip(&subject.never) {
@@ -91,7 +91,7 @@ pub(super) fn never_start(subject: &Subject<'_>) -> Vec<NeverStart> {
     never.into_values().collect()
 }
 
-/// Whether a target is about this job; all jobs are in question if there is no target.
+/// Returns `true` if one of `targets` applies to job `number`, or if `targets` is empty.
 fn is_targeted(subject: &Subject<'_>, number: usize, targets: &[Target]) -> bool {
     let is_about = |target: &Target| match &target.jobs {
         JobsOf::All => true,

@@ -1,4 +1,4 @@
-//! Finds out what a change of nodes or quota does. Its answer tells figures, and advises only what helps.
+//! Evaluates a change of nodes or quota. The answer reports figures, and recommends the change only if it helps.
 
 use super::effort::Halt;
 use super::figures::binds;
@@ -11,11 +11,11 @@ use tidegate_scheduler::limits::agreed;
 use tidegate_scheduler::state::pools::THIS_MACHINE;
 use tidegate_sim_base::Micros;
 
-/// A change helps if it leaves less than this part of the mean wait.
+/// The fraction of today's mean wait below which the mean wait must fall for a change to count as helpful.
 const HELPS: f64 = 0.98;
 
 impl NodeSearch<'_, '_> {
-    /// What so many more nodes in a pool do; below 0 for fewer.
+    /// Evaluates adding `more` nodes to `pool`. A negative `more` removes nodes.
     pub(super) fn evaluate_node_change(&mut self, pool: usize, more: i32) -> Result<Findings, Halt> {
         let sizing = Sizing { pools: vec![pool], ..Sizing::of_nodes(self.scenario, self.baseline) };
         let today = &self.scenario.pools[pool];
@@ -62,7 +62,8 @@ impl NodeSearch<'_, '_> {
         Ok(findings)
     }
 
-    /// Leaves a quota no higher than the further nodes of this pool need it, so that they get no credit for others.
+    /// Caps each quota of `changed` at what the added nodes of pool `number` need, so that those nodes get no credit
+    /// for quota that benefits other pools.
     fn with_own_quota(&self, mut changed: Scenario, number: usize) -> Scenario {
         let today = &self.scenario.pools[number];
         let nodes = u64::from(changed.pools[number].max_nodes);
@@ -77,7 +78,8 @@ impl NodeSearch<'_, '_> {
         changed
     }
 
-    /// What a change does to the jobs of these pools. More that shortens no wait is no answer.
+    /// Evaluates the effect of the scenario `changed` on the jobs of `pools`. An increase (`is_more`) that shortens no
+    /// wait is not accepted as an answer.
     pub(super) fn evaluate_change(
         &mut self,
         changed: Scenario,
@@ -130,7 +132,7 @@ impl NodeSearch<'_, '_> {
         Ok(findings)
     }
 
-    /// The sum of the mean waits in these pools, in seconds.
+    /// Returns the sum of the mean waits in `pools`, in seconds, as the median over the simulated seeds.
     fn mean_waits(&self, scenario: &Scenario, pools: &[usize]) -> f64 {
         let limit = TargetLimit::Wait { statistic: Statistic::Mean, below: Micros(0) };
         let target = Target { limit, jobs: JobsOf::All };

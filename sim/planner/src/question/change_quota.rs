@@ -12,22 +12,23 @@ use crate::scenario::{PlannedPool, PlannedQuota, Scenario};
 use tidegate_scheduler::resources::Tier;
 use tidegate_scheduler::sorting::CompactSort;
 
-/// What stands for all families together, as in `tidegate quota set`.
+/// The family name that stands for all families together, as in `tidegate quota set`.
 const ALL: &str = "all";
 
 /// The quota that a question is about.
 pub(super) struct ChangedQuota<'a> {
     scenario: &'a Scenario,
-    /// As it is. Without a quota, the nodes that the pools may have are the limit.
+    /// The quota before the change. If the scenario has no such quota, the limit is given by the pools' maximum numbers
+    /// of nodes.
     quota: PlannedQuota,
-    /// Its number in the scenario, if it is there.
+    /// The quota's index in the scenario, or `None` if the scenario has no such quota.
     at: Option<usize>,
-    /// The pools that it limits.
+    /// The indices of the pools that the quota limits.
     pools: Vec<usize>,
 }
 
 impl<'a> ChangedQuota<'a> {
-    /// `None` if no pool has such VMs.
+    /// Finds the quota that `change` refers to. Returns `None` if no pool has VMs of that family, tier and team.
     pub(super) fn find(scenario: &'a Scenario, change: &QuotaChange) -> Option<ChangedQuota<'a>> {
         let is_all = change.family.eq_ignore_ascii_case(ALL);
         let is_family = |family: &String| family.eq_ignore_ascii_case(&change.family);
@@ -62,7 +63,8 @@ impl<'a> ChangedQuota<'a> {
         Some(ChangedQuota { scenario, quota, at, pools })
     }
 
-    /// The scenario with this much more or less quota; `None` if there is not so much. Pools may use what is added.
+    /// Returns the scenario with the quota changed by `change` vCPUs, or `None` if the quota would become negative.
+    /// Pools are allowed to use the added quota.
     fn with(&self, change: i64) -> Option<Scenario> {
         let limit = self.quota.limit().checked_add_signed(change)?;
         let vcpu_after = self.quota.vcpu.saturating_add_signed(change);
@@ -101,13 +103,14 @@ impl<'a> ChangedQuota<'a> {
         Some(scenario)
     }
 
-    /// The vCPU of all nodes that its pools may have.
+    /// Returns the total vCPUs of the maximum number of nodes of the quota's pools in `scenario`.
     fn usable(&self, scenario: &Scenario) -> u64 {
         let pools = self.pools.iter().map(|pool| &scenario.pools[*pool]);
         pools.map(|pool| u64::from(pool.max_nodes) * vcpu(scenario, pool)).sum()
     }
 
-    /// The other quotas below `limit` that count all of its pools, or the `bound` one; the narrowest first.
+    /// Returns the other quotas of `changed` that are lower than `limit` and count either all of this quota's pools or
+    /// the pool `bound`. The lowest quota comes first.
     fn narrower<'s>(&self, changed: &'s Scenario, limit: u64, bound: Option<usize>) -> Vec<&'s PlannedQuota> {
         let is_narrower = |(at, other): &(usize, &PlannedQuota)| {
             let is_counted = |pool: &usize| counts(changed, other, &changed.pools[*pool]);

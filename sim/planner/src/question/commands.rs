@@ -1,4 +1,4 @@
-//! Writes the commands of `tidegate`, and the files for `tidegate apply`, that make one scenario from another.
+//! Generates the `tidegate` commands, and the files for `tidegate apply`, that turn one scenario into another.
 
 use std::collections::BTreeMap;
 
@@ -17,16 +17,16 @@ use tidegate_scheduler::state::DEFAULT_WORKSPACE;
 use super::sizing::vcpu;
 use crate::scenario::{PlannedPool, PlannedQuota, Scenario};
 
-/// What the program calls the region of pools that name none.
+/// The name that `tidegate` uses for the region of pools that specify none.
 const REGION: &str = "local";
 
 /// A pool file or a quota file.
 #[derive(Clone, Debug, PartialEq, Serialize)]
 pub struct SuggestedFile {
-    /// Without a folder, such as `pool-main.yml`.
+    /// The file name without a directory, such as `pool-main.yml`.
     pub name: String,
     pub content: Value,
-    /// The pool of today whose other settings, such as its provider, this pool should have.
+    /// The name of an existing pool from which this pool should take its other settings, such as the provider.
     #[serde(skip_serializing_if = "Option::is_none")]
     pub like: Option<String>,
 }
@@ -35,23 +35,24 @@ pub struct SuggestedFile {
 #[derive(Clone, Debug, PartialEq, Eq, Serialize)]
 pub struct QuotaRequest {
     pub region: String,
-    /// `None` for all families together.
+    /// The VM family, or `None` for all families together.
     pub family: Option<String>,
     pub tier: Tier,
-    /// The whole limit, not what is added to it.
+    /// The total limit in vCPUs, not the increase.
     pub vcpu: u64,
 }
 
-/// The way from today's scenario to another one.
+/// The change from today's scenario to another one.
 pub(super) struct ScenarioChange<'a> {
     pub(super) before: &'a Scenario,
     pub(super) after: &'a Scenario,
-    /// No cluster has today's pools and quotas, so all are made anew.
+    /// Whether the pools and quotas of `before` exist in no cluster yet, so that all must be created.
     pub(super) is_new: bool,
 }
 
 impl ScenarioChange<'_> {
-    /// The commands in an order in which each can be run: quota comes before the nodes that need it.
+    /// Returns the commands that make the change, in an order in which they can be run: quota comes before the nodes
+    /// that need it.
     pub(super) fn commands(&self) -> Vec<String> {
         let quotas = self.quotas();
         let quotas = quotas.iter().map(|quota| quota_command(&key(quota), &self.allowance(quota)));
@@ -80,7 +81,7 @@ impl ScenarioChange<'_> {
         quotas.chain(new).chain(changed).chain(machines).chain(run_quotas).collect()
     }
 
-    /// A file for each quota and each pool that is new or has changed.
+    /// Returns a file for each quota and each pool that is new or has changed.
     pub(super) fn files(&self) -> Vec<SuggestedFile> {
         let quotas = self.quotas();
         let quotas = quotas.iter().map(|quota| self.quota_file(quota));
@@ -90,7 +91,8 @@ impl ScenarioChange<'_> {
         quotas.chain(self.after.pools.iter().filter(differs).map(|pool| self.pool_file(pool))).collect()
     }
 
-    /// The quotas of regions that must rise, and what families without a known quota need.
+    /// Returns the quota to request from the provider: the regional quotas that must be raised, and the needs of
+    /// families without a known quota.
     pub(super) fn requests(&self) -> Vec<QuotaRequest> {
         let is_raised = |quota: &&PlannedQuota| {
             quota.team.is_none() && self.old_quota(quota).is_some_and(|old| old.vcpu < quota.vcpu)
@@ -105,7 +107,8 @@ impl ScenarioChange<'_> {
         raised.chain(self.unknown_quotas()).map(request).collect()
     }
 
-    /// What the rented pools need of each family that has no quota, unless a cluster has that many vCPU today.
+    /// Returns the vCPUs that the rented pools need of each family that has no quota. A family is left out if an
+    /// existing cluster already has that many vCPUs of it.
     fn unknown_quotas(&self) -> Vec<PlannedQuota> {
         let needs = |scenario: &Scenario| {
             let mut needs = BTreeMap::new();
@@ -131,7 +134,7 @@ impl ScenarioChange<'_> {
         quotas.filter(|quota| self.after.quotas.iter().all(|known| key(known) != key(quota))).collect()
     }
 
-    /// The quotas to set, in the order in which they can be.
+    /// Returns the quotas to set, in an order in which a cluster accepts them.
     fn quotas(&self) -> Vec<PlannedQuota> {
         let differs = |quota: &&PlannedQuota| self.is_new || self.old_quota(quota) != Some(*quota);
         let mut quotas: Vec<PlannedQuota> = self.after.quotas.iter().filter(differs).cloned().collect();
@@ -151,7 +154,7 @@ impl ScenarioChange<'_> {
         self.before.quotas.iter().find(|old| key(old) == key(quota))
     }
 
-    /// The pool as a cluster has it today.
+    /// Returns today's version of `pool`, or `None` if no existing cluster has it.
     fn old(&self, pool: &PlannedPool) -> Option<&PlannedPool> {
         self.before.pools.iter().find(|old| !self.is_new && old.name == pool.name)
     }
@@ -287,7 +290,7 @@ fn format_pool_change(old: &PlannedPool, pool: &PlannedPool) -> Option<String> {
     (!settings.is_empty()).then(|| format!("tidegate pool apply --name {name}{settings}"))
 }
 
-/// A name that stays in its folder, and needs no quotes.
+/// Turns `stem` into a `.yml` file name that contains no path separators and needs no shell quoting.
 fn file_name(stem: &str) -> String {
     stem.replace(|c: char| !c.is_ascii_alphanumeric() && c != '-', "_") + ".yml"
 }

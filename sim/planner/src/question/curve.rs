@@ -10,7 +10,10 @@ use super::headline;
 use super::simulations::Simulations;
 use crate::workload::reading::MUCH_WORK;
 
-/// Neighbours have fewer seeds. Their cost differs from that of the answer as it does with these seeds.
+/// Returns the monthly cost of `choice` in dollars, or `None` if it is unknown or leaves out much work.
+///
+/// Neighbours are simulated with fewer seeds than `best`. So the cost is scaled to differ from the cost of `best` by
+/// the same factor as it does on those seeds.
 fn monthly_cost(simulations: &Simulations<'_>, choice: &Choice, best: &Choice) -> Option<f64> {
     let factor = simulations.weekly_cost(&best.scenario)
         / simulations.cost_of_first(&best.scenario, choice.figures.seeds);
@@ -22,7 +25,7 @@ fn wait(choice: &Choice) -> f64 {
     headline::wait(choice).1.p50
 }
 
-/// Whether a neighbour is both cheaper and quicker than the answer, or as quick and clearly cheaper.
+/// Returns `true` if the neighbour `near` is both cheaper and quicker than `best`, or as quick and clearly cheaper.
 pub(super) fn beats(simulations: &Simulations<'_>, near: &Choice, best: &Choice) -> bool {
     let costs = monthly_cost(simulations, near, best).zip(monthly_cost(simulations, best, best));
     let Some((cost, of_best)) = costs.filter(|_| near.figures.never_start == 0) else { return false };
@@ -30,9 +33,11 @@ pub(super) fn beats(simulations: &Simulations<'_>, near: &Choice, best: &Choice)
         || (cost < of_best * SAVES && wait(near).round() <= wait(best).round())
 }
 
-/// The answer among its neighbours, the longest wait first. Within a second, the fewest nodes come first.
+/// Returns the curve points of `best` and its neighbours, the longest wait first. Among waits that round to the same
+/// second, the fewest nodes come first.
 ///
-/// What still seems to beat an advice misses a target, or rests on assumed evictions. The curve shows neither, so it would mislead.
+/// If `is_advice`, neighbours that seem to beat `best` are left out. Such a neighbour misses a target or relies on
+/// assumed evictions. The curve shows neither, so it would mislead.
 pub(super) fn curve(
     simulations: &Simulations<'_>,
     best: &Choice,

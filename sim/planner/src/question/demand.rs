@@ -11,16 +11,17 @@ use crate::summary::overload::is_batch;
 use crate::workload::WorkloadJob;
 use tidegate_sim_base::Micros;
 
-/// The parts of one node.
+/// One whole node, in the millionths in which demand is measured.
 const WHOLE: u64 = 1_000_000;
 
-/// What all instances of a job take of nodes of this size, if the jobs beside it are like it.
+/// Returns the demand of all instances of `job` in millionths of a node with `capacity`, assuming that the job shares
+/// nodes with jobs like itself.
 pub(super) fn part(job: &WorkloadJob, capacity: &Resources) -> u64 {
     let each = if job.whole_node { 1 } else { capacity.times(&job.needs).clamp(1, WHOLE) };
     u64::from(job.instances.max(1)) * WHOLE / each
 }
 
-/// When jobs begin and end, in the order of time: the moment, whether it is a begin, and the number of the job.
+/// The starts and ends of jobs in chronological order, each as its time, whether it is a start, and the job's index.
 pub(super) struct Spans(Vec<(Micros, bool, usize)>);
 
 impl Spans {
@@ -32,7 +33,8 @@ impl Spans {
         Spans(moments)
     }
 
-    /// For how many seconds the first, the second and each further node has work, if jobs are packed tightly.
+    /// Returns the busy time of the first, the second and each further node, in seconds, if jobs are packed tightly.
+    /// `part` gives each job's demand in millionths of a node.
     pub(super) fn busy(&self, part: impl Fn(usize) -> u64) -> Vec<f64> {
         let mut times = Vec::new();
         let mut taken = 0_u64;
@@ -51,13 +53,14 @@ impl Spans {
     }
 }
 
-/// The jobs of one pool, in the order of their submission: when each comes, how long it runs, and its part of the nodes.
+/// The jobs of one pool in the order of submission, each with its submission time, run time and demand in millionths of
+/// a node.
 #[derive(Clone, Debug)]
 pub(super) struct PoolDemand {
     jobs: Vec<(Micros, Micros, u64)>,
-    /// How many nodes they keep busy on average.
+    /// The mean number of nodes that the jobs keep busy.
     pub(super) mean: f64,
-    /// How many nodes the largest job needs at once.
+    /// The number of nodes that the largest job needs at once.
     pub(super) min_nodes: u32,
     is_batch: bool,
 }
@@ -75,12 +78,13 @@ impl PoolDemand {
         PoolDemand { jobs, mean: work / WHOLE as f64 / subject.seconds(), min_nodes: min, is_batch }
     }
 
-    /// Whether the queue of so many nodes grows for as long as jobs come.
+    /// Returns `true` if, with only `nodes` nodes, the queue keeps growing for as long as jobs arrive.
     pub(super) fn overloads(&self, nodes: u64) -> bool {
         !self.is_batch && self.mean > nodes as f64
     }
 
-    /// Where a search begins: at the mean demand, or as far above it as a plain queue needs to keep the targets.
+    /// Returns the number of nodes at which a search starts, at most `top`. This is the mean demand, or as many more
+    /// nodes as a first-come-first-served queue needs to meet `targets`.
     pub(super) fn first_guess(&self, targets: &[Target], top: u32) -> u32 {
         let mut from = (self.mean.ceil() as u32).max(self.min_nodes).min(top);
         let mut enough = top;
@@ -96,7 +100,7 @@ impl PoolDemand {
         enough
     }
 
-    /// The waits if jobs start in their order on so many nodes, which are always there.
+    /// Returns the wait of each job if jobs start in the order of submission on `nodes` nodes that are always ready.
     fn waits(&self, nodes: u32) -> Vec<Micros> {
         let mut running = BinaryHeap::new();
         let mut taken = 0_u64;

@@ -1,11 +1,12 @@
-//! Times as people write them, such as `90s`, `10min`, `1h30min` or `2d`.
+//! Parses and formats durations as people write them, such as `90s`, `10min`, `1h30min` or `2d`.
 
 use tidegate_sim_base::Micros;
 
-/// The units and their seconds, the longest first.
+/// The units with their lengths in seconds, the longest first.
 const UNITS: [(&str, u64); 4] = [("d", 86_400), ("h", 3_600), ("min", 60), ("s", 1)];
 
-/// Reads a time without spaces, whose units may be words; `None` if it is none, or less than a second.
+/// Parses a duration that contains no spaces. Units may be spelt out. Returns `None` if `text` is not a duration, or is
+/// less than a second.
 pub(super) fn read(text: &str) -> Option<Micros> {
     let is_number = |c: char| c.is_ascii_digit() || c == '.';
     let one = ["an", "a", "one"].iter().find_map(|one| text.strip_prefix(one)).map(|unit| format!("1{unit}"));
@@ -34,7 +35,7 @@ pub(super) fn read(text: &str) -> Option<Micros> {
     (1.0..1e10).contains(&seconds).then(|| Micros::seconds(seconds.round() as u64))
 }
 
-/// Writes a time as a question has it, without parts of a second.
+/// Formats `span` as it is written in a question, dropping fractions of a second.
 pub fn write(span: Micros) -> String {
     let mut rest = span.0 / 1_000_000;
     let mut text = String::new();

@@ -1,4 +1,4 @@
-//! Tells in the middle of a simulation that a target cannot be kept any more.
+//! Detects during a simulation that a target can no longer be met.
 
 use super::simulations::TargetSet;
 use super::subject::Subject;
@@ -6,7 +6,8 @@ use super::target::Target;
 use crate::cluster::{Fate, SimulatedJob};
 use tidegate_sim_base::Micros;
 
-/// Whether the demand is missed, however soon all other jobs start. A delay is never shorter than the wait.
+/// Returns `true` if a target in `demand` is missed however soon the remaining jobs start. Delay targets are judged by
+/// the waits too, because a delay is never shorter than the wait.
 pub(super) fn is_lost(subject: &Subject<'_>, demand: &TargetSet, jobs: &[SimulatedJob], now: Micros) -> bool {
     // A seed submits each job up to this much later than the workload says.
     let later = Micros::millis(subject.free.shake.0.saturating_add(subject.free.resolution.0));

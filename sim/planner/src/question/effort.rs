@@ -9,32 +9,34 @@ use crate::cluster::SimulationError;
 use crate::workload::WorkloadJob;
 use crate::workload::generate::GeneratorError;
 
-/// A question may simulate about so many jobs in all.
+/// The approximate budget of a question, as the total number of simulated jobs.
 const JOBS: usize = 300_000;
-/// A question may make so many simulations, however many jobs each has.
+/// The number of simulations that a question may always run, however many jobs each has.
 const SIMULATIONS: usize = 30;
-/// An answer is put to the test with up to so many seeds that its search has not used. If all of them keep a target, it is
-/// unlikely that more than one in twenty others miss it.
+/// The maximum number of fresh seeds, which the search has not used, with which an answer is validated. If all of them
+/// meet a target, it is unlikely that more than one in twenty other seeds miss it.
 const FRESH_SEEDS: u32 = 60;
-/// So many rows and points are simulated after the search: one less, today, and the curve.
+/// The number of table rows and curve points that are simulated after the search: one node less, today's scenario, and
+/// the curve.
 const SHOWN: u32 = 6;
 
-/// How far the search for an answer is, in simulations.
+/// The progress of the search for an answer, counted in simulations.
 #[derive(Clone, Copy, Debug, PartialEq)]
 pub struct SearchProgress {
-    /// With the simulated part of those that go on.
+    /// The number of finished simulations, plus the completed fractions of those still running.
     pub done: f64,
-    /// About how many are left.
+    /// The estimated number of remaining simulations.
     pub left: f64,
 }
 
-/// Called before each few simulations, and now and then by each on its thread. `Break` ends the search with what was found.
+/// A progress callback that is called before each batch of simulations, and periodically by each simulation on its own
+/// thread. Returning `Break` ends the search with the results found so far.
 pub type SearchWatch<'a> = &'a (dyn Fn(SearchProgress) -> ControlFlow<()> + Sync);
 
 /// Why a search ended early.
 #[derive(Debug)]
 pub(super) enum Halt {
-    /// The caller has stopped it.
+    /// The caller has stopped the search.
     Stopped,
     /// An optional part has used up the budget.
     Spent,
@@ -53,22 +55,22 @@ impl From<GeneratorError> for Halt {
     }
 }
 
-/// The simulations of one question.
+/// The simulation budget and counters of one question.
 pub(super) struct SearchEffort<'a> {
     pub(super) threads: usize,
     watch: SearchWatch<'a>,
     budget: u32,
-    /// With how many seeds an answer is confirmed.
+    /// The number of seeds with which an answer is confirmed.
     pub(super) seeds: u32,
-    /// With how many further seeds it is then put to the test.
+    /// The number of further seeds with which a confirmed answer is validated.
     pub(super) fresh_seeds: u32,
-    /// With how many seeds the scenarios beside it are shown.
+    /// The number of seeds for the scenarios that are shown beside the answer.
     pub(super) seeds_of_others: u32,
     pub(super) done: Cell<u32>,
-    /// Simulations that were ended because their target was lost.
+    /// The number of simulations that were ended early because they could no longer meet their target.
     pub(super) ended_early: Cell<u32>,
     is_optional: Cell<bool>,
-    /// What the budget did not pay for.
+    /// Descriptions of the optional searches that were skipped for lack of budget.
     skipped: RefCell<BTreeSet<&'static str>>,
 }
 
@@ -97,17 +99,21 @@ impl<'a> SearchEffort<'a> {
         }
     }
 
-    /// Whether the budget has room for so many more simulations.
+    /// Returns `true` if the budget covers `simulations` more simulations.
     pub(super) fn allows(&self, simulations: u32) -> bool {
         self.done.get() + simulations <= self.budget
     }
 
-    /// Whether the budget pays for the shortest possible search. One that cannot finish should not begin.
+    /// Returns `true` if the budget covers the shortest possible search. A search that cannot finish should not start.
     pub(super) fn can_afford_search(&self) -> bool {
         self.allows(1 + self.seeds + SHOWN * self.seeds_of_others)
     }
 
-    /// Counts simulations that begin. Returns what tells the caller how many of them are done.
+    /// Charges `count` simulations that are about to start to the budget. Returns a callback that reports to the caller
+    /// how many of them are done.
+    ///
+    /// Fails with `Halt::Spent` if an optional search exceeds the budget, and with `Halt::Stopped` if the caller stops
+    /// the search.
     pub(super) fn begin(&self, count: u32) -> Result<impl Fn(f64) -> ControlFlow<()> + Sync + use<'a>, Halt> {
         if self.is_optional.get() && !self.allows(count + SHOWN * self.seeds_of_others) {
             return Err(Halt::Spent);
@@ -125,7 +131,7 @@ impl<'a> SearchEffort<'a> {
         Ok(report)
     }
 
-    /// Says what the search has left out.
+    /// Returns sentences that describe what the search has skipped.
     pub(super) fn notes(&self, is_complete: bool) -> Vec<String> {
         let skipped = self.skipped.borrow();
         let skipped = skipped.iter().map(|what| format!("To keep the search short, {what} were not tried."));
@@ -133,7 +139,8 @@ impl<'a> SearchEffort<'a> {
         skipped.chain((!is_complete).then(|| stopped.to_owned())).collect()
     }
 
-    /// Searches for something that an answer can do without; `None` if the budget does not pay for it.
+    /// Runs `search` as an optional part of the answer. If the budget does not cover it, records `what` as skipped and
+    /// returns `None`.
     pub(super) fn optional<T>(
         &self,
         what: &'static str,

@@ -1,4 +1,4 @@
-//! Figures of simulations with several seeds, as bands.
+//! Summarises the simulations of several seeds as bands.
 
 use serde::Serialize;
 use tidegate_scheduler::sorting::CompactSort;
@@ -13,54 +13,56 @@ use crate::outcome::{Measured, Waits};
 use crate::scenario::Scenario;
 use crate::summary::{SeedBand, rate};
 
-/// What a choice gives. Times are in seconds, money is in dollars for the jobs of a week.
+/// The simulated figures of a choice. Times are in seconds, and costs are in dollars per week.
 #[derive(Clone, Debug, PartialEq, Serialize)]
 pub struct ChoiceFigures {
     pub seeds: u32,
-    /// In how many of them all targets are kept.
+    /// The number of seeds in which all targets are met.
     pub met: u32,
     /// The 90th percentile of the time until jobs start.
     pub p90_wait: SeedBand,
     pub mean_wait: SeedBand,
     /// The 90th percentile of how much later jobs end than on a free cluster.
     pub p90_delay: SeedBand,
-    /// The times that the targets limit.
+    /// The waits and delays that the targets limit.
     pub asked: Vec<RequestedFigure>,
-    /// In the middle seed.
+    /// The waits of the largest runs, in the median seed.
     pub largest_runs: Option<LargestRuns>,
-    /// What the cost leaves out.
+    /// The work that `cost` does not cover.
     pub unpaid_work: UnpaidWork,
-    /// `None` if a price is unknown.
+    /// The weekly cost, or `None` if a price is unknown.
     pub cost: Option<SeedBand>,
-    /// The nodes that such jobs need if they keep coming. Absent if their work fits into the time in which they came.
+    /// A description of the nodes that the jobs need if they keep arriving at this rate. `None` if their work fits into
+    /// the period in which they arrived.
     #[serde(skip_serializing_if = "Option::is_none")]
     pub nodes_needed: Option<String>,
-    /// Evicted VMs in a week.
+    /// The number of evicted VMs per week.
     pub evictions: SeedBand,
-    /// Jobs that need more nodes at once than there are.
+    /// The number of jobs that need more nodes at once than there are.
     pub never_start: u64,
-    /// Jobs that are stopped again and again, so that figures have only a part of their cost and delay.
+    /// The number of jobs that are stopped again and again, so that the figures include only part of their cost and
+    /// delay.
     pub never_end: u64,
-    /// What jobs wait for most, and where; `None` if they do not wait.
+    /// A description of the limit and the pool that cause the most waiting, or `None` if jobs do not wait.
     pub binds: Option<String>,
 }
 
-/// A time that a target limits, in the pool in which it is longest.
+/// A wait or delay that a target limits, measured in the pool in which it is longest.
 #[derive(Clone, Debug, PartialEq, Serialize)]
 pub struct RequestedFigure {
-    /// Such as `mean wait for team vision`.
+    /// The figure's name, such as `mean wait for team vision`.
     pub name: String,
     pub seconds: SeedBand,
-    /// In the worst seed.
+    /// The value in the worst seed, in seconds.
     #[serde(skip)]
     pub(super) worst: f64,
-    /// The loosest of the targets that limit it.
+    /// The loosest of the targets that limit this figure.
     #[serde(skip)]
     pub(super) target: Target,
 }
 
-/// The figures of the simulations that are known of a scenario; `None` without any. If all targets are about one team, so are
-/// the times.
+/// Summarises the simulations of `scenario` that have already been run. Returns `None` if there are none. If all
+/// `targets` apply to one team, the times cover only that team's jobs.
 pub(super) fn choice_figures(
     simulations: &Simulations<'_>,
     scenario: &Scenario,
@@ -108,7 +110,8 @@ pub(super) fn choice_figures(
     })
 }
 
-/// The times that these targets limit. Targets that differ only in their pool or their limit share one.
+/// Returns the waits and delays that `targets` limit. Targets that differ only in their pool or their limit share one
+/// entry.
 fn collect_requested(
     simulations: &Simulations<'_>,
     scenario: &Scenario,
@@ -148,7 +151,8 @@ fn collect_requested(
     requested
 }
 
-/// The one of these pools whose jobs wait longest in all, and its limit.
+/// Returns the pool among `pools` whose jobs have the longest total wait, and the limit that mainly causes that wait.
+/// Returns `None` if no job waits.
 pub(super) fn find_binding_limit(
     figures: &[SimulationFigures],
     pools: impl Iterator<Item = usize>,
@@ -159,7 +163,7 @@ pub(super) fn find_binding_limit(
     Some((pool, main_limit(of(pool))?))
 }
 
-/// The result of [`find_binding_limit`] in words.
+/// Describes the result of [`find_binding_limit`] in words.
 pub(super) fn binds(
     scenario: &Scenario,
     figures: &[SimulationFigures],
@@ -172,8 +176,9 @@ pub(super) fn binds(
     Some(format!("{} (pool {})", describe_limit(main), names.join(", then ")))
 }
 
-/// What most of the waiting time was for. The order of jobs binds only if nothing else does: it takes from some jobs what
-/// it gives to others.
+/// Returns the limit that accounts for the most waiting time, or `None` if there was no wait. `Limit::Fairness` is
+/// returned only if no other limit caused a wait, because the order of jobs takes from some jobs what it gives to
+/// others.
 pub(super) fn main_limit<'a>(limits: impl Iterator<Item = &'a [u64; Limit::ALL.len()]>) -> Option<Limit> {
     let sums = limits.fold([0; Limit::ALL.len()], |mut sums, times| {
         sums.iter_mut().zip(times).for_each(|(sum, time)| *sum += time);
@@ -183,7 +188,7 @@ pub(super) fn main_limit<'a>(limits: impl Iterator<Item = &'a [u64; Limit::ALL.l
     waits.rev().max_by_key(|(limit, sum)| (*limit != Limit::Fairness, *sum)).map(|(limit, _)| limit)
 }
 
-/// What jobs wait for, in words.
+/// Describes in words what jobs wait for when `limit` blocks them.
 pub(super) fn describe_limit(limit: Limit) -> &'static str {
     match limit {
         Limit::Quota => "quota",

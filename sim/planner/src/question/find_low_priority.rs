@@ -16,11 +16,12 @@ use tidegate_scheduler::resources::Tier;
 use tidegate_scheduler::time::Millis;
 use tidegate_sim_base::Micros;
 
-/// Without a target, jobs may end this much later than with dedicated nodes alone.
+/// The extra delay, compared with dedicated nodes alone, that is accepted if the question has no target.
 const LATER: Micros = Micros::seconds(600);
 
 impl NodeSearch<'_, '_> {
-    /// The most low-priority nodes with which jobs keep the targets, or else end hardly later.
+    /// Finds the largest number of low-priority nodes with which the jobs meet `targets`. If there are no targets, jobs
+    /// may end up to `LATER` later instead.
     pub(super) fn low_priority(&mut self, targets: &[Target]) -> Result<Findings, Halt> {
         let mut findings = Findings { targets: targets.to_vec(), ..Findings::default() };
         let mut pools = self.baseline.pools.clone();
@@ -85,7 +86,7 @@ impl NodeSearch<'_, '_> {
     }
 }
 
-/// What runs on spot VMs are taken to do, if the scenario does not say it.
+/// The checkpoint behaviour that is assumed for runs on spot VMs if the scenario specifies none.
 const HOURLY: Checkpoints = Checkpoints {
     interval: Some(Millis::seconds(3600)),
     cost: Millis::seconds(60),
@@ -93,7 +94,8 @@ const HOURLY: Checkpoints = Checkpoints {
     restore: Millis::seconds(60),
 };
 
-/// Says from which discount low-priority VMs would cost less, for the pools of a plan whose size has no such price.
+/// Returns a sentence that gives the discount from which low-priority VMs would cost less, for the pools of `plan`
+/// whose size has no low-priority price. Returns `None` if there are no such pools.
 pub(super) fn break_even(simulations: &mut Simulations<'_>, plan: &Scenario) -> Result<Option<String>, Halt> {
     let list_price = |(number, pool): (usize, &PlannedPool)| {
         let size = plan.size(&pool.size).filter(|size| size.low_priority.is_none())?;

@@ -1,4 +1,4 @@
-//! Finds other ways to pay for the nodes that keep a wait: reserved, owned and low-priority.
+//! Finds other ways to pay for the nodes that meet a wait target: reserved, owned and low-priority.
 
 use tidegate_scheduler::resources::Tier;
 
@@ -11,14 +11,17 @@ use super::simulations::TargetSet;
 use super::sizing::{NodeMix, Sizing, can_be_low_priority};
 use super::target::{Target, TargetLimit};
 
-/// A node is tried as reserved or owned from this part of the use at which that pays: boots and idle time count too.
+/// The fraction of the break-even utilisation from which a node is tried as reserved or owned. It is below 1 because
+/// boots and idle time are paid for too.
 const NEARLY: f64 = 0.9;
 
-/// More nodes than keep the wait are advised only for less than this part of the cost.
+/// The fraction of the cost that a scenario must undercut to be recommended although it has more nodes than the wait
+/// target needs.
 pub(super) const SAVES: f64 = 0.99;
 
 impl NodeSearch<'_, '_> {
-    /// More nodes than keep the wait, if they cost less: nodes are idle while a distributed job waits for further ones.
+    /// Tries more nodes than `found` needs to meet `waits`, and returns them if they cost less. That can happen because
+    /// nodes are idle while a distributed job waits for further ones.
     pub(super) fn try_more_nodes(&mut self, waits: &[Target], found: &Found) -> Result<Option<Found>, Halt> {
         let cost = |search: &Self, found: &Found| search.simulations.known(&found.scenario).first()?.cost;
         let Some((mut min, unlimited)) = cost(self, found).zip(self.baseline.cost) else { return Ok(None) };
@@ -50,7 +53,8 @@ impl NodeSearch<'_, '_> {
         Ok(effort.optional("more nodes than keep the wait", search)?.flatten())
     }
 
-    /// The cheapest mix of reserved or owned nodes with on-demand ones, if a price makes it worth trying.
+    /// Returns the cheapest mix of reserved or owned nodes with on-demand ones, or `None` if no price makes such a mix
+    /// worth trying.
     pub(super) fn try_committed(&mut self, waits: &[Target], found: &Found) -> Result<Option<Found>, Halt> {
         let sizing = Sizing::of_nodes(self.scenario, self.baseline);
         let first: Vec<u32> = sizing.pools.iter().map(|pool| self.worth_committing(*pool, found)).collect();
@@ -88,7 +92,7 @@ impl NodeSearch<'_, '_> {
         Ok(Some(best.1))
     }
 
-    /// How many nodes of a pool have so much work that they should be paid for around the clock.
+    /// Returns how many nodes of pool `number` are busy enough to be worth paying for around the clock.
     fn worth_committing(&self, number: usize, found: &Found) -> u32 {
         let pool = &self.scenario.pools[number];
         let Some(rent) = self.scenario.size(&pool.size).and_then(|size| size.dedicated) else { return 0 };
@@ -106,13 +110,14 @@ impl NodeSearch<'_, '_> {
         }
     }
 
-    /// Whether other pools name this one, so that it must keep its name.
+    /// Returns `true` if another pool uses pool `number` as a fallback, so that it must keep its name.
     fn is_fallback(&self, number: usize) -> bool {
         let name = &self.scenario.pools[number].name;
         self.scenario.pools.iter().any(|pool| pool.policy.fallbacks.contains(name))
     }
 
-    /// Dedicated nodes in place of the low-priority ones that are evicted; `None` if there are no such.
+    /// Searches for dedicated nodes to replace the low-priority ones that get evicted. Returns `None` if no pool can be
+    /// converted, or if no number of nodes meets `waits`.
     pub(super) fn try_dedicated(&mut self, waits: &[Target]) -> Result<Option<Found>, Halt> {
         let sizing = Sizing::of_nodes(self.scenario, self.baseline).with(NodeMix::Dedicated);
         if !sizing.pools.iter().any(|pool| low_priority::can_be_dedicated(self.scenario, *pool)) {
@@ -121,7 +126,8 @@ impl NodeSearch<'_, '_> {
         find_min_nodes(self.simulations, &sizing, waits, None)
     }
 
-    /// The same jobs with as many low-priority nodes as the delays allow, if that costs less.
+    /// Replaces the nodes of `found` with as many low-priority nodes as the `delays` targets allow. Returns `None` if
+    /// that does not cost less.
     pub(super) fn low_priority_instead(
         &mut self,
         delays: &[Target],
@@ -153,14 +159,16 @@ impl NodeSearch<'_, '_> {
         Ok(best)
     }
 
-    /// Whether low-priority nodes could stand in for all that are chosen, and cost less.
+    /// Returns `true` if, in every pool that the search sizes, low-priority nodes could replace the current ones and
+    /// would cost less.
     pub(super) fn has_cheaper_nodes(&self) -> bool {
         self.baseline.pools.iter().map(|pool| &self.scenario.pools[*pool]).all(|pool| {
             can_be_low_priority(pool) && self.scenario.size(&pool.size).is_some_and(low_priority::is_cheaper)
         })
     }
 
-    /// Names the size whose missing price keeps low-priority nodes from being tried.
+    /// Returns a sentence that names a size whose missing price keeps low-priority nodes from being tried, or `None` if
+    /// there is no such size.
     pub(super) fn describe_missing_price(&self) -> Option<String> {
         let pools = self.baseline.pools.iter().map(|pool| &self.scenario.pools[*pool]);
         let mut sizes =
@@ -173,7 +181,8 @@ impl NodeSearch<'_, '_> {
     }
 }
 
-/// The same target for the whole delay: a job that is evicted waits again.
+/// Converts a wait target into a delay target with the same limit, since an evicted job waits again. Other targets are
+/// returned unchanged.
 pub(super) fn as_delay(target: &Target) -> Target {
     match target.limit {
         TargetLimit::Wait { statistic, below } => {

@@ -1,4 +1,4 @@
-//! Finds the nodes for targets of waits and costs.
+//! Finds the nodes that meet wait and cost targets.
 
 use super::baseline::UnlimitedBaseline;
 use super::effort::Halt;
@@ -15,7 +15,7 @@ use crate::summary::{Unit, text};
 use tidegate_scheduler::sorting::CompactSort;
 use tidegate_sim_base::Micros;
 
-/// Jobs may wait this much longer than with any number of nodes, and still start as soon.
+/// The extra wait, compared with unlimited nodes, that still counts as starting equally soon.
 const AS_SOON: Micros = Micros::seconds(60);
 
 /// A search for the nodes of some pools.
@@ -23,12 +23,12 @@ pub(super) struct NodeSearch<'p, 'a> {
     pub(super) simulations: &'p mut Simulations<'a>,
     pub(super) scenario: &'p Scenario,
     pub(super) baseline: &'p UnlimitedBaseline,
-    /// Whether the answer may also change how the nodes of a pool are had.
+    /// Whether the answer may also change how a pool's nodes are paid for, such as reserved or low-priority.
     pub(super) buys: bool,
 }
 
 impl NodeSearch<'_, '_> {
-    /// The fewest nodes with which jobs start as soon as with any number.
+    /// Finds the fewest nodes with which jobs start as soon as with unlimited nodes.
     pub(super) fn find_enough(&mut self) -> Result<Findings, Halt> {
         let sizing = Sizing::of_nodes(self.scenario, self.baseline);
         let free = sizing.scenario(&sizing.top());
@@ -50,7 +50,8 @@ impl NodeSearch<'_, '_> {
         Ok(findings)
     }
 
-    /// Judges machines that are paid for, if no job in question uses other nodes.
+    /// Checks `targets` against the unchanged scenario. Used when all jobs in question run on machines that are already
+    /// paid for.
     pub(super) fn as_they_are(&mut self, targets: &[Target]) -> Result<Findings, Halt> {
         let mut findings = Findings { targets: targets.to_vec(), ..Findings::default() };
         self.simulations.simulate(self.scenario, self.simulations.effort.seeds)?;
@@ -65,7 +66,7 @@ impl NodeSearch<'_, '_> {
         Ok(findings)
     }
 
-    /// The cheapest nodes that keep these targets.
+    /// Finds the cheapest nodes that meet `targets`.
     pub(super) fn for_targets(&mut self, targets: &[Target]) -> Result<Findings, Halt> {
         let (costs, waits): (Vec<Target>, Vec<Target>) =
             targets.iter().cloned().partition(|target| target.is_cost());
@@ -117,7 +118,8 @@ impl NodeSearch<'_, '_> {
         Ok(findings)
     }
 
-    /// Adds these nodes to the ways to keep the waits, and what may cost less than they do.
+    /// Adds `found` to `ways`, the candidates that meet the wait targets, together with the variants of `found` that
+    /// may cost less.
     fn add_ways<'t>(
         &mut self,
         mut found: Found,
@@ -145,7 +147,8 @@ impl NodeSearch<'_, '_> {
         Ok(())
     }
 
-    /// For waits that no number of nodes keeps. Nodes that never go away let no job wait for a boot.
+    /// Tries keeping all nodes ready, for wait targets that no number of on-demand nodes meets. With nodes that are
+    /// never released, no job waits for a boot.
     fn try_warm_nodes(
         &mut self,
         waits: &[Target],
@@ -176,7 +179,8 @@ impl NodeSearch<'_, '_> {
         Ok(findings)
     }
 
-    /// Adds low-priority nodes as another choice, if they are still to be tried.
+    /// Adds low-priority nodes to `findings` as an alternative choice, if `findings.untried` shows that they have not
+    /// been tried yet.
     pub(super) fn add_hint(&mut self, findings: &mut Findings) -> Result<(), Halt> {
         let Some(found) = findings.untried.take() else { return Ok(()) };
         let delays: Vec<Target> = findings.targets.iter().map(as_delay).collect();
@@ -198,7 +202,8 @@ impl NodeSearch<'_, '_> {
         Ok(low)
     }
 
-    /// Sorts these ways by their cost, and finds the first one that keeps the limits on costs.
+    /// Sorts `ways` by cost, and returns the index of the cheapest one that meets the targets in `costs`, or `None` if
+    /// none does.
     fn find_cheapest(
         &mut self,
         ways: &mut [(Found, &[Target])],
@@ -214,13 +219,13 @@ impl NodeSearch<'_, '_> {
         Ok(None)
     }
 
-    /// Whether a scenario keeps the limits on costs among these targets.
+    /// Returns `true` if `scenario` meets the cost targets in `costs`.
     pub(super) fn pays(&mut self, scenario: &Scenario, costs: &[Target]) -> Result<bool, Halt> {
         Ok(self.simulations.confirm(scenario, &[TargetSet::of_costs(costs)])?[0])
     }
 
-    /// The most nodes for this money, but no more than jobs can use. If it does not pay for the work on dedicated nodes,
-    /// as many as must are low-priority.
+    /// Finds the most nodes that the `costs` targets allow, but no more than the jobs can use. If the money does not
+    /// cover the work on dedicated nodes, as many nodes as necessary become low-priority.
     fn for_money(&mut self, costs: &[Target]) -> Result<Findings, Halt> {
         let enough = self.find_enough()?;
         let demand = TargetSet::of_costs(costs);

@@ -1,4 +1,4 @@
-//! What a search has found: scenarios, not yet their figures.
+//! The results of a search as scenarios, before their figures are computed.
 
 use super::effort::Halt;
 use super::measure::SimulationFigures;
@@ -17,14 +17,14 @@ const MINUTE: f64 = 60.0;
 pub(super) struct Findings {
     pub(super) targets: Vec<Target>,
     pub(super) best: Option<Scenario>,
-    /// What the best scenario was made of, if a search has found it.
+    /// The search result behind `best`, or `None` if `best` did not come from a search.
     pub(super) found: Option<Found>,
     pub(super) less: Option<Scenario>,
     /// The neighbours of the best scenario, for the curve.
     pub(super) around: Vec<Scenario>,
-    /// Dedicated nodes for which low-priority ones are still to be tried, as a hint.
+    /// A result with dedicated nodes for which a low-priority alternative is still to be tried, as a hint.
     pub(super) untried: Option<Found>,
-    /// The best scenario has fewer nodes than its jobs keep busy.
+    /// Whether the best scenario has fewer nodes than its jobs keep busy.
     pub(super) is_overloaded: bool,
     pub(super) why_none: Option<String>,
     pub(super) others: Vec<Scenario>,
@@ -40,15 +40,15 @@ impl Findings {
     }
 }
 
-/// What is promised of a scenario.
+/// Selects the time, wait or delay, for which `promise` derives targets.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub(super) enum Promise {
     Wait,
     Delay,
 }
 
-/// The 90th percentiles that the jobs of these pools exceed in none of the known seeds, and a little more: up to
-/// a whole minute, and then `slack`. A pool whose jobs wait without end promises nothing.
+/// Derives a 90th-percentile target for each of `pools` that `scenario` meets in all simulated seeds. The limit is
+/// rounded up to a whole minute, and then `slack` is added. A pool whose jobs wait indefinitely gets no target.
 pub(super) fn promise(
     simulations: &mut Simulations<'_>,
     scenario: &Scenario,
@@ -83,7 +83,7 @@ pub(super) fn promise(
     Ok(promised)
 }
 
-/// The band of some values; all of it is 0 without any.
+/// Returns the band of `values`. All its percentiles are 0 if `values` is empty.
 pub(super) fn band(values: impl Iterator<Item = f64>) -> SeedBand {
     SeedBand::of(values.map(|value| Measured { value, at_least: false })).unwrap_or_default()
 }

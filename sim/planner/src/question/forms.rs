@@ -10,9 +10,9 @@ use super::target::Target;
 /// A kind of question, for help texts.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub struct Form {
-    /// A question of this kind.
+    /// An example of a question of this kind.
     pub example: &'static str,
-    /// What the answer says.
+    /// A description of what the answer contains.
     pub answer: &'static str,
 }
 
@@ -56,37 +56,37 @@ pub const FORMS: &[Form] = &[
     },
 ];
 
-/// All kinds of questions, a line for each, with what the answer says.
+/// Formats all kinds of questions as a list, with one line for each example and the description of its answer.
 pub fn list_of_forms() -> String {
     let width = FORMS.iter().map(|form| form.example.len()).max().unwrap_or(0);
     let line = |form: &Form| format!("  {:width$}  {}", form.example, form.answer);
     FORMS.iter().map(line).collect::<Vec<_>>().join("\n")
 }
 
-/// What is asked of the planner. It is written and read in one of the [`FORMS`].
+/// A question to the planner. It is parsed from, and displayed in, one of the [`FORMS`].
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub struct Question {
     pub kind: QuestionKind,
-    /// What must hold; may be empty unless targets are all that is asked.
+    /// The targets that the answer must meet. May be empty unless `kind` is `QuestionKind::Targets`.
     pub targets: Vec<Target>,
 }
 
-/// What an answer is looked for in.
+/// The kind of a question, which determines what the planner searches for or evaluates.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub enum QuestionKind {
     /// Nodes and quota that meet the targets.
     Targets,
     /// Sizes, pools and ways to pay that meet the targets.
     Buy,
-    /// What so many more nodes do, in one pool; below 0 for fewer.
+    /// The effect of adding this many nodes to one pool, which may be named. A negative number removes nodes.
     MoreNodes(i32, Option<String>),
-    /// What further servers of a named kind do.
+    /// The effect of adding servers of a named kind.
     MoreServers(ServerChange),
-    /// What each policy that shortens waits would gain.
+    /// The gain from each policy that can shorten waits.
     Policies,
     /// The fewest nodes that keep no job waiting.
     Nodes,
-    /// What a change of a quota does.
+    /// The effect of changing a quota.
     Quota(QuotaChange),
     /// How many of the nodes can be low-priority.
     LowPriority,
@@ -98,14 +98,14 @@ pub struct ServerChange {
     pub count: u32,
     /// The kind of server as it was written, such as `own:A100:8`.
     pub kind: String,
-    /// When absent, the only pool of machines.
+    /// The name of the pool that the servers join, or `None` for the only pool of machines.
     pub pool: Option<String>,
 }
 
 /// More or less quota of a VM family.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub struct QuotaChange {
-    /// Above 0 for more, below 0 for less.
+    /// The change in vCPUs: positive for more quota, negative for less.
     pub vcpu: i64,
     pub tier: Tier,
     pub family: String,
@@ -113,7 +113,7 @@ pub struct QuotaChange {
 }
 
 impl Question {
-    /// Whether it asks what a change does. Its answer is then no advice.
+    /// Returns `true` if the question is about the effect of a given change. The answer is then not a recommendation.
     pub fn is_about_a_change(&self) -> bool {
         matches!(
             self.kind,
@@ -121,7 +121,7 @@ impl Question {
         )
     }
 
-    /// Whether it can only be answered from the nodes of today.
+    /// Returns `true` if the question can only be answered when today's nodes are known.
     pub fn needs_today(&self) -> bool {
         self.is_about_a_change() || matches!(self.kind, QuestionKind::LowPriority | QuestionKind::Policies)
     }

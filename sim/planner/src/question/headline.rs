@@ -1,4 +1,4 @@
-//! What an answer begins with: one sentence, and the curve of cost against wait.
+//! The headline of an answer: one sentence, and the curve of cost against wait.
 
 use std::collections::BTreeMap;
 
@@ -15,11 +15,11 @@ use crate::summary::text::{number, span, value};
 use crate::summary::{SeedBand, Unit, rate};
 use crate::workload::reading::MUCH_WORK;
 
-/// The length of the bar of the longest wait.
+/// The length, in characters, of the bar for the longest wait.
 const BAR: f64 = 24.0;
 const DAY: f64 = 86_400.0;
 
-/// The nodes of these pools, such as `6 x D4s_v5 + 2 x NC6s_v3 low-priority`.
+/// Describes the nodes of `pools`, such as `6 x D4s_v5 + 2 x NC6s_v3 low-priority`.
 pub(super) fn nodes(pools: &[&PlannedPool]) -> String {
     let mut kinds: Vec<(String, u32)> = Vec::new();
     for pool in pools {
@@ -47,7 +47,7 @@ pub(super) fn nodes(pools: &[&PlannedPool]) -> String {
     kinds.iter().map(|(kind, nodes)| format!("{nodes} x {kind}")).collect::<Vec<_>>().join(" + ")
 }
 
-/// The name and the band of the time that the answer is about.
+/// Returns the name and the band of the first time that the targets limit, or of the p90 wait if they limit none.
 pub(super) fn wait(choice: &Choice) -> (&str, SeedBand) {
     choice
         .figures
@@ -56,7 +56,7 @@ pub(super) fn wait(choice: &Choice) -> (&str, SeedBand) {
         .map_or(("p90 wait", choice.figures.p90_wait), |requested| (&requested.name, requested.seconds))
 }
 
-/// What to buy, what to ask for, what it costs and what it gives.
+/// Builds the answer's main sentence: what to buy, what quota to request, what it costs and what it achieves.
 pub(super) fn sentence(answer: &Answer, is_overloaded: bool) -> String {
     let question = &answer.question;
     let Some(best) = &answer.best else {
@@ -98,7 +98,8 @@ pub(super) fn sentence(answer: &Answer, is_overloaded: bool) -> String {
     }
 }
 
-/// The vCPU to ask for, of all regions and tiers. Where there is a request for all families, those of families are parts of it.
+/// Returns the total vCPUs to request, over all regions and tiers. Where there is a request for all families, the
+/// requests for single families are part of it and are not added.
 fn sum_requested_vcpu(best: &Choice) -> u64 {
     let mut sums = BTreeMap::new();
     for request in &best.quota_requests {
@@ -111,7 +112,8 @@ fn sum_requested_vcpu(best: &Choice) -> u64 {
     sums.into_values().map(|(all, families)| all.unwrap_or(families)).sum()
 }
 
-/// What takes away from the promise: seeds that miss it, and evictions after the start.
+/// Returns the clauses that qualify the promised wait, such as seeds that miss the target and evictions after the
+/// start. The text is empty if there are none.
 fn limits_of_promise(best: &Choice) -> String {
     let figures = &best.figures;
     let mut text = String::new();
@@ -136,8 +138,8 @@ fn limits_of_promise(best: &Choice) -> String {
     text
 }
 
-/// A time that other seeds keep too: that of the worst seed, or of the worse ones with their spread once more. It is never
-/// above the target.
+/// Returns a clause that promises a time that other seeds will meet too. That time is the larger of the worst seed's
+/// value and the 95th percentile plus the spread of the seeds, but never above the target.
 fn promise(best: &Choice) -> String {
     let figures = &best.figures;
     let Some(requested) = figures.asked.first().filter(|requested| !requested.seconds.at_least) else {
@@ -167,7 +169,7 @@ fn promise(best: &Choice) -> String {
     }
 }
 
-/// A time in one unit, rounded up: its seconds, and its words.
+/// Rounds `seconds` up to a whole number of one suitable unit. Returns the rounded time in seconds and as text.
 fn format_duration(seconds: f64) -> (f64, String) {
     let (unit, length) = match seconds {
         ..120.0 => ("second", 1.0),
@@ -184,7 +186,8 @@ impl Answer {
         rate::has_rate(self.window, self.best.as_ref().and_then(|best| best.figures.nodes_needed.as_deref()))
     }
 
-    /// The cost in the sentence: that of a month, unless the question limits that of a week.
+    /// Formats the cost of `best` for the main sentence. A rate is given per month, unless the question limits the cost
+    /// per week.
     fn format_cost(&self, best: &Choice) -> String {
         if let Some(no_price) = rate::no_price(best.figures.unpaid_work.never_starts) {
             return no_price;
@@ -207,23 +210,25 @@ impl Answer {
         cost + after + &rate::if_they_go_on(best.figures.nodes_needed.as_deref())
     }
 
-    /// What the costs of the curve are for.
+    /// Returns the text that says what the curve's costs cover: `a month` or `for these runs`.
     pub fn cost_is_for(&self) -> &'static str {
         if self.has_rate() { "a month" } else { "for these runs" }
     }
 
-    /// The cost of a month, as the curve tells it.
+    /// Formats a monthly cost as the curve shows it: per month, or as the total for the simulated runs if the answer
+    /// gives no rate.
     pub fn dollars(&self, per_month: f64) -> String {
         let months = if self.has_rate() { 1.0 } else { self.window.weeks() / super::monthly(1.0) };
         value(Unit::Dollars, per_month * months)
     }
 
-    /// The wait of the largest runs, as a sentence.
+    /// Returns a sentence about the wait of the largest runs, or `None` if there is no such figure.
     pub fn largest_runs(&self) -> Option<String> {
         self.best.as_ref()?.figures.largest_runs.map(|largest| largest.to_string())
     }
 
-    /// Why runs or a price are missing, for a reader who gets no details.
+    /// Returns sentences that explain why runs or a price are missing from the answer, for a reader who sees no
+    /// details.
     pub fn gaps(&self) -> Vec<String> {
         let unpriced = self.best.iter().filter(|best| best.figures.cost.is_none());
         let prices =
@@ -235,7 +240,7 @@ impl Answer {
             .collect()
     }
 
-    /// The sentence and the curve, as a terminal shows them.
+    /// Formats the main sentence and the curve for a terminal.
     pub fn headline(&self) -> String {
         let sentences = [std::slice::from_ref(&self.sentence), self.largest_runs().as_slice(), &self.caveats]
             .concat()

@@ -1,7 +1,9 @@
-//! Chooses VM sizes, and a pool for each kind of job, by an estimate of the cost. Simulations decide among the best.
+//! Chooses VM sizes, and a pool for each kind of job, by an estimate of the cost. Simulations then decide among the
+//! best candidates.
 //!
-//! Jobs with GPUs and jobs without are kinds of their own. A kind is divided further if a few large jobs would otherwise
-//! make all nodes large. Each job goes to the cheapest of the sizes that holds it, on its model of GPU if any size has that.
+//! Jobs with GPUs and jobs without are separate kinds. A kind is divided further if a few large jobs would otherwise
+//! make all nodes large. Each job goes to the cheapest size that holds it, on its own GPU model if any size has that
+//! model.
 
 use std::cmp::Reverse;
 use std::collections::{BTreeMap, BTreeSet};
@@ -20,18 +22,19 @@ use crate::scenario::{PlannedPool, Scenario};
 use crate::workload::WorkloadJob;
 use tidegate_sim_base::Micros;
 
-/// The jobs of each model of GPU, and those without GPUs, get at most so many pools each.
+/// The maximum number of pools for the jobs of each GPU model, and for the jobs without GPUs.
 const MAX_SIZES: usize = 3;
-/// Each further pool must save this much.
+/// The factor by which each pool raises the cost estimate, so that an additional pool is chosen only if it saves that
+/// much.
 const FURTHER_POOL: f64 = 1.05;
-/// Sizes whose estimate is more than so many times the best one are not simulated.
+/// The maximum ratio of an estimate to the best estimate. More expensive sizes are not simulated.
 const DEARER: f64 = 1.5;
-/// The most sets of pools that are simulated.
+/// The maximum number of pool layouts that are simulated.
 const MAX_LAYOUTS: usize = 6;
 
-/// Sizes for one kind of job, the cheapest first, each with the most nodes that its jobs use at once.
+/// Sizes for one kind of job, the cheapest first, each with the peak number of nodes that its jobs use.
 type SizeSet<'a> = Vec<(&'a OfferedSize, u32)>;
-/// What an hour of a size costs in a pool.
+/// A function that returns the hourly price of a size in a pool, or `None` if the price is unknown.
 type PriceOf<'a> = &'a dyn Fn(&OfferedSize, &PlannedPool) -> Option<u64>;
 
 /// A job, and how well the best of the offered sizes matches its GPUs.
@@ -55,7 +58,7 @@ impl<'a> JobToPlace<'a> {
     }
 }
 
-/// The jobs of one pool with GPUs, or without.
+/// One kind of job in a pool: either the jobs with GPUs, or those without.
 struct JobKind<'a> {
     pool: usize,
     jobs: Vec<JobToPlace<'a>>,
@@ -63,7 +66,8 @@ struct JobKind<'a> {
     offered: Vec<&'a OfferedSize>,
 }
 
-/// Scenarios with other sizes and pools, the most promising first, and the pools that must stay as they are.
+/// Returns scenarios with alternative sizes and pools, the most promising first, and notes on the pools that must keep
+/// their size.
 pub(super) fn layouts(subject: &Subject<'_>, inquiry: &Inquiry<'_>) -> (Vec<Scenario>, Vec<String>) {
     let scenario = inquiry.scenario;
     let mut kinds = Vec::new();
@@ -115,7 +119,8 @@ pub(super) fn layouts(subject: &Subject<'_>, inquiry: &Inquiry<'_>) -> (Vec<Scen
     (layouts, notes)
 }
 
-/// The kinds of a pool's jobs, or why its size must stay. Jobs that no size holds are of no kind.
+/// Splits the jobs of pool `number` into kinds, or returns the reason why the pool must keep its size. Jobs that no
+/// size can hold belong to no kind.
 fn classify_jobs<'a>(
     subject: &Subject<'a>,
     inquiry: &Inquiry<'a>,
@@ -172,7 +177,8 @@ fn classify_jobs<'a>(
 }
 
 impl<'a> JobKind<'a> {
-    /// Sets of sizes that hold all jobs, with their estimates, the cheapest first. There is at least one.
+    /// Returns sets of sizes that together hold all jobs of this kind, with their cost estimates, the cheapest first.
+    /// The result is never empty.
     fn rank_sizes(&self, pool: &PlannedPool, price: PriceOf<'_>) -> Vec<(f64, SizeSet<'a>)> {
         let matched = self.jobs.iter().filter(|job| job.best > GpuMatch::Other);
         let models = matched.map(|matched| &matched.job.gpu_model).collect::<BTreeSet<_>>().len();
@@ -216,7 +222,8 @@ impl<'a> JobKind<'a> {
         ranked
     }
 
-    /// The sizes that no other beats in price and in each resource, with their prices, the cheapest first.
+    /// Returns the offered sizes that no other size beats in both price and every resource, with their prices, the
+    /// cheapest first. If `keeps_models`, only sizes with the same GPU model are compared.
     fn worth_their_price(
         &self,
         pool: &PlannedPool,
@@ -243,7 +250,8 @@ impl<'a> JobKind<'a> {
         worth
     }
 
-    /// What the jobs cost on these sizes if none waits, and the sizes that get jobs; `None` if a job fits into none.
+    /// Estimates the cost of the jobs on `sizes` if no job waits, and returns it with the sizes that get jobs. Returns
+    /// `None` if some job fits none of the sizes.
     fn estimate(&self, sizes: impl Iterator<Item = (u64, &'a OfferedSize)>) -> Option<(f64, SizeSet<'a>)> {
         let sizes: Vec<(u64, &OfferedSize)> = sizes.collect();
         let place = |job: &JobToPlace<'_>| {
@@ -264,7 +272,8 @@ impl<'a> JobKind<'a> {
     }
 }
 
-/// The scenario in which each kind has pools of these sizes, in the place of the pool that has its jobs today.
+/// Builds the scenario in which each of `kinds` has pools of the sizes in its entry of `sets`. These replace the pool
+/// that has the kind's jobs today.
 fn layout(inquiry: &Inquiry<'_>, kinds: &[JobKind<'_>], sets: &[&SizeSet<'_>]) -> Scenario {
     let today = inquiry.scenario;
     let mut layout = today.clone();

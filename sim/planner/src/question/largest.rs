@@ -1,4 +1,4 @@
-//! The wait of the largest runs. They are few, so a percentile of all runs hides it.
+//! Measures the wait of the largest runs. They are few, so a percentile over all runs hides their wait.
 
 use std::fmt;
 
@@ -8,24 +8,25 @@ use crate::summary::text::{number, span};
 use crate::workload::WorkloadJob;
 use tidegate_sim_base::Micros;
 
-/// At most one of so many runs is among the largest, unless more have the very largest size.
+/// At most one in this many runs counts among the largest, unless more runs than that have the very largest size.
 const ONE_IN: usize = 10;
 
 /// How long the largest runs of one simulation wait.
 #[derive(Clone, Copy, Debug, PartialEq, Serialize)]
 pub struct LargestRuns {
     pub runs: u64,
-    /// The size of the smallest of them, over all its nodes.
+    /// The size of the smallest of these runs, summed over all its nodes, in `unit`.
     pub from: u64,
-    /// What sizes are counted in: `GPU` if any run has one, otherwise `node` or `vCPU`.
+    /// The unit of sizes: `GPU` if any run has a GPU, otherwise `node` or `vCPU`.
     pub unit: &'static str,
     pub p90_wait_seconds: f64,
     pub worst_wait_seconds: f64,
-    /// How many of them had not started at the end. They count with their wait until then.
+    /// The number of these runs that had not started at the end of the simulation. They count with their wait until
+    /// then.
     pub not_started: u64,
 }
 
-/// A job of a simulation.
+/// A job and its wait in a simulation.
 pub(super) struct JobWait<'a> {
     pub(super) job: &'a WorkloadJob,
     pub(super) wait: Micros,

@@ -1,4 +1,4 @@
-//! Low-priority nodes beside the dedicated ones of a pool: runs move there when the pool can get no node.
+//! Adds low-priority nodes beside the dedicated ones of a pool. Runs move to them when the pool cannot get a node.
 
 use tidegate_scheduler::resources::Tier;
 use tidegate_scheduler::time::Millis;
@@ -6,15 +6,16 @@ use tidegate_scheduler::time::Millis;
 use super::sizing::free_name;
 use crate::scenario::{Evictions, PlannedPool, PricedSize, Scenario};
 
-/// What is assumed if the scenario has no low-priority pool: one in ten VMs is evicted each hour, half a minute after a
-/// notice.
+/// The mean lifetime of a low-priority VM that is assumed if the scenario has no low-priority pool: one in ten VMs is
+/// evicted each hour, half a minute after a notice.
 const LIFE: Millis = Millis::seconds(10 * 3600);
 const NOTICE: Millis = Millis::seconds(30);
 
-/// What is assumed, as a sentence.
+/// A sentence that describes the assumed evictions.
 pub(super) const ASSUMPTION: &str = "The scenario has no low-priority pool that says how often VMs are evicted: each is taken to live for 10 hours on average, with a notice of 30 s.";
 
-/// Gives a pool this many low-priority nodes, and returns the number of the pool that has them.
+/// Gives `pool` a low-priority fallback pool with `nodes` nodes, and returns the index of that fallback pool. An
+/// existing one is reused.
 pub(super) fn add(scenario: &mut Scenario, pool: usize, nodes: u32) -> usize {
     if let Some(twin) = twin(scenario, pool) {
         scenario.pools[twin].max_nodes = nodes;
@@ -32,7 +33,7 @@ pub(super) fn add(scenario: &mut Scenario, pool: usize, nodes: u32) -> usize {
     scenario.pools.len() - 1
 }
 
-/// Lets no run of a pool move to its low-priority nodes.
+/// Removes the low-priority twin of `pool` from its fallbacks, so that no run moves there.
 pub(super) fn remove(scenario: &mut Scenario, pool: usize) {
     if let Some(twin) = twin(scenario, pool) {
         let name = scenario.pools[twin].name.clone();
@@ -40,7 +41,8 @@ pub(super) fn remove(scenario: &mut Scenario, pool: usize) {
     }
 }
 
-/// The low-priority pool that takes over the runs of a pool already.
+/// Returns the index of the low-priority pool that is already a fallback of `pool` and has the same size, region and
+/// team, if there is one.
 pub(super) fn twin(scenario: &Scenario, pool: usize) -> Option<usize> {
     let dedicated = &scenario.pools[pool];
     scenario.pools.iter().position(|other| {
@@ -51,12 +53,13 @@ pub(super) fn twin(scenario: &Scenario, pool: usize) -> Option<usize> {
     })
 }
 
-/// Whether the scenario tells what happens to low-priority VMs.
+/// Returns `true` if the scenario has a low-priority pool, and so specifies how low-priority VMs are evicted.
 pub(super) fn is_known(scenario: &Scenario) -> bool {
     scenario.pools.iter().any(|pool| pool.tier == Tier::LowPriority)
 }
 
-/// Makes a pool low-priority. Its VMs fare like those of the scenario's low-priority pool, or as is assumed.
+/// Makes `pool` low-priority. Evictions and stock-outs are copied from the scenario's first low-priority pool; if there
+/// is none, `LIFE` and `NOTICE` are assumed.
 pub(super) fn make_low_priority(scenario: &Scenario, pool: &mut PlannedPool) {
     let known = scenario.pools.iter().find(|pool| pool.tier == Tier::LowPriority);
     pool.tier = Tier::LowPriority;
@@ -71,7 +74,8 @@ pub(super) fn make_low_priority(scenario: &Scenario, pool: &mut PlannedPool) {
     }
 }
 
-/// Whether the VMs of a pool are evicted, and dedicated ones could stand in. A fallback must keep its name, and so its tier.
+/// Returns `true` if the VMs of `pool` get evicted and could be replaced by dedicated ones. A fallback pool cannot be
+/// replaced: it must keep its name, and so its tier.
 pub(super) fn can_be_dedicated(scenario: &Scenario, pool: usize) -> bool {
     let pool = &scenario.pools[pool];
     pool.tier == Tier::LowPriority
@@ -79,7 +83,7 @@ pub(super) fn can_be_dedicated(scenario: &Scenario, pool: usize) -> bool {
         && scenario.pools.iter().all(|other| !other.policy.fallbacks.contains(&pool.name))
 }
 
-/// Puts a pool of dedicated VMs in the place of a low-priority one.
+/// Replaces the low-priority `pool` with a pool of dedicated VMs.
 pub(super) fn make_dedicated(scenario: &mut Scenario, pool: usize) {
     let name = free_name(scenario, format!("{}-dedicated", scenario.pools[pool].name));
     let pool = &mut scenario.pools[pool];
@@ -91,7 +95,7 @@ pub(super) fn make_dedicated(scenario: &mut Scenario, pool: usize) {
     pool.stock_outs = None;
 }
 
-/// Whether low-priority VMs of this pool's size are known to cost less than its own.
+/// Returns `true` if both prices of `size` are known and the low-priority price is below the dedicated one.
 pub(super) fn is_cheaper(size: &PricedSize) -> bool {
     size.low_priority.zip(size.dedicated).is_some_and(|(low, dedicated)| low < dedicated)
 }

@@ -1,4 +1,4 @@
-//! What one simulation gives for the jobs that a question is about.
+//! Measures the results of one simulation for the jobs that a question is about.
 
 use std::collections::{BTreeMap, BTreeSet};
 
@@ -11,9 +11,9 @@ use crate::outcome::{Figures, JobOutcome, Measured, Sample, Span, Waits};
 use crate::workload::WorkloadJob;
 use tidegate_sim_base::Micros;
 
-/// The wait of a job that has not started. Sums of it stay far below the limit of their type.
+/// The wait that stands in for a job that has not started. Sums of such waits stay far below the maximum of their type.
 const ENDLESS: Micros = Micros(u64::MAX / 4);
-/// If more of the jobs still wait, in percent, nothing can be said about their mean.
+/// The maximum percentage of jobs that may still be waiting for the mean wait to count as known.
 const MAX_WAITING: u64 = 5;
 
 /// The figures of one simulation.
@@ -21,40 +21,40 @@ const MAX_WAITING: u64 = 5;
 pub(super) struct SimulationFigures {
     waits: BTreeMap<Group, Times>,
     delays: BTreeMap<Group, Times>,
-    /// Pools with jobs that can never start in this scenario, but could with more nodes; and how many such jobs.
+    /// The number of jobs that can never start in this scenario but could with more nodes, by pool index.
     pub(super) unfit: BTreeMap<usize, u64>,
     pub(super) largest: Option<LargestRuns>,
     pub(super) unpaid: UnpaidWork,
-    /// Jobs that were stopped again and again, until the simulation gave up.
+    /// The number of jobs that were stopped again and again until the simulation gave up.
     pub(super) unended: u64,
-    /// How long the jobs of each pool waited, by limit.
+    /// The total wait of each pool's jobs by limit, in milliseconds.
     pub(super) limits: BTreeMap<usize, [u64; Limit::ALL.len()]>,
-    /// In dollars for the jobs of a week; `None` if a price is unknown.
+    /// The weekly cost in dollars, or `None` if a price is unknown.
     pub(super) cost: Option<f64>,
-    /// The part of it that paid for work which was kept.
+    /// The part of `cost` that paid for work that was kept.
     pub(super) work_cost: Option<f64>,
     team_costs: Vec<Option<f64>>,
     pool_costs: Vec<Option<f64>>,
     /// The paid hours of the VMs of each pool.
     pub(super) vm_hours: Vec<f64>,
-    /// In a week.
+    /// The number of evictions per week.
     pub(super) evictions: f64,
-    /// For the jobs of each pool, the part of the time in which the first, the second and each further node has work.
+    /// For each pool, the fraction of the time in which its jobs keep the first, the second and each further node busy.
     pub(super) use_of_nodes: Vec<Vec<f64>>,
 }
 
-/// Times of the jobs of a group.
+/// The wait or delay statistics of one group of jobs.
 #[derive(Clone, Copy, Debug)]
 struct Times {
-    /// As if jobs that still wait would wait for ever.
+    /// The statistics if jobs that are still waiting are assumed to wait for ever.
     final_: Waits,
-    /// As far as jobs had waited when the simulation ended.
+    /// The statistics if jobs that are still waiting count with their wait until the end of the simulation.
     so_far: Waits,
-    /// Whether the mean is known well enough.
+    /// Whether few enough jobs are still waiting for the mean to count as known.
     has_mean: bool,
 }
 
-/// A job as it is measured.
+/// The measured wait and delay of one job.
 struct Observed {
     number: usize,
     wait: Micros,
@@ -63,7 +63,7 @@ struct Observed {
 }
 
 impl Times {
-    /// In seconds; infinite if too many jobs still wait.
+    /// Returns the value of `statistic` in seconds, or infinity if too many jobs are still waiting.
     fn statistic(&self, statistic: Statistic) -> f64 {
         match (statistic, pick(&self.final_, statistic).value) {
             (Statistic::Mean, _) if self.has_mean => self.so_far.mean.value,
@@ -127,8 +127,8 @@ impl SimulationFigures {
         }
     }
 
-    /// The figure that a target limits, for the jobs of one pool or of all, in seconds or dollars. It is infinite if it
-    /// cannot be told, and 0 if there are no such jobs.
+    /// Returns the figure that `target` limits, in seconds or dollars, for the jobs of `pool` or of all pools. Returns
+    /// infinity if the figure is unknown, and 0 if there are no such jobs.
     pub(super) fn value(&self, subject: &Subject<'_>, target: &Target, pool: Option<usize>) -> f64 {
         let team = subject.team_number(&target.jobs);
         let pool = pool.or_else(|| subject.pool_number(&target.jobs));
@@ -149,7 +149,8 @@ impl SimulationFigures {
         }
     }
 
-    /// The time that a target limits, for the jobs of one pool, as far as they had come; `None` without such jobs.
+    /// Returns the wait or delay that `target` limits for the jobs of `pool`, counted up to the end of the simulation.
+    /// Returns `None` for a cost target, or if there are no such jobs.
     pub(super) fn time_so_far(
         &self,
         subject: &Subject<'_>,
@@ -164,19 +165,20 @@ impl SimulationFigures {
         Some(pick(&times.get(&(pool, subject.team_number(&target.jobs)))?.so_far, statistic))
     }
 
-    /// The waits and delays of all jobs, or of a team's, as far as they had come.
+    /// Returns the waits and the delays of all jobs, or of the jobs of `team`, counted up to the end of the simulation.
+    /// Returns `None` if there are no such jobs.
     pub(super) fn so_far(&self, team: Option<usize>) -> Option<(Waits, Waits)> {
         let of = |times: &BTreeMap<Group, Times>| times.get(&(None, team)).map(|times| times.so_far);
         of(&self.waits).zip(of(&self.delays))
     }
 
-    /// Pools that have jobs.
+    /// Returns the indices of the pools that have jobs.
     pub(super) fn pools(&self) -> BTreeSet<usize> {
         self.waits.keys().filter_map(|(pool, _)| *pool).collect()
     }
 }
 
-/// One statistic of some times, in seconds.
+/// Returns the value of `statistic` in `times`, in seconds.
 pub(super) fn pick(times: &Waits, statistic: Statistic) -> Measured<f64> {
     let time = match statistic {
         Statistic::Mean => return times.mean,
@@ -233,7 +235,8 @@ fn times(
     times.collect()
 }
 
-/// A job that was submitted so early that it has waited for `time` at the end of the span, or started after it.
+/// Builds a synthetic sample whose wait is `time`. A job that has not started either gets the wait `ENDLESS`, if
+/// `is_final`, or is submitted so that it has waited for `time` at the end of the span.
 fn sample(time: Micros, has_started: bool, is_final: bool) -> Sample {
     let (submitted, started) = match (has_started, is_final) {
         (true, _) => (Micros(0), Some(time)),

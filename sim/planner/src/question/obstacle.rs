@@ -1,4 +1,4 @@
-//! Says why a question has no answer.
+//! Explains why a question has no answer.
 
 use std::collections::BTreeSet;
 
@@ -16,7 +16,8 @@ use tidegate_sim_base::Micros;
 
 pub(super) const ENDLESS_WAIT: &str = "with any number of nodes, many jobs still wait when the scenario ends; make it longer, or see what they wait for";
 
-/// The target that even unlimited nodes miss, and what jobs wait for then. Also tells whether that is the boot of VMs.
+/// Describes the target that even unlimited nodes miss, and what jobs wait for then. The returned flag is `true` if
+/// they wait for VMs to boot.
 pub(super) fn describe_missed(
     simulations: &mut Simulations<'_>,
     free: &Scenario,
@@ -67,7 +68,8 @@ pub(super) fn describe_missed(
     Ok((text, main == Some(Limit::Boot)))
 }
 
-/// Names the sizes whose unknown price keeps the cost of these pools from being told.
+/// Returns a message that names the sizes whose missing price makes the cost of `pools` unknown, or `None` if all
+/// prices are known.
 pub(super) fn unknown_price<'a>(
     scenario: &Scenario,
     pools: impl Iterator<Item = &'a PlannedPool>,
@@ -89,7 +91,8 @@ pub(super) fn unknown_price<'a>(
     ))
 }
 
-/// Says so if dedicated nodes cannot keep the costs, because the work itself takes more money.
+/// Returns an explanation if dedicated nodes cannot meet the targets in `costs` because the work alone costs more.
+/// Otherwise returns `None`.
 pub(super) fn work_is_too_dear(
     simulations: &Simulations<'_>,
     scenario: &Scenario,

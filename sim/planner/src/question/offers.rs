@@ -1,4 +1,4 @@
-//! What can be bought: VM sizes, and the prices of reserving or owning them.
+//! The VM sizes that can be bought, and the prices of reserving or owning them.
 
 use crate::scenario::{Commitment, CommitmentKind, PricedSize};
 
@@ -6,21 +6,21 @@ use crate::scenario::{Commitment, CommitmentKind, PricedSize};
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub struct OfferedSize {
     pub size: PricedSize,
-    /// What a reserved VM costs in each hour of its term; unknown when absent.
+    /// The price of a reserved VM for each hour of its term, or `None` if it is unknown.
     pub reserved: Option<u64>,
-    /// What such a machine of one's own costs in each hour of its life; unknown when absent.
+    /// The cost of owning a machine of this size for each hour of its life, or `None` if it is unknown.
     pub owned: Option<u64>,
-    /// False for a size that is only there to tell its prices.
+    /// Whether an answer may choose this size. `false` for a size that is listed only to supply its prices.
     pub can_be_chosen: bool,
 }
 
 impl OfferedSize {
-    /// A size with no more than its list prices.
+    /// Creates an offer with only the list prices of `size`.
     pub fn new(size: PricedSize) -> OfferedSize {
         OfferedSize { size, reserved: None, owned: None, can_be_chosen: true }
     }
 
-    /// The cheaper of reserving and owning, as far as their prices are known.
+    /// Returns the cheaper of reserving and owning among those with a known price, or `None` if neither price is known.
     pub(super) fn commitment(&self) -> Option<Commitment> {
         let prices = [(CommitmentKind::Reserved, self.reserved), (CommitmentKind::Owned, self.owned)];
         let known = prices.into_iter().filter(|(_, hourly)| hourly.is_some());
@@ -28,7 +28,7 @@ impl OfferedSize {
     }
 }
 
-/// Says how to give a price that is missing.
+/// Returns a hint that explains how to supply the missing price `key` of `size`.
 pub(super) fn how_to_give(size: &str, key: &str) -> String {
     format!("`--prices FILE` gives it, with a line `{size}: {{{key}: DOLLARS_AN_HOUR}}`")
 }

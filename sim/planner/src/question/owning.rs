@@ -1,4 +1,4 @@
-//! Tells from which use reserving or owning a node pays. No price is assumed for either.
+//! Computes the utilisation from which reserving or owning a node pays off. No price is assumed for either.
 
 use std::fmt;
 
@@ -11,22 +11,23 @@ use super::sizing::can_be_low_priority;
 use crate::scenario::Scenario;
 use crate::summary::{Unit, text::value};
 
-/// What decides whether the nodes of a pool should be rented by the hour.
+/// The figures that decide whether the nodes of a pool should be rented by the hour, reserved or owned.
 #[derive(Clone, Debug, PartialEq, Serialize)]
 pub struct Owning {
     pub pool: String,
     pub size: String,
-    /// What an hour of a dedicated VM costs, in dollars.
+    /// The hourly price of a dedicated VM, in dollars.
     pub on_demand: f64,
-    /// The part of the time in which the first, the second and each further node has work.
+    /// The fraction of the time in which the first, the second and each further node is busy.
     pub use_of_nodes: Vec<f64>,
-    /// The use from which a reserved node pays; `None` if its price was not given.
+    /// The utilisation from which a reserved node pays off, or `None` if no reserved price was given.
     pub reserving_pays_from: Option<f64>,
-    /// The same for a machine of one's own.
+    /// The utilisation from which an owned machine pays off, or `None` if no cost of owning was given.
     pub owning_pays_from: Option<f64>,
 }
 
-/// An [`Owning`] for each of these pools of `layout` that rents dedicated VMs at a known price, with the jobs as `best` runs them.
+/// Returns an [`Owning`] for each of the `pools` of `layout` that rents dedicated VMs at a known price. The utilisation
+/// is taken from the simulation of `best`.
 pub(super) fn compare_owning(
     inquiry: &Inquiry<'_>,
     simulations: &Simulations<'_>,

@@ -1,4 +1,4 @@
-//! Reads a question that a person has typed.
+//! Parses a question that a person has typed.
 
 use std::fmt;
 use std::str::FromStr;
@@ -10,13 +10,13 @@ use super::duration;
 use super::forms::{Question, QuestionKind, QuotaChange, ServerChange, list_of_forms};
 use super::target::{JobsOf, Statistic, Target, TargetLimit};
 
-/// The most money in a question: a trillion dollars.
+/// The maximum amount of money in a question: a trillion dollars.
 const MAX_MONEY: f64 = 1e12;
 
-/// A text that is no question. Its message lists all that can be asked.
+/// The error returned when a text is not a valid question. Its message lists all valid forms.
 #[derive(Clone, Debug, PartialEq, Eq, thiserror::Error)]
 pub struct QuestionError {
-    /// The part that was not understood.
+    /// The part of the text that could not be parsed.
     pub part: String,
     pub reason: String,
 }
@@ -53,7 +53,8 @@ impl FromStr for Question {
     }
 }
 
-/// The text with commas only between its parts: none in `1,500`, and one after `what should we buy?`.
+/// Normalises `text` so that commas appear only between its parts. Removes the comma in `1,500`, and replaces the
+/// question mark after `what should we buy?` with a comma.
 fn with_plain_commas(text: &str) -> String {
     let is_in_number = |at: usize| {
         let digits = text[at + 1..].chars().take_while(char::is_ascii_digit).count();

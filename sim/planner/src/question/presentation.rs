@@ -1,4 +1,4 @@
-//! Makes an answer of what a search has found: each scenario gets its figures, commands and files.
+//! Builds an answer from the results of a search, adding figures, commands and files to each scenario.
 
 use tidegate_scheduler::resources::Resources;
 
@@ -20,21 +20,22 @@ use super::{headline, obstacle, text};
 use crate::scenario::{PlannedPool, PricedSize, Scenario};
 use crate::summary::rate::OUTGROWN;
 
-/// So many other sets of sizes are shown beside the cheapest.
+/// The number of alternative sets of sizes that are shown beside the cheapest.
 const RUNNERS_UP: usize = 2;
 
-/// How the scenarios of one question are shown.
+/// The context for presenting the scenarios of one question.
 pub(super) struct Presentation<'a> {
     pub(super) question: &'a Question,
     pub(super) inquiry: &'a Inquiry<'a>,
     /// Whether the planner has chosen the sizes.
     pub(super) buys: bool,
-    /// False once the search was stopped: then only figures that are known already are shown.
+    /// `false` once the search has been stopped. From then on, only figures that are already known are shown.
     pub(super) is_complete: bool,
 }
 
 impl Presentation<'_> {
-    /// The answer of the first contender, with the others beside it. `today` simulates the scenario as it was given.
+    /// Builds the answer from the first of `contenders`, with the others as alternatives. `today` simulates the
+    /// scenario as it was given.
     pub(super) fn answer<'s>(
         mut self,
         mut contenders: Vec<Contender<'s>>,
@@ -105,7 +106,8 @@ impl Presentation<'_> {
         Ok(answer)
     }
 
-    /// Moves an advice along its curve until no neighbour that keeps the targets beats it. Returns the neighbours.
+    /// Moves the recommendation in `findings` along its curve until no neighbour that meets the targets beats it.
+    /// Returns the final neighbours.
     fn refine_choice(
         &mut self,
         simulations: &mut Simulations<'_>,
@@ -147,7 +149,8 @@ impl Presentation<'_> {
         }
     }
 
-    /// From which discount spot VMs pay, if their price is missing. It is only a note, unless the answer is about them.
+    /// Computes the discount from which spot VMs pay off, if their price is missing. The sentence is returned if the
+    /// question is about low-priority nodes or the cost is unknown; otherwise it is at most added to `notes`.
     fn spot_discount(
         &mut self,
         simulations: &mut Simulations<'_>,
@@ -173,7 +176,7 @@ impl Presentation<'_> {
         Ok(simulated?)
     }
 
-    /// The other points of the curve, as far as the budget pays for them.
+    /// Returns the choices for the other points of the curve, simulating them as far as the budget allows.
     fn find_neighbours(
         &mut self,
         simulations: &mut Simulations<'_>,
@@ -191,7 +194,8 @@ impl Presentation<'_> {
         Ok(around)
     }
 
-    /// A scenario with the figures of at least so many seeds; `None` if none is known.
+    /// Builds the `Choice` for `scenario`, simulating it with at least `seeds` seeds unless the search was stopped.
+    /// Returns `None` if `scenario` is `None` or has no simulated figures.
     fn build_choice(
         &mut self,
         simulations: &mut Simulations<'_>,
@@ -224,7 +228,7 @@ impl Presentation<'_> {
         }))
     }
 
-    /// Says so if the planner has put jobs without GPUs on nodes with GPUs.
+    /// Returns a note if the planner has put jobs without GPUs on nodes with GPUs.
     fn idle_gpus(&self, best: &Scenario, simulations: &Simulations<'_>) -> Option<String> {
         let subject = &simulations.subject;
         let has_gpus =
@@ -240,7 +244,7 @@ impl Presentation<'_> {
         })
     }
 
-    /// What a reader must know of the pools of the answer.
+    /// Returns the notes that a reader must know about the pools of `best`.
     fn notes(&self, best: &Scenario, judged: &[usize], simulations: &Simulations<'_>) -> Vec<String> {
         let mut notes = Vec::new();
         let capacity = |pool: &PlannedPool| match best.size(&pool.size) {
@@ -305,19 +309,21 @@ impl Presentation<'_> {
     }
 }
 
-/// Why the cost a week of a choice is no bill, if it is none.
+/// Returns a caveat if the work of `choice` outgrows its nodes, so that its weekly cost is not what those nodes would
+/// be billed.
 fn outgrown(choice: &Choice) -> Option<String> {
     choice.figures.nodes_needed.is_some().then(|| OUTGROWN.to_owned())
 }
 
-/// Names the missing prices of the first choice whose cost is unknown, unless that is why there is no answer.
+/// Returns a note that names the missing prices of the first choice whose cost is unknown. Returns `None` if there is
+/// no such choice, or if `why_none` already says the same.
 fn unknown_price<'a>(shown: impl Iterator<Item = &'a Choice>, why_none: Option<&String>) -> Option<String> {
     let mut unpriced = shown.filter(|choice| choice.figures.cost.is_none()).map(|choice| &choice.scenario);
     let unknown = unpriced.find_map(|scenario| obstacle::unknown_price(scenario, scenario.pools.iter()))?;
     (why_none != Some(&unknown)).then(|| format!("Here {unknown}."))
 }
 
-/// Marks a neighbour of the answer that has fewer nodes than its jobs keep busy.
+/// Labels `near` as overloaded if it has fewer nodes than its jobs keep busy.
 fn with_overload(mut near: Choice, baseline: &UnlimitedBaseline) -> Choice {
     let pools = &near.scenario.pools;
     let is_overloaded = |number: &usize| {

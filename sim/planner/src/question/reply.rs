@@ -1,4 +1,4 @@
-//! Answers a question: checks it, and lets a search find scenarios for each set of pools that is worth trying.
+//! Answers a question: validates it, and runs a search for each set of pools that is worth trying.
 
 use std::collections::BTreeSet;
 
@@ -25,7 +25,7 @@ use crate::workload::generate::GeneratorError;
 use tidegate_scheduler::sorting::CompactSort;
 use tidegate_sim_base::Micros;
 
-/// What is bought for if the question names no target.
+/// The target that is used if a question about what to buy names none.
 const DEFAULT_TARGET: Target = Target {
     limit: TargetLimit::Wait { statistic: Statistic::P90, below: Micros::seconds(3600) },
     jobs: JobsOf::All,
@@ -56,20 +56,20 @@ pub enum QuestionFailure {
     Stopped,
 }
 
-/// What a question is about, and how it is worked on.
+/// The inputs and settings for answering a question.
 #[derive(Clone, Copy)]
 pub struct Inquiry<'a> {
     pub scenario: &'a Scenario,
     pub jobs: &'a Jobs,
-    /// The sizes that can be bought, and what is known of the scenario's own.
+    /// The sizes that can be bought, and the known prices of the scenario's own sizes.
     pub offers: &'a [OfferedSize],
     /// The server that the question adds, if it names one.
     pub new_server: Option<&'a OfferedSize>,
-    /// No cluster has the scenario's pools, so the commands of an answer make all of them.
+    /// Whether the scenario's pools exist in no cluster yet, so that the answer's commands create all of them.
     pub is_new: bool,
-    /// Nobody has chosen the scenario's sizes, so each question about nodes chooses them too.
+    /// Whether the scenario's sizes were left open, so that every question about nodes chooses sizes too.
     pub is_size_open: bool,
-    /// False if nobody has said how many nodes there are.
+    /// Whether the current number of nodes was specified.
     pub has_today: bool,
     pub threads: usize,
     pub watch: SearchWatch<'a>,
@@ -81,18 +81,18 @@ impl<'a> Inquiry<'a> {
     }
 }
 
-/// One set of pools, and what its search has found.
+/// One candidate set of pools, and the results of its search.
 pub(super) struct Contender<'a> {
     pub(super) layout: Scenario,
     pub(super) simulations: Simulations<'a>,
     pub(super) baseline: UnlimitedBaseline,
     pub(super) findings: Findings,
-    /// False if the search was stopped.
+    /// Whether the search ran to its end without being stopped.
     pub(super) is_complete: bool,
 }
 
 impl Contender<'_> {
-    /// What the jobs of a week cost with its answer; `None` without one.
+    /// Returns the weekly cost of this contender's best scenario in dollars, or `None` if it has no best scenario.
     pub(super) fn cost(&self) -> Option<f64> {
         self.findings.best.as_ref().map(|best| self.simulations.weekly_cost(best))
     }
@@ -105,7 +105,7 @@ enum RequestedChange<'a> {
     Servers(Box<AddedServers>),
 }
 
-/// A question that was checked.
+/// A validated question with the parameters of its search.
 struct QuestionSearch<'a> {
     question: &'a Question,
     inquiry: &'a Inquiry<'a>,
@@ -114,8 +114,8 @@ struct QuestionSearch<'a> {
     buys: bool,
 }
 
-/// Answers a question. The same arguments give the same answer on every machine and with any number of threads. If the
-/// watch breaks, the answer holds what was found until then.
+/// Answers `question`. The same arguments give the same answer on every machine and with any number of threads. If
+/// `inquiry.watch` returns `Break`, the answer holds what was found until then.
 ///
 /// # Errors
 /// The question names what is not there, the scenario is refused, or the search was stopped too early.
@@ -181,7 +181,8 @@ pub fn answer(question: &Question, inquiry: &Inquiry<'_>) -> Result<Answer, Ques
 }
 
 impl<'a> QuestionSearch<'a> {
-    /// The search, the sets of pools that it tries, and what a reader must know of them.
+    /// Prepares the search for `question`. Returns the search, the pool layouts to try, and notes about them for the
+    /// reader.
     fn of(
         question: &'a Question,
         inquiry: &'a Inquiry<'a>,
@@ -268,7 +269,7 @@ impl<'a> QuestionSearch<'a> {
     }
 }
 
-/// Refuses a question about what is not there. Returns the change that it is about, if it is about one.
+/// Checks that everything that `question` names exists. Returns the change that the question is about, if any.
 fn check<'a>(
     question: &Question,
     inquiry: &Inquiry<'a>,

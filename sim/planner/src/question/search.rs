@@ -1,7 +1,7 @@
-//! Searches for the fewest nodes that keep targets, and for the most that a budget pays for.
+//! Searches for the fewest nodes that meet targets, and for the most nodes that a budget pays for.
 //!
-//! Each simulation judges the jobs of each pool by themselves, so that all pools are searched at once. One seed finds the
-//! nodes, and all seeds confirm or correct them.
+//! Each simulation judges the jobs of each pool separately, so all pools are searched at once. One seed finds the
+//! number of nodes, and all seeds then confirm or correct it.
 
 use super::effort::Halt;
 use super::simulations::{ONE_IN, Simulations, TargetSet};
@@ -9,13 +9,13 @@ use super::sizing::{NodeMix, Sizing, counts, vcpu};
 use super::target::Target;
 use crate::scenario::Scenario;
 
-/// A scenario that keeps its targets, and the next smaller one, which does not.
+/// A scenario that meets its targets, and the next smaller one, which does not.
 #[derive(Clone, Debug)]
 pub(super) struct Found {
-    /// Those of the sizing that has made it.
+    /// The indices of the pools of the `Sizing` that produced this result.
     pub(super) pools: Vec<usize>,
     pub(super) mix: NodeMix,
-    /// In each of these pools.
+    /// The number of nodes in each of `pools`.
     pub(super) nodes: Vec<u32>,
     pub(super) scenario: Scenario,
     pub(super) less: Option<Scenario>,
@@ -23,12 +23,13 @@ pub(super) struct Found {
     pub(super) around: Vec<Scenario>,
 }
 
-/// What is known of the nodes of one pool. Steps double until they pass the answer, and then halve the rest.
+/// The state of the search for one pool's number of nodes. Steps double until they overshoot the answer, and then
+/// bisect the remaining range.
 #[derive(Clone, Copy, Debug)]
 struct NodeBracket {
-    /// The most nodes that are too few.
+    /// The largest number of nodes that is known to be too few.
     missed: u32,
-    /// The fewest nodes that are enough.
+    /// The smallest number of nodes that is known to be enough, or `None` if none is known yet.
     kept: Option<u32>,
     next: u32,
     step: u32,
@@ -55,8 +56,8 @@ impl NodeBracket {
     }
 }
 
-/// The fewest nodes in each pool with which its jobs keep the targets; `None` if the most that the sizing allows do not.
-/// The search begins at `near`, or else near the mean demand.
+/// Finds the fewest nodes in each pool with which the pool's jobs meet `targets`. Returns `None` if even the most nodes
+/// that `sizing` allows miss them. The search starts at `near`, or else near the mean demand.
 pub(super) fn find_min_nodes(
     simulations: &mut Simulations<'_>,
     sizing: &Sizing<'_>,
@@ -100,7 +101,7 @@ pub(super) fn find_min_nodes(
     }
 }
 
-/// Simulates until the nodes of each pool are known, with the first seed or with all.
+/// Simulates until each of `brackets` has converged, using all seeds if `all_seeds` and otherwise only the first.
 fn walk(
     simulations: &mut Simulations<'_>,
     sizing: &Sizing<'_>,
@@ -128,7 +129,7 @@ fn walk(
     }
 }
 
-/// Lowers quotas that several pools share, since these seldom use all their nodes at once.
+/// Lowers the quotas in `found` that several pools share, since the pools seldom use all their nodes at once.
 pub(super) fn lower_shared_quotas(
     simulations: &mut Simulations<'_>,
     sizing: &Sizing<'_>,
@@ -175,7 +176,8 @@ pub(super) fn lower_shared_quotas(
     Ok(())
 }
 
-/// The most nodes, up to `top`, with which costs stay within their limits; `None` if the fewest cost too much.
+/// Finds the most nodes, up to `top`, with which the `costs` targets are met. Returns `None` if even the fewest nodes
+/// cost too much.
 pub(super) fn find_max_nodes(
     simulations: &mut Simulations<'_>,
     sizing: &Sizing<'_>,

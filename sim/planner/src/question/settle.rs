@@ -1,6 +1,6 @@
-//! The last steps of a search: a cheaper neighbour takes the place of the answer, and fresh seeds put the answer to the test.
+//! The last steps of a search: replacing the answer with a cheaper neighbour, and validating it with fresh seeds.
 //!
-//! A search picks the nodes with which its own seeds were lucky, so these seeds say too little about others.
+//! A search tends to pick nodes with which its own seeds were lucky, so those seeds are a poor guide to others.
 
 use tidegate_scheduler::limits::agreed;
 
@@ -14,13 +14,13 @@ use super::sizing::Sizing;
 use super::target::Target;
 use crate::scenario::Scenario;
 
-/// An answer grows, or moves to a cheaper neighbour, at most so many times.
+/// The maximum number of times that an answer grows, or moves to a cheaper neighbour.
 const ROUNDS: u32 = 6;
-/// It stops growing once so many rounds in a row have not helped.
+/// The number of consecutive rounds without improvement after which an answer stops growing.
 const IN_VAIN: u32 = 2;
 
 impl NodeSearch<'_, '_> {
-    /// Simulates the answer with fresh seeds, and gives it more nodes if it needs them.
+    /// Simulates the answer in `findings` with fresh seeds, and adds nodes if it needs them.
     pub(super) fn settle(&mut self, findings: &mut Findings) -> Result<(), Halt> {
         if let Some(found) = findings.found.clone() {
             let pools = found.pools.clone();
@@ -72,7 +72,8 @@ impl NodeSearch<'_, '_> {
     }
 }
 
-/// The fewest nodes from these on that no seed misses the targets with, or else those that the fewest seeds miss them with.
+/// Adds nodes to `found` until no seed misses `targets`. If that fails, returns the number of nodes with the fewest
+/// misses.
 fn grown(
     simulations: &mut Simulations<'_>,
     sizing: &Sizing<'_>,
@@ -111,7 +112,7 @@ fn grown(
     Ok(best)
 }
 
-/// How many of all seeds miss each of these demands.
+/// Returns, for each of `demands`, the number of seeds that miss it, including the fresh seeds.
 fn misses(
     simulations: &mut Simulations<'_>,
     scenario: &Scenario,

@@ -1,4 +1,4 @@
-//! Simulates scenarios with as few seeds as their comparison needs, and remembers the figures.
+//! Simulates scenarios with as few seeds as their comparison needs, and caches the figures.
 
 use std::collections::BTreeMap;
 use std::ops::ControlFlow;
@@ -15,29 +15,30 @@ use crate::cluster::{SimulationProgress, simulate_unless};
 use crate::scenario::Scenario;
 use crate::study::Jobs;
 
-/// One of so many seeds may miss a target.
+/// One in this many seeds may miss a target.
 pub(super) const ONE_IN: usize = 20;
-/// Fewer seeds do not show the worst that others will bring, so they must keep a target with their spread to spare.
+/// The number of seeds below which the worst case of other seeds is unlikely to show. With fewer seeds, a target must
+/// be met with a margin as large as their spread.
 pub(super) const FEW_SEEDS: usize = 10;
 
-/// Targets that must all be kept by the jobs of one pool, or by all jobs together.
+/// Targets that must all be met by the jobs of `pool`, or by all jobs together if `pool` is `None`.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub(super) struct TargetSet {
     pub(super) pool: Option<usize>,
     pub(super) targets: Vec<Target>,
 }
 
-/// Simulations of scenarios in which jobs go to the same pools.
+/// A cache of simulations, for scenarios in which jobs go to the same pools.
 pub(super) struct Simulations<'a> {
     /// The jobs of the first seed.
     pub(super) subject: Subject<'a>,
     pub(super) effort: &'a SearchEffort<'a>,
-    /// Where other seeds get their jobs, if these differ.
+    /// The source of the jobs of the other seeds, or `None` if all seeds have the same jobs.
     draws: Option<&'a Jobs>,
     known: Vec<(Scenario, Vec<SimulationFigures>)>,
-    /// Scenarios whose first seed was ended, since it had lost all these demands.
+    /// Scenarios whose first seed was ended early, each with the target sets that it had all missed.
     lost: Vec<(Scenario, Vec<TargetSet>)>,
-    /// What the search would answer if it were stopped now.
+    /// The scenario that the search would return if it were stopped now.
     pub(super) best_so_far: Option<Scenario>,
 }
 
@@ -47,19 +48,20 @@ impl<'a> Simulations<'a> {
         Simulations { subject, effort, draws, known: Vec::new(), lost: Vec::new(), best_so_far: None }
     }
 
-    /// The figures of the first seeds, at most so many.
+    /// Returns the figures of at most the first `seeds` seeds of `scenario`, simulating those that are not cached.
     pub(super) fn simulate(&mut self, scenario: &Scenario, seeds: u32) -> Result<&[SimulationFigures], Halt> {
         self.extend(scenario, seeds.min(self.seeds(scenario)), &[])?;
         let figures = self.known(scenario);
         Ok(&figures[..figures.len().min(seeds as usize)])
     }
 
-    /// Simulates the seeds of the search, and those that no search uses.
+    /// Simulates `scenario` with the seeds of the search, and with the fresh seeds that no search uses.
     pub(super) fn with_fresh_seeds(&mut self, scenario: &Scenario) -> Result<(), Halt> {
         self.extend(scenario, self.seeds(scenario) + self.fresh_seeds(scenario), &[])
     }
 
-    /// Seeds that share their jobs differ little, so fewer of them do.
+    /// Returns the number of fresh seeds with which to validate `scenario`. Seeds that share their jobs differ little,
+    /// so fewer are needed then, and none if the scenario is deterministic.
     pub(super) fn fresh_seeds(&self, scenario: &Scenario) -> u32 {
         match self.draws {
             Some(_) => self.effort.fresh_seeds,
@@ -68,7 +70,8 @@ impl<'a> Simulations<'a> {
         }
     }
 
-    /// Simulates what is lacking of the first seeds. A seed that loses all of `demands` is ended, and gives no figures.
+    /// Simulates those of the first `seeds` seeds that are not cached yet. A seed that misses all of `demands` is ended
+    /// early, and yields no figures.
     fn extend(&mut self, scenario: &Scenario, seeds: u32, demands: &[TargetSet]) -> Result<(), Halt> {
         let numbers: Vec<u32> = (self.known(scenario).len() as u32..seeds).collect();
         for numbers in numbers.chunks(self.effort.threads) {
@@ -99,28 +102,31 @@ impl<'a> Simulations<'a> {
         Ok(())
     }
 
-    /// With how many seeds an answer is confirmed: one, if they cannot differ.
+    /// Returns the number of seeds with which an answer is confirmed, which is 1 if seeds cannot differ.
     pub(super) fn seeds(&self, scenario: &Scenario) -> u32 {
         if self.draws.is_some() || is_random(scenario) { self.effort.seeds } else { 1 }
     }
 
-    /// The figures that are known of a scenario.
+    /// Returns the cached figures of `scenario`, one entry for each seed simulated so far.
     pub(super) fn known(&self, scenario: &Scenario) -> &[SimulationFigures] {
         self.known.iter().find(|(known, _)| known == scenario).map_or(&[], |(_, figures)| figures)
     }
 
-    /// What the jobs of a week cost, in dollars: the middle of the known seeds. It is infinite if a price is unknown.
+    /// Returns the weekly cost of `scenario` in dollars, as the median over the cached seeds. The cost is infinite if a
+    /// price is unknown.
     pub(super) fn weekly_cost(&self, scenario: &Scenario) -> f64 {
         self.cost_of_first(scenario, u32::MAX)
     }
 
-    /// The same for the first seeds alone, so that scenarios can be compared.
+    /// Returns the median weekly cost in dollars over only the first `seeds` seeds, so that scenarios can be compared
+    /// on the same seeds.
     pub(super) fn cost_of_first(&self, scenario: &Scenario, seeds: u32) -> f64 {
         let figures = self.known(scenario).iter().take(seeds as usize);
         band(figures.map(|simulation| simulation.cost.unwrap_or(f64::INFINITY))).p50
     }
 
-    /// Whether the first seed keeps each of these demands. Its simulation ends as soon as it has lost them all.
+    /// Returns, for each of `demands`, whether the first seed meets it. The simulation ends as soon as it has missed
+    /// them all.
     pub(super) fn probe(&mut self, scenario: &Scenario, demands: &[TargetSet]) -> Result<Vec<bool>, Halt> {
         if !self.lost.iter().any(|(lost, of)| lost == scenario && of == demands) {
             self.extend(scenario, 1, demands)?;
@@ -132,7 +138,7 @@ impl<'a> Simulations<'a> {
         Ok(demands.iter().map(|demand| demand.is_kept(&self.subject, first)).collect())
     }
 
-    /// Whether a scenario keeps each of these demands so well that other seeds will keep it too.
+    /// Returns, for each of `demands`, whether `scenario` meets it so reliably that other seeds will meet it too.
     pub(super) fn confirm(&mut self, scenario: &Scenario, demands: &[TargetSet]) -> Result<Vec<bool>, Halt> {
         let all = self.seeds(scenario);
         let may_miss = all as usize / ONE_IN;
@@ -158,7 +164,8 @@ impl<'a> Simulations<'a> {
     }
 }
 
-/// The figures of the seed with this number; `None` if it has lost all of these demands before its end.
+/// Simulates the seed with index `number` and returns its figures. Returns `None` if it was ended early because it had
+/// missed all of `demands`.
 fn simulate_seed(
     first: &Subject<'_>,
     draws: Option<&Jobs>,
@@ -181,7 +188,7 @@ fn simulate_seed(
 }
 
 impl TargetSet {
-    /// The demands on each of these pools.
+    /// Returns a target set for each of `pools`, with the wait and delay targets that apply to that pool.
     pub(super) fn for_pools(subject: &Subject<'_>, pools: &[usize], targets: &[Target]) -> Vec<TargetSet> {
         let of = |pool: usize| {
             let concerns = |target: &&Target| match &target.jobs {
@@ -195,14 +202,14 @@ impl TargetSet {
         pools.iter().map(|pool| of(*pool)).collect()
     }
 
-    /// The demands on each of these pools, and last that on costs.
+    /// Returns a target set for each of `pools`, followed by one for the cost targets.
     pub(super) fn for_all(subject: &Subject<'_>, pools: &[usize], targets: &[Target]) -> Vec<TargetSet> {
         let mut demands = TargetSet::for_pools(subject, pools, targets);
         demands.push(TargetSet::of_costs(targets));
         demands
     }
 
-    /// The demand that costs stay within their limits.
+    /// Returns the set of the cost targets among `targets`.
     pub(super) fn of_costs(targets: &[Target]) -> TargetSet {
         TargetSet { pool: None, targets: targets.iter().filter(|target| target.is_cost()).cloned().collect() }
     }
@@ -212,7 +219,8 @@ impl TargetSet {
         self.pool.is_none_or(|pool| !simulation.unfit.contains_key(&pool)) && self.targets.iter().all(keeps)
     }
 
-    /// Whether all values are farther from their limit than from each other.
+    /// Returns `true` if, for every target, the values of `simulations` are farther from the limit than from each
+    /// other.
     fn has_margin(&self, subject: &Subject<'_>, simulations: &[SimulationFigures]) -> bool {
         self.targets.iter().all(|target| {
             let values =
@@ -222,7 +230,7 @@ impl TargetSet {
     }
 }
 
-/// In seconds or dollars, as the value that it limits.
+/// Returns the limit of `target`: in seconds for a wait or delay, and in dollars for a cost.
 pub(super) fn limit(target: &Target) -> f64 {
     match target.limit {
         TargetLimit::Wait { below, .. } | TargetLimit::Delay { below, .. } => below.0 as f64 / 1e6,
@@ -230,7 +238,7 @@ pub(super) fn limit(target: &Target) -> f64 {
     }
 }
 
-/// Whether seeds can differ.
+/// Returns `true` if `scenario` has random elements, so that seeds can give different results.
 pub(super) fn is_random(scenario: &Scenario) -> bool {
     scenario.shake.0 > 0
         || scenario.pools.iter().any(|pool| {

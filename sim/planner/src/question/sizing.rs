@@ -1,4 +1,5 @@
-//! Makes scenarios that differ in the nodes of their pools. Quotas grow with them where they must.
+//! Builds scenarios that differ in the number of nodes in their pools. Quotas are raised with the nodes where
+//! necessary.
 
 use tidegate_scheduler::limits::agreed;
 use tidegate_scheduler::resources::Tier;
@@ -8,28 +9,29 @@ use super::low_priority;
 use super::search::Found;
 use crate::scenario::{Commitment, CommitmentKind, PlannedPool, PlannedQuota, Scenario};
 
-/// No quota counts machines of one's own, so they are in a region that has none.
+/// The region for owned machines. No quota counts such machines, so they are put in a region without quotas.
 const OWN_REGION: &str = "own machines";
 
-/// The points of the curve, in steps from the answer.
+/// The positions of the curve's points, in steps from the answer.
 const NEIGHBOURS: [i32; 4] = [-1, 1, -2, 3];
 
-/// What the nodes are that a search counts. Lists have a number for each pool of the sizing.
+/// The kind of nodes that a search counts. Each list has one number for each pool of the `Sizing`.
 #[derive(Clone, Debug)]
 pub(super) enum NodeMix {
-    /// Nodes like those of the pool.
+    /// Nodes of the kind that the pool already has.
     Alike,
-    /// Nodes that never go away.
+    /// Nodes that are always ready and never released.
     Ready,
-    /// Dedicated nodes, also in pools whose low-priority ones are evicted.
+    /// Dedicated nodes, even in pools whose low-priority nodes get evicted.
     Dedicated,
-    /// The dedicated ones among so many nodes; the others are low-priority.
+    /// The dedicated nodes among the given total for each pool. The rest of the total is low-priority.
     DedicatedOf(Vec<u32>),
-    /// Up to so many are reserved or owned, and the others are rented in this tier when jobs need them.
+    /// Nodes of which up to the given number are reserved or owned. The others are rented in the given tier when jobs
+    /// need them.
     Beyond(Vec<u32>, Tier),
 }
 
-/// The pools whose nodes a search chooses.
+/// The pools whose number of nodes a search chooses, and the kind of those nodes.
 #[derive(Clone, Debug)]
 pub(super) struct Sizing<'a> {
     pub(super) base: &'a Scenario,
@@ -47,7 +49,8 @@ impl<'a> Sizing<'a> {
         Sizing { mix, ..self.clone() }
     }
 
-    /// The fewest nodes that a pool can do with, and as many as its jobs can use with any seed.
+    /// Returns the range of node counts to search for `self.pools[at]`: from the fewest that the pool can work with to
+    /// as many as its jobs can use with any seed.
     pub(super) fn range(&self, at: usize) -> (u32, u32) {
         let min = self.baseline.demands[self.pools[at]].min_nodes;
         let used = self.baseline.max_vms[self.pools[at]];
@@ -59,17 +62,18 @@ impl<'a> Sizing<'a> {
         }
     }
 
-    /// The most nodes of each pool.
+    /// Returns the upper end of the search range of each pool.
     pub(super) fn top(&self) -> Vec<u32> {
         (0..self.pools.len()).map(|at| self.range(at).1).collect()
     }
 
-    /// How far the neighbours of a pool with so many nodes are apart.
+    /// Returns the distance, in nodes, between neighbouring curve points for a pool with `nodes` nodes.
     pub(super) fn step(nodes: u32) -> i32 {
         (nodes as i32 / 12).max(1)
     }
 
-    /// So many more nodes in each pool, as far as its range goes.
+    /// Changes each pool's count in `nodes` by the result of `by` for that count, without moving it out of the pool's
+    /// range.
     pub(super) fn shift_nodes(&self, nodes: &[u32], by: impl Fn(u32) -> i32) -> Vec<u32> {
         let one = |(at, nodes): (usize, &u32)| {
             let (min, top) = self.range(at);
@@ -78,7 +82,7 @@ impl<'a> Sizing<'a> {
         nodes.iter().enumerate().map(one).collect()
     }
 
-    /// These nodes as the result of a search, with their neighbours.
+    /// Builds the search result for the node counts `nodes`, including its neighbours.
     pub(super) fn to_found(&self, nodes: Vec<u32>) -> Found {
         let moved = |by: &dyn Fn(u32) -> i32| {
             let moved = self.shift_nodes(&nodes, by);
@@ -96,7 +100,8 @@ impl<'a> Sizing<'a> {
         Found { pools, mix, scenario: self.scenario(&nodes), less: moved(&|_| -1), around, nodes }
     }
 
-    /// This neighbour of a result as a result of its own.
+    /// Builds the search result for `near`, a neighbour of the result `of`. Returns `None` if `near` is not one of its
+    /// neighbours.
     pub(super) fn neighbour(&self, of: &Found, near: &Scenario) -> Option<Found> {
         let sizing = Sizing { pools: of.pools.clone(), mix: of.mix.clone(), ..self.clone() };
         let moved =
@@ -104,7 +109,7 @@ impl<'a> Sizing<'a> {
         NEIGHBOURS.into_iter().map(moved).find(|found| found.scenario == *near)
     }
 
-    /// The scenario with this many nodes in each of the pools.
+    /// Builds the scenario in which each pool of the sizing has the number of nodes given in `nodes`.
     pub(super) fn scenario(&self, nodes: &[u32]) -> Scenario {
         let mut scenario = self.base.clone();
         let mut chosen = self.pools.clone();
@@ -130,8 +135,8 @@ impl<'a> Sizing<'a> {
         scenario
     }
 
-    /// Makes some nodes of a pool reserved or owned. Jobs that find none free go to a new pool with the others, whose number
-    /// is returned.
+    /// Makes `fixed` nodes of pool `number` reserved or owned. Jobs that find none of them free go to a new pool that
+    /// rents the remaining nodes in `tier`. Returns the index of the new pool, if one was added.
     fn divide(&self, scenario: &mut Scenario, number: usize, fixed: u32, tier: Tier) -> Option<usize> {
         let whole = scenario.pools[number].clone();
         let name = whole.name.clone();
@@ -171,7 +176,8 @@ impl<'a> Sizing<'a> {
         is_rented.then_some(scenario.pools.len() - 1)
     }
 
-    /// Only the machines of today are paid for already. The price of further ones is spread over all of the pool.
+    /// Prices the machines that were added to the paid pool `number`. Only today's machines are already paid for, so
+    /// the price of the added ones is spread over all nodes of the pool.
     fn price_added_machines(&self, scenario: &mut Scenario, number: usize) {
         let today = &self.base.pools[number];
         let pool = &mut scenario.pools[number];
@@ -207,7 +213,7 @@ impl<'a> Sizing<'a> {
     }
 }
 
-/// The quota of a region is never less than what its teams own.
+/// Raises each regional quota to at least the sum of its teams' quotas.
 pub(super) fn cover_teams(scenario: &mut Scenario) {
     let key = |quota: &PlannedQuota| (quota.region.clone(), quota.family.clone(), quota.tier);
     for at in 0..scenario.quotas.len() {
@@ -220,14 +226,14 @@ pub(super) fn cover_teams(scenario: &mut Scenario) {
     }
 }
 
-/// Nodes that are always there stay so: such a pool keeps a fixed number.
+/// Sets the maximum number of nodes of `pool`. A pool of fixed size stays fixed, so its minimum is set too.
 pub(super) fn set_nodes(pool: &mut PlannedPool, nodes: u32) {
     let is_fixed = pool.min_nodes == pool.max_nodes;
     pool.max_nodes = nodes;
     pool.min_nodes = if is_fixed { nodes } else { pool.min_nodes.min(nodes) };
 }
 
-/// This name, with a number if a pool has it already.
+/// Returns `name`, with a number appended if a pool of `scenario` already has that name.
 pub(super) fn free_name(scenario: &Scenario, name: String) -> String {
     let is_free = |name: &String| scenario.pools.iter().all(|pool| pool.name != *name);
     if is_free(&name) {
@@ -240,12 +246,13 @@ pub(super) fn counts(scenario: &Scenario, quota: &PlannedQuota, pool: &PlannedPo
     scenario.size(&pool.size).is_some_and(|size| quota.counts(pool, size))
 }
 
-/// The vCPU of a VM of this pool.
+/// Returns the number of vCPUs of one VM of `pool`, or 0 if its size is unknown.
 pub(super) fn vcpu(scenario: &Scenario, pool: &PlannedPool) -> u64 {
     scenario.size(&pool.size).map_or(0, |size| size.capacity.vcpu.into())
 }
 
-/// Whether low-priority VMs could stand in for those of this pool.
+/// Returns `true` if low-priority VMs could replace those of `pool`, that is, if its VMs are dedicated and not already
+/// paid for.
 pub(super) fn can_be_low_priority(pool: &PlannedPool) -> bool {
     pool.tier == Tier::Dedicated && !pool.is_paid
 }

@@ -9,22 +9,22 @@ use crate::scenario::Scenario;
 use crate::workload::{Workload, WorkloadJob};
 use tidegate_sim_base::Micros;
 
-/// The jobs of a pool, or of all pools; and of these the jobs of a team, or of all teams. Both are numbers.
+/// A group of jobs, as a pool index and a team index. `None` stands for all pools or for all teams.
 pub(super) type Group = (Option<usize>, Option<usize>);
 
-/// The workload of a question, as far as simulations do not change it.
+/// The workload of a question, with the facts about it that are the same in every simulation.
 #[derive(Clone, Debug)]
 pub(super) struct Subject<'a> {
     pub(super) workload: &'a Workload,
-    /// The pool that each job goes to at first.
+    /// The index of the pool to which each job is first submitted.
     pub(super) homes: Vec<usize>,
-    /// Why a job can never start, whatever is bought.
+    /// For each job, the reason why it can never start whatever is bought, or `None` if it can start.
     pub(super) never: Vec<Option<Misfit>>,
     /// The teams that the question names.
     pub(super) teams: Vec<String>,
     /// The scenario without limits. Machines that are paid for stay as they are, unless there are no others.
     pub(super) free: Scenario,
-    /// The length of the window that costs are spread over.
+    /// The length of the cost window, in weeks.
     pub(super) weeks: f64,
     pub(super) window: CostWindow,
 }
@@ -54,29 +54,30 @@ impl<'a> Subject<'a> {
         self.never[number].is_none()
     }
 
-    /// Whether no figure counts this job.
+    /// Returns `true` if job `number` is left out of all figures, because it can never start or belongs to the warm-up.
     pub(super) fn leaves_out(&self, number: usize) -> bool {
         !self.can_start(number) || self.workload.jobs[number].submitted < Micros::millis(self.free.warm_up.0)
     }
 
-    /// How long a job runs in a simulation.
+    /// Returns the run time of job `number` in a simulation.
     pub(super) fn runs(&self, number: usize) -> Micros {
         let job = &self.workload.jobs[number];
         if self.free.stops_at_requested { job.runs_within_limit() } else { job.runs }
     }
 
-    /// What a job takes of the nodes of its pool.
+    /// Returns the demand of job `number`, in millionths of a node of its pool.
     pub(super) fn part(&self, number: usize) -> u64 {
         let size = self.free.size(&self.free.pools[self.homes[number]].size);
         size.map_or(0, |size| part(&self.workload.jobs[number], &size.capacity))
     }
 
-    /// The length of the window in seconds.
+    /// Returns the length of the cost window, in seconds.
     pub(super) fn seconds(&self) -> f64 {
         self.weeks * 7.0 * 86_400.0
     }
 
-    /// The number of the team that these jobs are of, if they are of one.
+    /// Returns the index in `teams` of the team that `jobs` selects, or `None` if `jobs` does not select one of these
+    /// teams.
     pub(super) fn team_number(&self, jobs: &JobsOf) -> Option<usize> {
         match jobs {
             JobsOf::Team(team) => self.teams.iter().position(|known| known == team),
@@ -91,7 +92,7 @@ impl<'a> Subject<'a> {
         }
     }
 
-    /// The groups whose figures count this job.
+    /// Returns the groups whose figures include job `number`.
     pub(super) fn groups(&self, number: usize) -> impl Iterator<Item = Group> + use<> {
         let home = Some(self.homes[number]);
         let of = self.workload.jobs[number].team.as_deref();
@@ -101,8 +102,8 @@ impl<'a> Subject<'a> {
     }
 }
 
-/// The pool that a job goes to if the pool has nodes enough: the first one that is open to it and has VMs that are large
-/// enough.
+/// Returns the index of the pool that `job` goes to if pools have enough nodes: the first pool that is open to the job
+/// and has large enough VMs.
 fn home(scenario: &Scenario, job: &WorkloadJob) -> usize {
     let mut open = open_pools(scenario, job).peekable();
     let first = open.peek().copied();

@@ -1,4 +1,4 @@
-//! What a question demands of waits and costs.
+//! The targets that a question sets for waits and costs.
 
 use std::fmt;
 
@@ -9,14 +9,15 @@ use tidegate_scheduler::forecast::money;
 use super::duration;
 use tidegate_sim_base::Micros;
 
-/// A limit that a scenario must keep.
+/// A limit that a scenario must meet, and the jobs to which it applies.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub struct Target {
     pub limit: TargetLimit,
     pub jobs: JobsOf,
 }
 
-/// Waits and delays are judged for the jobs of each pool by themselves, so that no pool pays for another.
+/// The quantity that a target limits. Waits and delays are judged separately for the jobs of each pool, so that no pool
+/// makes up for another.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub enum TargetLimit {
     /// Jobs start within this time.
@@ -24,11 +25,11 @@ pub enum TargetLimit {
     /// Jobs end at most this much later than on a free cluster: besides the first wait, this counts waits after evictions
     /// and work that is done again.
     Delay { statistic: Statistic, below: Micros },
-    /// What the jobs of a period cost, in millionths of a dollar.
+    /// The jobs of one period `per` cost less than `below`, in millionths of a dollar.
     Cost { below: u64, per: Period },
 }
 
-/// The jobs that a target is about.
+/// The jobs to which a target applies.
 #[derive(Clone, Debug, Default, PartialEq, Eq)]
 pub enum JobsOf {
     #[default]
@@ -37,7 +38,7 @@ pub enum JobsOf {
     Pool(String),
 }
 
-/// One number for many jobs.
+/// A statistic that summarises the times of many jobs.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub enum Statistic {
     Mean,
@@ -53,7 +54,8 @@ impl Target {
         matches!(self.limit, TargetLimit::Cost { .. })
     }
 
-    /// Whether jobs that wait at least so long miss the target. Waits say nothing about a cost.
+    /// Returns `true` if jobs that wait at least as long as `waits` miss the target. Always returns `false` for a cost
+    /// target.
     pub(super) fn is_missed_by(&self, waits: impl Iterator<Item = Micros>) -> bool {
         let (TargetLimit::Wait { statistic, below } | TargetLimit::Delay { statistic, below }) = self.limit
         else {
@@ -80,7 +82,7 @@ impl Target {
 }
 
 impl Statistic {
-    /// What each is called. Its first name is the one that is written.
+    /// The accepted names of each statistic. The first name of a statistic is used for output.
     pub(super) const ALL: [(Statistic, &str); 11] = [
         (Statistic::Mean, "mean"),
         (Statistic::P50, "p50"),

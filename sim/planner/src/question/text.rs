@@ -1,4 +1,4 @@
-//! Writes an answer as a terminal shows it.
+//! Formats an answer for a terminal.
 
 use std::fmt;
 
@@ -10,13 +10,13 @@ use super::commands::ScenarioChange;
 use crate::scenario::{PlannedPool, PlannedQuota};
 use crate::summary::{Unit, text::band};
 
-/// If more pools have changed, their nodes are told without their names.
+/// The maximum number of changed pools that are described by name. If more have changed, only their nodes are listed.
 pub(super) const MAX_POOLS: usize = 4;
 
-/// If the costs of seeds differ by this factor, those of rows cannot simply be compared.
+/// The ratio between the costs of seeds above which the costs in different table rows cannot be compared directly.
 const UNEVEN: f64 = 1.1;
 
-/// What these pools have, and the quotas that differ from those of today.
+/// Describes the nodes of `pools`, and the quotas that differ from today's.
 pub(super) fn describe(change: &ScenarioChange<'_>, pools: &[&PlannedPool], with_sizes: bool) -> String {
     let nodes = |nodes: u32, tier| {
         let tier = if tier == Tier::LowPriority { "low-priority " } else { "" };
@@ -44,7 +44,7 @@ pub(super) fn describe(change: &ScenarioChange<'_>, pools: &[&PlannedPool], with
     parts.join(", ")
 }
 
-/// The limit of a quota, and how much of it is nominal.
+/// Formats the limit of `quota`, including how much of it is nominal.
 pub(super) fn format_quota(quota: &PlannedQuota) -> String {
     let family = quota.family.as_deref().unwrap_or("all families");
     let team = quota.team.as_ref().map_or(String::new(), |team| format!(" for team {team}"));
@@ -57,22 +57,23 @@ pub(super) fn format_quota(quota: &PlannedQuota) -> String {
     format!("{} {tier}vCPU of {family}{team}{parts}", quota.limit())
 }
 
-/// With several pools, this ends the heading of a time that a target limits, which is judged pool by pool.
+/// The suffix for the heading of a time that a target limits, if there are several pools. Such a time is judged pool by
+/// pool.
 const OF_SLOWEST: &str = ", slowest pool";
 
-/// The name of the time that the curve shows.
+/// Returns the name of the time that the curve shows.
 pub(super) fn name_of_wait(best: &Choice) -> String {
     let name = super::headline::wait(best).0;
     let is_of_slowest = best.scenario.pools.len() > 1 && !best.figures.asked.is_empty();
     heading(name, if is_of_slowest { OF_SLOWEST } else { "" })
 }
 
-/// The name of a time, and whose it is unless the name says so.
+/// Returns `name` followed by the suffix `whose`, unless `name` already names a pool.
 fn heading(name: &str, whose: &str) -> String {
     if name.contains(" for pool ") { name.to_owned() } else { format!("{name}{whose}") }
 }
 
-/// Rows of equal length as aligned lines.
+/// Formats `rows`, which must all have the same length, as lines with aligned columns.
 pub(super) fn columns(rows: &[Vec<String>]) -> String {
     let width = |column: usize| rows.iter().map(|row| row[column].chars().count()).max().unwrap_or(0);
     let line = |row: &Vec<String>| {
@@ -83,7 +84,8 @@ pub(super) fn columns(rows: &[Vec<String>]) -> String {
 }
 
 impl Answer {
-    /// The headings of the table, and a row for each choice; nothing without a choice. The times that were asked for come first.
+    /// Returns the headings of the answer's table, followed by a row for each choice. The times that the question asked
+    /// for come first. The result is empty if there is no choice.
     pub fn table(&self) -> Vec<Vec<String>> {
         let first = if self.question.is_about_a_change() { "with it" } else { "best" };
         let named = [(first, &self.best), ("one less", &self.one_less), ("today", &self.today)];
@@ -131,7 +133,7 @@ impl Answer {
         [headings].into_iter().chain(choices.iter().map(row)).collect()
     }
 
-    /// What stands below the table, as sentences.
+    /// Returns the sentences that are shown below the table.
     pub fn remarks(&self) -> Vec<String> {
         let mut remarks = Vec::new();
         if let Some(best) = &self.best {

@@ -1,4 +1,5 @@
-//! Charts as SVG. Only their shapes are in it: labels are text of the page, which stays readable on a narrow screen.
+//! Renders charts as SVG. The SVG holds only the shapes: labels are ordinary text of the page, which stays readable on
+//! a narrow screen.
 
 use std::fmt::Write;
 
@@ -8,14 +9,14 @@ use time::OffsetDateTime;
 use super::text::{number, span};
 use crate::study::PoolSupply;
 
-/// The most points of a line: more cannot be told apart.
+/// The maximum number of points in a line. More could not be told apart.
 const POINTS: usize = 240;
 const WIDTH: f64 = 1000.0;
 const HEIGHT: f64 = 200.0;
-/// Demand beyond so many times the limit is cut, since everything else would be flat.
+/// The multiple of the node limit at which demand is clipped, since everything else would otherwise look flat.
 const MAX_TIMES: f64 = 3.0;
 
-/// Demand of a pool over time, with its nodes and its limit.
+/// Renders a chart of a pool's demand over time, with its nodes and its limit.
 pub(super) fn supply(supply: &PoolSupply, begins: Option<WallMicros>) -> String {
     let demand: Vec<f64> =
         supply.running.iter().zip(&supply.waiting).map(|(one, other)| one + other).collect();
@@ -59,7 +60,8 @@ pub(super) fn supply(supply: &PoolSupply, begins: Option<WallMicros>) -> String 
     )
 }
 
-/// A bar whose parts have the classes `part0`, `part1` and so on. `whole` is the value of the full width.
+/// Renders a stacked bar whose parts have the CSS classes `part0`, `part1` and so on. `whole` is the value of the full
+/// width.
 pub(super) fn bar(parts: &[f64], whole: f64) -> String {
     let mut svg = String::from(
         r#"<svg class="bar" viewBox="0 0 1000 10" preserveAspectRatio="none" aria-hidden="true">"#,
@@ -75,7 +77,7 @@ pub(super) fn bar(parts: &[f64], whole: f64) -> String {
     svg + "</svg>"
 }
 
-/// Averages neighbours until few enough points are left.
+/// Averages neighbouring `values` so that at most `POINTS` points are left.
 fn shorten(values: &[f64]) -> Vec<f64> {
     let each = values.len().div_ceil(POINTS).max(1);
     values.chunks(each).map(|chunk| chunk.iter().sum::<f64>() / chunk.len() as f64).collect()
@@ -103,7 +105,7 @@ fn line(values: &[f64], top: f64) -> String {
     if path.is_empty() { "M0 0".to_owned() } else { path }
 }
 
-/// The next number that reads well on an axis.
+/// Rounds `value` up to the next number that reads well on an axis.
 fn round_up(value: f64) -> f64 {
     let mut step = 1.0;
     loop {
@@ -116,7 +118,8 @@ fn round_up(value: f64) -> f64 {
     }
 }
 
-/// The date of a moment, or the time since the first job if there is no date.
+/// Formats an axis label for the moment `seconds` after `begins`: a date or time of day, or the time since the first
+/// job if `begins` is `None`. `length` is the length of the axis in seconds.
 fn moment(begins: Option<WallMicros>, seconds: f64, length: f64) -> String {
     let is_long = length >= 2.0 * 86_400.0;
     let date = begins.and_then(|begins| {

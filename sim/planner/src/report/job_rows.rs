@@ -1,4 +1,4 @@
-//! What became of each job, as rows for spreadsheets: how long it waited, and for what.
+//! Writes the outcome of each job as CSV rows: how long the job waited, and for what.
 
 use std::io::{self, Write};
 
@@ -11,7 +11,7 @@ use crate::study::Case;
 use crate::workload::Workload;
 use tidegate_sim_base::Micros;
 
-/// The first line. The columns `wait_for_...` follow [`Limit::ALL`], and add up to `wait_seconds`.
+/// The CSV header line. The columns `wait_for_...` follow [`Limit::ALL`], and add up to `wait_seconds`.
 pub const JOB_COLUMNS: &str = "plan,seed,job,team,pool,state,submitted_at,submitted_seconds,started_seconds,ended_seconds,\
     wait_seconds,reason,wait_for_quota,wait_for_capacity,wait_for_stock,wait_for_boot,wait_for_gang,wait_for_others,\
     overtaken_seconds,stops,lost_seconds,is_judged,yields,moves";

@@ -1,4 +1,4 @@
-//! A report as one HTML file that needs no network.
+//! Renders a report as a single HTML file that needs no network.
 
 use std::fmt::Write;
 use tidegate_scheduler::sorting::CompactSort;
@@ -15,12 +15,13 @@ mod costs;
 mod curve;
 mod verdicts;
 
-/// The page shows so many teams or users; JSON and CSV have all.
+/// The maximum number of teams or users on the page. JSON and CSV contain all of them.
 const MAX_TEAMS: usize = 20;
 
 const STYLE: &str = include_str!("page/style.css");
 
-/// The report as an HTML document. It begins with one sentence, what a reader must be warned of, and what binds.
+/// Renders `report` as an HTML document. The document begins with a one-sentence summary, the warnings, and the limits
+/// that cause waits.
 pub fn page(report: &PlanReport) -> String {
     let title = escape(&report.title);
     let mut page = format!(
@@ -53,12 +54,13 @@ pub fn page(report: &PlanReport) -> String {
     page + "</main></body></html>\n"
 }
 
-/// Text that cannot be taken for markup.
+/// Escapes `text` so that it cannot be taken for HTML markup.
 pub(super) fn escape(text: &str) -> String {
     text.replace('&', "&amp;").replace('<', "&lt;").replace('>', "&gt;").replace('"', "&quot;")
 }
 
-/// A table whose rows become cards on a narrow screen, where each cell repeats its heading. Cells are markup.
+/// Renders a table whose rows become cards on a narrow screen, where each cell repeats its heading. Cells are HTML and
+/// are not escaped.
 fn table(headings: &[String], rows: impl IntoIterator<Item = Vec<String>>) -> String {
     let names: String = headings.iter().map(|name| format!("<th>{name}</th>")).collect();
     let mut text = format!("<div class=\"wide\"><table><thead><tr>{names}</tr></thead><tbody>\n");
@@ -97,8 +99,8 @@ fn render_back_test(test: &BackTest) -> String {
     )
 }
 
-/// A figure, and how it differs from that of the first plan. That is the difference of the two numbers on the page: the middle
-/// of the seeds' differences would not add up with them.
+/// Renders a table cell with a figure and its difference from the first plan. The difference shown is that of the two
+/// numbers on the page, because the median of the per-seed differences would not add up with them.
 fn cell(
     report: &PlanReport,
     figure: Figure,
@@ -117,7 +119,7 @@ fn cell(
     with_range(figure, found) + &change.unwrap_or_default()
 }
 
-/// The middle of a band, with its range below.
+/// Renders the median of a band, with its range below.
 fn with_range(figure: Figure, found: &SeedBand) -> String {
     let text = band(figure.unit(), found);
     match text.split_once(" (") {
@@ -190,7 +192,8 @@ fn steps(report: &PlanReport) -> String {
     )
 }
 
-/// The long waits of the first plan, which a mean hides: of all jobs, and of each pool and team if there are several.
+/// Renders the long waits of the first plan, which a mean hides: for all jobs, and for each pool and team if there are
+/// several.
 fn waits(report: &PlanReport) -> String {
     let Some(plan) = report.plans.first() else { return String::new() };
     let row = |part: &super::GroupPart| {

@@ -19,25 +19,25 @@ use tidegate_sim_base::Micros;
 /// The jobs that were simulated.
 #[derive(Clone, Debug, Serialize)]
 pub struct JobsPart {
-    /// The file or the cluster that they come from.
+    /// The file or the cluster that the jobs come from.
     pub source: String,
     pub jobs: usize,
-    /// The first submission; absent if the jobs have no dates.
+    /// The date of the first submission, or `None` if the jobs have no dates.
     #[serde(skip_serializing_if = "Option::is_none")]
     pub from: Option<String>,
     #[serde(skip_serializing_if = "Option::is_none")]
     pub until: Option<String>,
-    /// The time from the first submission to the last.
+    /// The time from the first submission to the last, in days.
     pub days: f64,
     pub rows: u64,
     pub rows_used: u64,
     pub rows_repaired: Vec<ReasonPart>,
     pub rows_left_out: Vec<ReasonPart>,
-    /// So many rows were left out that the others may not stand for all.
+    /// Whether so many rows were left out that the remaining ones may not be representative.
     pub is_doubtful: bool,
-    /// The rows that were left out although they stand for jobs, unlike steps and records of other events.
+    /// The number of rows that were left out although they describe jobs, unlike steps and records of other events.
     pub rows_lost: u64,
-    /// Absent for jobs that were drawn.
+    /// Details of how the trace was read, or `None` for generated jobs.
     #[serde(skip_serializing_if = "Option::is_none")]
     pub read: Option<super::ReadingPart>,
 }
@@ -47,11 +47,12 @@ pub struct JobsPart {
 pub struct ReasonPart {
     pub reason: String,
     pub rows: u64,
-    /// The numbers of the first lines.
+    /// The line numbers of the first affected rows.
     pub lines: Vec<u64>,
 }
 
-/// A moment of a workload in RFC 3339; `None` if the workload has no dates.
+/// Formats the workload time `at` as an RFC 3339 date, given the date at which the workload `begins`. Returns `None` if
+/// the workload has no dates.
 pub(super) fn date(begins: Option<WallMicros>, at: Micros) -> Option<String> {
     let seconds = i64::try_from(begins?.0.checked_add(at.0)? / 1_000_000).ok()?;
     OffsetDateTime::from_unix_timestamp(seconds).ok()?.format(&Rfc3339).ok()
@@ -92,21 +93,22 @@ impl ReasonPart {
 #[derive(Clone, Debug, Serialize)]
 pub struct PlanPart {
     pub name: String,
-    /// The scheduler that made the figures.
+    /// The name of the scheduler that produced the figures.
     pub played_by: String,
-    /// Whether that scheduler knew how long jobs would run, which none does in reality.
+    /// Whether the scheduler knew the true run times, which no real scheduler does.
     pub knows_the_future: bool,
-    /// The time that its costs and node hours are for. Absent for a reference policy.
+    /// The period that the plan's costs and node hours cover, or `None` for a reference policy.
     #[serde(skip_serializing_if = "Option::is_none")]
     pub window: Option<WindowPart>,
-    /// What the figures come to, in words. Absent for a reference policy.
+    /// A summary of the figures in words, or `None` for a reference policy.
     #[serde(skip_serializing_if = "Option::is_none")]
     pub verdict: Option<PlanVerdict>,
     pub groups: Vec<GroupPart>,
     /// Nodes and demand over time, with the first seed.
     #[serde(skip_serializing_if = "Vec::is_empty")]
     pub supply: Vec<PoolSupply>,
-    /// The figures of all jobs with the seed whose cost is the middle one. The middles of parts would not add up.
+    /// The figures of all jobs in the seed with the median cost. One seed is used because the medians of the parts
+    /// would not add up.
     #[serde(skip)]
     middle_seed: BTreeMap<Figure, Measured<f64>>,
     #[serde(skip)]
@@ -124,7 +126,7 @@ pub struct GroupPart {
     #[serde(skip_serializing_if = "String::is_empty")]
     pub name: String,
     pub figures: BTreeMap<Figure, SeedBand>,
-    /// The difference from the first plan. Absent for figures that only one of them has.
+    /// The difference of each figure from the first plan. Figures that only one of the two plans has are left out.
     #[serde(skip_serializing_if = "BTreeMap::is_empty")]
     pub changes: BTreeMap<Figure, FigureChange>,
     #[serde(skip)]
@@ -132,7 +134,8 @@ pub struct GroupPart {
 }
 
 impl PlanPart {
-    /// `base` is the plan to compare with, unless this is the first one.
+    /// Builds the report part for `case` from its simulations. `base` is the plan to compare with, or `None` if this is
+    /// the first plan.
     pub fn of(
         case: &Case,
         simulated: &Simulated,
@@ -180,7 +183,7 @@ impl PlanPart {
         }
     }
 
-    /// The name for headings, which says so if a reference policy made the figures.
+    /// Returns the plan's name for headings, followed by the name of the reference policy if one produced the figures.
     pub fn title(&self) -> String {
         match &self.reference {
             Some(policy) => format!("{}, by {policy}", self.name),
@@ -188,12 +191,13 @@ impl PlanPart {
         }
     }
 
-    /// The cost of a week by reason; `None` if it is unknown. The parts add up to the middle of the seeds.
+    /// Returns the weekly cost by reason, or `None` if it is unknown. The parts add up to the median cost over the
+    /// seeds.
     pub fn weekly_costs(&self) -> Option<Vec<f64>> {
         self.weekly(&Figure::COSTS_BY_REASON)
     }
 
-    /// The node hours behind those costs.
+    /// Returns the weekly node hours by reason, in the order of `weekly_costs`, or `None` if they are unknown.
     pub fn weekly_hours(&self) -> Option<Vec<f64>> {
         self.weekly(&Figure::HOURS_BY_REASON)
     }
@@ -206,21 +210,21 @@ impl PlanPart {
         figures.iter().map(|figure| Some(of(figure)? / weeks)).collect()
     }
 
-    /// The middle of each figure over all jobs; `None` if the plan lacks one.
+    /// Returns the median of each of `figures` for all jobs, or `None` if the plan does not have one of them.
     pub fn middles(&self, figures: &[Figure]) -> Option<Vec<f64>> {
         figures.iter().map(|figure| Some(self.figure(*figure)?.p50)).collect()
     }
 
-    /// The band of a figure over all jobs.
+    /// Returns the band of `figure` for all jobs, or `None` if the plan does not have that figure.
     pub fn figure(&self, figure: Figure) -> Option<&SeedBand> {
         self.groups.iter().find(|part| part.group == Group::All)?.figures.get(&figure)
     }
 }
 
-/// What a step of a quota or pool would change, against the first plan.
+/// The effect of raising or lowering a quota or pool by one step, compared with the first plan.
 #[derive(Clone, Debug, Serialize)]
 pub struct StepPart {
-    /// For example `+8 vCPU of standardDSv2Family`.
+    /// A description of the step, such as `+8 vCPU of standardDSv2Family`.
     pub step: String,
     /// The figures after the step.
     pub figures: BTreeMap<Figure, SeedBand>,

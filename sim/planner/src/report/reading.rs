@@ -1,4 +1,4 @@
-//! What was read from a trace, as sentences for the terminal and the page.
+//! Describes what was read from a trace, in sentences for the terminal and the page.
 
 use serde::Serialize;
 use tidegate_sim_base::Micros;
@@ -10,20 +10,22 @@ use crate::scenario::Scenario;
 use crate::workload::reading::{TraceReading, UsedColumn, WorkHours};
 use crate::workload::{Workload, WorkloadJob};
 
-/// JSON has all ignored columns; a sentence names this many.
+/// The maximum number of ignored columns that a sentence names. The JSON output lists all of them.
 const MAX_IGNORED: usize = 20;
 
-/// How the trace was understood, and how much of its work is simulated.
+/// How a trace was interpreted, and how much of its work is simulated.
 #[derive(Clone, Debug, Serialize)]
 pub struct ReadingPart {
     #[serde(flatten)]
     pub trace: TraceReading,
-    /// After repairs, and without jobs that can never start in the answer, or else the first plan, or come after its end.
+    /// The hours of work that are simulated, after repairs. This excludes jobs that can never start in the scenario of
+    /// the answer (or else of the first plan), and jobs that arrive after its end.
     pub hours_simulated: WorkHours,
 }
 
 impl ReadingPart {
-    /// `None` for jobs that were drawn. Without a scenario, all jobs count as simulated.
+    /// Describes how `workload` was read. Returns `None` for generated jobs. If `scenario` is `None`, all jobs count as
+    /// simulated.
     fn of(workload: &Workload, scenario: Option<&Scenario>) -> Option<ReadingPart> {
         if workload.reading.format.is_empty() {
             return None;
@@ -45,12 +47,12 @@ impl ReadingPart {
 }
 
 impl JobsPart {
-    /// Adds what was read. Only what this scenario can run counts as simulated.
+    /// Adds the details of how `workload` was read. Only the work that `scenario` can run counts as simulated.
     pub fn simulated_in(self, scenario: Option<&Scenario>, workload: &Workload) -> JobsPart {
         JobsPart { read: ReadingPart::of(workload, scenario), ..self }
     }
 
-    /// The jobs that had not ended when they were listed, if there are any.
+    /// Returns a sentence about the jobs that had not ended when the trace was taken, or `None` if there are none.
     pub fn backlog(&self) -> Option<String> {
         let backlog = self.read.as_ref()?.trace.backlog;
         let longest = span(backlog.longest_wait_seconds);
@@ -64,7 +66,7 @@ impl JobsPart {
         (!parts.is_empty()).then(|| format!("Backlog: when the jobs were listed, {}.", parts.join(", and ")))
     }
 
-    /// The format, the columns with their units, and the hours of work.
+    /// Returns lines that describe the trace's format, its columns with their units, and its hours of work.
     pub fn describe_reading(&self) -> Vec<String> {
         let Some(ReadingPart { trace, .. }) = &self.read else { return Vec::new() };
         let dates = self.from.as_ref().zip(self.until.as_ref());
@@ -88,7 +90,7 @@ impl JobsPart {
         lines
     }
 
-    /// A line for each resource with its hours in the trace and in the simulation, GPUs first.
+    /// Returns a line for each resource with its hours in the trace and in the simulation, GPUs first.
     pub fn hours(&self) -> Vec<String> {
         let Some(ReadingPart { trace, hours_simulated: simulated }) = &self.read else { return Vec::new() };
         let mut lines = Vec::new();
@@ -106,7 +108,7 @@ impl JobsPart {
         lines
     }
 
-    /// Each rule that has changed or left out rows, with the first lines.
+    /// Returns a line for each rule that has repaired or left out rows, with the first line numbers affected.
     pub fn rules(&self) -> Vec<String> {
         let rule = |done: &str, part: &ReasonPart| {
             if part.lines.is_empty() {
@@ -127,7 +129,7 @@ impl JobsPart {
     }
 }
 
-/// In the words of `--columns`, so that a reader sees how to change it.
+/// Formats a used column in the syntax of `--columns`, so that a reader sees how to change the mapping.
 fn column(UsedColumn { column, field, units }: &UsedColumn) -> String {
     let name = if column == field { column.clone() } else { format!("{field}={column}") };
     if units.is_empty() { name } else { format!("{name} ({})", units.join(", ")) }

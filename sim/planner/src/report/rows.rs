@@ -1,4 +1,4 @@
-//! A report as rows for spreadsheets: one for each figure of each plan.
+//! Formats a report as CSV, with one row for each figure of each plan.
 
 use super::PlanReport;
 
@@ -6,7 +6,7 @@ use super::PlanReport;
 const COLUMNS: [&str; 10] =
     ["plan", "played_by", "group", "name", "figure", "unit", "p5", "p50", "p95", "at_least"];
 
-/// The report as CSV, with a line for the names of the columns.
+/// Formats `report` as CSV, starting with a header line.
 pub fn rows(report: &PlanReport) -> String {
     let mut text = COLUMNS.join(",") + "\n";
     for plan in &report.plans {
@@ -32,12 +32,13 @@ pub fn rows(report: &PlanReport) -> String {
     text
 }
 
-/// The spelling of an enum in JSON, without its quotes.
+/// Returns the JSON spelling of an enum variant, without its quotes.
 fn variant_name(value: &impl serde::Serialize) -> String {
     serde_json::to_string(value).unwrap_or_default().trim_matches('"').to_owned()
 }
 
-/// A cell of text. Spreadsheets take one that begins with certain signs for a formula, unless an apostrophe comes first.
+/// Escapes `text` as a CSV cell. Text that starts with a character that spreadsheets take for a formula is prefixed
+/// with an apostrophe.
 pub fn cell(text: &str) -> String {
     let is_formula = text.starts_with(['\t', '\r']) || text.trim_start().starts_with(['=', '+', '-', '@']);
     let text = if is_formula { format!("'{text}") } else { text.to_owned() };

@@ -1,4 +1,5 @@
-//! What the figures of a plan come to, in sentences: what it is and costs, whether it keeps up, and which limit binds.
+//! Summarises a plan in sentences: its nodes and cost, whether it keeps up with the jobs, and which limit causes the
+//! waits.
 
 use serde::Serialize;
 use tidegate_scheduler::resources::Tier;
@@ -8,20 +9,21 @@ use crate::cluster::{CostWindow, Limit};
 use crate::scenario::{PlannedPool, PlannedQuota, Scenario};
 use crate::summary::{Bands, Figure, Group, Unit, rate};
 
-/// A plan with more kinds of nodes is described by their number.
+/// The maximum number of node kinds that are listed. A plan with more is described only by a count.
 const MAX_KINDS: usize = 3;
 
-/// A plan in a few sentences.
+/// A summary of a plan in a few sentences.
 #[derive(Clone, Debug, PartialEq, Eq, Serialize)]
 pub struct PlanVerdict {
-    /// The nodes, their cost, and the wait or the overload.
+    /// A sentence that gives the nodes, their cost, and the wait or the overload.
     pub sentence: String,
-    /// By how much the worst pool is overloaded. Absent if all keep up.
+    /// A description of how much the worst pool is overloaded, or `None` if all pools keep up.
     #[serde(skip_serializing_if = "Option::is_none")]
     pub overload: Option<String>,
-    /// What jobs wait for most, and what else would shorten that. Empty if they do not wait.
+    /// Sentences on what jobs mainly wait for, and what else would shorten that wait. Empty if jobs do not wait.
     pub binds: Vec<String>,
-    /// The nodes that such jobs need if they keep coming. Absent if their work fits into the window.
+    /// A description of the nodes that the jobs need if they keep arriving at this rate, or `None` if their work fits
+    /// into the cost window.
     #[serde(skip_serializing_if = "Option::is_none")]
     pub nodes_needed: Option<String>,
 }
@@ -56,7 +58,7 @@ impl<'a> JudgedPlan<'a> {
         figures.and_then(|figures| figures.get(&figure)).map_or(0.0, |band| band.p50)
     }
 
-    /// The pool with the most of something, if any has some.
+    /// Returns the pool for which `of` is largest, or `None` if it is positive for no pool.
     fn worst(&self, of: impl Fn(&PlannedPool) -> f64) -> Option<&'a PlannedPool> {
         let pools = self.scenario.pools.iter().rev().filter(|pool| of(pool) > 0.0);
         pools.max_by(|one, other| of(one).total_cmp(&of(other)))
@@ -172,7 +174,8 @@ impl<'a> JudgedPlan<'a> {
         Some(format!("In pool {}, {part} of the waiting is due to {what}.", pool.name))
     }
 
-    /// The narrowest quota of a pool that has no room for another node when its pools have their most.
+    /// Describes the lowest quota of `pool` that allows no further node when all the pools that it counts are at their
+    /// peak. Returns `None` if there is no such quota.
     fn full_quota(&self, pool: &PlannedPool) -> Option<String> {
         let vcpu = |quota: &PlannedQuota, pool: &PlannedPool| {
             let size = self.scenario.size(&pool.size).filter(|size| quota.counts(pool, size));

@@ -1,4 +1,4 @@
-//! The time that the costs of a report are for, as its reader sees it.
+//! Presents the cost window of a report to its reader.
 
 use serde::Serialize;
 use tidegate_scheduler::time::WallMicros;
@@ -8,17 +8,19 @@ use super::text::span;
 use crate::cluster::CostWindow;
 use tidegate_sim_base::Micros;
 
-/// `cost`, its parts and the node hours are those of the jobs of this window. `cost_per_week` is `cost` divided by `weeks`.
+/// The period that a report's costs cover. `cost`, its parts and the node hours are those of the jobs of this window.
+/// `cost_per_week` is `cost` divided by `weeks`.
 #[derive(Clone, Debug, PartialEq, Serialize)]
 pub struct WindowPart {
-    /// Absent if the jobs have no dates.
+    /// The date at which the window starts, or `None` if the jobs have no dates.
     #[serde(skip_serializing_if = "Option::is_none")]
     pub from: Option<String>,
-    /// Counted from the beginning of the workload.
+    /// The start of the window, in seconds since the beginning of the workload.
     pub from_seconds: f64,
     pub seconds: f64,
     pub weeks: f64,
-    /// Jobs that came long before or after all others. They are paid for, and do not lengthen the window.
+    /// The number of jobs that arrived long before or after all others. They are paid for, but do not lengthen the
+    /// window.
     pub stray_jobs: usize,
 }
 
@@ -33,7 +35,7 @@ impl WindowPart {
         }
     }
 
-    /// What a cost a week means, as sentences.
+    /// Returns sentences that explain what the weekly cost means.
     pub fn describe(&self) -> String {
         let from = match &self.from {
             Some(date) => date.replace('T', " ").replace('Z', " UTC"),

@@ -8,25 +8,25 @@ use tidegate_scheduler::time::Millis;
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
 #[serde(deny_unknown_fields)]
 pub struct ScenarioBooking {
-    /// Required, and unlike the names of other bookings.
+    /// The booking's name, which must be unique. Required.
     pub name: String,
     /// The name of a pool that lists its machines. Required.
     pub pool: String,
     pub holder: BookingHolder,
     pub resources: ScenarioResources,
-    /// When it begins, counted from the beginning of the workload.
+    /// The start of the booking, relative to the beginning of the workload.
     pub from: Millis,
     pub lasts: Millis,
-    /// The time from one beginning to the next; when absent, it does not recur.
+    /// The time from one start of the booking to the next. If `None`, the booking does not recur.
     #[serde(default)]
     pub every: Option<Millis>,
-    /// If this is given, the maintenance is not booked. Its machines are drained at this moment instead, with its beginning as
-    /// the deadline, and are resumed at its end.
+    /// If set, the maintenance is not booked. Instead, its machines are drained at this time, with `from` as the
+    /// deadline, and are resumed when the maintenance ends.
     #[serde(default)]
     pub drain_at: Option<Millis>,
 }
 
-/// What a booking holds of its pool.
+/// The resources of a pool that a booking holds.
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
 #[serde(rename_all = "snake_case")]
 pub enum ScenarioResources {

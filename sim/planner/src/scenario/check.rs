@@ -1,4 +1,4 @@
-//! Refuses scenarios that are inconsistent or absurd, and names the field.
+//! Validates scenarios. An inconsistent or absurd scenario is refused with an error that names the field.
 
 use std::collections::BTreeSet;
 
@@ -13,18 +13,18 @@ use super::{PlannedPool, PricedSize, Scenario};
 
 mod machines;
 
-/// No time in a scenario is longer: ten years.
+/// The maximum duration in a scenario: ten years.
 const LONGEST: Millis = Millis::seconds(10 * 366 * 24 * 3600);
-/// No mean time between events is shorter: a simulation would be busy with nothing else.
+/// The minimum mean time between random events. With less, a simulation would be busy with nothing else.
 const SHORTEST: Millis = Millis::seconds(1);
-/// Coarser simulations would say nothing about waits.
+/// The coarsest allowed resolution. With a coarser one, simulated waits would be meaningless.
 const COARSEST: Millis = Millis::seconds(60);
 const MAX_POOLS: usize = 1000;
 const MAX_SEEDS: u32 = 10_000;
-/// A million dollars an hour.
+/// The maximum price, in millionths of a dollar per hour: a million dollars an hour.
 const MAX_PRICE: u64 = 1_000_000_000_000;
 
-/// What is wrong in a scenario.
+/// The error returned when a field of a scenario is invalid.
 #[derive(Clone, Debug, PartialEq, Eq, Error)]
 #[error("{field}: {reason}")]
 pub struct ScenarioError {
@@ -40,7 +40,7 @@ pub(super) fn refuse<T>(field: impl Into<String>, reason: impl Into<String>) -> 
     Err(ScenarioError { field: field.into(), reason: reason.into() })
 }
 
-/// Whether a duration may stand in this field.
+/// Checks that `span`, the value of `field`, is at most `LONGEST` or is `Millis::NEVER`.
 fn time(field: String, span: Millis) -> Checked {
     if span > LONGEST && span != Millis::NEVER {
         refuse(field, "is longer than ten years; is it in milliseconds?")

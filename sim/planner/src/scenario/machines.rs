@@ -8,16 +8,16 @@ use tidegate_scheduler::resources::Resources;
 
 use super::{PlannedPool, PricedSize, Scenario};
 
-/// One machine that is always there.
+/// One machine that always exists in its pool.
 #[derive(Clone, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
 #[serde(default, deny_unknown_fields)]
 pub struct PlannedMachine {
-    /// The name by which a booking refers to it; none when absent.
+    /// The name by which a booking refers to the machine, if it has one.
     #[serde(skip_serializing_if = "Option::is_none")]
     pub name: Option<String>,
     /// The name of one of the scenario's sizes. Required.
     pub size: String,
-    /// Its GPUs by device number. When absent, all are of the model of its size.
+    /// The machine's GPUs, by device number. If empty, all GPUs are of the model of the machine's size.
     #[serde(skip_serializing_if = "Vec::is_empty")]
     pub gpus: Vec<PlannedGpu>,
 }
@@ -28,17 +28,17 @@ pub struct PlannedMachine {
 pub struct PlannedGpu {
     /// The model, or an empty string if it is unknown.
     pub model: String,
-    /// The GPU's memory, or 0 if only the model tells it.
+    /// The GPU's memory in MiB, or 0 if it is known only from the model.
     pub memory_mib: u64,
 }
 
 impl PlannedMachine {
-    /// Creates a machine without a name, whose size describes its GPUs.
+    /// Creates a machine without a name, whose GPUs are given by `size`.
     pub fn of_size(size: impl Into<String>) -> PlannedMachine {
         PlannedMachine { size: size.into(), ..PlannedMachine::default() }
     }
 
-    /// Lists its GPUs. `size` is the size that it names.
+    /// Returns the machine's GPUs. `size` must be the size that the machine names.
     pub fn list_gpus(&self, size: &PricedSize) -> Vec<PlannedGpu> {
         if !self.gpus.is_empty() {
             return self.gpus.clone();
@@ -59,7 +59,7 @@ impl PlannedGpu {
 }
 
 impl PlannedPool {
-    /// Returns whether the pool lists its machines, in place of having equal nodes.
+    /// Returns whether the pool lists its machines individually, instead of having identical nodes.
     pub fn has_machines(&self) -> bool {
         !self.machines.is_empty()
     }
@@ -89,7 +89,7 @@ impl Scenario {
         machines.filter_map(|machine| self.size(&machine.size).map(|size| (machine, size))).collect()
     }
 
-    /// Lists the sizes of a pool's nodes, each with the most nodes that have it.
+    /// Returns the sizes of `pool`'s nodes, each with the maximum number of nodes of that size.
     pub fn list_sizes(&self, pool: &PlannedPool) -> Vec<(&PricedSize, u32)> {
         let counts = pool.count_sizes().into_iter();
         counts.filter_map(|(size, count)| Some((self.size(size)?, count))).collect()
@@ -103,8 +103,8 @@ impl Scenario {
         machines.filter_map(|machine| Some(machine.list_gpus(self.size(&machine.size)?))).flatten().collect()
     }
 
-    /// Adds a size unless the scenario has it, and returns its name. If that name is taken by a size with other amounts, the
-    /// vCPU and the memory become part of it.
+    /// Adds `size` unless the scenario already has it, and returns its name. If the name is taken by a size with a
+    /// different capacity, the vCPUs and the memory are appended to the name.
     pub fn add_size(&mut self, mut size: PricedSize) -> String {
         if self.size(&size.name).is_some_and(|known| known.capacity != size.capacity) {
             size.name = format!("{}:{}:{}Mi", size.name, size.capacity.vcpu, size.capacity.memory_mib);
@@ -116,7 +116,7 @@ impl Scenario {
         name
     }
 
-    /// Makes the pool with this number one of exactly these machines. Their sizes must be in the scenario.
+    /// Makes pool `number` consist of exactly `machines`. The machines' sizes must be in the scenario.
     pub fn set_machines(&mut self, number: usize, machines: Vec<PlannedMachine>) {
         let rank = |size: &&PricedSize| {
             let Resources { vcpu, memory_mib, gpu_milli } = size.capacity;

@@ -1,10 +1,10 @@
-//! What a provider does with its VMs: how long they boot, when there are none, and when they are taken away.
+//! The behaviour of a provider: how long its VMs take to boot, when it is out of stock, and when it evicts VMs.
 
 use serde::{Deserialize, Serialize};
 use tidegate_scheduler::time::Millis;
 
-/// How long something takes, as a spread: times from the shortest to the longest, at equal steps of probability. One time
-/// is always taken; three are the shortest, the median and the longest.
+/// A distribution of durations, given as quantiles from the shortest to the longest at equal steps of probability. A
+/// single value is a constant; three values are the minimum, the median and the maximum.
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
 #[serde(transparent)]
 pub struct Spread(pub Vec<Millis>);
@@ -15,63 +15,66 @@ impl Default for Spread {
     }
 }
 
-/// Times in which the provider has no VM of a pool's size. Both times vary at random, exponentially.
+/// Periods in which the provider has no VM of a pool's size. Their lengths and the gaps between them are exponentially
+/// distributed.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, Serialize, Deserialize)]
 #[serde(deny_unknown_fields)]
 pub struct StockOuts {
-    /// The mean time from the end of one to the beginning of the next. Required.
+    /// The mean time from the end of one stock-out to the start of the next. Required.
     pub every: Millis,
-    /// The mean time that one lasts. Required.
+    /// The mean length of a stock-out. Required.
     pub lasts: Millis,
 }
 
-/// A reason why a provider takes VMs away.
+/// A model of how a provider evicts VMs.
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
 #[serde(rename_all = "snake_case", deny_unknown_fields)]
 pub enum Evictions {
-    /// Each VM by itself, at any age alike.
+    /// Each VM is evicted independently, at a rate that does not depend on its age.
     Exponential {
-        /// The mean time until a VM is evicted, counted from when it is ready. A rate of 0.1 per VM and hour is ten hours.
+        /// The mean time from when a VM is ready until it is evicted. A rate of 0.1 evictions per VM and hour
+        /// corresponds to ten hours.
         mean: Millis,
     },
-    /// Each VM by itself, at a rate that changes with its age.
+    /// Each VM is evicted independently, at a rate that changes with its age.
     Piecewise {
-        /// By age, the youngest first. The first one begins at 0.
+        /// The phases in order of increasing age. The first one begins at 0.
         phases: Vec<HazardPhase>,
     },
-    /// Many VMs at once.
+    /// Shocks evict many VMs at once.
     Shocks {
-        /// Pools that name the same shocks are hit at the same moments.
+        /// The name of the shocks. Pools that use the same name are hit at the same moments.
         name: String,
-        /// The mean time from one shock to the next, which varies exponentially.
+        /// The mean of the exponentially distributed time between two shocks.
         every: Millis,
-        /// How many of the VMs one shock takes, in percent.
+        /// The percentage of the VMs that one shock evicts.
         percent: u32,
     },
-    /// As in a record of how many VMs a provider had for one customer. There is no stock beyond that number either.
+    /// VMs are evicted according to a trace of how many VMs a provider had for one customer. The provider also has no
+    /// stock beyond that number.
     Trace {
-        /// The number of VMs from each moment on, the earliest first. The first one begins at 0.
+        /// The number of available VMs from each moment on, the earliest first. The first step begins at 0.
         steps: Vec<TraceStep>,
-        /// The length of the record, after which it begins again.
+        /// The length of the trace, after which it repeats.
         length: Millis,
-        /// For how many VMs each VM of the record stands.
+        /// The factor by which the trace's VM counts are multiplied.
         times: u32,
-        /// Where in the record the simulation begins; when absent, each seed begins elsewhere.
+        /// The time in the trace at which the simulation starts. If `None`, each seed starts at a different time.
         #[serde(default)]
         begins: Option<Millis>,
     },
 }
 
-/// The rate of evictions from one age on.
+/// The eviction rate of VMs from the age `from` on.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, Serialize, Deserialize)]
 #[serde(deny_unknown_fields)]
 pub struct HazardPhase {
     pub from: Millis,
-    /// The mean time until an eviction, if the rate stayed as it is in this phase; none happen when absent.
+    /// The mean time until an eviction if this phase's rate stayed constant. If `None`, no VM is evicted in this phase.
     pub mean: Option<Millis>,
 }
 
-/// How many VMs a provider had from one moment on.
+/// The number of VMs that a provider had available from the time `from` on.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, Serialize, Deserialize)]
 #[serde(deny_unknown_fields)]
 pub struct TraceStep {

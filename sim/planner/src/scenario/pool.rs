@@ -17,31 +17,32 @@ use crate::workload::WorkloadJob;
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
 #[serde(deny_unknown_fields)]
 pub struct PricedSize {
-    /// Required, for example `Standard_NC24ads_A100_v4`.
+    /// The size's name, such as `Standard_NC24ads_A100_v4`. Required.
     pub name: String,
-    /// Quota is counted by family. Required.
+    /// The VM family, by which quota is counted. Required.
     pub family: String,
     /// vCPU, memory in MiB and thousandths of GPUs of a VM. Required.
     pub capacity: Resources,
-    /// The price of a dedicated VM; unknown when absent, and then costs that depend on it are unknown too.
+    /// The hourly price of a dedicated VM. If `None`, the price is unknown, and so are all costs that depend on it.
     #[serde(default)]
     pub dedicated: Option<u64>,
-    /// The price of a low-priority VM; unknown when absent.
+    /// The hourly price of a low-priority VM, or `None` if it is unknown.
     #[serde(default)]
     pub low_priority: Option<u64>,
-    /// Such as `H100-80GB`; unknown when absent.
+    /// The GPU model, such as `H100-80GB`, or `None` if it is unknown.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub gpu_model: Option<String>,
 }
 
 impl PricedSize {
-    /// How well its GPUs match a model.
+    /// Returns how well this size's GPUs match `model`. Returns `GpuMatch::Other` if either model is unknown.
     pub fn matches(&self, model: Option<&str>) -> GpuMatch {
         let both = model.zip(self.gpu_model.as_deref());
         both.map_or(GpuMatch::Other, |(wanted, offered)| gpu_model::compare(wanted, offered))
     }
 
-    /// `None` if it is too small for an instance of the job. A job only goes to the sizes that suit it best.
+    /// Returns how well this size's GPUs match those of `job`, or `None` if the size is too small for one instance of
+    /// the job. A job goes only to the sizes that match it best.
     pub fn suits(&self, job: &WorkloadJob) -> Option<GpuMatch> {
         self.capacity.fits(&job.needs).then(|| self.matches(job.gpu_model.as_deref()))
     }
@@ -51,65 +52,70 @@ impl PricedSize {
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
 #[serde(deny_unknown_fields)]
 pub struct PlannedPool {
-    /// Required, and unlike the names of other pools.
+    /// The pool's name, which must be unique. Required.
     pub name: String,
-    /// The name of one of the scenario's sizes. Required. With `machines` it is the largest, in which demand is measured.
+    /// The name of one of the scenario's sizes. Required. If the pool lists `machines`, this is the largest of their
+    /// sizes, and demand is measured in it.
     pub size: String,
-    /// The machines of a pool that is paid for, if they differ or are booked. The pool has the first `max_nodes` of them, and
-    /// any further nodes are of `size`. When absent, all nodes are equal.
+    /// The individual machines of a pool that is already paid for, if they differ or are booked. The pool has the first
+    /// `max_nodes` of them, and any further nodes are of `size`. If empty, all nodes are identical.
     #[serde(default, skip_serializing_if = "Vec::is_empty")]
     pub machines: Vec<PlannedMachine>,
-    /// Dedicated when absent.
+    /// The tier of the pool's VMs. Defaults to dedicated.
     #[serde(default = "dedicated")]
     pub tier: Tier,
-    /// Quota is counted by region; one region without a name when absent.
+    /// The region, by which quota is counted. Defaults to a single region with an empty name.
     #[serde(default)]
     pub region: String,
-    /// The team whose jobs use this pool, and whose quota its VMs count against; when absent, it is there for all.
+    /// The team whose jobs use this pool, and whose quota the pool's VMs count against. If `None`, the pool is shared
+    /// by all teams.
     #[serde(default)]
     pub team: Option<String>,
-    /// VMs that always exist, and are ready when the simulation begins; 0 when absent.
+    /// The number of VMs that always exist, and are ready when the simulation begins. Defaults to 0.
     #[serde(default)]
     pub min_nodes: u32,
-    /// The most VMs. Required.
+    /// The maximum number of VMs. Required.
     pub max_nodes: u32,
-    /// How long an idle VM is kept; two minutes when absent.
+    /// The time for which an idle VM is kept. Defaults to two minutes.
     #[serde(default = "two_minutes")]
     pub idle: Millis,
-    /// Whether the machines are paid for already: then they cost nothing more. False when absent.
+    /// Whether the machines are already paid for, so that they cost nothing more. Defaults to `false`.
     #[serde(default)]
     pub is_paid: bool,
-    /// The order in which jobs start; fair when absent.
+    /// The order in which jobs start. Defaults to the fair order.
     #[serde(default)]
     pub order: QueueOrder,
-    /// Backfill, preemption, headroom and fallback pools, as in production; EASY backfill alone when absent.
+    /// Backfill, preemption, headroom and fallback pools, as in production. Defaults to EASY backfill alone.
     #[serde(default)]
     pub policy: PoolPolicy,
-    /// The delay of its fallbacks, its defaults, limits and classes, and whether runs yield or move, as in production; none when absent.
+    /// The pool's fallback delay, its defaults, limits and classes, and whether runs yield or move, as in production.
+    /// Empty by default.
     #[serde(default, skip_serializing_if = "PoolOptions::is_empty")]
     pub options: PoolOptions,
-    /// The time from the request for a VM until jobs can start on it; one minute when absent.
+    /// The time from the request for a VM until jobs can start on it. Defaults to one minute.
     #[serde(default)]
     pub boot: Spread,
-    /// The time from the release of a VM until it is gone, for which it is paid; 5 seconds when absent.
+    /// The time from the release of a VM until it is gone, which is still billed. Defaults to 5 seconds.
     #[serde(default = "five_seconds")]
     pub release: Millis,
-    /// When the provider has no VM to give; always some when absent.
+    /// The periods in which the provider is out of stock. If `None`, VMs are always available.
     #[serde(default)]
     pub stock_outs: Option<StockOuts>,
-    /// Why the provider takes VMs away: a VM goes for the first of these reasons. None when absent.
+    /// The models by which the provider evicts VMs. A VM is evicted at the earliest time that any model gives. If
+    /// empty, no VM is evicted.
     #[serde(default)]
     pub evictions: Vec<Evictions>,
-    /// How long before its eviction a VM is told; 0 when absent, and then its jobs save nothing.
+    /// The notice that a VM gets before its eviction. Defaults to 0, in which case the VM's jobs save nothing.
     #[serde(default)]
     pub notice: Millis,
-    /// The mean time until a VM breaks, counted from when it is ready; never when absent.
+    /// The mean time from when a VM is ready until it fails. If `None`, VMs never fail.
     #[serde(default)]
     pub breaks_after: Option<Millis>,
-    /// What its nodes cost if they are reserved or owned, in place of the size's price; none when absent.
+    /// The price of the pool's nodes if they are reserved or owned, which replaces the price of the size. `None` by
+    /// default.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub commitment: Option<Commitment>,
-    /// Jobs that name this other pool can go here too; none when absent.
+    /// The name of another pool whose jobs may go to this pool too, if any.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub instead_of: Option<String>,
 }
@@ -119,7 +125,7 @@ pub struct PlannedPool {
 #[serde(deny_unknown_fields)]
 pub struct Commitment {
     pub kind: CommitmentKind,
-    /// For each node and hour, in millionths of a dollar; unknown when absent.
+    /// The price per node and hour, in millionths of a dollar, or `None` if it is unknown.
     pub hourly: Option<u64>,
 }
 
@@ -129,7 +135,7 @@ pub struct Commitment {
 pub enum CommitmentKind {
     /// VMs that are rented for a year or longer.
     Reserved,
-    /// Machines of one's own.
+    /// Machines that the operator owns.
     Owned,
 }
 
@@ -155,7 +161,7 @@ fn five_seconds() -> Millis {
 }
 
 impl PlannedPool {
-    /// A pool with the defaults.
+    /// Creates a pool with default settings.
     pub fn new(name: impl Into<String>, size: impl Into<String>, max_nodes: u32) -> PlannedPool {
         PlannedPool {
             name: name.into(),
@@ -187,7 +193,7 @@ impl PlannedPool {
         !self.options.rules.is_empty() || !self.options.classes.is_empty()
     }
 
-    /// What a VM of this pool costs an hour; `None` if that is unknown.
+    /// Returns the hourly price of one VM of this pool, in millionths of a dollar, or `None` if it is unknown.
     pub fn hourly_price(&self, size: &PricedSize) -> Option<u64> {
         if let Some(commitment) = self.commitment {
             return commitment.hourly;

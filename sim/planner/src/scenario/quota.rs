@@ -6,51 +6,52 @@ use tidegate_scheduler::resources::Tier;
 
 use super::{PlannedPool, PricedSize};
 
-/// The most vCPU of the VMs in a region, of all teams or of one. Quotas of several levels hold at once.
+/// A limit on the total vCPUs of the VMs in a region, for all teams or for one. Quotas at several levels apply at the
+/// same time.
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
 #[serde(deny_unknown_fields)]
 pub struct PlannedQuota {
-    /// As in the pools; the region without a name when absent.
+    /// The region, named as in the pools. Defaults to the region with the empty name.
     #[serde(default)]
     pub region: String,
-    /// All families together when absent.
+    /// The VM family, or `None` for all families together.
     #[serde(default)]
     pub family: Option<String>,
-    /// Dedicated and low-priority VMs count apart. Required.
+    /// The tier. Dedicated and low-priority VMs are counted separately. Required.
     pub tier: Tier,
-    /// The whole region when absent.
+    /// The team, or `None` for the whole region.
     #[serde(default)]
     pub team: Option<String>,
-    /// The limit itself. Required.
+    /// The nominal limit in vCPUs. Required.
     pub vcpu: u64,
-    /// How many more vCPU the team may borrow while others do not use theirs; 0 when absent.
+    /// The number of additional vCPUs that the team may borrow while other teams do not use theirs. Defaults to 0.
     #[serde(default)]
     pub borrow: u64,
-    /// How many of its vCPU the team lends to others; all when absent.
+    /// The number of its vCPUs that the team lends to others. If `None`, it lends all of them.
     #[serde(default)]
     pub lend: Option<u64>,
 }
 
-/// How much of the shared capacity a team should have beside others.
+/// A team's weight in the fair share of capacity.
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
 #[serde(deny_unknown_fields)]
 pub struct TeamWeight {
     /// The name of the team. Required.
     pub team: String,
-    /// From 0 to 1000: a team with 2 gets twice as much as one with 1. Required.
+    /// The weight, from 0 to 1000. A team with weight 2 gets twice as much as one with weight 1. Required.
     pub weight: u32,
 }
 
 impl PlannedQuota {
-    /// So many vCPU stand for no limit.
+    /// The number of vCPUs that stands for no limit.
     pub const UNLIMITED: u64 = 1 << 30;
 
-    /// The vCPU with those that may be borrowed; the nominal ones alone if borrowing has no limit.
+    /// Returns the nominal vCPUs plus those that may be borrowed, or only the nominal ones if borrowing is unlimited.
     pub(crate) fn limit(&self) -> u64 {
         if self.borrow < Self::UNLIMITED { self.vcpu + self.borrow } else { self.vcpu }
     }
 
-    /// Whether the VMs of this pool count against the quota.
+    /// Returns `true` if the VMs of `pool`, which have `size`, count against this quota.
     pub fn counts(&self, pool: &PlannedPool, size: &PricedSize) -> bool {
         !pool.has_machines()
             && self.region == pool.region

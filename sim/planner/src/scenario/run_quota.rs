@@ -1,4 +1,4 @@
-//! Quota on what runs hold: limits, guarantees, budgets and weights for teams and users.
+//! Quotas on the resources that runs hold: limits, guarantees, budgets and weights for teams and users.
 
 use serde::{Deserialize, Serialize};
 use tidegate_scheduler::allowance::Allowance;
@@ -9,28 +9,28 @@ use tidegate_scheduler::run_quota::{QuotaHolder, QuotaUnit};
 use super::{PlannedPool, PricedSize, Scenario};
 use crate::workload::WorkloadJob;
 
-/// One allowance of what runs hold, as `tidegate quota set` makes it.
+/// One quota on the resources that runs hold, as created by `tidegate quota set`.
 #[derive(Clone, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
 #[serde(default, deny_unknown_fields)]
 pub struct PlannedRunQuota {
-    /// What is counted; GPUs when absent.
+    /// The resource that is counted. Defaults to GPUs.
     pub unit: QuotaUnit,
-    /// Whose jobs count; all together when absent.
+    /// The team or user whose jobs count. Defaults to everyone together.
     pub holder: QuotaHolder,
-    /// The pool in which jobs count; all together when absent.
+    /// The pool in which jobs count, or `None` for all pools together.
     pub pool: Option<String>,
-    /// The class of the jobs that count; any when absent.
+    /// The class of the jobs that count, or `None` for any class.
     pub class: Option<String>,
     pub allowance: Allowance,
 }
 
 impl PlannedRunQuota {
-    /// Returns whether both count the same jobs of a holder in the same unit.
+    /// Returns whether `self` and `other` have the same unit, pool and class, regardless of their holders.
     pub(super) fn has_scope_of(&self, other: &PlannedRunQuota) -> bool {
         (&self.unit, &self.pool, &self.class) == (&other.unit, &other.pool, &other.class)
     }
 
-    /// Returns whether the quota is one on a GPU model that VMs of this size have.
+    /// Returns whether the quota counts a GPU model that VMs of `size` have.
     pub(crate) fn names_model_of(&self, size: &PricedSize) -> bool {
         let QuotaUnit::GpusOfModel(wanted) = &self.unit else { return false };
         size.gpu_model.as_deref().is_some_and(|model| gpu_model::matches(model, 0, wanted))
@@ -50,21 +50,23 @@ impl PlannedRunQuota {
 }
 
 impl PlannedPool {
-    /// Returns the class that a job has in this pool. As with Slurm's `--qos`, one that the pool lacks counts as none.
+    /// Returns the class that `job` has in this pool. As with Slurm's `--qos`, a class that the pool does not define
+    /// counts as none.
     pub fn find_class<'a>(&self, job: &'a WorkloadJob) -> Option<&'a str> {
         job.class.as_deref().filter(|class| self.options.classes.contains_key(*class))
     }
 }
 
 impl Scenario {
-    /// Returns the number of the pool that a quota names. A search may have replaced that pool, or removed it.
+    /// Returns the index of the pool that a quota calls `name`. If a search has replaced that pool, returns the
+    /// replacement; if it has removed the pool, returns `None`.
     pub(crate) fn find_counted_pool(&self, name: &str) -> Option<usize> {
         let named = self.pools.iter().position(|pool| pool.name == name);
         named.or_else(|| self.pools.iter().position(|pool| pool.instead_of.as_deref() == Some(name)))
     }
 
-    /// Returns whether a job by itself exceeds a limit in the pool with this number, if each instance holds `each` of a node
-    /// of `size`.
+    /// Returns whether `job` alone exceeds a run quota in pool `number`, if each instance holds the resources `each` on
+    /// a node of `size`.
     pub(crate) fn exceeds_run_quota(
         &self,
         job: &WorkloadJob,

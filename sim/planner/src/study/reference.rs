@@ -1,4 +1,4 @@
-//! Simulates a case by a reference policy, on as many identical processors as the pools have.
+//! Simulates a case under a reference policy, on as many identical processors as the pools have.
 
 use tidegate_scheduler::resources::Resources;
 
@@ -34,14 +34,16 @@ pub(super) fn simulate(case: &Case, workload: &Workload, seed: u64) -> Simulatio
     summarize_policy(&jobs, &replay(&jobs, policy, &options))
 }
 
-/// The size that jobs are measured against: that of the first pool with processors, or else that of the first pool.
+/// Returns the size against which jobs are measured: that of the first pool with processors, or else that of the first
+/// pool.
 fn typical_node(scenario: &Scenario, has_gpus: bool) -> Option<&PricedSize> {
     let sizes: Vec<&PricedSize> =
         scenario.pools.iter().filter_map(|pool| scenario.size(&pool.size)).collect();
     sizes.iter().find(|size| of_node(size, has_gpus) > 0).or(sizes.first()).copied()
 }
 
-/// A processor is a GPU if any job needs one, otherwise a vCPU.
+/// Returns the number of processors on a node of `size`. A processor is a GPU if any job needs one (`has_gpus`), and
+/// otherwise a vCPU.
 fn of_node(size: &PricedSize, has_gpus: bool) -> u32 {
     if has_gpus { size.capacity.gpu_milli / 1000 } else { size.capacity.vcpu }
 }
@@ -52,7 +54,8 @@ fn count_cpus(scenario: &Scenario, has_gpus: bool) -> u32 {
     of_pools.fold(0, u32::saturating_add)
 }
 
-/// How many of a node's processors each instance of a job takes, by the resource of which it takes most.
+/// Returns how many of a node's `cpus` processors each instance of `job` takes, based on the resource of which it takes
+/// the largest share.
 fn cpus_per_instance(job: &WorkloadJob, node: &PricedSize, cpus: u32) -> u32 {
     if job.whole_node {
         return cpus;

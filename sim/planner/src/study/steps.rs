@@ -1,13 +1,14 @@
-//! The same plan with a node more or less, and with the quota for it.
+//! Builds variations of a plan with one node more or less, and with the quota adjusted to match.
 
 use super::Case;
 use crate::scenario::{PlannedPool, PricedSize, Scenario};
 use tidegate_scheduler::sorting::CompactSort;
 
-/// Each pool costs two more simulations a seed, so only the largest ones are changed.
+/// The maximum number of pools that are varied. Each costs two more simulations per seed, so only the largest ones are
+/// varied.
 const MAX_POOLS: usize = 3;
 
-/// A case for one node more and one for one node less in each of the largest pools.
+/// Returns, for each of the largest pools of `base`, a case with one node more and a case with one node less.
 pub fn steps(base: &Case) -> Vec<Case> {
     let scenario = &base.scenario;
     let size = |pool: &PlannedPool| scenario.size(&pool.size);
@@ -34,7 +35,8 @@ fn describe_step(pool: &PlannedPool, size: &PricedSize, more: bool) -> String {
     format!("{sign}{} vCPU of {}: one node {label} in pool {}", size.capacity.vcpu, size.family, pool.name)
 }
 
-/// `None` if the pool would have no node. Each quota of the pool changes by the node's vCPU.
+/// Returns `scenario` with one node added to pool `at` if `more`, or else removed. Each quota of the pool changes by
+/// the node's vCPUs. Returns `None` if the pool would have no node, or if the scenario would be invalid.
 fn apply_step(scenario: &Scenario, at: usize, more: bool) -> Option<Scenario> {
     let mut changed = scenario.clone();
     let pool = &mut changed.pools[at];

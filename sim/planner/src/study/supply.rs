@@ -1,17 +1,18 @@
-//! What a pool had and what its jobs asked for, over time.
+//! The supply of nodes in a pool and the demand of its jobs, over time.
 
 use serde::Serialize;
 
 use crate::cluster::ClusterOutcome;
 use crate::scenario::Scenario;
 
-/// The nodes of a pool, and the demand of its jobs in nodes. All lists have one value for each span of time.
+/// The nodes of a pool, and the demand of its jobs measured in nodes. Each list has one value for each interval of
+/// `every_seconds`.
 #[derive(Clone, Debug, PartialEq, Serialize)]
 pub struct PoolSupply {
     pub pool: String,
-    /// When the lists begin, in seconds since the beginning of the workload: with the first job.
+    /// The start of the lists, which is the arrival of the first job, in seconds since the beginning of the workload.
     pub from_seconds: f64,
-    /// The time that each value is the average of, in seconds.
+    /// The length of the interval that each value averages, in seconds.
     pub every_seconds: f64,
     pub nodes: Vec<f64>,
     /// Demand of running jobs.
@@ -19,13 +20,14 @@ pub struct PoolSupply {
     /// Demand of waiting jobs.
     pub waiting: Vec<f64>,
     pub max_nodes: u32,
-    /// The most nodes within the narrowest quota, if the pool had it for itself. Absent without a quota.
+    /// The maximum number of nodes that the lowest quota allows if no other pool uses it, or `None` if no quota
+    /// applies.
     #[serde(skip_serializing_if = "Option::is_none")]
     pub within_quota: Option<u64>,
 }
 
 impl PoolSupply {
-    /// Whether any job wanted a node, or the pool had one.
+    /// Returns `true` if the pool ever had a node or any demand.
     fn was_used(&self) -> bool {
         [&self.nodes, &self.running, &self.waiting].into_iter().flatten().any(|value| *value > 0.0)
     }

@@ -1,4 +1,4 @@
-//! What it costs that jobs do not say how long they take: a job may start ahead of its turn only if it is known to end in time.
+//! Estimates the cost of jobs that have no time limit. A job may be backfilled only if it is known to end in time.
 
 use std::sync::Arc;
 
@@ -10,12 +10,12 @@ use crate::summary::{Figure, Group};
 use crate::workload::Workload;
 use tidegate_sim_base::Micros;
 
-/// People leave a margin, so the limits that are tried are so many times the run time.
+/// The time limit that is tried, as a multiple of the run time, since people leave a margin.
 const MARGIN: u64 = 2;
-/// Shorter mean waits, in seconds and without boots, are not worth another simulation.
+/// The mean wait, in seconds and without boots, below which another simulation is not worthwhile.
 const SHORT: f64 = 60.0;
 
-/// Jobs of unlike sizes of which many have no time limit, on pools that would backfill.
+/// A case in which jobs differ in size, many have no time limit, and the pools would backfill.
 #[derive(Debug)]
 pub struct MissingTimeLimits<'a> {
     case: &'a Case,
@@ -24,7 +24,8 @@ pub struct MissingTimeLimits<'a> {
 }
 
 impl<'a> MissingTimeLimits<'a> {
-    /// `None` if limits would change little. `workload` has the jobs of the case's first seed.
+    /// Checks `case` for missing time limits. Returns `None` if limits would change little. `workload` must hold the
+    /// jobs of the case's first seed.
     pub fn of(case: &'a Case, workload: &'a Workload) -> Option<MissingTimeLimits<'a>> {
         let jobs = &workload.jobs;
         let without = jobs.iter().filter(|job| job.requested.is_none()).count();
@@ -40,7 +41,8 @@ impl<'a> MissingTimeLimits<'a> {
         })
     }
 
-    /// The same case with limits; `None` if its jobs hardly waited without them.
+    /// Returns the case with time limits added to all jobs, or `None` if the jobs hardly waited in the simulation
+    /// `without` limits.
     pub fn case(&self, without: &Simulated) -> Option<Case> {
         let boots = first(without, Figure::WaitForBoot)? * 3600.0 / first(without, Figure::Jobs)?;
         if first(without, Figure::WaitMean)? - boots < SHORT {
@@ -54,7 +56,7 @@ impl<'a> MissingTimeLimits<'a> {
         Some(Case { jobs, ..self.case.clone() })
     }
 
-    /// What is missing, as a sentence.
+    /// Returns a sentence that says how many jobs have no time limit.
     pub fn fact(&self) -> String {
         format!(
             "{} of {} jobs have no time limit, so they can hardly be backfilled: started early in a gap before a larger job.",
@@ -63,7 +65,8 @@ impl<'a> MissingTimeLimits<'a> {
         )
     }
 
-    /// The same with what limits would save, by the first seed of both simulations.
+    /// Returns the sentence of `fact`, followed by the wait that limits would save, based on the first seed of both
+    /// simulations. Returns `None` if a mean wait is missing.
     pub fn describe_saving(&self, without: &Simulated, with: &Simulated) -> Option<String> {
         let without = first(without, Figure::WaitMean)?;
         let with = first(with, Figure::WaitMean)?;
@@ -76,7 +79,8 @@ impl<'a> MissingTimeLimits<'a> {
     }
 }
 
-/// A figure of all jobs with the first seed, if that was simulated to its end.
+/// Returns the value of `figure` for all jobs in the first seed, or `None` if the figure is missing or the simulation
+/// was stopped early.
 fn first(simulated: &Simulated, figure: Figure) -> Option<f64> {
     let figures = simulated.figures.first().filter(|_| simulated.is_complete)?;
     Some(figures.get(&Group::All)?.get(&figure)?.value)

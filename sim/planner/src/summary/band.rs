@@ -5,7 +5,8 @@ use serde::Serialize;
 use crate::outcome::Measured;
 use crate::percentile::percentile;
 
-/// Where a figure lies for most seeds: one in twenty is below `p5`, half are below `p50`, and one in twenty is above `p95`.
+/// The range of a figure over seeds: one seed in twenty is below `p5`, half are below `p50`, and one in twenty is above
+/// `p95`.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Serialize)]
 pub struct SeedBand {
     pub p5: f64,
@@ -16,7 +17,7 @@ pub struct SeedBand {
 }
 
 impl SeedBand {
-    /// `None` without values.
+    /// Computes the band of `values`. Returns `None` if there are no values.
     pub fn of(values: impl IntoIterator<Item = Measured<f64>>) -> Option<SeedBand> {
         let values: Vec<Measured<f64>> = values.into_iter().collect();
         let mut sorted: Vec<f64> = values.iter().map(|measured| measured.value).collect();
@@ -26,7 +27,7 @@ impl SeedBand {
         Some(SeedBand { p5: value(5)?, p50: value(50)?, p95: value(95)?, at_least })
     }
 
-    /// Whether all seeds gave the same.
+    /// Returns `true` if the band has no spread, that is, if `p5` equals `p95`.
     pub fn is_exact(&self) -> bool {
         self.p5 == self.p95
     }

@@ -5,17 +5,19 @@ use serde::Serialize;
 use super::{Figure, Group, SeedBand, SimulationFigures};
 use crate::outcome::Measured;
 
-/// How a figure changes. Both simulations of a seed have the same jobs, boots and evictions, so chance mostly cancels out.
+/// The change of a figure between a base plan and a variation. Both simulations of a seed have the same jobs, boots and
+/// evictions, so chance mostly cancels out.
 #[derive(Clone, Copy, Debug, PartialEq, Serialize)]
 pub struct FigureChange {
-    /// The difference for each seed, as a band: below 0 if the variation has less.
+    /// The band of the per-seed differences. A difference is negative if the variation has the lower value.
     pub difference: SeedBand,
     /// Whether nine of ten seeds agree on the direction.
     pub is_clear: bool,
 }
 
 impl FigureChange {
-    /// `None` if one of the simulations lacks the figure.
+    /// Compares `figure` for `group` between `before` and `after`, seed by seed. Returns `None` if the figure is
+    /// missing from any simulation.
     pub fn of(
         figure: Figure,
         group: &Group,

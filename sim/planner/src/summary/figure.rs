@@ -2,22 +2,22 @@
 
 use serde::Serialize;
 
-/// What a figure measures. Reports name it in this spelling: `wait_p90`.
+/// A quantity that simulations measure. Reports spell its name in snake case, such as `wait_p90`.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord, Hash, Serialize)]
 #[serde(rename_all = "snake_case")]
 pub enum Figure {
-    /// Jobs that can never start.
+    /// The number of jobs that can never start.
     NeverFit,
-    /// Their part of the work.
+    /// The fraction of the work that belongs to jobs that can never start.
     WorkThatNeverFits,
     StillWaiting,
     StillRunning,
-    /// The part of the work that an overloaded pool leaves waiting at the end of the window; 0 if it keeps up. For all jobs, that
-    /// of the worst pool.
+    /// The fraction of the work that an overloaded pool leaves waiting at the end of the cost window, or 0 if the pool
+    /// keeps up. For all jobs together, this is the value of the worst pool.
     Overload,
-    /// How many nodes the work of a pool would keep busy throughout the window.
+    /// The number of nodes that the work of a pool would keep busy throughout the cost window.
     NodesOfWork,
-    /// Jobs that the other figures are about.
+    /// The number of jobs that the other figures cover.
     Jobs,
     WaitP50,
     WaitP90,
@@ -26,11 +26,11 @@ pub enum Figure {
     WaitWorst,
     WaitMean,
     Slowdown,
-    /// How often jobs were stopped and queued again.
+    /// The number of times that jobs were stopped and queued again.
     Stops,
-    /// Jobs that ended because the time was over that their users had requested.
+    /// The number of jobs that were stopped at the time limit that their users had requested.
     StoppedAtLimit,
-    /// Jobs that were given up because their VMs broke too often.
+    /// The number of jobs that were given up because their VMs failed too often.
     Failed,
     WaitForQuota,
     WaitForCapacity,
@@ -41,7 +41,7 @@ pub enum Figure {
     Cost,
     CostPerWeek,
     CostOfWork,
-    /// The part of nodes with jobs that no job had taken.
+    /// The cost of the capacity of busy nodes that no job was using.
     CostOfUnused,
     CostOfLostWork,
     CostOfCheckpoints,
@@ -58,30 +58,34 @@ pub enum Figure {
     HoursOfDrain,
     MostVms,
     Evictions,
-    /// The part of the VMs that did work which was kept. A job counts with its largest part of any resource of a VM.
+    /// The fraction of the VM time that was spent on work that was kept. A job counts with the largest fraction that it
+    /// takes of any resource of a VM.
     Use,
-    /// The part of the vCPU that were paid for which jobs had taken.
+    /// The fraction of the paid vCPUs that jobs had allocated.
     VcpuUse,
-    /// The same for GPUs. Absent if the nodes have none.
+    /// The fraction of the paid GPUs that jobs had allocated. Absent if the nodes have no GPUs.
     GpuUse,
-    /// The jobs that can never start because of a limit for runs. Absent if the scenario has no rules for users.
+    /// The number of jobs that can never start because of a limit on runs. Absent if the scenario has no rules for
+    /// users.
     Rejected,
-    /// How long jobs held GPUs, also for work that was lost. Only a user has it, unless the scenario has rules for users.
+    /// The GPU hours that jobs held, including those of lost work. Only groups of one user have this figure, unless the
+    /// scenario has rules for users.
     GpuHours,
-    /// The time in the queue over all attempts. A wait ends with the first start.
+    /// The mean time in the queue over all attempts. By contrast, the wait figures count only the time until the first
+    /// start.
     QueueMean,
     QueueP99,
     QueueWorst,
-    /// The time from a job's submission to its end.
+    /// The mean time from a job's submission to its end.
     CompletionMean,
     CompletionWorst,
     /// The time from the first submission to the last end.
     Makespan,
-    /// How often jobs gave way at a checkpoint to jobs that had had less time.
+    /// The number of times that jobs yielded at a checkpoint to jobs that had run for less time.
     Yields,
-    /// How often jobs were moved to make room for a waiting one.
+    /// The number of times that jobs were moved to free capacity for a waiting job.
     Moves,
-    /// The work that was done twice and the loading of checkpoints, as a part of the jobs' own work.
+    /// The time spent on repeated work and on loading checkpoints, as a fraction of the jobs' own work.
     LostWork,
     /// The work that jobs have kept, in hours of nodes. Unfinished jobs count with what they had done at the end.
     WorkDone,
@@ -91,7 +95,7 @@ pub enum Figure {
     Resizes,
 }
 
-/// How a figure is written.
+/// The unit of a figure, which determines how it is formatted.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, Serialize)]
 #[serde(rename_all = "snake_case")]
 pub enum Unit {
@@ -99,7 +103,7 @@ pub enum Unit {
     Seconds,
     Hours,
     Dollars,
-    /// From 0 to 1.
+    /// A fraction from 0 to 1.
     Part,
     /// A ratio of two times.
     Times,
@@ -125,7 +129,7 @@ impl Figure {
         Figure::CostOfDrain,
     ];
 
-    /// The node hours behind each of the costs by reason.
+    /// The node-hour figures that correspond to `COSTS_BY_REASON`, in the same order.
     pub const HOURS_BY_REASON: [Figure; 7] = [
         Figure::HoursOfWork,
         Figure::HoursOfUnused,
@@ -136,7 +140,7 @@ impl Figure {
         Figure::HoursOfDrain,
     ];
 
-    /// What stopping jobs and queueing them again comes to.
+    /// The figures that show the effects of stopping jobs and queueing them again.
     pub const OF_INTERRUPTIONS: [Figure; 6] =
         [Figure::QueueMean, Figure::QueueP99, Figure::Stops, Figure::Yields, Figure::Moves, Figure::LostWork];
 
@@ -185,7 +189,7 @@ impl Figure {
         }
     }
 
-    /// The figure in words.
+    /// Returns a human-readable name for the figure.
     pub fn label(self) -> &'static str {
         match self {
             Figure::NeverFit => "jobs that can never start",

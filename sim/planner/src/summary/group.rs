@@ -1,4 +1,4 @@
-//! Which jobs a figure is about.
+//! The groups of jobs for which figures are computed.
 
 use std::fmt;
 use std::sync::Arc;
@@ -15,7 +15,7 @@ pub enum Group {
 }
 
 impl Group {
-    /// `all`, `pool`, `team` or `user`.
+    /// Returns the kind of the group: `all`, `pool`, `team` or `user`.
     pub fn kind(&self) -> &'static str {
         match self {
             Group::All => "all",
@@ -25,7 +25,7 @@ impl Group {
         }
     }
 
-    /// The name of the pool, team or user; empty if there is none.
+    /// Returns the name of the pool, team or user, or an empty string if the group has no name.
     pub fn name(&self) -> &str {
         match self {
             Group::Pool(name) | Group::Team(name) | Group::User(name) => name,

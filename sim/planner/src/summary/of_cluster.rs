@@ -20,7 +20,7 @@ use tidegate_sim_base::Micros;
 const HOUR_MILLIS: f64 = 3_600_000.0;
 const DOLLAR_MICROS: f64 = 1e6;
 
-/// Figures of all jobs, and of each pool, team and user.
+/// Computes the figures of `outcome` for all jobs, and for each pool, team and user.
 pub fn summarize_cluster(
     workload: &Workload,
     scenario: &Scenario,
@@ -87,7 +87,8 @@ pub fn summarize_cluster(
     all
 }
 
-/// The pools of a scenario, to which jobs are counted. A job that names none of them counts where it was queued.
+/// Looks up the pool under which a job is counted. A job that names none of the scenario's pools counts in the pool
+/// where it was queued.
 struct PoolsByName<'a> {
     names: BTreeMap<&'a str, Arc<str>>,
 }
@@ -106,7 +107,7 @@ impl<'a> PoolsByName<'a> {
     }
 }
 
-/// What only Tidegate's simulations know of jobs.
+/// Totals over a group of jobs that only simulations with Tidegate's planner provide.
 #[derive(Default)]
 struct JobSums {
     never_fit: u64,
@@ -118,7 +119,8 @@ struct JobSums {
     waits: [Millis; Limit::ALL.len()],
     yields: u64,
     moves: u64,
-    /// The work of the jobs that started, and what they lost of it, in milliseconds times thousandths of a node.
+    /// The work of the jobs that started, in milliseconds times thousandths of a node. `lost` is the work that they
+    /// lost, in the same unit.
     work: u128,
     lost: u128,
     /// The work that was kept, in the same unit.
@@ -134,7 +136,7 @@ struct JobSums {
 }
 
 impl JobSums {
-    /// Adds a job that takes `width` thousandths of a node, and needs them for `work` if nothing stops it.
+    /// Adds `job`, which takes `width` thousandths of a node for the duration `work` if nothing stops it.
     fn add(&mut self, job: &SimulatedJob, width: u64, work: Millis, is_distributed: bool) {
         self.done += u128::from(width) * u128::from(job.done.0);
         self.resizes += u64::from(job.resizes);
@@ -229,7 +231,7 @@ fn write_costs(outcome: &ClusterOutcome, has_teams: bool, all: &mut SimulationFi
     }
 }
 
-/// What the VMs of these pools did, and how much of them was in use.
+/// Inserts into `figures` the VM hours by reason, the evictions and the utilisation of `pools`.
 fn write_use(pools: &[PoolOutcome], figures: &mut BTreeMap<Figure, Measured<f64>>) {
     let mut put = |figure, value: f64| figures.insert(figure, exactly(value));
     let time: ByReason = pools.iter().map(|pool| pool.vm_time).sum();

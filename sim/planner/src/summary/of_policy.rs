@@ -1,4 +1,4 @@
-//! The figures of a simulation by a reference policy: it knows waits, but neither pools nor costs.
+//! The figures of a simulation under a reference policy, which has waits but neither pools nor costs.
 
 use std::collections::BTreeMap;
 
@@ -8,7 +8,7 @@ use crate::policies::PolicyReplay;
 use crate::workload::WorkloadJob;
 use tidegate_sim_base::Micros;
 
-/// Figures of all jobs, and of each team.
+/// Computes the figures of `replay` for all jobs, and for each team.
 pub fn summarize_policy(jobs: &[WorkloadJob], replay: &PolicyReplay) -> SimulationFigures {
     let has_teams = jobs.iter().any(|job| job.team.is_some());
     let mut too_large = replay.too_large.iter().peekable();

@@ -1,37 +1,40 @@
-//! Whether a pool gets more work than it can do. A simulation goes on until all jobs have ended, so its end does not tell.
+//! Detects whether a pool gets more work than it can do. A simulation continues until all jobs have ended, so its final
+//! state does not show an overload.
 
 use crate::cluster::{ClusterOutcome, Limit, part_of_vm, total_work};
 use crate::scenario::Scenario;
 use crate::workload::Workload;
 
-/// A backlog of less than this part of the jobs, or of their work, may be chance.
+/// The minimum backlog that counts as an overload, as a fraction of the jobs and of their work. A smaller one may be
+/// chance.
 const MIN_BACKLOG: f64 = 0.02;
 
-/// Whether jobs come within twice their mean run time. Their rate then says nothing about the nodes that they need.
+/// Returns `true` if all jobs arrive within twice their mean run time. Their arrival rate then does not indicate how
+/// many nodes they need.
 pub(crate) fn is_batch(window: f64, mean_run_time: f64) -> bool {
     window < 2.0 * mean_run_time
 }
 
-/// The jobs of a pool that came in the window. Times are in milliseconds.
+/// The load from the jobs of one pool that arrived in the cost window. Times are in milliseconds.
 #[derive(Clone, Copy, Debug, Default)]
 pub(super) struct PoolLoad {
     jobs: f64,
-    /// In milliseconds of VMs.
+    /// The total work of the jobs, in VM-milliseconds.
     work: f64,
-    /// The jobs that still waited at the end of the window.
+    /// The number of jobs that were still waiting at the end of the window.
     waiting_jobs: f64,
     waiting_work: f64,
-    /// The sum of the run times of all.
+    /// The sum of the run times of all jobs.
     runs: f64,
-    /// The last time during which some job waited without a break.
+    /// The start and end of the last period during which some job was always waiting.
     queue: (u64, u64),
     window: u64,
-    /// Some had not started when the scenario ended.
+    /// Whether some jobs had not started when the scenario ended.
     is_cut_off: bool,
 }
 
 impl PoolLoad {
-    /// In the order of the scenario.
+    /// Computes the load of each pool, in the order of the scenario.
     pub(super) fn for_pools(
         workload: &Workload,
         scenario: &Scenario,
@@ -69,13 +72,13 @@ impl PoolLoad {
         loads
     }
 
-    /// How many nodes the work would keep busy throughout the window.
+    /// Returns the number of nodes that the work would keep busy throughout the window.
     pub(super) fn nodes(&self) -> f64 {
         self.work / self.window as f64
     }
 
-    /// The part of the work that still waits at the end of the window. It is 0 if that queue lasts for less than half a
-    /// window, or if the jobs are a batch that gets done: a peak is no overload.
+    /// Returns the fraction of the work that is still waiting at the end of the window. Returns 0 if that queue lasts
+    /// for less than half a window, or if the jobs are a batch that gets done, since a peak is not an overload.
     pub(super) fn overload(&self) -> f64 {
         let lasts = self.queue.1.saturating_sub(self.queue.0) >= self.window / 2;
         let is_large =

@@ -1,4 +1,4 @@
-//! Whether a sentence may give the cost of a week, and what it says instead.
+//! Decides whether a cost may be stated as a weekly or monthly rate, and formats what is stated instead.
 
 use std::collections::BTreeMap;
 
@@ -8,15 +8,19 @@ use crate::cluster::CostWindow;
 use crate::scenario::Scenario;
 use crate::workload::reading::MUCH_WORK;
 
-/// Nodes may be paid for so many times their hours in the window, since the last jobs end after it.
+/// The factor by which the paid hours of nodes may exceed their hours in the window, since the last jobs end after the
+/// window.
 const SLACK: f64 = 1.02;
 
-/// Why the cost a week of a plan is no bill.
+/// The caveat that explains why a plan's weekly cost is not what its nodes would be billed.
 pub(crate) const OUTGROWN: &str = "The work does not fit into the time in which it came, so its cost a week is that of more nodes \
                                    than these.";
 
-/// The nodes that such jobs keep busy if they go on, in words; `None` if the scenario has as many. `vm_hours` are the paid
-/// ones of each pool. Pools of one size count together, since one may be the fallback of another.
+/// Describes the nodes that the jobs would keep busy if they kept arriving at this rate. Returns `None` if the scenario
+/// has that many nodes, or if the jobs are a batch.
+///
+/// `vm_hours` returns the paid hours of each pool. Pools of the same size count together, since one may be the fallback
+/// of another.
 pub(crate) fn nodes_needed(
     scenario: &Scenario,
     window: CostWindow,
@@ -38,12 +42,12 @@ pub(crate) fn nodes_needed(
     (!needed.is_empty() && !window.is_batch()).then(|| needed.join(" and "))
 }
 
-/// Whether a sentence gives the cost of a week or a month.
+/// Returns `true` if the cost may be stated per week or month. `needed` is the result of `nodes_needed`.
 pub(crate) fn has_rate(window: CostWindow, needed: Option<&str>) -> bool {
     !window.is_batch() && !window.is_history && needed.is_none()
 }
 
-/// The cost of all jobs, with their window.
+/// Formats the total cost of all jobs, together with the length of the window in which they arrived.
 pub(crate) fn format_total_cost(dollars: f64, window: CostWindow) -> String {
     let cost = value(Unit::Dollars, dollars);
     // The window of a batch may be its run time.
@@ -55,19 +59,21 @@ pub(crate) fn format_total_cost(dollars: f64, window: CostWindow) -> String {
     format!("{cost} for these runs, which came in {time}")
 }
 
-/// What a sentence says in place of a cost that would leave out this part of the work, if that is much.
+/// Returns the text that replaces a cost if the fraction `never_starts` of the work, which the cost would leave out,
+/// exceeds `MUCH_WORK`. Otherwise returns `None`.
 pub(crate) fn no_price(never_starts: f64) -> Option<String> {
     (never_starts > MUCH_WORK).then(|| {
         format!("no price, since it would leave out {} of the work", value(Unit::Part, never_starts))
     })
 }
 
-/// What stands before a cost.
+/// Returns the prefix `at least ` if `cost` is only a lower bound, and otherwise an empty string.
 pub(crate) fn cost_prefix(cost: &SeedBand) -> &'static str {
     if cost.at_least { "at least " } else { "" }
 }
 
-/// What follows the cost in a sentence.
+/// Returns the remark that follows the cost in a sentence and names the `needed` nodes, or an empty string if `needed`
+/// is `None`.
 pub(crate) fn if_they_go_on(needed: Option<&str>) -> String {
     needed
         .map(|nodes| format!(" (if runs keep coming like this, they need about {nodes})"))

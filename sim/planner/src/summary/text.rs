@@ -1,9 +1,9 @@
-//! Figures in words, for tables and pages.
+//! Formats figures as text, for tables and pages.
 
 use super::{SeedBand, Unit};
 pub use tidegate_scheduler::duration::rounded_span as span;
 
-/// A figure with its unit, such as `1h05m`, `$1,240` or `62 %`.
+/// Formats `value` with its `unit`, such as `1h05m`, `$1,240` or `62 %`.
 pub fn value(unit: Unit, value: f64) -> String {
     match unit {
         Unit::Seconds => span(value),
@@ -18,14 +18,14 @@ pub fn value(unit: Unit, value: f64) -> String {
     }
 }
 
-/// A band: the middle, and the range in brackets unless all seeds gave the same.
+/// Formats `band` as its median, followed by its range in brackets unless both ends of the range format alike.
 pub fn band(unit: Unit, band: &SeedBand) -> String {
     let at_least = if band.at_least { "at least " } else { "" };
     let [low, middle, high] = [band.p5, band.p50, band.p95].map(|figure| value(unit, figure));
     if low == high { format!("{at_least}{middle}") } else { format!("{at_least}{middle} ({low} to {high})") }
 }
 
-/// A difference with its sign.
+/// Formats `difference` with its sign and `unit`.
 pub fn difference(unit: Unit, difference: f64) -> String {
     match difference {
         0.0 => "0".to_owned(),
@@ -34,7 +34,7 @@ pub fn difference(unit: Unit, difference: f64) -> String {
     }
 }
 
-/// A number with separators for thousands. Small ones keep two decimals.
+/// Formats `value` with thousands separators. A number below 100 that is not whole keeps two decimals.
 pub fn number(value: f64) -> String {
     let decimals = if value.fract() == 0.0 || value.abs() >= 100.0 { 0 } else { 2 };
     let text = format!("{:.decimals$}", value.abs());

@@ -1,6 +1,6 @@
-//! GPUs choose the VM size of a job, and its CPUs and memory are cut to that size.
+//! Reduces the CPUs and memory of a GPU job to fit the VM size that its GPUs select.
 //!
-//! A trace records what a job was given, which is mostly its share of some other server.
+//! A trace records the resources that a job was given, which are mostly its share of some other server.
 
 use std::cmp::Reverse;
 use std::collections::BTreeMap;
@@ -11,17 +11,17 @@ use super::{Workload, WorkloadJob};
 use crate::scenario::PricedSize;
 use crate::summary::text::number;
 
-/// What a job with GPUs may keep.
+/// The CPUs and memory that a job with GPUs may keep.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub enum CutTo {
-    /// What comes with its GPUs, so that it leaves no other GPU of the node useless.
+    /// The share of the node that comes with the job's GPUs, so that the job leaves no other GPU of the node unusable.
     ShareOfGpus,
-    /// All that it had, if any of the sizes holds that.
+    /// Everything that the job had, if any of the sizes can hold that.
     WholeNode,
 }
 
 impl Workload {
-    /// The jobs as they would be submitted to these sizes; `None` if all stay as they are.
+    /// Returns the workload with each GPU job reduced to fit `sizes`, or `None` if no job changes.
     pub fn cut_for(&self, sizes: &[&PricedSize], limit: CutTo) -> Option<Workload> {
         let mut of_shape = BTreeMap::new();
         let mut cuts = Vec::new();
@@ -46,7 +46,7 @@ impl Workload {
     }
 }
 
-/// What the job keeps on the size that suits it best; `None` if none has enough GPUs.
+/// Returns the resources that `job` keeps on the size that suits it best, or `None` if no size has enough GPUs.
 fn cut(job: &WorkloadJob, sizes: &[&PricedSize], limit: CutTo) -> Option<Resources> {
     let gpus = job.needs.gpu_milli.div_ceil(1000);
     let on = |size: &&PricedSize| {

@@ -1,6 +1,6 @@
-//! Jobs drawn from a seed, for clusters without a history.
+//! Generates random jobs from a seed, for clusters without a history.
 //!
-//! Each property has its own sequence of random numbers: a change of the sizes does not change when jobs arrive.
+//! Each property has its own sequence of random numbers, so changing the sizes does not change when jobs arrive.
 
 use std::sync::Arc;
 
@@ -13,29 +13,32 @@ use tidegate_sim_base::Random;
 
 const HOUR: u64 = 3_600_000_000;
 const HOURS_OF_WEEK: usize = 168;
-/// 1970 began on a Thursday, three days after a Monday.
+/// The time from the last Monday of 1969 to the Unix epoch, in microseconds. 1970 began on a Thursday, three days after
+/// a Monday.
 const MONDAY_BEFORE_1970: u64 = 3 * 24 * HOUR;
 const MAX_JOBS: f64 = 20e6;
-/// Nine of ten normally distributed numbers are below the mean plus this many standard deviations.
+/// The 90th percentile of the standard normal distribution.
 const NINE_OF_TEN: f64 = 1.281_551_565_544_6;
 
-/// What the jobs of a workload are like.
+/// The parameters from which a random workload is generated.
 #[derive(Clone, Debug, PartialEq)]
 pub struct Generator {
-    /// Jobs are submitted for this long.
+    /// The length of the period in which jobs are submitted.
     pub length: Micros,
-    /// The date of moment 0, a Monday at 00:00 UTC by default.
+    /// The date of time 0. If `None`, the workload starts on a Monday at 00:00 UTC.
     pub begins: Option<WallMicros>,
-    /// Jobs for each hour of the week from Monday 00:00 UTC: one number for all hours, 24 for the hours of each day, or 168.
+    /// The mean number of jobs in each hour of the week, from Monday 00:00 UTC. The list has one number for all hours,
+    /// 24 for the hours of each day, or 168.
     pub hourly: Vec<f64>,
     pub runs: RunTimes,
-    /// Users ask for up to this many times the run time, each factor with the same chance as its half. 0: they ask for none.
+    /// The maximum factor by which requested times exceed run times. Factors are log-uniform: each is as likely as its
+    /// half. If 0, jobs have no requested time.
     pub overestimate: u32,
-    /// What a job needs, with how often relative to the others.
+    /// The job sizes, each with its relative frequency.
     pub sizes: Vec<(u32, JobSize)>,
-    /// The teams that submit, with how many jobs relative to the others. May be empty.
+    /// The teams that submit jobs, each with its relative share of the jobs. May be empty.
     pub teams: Vec<(u32, Arc<str>)>,
-    /// The users who submit, with how many jobs relative to the others. May be empty.
+    /// The users who submit jobs, each with a relative share of the jobs. May be empty.
     pub users: Vec<(u32, DrawnUser)>,
 }
 
@@ -43,18 +46,18 @@ pub struct Generator {
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub struct DrawnUser {
     pub name: Arc<str>,
-    /// The team of all the user's jobs. Without one, each job's team is drawn.
+    /// The team of all the user's jobs. If `None`, each job's team is drawn separately.
     pub team: Option<Arc<str>>,
 }
 
-/// How long jobs run.
+/// The distribution of run times.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub enum RunTimes {
     Equal(Micros),
     /// Exponentially distributed with this mean.
     Exponential(Micros),
-    /// Half of the jobs are shorter than `median`, and nine of ten than `p90`. Between and beyond they are log-normally
-    /// distributed, as in most clusters: many short jobs, and a few very long ones.
+    /// Log-normally distributed, so that half of the jobs are shorter than `median` and nine in ten are shorter than
+    /// `p90`. As in most clusters, this gives many short jobs and a few very long ones.
     LogNormal {
         median: Micros,
         p90: Micros,
@@ -64,11 +67,11 @@ pub enum RunTimes {
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub struct JobSize {
     pub instances: u32,
-    /// For each instance.
+    /// The resources that each instance needs.
     pub needs: Resources,
 }
 
-/// Why no jobs can be drawn.
+/// The error returned when the parameters of a `Generator` are invalid.
 #[derive(Clone, Debug, PartialEq, thiserror::Error)]
 pub enum GeneratorError {
     #[error(
@@ -145,7 +148,8 @@ impl Generator {
         if valid { Ok(()) } else { Err(GeneratorError::RunTimes) }
     }
 
-    /// The next submission after `now`. Each hour has its own rate, and forgets how long nothing came.
+    /// Draws the time of the next submission after `now`, in microseconds, or returns `None` if it would be after
+    /// `length`. Each hour has its own rate, and the draw restarts at each hour.
     fn next_arrival(&self, mut now: u64, random: &mut Random) -> Option<u64> {
         let since_monday = self.begins.map_or(0, |begins| begins.0 + MONDAY_BEFORE_1970);
         loop {
@@ -168,7 +172,7 @@ impl Generator {
 }
 
 impl RunTimes {
-    /// A run time in microseconds.
+    /// Draws a run time, in microseconds.
     fn draw(&self, random: &mut Random) -> u64 {
         let time = match *self {
             RunTimes::Equal(time) => time.0,
@@ -183,7 +187,8 @@ impl RunTimes {
     }
 }
 
-/// A normally distributed number by the method of Box and Muller. The functions of `libm` give the same on every machine.
+/// Draws a standard normal number by the Box-Muller method. The functions of `libm` give the same result on every
+/// machine.
 fn normal(random: &mut Random) -> f64 {
     let mut uniform = || ((random.next_u64() >> 11) + 1) as f64 / (1u64 << 53) as f64;
     let radius = uniform();
@@ -191,7 +196,8 @@ fn normal(random: &mut Random) -> f64 {
     libm::sqrt(-2.0 * libm::log(radius)) * libm::cos(std::f64::consts::TAU * angle)
 }
 
-/// Picks by weight; `None` if there is nothing to pick.
+/// Picks an item of `from` with a probability proportional to its weight. Returns `None` if no item has a positive
+/// weight.
 fn pick<'a, T>(from: &'a [(u32, T)], random: &mut Random) -> Option<&'a T> {
     let mut left = random.below(from.iter().map(|(weight, _)| u64::from(*weight)).sum());
     for (weight, item) in from {

@@ -1,7 +1,7 @@
-//! Jobs that were submitted because an earlier one had ended.
+//! Finds jobs that were submitted in reaction to the end of an earlier job.
 //!
-//! People often wait for a result before they submit the next job. On a slower or faster cluster they would submit it later or
-//! earlier, and a replay with the recorded times would misjudge the load.
+//! People often wait for a result before they submit the next job. On a slower or faster cluster they would submit it
+//! later or earlier, and a replay with the recorded times would misjudge the load.
 
 use std::cmp::Reverse;
 use std::collections::{BTreeMap, BinaryHeap};
@@ -10,22 +10,23 @@ use std::sync::Arc;
 use super::Workload;
 use tidegate_sim_base::Micros;
 
-/// A job that is submitted later than this after the end of an earlier one is no reaction to it.
+/// The maximum time between the end of a job and a submission that counts as a reaction to it.
 const LONGEST_THOUGHT: Micros = Micros::seconds(20 * 60);
 
-/// How a job depends on an earlier one of the same user.
+/// The dependency of a job on an earlier job of the same user.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub struct Reaction {
-    /// The place of the earlier job in the workload.
+    /// The index of the earlier job in the workload.
     pub to: usize,
-    /// Time between the end of the earlier job and the submission of this one.
+    /// The time between the end of the earlier job and the submission of the dependent job.
     pub after: Micros,
 }
 
-/// When a job ended, and its place in the workload.
+/// The end time of a job, and its index in the workload.
 type End = (Micros, usize);
 
-/// For each job, the job to whose end its user reacted. Only traces with users and waits tell it.
+/// Returns, for each job, the earlier job to whose end it was a reaction, if any. Reactions can be found only in traces
+/// that record users and waits.
 pub fn reactions(workload: &Workload) -> Vec<Option<Reaction>> {
     let mut running: BTreeMap<&Arc<str>, BinaryHeap<Reverse<End>>> = BTreeMap::new();
     let mut ended: BTreeMap<&Arc<str>, End> = BTreeMap::new();

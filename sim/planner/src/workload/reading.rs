@@ -1,4 +1,4 @@
-//! How a trace was understood, so that its owner can see a misreading.
+//! Records how a trace was interpreted, so that its owner can spot a misreading.
 
 use std::collections::BTreeSet;
 use std::ops::AddAssign;
@@ -8,29 +8,29 @@ use tidegate_sim_base::Micros;
 
 use super::WorkloadJob;
 
-/// What was taken from a trace.
+/// A summary of what was read from a trace.
 #[derive(Clone, Debug, Default, PartialEq, Serialize)]
 pub struct TraceReading {
-    /// What the file was taken for.
+    /// The name of the format as which the file was read.
     pub format: &'static str,
     pub columns_used: Vec<UsedColumn>,
     pub columns_ignored: Vec<String>,
-    /// Of all rows with a size and a run time, before any repair.
+    /// The hours of work of all rows that have a size and a run time, before any repair.
     pub hours_in_file: WorkHours,
     pub backlog: TraceBacklog,
-    /// The known VM sizes that jobs ran on, in small letters.
+    /// The known VM sizes that jobs ran on, in lower case.
     #[serde(skip)]
     pub vm_sizes: BTreeSet<String>,
-    /// Says so if CPUs or memory were [cut](super::cutting).
+    /// A sentence that describes how CPUs or memory were [cut](super::cutting), or `None` if they were not.
     #[serde(skip_serializing_if = "Option::is_none")]
     pub cuts: Option<String>,
 }
 
-/// A column, and what its values were taken for.
+/// A column of the trace, and the field and units as which its values were read.
 #[derive(Clone, Debug, PartialEq, Eq, Serialize)]
 pub struct UsedColumn {
     pub column: String,
-    /// As `--columns` names it.
+    /// The name of the job field, as spelt in `--columns`.
     pub field: &'static str,
     pub units: Vec<&'static str>,
 }
@@ -43,17 +43,17 @@ pub struct TraceBacklog {
     pub longest_wait_seconds: f64,
 }
 
-/// The time for which jobs hold resources.
+/// The hours for which jobs hold each resource.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Serialize)]
 pub struct WorkHours {
     pub gpu: f64,
     pub vcpu: f64,
-    /// Of jobs that get whole nodes of any size.
+    /// The node hours of jobs that take whole nodes of any size.
     pub node: f64,
 }
 
 impl WorkHours {
-    /// What a job holds in an hour.
+    /// Returns the resource hours that `job` uses in one hour.
     pub fn of(job: &WorkloadJob) -> WorkHours {
         let instances = f64::from(job.instances);
         WorkHours {
@@ -63,17 +63,18 @@ impl WorkHours {
         }
     }
 
-    /// What is held in this time, if `self` is held in an hour.
+    /// Scales `self`, the usage of one hour, to the duration `time`.
     pub fn during(self, time: Micros) -> WorkHours {
         let hours = time.0 as f64 / 3600e6;
         WorkHours { gpu: self.gpu * hours, vcpu: self.vcpu * hours, node: self.node * hours }
     }
 }
 
-/// A cost that leaves out more than this part of the work is not the cost of the jobs.
+/// The fraction of the work that a cost may leave out and still count as the cost of the jobs.
 pub const MUCH_WORK: f64 = 0.05;
 
-/// The part of the work that the marked jobs have: that of the GPU, vCPU or node hours, whichever is largest.
+/// Returns the fraction of the work that belongs to the jobs marked `true`. This is their fraction of the GPU, vCPU or
+/// node hours, whichever is largest.
 pub(crate) fn part_of_work<'a>(jobs: impl Iterator<Item = (&'a WorkloadJob, bool)>) -> f64 {
     let mut all = WorkHours::default();
     let mut marked = WorkHours::default();

@@ -1,9 +1,9 @@
-//! What became of the rows of a trace. The counts add up to the trace.
+//! Counts the rows of a trace that were used, repaired or left out. The counts add up to all rows of the trace.
 
 use std::collections::BTreeMap;
 use std::fmt;
 
-/// More rows than this percentage that say nothing usable make a plan doubtful.
+/// The percentage of job rows that may be left out before a plan counts as doubtful.
 const DOUBTFUL_PERCENT: u64 = 5;
 /// How many line numbers are kept for each reason.
 const FIRST_LINES: usize = 5;
@@ -11,30 +11,30 @@ const FIRST_LINES: usize = 5;
 /// Rows that were used, repaired or left out, by reason.
 #[derive(Clone, Debug, Default, PartialEq, Eq)]
 pub struct RowCounts {
-    /// Rows that were used as they are.
+    /// The number of rows that were used unchanged.
     pub used: u64,
-    /// Rows that were used after a change.
+    /// The rows that were used after a change, by the rule that changed them.
     pub repaired: BTreeMap<RowRule, Rows>,
     pub left_out: BTreeMap<RowRule, Rows>,
 }
 
-/// Some rows, and where to find the first of them.
+/// A number of rows, with the line numbers of the first few.
 #[derive(Clone, Debug, Default, PartialEq, Eq)]
 pub struct Rows {
     pub count: u64,
     pub first_lines: Vec<u64>,
 }
 
-/// A rule by which rows are repaired or left out, in a few words.
+/// A rule by which rows are repaired or left out, given as a short description.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord)]
 pub struct RowRule(pub &'static str);
 
 impl RowRule {
-    /// `sacct` lists the steps of a job below the job itself. Nothing is lost without them.
+    /// The row is a job step, which `sacct` lists below the job itself. Nothing is lost by leaving it out.
     pub const STEP: RowRule = RowRule("it is a step of a job that has a row of its own");
-    /// Exports that were joined overlap.
+    /// The row duplicates another one, as happens when overlapping exports are joined.
     pub const TWICE: RowRule = RowRule("its job has another row too");
-    /// Logs have other events too, and tables repeat their names or end with a sum.
+    /// The row is not a job. Logs record other events too, and tables repeat their header or end with a sum.
     pub const NO_JOB: RowRule =
         RowRule("it is a heading, a sum, or a record of something other than a job's end");
 }
@@ -59,19 +59,19 @@ impl RowCounts {
         self.left_out.entry(reason).or_default().add(line);
     }
 
-    /// The rows that were left out although they stand for jobs.
+    /// Returns the number of rows that were left out although they describe jobs.
     pub fn count_lost(&self) -> u64 {
         let harmless = [RowRule::STEP, RowRule::TWICE, RowRule::NO_JOB];
         self.left_out.iter().filter(|(rule, _)| !harmless.contains(rule)).map(|(_, rows)| rows.count).sum()
     }
 
-    /// Whether so many jobs were left out that the others may not represent the trace.
+    /// Returns `true` if so many jobs were left out that the remaining ones may not represent the trace.
     pub fn are_doubtful(&self) -> bool {
         let kept = self.used + self.repaired.values().map(|rows| rows.count).sum::<u64>();
         self.count_lost() * 100 > (kept + self.count_lost()) * DOUBTFUL_PERCENT
     }
 
-    /// The number of rows of the trace.
+    /// Returns the total number of rows in the trace.
     pub fn total(&self) -> u64 {
         let count = |rows: &BTreeMap<RowRule, Rows>| rows.values().map(|rows| rows.count).sum::<u64>();
         self.used + count(&self.repaired) + count(&self.left_out)

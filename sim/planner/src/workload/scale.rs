@@ -1,4 +1,4 @@
-//! The same workload with more or less load.
+//! Scales a workload to more or less load.
 
 use std::sync::Arc;
 
@@ -8,26 +8,27 @@ use tidegate_sim_base::Random;
 
 const HOUR: u64 = 3_600_000_000;
 
-/// What scaling really did. A few long jobs can weigh more than all others, so load does not grow exactly like the number of
-/// jobs.
+/// The actual effect of scaling a workload. A few long jobs can outweigh all others, so the load does not grow exactly
+/// like the number of jobs.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub struct ScaledLoad {
     pub jobs_before: usize,
     pub jobs_after: usize,
-    /// In microseconds of one processor.
+    /// The total work before scaling, in processor-microseconds.
     pub work_before: u128,
     pub work_after: u128,
 }
 
 impl ScaledLoad {
-    /// Load after scaling, in percent of the load before.
+    /// Returns the load after scaling, in percent of the load before.
     pub fn percent(&self) -> f64 {
         if self.work_before == 0 { 100.0 } else { self.work_after as f64 * 100.0 / self.work_before as f64 }
     }
 }
 
-/// Changes the number of jobs to `percent` of what it was, with the same kinds of jobs in the same hours: 150 is half as much
-/// again. Each copy is submitted at a random time within the hour of its original. Sizes and run times stay as they are.
+/// Scales the number of jobs to `percent` of the original, keeping the same kinds of jobs in the same hours. For
+/// example, 150 adds half as many jobs again. Each copy is submitted at a random time within the hour of its original.
+/// Sizes and run times stay as they are.
 pub fn scale(workload: &Workload, percent: u32, seed: u64) -> (Workload, ScaledLoad) {
     let mut random = Random::stream(seed, "scale");
     // Neighbours in this order do the same amount of work, so every kind of job gets its share of copies.

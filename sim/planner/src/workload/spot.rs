@@ -1,5 +1,5 @@
-//! Traces of spot VMs: how many were available over time, and what they cost. They are no jobs; a simulated cloud uses them
-//! for evictions.
+//! Traces of spot VMs: how many were available over time, and what they cost. These traces contain no jobs; a simulated
+//! cloud uses them for evictions.
 
 use std::collections::BTreeMap;
 use std::io::BufRead;
@@ -17,12 +17,12 @@ const NO_SPAN: RowRule = RowRule("it ends before it begins");
 const NO_VALUE: RowRule = RowRule("a value is missing");
 const OVERLAP: RowRule = RowRule("it begins before the row above it ends");
 
-/// Named series of a file, for example one for each zone and size.
+/// The named series in a spot trace file, for example one for each zone and size.
 #[derive(Clone, Debug, Default, PartialEq, Eq)]
 pub struct SpotTraces {
-    /// How many VMs were available.
+    /// The number of available VMs, by series name.
     pub available: BTreeMap<Arc<str>, Series>,
-    /// In millionths of a US dollar for an hour of a VM.
+    /// The hourly price of a VM in millionths of a US dollar, by series name.
     pub prices: BTreeMap<Arc<str>, Series>,
     pub rows: RowCounts,
 }
@@ -33,34 +33,36 @@ pub struct Series {
     steps: Vec<Step>,
 }
 
-/// A span of time with the same value.
+/// A period during which a series has a constant value.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub struct Step {
-    /// Since the beginning of the trace.
+    /// The start of the step, relative to the beginning of the trace.
     pub from: Micros,
     pub until: Micros,
     pub value: u64,
 }
 
 impl Series {
-    /// In the order of time, without overlap. Neighbours differ in value, or have a gap between them.
+    /// Returns the steps in chronological order. They do not overlap, and neighbours either differ in value or have a
+    /// gap between them.
     pub fn steps(&self) -> &[Step] {
         &self.steps
     }
 
-    /// The value at a moment; `None` where the trace has a gap or has ended.
+    /// Returns the value at `moment`, or `None` if the trace has a gap there or has ended.
     pub fn at(&self, moment: Micros) -> Option<u64> {
         let next = self.steps.partition_point(|step| step.from <= moment);
         let step = self.steps[..next].last()?;
         (moment < step.until).then_some(step.value)
     }
 
-    /// The end of the last step.
+    /// Returns the end of the last step, or 0 if the series is empty.
     pub fn end(&self) -> Micros {
         self.steps.last().map_or(Micros(0), |step| step.until)
     }
 
-    /// `false` if the step begins before the last one ends.
+    /// Appends `step`, merging it into the last step if it continues the same value. Returns `false` and does nothing
+    /// if `step` begins before the last step ends.
     fn push(&mut self, step: Step) -> bool {
         match self.steps.last_mut() {
             Some(last) if step.from < last.until => return false,
@@ -71,10 +73,10 @@ impl Series {
     }
 }
 
-/// Why such a file is refused as a trace of jobs.
+/// The error message for a spot trace that is read as a trace of jobs.
 pub(crate) const NO_JOBS: &str = "this is a spot trace: when VMs were available, not which jobs ran";
 
-/// Whether a table has a series in its rows.
+/// Returns `true` if `header` has the columns of a spot trace.
 pub(crate) fn is_header(header: &Header) -> bool {
     header.has(&["starts"]) && header.has(&["ends"]) && header.has(&["available", "usdperh"])
 }
@@ -154,7 +156,7 @@ fn read_steps<R: BufRead>(mut table: Table<R>) -> Result<SpotTraces, TraceError>
     }
 }
 
-/// A price in millionths of a dollar.
+/// Converts `price` from dollars to millionths of a dollar.
 fn dollars(price: f64) -> u64 {
     (price.clamp(0.0, 1e9) * 1e6).round() as u64
 }

@@ -53,24 +53,26 @@ pub(crate) use error::RowRefusal;
 pub(crate) use json::JsonText;
 pub(crate) use lines::Lines;
 
-/// What a trace does not say about itself.
+/// Options for reading a trace, which supply what the trace itself does not state.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub struct TraceOptions {
-    /// `None` finds the format from the first rows.
+    /// The format of the trace. If `None`, it is detected from the first rows.
     pub format: Option<TraceFormat>,
-    /// How to read dates such as `03/04/2017`. `None` refuses them.
+    /// The order of day and month in dates such as `03/04/2017`. If `None`, such dates are refused.
     pub dates: Option<DateOrder>,
     pub swf: SwfRules,
-    /// GPUs of a node. A job with more becomes a distributed job, if the trace does not say its number of nodes.
+    /// The number of GPUs per node. A job with more becomes a distributed job if the trace does not state its number of
+    /// nodes.
     pub node_gpus: u32,
     pub columns: ColumnNames,
-    /// What a node of each VM size has, by the size's name in lower case.
+    /// The resources of each VM size, by the size's name in lower case.
     pub vm_sizes: BTreeMap<String, Resources>,
-    /// The model of GPU of those sizes that have one.
+    /// The GPU model of each VM size that has one.
     pub gpu_models: BTreeMap<String, String>,
-    /// When the file was saved. Dates without a year are before it.
+    /// The time at which the file was saved, if known. Dates without a year are assumed to be before it.
     pub saved: Option<WallMicros>,
-    /// From when and until when the jobs were watched, if that is known. Jobs that had not ended count in this time.
+    /// The start and end of the period in which the jobs were observed, if known. Jobs that had not ended are counted
+    /// within this period.
     pub watched: Option<(WallMicros, WallMicros)>,
 }
 
@@ -94,21 +96,21 @@ impl Default for TraceOptions {
 pub enum TraceFormat {
     /// The Standard Workload Format of the Parallel Workloads Archive.
     Swf,
-    /// What Slurm's `sacct` prints.
+    /// The output of Slurm's `sacct`.
     Sacct,
-    /// A table with a job in each row, such as those of Philly, openb, Batsim and Tiresias, or one's own.
+    /// A table with one job per row, such as those of Philly, openb, Batsim and Tiresias, or a custom one.
     Table,
     /// Any jobs in JSON, such as runs as Tidegate prints them, or the `cluster_job_log` of Philly.
     Json,
-    /// An accounting log of PBS or Torque, or what `qstat -f` prints.
+    /// An accounting log of PBS or Torque, or the output of `qstat -f`.
     Pbs,
-    /// LSF's `lsb.acct`, or what `bjobs -o` prints.
+    /// LSF's `lsb.acct`, or the output of `bjobs -o`.
     Lsf,
-    /// Grid Engine's accounting file, or what `qacct -j` prints.
+    /// Grid Engine's accounting file, or the output of `qacct -j`.
     Sge,
-    /// What `az ml job list` prints.
+    /// The output of `az ml job list`.
     AzureMl,
-    /// What `kubectl get jobs -o json` prints.
+    /// The output of `kubectl get jobs -o json`.
     Kubernetes,
 }
 
@@ -128,7 +130,7 @@ impl fmt::Display for TraceFormat {
     }
 }
 
-/// No format of traces has this name.
+/// The error returned when parsing a name that no trace format has.
 #[derive(Clone, Debug, PartialEq, Eq, thiserror::Error)]
 #[error(
     "`{name}` is no format of traces; the formats are swf, sacct, table, json, pbs, lsf, sge, azureml and kubernetes"
@@ -156,7 +158,7 @@ impl FromStr for TraceFormat {
     }
 }
 
-/// Reads a trace, also a gzipped one. The jobs are in the order of their submission.
+/// Reads a trace, which may be gzipped. The jobs are returned in the order of their submission.
 pub fn read(reader: impl BufRead, options: &TraceOptions) -> Result<Workload, TraceError> {
     let text = text::decode(reader)?;
     let format = options.format;

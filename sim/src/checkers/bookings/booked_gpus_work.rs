@@ -1,5 +1,5 @@
-//! A booking by number has as many working GPUs as it asks for while the pool has any to spare, so it moves when one fails. No
-//! GPU belongs to two bookings at once.
+//! Checks that a booking by number has as many working GPUs as it requests while the pool has any to spare, so that it
+//! moves when one fails. Also checks that no GPU belongs to two bookings at once.
 
 use crate::checkers::overdue::OverdueDecisions;
 use crate::checkers::{AppliedEntry, Checker};

@@ -1,5 +1,6 @@
-//! A run that is in the way of a booking gets its notice one grace period before the window, or at its start if the run should
-//! have ended by then. No other run is stopped for a booking, and none again and again.
+//! Checks that a run that occupies booked resources gets its notice one grace period before the window, or at the
+//! window's start if the run should have ended by then. No other run is stopped for a booking, and no run is stopped
+//! repeatedly.
 
 use super::list_displaced;
 use crate::checkers::overdue::{OverdueDecisions, is_clock_step};
@@ -14,19 +15,21 @@ use tidegate_scheduler::ids::Slot;
 use tidegate_scheduler::state::runs::{Attempt, Run};
 use tidegate_scheduler::time::Millis;
 
-/// Covers the rounding between the two clocks.
+/// The tolerance for rounding between the cluster's time and the wall clock.
 const MARGIN: Millis = Millis::seconds(1);
-/// How often an element may be stopped while nothing else changes: for two bookings whose windows are about to start.
+/// The maximum number of times that an element may be stopped while nothing else changes. This allows for two bookings
+/// whose windows are about to start.
 const MAX_STOPS: u32 = 2;
 
 #[derive(Default)]
 pub(crate) struct BookingsAreCleared {
     overdue: OverdueDecisions,
-    /// How often each element was stopped since the last change of the bookings or of what their holders want.
+    /// The number of times that each element was stopped since the bookings, or the demand of their holders, last
+    /// changed.
     stops: BTreeMap<Slot, u32>,
 }
 
-/// Returns whether an attempt on booked resources must have got its notice for this window by now.
+/// Returns whether `attempt`, which is on booked resources, must have received its notice for `window` by now.
 fn is_notice_due(
     at: &AppliedEntry<'_>,
     booking: &NaiveBooking<'_>,
@@ -41,7 +44,7 @@ fn is_notice_due(
     left < run.grace && attempt.placed.after(run.expected_time()) > at.after.now().after(left).after(MARGIN)
 }
 
-/// Returns whether this window is a reason to stop an attempt on one of the booking's nodes now.
+/// Returns whether `window` justifies stopping `attempt`, which is on one of the booking's nodes, now.
 fn is_reason(
     at: &AppliedEntry<'_>,
     booking: &NaiveBooking<'_>,

@@ -1,5 +1,5 @@
-//! Nothing starts during maintenance. A run starts on what is booked for others only if it is expected to end before the next
-//! window, or has the right to cross it.
+//! Checks that nothing starts during maintenance, and that a run starts on resources booked for others only if it is
+//! expected to end before the next window, or has the right to cross it.
 
 use crate::checkers::placement::steady_pool::list_starts;
 use crate::checkers::{AppliedEntry, Checker};
@@ -18,7 +18,8 @@ pub(crate) struct BookingsAreRespected {
 }
 
 impl BookingsAreRespected {
-    /// Returns the title and the description of how a planned start violates a booking.
+    /// Returns the title and the description of the violation if a planned start violates a booking, and otherwise
+    /// `None`.
     fn judge(
         &self,
         at: &AppliedEntry<'_>,

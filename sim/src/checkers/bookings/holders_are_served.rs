@@ -1,5 +1,5 @@
-//! A holder's run that fits in its booking waits for nothing but the grace period of other runs: not for quota, the queue, or
-//! what has been lent.
+//! Checks that a holder's run that fits in its booking waits only for the grace period of other runs, and never for
+//! quota, the queue, or resources that have been lent.
 
 use super::list_displaced;
 use crate::checkers::overdue::OverdueDecisions;
@@ -20,7 +20,8 @@ use tidegate_scheduler::ids::{Fence, NodeId, RunId};
 use tidegate_scheduler::policy::Backfill;
 use tidegate_scheduler::time::Millis;
 
-/// A run does not start if its notice for another booking would be due at once. No simulated grace period is this long.
+/// The time before another booking within which its nodes count as unusable. A run does not start if its notice for
+/// that booking would be due at once, and no simulated grace period is this long.
 const NEXT_BOOKING: Millis = Millis::seconds(40);
 
 #[derive(Default)]
@@ -58,7 +59,7 @@ impl HolderSearch<'_> {
         has_places(state, id, &nodes.into_iter().filter_map(keep_booked).collect::<Vec<_>>())
     }
 
-    /// Finds a run of the holder that the pass should have served, and tells whether borrowers are in its way.
+    /// Finds a run of the holder that the pass should have served. Returns the run, and whether borrowers block it.
     fn find_unserved(&self) -> Option<(RunId, bool)> {
         let (at, booking, state) = (self.at, self.booking, self.at.before);
         let pool = state.pool(booking.pool)?;

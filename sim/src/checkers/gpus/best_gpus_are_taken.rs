@@ -1,4 +1,5 @@
-//! A run takes a GPU with foreign use only if it has no other choice, and two GPUs are a linked pair if one is free.
+//! Checks that a run takes a GPU with foreign use only if it has no other choice, and that two GPUs are a linked pair
+//! if such a pair is free.
 //!
 //! Only single elements are judged, and only where no reservation or booking can have kept them from the better GPUs.
 
@@ -16,8 +17,8 @@ use tidegate_scheduler::ids::{NodeId, RunId};
 
 pub(crate) struct BestGpusAreTaken;
 
-/// Lists what the run at `position` among the starts of an entry could surely have had instead. Returns `None` if resources may
-/// have been reserved for another run.
+/// Lists the free resources that were certainly available to `starts[position]`. Returns `None` if resources may have
+/// been reserved for another run.
 fn list_alternatives(
     at: &AppliedEntry<'_>,
     starts: &[(RunId, Place)],
@@ -51,7 +52,8 @@ fn list_alternatives(
     Some(nodes)
 }
 
-/// Returns the title and the description of what is wrong with the GPUs of one start.
+/// Returns the title and the description of the violation if `starts[position]` got worse GPUs than it should have, and
+/// otherwise `None`.
 fn judge(
     at: &AppliedEntry<'_>,
     starts: &[(RunId, Place)],

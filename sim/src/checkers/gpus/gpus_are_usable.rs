@@ -1,5 +1,5 @@
-//! No run starts on a GPU that is unhealthy, drained or excluded, or that lacks the model or the memory that the run requires.
-//! A run that requires GPUs of one model gets those.
+//! Checks that no run starts on a GPU that is unhealthy, drained or excluded, or that does not have the model or the
+//! memory that the run requires. A run that requires all its GPUs to be of one model gets such GPUs.
 
 use crate::checkers::placement::steady_pool::list_starts;
 use crate::checkers::{AppliedEntry, Checker};

@@ -1,5 +1,5 @@
-//! S4: attempts on a node fit its size, GPU by GPU, as counted from history alone; and no attempt starts on a
-//! node that is not ready or is draining.
+//! S4: checks that the attempts on a node fit its size, GPU by GPU, as counted from history alone; and that no attempt
+//! starts on a node that is not ready or is draining.
 
 use crate::checkers::{AppliedEntry, Checker};
 use crate::coverage::Coverage;
@@ -14,11 +14,10 @@ pub(crate) struct AllocationsFit {
     needs: BTreeMap<RunId, Need>,
     placed: BTreeMap<Slot, (Fence, NodeId)>,
     on: BTreeMap<NodeId, BTreeMap<Fence, Slot>>,
-    /// Nodes that are draining.
     draining: BTreeSet<NodeId>,
 }
 
-/// GPUs of a node that are allocated more than once.
+/// Returns the device numbers of the GPUs of `node` that are allocated beyond their capacity.
 fn find_overbooked(state: &State, node: NodeId) -> Vec<usize> {
     let mut taken: BTreeMap<usize, u32> = BTreeMap::new();
     for (_, attempt) in state.attempts().filter(|(_, attempt)| attempt.node == node) {
@@ -86,7 +85,7 @@ impl AllocationsFit {
         }
     }
 
-    /// Notes whether a node takes no new run from now on.
+    /// Updates `draining` according to whether `node` accepts new runs after `change`.
     fn follow_node(&mut self, node: NodeId, change: &NodeChange) {
         match change {
             NodeChange::Evicted { .. }

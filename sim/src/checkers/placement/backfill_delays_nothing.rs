@@ -1,4 +1,4 @@
-//! S2: while estimates hold, the runs that pass the first blocked run do not delay its earliest start.
+//! S2: checks that, while estimates hold, the runs that overtake the first blocked run do not delay its earliest start.
 
 use super::capacity_over_time::CapacityOverTime;
 use super::steady_pool::{WaitingRun, find_first, is_steady, list_starts, list_waiting};
@@ -15,7 +15,7 @@ use tidegate_scheduler::time::Millis;
 
 pub(crate) struct BackfillDelaysNothing;
 
-/// An element that starts in this entry.
+/// An element that starts in the checked entry: its run's ID, the run, and its placement.
 type Start<'a> = (RunId, &'a Run, Place);
 
 /// The starts of one pool in a pass, divided at the first run that was blocked.
@@ -26,7 +26,7 @@ struct BackfillStarts<'a> {
 }
 
 impl<'a> BackfillStarts<'a> {
-    /// Finds the first start that passes a waiting run.
+    /// Splits `starts` at the first start that overtakes a waiting run. Returns `None` if no start is known to do so.
     fn find(mut waiting: Vec<WaitingRun<'a>>, starts: &'a [Start<'a>]) -> Option<BackfillStarts<'a>> {
         for (position, (id, ..)) in starts.iter().enumerate() {
             if let Some(blocked) = find_first(&waiting).filter(|first| first.id != *id) {
@@ -39,7 +39,8 @@ impl<'a> BackfillStarts<'a> {
         None
     }
 
-    /// Returns the earliest start of the blocked run without the backfill, and whether the run still fits then with it.
+    /// Returns the earliest start of the blocked run without the backfilled runs, and whether the blocked run still
+    /// fits at that time with them. Returns `None` if no earliest start is known.
     fn judge(
         &self,
         mut capacity: CapacityOverTime<'_>,
@@ -73,7 +74,8 @@ impl<'a> BackfillStarts<'a> {
     }
 }
 
-/// Describes the delay that the starts of one pool cause.
+/// Describes how the `starts` in pool `id` delay its first blocked run. Returns `None` if they do not, or if that
+/// cannot be judged.
 fn find_delay(
     at: &AppliedEntry<'_>,
     id: PoolId,

@@ -11,7 +11,7 @@ use tidegate_scheduler::resources::{Need, Resources};
 use tidegate_scheduler::state::runs::Attempt;
 use tidegate_scheduler::time::Millis;
 
-/// What an attempt holds of its node, and until when.
+/// The resources that an attempt holds on its node, and the time until which it holds them.
 #[derive(Clone, Copy, Debug)]
 struct TimedAllocation {
     resources: Resources,
@@ -19,7 +19,7 @@ struct TimedAllocation {
     until: Millis,
 }
 
-/// What is free on a node at one time.
+/// The free resources of a node at one time.
 #[derive(Debug)]
 pub(super) struct FreeResources {
     pub(super) vcpu: u32,
@@ -30,7 +30,7 @@ pub(super) struct FreeResources {
 }
 
 impl FreeResources {
-    /// Counts the elements with this need that fit together.
+    /// Returns how many elements with `need` fit into these resources together.
     pub(super) fn count_fitting(&self, need: &Need) -> u64 {
         let Need::Part(part) = need else { return self.is_empty.into() };
         let divide = |free: u64, each: u64| free.checked_div(each).unwrap_or(u32::MAX.into());
@@ -53,7 +53,7 @@ pub(super) struct NodeOverTime<'a> {
 }
 
 impl NodeOverTime<'_> {
-    /// Returns what is free at this time if nothing else starts.
+    /// Returns the resources that are free at `time` if nothing else starts.
     pub(super) fn free_at(&self, time: Millis) -> FreeResources {
         let Resources { vcpu, memory_mib, gpu_milli } = self.size;
         let gpus = vec![1000; gpu_milli as usize / 1000];
@@ -74,19 +74,19 @@ impl NodeOverTime<'_> {
     }
 }
 
-/// The ready nodes of a pool that are not silent.
+/// The future capacity of a pool's nodes that are ready and not silent.
 #[derive(Clone, Debug)]
 pub(super) struct CapacityOverTime<'a> {
     nodes: BTreeMap<NodeId, NodeOverTime<'a>>,
 }
 
 impl<'a> CapacityOverTime<'a> {
-    /// Takes each attempt to hold its resources until its expected end.
+    /// Builds the capacity of `pool`, assuming that each attempt holds its resources until its expected end.
     pub(super) fn of(state: &'a State, pool: PoolId, silent: &BTreeSet<NodeId>) -> CapacityOverTime<'a> {
         CapacityOverTime::with_ends(state, pool, silent, |attempt| attempt.until)
     }
 
-    /// Takes each attempt to hold its resources until the time that `end` returns.
+    /// Builds the capacity of `pool`, assuming that each attempt holds its resources until the time that `end` returns.
     pub(super) fn with_ends(
         state: &'a State,
         pool: PoolId,
@@ -115,7 +115,7 @@ impl<'a> CapacityOverTime<'a> {
         self.nodes.iter().map(|(id, node)| (*id, node))
     }
 
-    /// Adds an element that starts now.
+    /// Adds an element that starts now at `place`, and holds `need` until `until`.
     pub(super) fn add(&mut self, place: Place, need: &Need, until: Millis) {
         if let Some(node) = self.nodes.get_mut(&place.node) {
             node.allocations.push(TimedAllocation {
@@ -126,7 +126,7 @@ impl<'a> CapacityOverTime<'a> {
         }
     }
 
-    /// Returns whether all members fit at this time.
+    /// Returns whether all members of `demand` fit at `time`.
     pub(super) fn fits_at(&self, demand: &NaiveDemand, time: Millis) -> bool {
         let mut by_domain: BTreeMap<&str, u64> = BTreeMap::new();
         for node in self.nodes.values() {
@@ -136,7 +136,8 @@ impl<'a> CapacityOverTime<'a> {
         by_domain.values().any(|count| *count >= demand.members.into())
     }
 
-    /// Finds the first time from `now` on at which all members fit. Returns `None` if no such time is known.
+    /// Finds the first time from `now` on at which all members of `demand` fit. Returns `None` if no such time is
+    /// known.
     pub(super) fn find_earliest_start(&self, demand: &NaiveDemand, now: Millis) -> Option<Millis> {
         let ends = self.nodes.values().flat_map(|node| &node.allocations).map(|held| held.until);
         let times: BTreeSet<Millis> =

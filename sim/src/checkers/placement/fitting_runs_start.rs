@@ -1,6 +1,8 @@
-//! L3 in the pools that the plain walk does not model: something starts if a run fits on what it may use, and no run that could
-//! be ahead of it is blocked. So GPUs beside a broken one are used, nothing idles before a booking, and what a holder leaves
-//! idle is lent. The condition is only sufficient, so it needs no model of reservations.
+//! L3, for the pools that the naive pass does not model: checks that something starts if a run fits on the resources
+//! that it may use, and no run that could be ahead of it is blocked.
+//!
+//! So GPUs beside a broken one are used, nothing idles before a booking, and what a holder leaves idle is lent. The
+//! condition is only sufficient, so it needs no model of reservations.
 
 use super::steady_pool::{
     WaitingRun, has_surplus, is_budget_spent, is_near_running_limit, list_starts, list_waiting,
@@ -24,7 +26,7 @@ pub(crate) struct FittingRunsStart {
     overdue: OverdueDecisions,
 }
 
-/// Returns whether a booking surely lets a run start on its nodes now.
+/// Returns whether `booking` certainly lets the run `waiting` start on its nodes now.
 fn is_open_to(at: &AppliedEntry<'_>, booking: &NaiveBooking<'_>, waiting: &WaitingRun<'_>) -> bool {
     let (wall, demand) = (at.after.wall(), NaiveDemand::of(waiting.run));
     let is_lent =
@@ -35,7 +37,7 @@ fn is_open_to(at: &AppliedEntry<'_>, booking: &NaiveBooking<'_>, waiting: &Waiti
         })
 }
 
-/// Finds a run that fits, in a pool in which the pass should therefore have started something.
+/// Finds a waiting run that fits in pool `id` although the pass started nothing there.
 fn find_fitting_run(
     at: &AppliedEntry<'_>,
     id: PoolId,

@@ -1,5 +1,6 @@
-//! S10: a run for which others were stopped starts on what they freed. No run that is less or equally entitled takes
-//! its room, and it starts soon after the victims have ended. A run that is moved has the same promise for its new place.
+//! S10: checks that a run for which others were stopped starts on the capacity that they freed. No run that is less or
+//! equally entitled takes that capacity, and the run starts soon after the victims have ended. A run that is moved has
+//! the same guarantee for its new place.
 
 use super::capacity_over_time::CapacityOverTime;
 use super::steady_pool::{has_surplus, is_budget_spent, is_near_running_limit};
@@ -31,7 +32,7 @@ pub(crate) struct FreedCapacityIsKept {
     promises: BTreeMap<RunId, PreemptionPromise>,
 }
 
-/// What a preemption promised to a run.
+/// The guarantee that a preemption gives to the run for which it was made.
 struct PreemptionPromise {
     entry: u64,
     pool: PoolId,
@@ -40,7 +41,8 @@ struct PreemptionPromise {
     victims: BTreeSet<Fence>,
     /// The nodes that the run may be counting on.
     nodes: BTreeSet<NodeId>,
-    /// Since when the run has fitted, and how many passes have left it waiting since.
+    /// The time since which the run has fitted, and the number of passes that have left it waiting since. `None` while
+    /// it does not fit.
     fits_since: Option<(Millis, u32)>,
 }
 
@@ -61,7 +63,8 @@ impl PreemptionPromise {
         }
     }
 
-    /// Returns whether a fault, a client, a limit or a more entitled run has intervened.
+    /// Returns whether the promise no longer applies, because a fault, a client, a limit or a more entitled run has
+    /// intervened.
     fn has_lapsed(&self, at: &AppliedEntry<'_>, id: RunId, silent: &BTreeSet<NodeId>) -> bool {
         let (Some(run), Some(pool)) = (at.after.run(id), at.after.pool(self.pool)) else { return true };
         let is_lost =
@@ -90,7 +93,7 @@ impl PreemptionPromise {
             || [at.before, at.after].into_iter().any(|state| self.is_forbidden(at, state, id))
     }
 
-    /// Returns whether a booking or a change of their GPUs may keep the run from the nodes that it counts on.
+    /// Returns whether a booking or a change of GPUs may keep the run from the nodes that it counts on.
     fn has_lost_resources(&self, at: &AppliedEntry<'_>) -> bool {
         let has_changed = |node: NodeId| {
             (0..count_gpus(at.after, node)).any(|device| {
@@ -105,7 +108,8 @@ impl PreemptionPromise {
         })
     }
 
-    /// Returns whether quota, or what GPUs need, forbids the run to start on the nodes that it has claimed.
+    /// Returns whether quota, or the resources that must stay free for GPUs, forbid run `id` to start on the nodes that
+    /// it has claimed.
     fn is_forbidden(&self, at: &AppliedEntry<'_>, state: &State, id: RunId) -> bool {
         let claim = at.before.claim(id).or(at.after.claim(id)).filter(|_| is_constrained(state, self.pool));
         claim.zip(state.pool(self.pool)).is_some_and(|(claim, pool)| {
@@ -119,7 +123,7 @@ impl PreemptionPromise {
         })
     }
 
-    /// Returns whether the run fits now, or once the attempts that are stopping have ended.
+    /// Returns whether the run fits now or, if `after_stops`, once the attempts that are stopping have ended.
     fn fits(&self, state: &State, silent: &BTreeSet<NodeId>, after_stops: bool) -> bool {
         let end = |attempt: &Attempt| {
             if after_stops && attempt.stopping.is_some() { Millis(0) } else { Millis::NEVER }
@@ -127,7 +131,7 @@ impl PreemptionPromise {
         CapacityOverTime::with_ends(state, self.pool, silent, end).fits_at(&self.demand, state.now())
     }
 
-    /// Describes how this entry breaks the promise.
+    /// Describes how entry `at` breaks the promise, or returns `None` if it does not.
     fn find_breach(&mut self, at: &AppliedEntry<'_>, silent: &BTreeSet<NodeId>) -> Option<String> {
         if !self.fits(at.after, silent, true) {
             let started = at.changes.events.iter().filter_map(|event| match event.what {

@@ -1,5 +1,6 @@
-//! L3: under EASY backfill, a run that fits does not keep waiting if it cannot delay the first run, whichever nodes and
-//! GPUs are reserved for that one. The condition is only sufficient, so it needs no model of the planner's choices.
+//! L3: checks that, under EASY backfill, a run that fits does not keep waiting if it cannot delay the first run,
+//! whichever nodes and GPUs are reserved for the first run. The condition is only sufficient, so it needs no model of
+//! the planner's choices.
 
 use super::capacity_over_time::{CapacityOverTime, NodeOverTime};
 use super::steady_pool::{find_first, is_budget_spent, is_steady, list_starts, list_waiting};
@@ -13,7 +14,7 @@ use tidegate_scheduler::resources::Need;
 use tidegate_scheduler::state::pools::Pool;
 use tidegate_scheduler::time::Millis;
 
-/// The least time between two samples.
+/// The minimum time between two samples.
 const INTERVAL: Millis = Millis::seconds(2);
 
 /// A harmless run must start within this time or this many samples, whichever takes longer.
@@ -22,11 +23,12 @@ const SOON: (Millis, u32) = (Millis::seconds(12), 3);
 #[derive(Default)]
 pub(crate) struct HarmlessRunsStart {
     sampled: Millis,
-    /// Since when each harmless run has waited, and in how many samples.
+    /// For each harmless run, the time since which it has been waiting and the number of samples in which it was.
     harmless: BTreeMap<RunId, (Millis, u32)>,
 }
 
-/// Returns whether an element fits on a node now, and leaves room for all members of `first` that could go there at `from`.
+/// Returns whether an element with `need` fits on `node` now, and leaves capacity for all members of `first` that could
+/// start there at `from`.
 fn fits_beside(node: &NodeOverTime<'_>, need: &Need, first: &NaiveDemand, now: Millis, from: Millis) -> bool {
     let (free_now, free_then) = (node.free_at(now), node.free_at(from));
     if free_now.count_fitting(need) == 0 {
@@ -43,7 +45,8 @@ fn fits_beside(node: &NodeOverTime<'_>, need: &Need, first: &NaiveDemand, now: M
             || count_gpus(own.gpu_milli) + members * count_gpus(reserved.gpu_milli) <= usable)
 }
 
-/// Lists the runs that could start without a delay for the first run. Returns `None` if its start is not known.
+/// Lists the waiting runs of pool `id` that could start without delaying the first run. Returns `None` if the first
+/// run's start is not known.
 fn list_harmless(
     at: &AppliedEntry<'_>,
     id: PoolId,

@@ -1,5 +1,5 @@
-//! A run that waits for a low-priority VM beyond its deadline moves to a dedicated pool that has nodes for
-//! it. That may take some seconds, as it depends on other pools.
+//! Checks that a run that waits for a low-priority VM beyond its deadline moves to a dedicated pool that has nodes for
+//! it. The move may take some seconds, as it depends on other pools.
 
 use crate::checkers::{AppliedEntry, Checker};
 use crate::coverage::Coverage;
@@ -13,12 +13,13 @@ use tidegate_scheduler::state::pools::Pool;
 use tidegate_scheduler::state::runs::Run;
 use tidegate_scheduler::time::Millis;
 
-/// A little longer than the planner's pause between two looks at other pools.
+/// The time that a move may take. This is a little longer than the interval at which the planner re-examines other
+/// pools.
 const LATE: Millis = Millis::seconds(15);
 
 #[derive(Default)]
 pub(crate) struct LateRunsMove {
-    /// Since when late runs have waited although another pool has nodes for them.
+    /// For each late run, the time since which it has waited although another pool has nodes for it.
     since: BTreeMap<RunId, Millis>,
     /// The time of the last check.
     last: Millis,
@@ -29,7 +30,8 @@ fn is_late(run: &Run, now: Millis) -> bool {
     startable(run) > 0 && deadline.is_some_and(|deadline| run.queued.after(deadline) < now)
 }
 
-/// Whether no run waits for a pool, and it can request a node for each element of the run.
+/// Returns `true` if `pool` is a dedicated pool that could take `run`: no run waits for it, and it can request a node
+/// for each element of `run`.
 fn is_free_for(state: &State, run: &Run, id: PoolId, pool: &Pool, now: Millis) -> bool {
     let has_failed = pool.boot_failures > 0 || state.scarce().of(pool).is_some();
     pool.settings.tier == Tier::Dedicated
@@ -40,7 +42,7 @@ fn is_free_for(state: &State, run: &Run, id: PoolId, pool: &Pool, now: Millis) -
         && requestable_nodes(state, id, now) >= run.elements.count()
 }
 
-/// Late runs that should move, each with a possible pool.
+/// Returns the late runs that should move, each with a pool to which it could move.
 fn late(state: &State, now: Millis) -> BTreeMap<RunId, PoolId> {
     let is_cheap = |run: &Run| {
         state.pool(run.pool).is_some_and(|pool| pool.settings.tier == Tier::LowPriority && !pool.deleting)

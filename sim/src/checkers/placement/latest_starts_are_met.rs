@@ -1,8 +1,8 @@
-//! S17: the first run of a queue starts by the latest time that `run explain` gives, unless something intervenes that a
-//! forecast cannot know.
+//! S17: checks that the first run of a queue starts by the latest time that `run explain` gives, unless something
+//! intervenes that a forecast cannot know.
 //!
-//! A forecast is expensive. So the checker keeps the state in which a wait began, and asks for the forecast of that state
-//! only after the wait has proved long and undisturbed.
+//! A forecast is expensive. So the checker keeps the state in which a wait began, and computes the forecast for that
+//! state only after the wait has proved long and undisturbed.
 
 use super::capacity_over_time::CapacityOverTime;
 use super::steady_pool::{find_first, is_budget_spent, is_steady, list_waiting};
@@ -19,13 +19,13 @@ use tidegate_scheduler::state::pools::Pool;
 use tidegate_scheduler::time::Millis;
 use tidegate_scheduler::{Limits, State};
 
-/// Shorter waits are not worth a forecast.
+/// The minimum wait that is worth a forecast.
 const SHORTEST_WAIT: Millis = Millis::seconds(5);
 
 /// A run may start this much later than was forecast, because messages take time.
 const TOLERANCE: Millis = Millis::seconds(2);
 
-/// The most forecasts that one simulation asks for.
+/// The maximum number of forecasts in one simulation.
 const MAX_FORECASTS: usize = 8;
 
 #[derive(Default)]
@@ -58,7 +58,8 @@ fn is_disturbed(at: &AppliedEntry<'_>, id: PoolId, pool: &Pool) -> bool {
 }
 
 impl Wait {
-    /// Compares the wait with what `run explain` would have said at its beginning.
+    /// Compares the wait with what `run explain` would have predicted at its beginning. Returns a description if the
+    /// run has waited longer.
     fn judge(&self, limits: &Limits, coverage: &mut Coverage) -> Option<String> {
         let advice = explain(Fork::of_state(&self.initial, limits.clone()), self.run);
         let range = advice.range.as_ref()?;
@@ -92,7 +93,8 @@ fn gives_way(state: &State, pool: PoolId) -> bool {
     options.yield_after.is_some() || options.defragments || list_elastic(state, pool).next().is_some()
 }
 
-/// Finds the first run of a pool if it is blocked, and only the ends of attempts in that pool decide for how long.
+/// Returns the first run of pool `id` if that run is blocked and the length of its wait depends only on the ends of
+/// attempts in that pool.
 fn find_blocked(at: &AppliedEntry<'_>, id: PoolId, pool: &Pool) -> Option<RunId> {
     let (state, silent, policy) = (at.before, at.silent?, &pool.settings.policy);
     let mut nodes = state.nodes().filter(|(_, node)| node.pool == id);

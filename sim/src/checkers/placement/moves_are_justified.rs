@@ -1,6 +1,6 @@
-//! A run moves to another pool only if its own pool cannot get a node for it, if its VMs were evicted too
-//! often, if it has a deadline, or to start at once in the pool that it was submitted to. It falls back only after the pool's
-//! delay, moves only to where it can start, and stays charged to its team.
+//! Checks that a run moves to another pool only if its own pool cannot get a node for it, if its VMs were evicted too
+//! often, if it has a deadline, or to start at once in the pool to which it was submitted. A run falls back only after
+//! the pool's delay, moves only to where it can start, and stays charged to its team.
 
 use crate::checkers::{AppliedEntry, Checker};
 use crate::coverage::Coverage;
@@ -27,21 +27,23 @@ fn was_evicted_too_often(run: &Run, max: u16) -> bool {
     (0..run.elements.count()).any(|element| evicted(element) >= max)
 }
 
-/// Whether a run may move for other reasons than a lack of nodes.
+/// Returns `true` if `run` may move for reasons other than a shortage of nodes: it has a deadline, or was evicted too
+/// often.
 fn chooses_tier(run: &Run) -> bool {
     run.terms.as_ref().is_some_and(|extras| {
         extras.deadline.is_some() || extras.dedicated_after.is_some_and(|max| was_evicted_too_often(run, max))
     })
 }
 
-/// Whether a run leaves a pool that has a node on its way or can request one.
+/// Returns `true` if run `id` would be leaving a pool that has a node on its way or can request one, without another
+/// reason to move.
 fn leaves_nodes(state: &State, id: RunId, now: Millis) -> bool {
     let Some(run) = state.run(id).filter(|run| !chooses_tier(run)) else { return false };
     let is_coming = state.nodes().any(|(_, node)| node.pool == run.pool && node.is_coming());
     runs::startable(run) > 0 && (is_coming || requestable_nodes(state, run.pool, now) > 0)
 }
 
-/// Whether `to` is the run's home, or a fallback of its home or of its present pool whose delay has passed.
+/// Returns `true` if `to` is the run's home pool, or a fallback of its home or current pool whose delay has passed.
 fn is_due(state: &State, id: RunId, run: &Run, to: PoolId, now: Millis) -> bool {
     let since = if run.band > Band::of(run.priority) { run.queued } else { run.waits_since };
     let allows = |from: PoolId| {
@@ -52,7 +54,8 @@ fn is_due(state: &State, id: RunId, run: &Run, to: PoolId, now: Millis) -> bool 
     allows(run.pool) || state.home_pool(id).is_some_and(|home| home == to || allows(home))
 }
 
-/// Whether the elements that start together fit on the ready nodes of a pool, and on `new_nodes` more.
+/// Returns `true` if the elements of run `id` that start together fit on the ready nodes of pool `to` plus `new_nodes`
+/// new ones.
 fn fits(state: &State, id: RunId, to: PoolId, silent: &BTreeSet<NodeId>, new_nodes: u32) -> bool {
     let (Some(run), Some(pool)) = (state.run(id), state.pool(to)) else { return false };
     let settings = state.settings(id).cloned().unwrap_or_default();
@@ -78,7 +81,8 @@ fn exceeds_limits(state: &State, id: RunId, run: &Run, pool: PoolId) -> bool {
     })
 }
 
-/// What is wrong with a move that was planned on the state before the entry.
+/// Returns the reason why moving run `id` to pool `to` was wrong in the state before the entry, or `None` if the move
+/// was justified.
 fn find_fault(at: &AppliedEntry<'_>, id: RunId, to: PoolId) -> Option<&'static str> {
     let (before, now, silent) = (at.before, at.after.now(), at.silent?);
     let run = before.run(id)?;

@@ -1,6 +1,6 @@
-//! Runs start in order: among runs of a team that ask a pool for the same, none starts before an earlier one
-//! that could still start. In a pool with strict order this holds for all runs, whatever their team. With `order: people`
-//! or quota on what runs hold, or bookings, it holds for the runs of one user and class.
+//! Checks that runs start in order: among a team's runs with the same demand on a pool, none starts before an earlier
+//! one that could still start. In a pool with strict order this holds for all runs, whatever their team. With
+//! `order: people`, run quotas or bookings, it holds for the runs of one user and class.
 
 use crate::checkers::{AppliedEntry, Checker};
 use crate::coverage::Coverage;

@@ -28,7 +28,7 @@ pub(crate) struct PlacementMatchesNaivePass;
 /// A start: the run, its element (for a gang, the first one), and the placements of all members.
 type PlannedStart = (RunId, u32, Vec<Place>);
 
-/// The starts that a plan contains, by pool.
+/// Returns the starts in `commands`, by pool.
 fn collect_starts(commands: &[Command], state: &State) -> BTreeMap<PoolId, VecDeque<PlannedStart>> {
     let mut decided: BTreeMap<PoolId, VecDeque<PlannedStart>> = BTreeMap::new();
     for command in commands {
@@ -69,7 +69,8 @@ fn collect_starts(commands: &[Command], state: &State) -> BTreeMap<PoolId, VecDe
     decided
 }
 
-/// Whether these placements are right for the next start; if so, takes their capacity.
+/// Returns `true` if `places` are correct placements for `next_start`, and in that case takes their capacity from
+/// `pass`.
 fn fits(pass: &mut NaivePass<'_>, next_start: &NextStart, places: &[Place], now: Millis) -> bool {
     if places.len() != next_start.demand.members as usize {
         return false;
@@ -108,7 +109,8 @@ fn fits(pass: &mut NaivePass<'_>, next_start: &NextStart, places: &[Place], now:
         && places.iter().all(|place| pass.capacity.take(place, &next_start.demand, now))
 }
 
-/// Walks over a pool along with the starts that were planned for it; describes the first difference.
+/// Runs the naive `pass` over a pool alongside the `starts` that were planned for it. Returns a description of the
+/// first difference, if any.
 fn follow(
     state: &State,
     pass: &mut NaivePass<'_>,

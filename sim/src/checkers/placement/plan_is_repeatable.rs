@@ -1,4 +1,4 @@
-//! S2: a fresh planner with the same state makes the same decisions as the leader.
+//! S2: checks that a fresh planner with the same state makes the same decisions as the leader.
 
 use crate::checkers::{AppliedEntry, Checker};
 use crate::coverage::Coverage;
@@ -12,20 +12,21 @@ use tidegate_scheduler::index::Index;
 use tidegate_scheduler::plan::{self, DrainMode, PlanInput};
 use tidegate_scheduler::time::Millis;
 
-/// How long decisions that depend on other pools may be late: a little longer than the planner's pause
-/// between two looks at them.
+/// The time by which decisions that depend on other pools may be late. This is a little longer than the interval at
+/// which the planner re-examines those pools.
 const LATE: Millis = Millis::seconds(15);
-/// The least time between two checks of entries without a plan.
+/// The minimum time between two checks of entries without a plan.
 const INTERVAL: Millis = Millis::seconds(1);
 
 #[derive(Default)]
 pub(crate) struct PlanIsRepeatable {
-    /// Since when the leader has not made a decision that a fresh planner would make, for a pool or for several.
+    /// The time since which the leader has not made a decision that a fresh planner would make, by pool. The key `None`
+    /// is for decisions that concern several pools.
     late: BTreeMap<Option<PoolId>, Millis>,
     last: Millis,
 }
 
-/// The pool that a decision concerns.
+/// Returns the pool that `command` concerns, or `None` if the command is not attributed to a single pool.
 fn find_pool(command: &PlanCommand, state: &State) -> Option<PoolId> {
     match command {
         PlanCommand::Start { slot, .. } => state.run(slot.run).map(|run| run.pool),
@@ -69,11 +70,11 @@ fn is_quota_contested(state: &State, fresh: &plan::Plan) -> bool {
 /// When a decision must be made.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 enum DecisionDeadline {
-    /// In the very next entry: each change that it depends on marks its pool.
+    /// In the very next entry, because each change on which the decision depends marks its pool for planning.
     Now,
-    /// Soon: it depends on time, or on other pools.
+    /// Soon, because the decision depends on time or on other pools.
     Soon,
-    /// Not checked here: it depends on the clock, or on the group of controllers.
+    /// Not checked here, because the decision depends on the clock or on the group of controllers.
     Elsewhere,
 }
 

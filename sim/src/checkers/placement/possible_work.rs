@@ -1,6 +1,8 @@
-//! L3 and L7: a run that fits on a node starts within some seconds, a pool that may grow for waiting runs
-//! does so, and surplus nodes are released. Each pool is judged on its own, by a plain scan over its runs,
-//! nodes and limits. Only a reason that the scan itself finds excuses a pool that does nothing.
+//! L3 and L7: checks that a run that fits on a node starts within some seconds, that a pool that may grow for waiting
+//! runs does so, and that surplus nodes are released.
+//!
+//! Each pool is judged on its own, by a plain scan over its runs, nodes and limits. Only a reason that the scan itself
+//! finds excuses a pool that does nothing.
 
 use crate::naive::constraints::is_constrained;
 use crate::naive::demand::PassContext;
@@ -22,22 +24,22 @@ use tidegate_scheduler::state::runs::Run;
 use tidegate_scheduler::time::{Millis, WallMicros};
 use tidegate_sim_base::Micros;
 
-/// How long something may stay possible without being done.
+/// The maximum time for which an action may be possible without being taken.
 const SOON: Micros = Micros::seconds(12);
 
 /// How long quota may be held for nodes that are being released.
 const QUOTA_HELD: Millis = Millis::seconds(300);
 
-/// Something that the scheduler could do.
+/// An action that the scheduler could take.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 enum Admissible {
     /// A run fits, and delays no reservation.
     Place(RunId),
     /// More elements wait than all nodes on their way could hold.
     Grow(RunId),
-    /// A gang lacks nodes, and all of them could be requested.
+    /// A gang is short of nodes, and all missing ones could be requested.
     Complete(RunId),
-    /// The time is over for which a failing node is set aside.
+    /// The time for which a failing node is set aside is over.
     Restore(NodeId),
     /// The pool has fewer nodes than its minimum.
     Refill,
@@ -45,7 +47,8 @@ enum Admissible {
     GiveBack(NodeId),
 }
 
-/// The newest attempt and node of a pool, and its queue: the planner works on the pool as long as this changes.
+/// A pool's newest attempt, newest node and number of waiting elements. As long as these change, the planner is working
+/// on the pool.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
 struct PoolProgress {
     attempt: u64,
@@ -58,9 +61,10 @@ pub(crate) struct PossibleWork {
     since: BTreeMap<PoolId, (PoolProgress, Micros)>,
 }
 
-/// What the scan looks at besides the state.
+/// The inputs of the scan besides the state.
 pub(crate) struct ScanContext<'a> {
-    /// Nodes whose agent the leader has not heard for a while, by the messages that really arrived.
+    /// Returns whether the leader has received nothing from a node's agent for a while, judged by the messages that
+    /// really arrived.
     pub(crate) silent: &'a dyn Fn(NodeId) -> bool,
     pub(crate) now: Millis,
     pub(crate) wall: WallMicros,
@@ -75,7 +79,7 @@ fn nodes(state: &State, pool: PoolId) -> impl Iterator<Item = (NodeId, &Node)> {
     state.nodes().filter(move |(_, node)| node.pool == pool)
 }
 
-/// Why a pool may not grow now.
+/// Returns the reason why `pool` may not grow now, or `None` if it may.
 fn reason_not_to_grow(state: &State, id: PoolId, pool: &Pool, now: Millis) -> Option<String> {
     let all = nodes(state, id).count() as u32;
     let coming = nodes(state, id).filter(|(_, node)| node.is_coming()).count();
@@ -102,7 +106,8 @@ fn reason_not_to_grow(state: &State, id: PoolId, pool: &Pool, now: Millis) -> Op
     None
 }
 
-/// Whether nodes that count against a limit of this pool are being released, and have been only for a short time.
+/// Returns `true` if nodes that count against a quota of `pool` are being released, and have been for less than
+/// `QUOTA_HELD`.
 fn quota_is_on_its_way(state: &State, pool: &Pool, now: Millis) -> bool {
     let of = &pool.settings;
     let is_limited = state
@@ -117,7 +122,7 @@ fn quota_is_on_its_way(state: &State, pool: &Pool, now: Millis) -> bool {
     is_limited && state.nodes().any(|(_, node)| leaves(node) && near(node))
 }
 
-/// Finds a run if the waiting elements, without gangs, could never all fit on this many empty nodes.
+/// Returns a waiting run if the pool's waiting elements, excluding gangs, could never all fit on `nodes` empty nodes.
 fn overflows(state: &State, id: PoolId, pool: &Pool, nodes: u64) -> Option<RunId> {
     let size = pool.capacity();
     let mut vcpu = 0;
@@ -146,14 +151,14 @@ fn overflows(state: &State, id: PoolId, pool: &Pool, nodes: u64) -> Option<RunId
     None
 }
 
-/// Returns the first run that does not fit, if no node is coming and it could start on a new one. How many more runs their
-/// constraints would allow is not worked out.
+/// Returns the first run that does not fit, if no node is `coming` and the run could start on a new one. This does not
+/// work out how many more runs the constraints would allow.
 fn find_run_without_node(pass: &NaivePass<'_>, coming: u64) -> Option<RunId> {
     let (run, demand) = pass.first.filter(|(_, demand)| demand.members == 1 && coming == 0)?;
     (pass.constraints.count_spare_fits(None, demand.need) > 0).then_some(run)
 }
 
-/// The first run that does not fit, if it is a gang whose missing nodes could all be requested.
+/// Returns the first run that does not fit, if it is a gang whose missing nodes could all be requested.
 fn completable_gang(
     state: &State,
     id: PoolId,
@@ -175,7 +180,7 @@ fn completable_gang(
     (more > 0 && more <= runs::requestable_nodes(state, id, now).into()).then_some(run)
 }
 
-/// L7: a node that should have been released by now.
+/// Returns a node of `pool` that should have been released by now (L7), if any.
 fn surplus_node(state: &State, id: PoolId, pool: &Pool, context: &ScanContext<'_>) -> Option<NodeId> {
     let emptied = |node: &Node| matches!(node.phase, NodePhase::Draining { .. }) && node.attempts.is_empty();
     let over = over_quota(state);
@@ -196,7 +201,7 @@ fn surplus_node(state: &State, id: PoolId, pool: &Pool, context: &ScanContext<'_
     due.nth(count_kept_nodes(state, id, pool, context.now) as usize).map(|(node, _)| node)
 }
 
-/// What could be done for a pool and is not.
+/// Returns an action that the scheduler could take for `pool` but has not taken, if any.
 fn scan(state: &State, id: PoolId, pool: &Pool, context: &ScanContext<'_>) -> Option<Admissible> {
     if let Some(node) = surplus_node(state, id, pool, context) {
         return Some(Admissible::GiveBack(node));
@@ -241,12 +246,13 @@ fn scan(state: &State, id: PoolId, pool: &Pool, context: &ScanContext<'_>) -> Op
 }
 
 impl PossibleWork {
-    /// Forgets what was possible, as when no leader plans.
+    /// Clears the record of possible actions, for example while no leader is planning.
     pub(crate) fn reset(&mut self) {
         self.since.clear();
     }
 
-    /// Describes what was possible for too long and not done.
+    /// Scans all pools, and describes an action that has been possible for longer than `SOON` without being taken, if
+    /// any.
     pub(crate) fn look(&mut self, now: Micros, state: &State, context: &ScanContext<'_>) -> Option<String> {
         let there: BTreeSet<PoolId> = state.pools().map(|(id, _)| id).collect();
         self.since.retain(|id, _| there.contains(id));

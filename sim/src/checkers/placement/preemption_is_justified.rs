@@ -1,5 +1,5 @@
-//! S10: a run that is preempted is less entitled than the run that waits, has had its minimum run time, and
-//! is in the way: if it stayed, the waiting run would not fit. What an owner may take from borrowers is judged in `sharing/`.
+//! S10: checks that a preempted run is less entitled than the waiting run, has had its minimum run time, and blocks the
+//! waiting run, which would not fit if it stayed. What an owner may take from borrowers is judged in `sharing/`.
 
 use super::steady_pool::list_starts;
 use crate::checkers::{AppliedEntry, Checker};
@@ -25,7 +25,7 @@ use tidegate_scheduler::time::Millis;
 
 pub(crate) struct PreemptionIsJustified;
 
-/// Whether this attempt may be preempted for the waiting run.
+/// Checks that the attempt `victim` may be preempted for the waiting run. The error gives the reason why it may not.
 pub(super) fn may_go(
     state: &State,
     quota: &NaiveRunQuota<'_>,
@@ -73,8 +73,8 @@ pub(super) fn may_go(
     if others.compare(own).is_ge() { Ok(()) } else { Err("its team has no more than its share") }
 }
 
-/// Checks the victims of a preemption. `unusable` has the silent nodes, and those on which the same entry starts something:
-/// the room that `state` shows there is taken.
+/// Checks the `victims` of a preemption for run `id`. `unusable` holds the silent nodes, and the nodes on which the
+/// same entry starts something, since the free capacity that `state` shows there is taken.
 fn judge(
     state: &State,
     unusable: &BTreeSet<NodeId>,

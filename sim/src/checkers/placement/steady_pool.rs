@@ -1,4 +1,5 @@
-//! Tells when the waiting runs of a pool depend only on the expected ends of its attempts, and which of them is first.
+//! Determines when the waiting runs of a pool depend only on the expected ends of its attempts, and which of those runs
+//! is first.
 
 use crate::checkers::AppliedEntry;
 use crate::naive::constraints::is_constrained;
@@ -20,13 +21,13 @@ pub(crate) struct WaitingRun<'a> {
     pub(crate) id: RunId,
     pub(crate) run: &'a Run,
     pub(crate) elements: u32,
-    /// The team and the user whose shares decide its turn.
+    /// The team and the user whose shares decide the run's turn.
     person: (&'a str, &'a str),
     position: runs::QueuePosition,
 }
 
 impl WaitingRun<'_> {
-    /// Returns whether this run has its turn before another one, whatever the shares are.
+    /// Returns whether this run has its turn before `other`, whatever the shares are.
     pub(crate) fn is_ahead_of(&self, other: &WaitingRun<'_>) -> bool {
         self.position.0 < other.position.0 || (self.person == other.person && self.position < other.position)
     }
@@ -47,7 +48,8 @@ pub(crate) fn list_waiting<'a>(state: &'a State, id: PoolId, pool: &Pool) -> Vec
     waiting
 }
 
-/// Finds the first run that has elements left. Returns `None` if shares decide which that is.
+/// Returns the first run in `waiting` that has elements left. Returns `None` if there is none, or if shares decide
+/// which run is first.
 pub(super) fn find_first<'a>(waiting: &[WaitingRun<'a>]) -> Option<WaitingRun<'a>> {
     let mut left = waiting.iter().filter(|waiting| waiting.elements > 0);
     let first = *left.next()?;
@@ -101,13 +103,13 @@ pub(crate) fn list_starts(at: &AppliedEntry<'_>) -> Vec<(RunId, Place)> {
         .collect()
 }
 
-/// Returns whether the pass of an entry may have stopped before it had looked at every run.
+/// Returns whether the pass of entry `at` may have stopped before it had examined every run.
 pub(crate) fn is_budget_spent(at: &AppliedEntry<'_>) -> bool {
     let planned = at.commands.iter().filter(|command| matches!(command, Command::Plan(_)));
     planned.count() >= at.limits.placements_per_pass
 }
 
-/// Returns whether the `max_running` of its workspace may keep a run of this pool waiting.
+/// Returns whether the `max_running` limit of `pool`'s workspace may keep a run of that pool waiting.
 pub(crate) fn is_near_running_limit(at: &AppliedEntry<'_>, pool: &Pool) -> bool {
     [at.before, at.after].into_iter().any(|state| {
         let allowance = runs::running_allowance(state, pool.workspace);

@@ -1,5 +1,6 @@
-//! S10: a run that has risen to a higher band by waiting has no more right to preempt than before. No simulation lasts the day
-//! that this takes, so now and then the waiting runs are promoted on a fork, and the preemptions of its plan are judged.
+//! S10: checks that a run that has risen to a higher band by waiting has no more right to preempt than before.
+//! Promotion takes a day, which no simulation lasts. So the waiting runs are periodically promoted on a fork, and the
+//! preemptions planned on that fork are judged.
 
 use super::preemption_is_justified::may_go;
 use crate::checkers::{AppliedEntry, Checker};
@@ -14,7 +15,7 @@ use tidegate_scheduler::plan::{self, DrainMode, PlanInput};
 use tidegate_scheduler::policy::Preemption;
 use tidegate_scheduler::time::Millis;
 
-/// The least time between two samples.
+/// The minimum time between two samples.
 const INTERVAL: Millis = Millis::seconds(20);
 
 #[derive(Default)]

@@ -1,5 +1,5 @@
-//! L9: a provider that refuses requests is left alone by all pools that would ask for the same, and never for
-//! longer than the longest pause.
+//! L9: checks that, after a provider refuses a request, all pools that would request the same VMs back off, and never
+//! for longer than the maximum back-off.
 
 use crate::checkers::{AppliedEntry, Checker};
 use crate::coverage::Coverage;
@@ -20,7 +20,7 @@ type ScarcityKey = (String, Option<(String, Tier)>);
 
 #[derive(Default)]
 pub(crate) struct BackOffEnds {
-    /// Until when no pool may ask.
+    /// For each scarcity, the time until which no affected pool may request a node.
     until: BTreeMap<ScarcityKey, Millis>,
 }
 

@@ -1,5 +1,5 @@
-//! A node is set aside if three elements fail there in a row whose work succeeds elsewhere. It is not for other failures,
-//! unless many runs have had them, nor as the last of its pool.
+//! Checks that a node is set aside if three elements fail there in a row whose work succeeds elsewhere. A node is not
+//! set aside for other failures unless many runs have had them, nor if it is the last node of its pool.
 
 use crate::checkers::{AppliedEntry, Checker};
 use crate::coverage::{Coverage, Mark};
@@ -15,16 +15,17 @@ use tidegate_scheduler::version::PAST_ATTEMPTS;
 pub(crate) struct FailingNodesAreSetAside {
     /// The elements that did not succeed on a node since its last success.
     streaks: BTreeMap<NodeId, BTreeSet<Slot>>,
-    /// Of these, the ones that failed by themselves since anything else happened to the node.
+    /// The elements in `streaks` that failed by themselves since anything else happened to the node.
     plain: BTreeMap<NodeId, BTreeSet<Slot>>,
-    /// The nodes on which a run has ever had another end than success.
+    /// For each run, the nodes on which it has ever ended other than successfully.
     failed_on: BTreeMap<RunId, BTreeSet<NodeId>>,
-    /// Runs that have succeeded on such a node.
+    /// The runs that have succeeded on a node on which they had also failed.
     flaky: BTreeSet<RunId>,
 }
 
 impl FailingNodesAreSetAside {
-    /// Notes a reported end. Returns the node that it proves to be the only one on which its run fails.
+    /// Records the end of an attempt in `report`. If that end proves some node to be the only one on which the run
+    /// fails, returns that node.
     fn on_ended(&mut self, report: &Report, at: &AppliedEntry<'_>) -> Option<NodeId> {
         let attempt = at.before.attempt(report.fence)?;
         let node = attempt.node;
@@ -53,7 +54,7 @@ impl FailingNodesAreSetAside {
         (failures >= 3 && self.streaks.get(&only)?.len() <= 32).then_some(only)
     }
 
-    /// Why a node should not have been set aside.
+    /// Returns the reason why node `id` should not have been set aside, or `None` if that was justified.
     fn objection(&self, id: NodeId, node: &Node, at: &AppliedEntry<'_>) -> Option<&'static str> {
         let is_elsewhere = |state: &State, run: RunId| {
             state.attempts().any(|(_, attempt)| attempt.slot.run == run && attempt.node != id)

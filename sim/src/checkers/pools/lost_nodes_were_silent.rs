@@ -1,5 +1,5 @@
-//! A leader gives up a node only after it has led, and has not heard from the node, for `lost_after`. Clocks
-//! may run at double speed, so half of that time is enough here.
+//! Checks that a leader declares a node lost only after it has been leader, and has received nothing from the node, for
+//! `lost_after`. Clocks may run at double speed, so half of that time is enough here.
 
 use std::collections::BTreeMap;
 use tidegate_scheduler::Limits;
@@ -8,7 +8,7 @@ use tidegate_scheduler::consensus::LogEntry;
 use tidegate_scheduler::ids::NodeId;
 use tidegate_sim_base::Micros;
 
-/// When each leader last heard each node, and since when each controller has led.
+/// Tracks when each leader last received a message from each node, and since when each controller has been leader.
 #[derive(Default)]
 pub(crate) struct LostNodesWereSilent {
     last_seen: BTreeMap<(u64, NodeId), Micros>,
@@ -16,7 +16,7 @@ pub(crate) struct LostNodesWereSilent {
 }
 
 impl LostNodesWereSilent {
-    /// Notes that a message of an agent reached a leader.
+    /// Records that a message from the agent of `node` reached the leader `controller` at `now`.
     pub(crate) fn record_seen(&mut self, controller: u64, node: NodeId, now: Micros) {
         self.last_seen.insert((controller, node), now);
     }
@@ -25,14 +25,14 @@ impl LostNodesWereSilent {
         self.leads_since.insert(controller, now);
     }
 
-    /// Whether no message of this node has reached the controller for so long that a leader may avoid the
-    /// node. Clocks may run at double speed.
+    /// Returns `true` if no message from `node` has reached `controller` for so long that a leader may avoid the node.
+    /// Half a lease is enough, because clocks may run at double speed.
     pub(crate) fn is_silent(&self, controller: u64, node: NodeId, now: Micros, limits: &Limits) -> bool {
         let last_seen = self.last_seen.get(&(controller, node));
         last_seen.is_none_or(|last_seen| now.since(*last_seen) > Micros::millis(limits.lease.0 / 2))
     }
 
-    /// Checks an entry that a leader proposes.
+    /// Checks that `entry`, which `controller` proposes as leader, declares no node lost too early.
     pub(crate) fn check_proposal(
         &self,
         controller: u64,

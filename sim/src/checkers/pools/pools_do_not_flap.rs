@@ -1,5 +1,5 @@
-//! L8: no pool flaps. While clients change nothing and no provider fails, a pool does not keep making nodes
-//! that are released without having run anything.
+//! L8: checks that no pool flaps. While clients change nothing and no provider fails, a pool does not keep creating
+//! nodes that are released without having run anything.
 
 use crate::checkers::{AppliedEntry, Checker};
 use crate::coverage::Coverage;
@@ -17,11 +17,11 @@ use tidegate_scheduler::state::runs::Run;
 pub(crate) struct PoolsDoNotFlap {
     /// Nodes on which an attempt has started.
     served: BTreeSet<NodeId>,
-    /// How many nodes of each pool were released unused, since the last disturbance.
+    /// The number of nodes of each pool that were released unused since the last disturbance.
     useless: BTreeMap<PoolId, u32>,
 }
 
-/// Whether a command may change which nodes are needed, or which exist.
+/// Returns `true` if `command` may change which nodes are needed, or which exist.
 fn disturbs(command: &Command) -> bool {
     match command {
         Command::Client { .. } => true,
@@ -36,13 +36,13 @@ fn disturbs(command: &Command) -> bool {
     }
 }
 
-/// Whether nodes for a waiting gang may be requested again at once.
+/// Returns `true` if the gang `run` is waiting and its nodes may be requested again at once.
 fn may_request_at_once(state: &State, run: RunId) -> bool {
     state.run(run).is_some_and(|run| startable(run) > 0 && run.gang_at() <= state.now())
 }
 
 impl PoolsDoNotFlap {
-    /// Notes a released node; returns how many of its pool were released unused.
+    /// Records the release of `node`, and returns how many nodes of `pool` have been released unused.
     fn on_released(&mut self, node: NodeId, pool: PoolId, reason: ReleaseReason) -> u32 {
         let idle = matches!(reason, ReleaseReason::Idle | ReleaseReason::Incomplete { .. });
         let count = self.useless.entry(pool).or_default();

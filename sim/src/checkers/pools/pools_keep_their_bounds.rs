@@ -1,5 +1,6 @@
-//! A pool never grows beyond `max_instances`, while it is being deleted, while its provider backs off, or
-//! without need. It releases no node that it needs, that is busy, or that has not been idle for long enough.
+//! Checks that a pool never grows beyond `max_instances`, while it is being deleted, while its provider backs off, or
+//! without need. Also checks that a pool releases no node that it needs, that is busy, or that has not been idle for
+//! long enough.
 
 use crate::checkers::{AppliedEntry, Checker};
 use crate::coverage::{Coverage, Mark};
@@ -22,7 +23,7 @@ use tidegate_scheduler::time::{Millis, WallMicros};
 
 pub(crate) struct PoolsKeepTheirBounds;
 
-/// What a pass decided for a pool.
+/// The decisions of one pass for one pool.
 #[derive(Default)]
 struct PoolDecisions {
     starts: u64,
@@ -93,19 +94,19 @@ fn serves(node: &Node) -> bool {
     node.is_ready() || node.is_coming()
 }
 
-/// The situation of a pool when one of its nodes is released.
+/// The state of a pool at the time one of its nodes is released.
 struct PoolAtRelease<'a> {
     pool: &'a Pool,
-    /// Nodes that are ready or on their way.
+    /// The number of nodes that are ready or on their way.
     serving: u32,
     /// Number of nodes that the pool keeps in any case.
     min_nodes: u32,
-    /// Waiting elements that start one by one and fit on any idle node.
+    /// The number of waiting elements that start one by one and fit on any idle node.
     left: u64,
     now: Millis,
 }
 
-/// Why this node must not be released for this reason, if so.
+/// Returns an objection to releasing `node` for `reason`, or `None` if the release is allowed.
 fn release(node: &Node, reason: ReleaseReason, at: &PoolAtRelease<'_>) -> Option<&'static str> {
     let idle = node.is_idle() || (at.pool.deleting && node.is_cordoned() && node.attempts.is_empty());
     let settings = &at.pool.settings;
@@ -149,14 +150,15 @@ fn release(node: &Node, reason: ReleaseReason, at: &PoolAtRelease<'_>) -> Option
     }
 }
 
-/// Lists the runs of a pool that may start. Those that quota forbids need no nodes.
+/// Lists the runs of `pool` that may start. Runs that a quota forbids to start are left out, since they need no nodes.
 fn list_waiting<'a>(state: &'a State, id: PoolId, pool: &Pool, now: Now) -> Vec<(RunId, &'a Run)> {
     let quota = NaiveRunQuota::of(state, now);
     let waiting = state.runs().iter().filter(|(_, run)| run.pool == id && runs::startable(run) > 0);
     waiting.filter(|(run, _)| !quota.forbids(state, *run, pool)).collect()
 }
 
-/// Describes wrong decisions of a leader that was not told to drain the cluster.
+/// Describes the wrong requests and releases of nodes in `commands`, assuming that the leader is not draining the
+/// cluster.
 fn judge(commands: &[Command], state: &State, context: &PassContext<'_>, wall: WallMicros) -> Vec<String> {
     let now = context.now;
     let mut broken = Vec::new();

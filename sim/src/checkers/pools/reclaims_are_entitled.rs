@@ -1,8 +1,9 @@
-//! S10: only an account that stays within its own quota reclaims nodes, and only from an account that borrows. Teams of one
-//! workspace are compared as teams, and all other accounts by their workspaces.
+//! S10: checks that only an account that stays within its own quota reclaims nodes, and only from an account that
+//! borrows. Teams of one workspace are compared as teams, and all other accounts by their workspaces.
 //!
-//! The log does not show to which pools a pass has promised the quota of departing nodes. So the claimant is judged by the
-//! least that it can have, and the account that loses a node is judged only if nothing can have been promised to it.
+//! The log does not show to which pools a pass has promised the quota of departing nodes. So the claimant is judged by
+//! the minimum that it can have, and the account that loses a node is judged only if nothing can have been promised to
+//! it.
 
 use crate::checkers::{AppliedEntry, Checker};
 use crate::coverage::{Coverage, Mark};
@@ -48,7 +49,7 @@ impl QuotaMoves {
         moves
     }
 
-    /// Whether no quota moves in the region of the pool `to`, except what that pool reclaims.
+    /// Returns `true` if no quota moves in the region of pool `to`, except what that pool reclaims.
     fn is_only_move(&self, state: &State, to: PoolId) -> bool {
         let region = |pool: PoolId| state.pool(pool).map(|pool| &pool.settings.region);
         let losing = self.departing.iter().filter_map(|node| state.node(*node)).map(|node| node.pool);
@@ -56,7 +57,7 @@ impl QuotaMoves {
         losing.chain(claiming).all(|other| region(other) != region(to))
     }
 
-    /// Why the pool `to` may not reclaim `node`; `None` if it may.
+    /// Returns the reason why pool `to` may not reclaim `node`, or `None` if it may.
     fn objection(&self, state: &State, node: NodeId, to: PoolId) -> Option<&'static str> {
         let from = state.node(node)?.pool;
         let victim = &state.pool(from)?.settings;
@@ -98,7 +99,7 @@ impl QuotaMoves {
     }
 }
 
-/// Whether the pool's team or workspace has nominal quota.
+/// Returns `true` if the team or workspace of `pool` has nominal quota.
 fn owns_quota(state: &State, pool: &PoolSettings) -> bool {
     let keys = quota::keys(pool).into_iter().filter(|key| key.workspace.is_some());
     keys.filter_map(|key| state.quota().allowance(&key)).any(|allowance| allowance.nominal > 0)

@@ -1,4 +1,5 @@
-//! A run that a node rejects uses up no try, and the node gets no more runs until it reports that its check passes.
+//! Checks that a run that a node rejects uses up no try, and that the node gets no more runs until it reports that its
+//! check passes.
 
 use crate::checkers::{AppliedEntry, Checker};
 use crate::coverage::Coverage;
@@ -17,7 +18,8 @@ pub(crate) struct RejectionsAreFree {
 }
 
 impl RejectionsAreFree {
-    /// `passed` has the nodes whose check passes in this entry. The order within the entry is not known for those.
+    /// Processes the event `what`, and returns a description if it violates the guarantee. `passed` holds the nodes
+    /// whose check passes in this entry; for those nodes, the order of events within the entry is not known.
     fn follow(&mut self, what: &What, passed: &BTreeSet<NodeId>, at: &AppliedEntry<'_>) -> Option<String> {
         match what {
             What::Requeued { slot, fence, report: Some(report), .. } if is_rejection(&report.end) => {

@@ -1,5 +1,6 @@
-//! S10: nodes are taken for another pool only if it lacks quota otherwise, and no more of them than it lacks. After a
-//! fair-share drain, the account that lost the node has no smaller share than the other account with one more node.
+//! S10: checks that nodes are taken for another pool only if that pool is otherwise short of quota, and no more nodes
+//! than it is short of. After a fair-share drain, the account that lost the node has no smaller share than the other
+//! account has with one more node.
 
 use crate::checkers::{AppliedEntry, Checker};
 use crate::coverage::{Coverage, Mark};
@@ -17,7 +18,7 @@ pub(crate) struct TakenNodesAreJustified;
 #[derive(Debug, Default)]
 struct TakenNodes {
     nodes: BTreeSet<NodeId>,
-    /// Those that are only drained for fair share.
+    /// The subset of `nodes` that is only drained for fair share.
     fair_share: BTreeSet<NodeId>,
 }
 
@@ -25,7 +26,7 @@ fn serves(node: &Node) -> bool {
     node.is_ready() || node.is_coming() || node.is_cordoned()
 }
 
-/// What becomes of other nodes in the same entry.
+/// The changes to other nodes in the same entry.
 #[derive(Debug, Default)]
 struct OtherNodes {
     /// Nodes that are released anyway.
@@ -34,8 +35,10 @@ struct OtherNodes {
     stay: BTreeSet<NodeId>,
 }
 
-/// Whether a pool may have more if a node goes than if it stays. Quota of nodes that are already leaving may
-/// be held for other pools: then that much less is available in the trees in which the nodes count.
+/// Returns `true` if `pool` has more quota available when a node leaves (`goes`) than when it `stays`.
+///
+/// `on_its_way` is the quota of nodes that are already leaving, in vCPUs. It may be held for other pools, in which case
+/// that much less is available in the quota trees in which those nodes count.
 fn brings_more(pool: &PoolSettings, on_its_way: i64, stays: &NaiveQuota, goes: &NaiveQuota) -> bool {
     let [family, all] = stays.available_in(pool);
     let [family_then, all_then] = goes.available_in(pool);

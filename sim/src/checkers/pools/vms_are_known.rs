@@ -1,5 +1,5 @@
-//! S12: under a steady leader, no node has two VMs for long, and no VM stays for long that no node needs.
-//! `provider.rs` checks that none is deleted under a run, and that no node is gone before its VM.
+//! S12: checks that, under a steady leader, no node has two VMs for long, and no VM that no node needs exists for long.
+//! `provider.rs` checks that no VM is deleted while a run uses it, and that no node is gone before its VM.
 
 use crate::cloud::Cloud;
 use crate::coverage::{Coverage, Mark};
@@ -8,10 +8,10 @@ use tidegate_scheduler::State;
 use tidegate_scheduler::ids::NodeId;
 use tidegate_sim_base::Micros;
 
-/// How long a leader may take to remove such a VM.
+/// The maximum time that a leader may take to remove a surplus VM.
 const WITHIN: Micros = Micros::seconds(180);
 
-/// VMs that should not exist, and since when.
+/// Tracks the VMs that should not exist, and since when they have been surplus.
 #[derive(Default)]
 pub(crate) struct VmsAreKnown {
     /// The current leader, its number of starts, and since when it has led.
@@ -20,7 +20,8 @@ pub(crate) struct VmsAreKnown {
 }
 
 impl VmsAreKnown {
-    /// Compares the real VMs with the state. `leader` is the leading controller with its number of starts.
+    /// Compares the VMs in `cloud` with `state`, and records the surplus ones. `leader` is the leading controller with
+    /// its number of starts.
     pub(crate) fn look(
         &mut self,
         now: Micros,
@@ -64,7 +65,7 @@ impl VmsAreKnown {
             .collect()
     }
 
-    /// Whether there is no such VM now.
+    /// Returns `true` if there is currently no surplus VM.
     pub(crate) fn is_clean(&self) -> bool {
         self.surplus.is_empty()
     }

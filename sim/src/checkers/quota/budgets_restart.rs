@@ -1,5 +1,5 @@
-//! S13: a budget counts only the use in its own period. Few budgets see their period end in a simulation, so each
-//! budget is asked what one second in a much later period costs.
+//! S13: checks that a budget counts only the usage in its own period. Few budgets reach the end of their period in a
+//! simulation, so each budget is queried for its spending one second into a much later period.
 
 use crate::checkers::{AppliedEntry, Checker, is_due};
 use crate::coverage::Coverage;
@@ -9,11 +9,12 @@ use tidegate_scheduler::time::{Millis, WallMicros};
 
 pub(crate) struct BudgetsRestart;
 
-/// Later than any jump of the wall clocks.
+/// An offset that is larger than any jump of the wall clocks.
 const LATER: Millis = Millis::seconds(400 * 24 * 3600);
 const SECOND: Millis = Millis::seconds(1);
 
-/// Accounts without a budget get one, so that every account with nodes is checked.
+/// Describes the budgets that count the wrong usage in a new period. Accounts without a budget get one on a copy of the
+/// quota, so that every account with nodes is checked.
 fn judge(state: &State) -> Vec<String> {
     let mut quota = state.quota().clone();
     let mut broken = Vec::new();

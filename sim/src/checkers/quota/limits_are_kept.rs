@@ -1,5 +1,5 @@
-//! A run has no more running elements than its `max_concurrent`, and a workspace no more than its limit. The
-//! counters of workspaces and teams agree with their attempts.
+//! Checks that a run has no more running elements than its `max_concurrent`, and a workspace no more than its limit.
+//! Also checks that the counters of workspaces and teams agree with their attempts.
 
 use crate::checkers::{AppliedEntry, Checker, is_due};
 use crate::coverage::{Coverage, Mark};

@@ -1,5 +1,5 @@
-//! A planned command is checked again when it is applied, as a limit may have been lowered meanwhile. That is
-//! rare in a simulation, so each plan is applied once more on a fork, after such a change.
+//! Checks that a planned command is validated again when it is applied, since a limit may have been lowered meanwhile.
+//! That is rare in a simulation, so each plan is applied once more on a fork, after such a change.
 
 use crate::checkers::{AppliedEntry, Checker};
 use crate::coverage::Coverage;
@@ -11,7 +11,7 @@ use tidegate_scheduler::ids::{RunId, WorkspaceId};
 
 pub(crate) struct LimitsAreRechecked;
 
-/// How many elements a plan starts in each workspace.
+/// Returns the number of elements that `plan` starts in each workspace.
 fn starts(state: &State, plan: &[Command]) -> BTreeMap<WorkspaceId, u32> {
     let started = |command: &Command| -> Option<(RunId, u32)> {
         match command {

@@ -1,7 +1,9 @@
-//! S3: the quota ledger agrees with a recount of all nodes. Nodes are granted only within the allowances, by
-//! a plain recalculation of their trees, within budgets, and within the maximum of a region. Nominal quota is
-//! never refused while the region has it to give. S13: the spending of a budget agrees with the nodes that
-//! were there over time. (S12 checks that each VM belongs to a node.)
+//! S3: checks that the quota ledger agrees with a recount of all nodes. Nodes are granted only within the allowances,
+//! by a plain recalculation of their trees, within budgets, and within the maximum of a region. Nominal quota is never
+//! refused while the region has it to give.
+//!
+//! S13: checks that the spending of a budget agrees with the nodes that existed over time. (S12 checks that each VM
+//! belongs to a node.)
 
 use crate::checkers::{AppliedEntry, Checker, is_due};
 use crate::coverage::{Coverage, Mark};
@@ -28,7 +30,7 @@ struct BudgetSpending {
     used: u64,
     /// Start of the next period.
     next: WallMicros,
-    /// Whether use has changed in this period. Until then the ledger goes by the wall clock, which may jump.
+    /// Whether the usage has changed in this period. Until it has, the ledger follows the wall clock, which may jump.
     is_settled: bool,
 }
 
@@ -65,7 +67,7 @@ fn check_ledger(state: &State, broken: &mut Vec<String>) {
     }
 }
 
-/// Marks limits that are used up or cut below use, and quota that is borrowed.
+/// Records coverage marks for limits that are used up or cut below their usage, and for borrowed quota.
 fn mark_coverage(state: &State, coverage: &mut Coverage) {
     for (key, used) in usage(state) {
         let Some(allowance) = state.quota().allowance(&key) else { continue };
@@ -164,7 +166,7 @@ fn allowances(state: &State) -> String {
     state.quota().keys().filter_map(describe).collect::<Vec<_>>().join("; ")
 }
 
-/// The account whose allowance a command sets, if it does.
+/// Returns the account whose allowance `command` sets, or `None` if it sets none.
 fn set_quota(command: &Command) -> Option<&QuotaKey> {
     match command {
         Command::Client { command: ClientCommand::SetQuota { key, .. }, .. } => Some(key),

@@ -1,4 +1,4 @@
-//! The use that is counted for users is the sum over their attempts, to the millisecond.
+//! Checks that the usage counted for users is the sum over their attempts, to the millisecond.
 
 use crate::checkers::{AppliedEntry, Checker, is_due};
 use crate::coverage::Coverage;
@@ -7,7 +7,7 @@ use tidegate_scheduler::version::USERS;
 
 pub(crate) struct UseIsCounted;
 
-/// The time of all attempts, and their vCPU times milliseconds.
+/// Returns the total usage of all users: the time of their attempts in milliseconds, and their vCPU-milliseconds.
 fn total(state: &State) -> (u64, u64) {
     state.usage().values().fold((0, 0), |(time, vcpu), used| (time + used.time, vcpu + used.vcpu))
 }

@@ -1,17 +1,17 @@
-//! S16: an answer to a client comes from a committed entry and agrees with what the request did, and later
-//! reads at any controller show it.
+//! S16: checks that a response to a client comes from a committed entry and agrees with what the request did, and that
+//! later reads at any controller show the request's effect.
 
 use crate::reference::ReferenceReplica;
 use tidegate_scheduler::command::ClientCommand;
 use tidegate_scheduler::ids::RequestKey;
 use tidegate_scheduler::{Outcome, Refusal, State};
 
-/// Whether the request was not decided: the client then repeats it.
+/// Returns `true` if `reply` leaves the request undecided, so that the client retries it.
 pub(crate) fn is_undecided(reply: &Result<Outcome, Refusal>) -> bool {
     matches!(reply, Err(Refusal::NotLeader | Refusal::Uncertain | Refusal::Unavailable(_)))
 }
 
-/// Checks an answer that a client received.
+/// Checks the `reply` that a client received for `command`.
 pub(crate) fn check_reply(
     key: RequestKey,
     command: &ClientCommand,
@@ -31,7 +31,7 @@ pub(crate) fn check_reply(
     reference.requests().check_response(key, command, reply, problems);
 }
 
-/// Checks the state that a read shows. The read began when entry `floor` was committed.
+/// Checks the `state` that a read at controller `by` returned. Entry `floor` was already committed when the read began.
 pub(crate) fn read(
     by: u64,
     floor: u64,

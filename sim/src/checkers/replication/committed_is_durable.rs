@@ -1,11 +1,11 @@
-//! Every applied entry was synced by a majority of the voters at that moment, and by both majorities
-//! in joint consensus.
+//! Checks that every applied entry was synced by a majority of the voters at that moment, and by both majorities in
+//! joint consensus.
 
 use crate::controller::SimulatedController;
 use std::collections::BTreeMap;
 use tidegate_scheduler::consensus::Members;
 
-/// Whether a majority of each group of voters has the entry on disk.
+/// Returns `true` if a majority of each group of voters in `members` has the entry with `index` and `term` on disk.
 fn holds(controllers: &BTreeMap<u64, SimulatedController>, members: &Members, index: u64, term: u64) -> bool {
     let majority = |voters: &[u64]| {
         let has = |id: &&u64| controllers.get(*id).is_some_and(|other| other.disk.holds(index, term));
@@ -14,8 +14,8 @@ fn holds(controllers: &BTreeMap<u64, SimulatedController>, members: &Members, in
     majority(&members.voters) && majority(&members.outgoing)
 }
 
-/// Checks an entry when it is applied for the first time. A leader commits by the membership that it has
-/// applied: `members` are the newest one, and those just before it.
+/// Checks an entry when it is applied for the first time. A leader commits according to the membership that it has
+/// applied, so `members` holds the newest membership and those just before it.
 pub(crate) fn check(
     controllers: &BTreeMap<u64, SimulatedController>,
     members: &[Members],

@@ -1,4 +1,4 @@
-//! S15: the index that is updated entry by entry equals one that is built from the state, and agrees with
+//! S15: checks that the index that is updated entry by entry equals one that is built from the state, and agrees with
 //! plain walks over runs and nodes.
 
 use crate::naive::gpus::find_outage;

@@ -1,4 +1,5 @@
-//! Until the machine version rises, the log and the history contain nothing that a release of that version cannot read.
+//! Checks that, until the machine version rises, the log and the history contain nothing that a release of that version
+//! cannot read.
 
 use crate::checkers::{AppliedEntry, Checker};
 use crate::coverage::Coverage;
@@ -8,7 +9,8 @@ use tidegate_scheduler::version::{BOOKINGS, CLAIMS, ELASTIC_RUNS, GPU_RECORDS, J
 
 pub(crate) struct OldReleasesCanRead;
 
-/// The commands and events of an entry that a release cannot read which supports no more than `version`.
+/// Describes the `commands` and `events` of an entry that cannot be read by a release that supports no more than
+/// `version`.
 fn unreadable<'a>(
     version: u32,
     commands: &'a [Command],

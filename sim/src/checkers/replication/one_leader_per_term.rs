@@ -1,4 +1,4 @@
-//! At most one controller leads in a term.
+//! Checks that at most one controller is leader in a term.
 
 use std::collections::BTreeMap;
 
@@ -8,7 +8,8 @@ pub(crate) struct OneLeaderPerTerm {
 }
 
 impl OneLeaderPerTerm {
-    /// Notes that a controller leads in a term; returns false if another one has led in it.
+    /// Records that controller `id` is leader in `term`. Returns `false`, and adds to `problems`, if another controller
+    /// has been leader in that term.
     pub(crate) fn leads(&mut self, id: u64, term: u64, problems: &mut Vec<String>) -> bool {
         let before = *self.leaders.entry(term).or_insert(id);
         if before != id {

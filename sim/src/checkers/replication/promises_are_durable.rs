@@ -1,12 +1,13 @@
-//! A message leaves a controller only after what it promises is durable: a vote, received entries, or the
-//! term of a candidate. An agent is told to forget an attempt only once the end of the attempt is committed.
+//! Checks that a message leaves a controller only after what it promises is durable: a vote, received entries, or the
+//! term of a candidate. An agent receives the acknowledgement that lets it forget an attempt only once the attempt's
+//! end is committed.
 
 use crate::controller::SimulatedController;
 use std::collections::BTreeSet;
 use tidegate_scheduler::consensus::{PeerMessage, PeerMessageKind};
 use tidegate_scheduler::ids::Fence;
 
-/// Checks a message to another controller.
+/// Checks that the controller `from` has synced everything that `message` promises to another controller.
 pub(crate) fn check_message(from: &SimulatedController, message: &PeerMessage, problems: &mut Vec<String>) {
     let id = from.member.id;
     let synced = from.disk.hard_state();
@@ -30,7 +31,8 @@ pub(crate) fn check_message(from: &SimulatedController, message: &PeerMessage, p
     }
 }
 
-/// Checks an acknowledgement, after which an agent forgets the attempt.
+/// Checks that the end of the attempt `fence` is committed (in `settled`) when controller `id` acknowledges it, since
+/// the agent then forgets the attempt.
 pub(crate) fn check_acknowledgement(
     id: u64,
     fence: Fence,

@@ -1,5 +1,5 @@
-//! S1: every controller applies the same entries, with the same events, and reaches the same state, byte for
-//! byte. States are compared every few entries, after each start, and after each installed snapshot.
+//! S1: checks that every controller applies the same entries, with the same events, and reaches the same state, byte
+//! for byte. States are compared every few entries, after each start, and after each installed snapshot.
 
 use crate::reference::ReferenceReplica;
 use std::collections::BTreeMap;
@@ -9,7 +9,8 @@ use tidegate_scheduler::{Core, Effect};
 /// The whole state is compared after this many entries.
 const EVERY: u64 = 16;
 
-/// Compares the entries that a controller applied, by their terms in its own log.
+/// Compares the terms of the entries that controller `id` has applied, as stored in its own log, with those of
+/// `reference`.
 pub(crate) fn compare_terms(
     id: u64,
     applied: impl Iterator<Item = (u64, Option<u64>)>,
@@ -26,7 +27,7 @@ pub(crate) fn compare_terms(
     }
 }
 
-/// Compares the events that a controller recorded.
+/// Compares the events that controller `id` has recorded for the `applied` entries with those of `reference`.
 pub(crate) fn compare_events(
     id: u64,
     effects: &[Effect],
@@ -51,12 +52,12 @@ pub(crate) fn compare_events(
     }
 }
 
-/// Whether the state must be compared after these entries.
+/// Returns `true` if the whole state must be compared after the applied index has advanced from `from` to `to`.
 pub(crate) fn is_due(from: u64, to: u64) -> bool {
     from / EVERY != to / EVERY
 }
 
-/// Compares the whole state.
+/// Compares the whole state of `core` with that of `reference` at the same entry.
 pub(crate) fn compare_states(core: &Core, reference: &ReferenceReplica, problems: &mut Vec<String>) {
     let state = core.state();
     let Some(agreed) = reference.at(state.applied()) else { return };

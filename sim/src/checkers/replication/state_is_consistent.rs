@@ -1,5 +1,5 @@
-//! All references and sums in the state are consistent, time never goes back, and an image of the state reads
-//! back as the same state.
+//! Checks that all references and sums in the state are consistent, that time never goes back, and that an image of the
+//! state reads back as the same state.
 
 use crate::checkers::{AppliedEntry, Checker, is_due};
 use crate::coverage::{Coverage, Mark};

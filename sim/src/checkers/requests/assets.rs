@@ -1,5 +1,5 @@
-//! When a change of an asset may be refused, and what it must do otherwise. Simulated clients stay below the limits of
-//! sizes, and use valid names.
+//! Defines when a change of an asset may be refused, and what effect it must have otherwise. Simulated clients stay
+//! below the size limits, and use valid names.
 
 use tidegate_scheduler::State;
 use tidegate_scheduler::asset::{AssetKey, LATEST};
@@ -26,7 +26,8 @@ pub(super) fn may_refuse(AssetCommand { key, expected, change }: &AssetCommand, 
         }
 }
 
-/// Whether the asset is as requested, its other versions are still there, and no other asset has changed.
+/// Returns `true` if, in `after`, the asset is as requested, its other versions still exist, and no other asset has
+/// changed.
 pub(super) fn is_done(
     AssetCommand { key, change, .. }: &AssetCommand,
     before: &State,

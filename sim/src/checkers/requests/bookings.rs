@@ -1,4 +1,5 @@
-//! Requests about bookings, single GPUs and confirmed progress. Simulated clients use valid names, windows and holders.
+//! Checks requests about bookings, single GPUs and confirmed progress. Simulated clients use valid names, windows and
+//! holders.
 
 use super::difference::{Difference, Judged, RequestEffect};
 use super::lookup::find_pool;
@@ -11,7 +12,8 @@ use tidegate_scheduler::booking::{BookedResources, Booking, BookingCommand, Book
 use tidegate_scheduler::command::ClientCommand;
 use tidegate_scheduler::ids::{NodeId, PoolId};
 
-/// Returns the booking that a command asks for, which is `None` if it deletes one.
+/// Returns the booking that should be stored after `command`, or `None` if the command deletes it or extends one that
+/// does not exist.
 fn find_requested(command: &BookingCommand, state: &State) -> Option<Booking> {
     let (workspace, name) = command.key();
     let known = state.find_booking(workspace, name);
@@ -28,7 +30,8 @@ fn find_requested(command: &BookingCommand, state: &State) -> Option<Booking> {
     }
 }
 
-/// Returns whether bookings that are in force together need more than their pool has. The first of them is the new one.
+/// Returns whether `bookings`, which are in force together, need more than `pool` has. The first of them is the new
+/// one.
 fn is_overbooked(state: &State, pool: PoolId, bookings: &[&NaiveBooking<'_>]) -> bool {
     let (mut named, mut counts) = (Vec::new(), Vec::new());
     for booking in bookings {
@@ -53,7 +56,7 @@ fn is_overbooked(state: &State, pool: PoolId, bookings: &[&NaiveBooking<'_>]) ->
         || counts.iter().any(|(_, model)| is_short(*model))
 }
 
-/// Returns whether a booking cannot be had together with the others at some moment from now on.
+/// Returns whether `booking` conflicts with the other bookings of its pool at some moment from now on.
 fn has_conflict(booking: &Booking, state: &State) -> bool {
     let Some((pool, _)) = find_pool(state, &booking.workspace, &booking.pool) else { return false };
     let mut all = vec![NaiveBooking::new(state, booking, pool, &BTreeMap::new(), state.wall())];
@@ -113,7 +116,8 @@ pub(super) fn find_overlap(command: &ClientCommand, before: &State, after: &Stat
         .then(|| format!("{booking:?} is accepted beside {:?}", before.bookings().collect::<Vec<_>>()))
 }
 
-/// Returns the effect of such a command, or an error if it is not exactly what was requested.
+/// Returns the effect of a command about a booking, a GPU or confirmed progress, or an error if the effect is not
+/// exactly what was requested.
 pub(super) fn judge(command: &ClientCommand, differs: &Difference, before: &State, after: &State) -> Judged {
     let (is_refused, mut allowed) = (must_refuse(command, before), Difference::default());
     let is_as_requested = if let ClientCommand::Booking(command) = command {

@@ -1,4 +1,5 @@
-//! What the end of runs does to the runs that depend on them: they may start, or are cancelled, and so on.
+//! Models how the end of runs affects the runs that depend on them: those may start or are cancelled, which in turn
+//! affects their own dependents.
 
 use crate::naive::runs::compute_ending;
 use std::collections::BTreeSet;
@@ -9,7 +10,7 @@ use tidegate_scheduler::ids::{RunId, Slot};
 use tidegate_scheduler::state::elements::ElementState;
 use tidegate_scheduler::state::runs::Run;
 
-/// Runs that depend on one of these, directly or indirectly.
+/// Returns the runs that depend on one of the `ended` runs, directly or indirectly.
 pub(super) fn behind(state: &State, ended: impl Iterator<Item = RunId>) -> BTreeSet<RunId> {
     let mut ended: BTreeSet<RunId> = ended.collect();
     let mut behind = BTreeSet::new();
@@ -27,12 +28,12 @@ fn conditions(run: &Run) -> impl Iterator<Item = (RunId, DependsOn)> + '_ {
     run.terms.iter().flat_map(|settings| settings.after.iter().copied())
 }
 
-/// Whether a run that this one depends on did not end as required.
+/// Returns `true` if a run that `run` depends on did not end as required.
 pub(super) fn has_unmet_dependency(state: &State, run: &Run) -> bool {
     is_unmet(state, conditions(run))
 }
 
-/// Whether one of these runs did not end as required.
+/// Returns `true` if one of the runs in `conditions` has ended other than as its condition requires.
 pub(super) fn is_unmet(state: &State, mut conditions: impl Iterator<Item = (RunId, DependsOn)>) -> bool {
     conditions.any(|(id, on)| {
         let ending = state.run(id).and_then(compute_ending);
@@ -44,7 +45,8 @@ pub(super) fn is_unmet(state: &State, mut conditions: impl Iterator<Item = (RunI
     })
 }
 
-/// Checks a run that depends on another one: it may only have become ready to start, or have been cancelled.
+/// Checks the change of run `id`, which depends on another run. It may only have become ready to start, or have been
+/// cancelled.
 pub(super) fn follows(id: RunId, before: &State, after: &State) -> Result<(), String> {
     let (Some(was), Some(is)) = (before.run(id), after.run(id)) else {
         return Err(format!("{id} depended on another run, and is gone"));

@@ -1,4 +1,5 @@
-//! The effects of holds, changes and deletions of runs, of drains by clients, of secrets, and of assets.
+//! Checks the effects of holds, changes and deletions of runs, of drains by clients, and of changes to secrets and
+//! assets.
 
 use super::difference::{Difference, Judged, RequestEffect};
 use super::lookup::{find, find_pool};
@@ -12,7 +13,8 @@ use tidegate_scheduler::policy::PoolOptions;
 use tidegate_scheduler::state::nodes::{Node, NodePhase};
 use tidegate_scheduler::state::runs::Run;
 
-/// Returns the effect of such a command, or an error if it is not exactly what was requested.
+/// Returns the effect of a command about a run, a drain, a secret or an asset, or an error if the effect is not exactly
+/// what was requested.
 pub(super) fn judge(command: &ClientCommand, differs: &Difference, before: &State, after: &State) -> Judged {
     // These commands are accepted whenever there is no reason to refuse them.
     if reasons::may_refuse(command, before) {
@@ -108,7 +110,8 @@ fn deleted_secret(workspace: &str, name: &str, after: &State) -> (Difference, bo
     (Difference::default(), after.secrets().get(workspace, name).is_none())
 }
 
-/// What a drain of a node or its end may change, and whether the node follows it. A machine that is away has only a mark.
+/// Returns what draining or resuming `node` may change, and whether the node is in the requested state. For a machine
+/// that is away, the drain is only recorded as a marker.
 fn check_drain(node: NodeId, drains: bool, after: &State) -> (Difference, bool) {
     let is_marked = after.machines().node(node).is_some_and(|machine| machine.drained.is_some());
     // A node that fails a health check stays cordoned when it is resumed.
@@ -120,19 +123,19 @@ fn check_drain(node: NodeId, drains: bool, after: &State) -> (Difference, bool) 
 
 type RunCheck<'a> = &'a dyn Fn(RunId, Option<&Run>) -> bool;
 
-/// What a command for one run may change, and whether the run is as requested.
+/// Returns what a command for one run may change, and whether the run is as requested according to `is_so`.
 fn check_run_change(before: Option<(RunId, &Run)>, after: &State, is_so: RunCheck<'_>) -> (Difference, bool) {
     let Some((id, _)) = before else { return (Difference::default(), false) };
     (Difference { runs: [id].into(), ..Difference::default() }, is_so(id, after.run(id)))
 }
 
-/// What a change of an asset may change besides assets, and whether they are as requested.
+/// Returns what a change of an asset may change besides assets, and whether the assets are as requested.
 fn check_asset_change(command: &ClientCommand, before: &State, after: &State) -> (Difference, bool) {
     let Some(change) = command.asset() else { return (Difference::default(), false) };
     (new_workspace(&change.key.workspace, before), assets::is_done(&change, before, after))
 }
 
-/// What a drain of a pool or its end may change, and whether all nodes follow it.
+/// Returns what draining or resuming pool `id` may change, and whether all its nodes are in the requested state.
 fn check_pool_drain(id: PoolId, drains: bool, after: &State) -> (Difference, bool) {
     let nodes = || after.nodes().filter(|(_, node)| node.pool == id);
     let is_open = |node: &Node| {
@@ -146,7 +149,7 @@ fn check_pool_drain(id: PoolId, drains: bool, after: &State) -> (Difference, boo
     (Difference { nodes: nodes().map(|(node, _)| node).collect(), ..Difference::default() }, is_so)
 }
 
-/// What a new secret may change, and whether it is stored.
+/// Returns what storing a secret may change, and whether the secret is stored with `value`.
 fn check_stored_secret(
     workspace: &str,
     name: &str,
@@ -160,13 +163,13 @@ fn check_stored_secret(
     )
 }
 
-/// What a command may change that creates its workspace.
+/// Returns what a command may change by creating `workspace`, which is nothing if the workspace already exists.
 fn new_workspace(workspace: &str, before: &State) -> Difference {
     let made = before.workspace(workspace).is_none().then(|| workspace.to_owned());
     Difference { workspaces: made.into_iter().collect(), ..Difference::default() }
 }
 
-/// Whether a run has a setting.
+/// Returns `true` if `run`, whose job settings are `more`, has the value in `setting`.
 fn has(run: &Run, more: Option<&JobSettings>, setting: &RunSetting) -> bool {
     let settings = run.terms.as_ref();
     match setting {

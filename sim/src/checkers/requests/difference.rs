@@ -1,4 +1,4 @@
-//! The differences between two states, by object, and what they say about a request.
+//! Computes the differences between two states, by object, and classifies the effect of a request.
 
 use std::collections::{BTreeMap, BTreeSet};
 use tidegate_scheduler::State;
@@ -14,9 +14,9 @@ pub(super) enum RequestEffect {
     Nothing,
     /// The request made this run.
     Made(RunId),
-    /// The request cancelled, stopped or queued again this many elements.
+    /// The request cancelled, stopped or requeued this many elements.
     Touched(u64),
-    /// This controller may join.
+    /// The request allowed this controller to join.
     Joins(ControllerId),
     /// The requested setting holds.
     Set,
@@ -24,7 +24,7 @@ pub(super) enum RequestEffect {
 
 pub(super) type Judged = Result<RequestEffect, String>;
 
-/// Objects that differ, or that only one of the states has.
+/// The objects that differ between two states, or that only one of the states has.
 #[derive(Clone, Debug, Default, PartialEq, Eq)]
 pub(super) struct Difference {
     pub(super) runs: BTreeSet<RunId>,
@@ -34,7 +34,7 @@ pub(super) struct Difference {
     pub(super) controllers: BTreeSet<ControllerId>,
     pub(super) allowances: BTreeSet<QuotaKey>,
     pub(super) used: BTreeSet<QuotaKey>,
-    /// Only their limits are compared.
+    /// The workspaces that differ. Only their limits are compared.
     pub(super) workspaces: BTreeSet<String>,
 }
 
@@ -54,7 +54,7 @@ fn differ<K: Ord, V: PartialEq>(
 }
 
 impl Difference {
-    /// Compares everything that can be seen from outside, except remembered answers.
+    /// Compares everything in `before` and `after` that is visible from outside, except remembered responses.
     pub(super) fn between(before: &State, after: &State) -> Difference {
         fn allowances(state: &State) -> impl Iterator<Item = (QuotaKey, Allowance)> + '_ {
             let granted = |key: QuotaKey| Some((key.clone(), state.quota().allowance(&key)?));

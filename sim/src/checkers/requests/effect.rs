@@ -1,4 +1,4 @@
-//! The effect of one client request, read off the states before and after it, without anything that `apply`
+//! Determines the effect of one client request from the states before and after it, without using anything that `apply`
 //! reports. Any effect besides the requested one is an error.
 
 use super::difference::{Difference, Judged, RequestEffect};
@@ -101,7 +101,7 @@ fn has_settings(effect: RequestEffect, settings: &JobSettings, after: &State) ->
     }
 }
 
-/// Checks that one run is kept until this moment, and that no other setting of any run has changed.
+/// Checks that the run `name` is kept until `until`, and that no other setting of any run has changed.
 fn check_keep(
     workspace: &str,
     name: &str,
@@ -122,7 +122,7 @@ fn check_keep(
     Ok(RequestEffect::Set)
 }
 
-/// Whether a run is as its client requested.
+/// Returns `true` if `run` matches what its client requested in `submit`.
 pub(super) fn is_as_requested(submit: &Submit, run: &Run, state: &State) -> bool {
     let pool = state.pool(run.pool);
     // The pool of an ended run may be gone.
@@ -141,7 +141,8 @@ pub(super) fn is_as_requested(submit: &Submit, run: &Run, state: &State) -> bool
         && has_submitted_settings(submit, run)
 }
 
-/// Whether the run has the requested team. One that names none has the team of its home while it is away.
+/// Returns `true` if `run` has the requested team. A run that names no team has the team of its home pool while it is
+/// in another pool.
 fn has_submitted_team(submit: &Submit, run: &Run, state: &State) -> bool {
     let is_inherited =
         || find(state, &submit.workspace, &submit.name).is_some_and(|(id, _)| state.has_inherited_team(id));
@@ -210,7 +211,7 @@ fn check_submit(submit: &Submit, differs: &Difference, before: &State, after: &S
     }
 }
 
-/// Checks how one selected element changed; returns whether the request touched it.
+/// A function that checks how one selected element changed, and returns whether the request affected it.
 type Moves = dyn Fn(Slot, &State, &State) -> Result<bool, String>;
 
 fn check_cancel(slot: Slot, before: &State, after: &State) -> Result<bool, String> {

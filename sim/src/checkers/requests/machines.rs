@@ -1,4 +1,4 @@
-//! The effects of requests about pools of machines, their tokens, and machines that join.
+//! Checks the effects of requests about pools of machines, their tokens, and machines that join.
 
 use super::difference::{Difference, Judged, RequestEffect};
 use super::lookup::find_pool;
@@ -7,7 +7,7 @@ use tidegate_scheduler::command::PoolSettings;
 use tidegate_scheduler::machine::JoiningMachine;
 use tidegate_scheduler::state::pools::Pool;
 
-/// Checks that only pools of machines have changed, with their use of quota, and that no known node has.
+/// Checks that only pools of machines and their quota usage have changed, and that no previously known node has.
 fn only_machines(differs: &Difference, before: &State, after: &State) -> Result<(), String> {
     differs.no_more_than(&Difference {
         pools: after.pools().map(|(id, _)| id).filter(|id| after.machines().has_pool(*id)).collect(),

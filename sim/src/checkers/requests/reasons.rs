@@ -1,4 +1,4 @@
-//! Whether a request may be refused: looks for a valid reason by plain walks over the state.
+//! Decides whether a request may be refused, by searching the state for a valid reason with plain walks.
 
 use super::lookup::{find, find_pool, find_submitted_pool, fits, prerequisites, selected_elements};
 use super::{bookings, cascade, serverless, sharing};
@@ -19,7 +19,8 @@ use tidegate_scheduler::state::runs::Run;
 
 /// Returns whether the state gives a reason to refuse the command.
 ///
-/// A machine may lack its token. No machine leaves in a simulation, and there are no renewals of the CA.
+/// A joining machine may be refused because its token is missing. No machine leaves in a simulation, and the CA is
+/// never renewed.
 pub(super) fn may_refuse(command: &ClientCommand, state: &State) -> bool {
     use ClientCommand as Cmd;
     match command {
@@ -134,19 +135,19 @@ fn may_refuse_secret(workspace: &str, name: &str, key: &[u8], value: &[u8], stat
     !is_name(workspace) || !is_name(name) || other_key || full || large
 }
 
-/// Whether runs may start on a node, or a client drained it, or it is a machine that may return.
+/// Returns `true` if a client may drain `node`: it is ready, is already cordoned, or is a machine that may return.
 fn can_be_drained(node: NodeId, state: &State) -> bool {
     state.is_own_machine(node) || state.node(node).is_some_and(|node| node.is_ready() || node.is_cordoned())
 }
 
-/// Whether a run that has not ended depends on this one.
+/// Returns `true` if a run that has not ended depends on run `id`.
 pub(super) fn is_needed(id: RunId, state: &State) -> bool {
     let after =
         |run: &Run| run.terms.iter().flat_map(|settings| &settings.after).any(|(first, _)| *first == id);
     state.runs().iter().any(|(_, run)| run.ended.is_none() && after(run))
 }
 
-/// Whether these settings may be refused for a run.
+/// Returns `true` if a request to change `settings` of `run` may be refused.
 pub(super) fn may_refuse_change(run: &Run, settings: &[RunSetting]) -> bool {
     let deadline = run.terms.as_ref().and_then(|settings| settings.deadline);
     let is_odd = |setting: &RunSetting| match setting {
@@ -167,14 +168,14 @@ pub(super) fn may_refuse_change(run: &Run, settings: &[RunSetting]) -> bool {
     run.ended.is_some() || settings.iter().any(is_odd)
 }
 
-/// Whether a workspace has as many runs as it may.
+/// Returns `true` if workspace `id` has reached its limit of open runs.
 pub(super) fn is_full(id: WorkspaceId, state: &State) -> bool {
     let max = state.workspace_of(id).and_then(|workspace| workspace.limits.max_open);
     let open = state.runs().iter().filter(|(_, run)| run.workspace == id && run.ended.is_none()).count();
     max.is_some_and(|max| open as u64 >= u64::from(max))
 }
 
-/// Whether an allowance has an invalid key, or amounts beyond the limits.
+/// Returns `true` if `key` is invalid, or `allowance` has amounts beyond the limits.
 pub(super) fn is_odd(key: &QuotaKey, allowance: Option<&Allowance>) -> bool {
     let names = [&key.workspace, &key.team].into_iter().flatten();
     let has_no_workspace = key.team.is_some() && key.workspace.is_none();
@@ -224,7 +225,8 @@ fn may_refuse_run(submit: &Submit, state: &State) -> bool {
         }
 }
 
-/// Whether an element fits on a node of the pool. A pool that waits for its first unequal machine takes any run.
+/// Returns `true` if one element of `submit` fits on a node of `pool`. A pool of unequal machines that has no machine
+/// yet accepts any run.
 fn can_hold(pool: &Pool, submit: &Submit, state: &State) -> bool {
     if !pool.is_unequal() {
         return fits(&submit.need, &pool.settings.size);
@@ -233,7 +235,8 @@ fn can_hold(pool: &Pool, submit: &Submit, state: &State) -> bool {
     pool.nodes == 0 || nodes.filter_map(|(_, node)| node.size).any(|size| size.fits(&submit.need.on(&size)))
 }
 
-/// Whether the gang could never start at once, or no GPU can be shared as requested.
+/// Returns `true` if `submit` is a gang whose members could never all start at once, or requests a fractional number of
+/// GPUs above one.
 fn may_refuse_gang(submit: &Submit) -> bool {
     let Submit { count, need, scheduling, .. } = submit;
     let capped = scheduling.max_concurrent.is_some_and(|max| max < *count);
@@ -259,7 +262,7 @@ fn may_refuse_pool(settings: &PoolSettings, state: &State) -> bool {
             .is_some_and(|(_, pool)| pool.deleting || other(&pool.settings))
 }
 
-/// Whether no voter would remain without this controller, or it does not exist.
+/// Returns `true` if no voter would remain without controller `id`, or if that controller does not exist.
 fn is_last_voter(id: ControllerId, state: &State) -> bool {
     let others =
         state.controllers().any(|(other, controller)| other != id && controller.wish == DesiredRole::Voter);

@@ -1,4 +1,4 @@
-//! What clients requested successfully, by log entry: runs, pools and limits.
+//! Records the runs, pools and limits that clients have successfully requested, by log entry.
 
 use super::effect::is_as_requested;
 use super::lookup::{find_pool, prerequisites};
@@ -15,10 +15,10 @@ use tidegate_scheduler::run_quota::RunQuotaKey;
 use tidegate_scheduler::state::quota::Allowance;
 use tidegate_scheduler::state::runs::Run;
 
-/// Workspace and name; the names of pools are in lower case.
+/// The workspace and the lower-case name of a pool.
 type PoolName = (String, String);
 
-/// A value and its history: the newest one at or before an entry holds there.
+/// The history of a value, by log index. The value at an entry is the newest one set at or before that entry.
 #[derive(Clone, Debug)]
 struct Register<T>(Vec<(u64, Option<T>)>);
 
@@ -46,7 +46,7 @@ struct RequestedRun {
     forgotten: Option<u64>,
     /// Settings that clients changed later, each with its log entry.
     changes: Vec<(u64, RunSetting)>,
-    /// The runs on which it depends, and how they must end.
+    /// The runs on which this run depends, and how they must end.
     after: Vec<(RunId, DependsOn)>,
 }
 
@@ -67,7 +67,7 @@ pub(super) struct RequestedState {
 }
 
 impl RequestedRun {
-    /// The submission with all changes up to this log entry.
+    /// Returns the submission with all changes up to the log entry `index` applied.
     fn at(&self, index: u64) -> Submit {
         let mut submit = self.submit.clone();
         for (_, setting) in self.changes.iter().filter(|(changed, _)| *changed <= index) {
@@ -105,7 +105,8 @@ impl RequestedState {
         self.allowances.entry(key.clone()).or_default().set(index, allowance);
     }
 
-    /// Records an allowance of what runs hold. It replaces one that an earlier version stored among those of VMs.
+    /// Records the `allowance` of a run quota. It replaces any allowance that an earlier version stored among the VM
+    /// quotas.
     pub(super) fn record_run_allowance(
         &mut self,
         index: u64,
@@ -138,7 +139,7 @@ impl RequestedState {
         }
     }
 
-    /// Notes which runs and pools may disappear: runs that the planner forgets, and pools that are being deleted.
+    /// Records which runs and pools may disappear: runs that the planner forgets, and pools that are being deleted.
     pub(super) fn allow_removals(&mut self, entry: &Entry, after: &State) {
         self.forgettable = std::mem::take(&mut self.deleted);
         for command in &entry.commands {
@@ -163,13 +164,13 @@ impl RequestedState {
         }
     }
 
-    /// Whether a run of this name was made and still exists.
+    /// Returns `true` if a run called `name` was created in `workspace` and still exists.
     pub(super) fn exists(&self, workspace: &str, name: &str, state: &State) -> bool {
         let named = |made: &RequestedRun| made.submit.workspace == workspace && made.submit.name == name;
         self.runs.iter().any(|(id, made)| named(made) && made.forgotten.is_none() && state.run(*id).is_some())
     }
 
-    /// Whether this run was made by this submission, or by one that asks for the same.
+    /// Returns `true` if `run` was created by `submit`, or by a submission with the same name, count and digest.
     pub(super) fn is_made(&self, run: RunId, submit: &Submit) -> bool {
         self.runs.get(&run).is_some_and(|RequestedRun { submit: made, .. }| {
             (&made.workspace, &made.name) == (&submit.workspace, &submit.name)
@@ -177,7 +178,7 @@ impl RequestedState {
         })
     }
 
-    /// Checks the state after an entry.
+    /// Checks the state `after` entry `index` against the recorded requests.
     pub(super) fn compare(&mut self, index: u64, after: &State, broken: &mut Vec<String>) {
         broken
             .extend(self.lost.drain(..).map(|run| format!("{run} is gone, and no client had requested it")));
@@ -195,13 +196,13 @@ impl RequestedState {
         self.check_all_else(after, broken);
     }
 
-    /// Checks a state that a client reads.
+    /// Checks a `state` that a client has read against the recorded requests.
     pub(super) fn check(&self, state: &State, broken: &mut Vec<String>) {
         self.check_runs(state, broken);
         self.check_all_else(state, broken);
     }
 
-    /// The runs that exist after this entry.
+    /// Returns the runs that should exist after entry `index`.
     fn there(&self, index: u64) -> impl Iterator<Item = (&RunId, &RequestedRun)> {
         let there = move |made: &RequestedRun| {
             made.index <= index && made.forgotten.is_none_or(|forgotten| forgotten > index)

@@ -1,5 +1,5 @@
-//! The pool of a run that names none: it has the cheapest VM size on which the run fits, that quota allows, and whose
-//! pool is not drained.
+//! Checks the pool of a run that names none. That pool must have the cheapest VM size on which the run fits, that quota
+//! allows, and whose pool is not drained.
 
 use super::lookup::{find_pool, fits};
 use crate::naive::quota::NaiveQuota;
@@ -11,18 +11,18 @@ use tidegate_scheduler::policy::{PoolPolicy, Serverless};
 use tidegate_scheduler::resources::{Tier, VmSize};
 use tidegate_scheduler::state::runs::Run;
 
-/// Whether a pool was made for runs that name none.
+/// Returns `true` if `pool` is the name of a serverless pool, which is created for runs that name no pool.
 pub(super) fn is_for_runs(pool: &str) -> bool {
     pool.starts_with("serverless-")
 }
 
-/// The name of the pool for a VM size.
+/// Returns the name of the serverless pool for `size` and `tier`.
 fn pool_name(size: &VmSize, tier: Tier) -> String {
     let tier = if tier == Tier::LowPriority { "-low-priority" } else { "" };
     format!("serverless-{}{tier}", size.name)
 }
 
-/// The VM sizes on which the run fits, the cheapest first, without those whose pool is being deleted.
+/// Returns the VM sizes on which the run fits, the cheapest first, without those whose pool is being deleted.
 pub(super) fn possible<'a>(
     submit: &'a Submit,
     serverless: &'a Serverless,

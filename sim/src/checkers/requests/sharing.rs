@@ -1,4 +1,5 @@
-//! Requests about users, teams and the quota of runs, and what teams and the rules of pools make of a job.
+//! Checks requests about users, teams and run quotas, and models how teams and the rules of pools modify a submitted
+//! job.
 
 use super::difference::{Difference, Judged, RequestEffect};
 use super::lookup::{find, find_submitted_pool};
@@ -23,7 +24,7 @@ fn list_teams_of<'a>(state: &'a State, workspace: &str, user: &str) -> Vec<&'a s
         .collect()
 }
 
-/// Returns whether a user may not work for a team.
+/// Returns whether `user` is not allowed to submit runs for the team `name`.
 fn is_excluded(state: &State, workspace: &str, user: &str, name: &str) -> bool {
     let own = list_teams_of(state, workspace, user);
     let has_closed_teams = state.list_teams(workspace).any(|(_, team)| team.is_closed);
@@ -34,7 +35,8 @@ fn is_excluded(state: &State, workspace: &str, user: &str, name: &str) -> bool {
         && (!own.is_empty() || is_closed.unwrap_or(has_closed_teams))
 }
 
-/// Returns a job with its owner's team and its pool's defaults, or `None` if the command is no submission.
+/// Returns the job of `command` with its owner's team and its pool's defaults filled in, or `None` if the command is
+/// not a submission.
 fn complete_job(command: &ClientCommand, state: &State) -> Option<Job> {
     let mut job = if let ClientCommand::SubmitJob(job) = command {
         (**job).clone()
@@ -52,7 +54,8 @@ fn complete_job(command: &ClientCommand, state: &State) -> Option<Job> {
     Some(job)
 }
 
-/// Returns the pool of a job, unless that is a serverless one. Those get no rules and no queue limits in a simulation.
+/// Returns the pool of `submit`, or `None` if there is none or it is serverless. Serverless pools get no rules and no
+/// queue limits in a simulation.
 fn find_pool_with_rules<'a>(submit: &Submit, state: &'a State) -> Option<(PoolId, &'a Pool)> {
     find_submitted_pool(submit, state)
         .filter(|_| submit.pool.is_some() || submit.scheduling.serverless.is_none())
@@ -61,7 +64,7 @@ fn find_pool_with_rules<'a>(submit: &Submit, state: &'a State) -> Option<(PoolId
 /// A submission as the state should store it.
 pub(super) struct CompletedSubmission {
     pub(super) command: ClientCommand,
-    /// The rule of a team or a pool for which it must be refused.
+    /// The team or pool rule because of which the submission must be refused, if any.
     pub(super) objection: Option<String>,
 }
 
@@ -79,7 +82,7 @@ impl CompletedSubmission {
         Some(CompletedSubmission { command: ClientCommand::SubmitJob(Box::new(job)), objection })
     }
 
-    /// Describes the rule that the submission breaks, if it has made a run all the same.
+    /// Describes the rule that the submission breaks if it has created a run nevertheless. Otherwise returns `None`.
     pub(super) fn find_wrong_acceptance(&self, before: &State, after: &State) -> Option<String> {
         let (submit, objection) = (self.command.submission()?, self.objection.as_ref()?);
         let exists = |state| find(state, &submit.workspace, &submit.name).is_some();
@@ -151,7 +154,8 @@ pub(super) fn may_overfill_queue(which: &RunSelector, state: &State) -> bool {
     state.pool(run.pool).is_some_and(|pool| find_room(pool) < count.into())
 }
 
-/// Returns the allowance of what runs hold that a command sets or removes.
+/// Returns the key and the new allowance of the run quota that `command` sets or removes, or `None` if it changes no
+/// run quota.
 pub(super) fn find_run_allowance(
     command: &ClientCommand,
     state: &State,

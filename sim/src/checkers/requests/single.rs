@@ -1,20 +1,20 @@
-//! The states before and after each single request in an entry. An entry itself only tells the effect of all
-//! its commands together.
+//! Computes the states before and after each single request in an entry. Applying the entry itself shows only the
+//! combined effect of all its commands.
 
 use tidegate_scheduler::State;
 use tidegate_scheduler::command::{Command, Entry, Observation};
 use tidegate_scheduler::ids::NodeId;
 
-/// A command without an effect: this node never exists.
+/// A command that has no effect, because its node never exists.
 const NOTHING: Command = Command::Observed(Observation::NodeBooting { node: NodeId(u64::MAX) });
 
-/// Whether a client sent the command.
+/// Returns `true` if a client sent `command`.
 pub(super) fn is_from_client(command: &Command) -> bool {
     matches!(command, Command::Client { .. })
 }
 
-/// The position of each request, and the states before and after it. Later commands in the entry are replaced
-/// by commands without an effect, as a command's effect depends on its position.
+/// Returns the position of each client request in `entry`, with the states before and after it. Later commands in the
+/// entry are replaced by no-ops rather than removed, because a command's effect depends on its position.
 pub(super) fn each(index: u64, entry: &Entry, before: &State) -> Vec<(usize, State, State)> {
     let up_to = |end: usize| {
         let kept = entry.commands.iter().take(end).cloned();

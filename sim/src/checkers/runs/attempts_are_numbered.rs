@@ -1,4 +1,5 @@
-//! The attempts of an element have the numbers 1, 2, 3 and so on, also after a client has retried it.
+//! Checks that the attempts of an element have the numbers 1, 2, 3 and so on, even after a client has retried the
+//! element.
 
 use crate::checkers::{AppliedEntry, Checker};
 use crate::coverage::Coverage;
@@ -9,7 +10,7 @@ use tidegate_scheduler::version::PAST_ATTEMPTS;
 
 #[derive(Default)]
 pub(crate) struct AttemptsAreNumbered {
-    /// The last number of each element, for runs that were submitted under this rule.
+    /// The last attempt number of each element, for the runs that were submitted while this rule was in force.
     runs: BTreeMap<RunId, BTreeMap<u32, u32>>,
 }
 

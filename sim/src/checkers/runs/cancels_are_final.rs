@@ -1,5 +1,5 @@
-//! An attempt that is stopping for any reason can still be cancelled, and is then cancelled for good. Few
-//! cancels in a simulation come at that moment, so each stopping attempt is cancelled and lost on a fork.
+//! Checks that an attempt that is stopping for any reason can still be cancelled, and is then cancelled for good. Few
+//! cancellations in a simulation arrive at that moment, so each stopping attempt is cancelled and lost on a fork.
 
 use crate::checkers::{AppliedEntry, Checker};
 use crate::coverage::Coverage;
@@ -21,7 +21,8 @@ fn cancel(state: &State, slot: Slot) -> Option<Command> {
     Some(Command::Client { key: None, command: ClientCommand::Cancel(which) })
 }
 
-/// Cancels these attempts on a fork, and then loses them.
+/// Cancels the `stopping` attempts on a fork and then reports them as lost. Describes each element that does not end as
+/// cancelled.
 fn judge(state: &State, stopping: &BTreeSet<Fence>) -> Vec<String> {
     let slots: Vec<Slot> = stopping.iter().filter_map(|fence| Some(state.attempt(*fence)?.slot)).collect();
     let cancels = slots.iter().filter_map(|slot| cancel(state, *slot));

@@ -1,5 +1,5 @@
-//! A run starts only after the runs that it depends on have ended as required. If one of them ends otherwise,
-//! the run is cancelled at once. No run waits for one that has ended. This is checked from events alone.
+//! Checks that a run starts only after the runs that it depends on have ended as required. If one of them ends
+//! otherwise, the run is cancelled at once. No run waits for one that has ended. This is checked from events alone.
 
 use crate::checkers::{AppliedEntry, Checker, is_due};
 use crate::coverage::{Coverage, Mark};
@@ -14,7 +14,7 @@ type StartConditions = Vec<(RunId, DependsOn)>;
 
 #[derive(Default)]
 pub(crate) struct DependenciesAreKept {
-    /// How each run ended, if it has, until it is forgotten.
+    /// How each run ended, or `None` for a run that has not ended. An entry is kept until its run is forgotten.
     ended: BTreeMap<RunId, Option<Ending>>,
     conditions: BTreeMap<RunId, StartConditions>,
     /// The runs that each open run still waits for.
@@ -42,13 +42,14 @@ fn find_run(state: &State, workspace: &str, name: &str) -> Option<RunId> {
 }
 
 impl DependenciesAreKept {
-    /// Whether `first`, which ended so, meets the condition of a run that depends on it.
+    /// Returns `true` if the run `first`, which ended with `ending`, meets the condition `on` of a run that depends on
+    /// it.
     fn is_met(&self, first: RunId, on: DependsOn, ending: Ending) -> bool {
         is_met(on, ending) && !(on == DependsOn::Failed && self.not_needed.contains(&first))
     }
 
-    /// A run is cancelled because of `first`. If `first` did not fail, or was not needed either, the run
-    /// was not needed.
+    /// Records that `run` was cancelled because of `first`. The run counts as not needed if it was waiting for a
+    /// failure of `first` that did not happen, or if `first` was not needed either.
     fn record_cancel(&mut self, run: RunId, first: RunId, at: &AppliedEntry<'_>) {
         let well = self.ended.get(&first).copied().flatten() == Some(Ending::Completed);
         let mut relevant = self.conditions.get(&run).into_iter().flatten().filter(|(id, _)| *id == first);
@@ -79,7 +80,8 @@ impl DependenciesAreKept {
         self.begins(run, broken);
     }
 
-    /// The run now waits for dependencies that have not ended; the others must have ended as required.
+    /// Records that `run` now waits for its dependencies that have not ended, and checks that the others ended as
+    /// required.
     fn begins(&mut self, run: RunId, broken: &mut Vec<String>) {
         let mut waits = BTreeSet::new();
         for (first, on) in self.conditions.get(&run).into_iter().flatten() {

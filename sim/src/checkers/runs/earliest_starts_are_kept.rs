@@ -1,4 +1,5 @@
-//! No run starts before a leader's wall clock has shown its earliest start, and from then on it is in the queue.
+//! Checks that no run starts before a leader's wall clock has reached its earliest start, and that the run is in the
+//! queue from then on.
 
 use crate::checkers::overdue::OverdueDecisions;
 use crate::checkers::{AppliedEntry, Checker};
@@ -10,7 +11,8 @@ use tidegate_scheduler::time::WallMicros;
 
 #[derive(Default)]
 pub(crate) struct EarliestStartsAreKept {
-    /// The runs with an earliest start that have not started, each with whether that moment has come. A clock may go back.
+    /// The runs with an earliest start that have not started, each with that time and whether it has been reached. The
+    /// flag is needed because a clock may go back.
     deferred: BTreeMap<RunId, (WallMicros, bool)>,
     overdue: OverdueDecisions,
 }

@@ -1,5 +1,5 @@
-//! S8: the members of a gang all start in one entry, with the same list of addresses, or none starts. As soon
-//! as one member is lost, all others are asked to stop.
+//! S8: checks that the members of a gang all start in one entry, with the same list of addresses, or that none starts.
+//! As soon as one member is lost, all others are ordered to stop.
 
 use crate::checkers::{AppliedEntry, Checker};
 use crate::coverage::{Coverage, Mark};
@@ -13,7 +13,8 @@ use tidegate_scheduler::policy::Topology;
 
 pub(crate) struct GangsAreWhole;
 
-/// Describes a gang that an entry leaves incomplete: some members run on, and the others do not.
+/// Returns a description if gang `id` is incomplete in `state`, that is, if some members keep running while others do
+/// not.
 fn is_torn(state: &State, id: RunId) -> Option<String> {
     let run = state.run(id).filter(|run| runs::is_gang(run))?;
     let counts = run.elements.counts();
@@ -26,7 +27,8 @@ fn is_torn(state: &State, id: RunId) -> Option<String> {
         .then(|| format!("members {left:?} of gang {id} run on without the others: {counts:?}"))
 }
 
-/// Whether these are nodes for all members, as near to each other as required.
+/// Returns `true` if `nodes` has a node for each member of gang `id`, and the nodes are as near to each other as
+/// required.
 fn is_whole(state: &State, id: RunId, nodes: &[NodeId]) -> bool {
     let Some(run) = state.run(id) else { return true };
     let gang = run.terms.as_ref().and_then(|settings| settings.gang);

@@ -1,6 +1,6 @@
-//! S9: a stopping attempt ends by itself. An attempt is taken from its agent before its report only for a
-//! cause outside the scheduler: its node is gone, failed, silent or replaced, or the cluster is stopped at
-//! once. Each agent is told the run's own grace period.
+//! S9: checks that a stopping attempt is allowed to end by itself. An attempt is taken from its agent before its report
+//! only for a cause outside the scheduler: its node is gone, failed, silent or replaced, or the cluster is stopped at
+//! once. Each agent receives the run's own grace period.
 
 use crate::checkers::{AppliedEntry, Checker};
 use crate::coverage::{Coverage, Mark};
@@ -13,7 +13,7 @@ use tidegate_scheduler::time::Millis;
 
 pub(crate) struct GraceIsGiven;
 
-/// Nodes and attempts that an entry reports as lost for such a cause.
+/// Returns the nodes and attempts that `commands` report as lost for a cause outside the scheduler.
 fn collect_lost(commands: &[Command]) -> (BTreeSet<NodeId>, BTreeSet<Fence>) {
     let mut nodes = BTreeSet::new();
     let mut attempts = BTreeSet::new();

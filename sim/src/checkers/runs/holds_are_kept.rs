@@ -1,5 +1,5 @@
-//! A held run does not start, and a drained node or pool takes no new run. What is held and drained is kept by
-//! the requests alone.
+//! Checks that a held run does not start, and that a drained node or pool takes no new run. Holds and drains are
+//! tracked from the requests alone.
 
 use crate::checkers::{AppliedEntry, Checker};
 use crate::coverage::{Coverage, Mark};
@@ -15,7 +15,7 @@ pub(crate) struct HoldsAreKept {
     runs: BTreeSet<RunId>,
     nodes: BTreeSet<NodeId>,
     pools: BTreeSet<PoolId>,
-    /// Keys of accepted requests. A repeated request gets the same answer, and has no effect.
+    /// The keys of accepted requests. A repeated request gets the same response, and has no effect.
     keys: BTreeSet<RequestKey>,
 }
 
@@ -28,7 +28,7 @@ fn set<T: Ord>(known: &mut BTreeSet<T>, what: Option<T>, is_in: bool) {
 }
 
 impl HoldsAreKept {
-    /// Notes a request that was accepted.
+    /// Updates the held runs and the drained nodes and pools for `command`, a request that was accepted.
     fn note(&mut self, command: &ClientCommand, at: &AppliedEntry<'_>) {
         let find_run = |workspace: &str, name: &str| {
             let found = |state: &State| state.find_run(workspace, name).map(|(run, _)| run);

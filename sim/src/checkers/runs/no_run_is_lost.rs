@@ -1,4 +1,5 @@
-//! S5: every accepted run is there until an entry forgets it, and each of its elements is queued, on a node or ended.
+//! S5: checks that every accepted run exists until an entry forgets it, and that each of its elements is queued, on a
+//! node or ended.
 
 use crate::checkers::{AppliedEntry, Checker, is_due};
 use crate::coverage::{Coverage, Mark};
@@ -86,7 +87,7 @@ impl NoRunIsLost {
     }
 }
 
-/// Whether a client deleted the run in this entry.
+/// Returns `true` if a client deleted `run` with one of `commands`.
 fn was_deleted(run: RunId, commands: &[Command], before: &State) -> bool {
     let name = before.run(run).map(|run| &*run.name);
     commands.iter().any(|command| match command {

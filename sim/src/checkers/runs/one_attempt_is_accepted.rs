@@ -1,5 +1,5 @@
-//! S7: between two retries by a client, at most one attempt of an element is accepted, and it is the newest.
-//! Reports of superseded attempts change nothing.
+//! S7: checks that, between two retries by a client, at most one attempt of an element is accepted, and that it is the
+//! newest. Reports of superseded attempts change nothing.
 
 use crate::checkers::{AppliedEntry, Checker};
 use crate::coverage::{Coverage, Mark};
@@ -30,8 +30,8 @@ impl OneAttemptIsAccepted {
         }
     }
 
-    /// Checks that an accepted report was sent by the agent of its node, in this very entry. If a rule has stopped the
-    /// attempt, the core replaces any end but success.
+    /// Checks that an accepted `report` was sent by the agent of its node, in the same entry. If a stall rule has
+    /// stopped the attempt, the core replaces any reported end other than success.
     fn check_reported(report: &Report, at: &AppliedEntry<'_>, problems: &mut Vec<String>) {
         let on = at.before.attempt(report.fence).map(|attempt| attempt.node);
         let is_stalled = matches!(report.end, End::Stalled { .. })

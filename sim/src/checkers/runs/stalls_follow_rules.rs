@@ -1,5 +1,5 @@
-//! A run is stopped for a stall only if a rule says so, and the latest reports on all its members have lasted for the rule's time.
-//! It then restarts or fails as that rule says.
+//! Checks that a run is stopped for a stall only if a rule requires it, and the stalls last reported for all its
+//! members have lasted for the rule's time. The run then restarts or fails as that rule specifies.
 
 use crate::checkers::{AppliedEntry, Checker};
 use crate::coverage::{Coverage, Mark};
@@ -19,7 +19,7 @@ pub(crate) struct StallsFollowRules {
     restarts: BTreeMap<Fence, bool>,
 }
 
-/// The attempts that an entry stops for a stall.
+/// Returns the attempts that entry `at` stops for a stall.
 pub(super) fn stalled_attempts(at: &AppliedEntry<'_>) -> Vec<Fence> {
     let fences = at.changes.sends.iter().filter_map(|(_, message)| match message {
         ToWorker::Stop { fence, cause: StopCause::Stalled } => Some(*fence),
@@ -29,7 +29,8 @@ pub(super) fn stalled_attempts(at: &AppliedEntry<'_>) -> Vec<Fence> {
 }
 
 impl StallsFollowRules {
-    /// Whether an attempt has stood still in one of these ways for the time of a rule.
+    /// Returns `true` if the attempt `fence` has been stalled in one of the given `kinds` for at least the time of
+    /// `rule`.
     fn has_lasted(&self, fence: Fence, kinds: &[StallKind], rule: &StallRule, now: Millis) -> bool {
         self.reports.values().any(|(logged, stalls)| {
             let mut own = stalls.iter().filter(|stall| stall.fence == fence && kinds.contains(&stall.kind));
@@ -37,7 +38,7 @@ impl StallsFollowRules {
         })
     }
 
-    /// Notes the stop of an attempt and its gang; `None` if no rule allows it.
+    /// Records the stop of the attempt `fence` and its gang. Returns `None` if no rule allows the stop.
     fn stop(&mut self, fence: Fence, at: &AppliedEntry<'_>, coverage: &mut Coverage) -> Option<()> {
         let attempt = at.before.attempt(fence)?;
         let run = at.before.run(attempt.slot.run)?;

@@ -232,7 +232,7 @@ impl StatesFollowTheGraph {
     }
 }
 
-/// Whether a client retried this element in this entry.
+/// Returns `true` if a client requested a retry of this `run` and `element` in entry `at`.
 fn was_requested(run: RunId, element: Option<u32>, at: &AppliedEntry<'_>) -> bool {
     // The run may have been submitted by the same entry.
     let name = at.after.run(run).map(|run| &*run.name);

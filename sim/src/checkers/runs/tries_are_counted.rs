@@ -1,7 +1,8 @@
-//! Failures of the program use up the run's retries, and failures of the system the agreed number of tries.
-//! Evictions, preemptions, rejections and attempts that are given back use up neither. An element fails exactly when its tries
-//! are used up.
-//! The members of a gang share one count: the first failure counts, and the others restart because of it.
+//! Checks how tries are counted. Failures of the program use up the run's retries, and failures of the system use up
+//! the agreed number of tries. Evictions, preemptions, rejections and attempts that are given back use up neither. An
+//! element fails exactly when its tries are used up.
+//!
+//! The members of a gang share one count: the first failure counts, and the other members restart because of it.
 
 use crate::checkers::{AppliedEntry, Checker};
 use crate::coverage::Coverage;
@@ -23,7 +24,7 @@ struct CountedTries {
 struct RunTries {
     retries: u16,
     is_gang: bool,
-    /// A member of the gang has failed: the others are stopped and start again with it.
+    /// Whether a member of the gang has failed, so that the other members are stopped and restart with it.
     restarts: bool,
     is_over: bool,
 }
@@ -33,9 +34,9 @@ struct RunTries {
 struct LiveAttempt {
     slot: Slot,
     node: NodeId,
-    /// The attempt was stopped for others, so its end does not count.
+    /// Whether the attempt was stopped in favour of other runs, so that its end does not count.
     for_others: bool,
-    /// A rule for stalls has stopped it, and decides whether it fails.
+    /// Whether a stall rule has stopped the attempt. That rule decides whether the attempt fails.
     is_stalled: bool,
 }
 
@@ -70,7 +71,7 @@ fn moves(attempt: &Attempt) -> bool {
 }
 
 impl TriesAreCounted {
-    /// The element whose count applies: for a gang, always the first.
+    /// Returns the slot under which the tries of `slot` are counted. For a gang, this is always the first element.
     fn counted_slot(&self, slot: Slot) -> Slot {
         match self.runs.get(&slot.run) {
             Some(RunTries { is_gang: true, .. }) => Slot { element: 0, ..slot },
@@ -78,7 +79,7 @@ impl TriesAreCounted {
         }
     }
 
-    /// Notes the end of an attempt; returns whether it was stopped for others or for a stall.
+    /// Records the end of the attempt in `slot`. Returns whether it was stopped in favour of other runs or for a stall.
     fn attempt_ended(&mut self, slot: Slot) -> bool {
         let fence = self.live.iter().find(|(_, live)| live.slot == slot).map(|(fence, _)| *fence);
         fence

@@ -1,6 +1,8 @@
-//! The waiting time of a run restarts when one of its elements starts or is queued again, or when the run is
-//! promoted to the next band or reaches its earliest start. A run is promoted only after it has waited for a day: no simulation lasts that long,
-//! so the moment from which the wait counts is checked.
+//! Checks that the waiting time of a run restarts when one of its elements starts or is queued again, or when the run
+//! is promoted to the next band or reaches its earliest start.
+//!
+//! A run is promoted only after it has waited for a day. No simulation lasts that long, so the time from which the wait
+//! counts is checked instead.
 
 use crate::checkers::{AppliedEntry, Checker};
 use crate::coverage::Coverage;
@@ -21,7 +23,7 @@ fn promoted_run(event: &Event) -> Option<RunId> {
     }
 }
 
-/// The run whose waiting time an event restarts, if any.
+/// Returns the run whose waiting time `event` restarts, if any.
 fn renewed_run(event: &Event) -> Option<RunId> {
     match &event.what {
         What::Submitted { run, .. } | What::Promoted { run, .. } | What::Retried { run, .. } => Some(*run),

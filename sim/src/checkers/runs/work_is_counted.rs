@@ -1,5 +1,5 @@
-//! The work done by a run with a deadline is the time that its first element worked until its newest
-//! checkpoint. It decides when the run moves to dedicated VMs and back.
+//! Checks that the work done by a run with a deadline is the time that its first element worked until its newest
+//! checkpoint. This amount decides when the run moves to dedicated VMs and back.
 
 use crate::checkers::{AppliedEntry, Checker};
 use crate::coverage::Coverage;
@@ -16,9 +16,9 @@ pub(crate) struct WorkIsCounted {
 #[derive(Debug, Default)]
 struct CheckpointedWork {
     done: Millis,
-    /// When the element last started.
+    /// The time at which the element last started.
     started: Millis,
-    /// Work since this moment is not saved yet.
+    /// The time since which the element's work has not been saved.
     since: Millis,
     newest: Option<ContentId>,
 }

@@ -24,7 +24,7 @@ impl WorkIsResumed {
         }
     }
 
-    /// The checkpoint from which an attempt should continue.
+    /// Returns the checkpoint from which the attempt in `assignment` should resume, if any.
     fn newest(&self, assignment: &Assignment) -> Option<ContentId> {
         let first = Slot { element: 0, ..assignment.slot };
         let of_first = self.kept.get(&first).filter(|_| assignment.gang.is_some());

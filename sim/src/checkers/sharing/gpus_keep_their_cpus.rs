@@ -1,4 +1,5 @@
-//! Where a pool gives each GPU a share of CPUs or memory, runs without GPUs start only on what remains of a node.
+//! Checks that, where a pool gives each GPU a share of CPUs or memory, runs without GPUs start only on the rest of a
+//! node.
 
 use super::list_planned_starts;
 use crate::checkers::{AppliedEntry, Checker};

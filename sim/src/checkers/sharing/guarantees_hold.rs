@@ -1,5 +1,6 @@
-//! A preemption or a yield takes from another team only what that team borrows. Only an owner that reclaims may go beyond that, and by
-//! no more than one victim. `preemptible: false` holds as far as the team's guarantee covers its protected runs.
+//! Checks that a preemption or a yield takes from another team only what that team borrows. Only an owner that reclaims
+//! may go beyond that, and by no more than one victim. `preemptible: false` holds as far as the team's guarantee covers
+//! its protected runs.
 
 use crate::checkers::{AppliedEntry, Checker};
 use crate::coverage::{Coverage, Mark};
@@ -12,7 +13,7 @@ use tidegate_scheduler::message::StopCause;
 
 pub(crate) struct GuaranteesHold;
 
-/// Returns whether a team's protected runs are too many for its guarantee, so that some have no protection.
+/// Returns whether the protected runs of `team` exceed its guarantee, so that some of them have no protection.
 fn has_exposed_runs(state: &State, meter: &NaiveMeter<'_>, groups: &[AttemptGroup<'_>], team: &str) -> bool {
     let protected = groups
         .iter()
@@ -21,7 +22,8 @@ fn has_exposed_runs(state: &State, meter: &NaiveMeter<'_>, groups: &[AttemptGrou
         && protected.map(|group| meter.measure_group(group)).sum::<u64>() > meter.find_nominal(team)
 }
 
-/// Returns the title and the description of what is wrong with a preemption.
+/// Returns the title and the description of the violation if preempting `victims` for the run `by` breaks a guarantee,
+/// and otherwise `None`.
 fn judge(
     state: &State,
     by: RunId,

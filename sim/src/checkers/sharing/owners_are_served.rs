@@ -1,6 +1,6 @@
-//! The first waiting run that is within its team's guarantee does not wait for guests: runs that borrow beyond their own
-//! team's guarantee, whether or not they are preemptible. The condition is only sufficient, so it needs no model of the
-//! planner's choice of victims.
+//! Checks that the first waiting run that is within its team's guarantee does not wait for guests. Guests are runs that
+//! borrow beyond their own team's guarantee, whether or not they are preemptible. The condition is only sufficient, so
+//! it needs no model of the planner's choice of victims.
 
 use crate::checkers::placement::steady_pool::{has_surplus, is_budget_spent, is_near_running_limit};
 use crate::checkers::{AppliedEntry, Checker};
@@ -21,21 +21,22 @@ use tidegate_scheduler::resources::Need;
 use tidegate_scheduler::state::pools::Pool;
 use tidegate_scheduler::time::Millis;
 
-/// The least time between two samples.
+/// The minimum time between two samples.
 const INTERVAL: Millis = Millis::seconds(2);
 
-/// Guests must be stopped within this time or this many samples, whichever takes longer. That includes the pool's rest after
-/// an earlier preemption.
+/// Guests must be stopped within this time or this many samples, whichever takes longer. That includes the pool's pause
+/// after an earlier preemption.
 const SOON: (Millis, u32) = (Millis::seconds(15), 3);
 
 #[derive(Default)]
 pub(crate) struct OwnersAreServed {
     sampled: Millis,
-    /// The owner that waits for guests in each pool, since when, and in how many samples.
+    /// For each pool, the owner's run that waits for guests, the time since which it has waited, and the number of
+    /// samples in which it did.
     waits: BTreeMap<PoolId, (RunId, Millis, u32)>,
 }
 
-/// A search for guests that are in the way of one owner.
+/// A search for the guests that block one owner's run.
 struct GuestSearch<'a> {
     state: &'a State,
     id: PoolId,
@@ -48,7 +49,7 @@ struct GuestSearch<'a> {
 }
 
 impl GuestSearch<'_> {
-    /// Returns whether the owner fits on these nodes, which have the same owners, once guests have left.
+    /// Returns whether the owner's run fits on `nodes`, which must all have the same owners, once guests have left.
     fn fits_on(&self, nodes: &[NodeId], stops_protected: bool) -> bool {
         let state = self.state;
         let Some(meter) =
@@ -89,14 +90,14 @@ impl GuestSearch<'_> {
         NaivePoolCapacity::without(state, self.id, &others, &gone).have(&demand, &BTreeSet::new())
     }
 
-    /// Returns whether guests on these nodes keep the owner waiting.
+    /// Returns whether guests on `nodes` keep the owner's run waiting.
     fn finds_guests(&self, nodes: &[NodeId], stops_protected: bool) -> bool {
         let size = if self.demand.members == 1 { 1 } else { nodes.len().max(1) };
         nodes.chunks(size).any(|nodes| self.fits_on(nodes, stops_protected))
     }
 }
 
-/// Returns whether nothing but a preemption can make room in a pool at present.
+/// Returns whether only a preemption can currently free capacity in `pool`.
 fn is_stalled(at: &AppliedEntry<'_>, id: PoolId, pool: &Pool) -> bool {
     let state = at.before;
     let nodes = || state.nodes().map(|(_, node)| node).filter(|node| node.pool == id);
@@ -109,7 +110,8 @@ fn is_stalled(at: &AppliedEntry<'_>, id: PoolId, pool: &Pool) -> bool {
         && !is_near_running_limit(at, pool)
 }
 
-/// Finds the first owner of a pool if it waits for guests, and tells whether only protected ones are in its way.
+/// Finds the first owner's run in `pool` if it waits for guests. Returns the run, and whether only protected guests
+/// block it.
 fn find_waiting_owner(
     at: &AppliedEntry<'_>,
     id: PoolId,

@@ -1,5 +1,5 @@
-//! With `order: people`, the first start of a pass does not pass the run of a colleague who has a lower share, if that
-//! run asks for no more.
+//! Checks that, with `order: people`, the first start of a pass does not overtake the run of a colleague who has a
+//! lower share, if that run needs no more resources.
 
 use super::list_planned_starts;
 use crate::checkers::{AppliedEntry, Checker};
@@ -17,7 +17,7 @@ use tidegate_scheduler::state::runs::Run;
 
 pub(crate) struct PeopleTakeTurns;
 
-/// Finds a run that should have had this place instead.
+/// Finds a run that should have started on `nodes` instead of run `id`.
 fn find_passed_run(at: &AppliedEntry<'_>, id: RunId, nodes: &[NodeId]) -> Option<RunId> {
     let state = at.before;
     // Gangs and claimants have rights of their own.

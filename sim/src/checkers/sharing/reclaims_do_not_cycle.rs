@@ -1,5 +1,5 @@
-//! No reclaim repeats in a cycle: unless something else has changed, a pool never comes back to where the same attempts were
-//! stopped for the same run while the same others ran.
+//! Checks that reclaims do not repeat in a cycle. Unless something else has changed, a pool never stops the same
+//! attempts for the same run again while the same other elements run.
 
 use crate::checkers::placement::steady_pool::is_near_running_limit;
 use crate::checkers::{AppliedEntry, Checker};
@@ -13,7 +13,8 @@ use tidegate_scheduler::ids::{PoolId, RunId, Slot};
 use tidegate_scheduler::message::StopCause;
 use tidegate_scheduler::state::pools::Pool;
 
-/// The run for which others are stopped, those others, and the elements that run on.
+/// The circumstances of a reclaim: the run for which elements are stopped, the stopped elements, and the elements that
+/// keep running.
 type ReclaimScene = (RunId, BTreeSet<Slot>, BTreeSet<Slot>);
 
 #[derive(Default)]

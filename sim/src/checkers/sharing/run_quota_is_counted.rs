@@ -1,4 +1,4 @@
-//! Each account of the quota on what runs hold shows what attempts hold or what waits, and its budget is spent by that
+//! Checks that each run quota account shows what attempts hold or what waits, and that its budget is spent by that
 //! amount in every millisecond.
 
 use crate::checkers::{AppliedEntry, Checker, is_due};
@@ -9,11 +9,12 @@ use tidegate_scheduler::state::quota::Period;
 
 #[derive(Default)]
 pub(crate) struct RunQuotaIsCounted {
-    /// Whether a wall clock has jumped to another day since quota was set. Which period a budget is in is then not checked.
+    /// Whether a wall clock has jumped to another day since quota was set. If so, the period that a budget is in is not
+    /// checked.
     has_changed_day: bool,
 }
 
-/// Describes a budget that has not grown by the use between the entry before and this one.
+/// Describes a budget whose spending has not grown by the usage between the previous entry and entry `at`, if any.
 fn find_wrong_spending(
     at: &AppliedEntry<'_>,
     after: &NaiveRunQuota<'_>,

@@ -1,7 +1,8 @@
-//! No start exceeds a limit, a budget, or what other teams lend. The use is counted from the attempts of the committed state,
-//! so the check holds whichever leader planned them.
+//! Checks that no start exceeds a limit, a budget, or what other teams lend. The usage is counted from the attempts of
+//! the committed state, so the check holds whichever leader planned them.
 //!
-//! A limit may also be lowered between a plan and its entry. That is rare, so plans are applied once more after such a change.
+//! A limit may also be lowered between a plan and its entry. That is rare, so plans are applied once more after such a
+//! change.
 
 use super::{PlannedStart, list_planned_starts};
 use crate::checkers::placement::steady_pool::list_starts;
@@ -16,7 +17,7 @@ use tidegate_scheduler::state::quota::Allowance;
 
 pub(crate) struct RunQuotaIsKept;
 
-/// Describes the first of these starts that quota forbids.
+/// Describes the first of `starts` that quota forbids, if any.
 fn find_excess(at: &AppliedEntry<'_>, starts: &[PlannedStart], coverage: &mut Coverage) -> Option<String> {
     let state = at.before;
     let mut quota = NaiveRunQuota::of(state, at.after.moment()).with_lending();

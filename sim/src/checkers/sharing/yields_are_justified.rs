@@ -1,6 +1,8 @@
-//! A run yields only just after a checkpoint, once it has had its turn, to a run that has had less, and within priorities and
-//! shares. A run moves only if it has a checkpoint and a new place. Neither happens more than ten times to an element that shows
-//! no progress. `freed_capacity_is_kept` checks that the runs then start, and `guarantees_hold` what teams own.
+//! Checks that a run yields only just after a checkpoint, once it has had its turn, to a run that has had less time,
+//! and within priorities and shares. A run moves only if it has a checkpoint and a new place. Neither happens more than
+//! ten times to an element that shows no progress.
+//!
+//! `freed_capacity_is_kept` checks that the waiting runs then start, and `guarantees_hold` checks what teams own.
 
 use crate::checkers::{AppliedEntry, Checker};
 use crate::coverage::{Coverage, Mark};
@@ -19,26 +21,26 @@ use tidegate_scheduler::state::pools::Pool;
 use tidegate_scheduler::state::runs::{Attempt, Run};
 use tidegate_scheduler::time::Millis;
 
-/// How old a checkpoint may be when its attempt yields, for any `yield_after` that is simulated.
+/// The maximum age of a checkpoint when its attempt yields, for any `yield_after` that is simulated.
 const FRESH: Millis = Millis::seconds(2);
 
-/// The title of a promise, and how it is broken.
+/// The title of a guarantee, and a description of how it is violated.
 type BrokenPromise = (&'static str, &'static str);
 
-/// Bounds of the time that an element of a run has had in attempts that have ended.
+/// Lower and upper bounds on the time for which an element of a run has run in attempts that have ended.
 #[derive(Clone, Copy, Default)]
 struct ServedTime {
-    /// Counts only the attempts that yielded.
+    /// The lower bound, which counts only the attempts that yielded.
     min: Millis,
     max: Millis,
 }
 
 #[derive(Default)]
 pub(crate) struct YieldsAreJustified {
-    /// When each running attempt last stored a checkpoint.
+    /// The time at which each running attempt last stored a checkpoint.
     saved: BTreeMap<Fence, Millis>,
     served: BTreeMap<RunId, ServedTime>,
-    /// How often each element has yielded or moved since its progress was last confirmed.
+    /// The number of times that each element has yielded or moved since its progress was last confirmed.
     unconfirmed: BTreeMap<Slot, u16>,
 }
 
@@ -60,7 +62,7 @@ impl<'a> StoppedForRun<'a> {
         Some(StoppedForRun { at, pool: at.before.pool(run.pool)?, fence, attempt, run, by, waiting })
     }
 
-    /// Describes why the attempt may neither yield nor move.
+    /// Returns the reason why the attempt may neither yield nor move, or `None` if it may.
     fn find_protection(&self) -> Option<&'static str> {
         let (state, id, now) = (self.at.before, self.attempt.slot.run, self.at.after.now());
         let is_sheltered = |wall| {
@@ -85,7 +87,8 @@ impl<'a> StoppedForRun<'a> {
         cases.into_iter().find(|(applies, _)| *applies).map(|(_, why)| why)
     }
 
-    /// Returns whether the waiting run's team or owner would get more than the victim's has, if that counts.
+    /// Returns whether the waiting run's team or owner would get a larger share than the victim's has, if shares apply
+    /// between the two runs.
     fn exceeds_share(&self, coverage: &mut Coverage) -> bool {
         let (state, pool, now) = (self.at.before, self.pool, self.at.after.now());
         let (teams, users) = (

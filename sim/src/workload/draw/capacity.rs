@@ -45,7 +45,7 @@ impl Draw<'_> {
         }
     }
 
-    /// A catalogue of VM sizes, the cheapest first. Now and then a size has too many GPUs for any pool.
+    /// Draws a catalogue of VM sizes, the cheapest first. Now and then a size has too many GPUs for any pool.
     pub(super) fn draw_serverless(&mut self) -> Serverless {
         let mut sizes: Vec<VmSize> = VCPU
             .into_iter()
@@ -101,7 +101,8 @@ impl Draw<'_> {
         }
     }
 
-    /// Mostly runs that were submitted; now and then an unknown run, or the same run twice.
+    /// Draws the dependencies of a run. These are mostly runs that were submitted, but now and then an unknown run, or
+    /// the same run twice.
     fn draw_prerequisites(&mut self) -> Vec<After> {
         let mut after: Vec<After> = Vec::new();
         for _ in 0..self.random.between(1..=3) {
@@ -180,7 +181,7 @@ impl Draw<'_> {
         }
     }
 
-    /// An invalid allowance, or one at the limits of what can be counted.
+    /// Draws a command that sets an invalid allowance, or one at the limits of what can be counted.
     pub(super) fn odd_allowance(&mut self, name: String, number: u64) -> ClientCommand {
         let key = QuotaKey {
             region: "odd".into(),

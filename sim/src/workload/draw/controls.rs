@@ -1,5 +1,5 @@
-//! Draws holds, changes and deletions of runs, drains of nodes and pools, secrets and assets. They have a
-//! generator of their own, so they shift no other draw.
+//! Draws holds, changes and deletions of runs, drains of nodes and pools, secrets and assets. These requests use their
+//! own random number generator, so they shift no other draw.
 
 use crate::workload::{ClientAction, PlannedRequest, WorkloadMix};
 use tidegate_scheduler::asset::{AssetKey, AssetKind, Labels};
@@ -11,9 +11,9 @@ use tidegate_scheduler::time::Millis;
 use tidegate_sim_base::Micros;
 use tidegate_sim_base::Random;
 
-/// Nodes up to this number may be drained. Not all of them exist.
+/// The highest node number that may be drained. Not all nodes up to it exist.
 const NODES: u64 = 16;
-/// Mean time from a submission to the next request, and from a hold or a drain to its end.
+/// The mean time from a submission to the next request, and from a hold or a drain to its end, in microseconds.
 const MEAN: u64 = 20_000_000;
 
 pub(super) fn draw(
@@ -47,7 +47,7 @@ pub(super) fn draw(
     planned
 }
 
-/// One request, or a hold or drain and usually its end.
+/// Draws either one request, or a hold or drain that is usually followed by the request that ends it.
 fn draw_commands(random: &mut Random, mix: &WorkloadMix, submit: &Submit) -> Vec<ClientCommand> {
     let workspace = submit.workspace.clone();
     let run = submit.name.clone();
@@ -90,7 +90,8 @@ fn draw_commands(random: &mut Random, mix: &WorkloadMix, submit: &Submit) -> Vec
     }
 }
 
-/// A version of an asset of any kind, and perhaps a second change. Different definitions want the same names and versions.
+/// Builds the commands that put a version of an asset of any kind and, if `changes_again`, change the asset a second
+/// time. `bits` supplies the random choices. Different definitions compete for the same names and versions.
 fn asset(workspace: &str, bits: &[u8], changes_again: bool) -> Vec<ClientCommand> {
     let kind = AssetKind::ALL[usize::from(bits[0]) % AssetKind::ALL.len()];
     let name = |bits: u8| format!("asset-{}", bits % 2);

@@ -1,5 +1,5 @@
-//! Draws two small pools of different teams that fall back to each other, for every fifth simulation. They have a generator of
-//! their own, so they shift no other draw.
+//! Draws two small pools of different teams that fall back to each other, for every fifth simulation. These requests
+//! use their own random number generator, so they shift no other draw.
 
 use super::Draw;
 use crate::workload::{PlannedRequest, WorkloadMix};

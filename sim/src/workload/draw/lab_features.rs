@@ -22,10 +22,10 @@ use tidegate_scheduler::state::DEFAULT_WORKSPACE;
 use tidegate_scheduler::time::Millis;
 use tidegate_sim_base::{Micros, Random};
 
-/// The name of a run that saves checkpoints regularly ends with this.
+/// The suffix of the names of runs that save checkpoints regularly.
 const SAVING: &str = "-saving";
 
-/// What a simulation adds to one pool of machines.
+/// The features that a simulation adds to one pool of machines.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
 pub(crate) struct LabFeatures {
     pub(crate) has_gpu_records: bool,
@@ -98,7 +98,7 @@ impl LabFeatures {
     }
 }
 
-/// Returns how often an attempt saves a checkpoint, if its run is one of those that do so regularly.
+/// Draws the interval between the checkpoints of an attempt, or returns `None` if its run does not save regularly.
 pub(in crate::workload) fn draw_save_interval(
     assignment: &Assignment,
     random: &mut Random,
@@ -174,7 +174,7 @@ pub(super) fn add(
 }
 
 impl Draw<'_> {
-    /// Drains a GPU, which its machine may not have, and mostly resumes it later.
+    /// Adds a request that drains a GPU, which the machine may not have, and usually one that resumes it later.
     fn add_gpu_drain(&mut self, machines: &[&str]) {
         let (at, machine, device) = (self.draw_moment(), self.choose(machines), self.random.below(4) as u8);
         let resumed =

@@ -1,5 +1,5 @@
-//! Draws teams that lend each other quota and then need it back, for every fifth simulation. Random allowances rarely lead to
-//! that. They have a region and a generator of their own, so they shift no other draw.
+//! Draws teams that lend each other quota and then need it back, for every fifth simulation. Random allowances rarely
+//! lead to that. These teams have their own region and random number generator, so they shift no other draw.
 
 use super::Draw;
 use crate::workload::{PlannedRequest, WorkloadMix};
@@ -34,7 +34,7 @@ pub(super) fn draw(seed: u64, mix: &WorkloadMix, span: Micros) -> Vec<PlannedReq
 }
 
 impl Draw<'_> {
-    /// A team that owns one or two nodes, and whose pool keeps what it has borrowed for minutes.
+    /// Adds a team that owns one or two nodes, and whose pool keeps borrowed nodes for minutes.
     fn add_lending_team(&mut self, number: u64) {
         let name = format!("lender-{number}");
         let pool = PoolSettings {

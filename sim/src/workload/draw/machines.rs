@@ -1,5 +1,5 @@
-//! Draws a pool of unequal machines for every sixth simulation, with runs for it and drains with a deadline. They have
-//! a generator of their own, so they shift no other draw.
+//! Draws a pool of unequal machines for every sixth simulation, with runs for it and drains with a deadline. These
+//! requests use their own random number generator, so they shift no other draw.
 
 use super::Draw;
 use crate::workload::{PlannedRequest, WorkloadMix};

@@ -1,5 +1,5 @@
-//! Draws a lab whose GPU servers several teams and people share, for every third simulation. It has a generator of its own, so
-//! it shifts no other draw.
+//! Draws a lab whose GPU servers are shared by several teams and people, for every third simulation. The lab uses its
+//! own random number generator, so it shifts no other draw.
 
 mod quota;
 mod rules;
@@ -24,17 +24,17 @@ const VMS: &str = "gpu-vms";
 const VM_SIZE: &str = "Sim_A100";
 const TOKEN: ContentId = ContentId([11; 32]);
 const CLASS: &str = "debug";
-/// The other runs of a simulation use these teams too.
+/// The teams of the lab. The other runs of a simulation use these teams too.
 pub(super) const TEAMS: [&str; 3] = ["team-0", "team-1", "team-2"];
-/// The users, each with the team of which it is a member at first. The last one is an operator.
+/// The users, each with the index of their initial team. The last user is an operator.
 const USERS: [(&str, Option<usize>); 6] =
     [("ann", Some(0)), ("bob", Some(0)), ("cy", Some(1)), ("dee", Some(1)), ("eve", None), ("olga", None)];
 const WAVES: u64 = 4;
 const RUNS_PER_WAVE: u64 = 11;
-/// How many runs of a wave one user submits before the others come.
+/// The number of runs in a wave that one user submits before the other users submit theirs.
 const FLOOD: u64 = 4;
 
-/// Returns whether a seed has this lab.
+/// Returns whether the simulation of `seed` has this lab.
 pub(super) fn is_drawn(seed: u64) -> bool {
     Random::stream(seed, "has people").below(12) < 4
 }
@@ -54,8 +54,8 @@ pub(super) fn draw(seed: u64, mix: &WorkloadMix, span: Micros) -> Vec<PlannedReq
     draw.planned
 }
 
-/// Gives the ordinary pools of every fourth simulation `order: people`. Each change follows the request that it copies, since
-/// a cluster refuses that order until it is upgraded.
+/// Returns requests that switch the ordinary pools of every fourth simulation to `order: people`. Each is a separate
+/// request that follows the one it copies, since a cluster refuses that order until it is upgraded.
 pub(super) fn draw_order_changes(seed: u64, planned: &[PlannedRequest]) -> Vec<PlannedRequest> {
     let copy = |request: &PlannedRequest| {
         let mut action = request.action.clone();
@@ -76,7 +76,8 @@ impl Draw<'_> {
         values[self.random.below(values.len() as u64) as usize]
     }
 
-    /// Returns the moments at which the lab is set up. A cluster refuses that until all its controllers are upgraded.
+    /// Returns the two times at which the lab is set up, each shifted by `delay` seconds. There are two because a
+    /// cluster refuses the setup until all its controllers are upgraded.
     fn list_setup_moments(&self, delay: u64) -> [Micros; 2] {
         [Micros::seconds(5), Micros(self.span.0 / 2)].map(|at| at.after(Micros::seconds(delay)))
     }
@@ -183,7 +184,7 @@ impl Draw<'_> {
         }
     }
 
-    /// One user fills the servers with long runs, and then the others want their turn.
+    /// Adds a wave of runs, in which one user fills the servers with long runs and then the other users submit theirs.
     fn add_wave(&mut self, wave: u64, has_vms: bool) {
         let mut at = Micros::seconds(20).after(Micros(self.span.0 / WAVES * wave));
         let (first_user, protected_rate) = (self.choose(&USERS), self.choose(&[0, 0, 300_000, 1_000_000]));

@@ -1,5 +1,6 @@
-//! Draws a few unequal GPU servers that many runs share, for every third simulation. These runs keep their expected times,
-//! which the promises of backfill and forecasts depend on. They have a generator of their own, so they shift no other draw.
+//! Draws a few unequal GPU servers that many runs share, for every third simulation. These runs keep to their expected
+//! times, which the guarantees of backfill and forecasts depend on. They use their own random number generator, so they
+//! shift no other draw.
 
 use super::Draw;
 use crate::workload::{PlannedRequest, WorkloadMix};
@@ -15,7 +16,8 @@ use tidegate_sim_base::{Micros, Random};
 
 const POOL: &str = "servers";
 const TOKEN: ContentId = ContentId([10; 32]);
-/// The name of a run is this prefix, its duration in seconds, a hyphen and its number.
+/// The prefix of the names of runs on the shared servers. It is followed by the run's duration in seconds, a hyphen and
+/// the run's number.
 pub(super) const PREFIX: &str = "shared-";
 const WAVES: u64 = 4;
 const RUNS_PER_WAVE: u64 = 9;
@@ -43,7 +45,8 @@ pub(super) fn draw(seed: u64, mix: &WorkloadMix, span: Micros) -> Vec<PlannedReq
     draw.planned
 }
 
-/// Returns how long an attempt of one of these runs takes.
+/// Returns the duration that is encoded in the name of the assignment's run, or `None` if the run is not one for the
+/// shared servers.
 pub(in crate::workload) fn parse_duration(assignment: &Assignment) -> Option<Micros> {
     let (seconds, _) = assignment.run.strip_prefix(PREFIX)?.split_once('-')?;
     seconds.parse().ok().map(Micros::seconds)
@@ -78,7 +81,8 @@ impl Draw<'_> {
         }
     }
 
-    /// Small runs of low priority fill the servers, then larger and more urgent ones come, and then runs that may backfill.
+    /// Draws run `number`. In each wave, small runs of low priority fill the servers, then larger and more urgent ones
+    /// arrive, and then runs that may backfill.
     fn draw_shared_run(&mut self, number: u64, untimed_rate: u32) -> Submit {
         let (gpus, counts, priorities): (&[u32], &[u32], &[u32]) = match number % RUNS_PER_WAVE {
             0..=3 => (&[500, 700, 1000, 1000], &[1, 2, 3], &[25]),

@@ -1,5 +1,5 @@
-//! Draws runs that stand still for a while, with rules for that, for every fifth simulation. They have a generator of their
-//! own, so they shift no other draw.
+//! Draws runs that stall for a while, and stall rules for them, for every fifth simulation. These requests use their
+//! own random number generator, so they shift no other draw.
 
 use super::Draw;
 use crate::agent::ScriptedStall;
@@ -54,7 +54,8 @@ fn draw_rule(random: &mut Random) -> Option<StallRule> {
     })
 }
 
-/// How an attempt of one of these runs stands still. The members of a gang mostly do so in the same way.
+/// Draws the stall of an attempt, or returns `None` if it does not stall. Only the runs of this module stall, and the
+/// members of a gang mostly do so in the same way.
 pub(in crate::workload) fn draw_script(
     assignment: &Assignment,
     random: &mut Random,

@@ -1,4 +1,5 @@
-//! Simulates the same jobs with each policy that can shorten waits, and says what it gains and which users it makes wait longer.
+//! Simulates the same jobs with each policy that can shorten waits, and reports what the policy gains and which users
+//! it makes wait longer.
 
 use std::fmt;
 
@@ -19,17 +20,17 @@ use crate::study::{Case, Simulated, SimulatedBy, StudyError, simulate_cases};
 use crate::summary::text::{number, span, value};
 use crate::summary::{Figure, FigureChange, Group, Unit, bands};
 
-/// A mean time in the queue has changed if it differs by more than this part of today's.
+/// The fraction of today's mean queue time by which another mean must differ to count as a change.
 const MIN_CHANGE: f64 = 0.05;
-/// Nobody is worse off for fewer seconds than this.
+/// The minimum increase in queue time, in seconds, for a user or team to count as worse off.
 const MIN_SECONDS_LOST: f64 = 60.0;
-/// A sentence names at most this many of those who are worse off.
+/// The maximum number of worse-off users and teams that a sentence names.
 const MAX_NAMES: usize = 3;
 
 /// A setting of a pool that can shorten waits.
 #[derive(Clone, Copy)]
 struct WaitPolicy {
-    /// The key and its value, as a pool file has them under `tidegate`.
+    /// The key and its value, as written under `tidegate` in a pool file.
     setting: &'static str,
     /// Turns the policy on, unless it is on already.
     enable: fn(&mut PlannedPool),
@@ -44,10 +45,11 @@ const POLICIES: [WaitPolicy; 3] = [
     WaitPolicy { setting: "defragment: true", enable: |pool| pool.options.defragments = true },
 ];
 
-/// What some settings of all pools would give. Each figure is the middle of the seeds, and times are in seconds.
+/// The effect of applying some settings to all pools. Each figure is the median over the seeds, and times are in
+/// seconds.
 #[derive(Clone, Debug, PartialEq, Serialize)]
 pub struct PolicyEffect {
-    /// The keys under `tidegate` in a pool file, with their values. There are none for the pools as they are.
+    /// The keys under `tidegate` in a pool file, with their values. Empty for the unchanged pools.
     pub settings: Vec<&'static str>,
     /// The mean time in the queue, over all attempts.
     pub queue_mean: f64,
@@ -55,7 +57,7 @@ pub struct PolicyEffect {
     pub queue_worst: f64,
     pub yields: f64,
     pub moves: f64,
-    /// The work that is done twice and the loading of checkpoints, as a part of all work.
+    /// The time spent on repeated work and on loading checkpoints, as a fraction of all work.
     pub lost_work: f64,
     /// The users and teams whose runs would spend longer in the queue, those who lose most first.
     pub worse_for: Vec<WorseOff>,
@@ -64,7 +66,7 @@ pub struct PolicyEffect {
 /// A user or a team whose mean time in the queue would grow.
 #[derive(Clone, Debug, PartialEq, Serialize)]
 pub struct WorseOff {
-    /// Such as `user ann`.
+    /// The kind and name of the user or team, such as `user ann`.
     pub who: String,
     pub today_seconds: f64,
     pub seconds: f64,
@@ -155,7 +157,8 @@ fn simulate_sets(
     }
 }
 
-/// Names the fewest settings that come near the shortest mean time in the queue. The first effect is that of today's pools.
+/// Returns a sentence that recommends the fewest settings that come close to the shortest mean queue time. `effects[0]`
+/// must be the effect of today's pools.
 fn recommend(effects: &[PolicyEffect]) -> String {
     let today = effects[0].queue_mean;
     let shortest = effects.iter().map(|effect| effect.queue_mean).fold(today, f64::min);

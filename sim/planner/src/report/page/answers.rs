@@ -1,11 +1,11 @@
-//! The questions that were asked, with what to buy.
+//! Renders the questions that were asked, with what to buy.
 
 use super::super::PlanReport;
 use super::verdicts::with_code;
 use super::{curve, escape, table};
 use crate::question::Answer;
 
-/// What the page begins with: the sentence of each answer, and its curve.
+/// Renders the top of the page: the main sentence and the curve of each answer.
 pub(super) fn headlines(report: &PlanReport) -> String {
     let headline = |answer: &Answer| {
         // What a change does is no advice, so it is not green.

@@ -1,4 +1,4 @@
-//! What a reader must know before and after the figures.
+//! Renders the warnings and explanations that come before and after the figures.
 
 use std::fmt::Write;
 
@@ -9,7 +9,7 @@ use super::verdicts::with_code;
 use crate::back_test::BackTest;
 use crate::summary::Figure;
 
-/// How many jobs were simulated, and what had not ended.
+/// Renders the opening lines: how many jobs were simulated, and warnings about what had not ended.
 pub(super) fn first_lines(report: &PlanReport) -> String {
     let jobs = &report.jobs;
     let mut text =
@@ -45,7 +45,7 @@ pub(super) fn first_lines(report: &PlanReport) -> String {
     text + &format!("<ul class=\"warning\">{warnings}</ul>\n")
 }
 
-/// Overload, and jobs that had not ended or could not start, as sentences.
+/// Returns HTML sentences about the overload of `plan`, and about its jobs that had not ended or could not start.
 fn describe_unended(plan: &PlanPart) -> Vec<String> {
     let count = |figure: Figure| plan.figure(figure).map_or(0.0, |band| band.p50);
     let name = escape(&plan.name);
@@ -80,7 +80,7 @@ fn describe_unended(plan: &PlanPart) -> Vec<String> {
     text
 }
 
-/// The words and signs of the table of plans.
+/// Renders the legend that explains the terms and signs in the table of plans.
 pub(super) fn render_legend(report: &PlanReport) -> String {
     let mut text = "In use is what jobs had taken of the nodes that were paid for.".to_owned();
     if report.seeds.len() > 1 {
@@ -106,7 +106,7 @@ pub(super) fn render_legend(report: &PlanReport) -> String {
     text
 }
 
-/// What was assumed, and what became of the rows of the trace.
+/// Renders the section on the assumptions, and on the trace rows that were used, repaired or left out.
 pub(super) fn assumptions(report: &PlanReport) -> String {
     let items: String =
         report.assumptions.iter().map(|text| format!("<li>{}</li>", with_code(text))).collect();

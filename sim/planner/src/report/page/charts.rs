@@ -5,7 +5,7 @@ use super::super::{PlanPart, PlanReport, chart};
 use super::escape;
 use crate::summary::{Figure, Unit};
 
-/// Demand against nodes and limits. Only the charts of the first plan are open at first.
+/// Renders the charts of demand against nodes and limits. Only the charts of the first plan are initially expanded.
 pub(super) fn supply(report: &PlanReport) -> String {
     let with_supply = report.plans.iter().filter(|plan| !plan.supply.is_empty());
     let of_plan = |(at, plan): (usize, &PlanPart)| {
@@ -46,7 +46,7 @@ pub(super) fn waits_by_limit(report: &PlanReport) -> String {
     render_stacked(report, "What jobs waited for", &Figure::WAITS_BY_LIMIT, Unit::Hours)
 }
 
-/// A bar for each plan, divided by these figures.
+/// Renders a stacked bar for each plan, with one segment for each of `figures`.
 fn render_stacked(report: &PlanReport, title: &str, figures: &[Figure], unit: Unit) -> String {
     let plans: Vec<(&PlanPart, Vec<f64>)> =
         report.plans.iter().filter_map(|plan| Some((plan, plan.middles(figures)?))).collect();

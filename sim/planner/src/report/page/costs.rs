@@ -1,11 +1,11 @@
-//! The parts of the cost of a week, in dollars and in node hours.
+//! Renders the breakdown of the weekly cost, in dollars and in node hours.
 
 use super::super::text::value;
 use super::super::{PlanPart, PlanReport, chart};
 use super::escape;
 use crate::summary::{Figure, Unit};
 
-/// A bar for each plan with its parts below. They add up to the cost a week of the plan.
+/// Renders a bar for each plan, with its cost by reason listed below. The parts add up to the plan's weekly cost.
 pub(super) fn by_reason(report: &PlanReport) -> String {
     let costs = report.plans.iter().filter_map(|plan| plan.figure(Figure::CostPerWeek));
     let max = costs.map(|cost| cost.p50).fold(0.0, f64::max);
@@ -45,7 +45,7 @@ pub(super) fn by_reason(report: &PlanReport) -> String {
     )
 }
 
-/// How much of the nodes jobs had taken, as a cell.
+/// Renders a table cell with the fraction of the nodes that the jobs of `plan` had allocated.
 pub(super) fn in_use(plan: &PlanPart) -> String {
     let of = |figure: Figure, what: &str| {
         Some(format!("<b>{}</b> <small>{what}</small>", value(Unit::Part, plan.figure(figure)?.p50)))

@@ -1,15 +1,16 @@
-//! The curve of cost against wait around an answer. Its labels are text of the page, which stays readable on a phone.
+//! Renders the curve of cost against wait around an answer. Its labels are ordinary text of the page, which stays
+//! readable on a phone.
 
 use super::super::text::span;
 use super::{escape, table};
 use crate::question::{Answer, CurvePoint};
 
-/// The points keep this much of the width, in percent, away from each side.
+/// The margin between the points and each side of the chart, in percent of the width.
 const MARGIN: f64 = 6.0;
-/// The axis of costs ends at so many times the highest one.
+/// The top of the cost axis, as a multiple of the highest cost.
 const ABOVE: f64 = 1.25;
 
-/// The chart, and a table of its points. Without prices there is only the table.
+/// Renders the chart and a table of its points. If prices are unknown, only the table is rendered.
 pub(super) fn curve(answer: &Answer) -> String {
     if answer.curve.len() < 2 {
         return String::new();
@@ -24,12 +25,13 @@ pub(super) fn curve(answer: &Answer) -> String {
     chart(answer, &shows).unwrap_or_default() + &table(&headings, answer.curve.iter().enumerate().map(row))
 }
 
-/// The name of a point. A number would be taken for one of nodes.
+/// Returns the letter that labels point `at`. A number could be mistaken for a number of nodes.
 fn point_label(at: usize) -> char {
     ('A'..='Z').nth(at).unwrap_or('Z')
 }
 
-/// Waits are on a logarithmic axis, since a node less often multiplies them.
+/// Renders the chart of the curve, or returns `None` if a price is unknown or an axis would have no extent. The wait
+/// axis is logarithmic, since one node fewer often multiplies the wait.
 fn chart(answer: &Answer, shows: &str) -> Option<String> {
     let points = &answer.curve;
     let period = answer.cost_is_for();

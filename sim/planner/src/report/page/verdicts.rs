@@ -1,4 +1,4 @@
-//! The sentence that a page without a question begins with, and what binds in each plan.
+//! Renders the opening sentence of a page without a question, and the limit that causes the waits in each plan.
 
 use super::super::{PlanPart, PlanReport};
 use super::escape;
@@ -19,7 +19,7 @@ pub(super) fn binds(report: &PlanReport) -> String {
     if items.is_empty() { items } else { format!("<section><h2>Bottlenecks</h2>\n{items}</section>\n") }
 }
 
-/// Text as markup, in which what stands in backticks is code.
+/// Escapes `text` as HTML, and renders the parts in backticks as code.
 pub(super) fn with_code(text: &str) -> String {
     let part = |(at, part): (usize, &str)| {
         if at % 2 == 1 { format!("<code>{}</code>", escape(part)) } else { escape(part) }

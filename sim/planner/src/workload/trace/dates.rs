@@ -1,4 +1,4 @@
-//! Moments as traces write them: seconds since the beginning of the log, seconds since 1970, or dates.
+//! Parses timestamps as traces write them: seconds since the beginning of the log, seconds since 1970, or dates.
 
 use std::fmt;
 use std::str::FromStr;
@@ -6,9 +6,11 @@ use std::str::FromStr;
 use tidegate_sim_base::Micros;
 use time::{Date, Month, PrimitiveDateTime, Time, UtcOffset};
 
-/// A trace that counts from its own beginning never reaches this many seconds, which are 31 years. Dates since 2001 do.
+/// The smallest number that is read as seconds since 1970. A trace that counts from its own beginning never reaches
+/// this value, which is 31 years, whereas dates since 2001 do.
 const FIRST_EPOCH: f64 = 1e9;
-/// More than this are milliseconds since 1970, and more than `FIRST_MICROS` microseconds.
+/// The smallest number that is read as milliseconds since 1970. From `FIRST_MICROS` on, numbers are read as
+/// microseconds.
 const FIRST_MILLIS: f64 = 1e11;
 const FIRST_MICROS: f64 = 1e14;
 const LAST_MICROS: f64 = 1e17;
@@ -29,7 +31,7 @@ impl fmt::Display for DateOrder {
     }
 }
 
-/// The text names no order of dates.
+/// The error returned when parsing a text that names no `DateOrder`.
 #[derive(Clone, Debug, PartialEq, Eq, thiserror::Error)]
 #[error("write `day-first` for dates such as 31/12/2026, or `month-first` for 12/31/2026")]
 pub struct UnknownDateOrder;
@@ -69,7 +71,7 @@ impl TraceTime {
     }
 }
 
-/// A date and what is known about its zone.
+/// A parsed date in microseconds since 1970, and whether its text had a time zone.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub(crate) struct ReadDate {
     pub(crate) micros: i64,
@@ -78,12 +80,13 @@ pub(crate) struct ReadDate {
 
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub(crate) enum DateProblem {
-    /// Day and month could be exchanged.
+    /// The date is ambiguous, because day and month could be swapped.
     Order,
     NoDate,
 }
 
-/// The moment that a plain number means.
+/// Interprets a plain number as a timestamp, inferring its unit from its magnitude. Returns `None` if `value` is out of
+/// range.
 pub(crate) fn number(value: f64) -> Option<TraceTime> {
     match value.abs() {
         seconds if seconds < FIRST_EPOCH => Some(TraceTime::Elapsed((value * 1e6).round() as i64)),
@@ -95,7 +98,7 @@ pub(crate) fn number(value: f64) -> Option<TraceTime> {
     }
 }
 
-/// Reads a date such as `2017-03-04T17:20:00+01:00`, where all after the day may be missing.
+/// Parses a date such as `2017-03-04T17:20:00+01:00`. Everything after the day is optional.
 pub(crate) fn parse_date(text: &str, order: Option<DateOrder>) -> Result<ReadDate, DateProblem> {
     let (day, rest) = match text.find(['T', ' ']) {
         Some(at) => (&text[..at], text[at + 1..].trim()),
@@ -116,7 +119,8 @@ pub(crate) fn parse_date(text: &str, order: Option<DateOrder>) -> Result<ReadDat
     }
 }
 
-/// The number of a month from its English name.
+/// Returns the number, from 1 to 12, of the month whose English name starts with `name`. At least three letters are
+/// required.
 pub(crate) fn month(name: &str) -> Option<usize> {
     const NAMES: &str =
         "january february march april may june july august september october november december";
@@ -124,7 +128,8 @@ pub(crate) fn month(name: &str) -> Option<usize> {
     NAMES.split(' ').position(|name| lowercase.len() >= 3 && name.starts_with(&lowercase)).map(|at| at + 1)
 }
 
-/// Rewrites `Thu Dec  7 19:14:55 2017` or `7-Dec-2017 7:14 PM` as the year, if it has one, and `12-7 19:14:55`.
+/// Converts a date with a month name, such as `Thu Dec  7 19:14:55 2017` or `7-Dec-2017 7:14 PM`, into its year (if it
+/// has one) and a text such as `12-7 19:14:55`.
 pub(crate) fn normalize_spelled(text: &str) -> Option<(Option<i32>, String)> {
     // LSF marks how it knows a time by a letter.
     const SKIPPED: [&str; 10] = ["Mon", "Tue", "Wed", "Thu", "Fri", "Sat", "Sun", "L", "E", "X"];
@@ -175,7 +180,7 @@ fn parse_day(text: &str, order: Option<DateOrder>) -> Result<Date, DateProblem> 
     Date::from_calendar_date(year.into(), month, day).map_err(|_| DateProblem::NoDate)
 }
 
-/// Cuts `Z`, `UTC`, `+01:00` or `-0500` off a time.
+/// Splits a time of day from its zone suffix, such as `Z`, `UTC`, `+01:00` or `-0500`.
 fn split_zone(text: &str) -> (&str, Option<&str>) {
     let at = text.find(['Z', 'U', 'G', '+', '-']);
     at.map_or((text, None), |at| (text[..at].trim_end(), Some(&text[at..])))

@@ -1,4 +1,4 @@
-//! Jobs as their rows describe them, and how they become a workload.
+//! Collects jobs as their rows describe them, and turns these drafts into a workload.
 
 use std::cmp::Reverse;
 use std::collections::{BTreeMap, HashSet};
@@ -26,31 +26,32 @@ pub(crate) const STILL_RAN: RowRule =
     RowRule("it still ran at the end of the trace; the run time until then counts");
 const NO_DATE: RowRule = RowRule("its time of submission is not a date, unlike those of other jobs");
 
-/// About 2.5 GB of memory. A small packed file could otherwise fill any machine.
+/// The maximum number of jobs in a trace, which take about 2.5 GB of memory. Without a limit, a small compressed file
+/// could exhaust the memory of any machine.
 const MAX_JOBS: u64 = 10_000_000;
 
-/// What a job did when the trace was made.
+/// The state of a job that had not ended when the trace was taken.
 #[derive(Clone, Copy, PartialEq, Eq)]
 pub(crate) enum Unended {
     Waits,
-    /// The trace says for how long it has run.
+    /// The job was running, and the trace states for how long it had run.
     Runs,
-    /// The time from this moment to the end of the trace is added to its run time.
+    /// The job was running since the given time. The time from then to the end of the trace is added to its run time.
     RunsSince(TraceTime),
 }
 
 /// One row that describes a job.
 pub(crate) struct Draft {
     pub(crate) line: u64,
-    /// `submitted` is set once the beginning of the trace is known.
+    /// The job. Its `submitted` field is set once the beginning of the trace is known.
     pub(crate) job: WorkloadJob,
     pub(crate) submitted: TraceTime,
     pub(crate) unended: Option<Unended>,
-    /// What the row says that the job held, and for how long.
+    /// The resources that the job held per hour and its run time, as the row states them.
     pub(crate) in_file: (WorkHours, Micros),
     /// A hash of the job's ID, if the trace has IDs.
     identity: Option<u64>,
-    /// Equal jobs that the row stands for.
+    /// The number of identical jobs that the row stands for.
     pub(crate) elements: u32,
     pub(crate) repaired: Option<RowRule>,
 }
@@ -61,14 +62,14 @@ impl Draft {
         Draft { line, job, submitted, unended: None, in_file, identity: None, elements: 1, repaired: None }
     }
 
-    /// Says by what the job is known, so that a second row of it is found.
+    /// Sets the job's ID, so that a second row for the same job can be detected.
     pub(crate) fn identify(&mut self, id: impl Hash) {
         let mut hasher = DefaultHasher::new();
         id.hash(&mut hasher);
         self.identity = Some(hasher.finish());
     }
 
-    /// Whether both rows say the same, apart from names.
+    /// Returns `true` if both rows have the same times, size and user. Names are ignored.
     fn is_like(&self, other: &Draft) -> bool {
         let describe = |draft: &Draft| {
             (draft.submitted, draft.job.waited, draft.job.runs, draft.job.instances, draft.job.needs)
@@ -76,12 +77,12 @@ impl Draft {
         describe(self) == describe(other) && self.job.user == other.job.user
     }
 
-    /// Keeps the first rule by which the row was changed.
+    /// Records that the row was changed for `reason`, unless an earlier reason is already recorded.
     pub(crate) fn repair(&mut self, reason: RowRule) {
         self.repaired.get_or_insert(reason);
     }
 
-    /// Ends the job at its limit, as the real scheduler did.
+    /// Caps the job's run time at its limit, as the real scheduler did.
     pub(crate) fn cut_to_limit(&mut self) {
         if let Some(limit) = self.job.requested.filter(|limit| *limit < self.job.runs) {
             self.job.runs = limit;
@@ -96,17 +97,17 @@ pub(crate) struct Drafts {
     drafts: Vec<Draft>,
     jobs: u64,
     rows: RowCounts,
-    /// The first value that could not be read.
+    /// The error for the first value that could not be parsed, if any.
     unreadable: Option<TraceError>,
     /// Names of users, teams and pools, each stored once.
     names: HashSet<Arc<str>>,
-    /// The last moment that the trace knows of.
+    /// The latest timestamp seen in the trace.
     last: Option<TraceTime>,
-    /// The date of moment 0, if the trace counts from there.
+    /// The date of time 0, if the trace's times are relative to it.
     pub(crate) begins: Option<WallMicros>,
     pub(crate) cpus: Option<u32>,
     pub(crate) notes: Vec<String>,
-    /// Jobs count from this moment on.
+    /// The start of the observed period, if known. Jobs count from this time on.
     since: Option<TraceTime>,
     reading: TraceReading,
 }
@@ -123,7 +124,7 @@ impl Drafts {
         }
     }
 
-    /// A name that many jobs share; `None` if it is empty.
+    /// Interns `text` as a name that many jobs share. Returns `None` if `text` is empty.
     pub(crate) fn name(&mut self, text: &str) -> Option<Arc<str>> {
         if text.is_empty() {
             return None;
@@ -136,7 +137,7 @@ impl Drafts {
         Some(name)
     }
 
-    /// Notes that the trace knows of this moment.
+    /// Records that the trace mentions `moment`, in order to find the end of the trace.
     pub(crate) fn see(&mut self, moment: TraceTime) {
         self.last = self.last.max(Some(moment));
     }
@@ -145,7 +146,7 @@ impl Drafts {
         self.notes.push(note.into());
     }
 
-    /// Takes the result of a row.
+    /// Adds the result of parsing the row at `line`: either a draft, or the reason why the row is refused.
     pub(crate) fn add(&mut self, line: u64, draft: Result<Draft, RowRefusal>) -> Result<(), TraceError> {
         match draft {
             Ok(draft) => {
@@ -232,7 +233,8 @@ impl Drafts {
         })
     }
 
-    /// Keeps one row of each job: the one that knows its end, or else the longest run time.
+    /// Removes duplicate rows of a job. Keeps the row that records the job's end, or else the one with the longest run
+    /// time.
     fn leave_out_doubles(&mut self) {
         let drafts = &self.drafts;
         let mut order: Vec<usize> = (0..drafts.len()).filter(|at| drafts[*at].identity.is_some()).collect();
@@ -272,7 +274,7 @@ impl Drafts {
         });
     }
 
-    /// Counts the backlog, and gives jobs that still ran the time until the last moment of the trace.
+    /// Counts the backlog, and extends the run time of jobs that were still running to the last timestamp of the trace.
     fn end_what_runs(&mut self) {
         let last = self.last.map_or(0, TraceTime::micros);
         let until_last = |from: TraceTime| Micros(last.saturating_sub(from.micros()).max(0).unsigned_abs());
@@ -298,7 +300,8 @@ impl Drafts {
         }
     }
 
-    /// Jobs that had yet to run are the load that a full cluster could not take, so a plan must not lose them.
+    /// Gives each job that had not run yet the median run time of its pool. Such jobs are the load that a full cluster
+    /// could not take, so a plan must not lose them.
     fn estimate_what_waits(&mut self) {
         let is_unknown = |draft: &Draft| draft.unended.is_some() && draft.job.runs == Micros(0);
         if self.any(is_unknown) {
@@ -321,7 +324,8 @@ impl Drafts {
         self.leave_out(NEVER_RAN, |draft| draft.job.runs == Micros(0));
     }
 
-    /// A job from before the watched time comes at its beginning, with the work that it had left.
+    /// Moves each job that was submitted before the observed period to the start of that period, with only its
+    /// remaining work.
     fn begin_when_watched(&mut self) {
         let Some(since) = self.since else { return };
         for draft in self.drafts.iter_mut().filter(|draft| draft.submitted < since) {
@@ -333,7 +337,7 @@ impl Drafts {
         }
     }
 
-    /// Says why no row can be used.
+    /// Builds the error that explains why no row can be used.
     fn no_jobs(self) -> TraceError {
         if let Some(error) = self.unreadable {
             return error;

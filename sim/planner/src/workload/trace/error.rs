@@ -1,17 +1,17 @@
-//! Why a trace, or one of its rows, cannot be read.
+//! The errors for a trace, or one of its rows, that cannot be read.
 
 use std::fmt;
 use std::io;
 
 use super::super::RowRule;
 
-/// Longest part of a value or row that a message quotes.
+/// The maximum number of characters of a value or row that a message quotes.
 const QUOTED: usize = 160;
 
-/// Why a trace cannot be read, and what to write instead.
+/// The error returned when a trace cannot be read. Its message also suggests what to write instead.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub struct TraceError {
-    /// Counted from 1; `None` if no line is to blame.
+    /// The line number, counted from 1, or `None` if the error concerns no particular line.
     pub line: Option<u64>,
     pub column: Option<String>,
     pub problem: String,
@@ -45,7 +45,7 @@ impl TraceError {
         TraceError { line: Some(line), ..TraceError::new(problem) }
     }
 
-    /// The text broke off after `lines` lines.
+    /// Creates the error for a read failure after `lines` lines.
     pub(crate) fn broken(lines: u64, error: &io::Error) -> TraceError {
         let after = match lines {
             0 => "cannot read the trace".to_owned(),
@@ -59,12 +59,12 @@ impl TraceError {
     }
 }
 
-/// Why a row gives no job.
+/// The reason why a row yields no job.
 #[derive(Debug)]
 pub(crate) enum RowRefusal {
     /// The row is left out and counted.
     Row(RowRule),
-    /// A value cannot be read. The row is left out; the error is shown if no other row can be read either.
+    /// A value cannot be parsed. The row is left out, and the error is shown if no other row can be read either.
     Value(RowRule, TraceError),
     /// Each row could be misread in the same way, so the whole trace is refused.
     Trace(TraceError),
@@ -76,7 +76,7 @@ impl From<RowRule> for RowRefusal {
     }
 }
 
-/// A text as messages quote it: one line, not too long.
+/// Shortens `text` for quoting in a message, to a single line of at most `QUOTED` characters plus an ellipsis.
 pub(crate) fn excerpt(text: &str) -> String {
     let mut quoted: String =
         text.trim_end().chars().take(QUOTED).map(|c| if c.is_control() { ' ' } else { c }).collect();

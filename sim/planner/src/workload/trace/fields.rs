@@ -1,4 +1,4 @@
-//! What a column can say about a job, and how users say which column does.
+//! The job fields that a column can hold, and the user's mapping from columns to fields.
 
 use std::str::FromStr;
 
@@ -7,7 +7,7 @@ use super::systems::TABLE;
 use super::table::plain;
 use super::units::Scale;
 
-/// One thing that a trace can say about a job.
+/// A property of a job that a trace can record.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord)]
 pub(crate) enum JobField {
     Id,
@@ -35,25 +35,25 @@ pub(crate) enum JobField {
     Team,
     Pool,
     Class,
-    /// Only rows that are a part of another job have it.
+    /// The step ID, which only rows that are part of another job have.
     Step,
-    /// How many pods a Job of Kubernetes runs in all.
+    /// The total number of pods that a Kubernetes Job runs.
     Completions,
-    /// The type of the job or record, in the words of its system.
+    /// The type of the job or record, as the originating system names it.
     Kind,
 }
 
 impl JobField {
     pub(crate) const COUNT: usize = JobField::Kind as usize + 1;
 
-    /// What `--columns` and the report call it.
+    /// Returns the field's name in `--columns` and in the report.
     pub(crate) fn label(self) -> &'static str {
         const LABELS: &str = "id task name submit eligible start end duration time_limit state nodes processors cpus \
                               gpus gpu_milli gpu_model memory vm_size user team pool class step completions kind";
         LABELS.split(' ').nth(self as usize).unwrap_or_default()
     }
 
-    /// The field that a column of this name has in a table.
+    /// Returns the field that a table column called `name` holds, or `None` if the name is unknown.
     fn from_name(name: &str) -> Option<JobField> {
         let name = plain(name);
         let found = TABLE.names().find(|(known, ..)| *known == name);
@@ -61,16 +61,16 @@ impl JobField {
     }
 }
 
-/// What the columns of a trace mean, as its owner says it: `submit=when,duration=took:min`.
+/// The user's mapping from the columns of a trace to job fields, such as `submit=when,duration=took:min`.
 #[derive(Clone, Debug, Default, PartialEq, Eq)]
 pub struct ColumnNames {
-    /// The names of all columns, for a table that has no line with them.
+    /// The names of all columns, for a table that has no header line. Empty if none were given.
     pub(crate) header: Vec<String>,
-    /// A column with its unit for some fields. A field with an empty one is not read.
+    /// The column, with an optional unit, that was chosen for some fields. A field with an empty column is not read.
     chosen: Vec<(JobField, String)>,
 }
 
-/// The left side of `FIELD=COLUMN` is no field.
+/// The error returned when the left side of `FIELD=COLUMN` is not a job field.
 #[derive(Clone, Debug, PartialEq, Eq, thiserror::Error)]
 #[error(
     "`{name}` is no field of a job; write FIELD=COLUMN or FIELD=COLUMN:UNIT, with one of the fields {}",
@@ -81,7 +81,8 @@ pub struct UnknownJobField {
 }
 
 impl ColumnNames {
-    /// Each entry is `FIELD=COLUMN`, `FIELD=COLUMN:UNIT`, or the name of the next column of a table without names.
+    /// Parses the mapping from `entries`. Each entry is `FIELD=COLUMN`, `FIELD=COLUMN:UNIT`, or the name of the next
+    /// column of a table without a header.
     pub fn of<'a>(entries: impl IntoIterator<Item = &'a str>) -> Result<ColumnNames, UnknownJobField> {
         let mut names = ColumnNames::default();
         for entry in entries {
@@ -106,7 +107,8 @@ impl ColumnNames {
         self.chosen.iter().any(|(chosen, _)| *chosen == field)
     }
 
-    /// The chosen columns. Without a unit of its own, a column has the one in which its name ends.
+    /// Returns the chosen columns with their fields and units. If no unit was given, a column has the unit in which its
+    /// name ends.
     pub(crate) fn chosen(&self) -> impl Iterator<Item = (&str, JobField, Scale)> {
         self.chosen.iter().filter(|(_, column)| !column.is_empty()).map(|(field, column)| {
             let given =

@@ -31,7 +31,8 @@ fn shape(text: &str) -> ValueShape {
     }
 }
 
-/// The names of the columns; `None` if the lines do not begin with a job of `sacct`.
+/// Infers the column names from the values in `lines`. Returns `None` if the lines do not begin with an `sacct` job,
+/// and an error if they do but the columns cannot be identified.
 pub(crate) fn infer_sacct_names(lines: &[Vec<u8>]) -> Result<Option<Vec<String>>, TraceError> {
     let lines: Vec<_> = lines.iter().map(|line| String::from_utf8_lossy(line)).collect();
     let rows = lines.iter().filter(|line| !line.trim().is_empty()).map(|line| {

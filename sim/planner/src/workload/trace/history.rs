@@ -1,4 +1,4 @@
-//! Runs as Tidegate prints them (`tidegate run list --output json`, `GET /runs`, `GET /runs/NAME`), and the
+//! Reads runs as Tidegate prints them (`tidegate run list --output json`, `GET /runs`, `GET /runs/NAME`), and the
 //! `cluster_job_log` of Microsoft's Philly clusters. Several lists or runs may follow one another.
 
 use std::sync::Arc;
@@ -34,7 +34,7 @@ pub(crate) struct HistoryJobs {
     drafts: Drafts,
     values: Values,
     node_gpus: u32,
-    /// A run did not say what it needs.
+    /// Whether some run did not state the resources that it needs.
     no_needs: bool,
     philly: bool,
 }
@@ -92,7 +92,7 @@ impl HistoryJobs {
         Ok(moment)
     }
 
-    /// A run of Tidegate.
+    /// Builds the draft of a Tidegate run from `record`.
     fn run(&mut self, line: u64, record: &HistoryRecord) -> Result<Draft, RowRefusal> {
         let submitted =
             self.parse_time(line, "submitted_at", record.submitted.as_deref())?.ok_or(NOT_SUBMITTED)?;
@@ -158,7 +158,7 @@ impl HistoryJobs {
         Ok(draft)
     }
 
-    /// A job of Philly. It has the GPUs of its last attempt.
+    /// Builds the draft of a Philly job from `record`. The job gets the GPUs of its last attempt.
     fn parse_philly(&mut self, line: u64, record: &HistoryRecord) -> Result<Draft, RowRefusal> {
         self.philly = true;
         let submitted =
@@ -232,7 +232,8 @@ fn add_range(job: WorkloadJob, record: &HistoryRecord) -> Result<WorkloadJob, Ro
     Ok(WorkloadJob { instances, range: Some(range), requested, ..job })
 }
 
-/// What a run does now. `open` is the start of an attempt that has not ended.
+/// Returns the state of the run in `record` if it has not ended, and `None` if it has. `open` is the start of an
+/// attempt that has not ended. Fails if the run is held and has not started.
 fn classify_unended(
     record: &HistoryRecord,
     started: Option<TraceTime>,

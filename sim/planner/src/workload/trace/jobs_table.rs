@@ -1,4 +1,4 @@
-//! Tables with a job in each row: one's own, and what `sacct` and `bjobs` print.
+//! Reads tables with one job per row: custom ones, and the output of `sacct` and `bjobs`.
 
 use std::io::BufRead;
 
@@ -12,7 +12,7 @@ use super::{Lines, TraceError, TraceOptions, headerless};
 const RAGGED: RowRule =
     RowRule("it has more or fewer values than there are columns; does a value contain the separator?");
 
-/// `system` is `None` if the names of the columns are to tell it.
+/// Reads a table of jobs from `lines`. If `system` is `None`, the scheduler is detected from the column names.
 pub(crate) fn read<R: BufRead>(
     mut lines: Lines<R>,
     system: Option<&'static JobSystem>,
@@ -77,7 +77,7 @@ fn build_reader<'a>(system: &'static JobSystem, header: &Header, options: &'a Tr
     reader
 }
 
-/// The schedulers whose output this may be.
+/// Returns the schedulers that may have printed a table with this `header`.
 fn candidates(header: &Header) -> impl Iterator<Item = &'static JobSystem> {
     let is_marked = |system: &&JobSystem| system.markers.split(' ').any(|marker| header.has(&[marker]));
     [&SGE, &LSF, &SLURM]
@@ -86,7 +86,8 @@ fn candidates(header: &Header) -> impl Iterator<Item = &'static JobSystem> {
         .filter(|_| header.has(&["jobid", "jobidraw", "jobnumber"]))
 }
 
-/// Whether these are the columns of jobs. What is still missing then gets a message of its own.
+/// Returns `true` if `header` looks like the header of a table of jobs. Columns that are still missing are reported
+/// later with their own message.
 fn is_header(header: &Header, options: &TraceOptions) -> bool {
     let table = build_reader(&TABLE, header, options);
     let timed = table.has(Submit) || table.has(Start);
@@ -97,7 +98,8 @@ fn is_header(header: &Header, options: &TraceOptions) -> bool {
         || options.columns.chosen().any(|(name, ..)| header.has(&[&super::table::plain(name)]))
 }
 
-/// Own tables have columns such as `job_id` and `exit_code` too, so the system that understands most is taken.
+/// Returns the system that recognises the most columns of `header`. Marker columns alone cannot decide, because custom
+/// tables have columns such as `job_id` and `exit_code` too.
 fn best_system(header: &Header, options: &TraceOptions) -> &'static JobSystem {
     let systems = std::iter::once(&TABLE).chain(candidates(header));
     systems.max_by_key(|system| build_reader(system, header, options).understood()).unwrap_or(&TABLE)

@@ -1,4 +1,4 @@
-//! JSON as a stream that knows its line and limits its texts, and the records in it.
+//! Streams the records of a JSON text, tracking the line number and limiting the length of strings.
 
 use std::cell::Cell;
 use std::fmt;
@@ -10,15 +10,15 @@ use serde_json::{Map, Value};
 use super::TraceError;
 use super::lines::MAX_LINE;
 
-/// The most bytes of one job in JSON, which is in memory as a whole.
+/// The maximum size in bytes of one JSON record, which is held in memory as a whole.
 const MAX_RECORD: u64 = 8 << 20;
 
-/// Hands JSON to its parser, and counts its lines.
+/// A reader that passes JSON to the parser and counts its lines.
 pub(crate) struct JsonText<'a, R> {
     from: R,
     /// The current line, from 1.
     line: &'a Cell<u64>,
-    /// Bytes of the text in quotes that is being read.
+    /// The length in bytes of the JSON string that is being read, or `None` outside a string.
     string_length: Option<usize>,
     escaped: bool,
 }
@@ -54,7 +54,7 @@ impl<'a, R: BufRead> JsonText<'a, R> {
 }
 
 impl<R: BufRead> Read for JsonText<'_, R> {
-    /// Reads one byte, because the parser asks for single bytes.
+    /// Reads one byte, because the parser requests single bytes.
     fn read(&mut self, buffer: &mut [u8]) -> io::Result<usize> {
         let (Some(first), Some(byte)) = (buffer.first_mut(), self.from.fill_buf()?.first().copied()) else {
             return Ok(0);
@@ -66,7 +66,7 @@ impl<R: BufRead> Read for JsonText<'_, R> {
     }
 }
 
-/// Says where JSON is wrong.
+/// Converts a JSON error into a `TraceError` that gives the line and column.
 pub(crate) fn error(error: &serde_json::Error) -> TraceError {
     let place = format!(" at line {} column {}", error.line(), error.column());
     let text = error.to_string();
@@ -79,7 +79,8 @@ pub(crate) fn error(error: &serde_json::Error) -> TraceError {
 
 type TakeRecord<'a> = dyn FnMut(u64, Map<String, Value>) -> Result<(), TraceError> + 'a;
 
-/// Gives each record to `take` with its line. Several lists, pages of lists or records may follow one another.
+/// Calls `take` with each record in `text` and its line number. Several lists, pages of lists or records may follow one
+/// another.
 pub(crate) fn read_records(text: impl BufRead, take: &mut TakeRecord<'_>) -> Result<(), TraceError> {
     let line = Cell::new(1);
     let remaining = Cell::new(MAX_RECORD);
@@ -99,7 +100,7 @@ pub(crate) fn read_records(text: impl BufRead, take: &mut TakeRecord<'_>) -> Res
 
 struct RecordLimit<'a, R> {
     from: R,
-    /// Bytes that the current record may still have.
+    /// The number of bytes that the current record may still use.
     remaining: &'a Cell<u64>,
 }
 
@@ -118,16 +119,16 @@ struct FoundRecords<'a, 'b> {
     take: &'a mut TakeRecord<'b>,
     line: &'a Cell<u64>,
     remaining: &'a Cell<u64>,
-    /// Why `take` has refused a record.
+    /// The error that `take` returned for a record, if any.
     stopped: Option<TraceError>,
 }
 
-/// Finds records in a list, in a page of a list, or alone.
+/// A visitor that finds records in a list, in a page of a list, or on their own.
 struct JsonRecords<'f, 'a, 'b> {
     found: &'f mut FoundRecords<'a, 'b>,
-    /// The key under which the record stands.
+    /// The key under which the record is stored, if it is in a map.
     id: Option<String>,
-    /// PBS has a map from IDs to jobs in place of a list.
+    /// Whether the records are the values of a map from IDs to jobs, which PBS uses in place of a list.
     are_keyed: bool,
 }
 

@@ -1,4 +1,5 @@
-//! Jobs in JSON: a list, pages of a list, or one after another. The first one tells whose they are.
+//! Reads jobs from JSON: a list, pages of a list, or one record after another. The first record determines which
+//! scheduler they come from.
 
 use serde_json::{Map, Value};
 
@@ -11,9 +12,9 @@ use super::table::plain;
 use super::text::TraceText;
 use super::{TraceError, TraceFormat, TraceOptions};
 
-/// Values under longer names are not looked at.
+/// The maximum length in bytes of a value's path. Values with longer paths are ignored.
 const MAX_PATH: usize = 512;
-/// Azure ML's workspaces have far fewer computes.
+/// The maximum number of pools in a trace. Azure ML's workspaces have far fewer computes.
 const MAX_POOLS: usize = 10_000;
 
 enum JsonJobs<'a> {
@@ -21,7 +22,7 @@ enum JsonJobs<'a> {
     Named(Box<JobReader<'a>>),
 }
 
-/// `system` is `None` if the keys are to tell it.
+/// Reads the jobs of a JSON trace. If `system` is `None`, the scheduler is detected from the keys.
 pub(crate) fn read(
     text: TraceText<'_>,
     system: Option<&'static JobSystem>,
@@ -107,7 +108,8 @@ fn take(reader: &mut JobReader<'_>, line: u64, mut record: Map<String, Value>) -
     reader.end_row(line)
 }
 
-/// Takes the template of pods from a Job, and gives what each container requests. A limit stands for a missing request.
+/// Removes the pod template from a Kubernetes Job, and returns the resource requests of each container. A limit is used
+/// in place of a missing request.
 fn take_containers(job: &mut Map<String, Value>) -> Value {
     let template =
         job.get_mut("spec").and_then(|spec| spec.as_object_mut()?.remove("template")).unwrap_or_default();
@@ -119,8 +121,8 @@ fn take_containers(job: &mut Map<String, Value>) -> Value {
     template["spec"]["containers"].as_array().into_iter().flatten().map(requests).collect()
 }
 
-/// Gives the reader each value under its path, such as `time.start`. An item of a list is known by its `type`, and
-/// stands for its `count` if it has one.
+/// Passes each value in `value` to `reader` under its path, such as `time.start`. A list item is named by its `type`,
+/// and its value is its `count` if it has one.
 fn put(reader: &mut JobReader<'_>, line: u64, path: &str, value: &Value) -> Result<(), TraceError> {
     match value {
         _ if path.len() > MAX_PATH => Ok(()),

@@ -1,21 +1,21 @@
-//! The lines of a text, of limited length.
+//! Splits a text into lines of limited length.
 
 use std::collections::VecDeque;
 use std::io::{BufRead, ErrorKind};
 
 use super::TraceError;
 
-/// The longest line in bytes. Tables with scripts or node lists in a column have lines of many kilobytes.
+/// The maximum length of a line, in bytes. Tables with scripts or node lists in a column have lines of many kilobytes.
 pub(crate) const MAX_LINE: usize = 1 << 18;
-/// How many lines are looked at to find the format and the column names.
+/// The number of lines that are examined to find the format and the column names.
 const LOOK: usize = 40;
 
-/// Lines that end with `\n`, `\r\n` or `\r`.
+/// A reader of lines that end with `\n`, `\r\n` or `\r`.
 pub(crate) struct Lines<R> {
     text: R,
-    /// The last line ended with `\r`, so a `\n` that follows belongs to it.
+    /// Whether the last line ended with `\r`, so that a following `\n` belongs to it.
     after_return: bool,
-    /// Lines that were looked at and not yet taken.
+    /// Lines that were peeked at but not yet taken.
     ahead: VecDeque<Vec<u8>>,
     taken: u64,
 }
@@ -25,12 +25,12 @@ impl<R: BufRead> Lines<R> {
         Lines { text, after_return: false, ahead: VecDeque::new(), taken: 0 }
     }
 
-    /// The number of the line that was taken last; the first one has 1.
+    /// Returns the number of the line that was taken last, counted from 1.
     pub(crate) fn number(&self) -> u64 {
         self.taken
     }
 
-    /// The next lines, without taking them.
+    /// Returns up to `LOOK` of the next lines without consuming them.
     pub(crate) fn look(&mut self) -> Result<&[Vec<u8>], TraceError> {
         while self.ahead.len() < LOOK {
             let mut line = Vec::new();
@@ -42,7 +42,7 @@ impl<R: BufRead> Lines<R> {
         Ok(self.ahead.make_contiguous())
     }
 
-    /// Takes a line; `false` at the end of the text.
+    /// Reads the next line into `line`. Returns `false` at the end of the text.
     pub(crate) fn take(&mut self, line: &mut Vec<u8>) -> Result<bool, TraceError> {
         match self.ahead.pop_front() {
             Some(next) => *line = next,

@@ -1,4 +1,4 @@
-//! Accounting logs of PBS, LSF and Grid Engine, and the blocks that `qstat -f` and `qacct -j` print.
+//! Reads the accounting logs of PBS, LSF and Grid Engine, and the blocks that `qstat -f` and `qacct -j` print.
 
 use std::io::BufRead;
 
@@ -11,7 +11,7 @@ const INCOMPLETE: RowRule = RowRule("it is no complete record");
 
 type NamedValues = Vec<(String, String)>;
 
-/// What a line of a log is.
+/// A parsed line of a log.
 enum LogLine {
     /// The first values of a job, or all of them.
     Job(NamedValues),
@@ -22,11 +22,11 @@ enum LogLine {
     Nothing,
 }
 
-/// A kind of log: its scheduler, and how its lines are read.
+/// A kind of log: its scheduler, and the function that parses its lines.
 #[derive(Clone, Copy)]
 pub(crate) struct LogForm(pub(crate) &'static JobSystem, fn(&str) -> LogLine);
 
-/// The kind of log that has a record in these lines.
+/// Detects the kind of log from the first `lines`. Returns `None` if no kind finds a record in them.
 pub(crate) fn form(lines: &[Vec<u8>]) -> Option<LogForm> {
     let forms = [
         LogForm(&PBS, pbs_record),
@@ -74,7 +74,7 @@ fn named(name: &str, value: &str) -> (String, String) {
     (name.to_owned(), value.to_owned())
 }
 
-/// The words of a text. Spaces between double quotes end none.
+/// Splits `text` at spaces, except those between double quotes.
 fn split_tokens(text: &str) -> Vec<&str> {
     let mut quoted = false;
     let ends_token = |c: char| {
@@ -84,7 +84,8 @@ fn split_tokens(text: &str) -> Vec<&str> {
     text.split(ends_token).filter(|token| !token.is_empty()).map(|token| token.trim_matches('"')).collect()
 }
 
-/// `04/16/2026 10:19:48;E;17.server;user=ann ...`. `E` is the end of a job, `R` that of a run that is repeated.
+/// Parses a line of a PBS accounting log, such as `04/16/2026 10:19:48;E;17.server;user=ann ...`. Type `E` records the
+/// end of a job, and `R` the end of a run that is repeated.
 fn pbs_record(line: &str) -> LogLine {
     let parts: Vec<&str> = line.splitn(4, ';').collect();
     let [date, kind, id, values] = parts[..] else { return LogLine::LeftOut(INCOMPLETE) };
@@ -106,7 +107,7 @@ fn pbs_record(line: &str) -> LogLine {
     }
 }
 
-/// A line of `lsb.acct`. Two lists of hosts in its middle begin with their lengths.
+/// Parses a line of LSF's `lsb.acct`. Two host lists in the middle of the line are each preceded by their length.
 fn lsf_record(line: &str) -> LogLine {
     const FIRST: &str =
         "- - eventTime jobId - - numProcessors submitTime beginTime - startTime userName queue resReq";
@@ -135,7 +136,8 @@ fn lsf_record(line: &str) -> LogLine {
     }
 }
 
-/// A line of Grid Engine's `accounting`: 45 values between colons, and more in Univa's, which counts milliseconds.
+/// Parses a line of Grid Engine's `accounting` file. A line has 45 colon-separated values, or more in Univa's format,
+/// which counts in milliseconds.
 fn sge_record(line: &str) -> LogLine {
     const FIRST: &str =
         "qname hostname group owner job_name job_number account priority submission_time start_time end_time";
@@ -155,7 +157,8 @@ fn sge_record(line: &str) -> LogLine {
     LogLine::Job(values.chain([named("category", &parts[39..=39 + more].join(":"))]).collect())
 }
 
-/// `qstat -f` continues long values after a tab. No value that is needed is so long.
+/// Parses a line of `qstat -f`. Continuation lines, which start with a tab, are ignored: no value that is needed is
+/// that long.
 fn qstat_line(line: &str) -> LogLine {
     match (line.strip_prefix("Job Id: "), line.split_once(" = ")) {
         (Some(id), _) => LogLine::Job(vec![named("id", id)]),
@@ -166,7 +169,7 @@ fn qstat_line(line: &str) -> LogLine {
     }
 }
 
-/// `qacct -j` begins each job with its queue, and ends with a table of sums.
+/// Parses a line of `qacct -j`, whose output begins each job with its queue and ends with a table of sums.
 fn qacct_line(line: &str) -> LogLine {
     match line.split_once(' ') {
         Some(("qname", queue)) if !queue.trim().contains(' ') => LogLine::Job(vec![named("qname", queue)]),

@@ -1,4 +1,4 @@
-//! The one reader of rows with named values. A format only splits its text into such rows.
+//! Builds jobs from rows of named values. All formats share this reader, and only split their text into such rows.
 
 use std::collections::{BTreeMap, BTreeSet, HashMap};
 use tidegate_scheduler::sorting::CompactSort;
@@ -19,27 +19,29 @@ mod row;
 
 pub(crate) use row::{JobPhase, JobRow};
 
-/// Users choose some keys of JSON, such as labels, so only this many names are remembered.
+/// The maximum number of column names that are remembered. The limit is needed because users choose some JSON keys,
+/// such as labels.
 const MAX_NAMES: usize = 4096;
 
-/// A name under which the trace has values.
+/// A column or JSON key that occurs in the trace.
 struct SeenColumn {
     name: String,
-    /// Its field, its place in the order of preference, and its unit.
+    /// The column's job field, its rank in the order of preference, and its unit. `None` if the column is not
+    /// recognised.
     meaning: Option<(JobField, usize, Scale)>,
     list: Option<SplitList>,
-    /// The units of its values; `None` as long as no job has used one.
+    /// The units in which the column's values were read, or `None` as long as no job has used one of its values.
     units: Option<Vec<&'static str>>,
 }
 
 pub(crate) struct JobReader<'a> {
     system: &'static JobSystem,
     options: &'a TraceOptions,
-    /// Plain names in the order of preference: those that the user chose come first.
+    /// The recognised column names in plain form, in the order of preference. Those that the user chose come first.
     known: Vec<(String, JobField, Scale)>,
     columns: Vec<SeenColumn>,
     by_name: HashMap<String, usize>,
-    /// The fields that any column has.
+    /// The job fields for which the trace has a column.
     fields: BTreeSet<JobField>,
     row: JobRow,
     values: Values,
@@ -49,9 +51,9 @@ pub(crate) struct JobReader<'a> {
     with_whole_nodes: u64,
     /// The known VM sizes that jobs ran on.
     vm_sizes: BTreeSet<String>,
-    /// Whether some moment was a bare number outside the range of a spreadsheet's dates.
+    /// Whether some timestamp was a bare number outside the range of a spreadsheet's dates.
     has_other_moments: bool,
-    /// Whether some moment was a bare number with a fraction.
+    /// Whether some timestamp was a bare number with a fraction.
     has_part_of_day: bool,
 }
 
@@ -89,18 +91,18 @@ impl<'a> JobReader<'a> {
         self.fields.contains(&field)
     }
 
-    /// How many fields and lists the columns have.
+    /// Returns the number of job fields and list columns that were recognised.
     pub(crate) fn understood(&self) -> usize {
         self.fields.len() + self.columns.iter().filter(|column| column.list.is_some()).count()
     }
 
-    /// Whether the columns say how large jobs are.
+    /// Returns `true` if some column gives the size of jobs.
     pub(crate) fn has_sizes(&self) -> bool {
         use JobField::{Cpus, Gpus, Nodes, ParallelCpus, VmSize};
         [Cpus, Gpus, Nodes, ParallelCpus, VmSize].into_iter().any(|field| self.has(field))
     }
 
-    /// Notes that the trace has this column. Gives its number if its values are needed.
+    /// Registers the column `name`. Returns the column's index if its values are needed, and otherwise `None`.
     pub(crate) fn register_column(&mut self, name: &str) -> Option<usize> {
         let at = match self.by_name.get(name) {
             Some(at) => *at,
@@ -132,7 +134,7 @@ impl<'a> JobReader<'a> {
         Some(self.columns.len() - 1)
     }
 
-    /// Adds a value to the row of this line.
+    /// Adds the value `text` of column `name` to the current row, which is at `line`.
     pub(crate) fn put(&mut self, line: u64, name: &str, text: &str) -> Result<(), TraceError> {
         // Slurm lists GPUs in all and by type, or only by type. All types get one name, so that they are added.
         let Some((list, model)) = name.split_once("gres/gpu:") else {
@@ -175,7 +177,7 @@ impl<'a> JobReader<'a> {
         Ok(())
     }
 
-    /// Makes a job of the values that were put.
+    /// Ends the current row, and builds a job from the values that were added to it.
     pub(crate) fn end_row(&mut self, line: u64) -> Result<(), TraceError> {
         self.row.line = line;
         let draft = self.build_draft();
@@ -187,7 +189,8 @@ impl<'a> JobReader<'a> {
         self.drafts.add(line, Err(reason.into()))
     }
 
-    /// `line` is where the names of the columns are.
+    /// Checks the columns and returns the finished workload. `line` is the number of the header line, for error
+    /// messages.
     pub(crate) fn finish(mut self, line: u64) -> Result<Workload, TraceError> {
         if let Some(problem) = self.describe_missing() {
             return Err(TraceError::at(line, problem));
@@ -214,7 +217,7 @@ impl<'a> JobReader<'a> {
         Ok(workload)
     }
 
-    /// Says which column is missing, and what to do.
+    /// Returns a message that names a missing column and how to supply it, or `None` if no column is missing.
     fn describe_missing(&self) -> Option<String> {
         use JobField::{Cpus, Duration, End, Start, Submit};
         let names = excerpt(&self.columns.iter().map(|column| &*column.name).collect::<Vec<_>>().join(", "));
@@ -314,7 +317,8 @@ impl<'a> JobReader<'a> {
             .collect()
     }
 
-    /// A key of JSON is named without its parts, unless one of these is used.
+    /// Returns the names of the unused columns. A JSON key is listed without its nested keys, unless one of those is
+    /// used.
     fn ignored_columns(&self) -> Vec<String> {
         fn root(column: &SeenColumn) -> &str {
             column.name.split('.').next().unwrap_or_default()

@@ -1,4 +1,4 @@
-//! How a job of a certain size is divided over nodes.
+//! Divides a job of a given total size into equal instances.
 
 use tidegate_scheduler::resources::Resources;
 
@@ -8,7 +8,7 @@ pub(crate) const ROUNDED: RowRule =
     RowRule("its size cannot be divided by its nodes; each node counts with the larger part");
 pub(crate) const NOTHING: RowRule = RowRule("it asks for no processor and no GPU");
 
-/// What a trace says about the size of a job, summed over all its nodes.
+/// The size of a job as a trace states it, summed over all the job's nodes.
 #[derive(Clone, Copy, Debug, Default)]
 pub(crate) struct Size {
     pub(crate) nodes: Option<u32>,
@@ -22,13 +22,15 @@ pub(crate) struct Size {
 pub(crate) struct Instances {
     pub(crate) count: u32,
     pub(crate) needs: Resources,
-    /// Together they are larger than the job.
+    /// Whether the instances were rounded up, so that together they are larger than the job.
     pub(crate) rounded: bool,
 }
 
 impl Size {
-    /// Divides the job. Without a number of nodes, it takes as many GPUs of each node as divide it evenly. A GPU whose
-    /// processors are unknown counts with one.
+    /// Divides the job into equal instances.
+    ///
+    /// If the number of nodes is unknown, each instance takes the largest number of GPUs, up to `node_gpus`, that
+    /// divides the job's GPUs evenly. If the number of CPUs is unknown, each GPU counts with one.
     pub(crate) fn divide(&self, node_gpus: u32) -> Result<Instances, RowRule> {
         let cpus = if self.cpus == 0 { self.gpus } else { self.cpus };
         if cpus == 0 {

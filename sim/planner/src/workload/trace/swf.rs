@@ -1,7 +1,8 @@
-//! The Standard Workload Format: comments that begin with `;`, and a job in each line of 18 numbers.
+//! Reads the Standard Workload Format, which has comments that begin with `;`, and one job per line of 18 numbers.
 //!
-//! 1 job, 2 submission, 3 wait, 4 run time, 5 processors used, 8 processors requested, 9 time requested, 10 memory requested
-//! (KiB per processor), 12 user, 13 group, 15 queue, 16 partition. Times are in seconds, and -1 means unknown.
+//! The columns used are: 1 job, 2 submission, 3 wait, 4 run time, 5 processors used, 8 processors requested, 9 time
+//! requested, 10 memory requested (KiB per processor), 12 user, 13 group, 15 queue, 16 partition. Times are in seconds,
+//! and -1 means unknown.
 
 use std::io::BufRead;
 use std::sync::Arc;
@@ -28,20 +29,20 @@ const COPIED: RowRule = RowRule("only one number of processors was known; it cou
 const TEN_SECONDS: RowRule = RowRule("its run time is negative; it counts as 10 seconds");
 const ASSUMED: RowRule = RowRule("it has no requested time; the run time counts as requested");
 
-/// How the rows of a log are selected and repaired. Published figures depend on it.
+/// The rules by which the rows of a log are selected and repaired. Published figures depend on these rules.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
 pub enum SwfRules {
-    /// Gaussier et al., "Improving Backfilling by using Machine Learning to Predict Running Times" (2015): jobs without run
-    /// time, size or requested time are left out, and run times are cut to the requested time. A log in which no job has a
-    /// requested time is read without.
+    /// Gaussier et al., "Improving Backfilling by using Machine Learning to Predict Running Times" (2015): jobs without
+    /// run time, size or requested time are left out, and run times are cut to the requested time. If no job in the log
+    /// has a requested time, the log is read without requested times.
     #[default]
     Gaussier,
-    /// Zhang et al., "RLScheduler" (2020): a job has the larger of both numbers of processors, and its run time counts as
-    /// requested where no time was.
+    /// Zhang et al., "RLScheduler" (2020): a job gets the larger of its used and requested numbers of processors, and
+    /// its run time stands in for a missing requested time.
     Zhang,
 }
 
-/// Whether a text begins like a log in this format.
+/// Returns `true` if `lines` look like the beginning of a log in the Standard Workload Format.
 pub(crate) fn begins(lines: &[Vec<u8>]) -> bool {
     let first = lines.iter().map(|line| line.trim_ascii()).find(|line| !line.is_empty());
     first.is_some_and(|line| {
@@ -81,7 +82,7 @@ pub(crate) fn read<R: BufRead>(mut lines: Lines<R>, options: &TraceOptions) -> R
     drafts.finish()
 }
 
-/// Reads the rows of a log as they are, for studies that select and repair jobs by rules of their own.
+/// Reads the rows of a log unchanged, for studies that select and repair jobs by their own rules.
 pub fn read_swf_rows(reader: impl BufRead) -> Result<Vec<[f64; COLUMNS]>, TraceError> {
     let mut lines = Lines::new(text::decode(reader)?.reader());
     let mut rows = Vec::new();
@@ -98,7 +99,7 @@ pub fn read_swf_rows(reader: impl BufRead) -> Result<Vec<[f64; COLUMNS]>, TraceE
     Ok(rows)
 }
 
-/// What the comments say about the machine.
+/// The information about the machine in a log's comments.
 #[derive(Default)]
 struct SwfHeader {
     cpus: Option<u32>,
@@ -125,7 +126,7 @@ impl SwfHeader {
     }
 }
 
-/// Fields between spaces, or between the commas and semicolons of a spreadsheet.
+/// Splits `line` into fields at spaces and tabs, or at the commas and semicolons of a spreadsheet.
 fn fields(line: &[u8]) -> impl Iterator<Item = &[u8]> {
     line.split(|byte| matches!(byte, b' ' | b'\t' | b',' | b';')).filter(|field| !field.is_empty())
 }
@@ -215,7 +216,7 @@ fn build_draft(
     Ok(draft)
 }
 
-/// The number of processors of a job.
+/// Returns a job's number of processors under `rules`, or the rule by which the row is left out.
 fn count_cpus(used: f64, requested: f64, machine: Option<u32>, rules: SwfRules) -> Result<u32, RowRule> {
     let larger = used.max(requested);
     if rules == SwfRules::Gaussier && machine.is_some_and(|machine| larger > f64::from(machine)) {
@@ -225,7 +226,7 @@ fn count_cpus(used: f64, requested: f64, machine: Option<u32>, rules: SwfRules) 
     if (1.0..=f64::from(u32::MAX)).contains(&size) { Ok(size as u32) } else { Err(NO_CPUS) }
 }
 
-/// Takes the run time as the requested time where there is none.
+/// Uses the run time as the requested time if the job has none, and records the repairs.
 fn assume_limit(draft: &mut Draft, had_no_run_time: bool) {
     if had_no_run_time {
         draft.repair(TEN_SECONDS);

@@ -1,4 +1,4 @@
-//! What each scheduler calls the fields of a job. One table serves all forms in which a scheduler prints its jobs.
+//! The names that each scheduler gives to the fields of a job. One table serves all output formats of a scheduler.
 
 use std::collections::BTreeSet;
 
@@ -14,30 +14,30 @@ const ARRAY: RowRule = RowRule("it is a whole array; only its elements count, wh
 const PARENT: RowRule = RowRule("it only starts other jobs; `az ml job list --parent-job-name` lists them");
 const OTHER_KIND: RowRule = RowRule("it is no Job of Kubernetes");
 
-/// Splits a value such as `cpu=8,mem=4G` into named ones.
+/// A function that splits a value such as `cpu=8,mem=4G` into names and values.
 pub(crate) type SplitList = fn(&str) -> Vec<(String, String)>;
 
 /// A scheduler whose jobs can be read.
 pub(crate) struct JobSystem {
     pub(crate) format: TraceFormat,
-    /// What a file of it is called.
+    /// The description of this scheduler's files in reports, such as `the output of sacct`.
     pub(crate) name: &'static str,
-    /// Prints all that a plan needs.
+    /// The command that prints everything that a plan needs.
     pub(crate) command: &'static str,
-    /// Plain names of columns or JSON keys by which its files are recognised.
+    /// The plain names of the columns or JSON keys by which this scheduler's files are recognised, separated by spaces.
     pub(crate) markers: &'static str,
-    /// For each field its columns as `NAME` or `NAME:UNIT`. The first one for which a row has a value counts.
+    /// The columns of each field, as `NAME` or `NAME:UNIT`. The first one for which a row has a value is used.
     pub(crate) columns: &'static [(JobField, &'static str)],
     /// Columns that hold lists, by their plain names. `cpu` in `AllocTRES` becomes the column `AllocTRES.cpu`.
     pub(crate) lists: &'static [(&'static str, SplitList)],
-    /// Does what the table of columns cannot say.
+    /// Applies to a row the adjustments that `columns` cannot express, or rejects the row.
     pub(crate) prepare: fn(&mut JobRow) -> Result<(), RowRule>,
-    /// What a reader of the plan must know.
+    /// A note for the reader of the plan about this scheduler's data, if any.
     pub(crate) note: Option<&'static str>,
 }
 
 impl JobSystem {
-    /// The plain name of each column, in the order of preference.
+    /// Returns the plain name, field and unit of each column, in the order of preference.
     pub(crate) fn names(&self) -> impl Iterator<Item = (String, JobField, Scale)> {
         self.columns.iter().flat_map(|(field, names)| {
             names.split_whitespace().map(|name| {
@@ -50,7 +50,8 @@ impl JobSystem {
 
 pub(crate) const SYSTEMS: [&JobSystem; 7] = [&AZURE_ML, &KUBERNETES, &PBS, &SGE, &LSF, &SLURM, &TABLE];
 
-/// Tables such as those of Philly, openb, Batsim, Tiresias and Helios, or one's own. A name may end in a unit.
+/// The columns of generic tables, such as those of Philly, openb, Batsim, Tiresias and Helios, or custom ones. A name
+/// may end in a unit.
 pub(crate) const TABLE: JobSystem = JobSystem {
     format: TraceFormat::Table,
     name: "a table",
@@ -100,7 +101,8 @@ pub(crate) const TABLE: JobSystem = JobSystem {
     note: None,
 };
 
-/// What was allocated comes first: an exclusive job asks for one processor and gets a node.
+/// The columns of Slurm. Allocated resources are preferred to requested ones, because an exclusive job requests one
+/// processor and gets a whole node.
 pub(crate) const SLURM: JobSystem = JobSystem {
     format: TraceFormat::Sacct,
     name: "the output of sacct",
@@ -295,7 +297,8 @@ pub(crate) const KUBERNETES: JobSystem = JobSystem {
     ),
 };
 
-/// An element of an array is `123_4`, and those that wait have one row: `123_[5-9,12%2]`.
+/// Adjusts a Slurm row: leaves out job steps, and counts the elements of arrays. An array element has an ID such as
+/// `123_4`, and waiting elements share one row, such as `123_[5-9,12%2]`.
 fn prepare_slurm(row: &mut JobRow) -> Result<(), RowRule> {
     let id = row.text(Id);
     if id.contains('.') {
@@ -335,7 +338,7 @@ fn prepare_pbs(row: &mut JobRow) -> Result<(), RowRule> {
     Ok(())
 }
 
-/// LSF estimates the end of a job that runs.
+/// Removes the end time of a running job, because LSF only estimates it.
 fn prepare_lsf(row: &mut JobRow) -> Result<(), RowRule> {
     if row.phase == JobPhase::Running {
         row.change(End, |_| None);
@@ -376,7 +379,8 @@ fn kubernetes(row: &mut JobRow) -> Result<(), RowRule> {
     Ok(())
 }
 
-/// The parts of a text that are `NAME=VALUE`. Comparisons such as `mem>=4` are none.
+/// Splits `text` at `separators`, and returns the parts of the form `NAME=VALUE`. Comparisons such as `mem>=4` are
+/// skipped.
 fn pairs(text: &str, separators: &[char]) -> Vec<(String, String)> {
     let pairs = text.split(separators).filter_map(|part| part.split_once('='));
     let pairs =
@@ -384,7 +388,8 @@ fn pairs(text: &str, separators: &[char]) -> Vec<(String, String)> {
     pairs.map(|(name, value)| (name.to_owned(), value.to_owned())).collect()
 }
 
-/// The GPUs of `2:ncpus=8:ngpus=2+1:ngpus=1`. PBS adds them up only if its administrator has asked for that.
+/// Sums the GPUs in a PBS selection such as `2:ncpus=8:ngpus=2+1:ngpus=1`. PBS sums them itself only if its
+/// administrator has configured that.
 fn chunks(text: &str) -> Vec<(String, String)> {
     let gpus = |chunk: &str| {
         let count = chunk.split(':').next()?.parse::<u16>().unwrap_or(1);
@@ -395,13 +400,14 @@ fn chunks(text: &str) -> Vec<(String, String)> {
     all.map(|all| ("ngpus".to_owned(), all.to_string())).into_iter().collect()
 }
 
-/// What LSF reserves: `select[mem>8] rusage[mem=8000:ngpus_physical=2]`. Of alternatives, the first counts.
+/// Parses the resources that LSF reserves from a text such as `select[mem>8] rusage[mem=8000:ngpus_physical=2]`. If
+/// there are alternatives, the first one is used.
 fn rusage(text: &str) -> Vec<(String, String)> {
     let reserved = text.split("rusage[").nth(1).and_then(|rest| rest.split([']', '|']).next());
     pairs(reserved.unwrap_or_default(), &[':', ',', ' '])
 }
 
-/// Counts the hosts and slots of `4*a:b:b`.
+/// Counts the hosts and slots in a host list such as `4*a:b:b`.
 fn hosts(text: &str) -> Vec<(String, String)> {
     let mut names = BTreeSet::new();
     let mut slots = 0u64;

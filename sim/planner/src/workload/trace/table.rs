@@ -1,4 +1,5 @@
-//! Tables with a line of column names: separated by commas, semicolons, tabs, bars or spaces, or aligned in columns.
+//! Reads tables with a header line. Fields are separated by commas, semicolons, tabs, bars or spaces, or are aligned in
+//! columns.
 
 use std::borrow::Cow;
 use std::io::BufRead;
@@ -17,15 +18,16 @@ use row::MAX_COLUMNS;
 
 pub(crate) use row::Row;
 
-/// The longest value of a column that is used.
+/// The maximum length in bytes of a value in a column that is used.
 pub(crate) const MAX_FIELD: usize = 4096;
 
-/// The names of the columns, and where they stand.
+/// The column names of a table, and the number of the line that holds them.
 #[derive(Debug)]
 pub(crate) struct Header {
     pub(crate) line: u64,
     names: Vec<String>,
-    /// Lower case, letters and digits only: `Submit Time` and `submit_time` are the same.
+    /// The names in plain form, with only lower-case letters and digits, so that `Submit Time` and `submit_time` are
+    /// the same.
     plain: Vec<String>,
 }
 
@@ -38,7 +40,7 @@ impl Header {
         Header { line, plain: names.iter().map(|name| plain(name)).collect(), names }
     }
 
-    /// The column with the first of these plain names that the table has.
+    /// Returns the index of the column that has the first of the plain `names` that occurs in the table.
     pub(crate) fn find(&self, names: &[&str]) -> Option<usize> {
         names.iter().find_map(|name| self.plain.iter().position(|plain| plain == name))
     }
@@ -47,18 +49,18 @@ impl Header {
         self.find(names).is_some()
     }
 
-    /// The names as the file has them.
+    /// Returns the column names as they are spelt in the file.
     pub(crate) fn all(&self) -> &[String] {
         &self.names
     }
 }
 
-/// A name in lower case, with letters and digits only.
+/// Returns the plain form of `name`: its letters and digits, in lower case.
 pub(crate) fn plain(name: &str) -> String {
     name.chars().filter(|c| c.is_alphanumeric()).flat_map(char::to_lowercase).collect()
 }
 
-/// A value with its place, for messages.
+/// A value with its line and column, for error messages.
 pub(crate) struct TableCell<'a> {
     pub(crate) line: u64,
     pub(crate) column: &'a str,
@@ -66,7 +68,7 @@ pub(crate) struct TableCell<'a> {
 }
 
 impl TableCell<'_> {
-    /// A part of the value, at the same place.
+    /// Returns a cell with the same line and column, but with `text`, a part of the value.
     pub(crate) fn with<'b>(&'b self, text: &'b str) -> TableCell<'b> {
         TableCell { line: self.line, column: self.column, text: Cow::Borrowed(text) }
     }
@@ -87,7 +89,8 @@ pub(crate) struct Table<R> {
 }
 
 impl<R: BufRead> Table<R> {
-    /// Finds the line of column names: the first one that is `known`. Titles and notes above it are skipped.
+    /// Opens a table by finding its header: the first line for which `known` returns `true`. Titles and notes above
+    /// that line are skipped.
     pub(crate) fn open(mut lines: Lines<R>, known: &dyn Fn(&Header) -> bool) -> Result<Table<R>, TraceError> {
         let found = {
             let first = lines.look()?;
@@ -108,13 +111,14 @@ impl<R: BufRead> Table<R> {
         Ok(Table { lines, layout, separator, header, last })
     }
 
-    /// A table that has no line of column names.
+    /// Opens a table that has no header line, using `names` for its columns.
     pub(crate) fn with_names(mut lines: Lines<R>, names: Vec<String>) -> Result<Table<R>, TraceError> {
         let (layout, separator) = detect_row_layout(lines.look()?, names.len())?;
         Ok(Table { lines, layout, separator, header: Header::of(1, names), last: Vec::new() })
     }
 
-    /// Whether the values of a row cannot be under their names. Quotes prevent that in CSV.
+    /// Returns `true` if `row` has the wrong number of values, so that they cannot be matched to the columns. In CSV,
+    /// quoting prevents that.
     pub(crate) fn is_ragged(&self, row: &Row) -> bool {
         let names = self.header.names.len();
         match self.layout {
@@ -123,7 +127,7 @@ impl<R: BufRead> Table<R> {
         }
     }
 
-    /// Whether a row is the sum of the others, or has the names again, as where files were joined.
+    /// Returns `true` if `row` is a sum of the other rows, or repeats the header, as happens where files were joined.
     pub(crate) fn is_no_data(&self, row: &Row) -> bool {
         let is = |at: usize, keyword: &str| row.field(at).eq_ignore_ascii_case(keyword.as_bytes());
         // The first name of a file may follow the mark of its encoding.
@@ -139,12 +143,12 @@ impl<R: BufRead> Table<R> {
         self.separator
     }
 
-    /// The text of the row that was read last, for messages.
+    /// Returns the text of the row that was read last, for error messages.
     pub(crate) fn last(&self) -> &[u8] {
         &self.last
     }
 
-    /// Reads a row; `false` at the end. Empty lines are no rows.
+    /// Reads the next row into `row`, skipping empty lines. Returns `false` at the end of the table.
     pub(crate) fn next(&mut self, row: &mut Row) -> Result<bool, TraceError> {
         loop {
             if !self.lines.take(&mut self.last)? {
@@ -176,7 +180,7 @@ impl<R: BufRead> Table<R> {
     }
 }
 
-/// Reads a row that may go on in further lines, inside quotes.
+/// Reads a CSV record into `row`, taking further lines if a quoted value spans several.
 fn read_record<R: BufRead>(
     csv: &mut csv_core::Reader,
     lines: &mut Lines<R>,
@@ -207,7 +211,7 @@ fn read_record<R: BufRead>(
     }
 }
 
-/// A field as text. Names that are no UTF-8 come from old Windows programs.
+/// Decodes `field` as UTF-8, or else as Windows-1252, since names that are not UTF-8 come from old Windows programs.
 fn text(field: &[u8]) -> Cow<'_, str> {
     match std::str::from_utf8(field) {
         Ok(text) => Cow::Borrowed(text.trim()),

@@ -1,4 +1,4 @@
-//! The text of a file: unpacked, decoded, and refused if it is no text.
+//! Decompresses and decodes the text of a file, and refuses files that are not text.
 
 use std::io::{BufRead, BufReader, Chain, Cursor, Read};
 
@@ -8,10 +8,10 @@ use flate2::bufread::MultiGzDecoder;
 
 use super::TraceError;
 
-/// How much of a file is looked at to recognise it.
+/// The number of bytes that are examined to recognise a file.
 const LOOK: u64 = 4096;
 
-/// Files that look like a trace to their owner. Each has the first bytes, the kind, and a remedy.
+/// Binary formats that users may mistake for a readable trace, each with its magic bytes, a description and a remedy.
 const NO_TEXT: [(&[u8], &str, &str); 6] = [
     (b"PK\x03\x04", "a zip file or an Excel workbook", "unpack it, or save its sheet as CSV"),
     (b"\xD0\xCF\x11\xE0", "an old Excel workbook", "save its sheet as CSV"),
@@ -39,7 +39,7 @@ impl<'a> TraceText<'a> {
     }
 }
 
-/// Unpacks gzip, and decodes UTF-16 with or without its mark.
+/// Decompresses gzip, and decodes UTF-16 with or without a byte order mark. Fails if the file is not text.
 pub(crate) fn decode<'a>(reader: impl BufRead + 'a) -> Result<TraceText<'a>, TraceError> {
     let (begin, rest) = look(Box::new(reader))?;
     let packed = begin.starts_with(b"\x1F\x8B");
@@ -72,14 +72,14 @@ pub(crate) fn decode<'a>(reader: impl BufRead + 'a) -> Result<TraceText<'a>, Tra
     Ok(TraceText { begin, rest })
 }
 
-/// Takes the first bytes off a file.
+/// Reads up to `LOOK` bytes from `reader`, and returns them with the rest of the reader.
 fn look<'a>(mut reader: Box<dyn Read + 'a>) -> Result<(Vec<u8>, Box<dyn Read + 'a>), TraceError> {
     let mut begin = Vec::new();
     reader.by_ref().take(LOOK).read_to_end(&mut begin).map_err(|error| TraceError::broken(0, &error))?;
     Ok((begin, reader))
 }
 
-/// UTF-16 without a mark: every other byte of the first characters is 0.
+/// Detects UTF-16 without a byte order mark, in which every other byte of the first characters is 0.
 fn utf16(begin: &[u8]) -> Option<&'static Encoding> {
     match begin {
         [first, 0, second, 0, ..] if *first != 0 && *second != 0 => Some(UTF_16LE),

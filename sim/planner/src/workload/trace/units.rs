@@ -1,11 +1,11 @@
-//! Amounts with their units, which a value (`4gb`, `1h30m`) or the name of its column (`memory_gb`) can have.
+//! Parses amounts with units. A unit can be part of a value (`4gb`, `1h30m`) or of its column's name (`memory_gb`).
 
 use super::RowRefusal;
 use super::fields::JobField;
 use super::table::{TableCell, plain};
 use super::values::{NO_DURATION, NO_NUMBER, Values, clock, no_value};
 
-/// A unit: its name in reports, its plain spellings, and how many seconds, MiB or pieces it is.
+/// A unit: its name in reports, its plain spellings, and its size in seconds, MiB or items.
 #[derive(Debug, PartialEq)]
 pub(crate) struct ValueUnit(pub(crate) &'static str, &'static str, pub(crate) f64);
 
@@ -26,22 +26,22 @@ const MEMORY: &[ValueUnit] = &[
     ValueUnit("TiB", "t tb ti tib tbytes", 1_048_576.0),
     ValueUnit("PiB", "p pb pi pib pbytes", 1_073_741_824.0),
 ];
-/// Kubernetes tells `4G` from `4Gi`.
+/// The decimal memory units of Kubernetes, which distinguishes `4G` from `4Gi`.
 const DECIMAL_MEMORY: &[ValueUnit] = &[
     ValueUnit("kB", "k", 1e3 / 1_048_576.0),
     ValueUnit("MB", "m", 1e6 / 1_048_576.0),
     ValueUnit("GB", "g", 1e9 / 1_048_576.0),
     ValueUnit("TB", "t", 1e12 / 1_048_576.0),
 ];
-/// Kubernetes writes `1.1Gi`, which is no whole number of bytes, as `1181116006400m`.
+/// The unit `m` for memory. Kubernetes writes `1.1Gi`, which is not a whole number of bytes, as `1181116006400m`.
 const MILLIBYTES: ValueUnit = ValueUnit("thousandths of a byte", "m", 1e-3 / 1_048_576.0);
 const COUNTS: &[ValueUnit] =
     &[ValueUnit("thousandths", "m milli", 0.001), ValueUnit("K as 1024", "k", 1024.0)];
 
-/// The unit of a number that cannot be used, since it could be bytes, MiB or GiB.
+/// The unit name for a memory amount that cannot be used, since it could be in bytes, MiB or GiB.
 pub(crate) const NO_UNIT: &str = "no unit";
 
-/// What an amount is counted for.
+/// Whether an amount is per job, per node or per CPU.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
 pub(crate) enum Per {
     #[default]
@@ -61,14 +61,14 @@ const PER: [(&str, Per); 8] = [
     ("pertask", Per::Cpu),
 ];
 
-/// What the bare numbers of a column mean.
+/// The unit of the bare numbers in a column, and what they are counted per.
 #[derive(Clone, Copy, Debug, Default, PartialEq)]
 pub(crate) struct Scale {
     pub(crate) unit: Option<&'static ValueUnit>,
     pub(crate) per: Per,
 }
 
-/// A value in seconds, MiB or pieces, with the unit that it was read in.
+/// A value in seconds, MiB or items, with the name of the unit in which it was read.
 #[derive(Clone, Copy, Debug, PartialEq)]
 pub(crate) struct ReadAmount {
     pub(crate) value: f64,
@@ -91,7 +91,7 @@ fn find(units: &'static [ValueUnit], spelled: &str) -> Option<&'static ValueUnit
 }
 
 impl Scale {
-    /// Reads `min`, `GiB/node` or `per_cpu`; `None` if this field has no such unit.
+    /// Parses a unit such as `min`, `GiB/node` or `per_cpu`. Returns `None` if `field` has no such unit.
     pub(crate) fn parse(field: JobField, text: &str) -> Option<Scale> {
         let mut text = plain(&text.replace('/', "per"));
         let mut per = Per::Job;
@@ -108,7 +108,7 @@ impl Scale {
         Some(Scale { unit: Some(unit), per })
     }
 
-    /// Reads a duration or a size; `None` if the cell says that there is none.
+    /// Parses `cell` as a duration or a size. Returns `None` if the cell marks the value as missing or unlimited.
     pub(crate) fn read(
         self,
         field: JobField,
@@ -151,7 +151,8 @@ impl Scale {
         }
     }
 
-    /// Cuts off what a value is for: Slurm writes `4000Mc` and `16Gn`, LSF `2/task`, and a host's name after a limit.
+    /// Splits off the suffix that says what a value is counted per. Slurm writes `4000Mc` and `16Gn`; LSF writes
+    /// `2/task`, and a host's name after a limit.
     fn split_per(self, field: JobField, text: &str) -> (&str, Per) {
         if let Some((amount, keyword)) = text.split_once('/') {
             match PER.iter().find(|(known, _)| known.strip_prefix("per") == Some(keyword)) {
@@ -165,7 +166,8 @@ impl Scale {
         cut.filter(|_| field == JobField::Memory).unwrap_or((text, self.per))
     }
 
-    /// A limit such as `02:00` is taken for hours, since two minutes would cut runs short.
+    /// Parses a duration with colons, and returns its seconds and the name of its format. A limit such as `02:00` is
+    /// read as hours and minutes, since two minutes would cut runs short.
     fn clock(self, field: JobField, text: &str) -> Option<(f64, &'static str)> {
         let text = text.replace(" days, ", "-").replace(" day, ", "-");
         if text.matches(':').count() > 1 {
@@ -178,7 +180,8 @@ impl Scale {
     }
 }
 
-/// Reads `62.5G`, `3600 second(s)` or `1h30m`; `None` if the text is not of this form.
+/// Parses a value with units, such as `62.5G`, `3600 second(s)` or `1h30m`. Returns `None` if `text` is not of this
+/// form.
 fn with_units(
     field: JobField,
     cell: &TableCell<'_>,
@@ -200,12 +203,14 @@ fn with_units(
     Ok(found)
 }
 
-/// The suffixes of memory that mean something else to Kubernetes. It is the only format in which `m` differs from `M`.
+/// Returns the unit of a memory `suffix` that has a different meaning in Kubernetes, or `None` for other suffixes.
+/// Kubernetes is the only format in which `m` differs from `M`.
 fn kubernetes_memory_unit(suffix: &str) -> Option<&'static ValueUnit> {
     if suffix.trim() == MILLIBYTES.1 { Some(&MILLIBYTES) } else { find(DECIMAL_MEMORY, &plain(suffix)) }
 }
 
-/// GPUs of each node as Slurm writes them: `gpu:2`, `gpu:a100:2`, `craynetwork:1,gpu`, `gpu:2(IDX:0,3)`.
+/// Parses the number of GPUs per node as Slurm writes it: `gpu:2`, `gpu:a100:2`, `craynetwork:1,gpu` or
+/// `gpu:2(IDX:0,3)`.
 fn gres(text: &str) -> f64 {
     let mut gpus = 0.0;
     // Slurm writes `(null)` for an unknown model. Other parentheses list devices or sockets.

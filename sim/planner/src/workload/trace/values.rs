@@ -1,4 +1,4 @@
-//! The values of a table: numbers, durations, counts and moments, in the spellings of spreadsheets and schedulers.
+//! Parses the values of a table: numbers, durations, counts and timestamps, as spreadsheets and schedulers write them.
 
 use std::borrow::Cow;
 
@@ -14,27 +14,27 @@ pub(super) const NO_NUMBER: RowRule = RowRule("a value is not a number");
 pub(super) const NO_DURATION: RowRule = RowRule("a value is not a duration");
 const NO_DATE: RowRule = RowRule("a value is not a date");
 
-/// Three hundred years. Sums of longer times could overflow.
+/// The maximum duration in seconds, which is three hundred years. Sums of longer times could overflow.
 const MAX_SECONDS: f64 = 1e10;
 
-/// What the values of one trace have in common.
+/// A parser for the values of one trace, which tracks the conventions that they share.
 pub(crate) struct Values {
     order: Option<DateOrder>,
-    /// Programs that separate fields with semicolons do so because numbers have a decimal comma there.
+    /// Whether numbers have a decimal comma. Programs that separate fields with semicolons do so for that reason.
     decimal_comma: bool,
     seen_comma: bool,
     seen_point: bool,
-    /// A value such as `1.234` that would mean 1234 in some countries.
+    /// The error for the first ambiguous value such as `1.234`, which would mean 1234 in some countries.
     thousands: Option<TraceError>,
-    /// A value such as `88.51` shows that the point is a decimal point.
+    /// Whether a value such as `88.51` has shown that the point is a decimal point.
     decimal_point: bool,
-    /// A date had no zone.
+    /// Whether some date had no time zone.
     pub(crate) no_zone: bool,
-    /// A date had no year.
+    /// Whether some date had no year.
     pub(super) no_year: bool,
-    /// Dates without a year are before this moment.
+    /// The time at which the file was saved. Dates without a year are assumed to be before it.
     pub(super) saved: Option<WallMicros>,
-    /// Whether `4G` counts in thousands, unlike `4Gi`.
+    /// Whether suffixes such as `4G` are decimal, unlike `4Gi`.
     pub(super) decimal_memory: bool,
 }
 
@@ -54,7 +54,7 @@ impl Values {
         }
     }
 
-    /// A number; `None` if the cell has none.
+    /// Parses `cell` as a number. Returns `None` if the cell marks the value as missing.
     pub(crate) fn parse_number(&mut self, cell: &TableCell<'_>) -> Result<Option<f64>, RowRefusal> {
         let mut text = Cow::Borrowed(cell.text.trim());
         if is_missing(&text) {
@@ -78,7 +78,7 @@ impl Values {
         number.map(Some).ok_or_else(|| no_value(cell, NO_NUMBER, "a number", "3600"))
     }
 
-    /// Notes what a point in a number says about the points of the whole file.
+    /// Records whether a point in the number `text` is certainly a decimal point, or could separate thousands.
     fn see_point(&mut self, cell: &TableCell<'_>, text: &str) {
         if self.decimal_point && !self.decimal_comma {
             return;
@@ -92,7 +92,7 @@ impl Values {
         }
     }
 
-    /// Refuses a file whose points may all separate thousands.
+    /// Returns an error if all points in the file's numbers could be thousands separators.
     pub(crate) fn check(&mut self) -> Result<(), TraceError> {
         match self.thousands.take() {
             Some(error) if !self.decimal_point => Err(error),
@@ -111,7 +111,8 @@ impl Values {
         Ok(text.replace(',', ".").parse().ok())
     }
 
-    /// Microseconds, from seconds or from a clock such as `2-03:04:05`.
+    /// Parses a duration given in seconds or as a clock time such as `2-03:04:05`, and returns it in microseconds.
+    /// Returns `None` if the value is missing.
     pub(crate) fn parse_duration(&mut self, cell: &TableCell<'_>) -> Result<Option<i64>, RowRefusal> {
         let text = cell.text.trim();
         let seconds = if text.contains(':') {
@@ -130,7 +131,8 @@ impl Values {
         }
     }
 
-    /// A whole number; `None` also for -1, which many traces write for unknown.
+    /// Parses `cell` as a whole number. Returns `None` if the value is missing or negative, since many traces write -1
+    /// for unknown.
     pub(crate) fn count(&mut self, cell: &TableCell<'_>) -> Result<Option<u32>, RowRefusal> {
         match self.parse_number(cell)? {
             None => Ok(None),
@@ -158,7 +160,8 @@ impl Values {
         moment.map(Some).ok_or_else(|| no_value(cell, NO_DATE, "a possible time", "2026-12-31T17:20:00Z"))
     }
 
-    /// The last year in which this day and time came before the file was saved, in any zone.
+    /// Returns the latest year in which the day and time `rest` are before the file was saved, allowing for any time
+    /// zone.
     fn infer_year(&mut self, cell: &TableCell<'_>, rest: &str) -> Result<i32, RowRefusal> {
         let latest = self.saved.and_then(|saved| i64::try_from(saved.0 / 1_000_000 + 86_400).ok());
         let Some(latest) = latest.and_then(|at| time::OffsetDateTime::from_unix_timestamp(at).ok()) else {
@@ -172,7 +175,8 @@ impl Values {
         Ok(latest.year() - i32::from(!has_come))
     }
 
-    /// A moment that must be a date. Spreadsheets turn dates into numbers such as 46145.4, which are no seconds.
+    /// Parses a timestamp that must be a date. Small numbers are refused, because spreadsheets turn dates into numbers
+    /// such as 46145.4, which are not seconds.
     pub(crate) fn parse_calendar_time(
         &mut self,
         cell: &TableCell<'_>,
@@ -195,14 +199,15 @@ impl Values {
     }
 }
 
-/// Whether a cell says that it has no value.
+/// Returns `true` if `text` is empty or a placeholder for a missing value, such as `n/a`.
 pub(crate) fn is_missing(text: &str) -> bool {
     const PLACEHOLDERS: [&str; 10] =
         ["", "-", "-/-", "undefined", "unknown", "none", "null", "nan", "na", "n/a"];
     PLACEHOLDERS.iter().any(|placeholder| placeholder.eq_ignore_ascii_case(text))
 }
 
-/// Seconds of `days-hours:minutes:seconds`, where days and hours may be missing.
+/// Parses `days-hours:minutes:seconds` into seconds. Days and hours are optional. Returns `None` if `text` is not of
+/// this form.
 pub(crate) fn clock(text: &str) -> Option<f64> {
     let (days, clock) = match text.split_once(" days ").or_else(|| text.split_once('-')) {
         Some((days, clock)) => (days.trim().parse::<u32>().ok()?, clock),
@@ -226,7 +231,7 @@ pub(super) fn no_value(cell: &TableCell<'_>, reason: RowRule, what: &str, exampl
     RowRefusal::Value(reason, cell.error(problem))
 }
 
-/// A mark that could separate thousands or decimals.
+/// Builds the error for a number whose punctuation could separate either thousands or decimals.
 fn two_ways(cell: &TableCell<'_>) -> TraceError {
     let problem = format!(
         "`{}` could be read in two ways; save the numbers with a decimal point, and without marks between thousands",

@@ -1,4 +1,4 @@
-//! Draws bookings of each kind, and changes of them. Some overlap, and so must be refused.
+//! Draws bookings of each kind, and changes to them. Some overlap, and so must be refused.
 
 use crate::clock::read_true_wall;
 use crate::workload::ClientAction;

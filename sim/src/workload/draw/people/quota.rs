@@ -1,4 +1,4 @@
-//! Draws the lab's quota on what runs hold, and changes of it while runs are active.
+//! Draws the lab's run quotas, and changes to them while runs are active.
 
 use super::{CLASS, SERVERS, TEAMS, USERS, VM_SIZE, VMS};
 use crate::workload::draw::Draw;
@@ -10,7 +10,8 @@ use tidegate_scheduler::state::quota::{Allowance, Budget, Period};
 
 const MODELS: [&str; 2] = ["A100", "V100"];
 
-/// Returns the command for a change. Quota of vCPUs on static pools is set as release 0.3.0 sets it.
+/// Returns the command that sets or removes the `allowance` of `key`. A vCPU quota on static pools is set as release
+/// 0.3.0 sets it.
 fn make_command(key: RunQuotaKey, allowance: Option<Allowance>) -> ClientCommand {
     if let Some(key) = key.to_machines_key() {
         return ClientCommand::SetQuota { key, allowance };
@@ -22,7 +23,7 @@ fn make_command(key: RunQuotaKey, allowance: Option<Allowance>) -> ClientCommand
     ClientCommand::SetRunQuota(Box::new(change))
 }
 
-/// Returns how many of a unit stand for about one GPU.
+/// Returns the amount of `key`'s unit that corresponds to about one GPU.
 fn find_step(key: &RunQuotaKey) -> u64 {
     match key.scope.unit {
         QuotaUnit::Vcpus => 2,
@@ -69,7 +70,8 @@ impl Draw<'_> {
         PoolSelector::Machines { family: self.random.flip().then(|| SERVERS.into()), tier: Tier::Dedicated }
     }
 
-    /// Divides the servers between the teams. Together, they may own more or less than there is.
+    /// Draws guarantees that divide the servers between the teams. Together, the teams may own more or less than there
+    /// is.
     fn draw_guarantees(&mut self) -> Vec<(RunQuotaKey, Allowance)> {
         let mut everyone =
             RunQuotaKey::new(DEFAULT_WORKSPACE, QuotaUnit::Gpus, QuotaHolder::Everyone).in_pool(SERVERS);

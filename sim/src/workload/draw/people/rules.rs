@@ -24,7 +24,8 @@ impl Draw<'_> {
         (self.random.below(odds) == 0).then(|| self.choose(values))
     }
 
-    /// No default exceeds the limit beside it, but a class may contradict its pool.
+    /// Draws the command that sets the options of `pool`. No default exceeds its own limit, but a class may contradict
+    /// its pool.
     fn draw_options(&mut self, pool: &str) -> ClientCommand {
         let mut options = Box::<PoolOptions>::default();
         let RunRules { defaults, limits, .. } = &mut options.rules;

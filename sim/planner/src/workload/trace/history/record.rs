@@ -9,7 +9,7 @@ use serde::de::IgnoredAny;
 #[serde(default)]
 pub(super) struct HistoryRecord {
     pub(super) name: Option<String>,
-    /// Only jobs of Philly have it.
+    /// The job ID, which only Philly jobs have.
     pub(super) jobid: Option<String>,
     #[serde(rename = "submitted_at", alias = "submitted_time")]
     pub(super) submitted: Option<String>,
@@ -68,6 +68,6 @@ pub(super) struct RecordedRange {
 #[derive(Debug, Default, Deserialize)]
 #[serde(default)]
 pub(super) struct RecordedHost {
-    /// Only their number matters.
+    /// The GPUs used on the host. Only their number matters.
     pub(super) gpus: Vec<IgnoredAny>,
 }

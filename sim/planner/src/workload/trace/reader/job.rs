@@ -1,4 +1,4 @@
-//! The job that a row describes: when it came and ran, and how large it was.
+//! Builds the job that a row describes: when it was submitted and ran, and how large it was.
 
 use std::sync::Arc;
 
@@ -25,13 +25,14 @@ const UNDER_A_SECOND: RowRule = RowRule("it ran for less than a second, which co
 const PART_OF_CPU: RowRule = RowRule("it asks for a part of a processor, which counts as a whole one");
 const NO_SIZE: RowRule = RowRule("it asks for no processor; each node counts with one");
 
-/// In microseconds since 1970. Schedulers write the first or the last second of 32 bits for a moment that never came.
+/// The range of real dates, in microseconds since 1970. Schedulers write the first or the last second of the 32-bit
+/// range for an event that never happened.
 const TRUE_DATES: std::ops::Range<i64> = 86_400_000_000..4_294_967_294_000_000;
 
-/// Spreadsheets count days since 1900. These are the years 2010 to 2050, in millionths.
+/// The years 2010 to 2050 as spreadsheets count them, in millionths of a day since 1900.
 const SPREADSHEET_DAYS: std::ops::Range<i64> = 40_179_000_000..54_789_000_000;
 
-/// Microseconds between two moments; `None` if they are in the wrong order.
+/// Returns the time from `from` to `to`, or `None` if `to` is earlier.
 fn span(from: TraceTime, to: TraceTime) -> Option<Micros> {
     u64::try_from(to.micros().saturating_sub(from.micros())).ok().map(Micros)
 }
@@ -81,7 +82,7 @@ impl JobReader<'_> {
         Ok(draft)
     }
 
-    /// A job with its times and nothing else.
+    /// Builds a draft that has only the times of the current row.
     fn read_times(&mut self) -> Result<Draft, RowRefusal> {
         // A table that has only starts is read as if no job had waited.
         let has_both = self.has(Submit) && self.has(Start);
@@ -226,7 +227,7 @@ impl JobReader<'_> {
         Ok(())
     }
 
-    /// What a node of the job has, if the row or its pool names a known size.
+    /// Returns the resources of one node of the job, or `None` unless the row or its pool names a known VM size.
     fn read_vm_size(&mut self) -> Option<Resources> {
         self.mark_used(VmSize, "");
         let name = self.find_known_size()?;
@@ -241,7 +242,8 @@ impl JobReader<'_> {
         names.find(|name| self.options.vm_sizes.contains_key(name))
     }
 
-    /// The model that has a column of its own, stands in a request such as `gpu:a100:2`, or is that of the VM size.
+    /// Returns the job's GPU model. It is taken from its own column, or else from a request such as `gpu:a100:2`, or
+    /// else from the VM size.
     fn gpu_model(&self) -> Option<&str> {
         let named = self.row.text(GpuModel);
         if !named.is_empty() || self.options.columns.chooses(GpuModel) {
@@ -256,7 +258,7 @@ impl JobReader<'_> {
         requested.filter(|model| model.contains(char::is_alphabetic)).or_else(of_size)
     }
 
-    /// Notes that the value of a field was used, and in which unit.
+    /// Records that the value of `field` was used, and that it was read in `unit`.
     fn mark_used(&mut self, field: JobField, unit: &'static str) {
         let Some(given) = &self.row.given[field as usize] else { return };
         let units = self.columns[given.column].units.get_or_insert_default();

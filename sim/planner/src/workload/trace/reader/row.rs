@@ -3,20 +3,20 @@
 use super::super::fields::JobField;
 use super::super::table::plain;
 
-/// How far a job had come when the trace was made.
+/// The phase that a job had reached when the trace was taken.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
 pub(crate) enum JobPhase {
     #[default]
     Unknown,
     Waiting,
-    /// It waits for something other than nodes.
+    /// The job waits for something other than nodes.
     Held,
     Running,
     Ended,
 }
 
 impl JobPhase {
-    /// The meaning of a state, in the words of any scheduler.
+    /// Maps the `state` name of any supported scheduler to a phase.
     pub(super) fn of(state: &str) -> JobPhase {
         match plain(state).as_str() {
             "" => JobPhase::Unknown,
@@ -30,12 +30,13 @@ impl JobPhase {
     }
 }
 
-/// What the preferred column says about a field.
+/// The value of a field, taken from the most preferred column that has one.
 #[derive(Debug)]
 pub(super) struct GivenValue {
     rank: usize,
     pub(super) column: usize,
-    /// A column that comes several times has amounts to be added, such as those of containers.
+    /// The texts of the value. A column that occurs several times, such as one for each container, has several amounts
+    /// that are added.
     pub(super) texts: Vec<String>,
 }
 
@@ -44,7 +45,7 @@ pub(crate) struct JobRow {
     pub(super) line: u64,
     pub(super) given: [Option<GivenValue>; JobField::COUNT],
     pub(crate) phase: JobPhase,
-    /// Equal jobs that the row stands for, if there are several.
+    /// The number of identical jobs that the row stands for, if there are several.
     pub(crate) elements: u32,
 }
 
@@ -61,12 +62,12 @@ impl JobRow {
         }
     }
 
-    /// Empty if the row does not have the field.
+    /// Returns the text of `field`, or an empty string if the row does not have the field.
     pub(crate) fn text(&self, field: JobField) -> &str {
         self.given[field as usize].as_ref().map_or("", |given| &given.texts[0])
     }
 
-    /// Replaces a value by a part of it, or removes it.
+    /// Replaces the value of `field` with the result of `part`, or removes the value if `part` returns `None`.
     pub(crate) fn change(&mut self, field: JobField, part: fn(&str) -> Option<&str>) {
         let place = &mut self.given[field as usize];
         *place = place.take().and_then(|given| {

@@ -1,4 +1,4 @@
-//! How the rows of a table are written, found from its line of column names.
+//! Detects the layout of a table's rows from its header line.
 
 use std::ops::Range;
 
@@ -9,7 +9,7 @@ use super::{Header, Row, TraceError};
 
 const SEPARATORS: [u8; 5] = [b'|', b'\t', b';', b',', b'^'];
 
-/// How the fields of a row are told apart.
+/// The way in which the fields of a row are delimited.
 pub(super) enum Layout {
     Separated(Box<csv_core::Reader>),
     Aligned(Vec<Range<usize>>),
@@ -17,7 +17,8 @@ pub(super) enum Layout {
     Whitespace,
 }
 
-/// How the rows below line `at` are written, if its column names are `known`.
+/// Tries to read `lines[at]` as a header with aligned or separated columns. Returns the layout, the separator and the
+/// header if `known` accepts the column names.
 pub(super) fn detect_layout(
     lines: &[Vec<u8>],
     at: usize,
@@ -39,7 +40,8 @@ pub(super) fn detect_layout(
     })
 }
 
-/// Splits a line into `row`; `None` if it is no complete row.
+/// Splits `line` at `separator` into `row`, and returns the layout for such lines. Returns `None` if `line` is not a
+/// complete row.
 fn split_row(line: &[u8], separator: u8, row: &mut Row) -> Option<Layout> {
     // `sacct` writes names as they are, with any quotes in them.
     let quoting = separator != b'|' || line.starts_with(b"\"");
@@ -53,7 +55,7 @@ fn split_row(line: &[u8], separator: u8, row: &mut Row) -> Option<Layout> {
     Some(Layout::Separated(Box::new(csv)))
 }
 
-/// As `layout`, for names between spaces.
+/// Tries to read `lines[at]` as a header like `detect_layout`, but with names that are separated by spaces.
 pub(super) fn detect_spaced_layout(
     lines: &[Vec<u8>],
     at: usize,
@@ -66,7 +68,8 @@ pub(super) fn detect_spaced_layout(
     (row.columns > 1 && known(&header)).then_some((Layout::Whitespace, b' ', header))
 }
 
-/// How rows are written that have this many fields. `sacct -p` ends each with a separator.
+/// Detects the layout and separator of headerless rows with `fields` fields. A trailing separator is allowed, since
+/// `sacct -p` ends each row with one.
 pub(super) fn detect_row_layout(lines: &[Vec<u8>], fields: usize) -> Result<(Layout, u8), TraceError> {
     let mut row = Row::new();
     let mut fits = |line: &Vec<u8>| {
@@ -92,7 +95,8 @@ pub(super) fn detect_row_layout(lines: &[Vec<u8>], fields: usize) -> Result<(Lay
     })
 }
 
-/// The columns under which a line has dashes; none if it has anything else.
+/// Returns the byte range of each run of dashes in `line`. The result is empty if the line contains anything but dashes
+/// and spaces.
 fn dashes(line: &[u8]) -> Vec<Range<usize>> {
     let line = line.trim_ascii_end();
     if !line.starts_with(b"--") || line.iter().any(|byte| !matches!(byte, b'-' | b' ')) {

@@ -1,4 +1,4 @@
-//! The fields of one row, in memory that is used again for the next.
+//! The fields of one row, in buffers that are reused for the next row.
 
 use std::ops::Range;
 
@@ -28,7 +28,8 @@ impl Row {
         self.columns = 0;
     }
 
-    /// The bytes of a field without the spaces around it; empty if the row is too short.
+    /// Returns the bytes of the field in `column` without surrounding whitespace, or an empty slice if the row is too
+    /// short.
     pub(super) fn field(&self, column: usize) -> &[u8] {
         if column >= self.columns {
             return &[];
@@ -41,7 +42,8 @@ impl Row {
         (0..self.columns).all(|column| self.field(column).is_empty())
     }
 
-    /// Adds text to a separated row. `true` once the row is complete, `None` if it has no room.
+    /// Parses `input` as more text of a separated row. Returns whether the row is now complete, or `None` if the row's
+    /// buffers are full.
     pub(super) fn feed(&mut self, csv: &mut csv_core::Reader, mut input: &[u8]) -> Option<bool> {
         while !input.is_empty() {
             let (result, read, written, ended) =
@@ -58,7 +60,8 @@ impl Row {
         Some(false)
     }
 
-    /// Fills the row from words between spaces. `Dec 20 16:25 L` and `60 second(s)` of `bjobs` are one each.
+    /// Fills the row from the space-separated words of `line`. Values of `bjobs` such as `Dec 20 16:25 L` and
+    /// `60 second(s)` each count as one field.
     pub(super) fn split(&mut self, line: &[u8]) {
         let mut tokens: Vec<(Range<usize>, &str)> = Vec::new();
         let mut begin = 0;
