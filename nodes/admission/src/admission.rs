@@ -1,4 +1,4 @@
-//! What all admissions of one server share.
+//! The state and the configuration that all admissions of one server share.
 
 use crate::data::rules::DataRules;
 use crate::error::AdmissionError;
@@ -8,7 +8,7 @@ use tidegate_os::erased::erase;
 use tidegate_scheduler::gpu_record::GpuRecord;
 use tidegate_spec::OutsideAccess;
 
-/// What the server's configuration says about jobs.
+/// The part of the server's configuration that applies to jobs.
 #[derive(Clone, Debug)]
 pub struct AdmissionConfig {
     /// The GPUs that the server's own machine offers, as they were at its start.
@@ -23,7 +23,7 @@ pub struct AdmissionConfig {
     pub folder_limit: u64,
 }
 
-/// Admits jobs on one controller.
+/// The service that admits jobs and assets on one controller.
 pub struct Admission {
     pub(crate) controller: Controller,
     pub(crate) config: AdmissionConfig,
@@ -42,7 +42,8 @@ pub(crate) async fn run_blocking<T: Send + 'static>(
     on_thread(&budgets::THREADS, erase(work)).await?.restore()
 }
 
-/// The same for work that waits for another host, and so must not use up the few threads that compute.
+/// Runs `work` that waits for another host on another thread. Such work has a separate budget, so that it does not use
+/// up the few threads that compute.
 pub(crate) async fn run_transfer<T: Send + 'static>(
     work: impl FnOnce() -> T + Send + 'static,
 ) -> Result<T, AdmissionError> {

@@ -18,9 +18,10 @@ use tidegate_scheduler::command::AssetChange;
 
 /// A definition as it is stored.
 pub struct CheckedDefinition {
-    /// JSON without name and version. Equal definitions must have equal bytes, or each repetition would add a version.
+    /// The definition as JSON, without name and version. Equal definitions must have equal bytes, or each repetition
+    /// would add a version.
     pub(crate) text: Vec<u8>,
-    /// The content that it names. The store keeps it, and the workspace may read it.
+    /// The content that the definition refers to. The store keeps that content, and the workspace may read it.
     pub(crate) references: Vec<ContentReference>,
 }
 
@@ -37,8 +38,10 @@ impl CheckedDefinition {
 }
 
 impl Admission {
-    /// Checks a new version, and protects its content until the change is made. Only the core can still refuse the result. A
-    /// dry run comes before the upload, so it does not look for the content.
+    /// Checks a new version of an asset, and protects its content from deletion until the change is made. Only the core
+    /// can still refuse the returned change.
+    ///
+    /// A dry run comes before the upload, so it does not check that the content exists.
     pub async fn admit_asset(
         &self,
         user: &str,

@@ -1,6 +1,6 @@
-//! Which content a user may read, and name in a job: what the user has uploaded, and what belongs to a workspace in which the
-//! user has a role. All other content looks as if it were not stored. The token of a run reaches only the content of the
-//! run's workspace.
+//! Decides which content a user may read, and name in a job: what the user has uploaded, and what belongs to a
+//! workspace in which the user has a role. All other content looks as if it were not stored. The token of a run reaches
+//! only the content of the run's workspace.
 
 use crate::admission::{Admission, run_blocking};
 use crate::assets::environment::check_environment;
@@ -16,7 +16,7 @@ use tidegate_scheduler::version;
 use tidegate_store::{Digest, HeldContent};
 
 impl Admission {
-    /// Notes that the user has sent the bytes of these blobs: for a workspace, or else for the user alone.
+    /// Records that `user` has uploaded the blobs `digests`: for a workspace, or else for the user alone.
     pub async fn note_upload(
         &self,
         user: &str,
@@ -32,7 +32,7 @@ impl Admission {
         Ok(self.controller.note_uploads(uploader, digests).await?)
     }
 
-    /// Those of the digests that the user may not read. The answer does not depend on whether they are stored.
+    /// Returns those of `digests` that `user` may not read. The result does not depend on whether they are stored.
     pub async fn find_unreadable(
         &self,
         user: &str,
@@ -72,7 +72,8 @@ impl Admission {
         Ok(self.controller.not_uploaded_elsewhere(&uploaders, wanted).await?)
     }
 
-    /// The workspaces that the user may read. `None` while controllers that write no receipts may be in the cluster.
+    /// Returns the workspaces that `user` may read, or `None` while controllers that write no upload receipts may be in
+    /// the cluster.
     async fn list_readable_workspaces(&self, user: &str) -> Result<Option<Vec<String>>, Stopping> {
         let roles = self.controller.users().roles(user);
         self.controller
@@ -87,7 +88,7 @@ impl Admission {
             .await
     }
 
-    /// Those of `wanted` that no run or asset of the workspaces names or has produced.
+    /// Returns those of `wanted` that no run or asset of `workspaces` names or has produced.
     async fn not_held(
         &self,
         workspaces: Vec<String>,
@@ -124,19 +125,21 @@ impl Admission {
         self.controller.uploader(&format!("workspace {workspace}"))
     }
 
-    /// The creation time keeps a new user from inheriting the uploads of a deleted user of the same name.
+    /// Returns the identity under which the uploads of `user` are recorded. It includes the account's creation time,
+    /// which keeps a new user from inheriting the uploads of a deleted user of the same name.
     fn user_uploader(&self, user: &str) -> Uploader {
         let created = self.controller.users().account(user).map_or(0, |user| user.created.0);
         self.controller.uploader(&format!("user {user} {created}"))
     }
 }
 
-/// The workspace of the run whose token the current request has. The router has checked the owner's role there.
+/// Returns the workspace of the run whose token the current request carries, or `None` if it carries no run's token.
+/// The router has checked the role of the run's owner there.
 fn run_workspace() -> Option<String> {
     RequestScope::current()?.run_workspace
 }
 
-/// The content that was checked when this version of an asset was admitted.
+/// Returns the content that was checked when `version` of an asset was admitted.
 pub fn content_of_version(kind: AssetKind, version: &AssetVersion) -> Vec<HeldContent> {
     // Environments of machine version 2 have no list of blobs.
     if kind.is_in_version_2() && version.blobs.is_empty() {

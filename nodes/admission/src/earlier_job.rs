@@ -1,12 +1,13 @@
-//! The job of the run that has a request's name already. A request that is sent again means the models, the data and the
-//! environment that it meant then.
+//! Loads the job of the run that already has a request's name. A repeated request must resolve to the same models, data
+//! and environment as the first time.
 
 use crate::admission::{Admission, run_blocking};
 use crate::error::AdmissionError;
 use tidegate_scheduler::ids::RunId;
 use tidegate_spec::CommandJob;
 
-/// Reads that job from history once, for all steps of admission.
+/// A cache for the job of the run that already has a request's name. The job is read from history once, for all steps
+/// of admission.
 #[derive(Default)]
 pub(crate) struct EarlierJob {
     run: Option<RunId>,
@@ -14,7 +15,8 @@ pub(crate) struct EarlierJob {
 }
 
 impl EarlierJob {
-    /// `None` without a run, and for a run that is no command job. The core refuses the name of that one as taken.
+    /// Returns the job of `run`. Returns `None` if there is no run, or if it is not a command job, in which case the
+    /// core refuses the name as taken.
     pub(crate) async fn of(
         &mut self,
         admission: &Admission,
@@ -30,7 +32,7 @@ impl EarlierJob {
     }
 }
 
-/// Empty if the run was deleted meanwhile.
+/// Loads the stored body of `run` from history. Returns an empty body if the run was deleted meanwhile.
 pub(crate) async fn load_body(admission: &Admission, run: RunId) -> Result<Vec<u8>, AdmissionError> {
     let history = admission.controller.complete_history().await?;
     Ok(run_blocking(move || Ok(history.load_body(run)?)).await?.unwrap_or_default())

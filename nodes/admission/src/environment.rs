@@ -1,5 +1,5 @@
-//! The environments of submitted jobs: a reference to one of the workspace is replaced by its definition, so that the run keeps
-//! what it was submitted with.
+//! Resolves the environments of submitted jobs. A reference to an environment of the workspace is replaced by its
+//! definition, so that the run keeps what it was submitted with.
 
 use crate::admission::Admission;
 use crate::earlier_job::EarlierJob;
@@ -15,15 +15,15 @@ use tidegate_scheduler::ids::RunId;
 use tidegate_scheduler::{Core, Refusal, State};
 use tidegate_spec::{CommandJob, EnvironmentRef, compute_name};
 
-/// What the state says about the environment of a submission.
+/// The information from the cluster's state about the environment of a submission.
 #[derive(Clone)]
 pub(crate) struct KnownEnvironment {
-    /// The definition that the job's reference means, if the workspace has an environment of this name.
+    /// The definition that the job's reference resolves to, or `None` if the workspace has no environment of that name.
     defined: Option<Result<Value, Refusal>>,
     pool: PoolPreparation,
 }
 
-/// Caches [`KnownEnvironment`] by workspace, pool, and the name and version of the environment.
+/// A cache of [`KnownEnvironment`], keyed by workspace, pool, and the name and version of the environment.
 pub(crate) type KnownEnvironments =
     OnceCache<(String, Option<String>, Option<(String, String)>), KnownEnvironment>;
 
@@ -51,7 +51,7 @@ impl KnownEnvironment {
     }
 }
 
-/// The run that has a job's name already.
+/// Returns the run in `workspace` that already has `name`, if any.
 async fn find_submitted_run(
     admission: &Admission,
     workspace: &str,
@@ -133,7 +133,7 @@ fn name_of(environment: &EnvironmentRef) -> Option<&str> {
 }
 
 impl Admission {
-    /// The image of an admitted job, if nodes will use it and its digest is not known.
+    /// Returns the image of an admitted job if nodes will use it and its digest is not known, and otherwise `None`.
     pub async fn find_unpinned_image(
         &self,
         workspace: &str,
@@ -151,7 +151,8 @@ impl Admission {
     }
 }
 
-/// The definition with name and version; `None` if the workspace has no environment of this name.
+/// Returns the definition of `version` of the environment `name`, including its name and version. Returns `None` if the
+/// workspace has no environment of that name, and an error if it has no such version.
 fn find(state: &State, workspace: &str, name: &str, version: &str) -> Option<Result<Value, Refusal>> {
     let key = AssetKey::new(workspace, AssetKind::ENVIRONMENT, name);
     let Some(found) = state.assets().find(&key)?.version(version) else {

@@ -7,7 +7,7 @@ use tidegate_provider::{InvalidSettings, ProviderSettings};
 use tidegate_scheduler::{Refusal, State};
 use tidegate_spec::{CondaFile, DataPath, EnvironmentRef, ImageName, azure_environment, nearest};
 
-/// What a pool's file says about making environments.
+/// A pool's settings for building environments. A field is `None` if the pool does not set it.
 #[derive(Debug, Clone, Copy, Default)]
 pub(crate) struct PoolPreparation {
     pub(crate) conda: Option<bool>,
@@ -15,7 +15,7 @@ pub(crate) struct PoolPreparation {
 }
 
 impl PoolPreparation {
-    /// That of the named pool, or of the workspace's default pool.
+    /// Returns the settings of the named `pool`, or of the workspace's default pool.
     pub(crate) fn of(
         state: &State,
         workspace: &str,

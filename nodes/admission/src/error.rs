@@ -20,7 +20,7 @@ const UPLOAD: &str = "upload a directory as a tar or zip file with `POST /api/v1
 const ALLOW_LOCAL_NODES: &str = "The cluster's owner can allow runs on controllers, where they can read the cluster's keys, with \
     `tidegate config set workers.local true`";
 
-/// What is wrong, and where.
+/// An error that keeps a job or a definition from being admitted: its cause, and its place in the request.
 #[derive(Debug, Error)]
 #[error("{cause}")]
 pub struct AdmissionError {
@@ -30,7 +30,7 @@ pub struct AdmissionError {
 }
 
 impl AdmissionError {
-    /// An error at a key of the request's job.
+    /// Creates an error at a key of the request's job.
     pub fn in_job(error: SpecError) -> AdmissionError {
         AdmissionFault::Spec { prefix: "job.", errors: vec![error] }.into()
     }
@@ -55,18 +55,18 @@ impl<T: Into<AdmissionFault>> From<T> for AdmissionError {
     }
 }
 
-/// What is wrong. The variants from `Stopping` on are no fault of the request.
+/// The cause of an `AdmissionError`. The variants from `Stopping` on are not the fault of the request.
 #[derive(Debug, Error)]
 pub enum AdmissionFault {
     #[error(transparent)]
     Refused(#[from] Refusal),
-    /// `errors` is not empty. `prefix` comes before their keys.
+    /// The job or definition is invalid. `errors` is not empty, and `prefix` is prepended to the keys of the errors.
     #[error("{}", .errors.iter().map(ToString::to_string).collect::<Vec<_>>().join("\n"))]
     Spec { prefix: &'static str, errors: Vec<SpecError> },
     /// The definition is not an object, or is incomplete. The text lists the keys that it needs.
     #[error("a definition is an object with {0}")]
     NoDefinition(&'static str),
-    /// What is wrong with a key of a definition.
+    /// A key of a definition is invalid. The text describes why.
     #[error("{0}")]
     Definition(String),
     #[error(
@@ -104,7 +104,7 @@ pub enum AdmissionFault {
     PoolOnController,
     #[error("{0}")]
     NoRentedSize(String),
-    /// Nothing is at an address, or it names no datastore.
+    /// Nothing exists at an address, or the address names no datastore.
     #[error("{0}")]
     NoData(String),
     #[error("{0}")]
@@ -113,7 +113,7 @@ pub enum AdmissionFault {
     Path(#[from] PathError),
     #[error(transparent)]
     NoTree(#[from] TreeFault),
-    /// Content that the user may not read looks the same.
+    /// The blob is not stored. Content that the user may not read is reported in the same way.
     #[error("blob {0} is not stored; upload it first with `PUT /api/v1/blobs/{0}`")]
     MissingBlob(Digest),
     #[error(
@@ -149,7 +149,7 @@ pub enum AdmissionFault {
     Internal(Box<dyn Error + Send + Sync>),
 }
 
-/// A path at which the server cannot get content.
+/// The reason why the server cannot get content from a path.
 #[derive(Debug, Error)]
 pub enum PathError {
     #[error("it is not a content address; {UPLOAD}")]
@@ -166,7 +166,7 @@ pub enum PathError {
     CondaFile(String),
 }
 
-/// Content that must be a directory is something else.
+/// The reason why content that must be a directory is not one.
 #[derive(Debug, Error)]
 pub enum TreeFault {
     #[error(
@@ -180,7 +180,7 @@ pub enum TreeFault {
     Malformed(Digest, TreeError),
 }
 
-/// No node can make the environment.
+/// The reason why no node can build an environment.
 #[derive(Debug, Error)]
 pub enum UnusableEnvironment {
     #[error("the content of `{0}` was not sent with the job; correct the path, or update `tidegate`")]
@@ -194,7 +194,7 @@ pub enum UnusableEnvironment {
     ImageName(String),
 }
 
-/// No node can get the image.
+/// The reason why no node can get an image.
 #[derive(Debug, Error)]
 pub enum UnusableImage {
     #[error(transparent)]
@@ -210,7 +210,7 @@ pub enum UnusableImage {
     LoginRefused { image: ImageName, secret: String },
 }
 
-/// The file or folder that stands in for an address cannot be used.
+/// The reason why the local file or folder that stands in for an address cannot be used.
 #[derive(Debug, Error)]
 pub enum LocalCopyError {
     #[error("which cannot be read: {0}")]

@@ -7,7 +7,10 @@ use tidegate_spec::CommandJob;
 
 const VARIABLE: &str = "CUDA_VISIBLE_DEVICES";
 
-/// A node translates the job's variable to the run's own GPUs. It cannot do that for one that the command sets.
+/// Returns a warning if the job's command sets `CUDA_VISIBLE_DEVICES` to numbers, or if the job's variable names a GPU
+/// beyond those of the run.
+///
+/// A node translates the job's variable to the run's own GPUs, but cannot do that for one that the command sets.
 pub(crate) fn gpu_warning(job: &CommandJob) -> Option<String> {
     let gpus = job.resources.as_ref()?.gpus?.milli().div_ceil(1000);
     if gpus == 0 {
@@ -37,7 +40,7 @@ pub(crate) fn gpu_warning(job: &CommandJob) -> Option<String> {
     ))
 }
 
-/// Warns of a job that describes its GPUs, but asks for none.
+/// Returns a warning if the job has requirements for its GPUs, but requests none.
 pub(crate) fn warn_if_no_gpu(submit: &Submit, settings: &JobSettings) -> Option<String> {
     let has_no_gpu = matches!(submit.need, Need::Part(part) if part.gpu_milli == 0);
     (has_no_gpu && !settings.gpus.is_empty()).then(|| {

@@ -9,7 +9,8 @@ use tokio::sync::Mutex;
 
 const KEY: &str = "job.environment.image";
 
-/// What registries have answered during one request, by workspace and image. All runs of a batch share one question.
+/// A cache of the registries' responses during one request, keyed by workspace and image. All runs of a batch share one
+/// query.
 #[derive(Default)]
 pub(crate) struct ImageDigests {
     cache: Mutex<BTreeMap<(String, ImageName), RegistryLookup>>,
@@ -18,7 +19,7 @@ pub(crate) struct ImageDigests {
 #[derive(Clone)]
 struct RegistryLookup {
     response: TagResponse,
-    /// The workspace has a login for the registry.
+    /// Whether the workspace has a login for the registry.
     has_login: bool,
 }
 
@@ -59,7 +60,8 @@ impl ImageDigests {
         )))
     }
 
-    /// The lock is held during the request, so that the other runs of a batch wait for its answer instead of asking too.
+    /// Queries the registry for the digest of `image`, unless the response is cached. The lock is held during the
+    /// request, so that the other runs of a batch wait for its response instead of sending their own.
     async fn lookup(
         &self,
         admission: &Admission,
@@ -80,7 +82,7 @@ impl ImageDigests {
     }
 }
 
-/// Gives the image of a request that is sent again the digest that it got at first.
+/// Gives the image in `environment`, from a repeated request, the digest that it got in the `earlier` one.
 pub(crate) fn keep_digest(environment: &mut EnvironmentRef, earlier: &EnvironmentRef) {
     if let Some(image) = environment.image_mut()
         && let Some(pinned) = earlier.definition().and_then(|definition| definition.image.as_ref())

@@ -29,7 +29,7 @@ pub(crate) struct CheckedSubmission {
     /// Settings that `submit` has no field for.
     pub(crate) settings: JobSettings,
     pub(crate) references: Vec<Result<ContentReference, AdmissionError>>,
-    /// Names of the secrets that its environment variables and package lists refer to.
+    /// The names of the secrets that the job's environment variables and package lists refer to.
     pub(crate) secrets: BTreeSet<String>,
 }
 
@@ -106,7 +106,8 @@ fn leave_out_of_body(job: &mut CommandJob) {
     job.tidegate.on_disconnect.take_if(|choice| *choice == tidegate_spec::OnDisconnect::Continue);
 }
 
-/// Tells the core what the defaults of a pool must not replace, and whether the run is a session or a service.
+/// Records in `settings` what the job states itself, which the defaults of a pool must not replace, and whether the run
+/// is a session or a service.
 fn record_stated(job: &CommandJob, settings: &mut JobSettings) {
     let purpose = job.resolve_purpose();
     // An instance serves until it is retired, so it must not get a pool's default time.
@@ -119,8 +120,11 @@ fn record_stated(job: &CommandJob, settings: &mut JobSettings) {
     settings.is_service = purpose == RunPurpose::Endpoint;
 }
 
-/// Agents know an array by its number of elements, so the job itself gives an array of one its variables. That also works with
-/// agents of earlier releases. The same job loses them when it is submitted again with more elements.
+/// Adds the array variables to the job if it is an array of one element, and removes them when the same job is
+/// submitted again with more elements.
+///
+/// Agents recognise an array by its number of elements, so for an array of one the job itself must carry the variables.
+/// That also works with agents of earlier releases.
 fn set_single_array_vars(job: &mut CommandJob, elements: Option<u32>) {
     let variables = [(TIDEGATE_ARRAY_INDEX, 0), (TIDEGATE_ARRAY_VALUE, 0), (TIDEGATE_ARRAY_COUNT, 1)];
     let is_one = elements == Some(1) && job.tidegate.array.is_none() && job.max_instance_count() == 1;
@@ -133,7 +137,7 @@ fn set_single_array_vars(job: &mut CommandJob, elements: Option<u32>) {
     }
 }
 
-/// The number of elements or instances. A run cannot have both.
+/// Returns the number of elements or instances of a run. Fails if the run has several of both.
 fn count(elements: Option<u32>, job: &CommandJob) -> Result<u32, AdmissionError> {
     match (elements, job.max_instance_count()) {
         (None | Some(1), _) => Ok(job.instance_count()),
@@ -144,8 +148,8 @@ fn count(elements: Option<u32>, job: &CommandJob) -> Result<u32, AdmissionError>
     }
 }
 
-/// A whole node, unless the job asks for a part of one. Of a resource that the job does not mention, nothing is
-/// reserved and its use is not limited.
+/// Returns what the job needs: a whole node, unless it requests a part of one. Of a resource that the job does not
+/// mention, nothing is reserved and its use is not limited.
 fn need(job: &CommandJob) -> Need {
     let Some(resources) = job.resources.as_ref().filter(|resources| resources.is_part_of_node()) else {
         return Need::WholeNode;

@@ -1,10 +1,13 @@
-//! Admission: turns a submitted job into a checked and pinned one. It knows nothing of HTTP.
+//! Admission turns a submitted job into a checked one whose references are pinned. This crate knows nothing of HTTP.
 //!
-//! [`Submissions::parse`] parses a job, which is a typed value from then on.
+//! A server has one `Admission`, which holds its controller and its `AdmissionConfig`. The jobs of one request go
+//! through a `Submissions`, which caches the lookups that they share. [`Submissions::parse`] parses a job, which is a
+//! typed value from then on.
 //!
-//! Single runs, batches and dry runs all go through [`Submissions::admit`]. It checks the user's role, replaces names by
-//! what they mean now (environments, models, tags of images, mirrored inputs), and checks secrets and content. Only the core can
-//! still refuse the result. Nothing is queued here: the caller sends the job to the core, or to a forecast.
+//! Single runs, batches and dry runs all go through [`Submissions::admit`]. It checks the user's role, replaces names
+//! with what they currently refer to (environments, models, tags of images, mirrored inputs), and checks secrets and
+//! content. It returns an `AdmittedJob`, which only the core can still refuse, or an `AdmissionError` that names the
+//! key at fault. Nothing is queued here: the caller sends the job to the core, or to a forecast.
 //!
 //! Versions of assets go through [`Admission::admit_asset`].
 //!

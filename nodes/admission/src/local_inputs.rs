@@ -1,5 +1,5 @@
 //! Gives runs the local content that stands in for inputs from outside addresses. The table `mirrors` of the server's
-//! configuration says which files and folders these are.
+//! configuration lists these files and folders.
 
 use crate::admission::{Admission, run_blocking};
 use crate::error::{AdmissionError, AdmissionFault, LocalCopyError};
@@ -10,17 +10,17 @@ use tidegate_store::{
     BlobStore, ContentAddress, Digest, FolderTree, ScanError, ScanOptions, TreeEntry, TreeKind, scan_folder,
 };
 
-/// An input for which the table has a file or folder.
+/// An input for which the `mirrors` table has a local file or folder.
 #[derive(Debug, Clone, PartialEq, Eq)]
 struct LocalInput {
     name: String,
     address: String,
     path: PathBuf,
-    /// As the job names it.
+    /// The input's type as the job declares it, if it does.
     kind: Option<DataKind>,
 }
 
-/// The most bytes that are stored for one input.
+/// The maximum number of bytes that are stored for one input, as a file and as a folder.
 #[derive(Clone, Copy)]
 struct LocalCopyLimits {
     file: u64,
@@ -31,14 +31,14 @@ struct LocalCopyLimits {
 struct StoredInput {
     /// The content's own address.
     path: String,
-    /// The content is a folder with the one file that the input means.
+    /// Whether the content is a folder that wraps the single file which the input refers to.
     is_file: bool,
-    /// All that was stored for it.
+    /// The digests of all blobs that were stored for the input.
     digests: Vec<Digest>,
 }
 
-/// Puts the local content of a job's inputs into the job. Inputs that the table does not know stay. Without an `uploader`
-/// nothing is stored, and the job gets the local paths.
+/// Replaces the addresses of a job's mirrored inputs with their local content. Inputs that are not in the `mirrors`
+/// table stay unchanged. Without an `uploader` nothing is stored, and the job gets the local paths.
 pub(crate) async fn fill(
     admission: &Admission,
     uploader: Option<&str>,
@@ -64,7 +64,8 @@ pub(crate) async fn fill(
     Ok(())
 }
 
-/// The inputs for which the table has a local file or folder: data from an address, and values that are such an address.
+/// Returns the inputs for which the `mirrors` table has a local file or folder: data inputs from an address, and
+/// literal inputs whose value is such an address.
 fn find(outside: &OutsideAccess, job: &CommandJob) -> Vec<LocalInput> {
     let local = |(name, input): (&String, &JobInput)| {
         let address = input.data().map(|data| data.path.as_str()).or(input.text())?;
@@ -135,7 +136,9 @@ fn put(
     })
 }
 
-/// The name that the file has at its address, since programs may need its ending. Names of data assets say nothing about files.
+/// Returns the name for a mirrored file: the one that it has at `address` if that has an extension, since programs may
+/// need the extension, and otherwise the name of the local `path`. The name of a data asset does not show the name of
+/// its file.
 fn file_name(address: &str, path: &Path) -> String {
     let last =
         address.split(['?', '#']).next().and_then(|address| address.rsplit_once('/')).map(|(_, last)| last);

@@ -1,12 +1,12 @@
-//! The numbers by which the planner recognises runs with the same data or environment.
+//! Computes the locality keys by which the planner recognises runs with the same data or environment.
 
 use tidegate_spec::{CommandJob, DataPath, InputMode};
 use tidegate_store::Digest;
 
-/// The most inputs that count.
+/// The maximum number of inputs that get a locality key.
 const INPUTS: usize = 3;
 
-/// Inputs in datastores come first, then uploaded ones, then the environment.
+/// Returns the locality keys of `job`. Inputs in datastores come first, then uploaded ones, then the environment.
 pub(crate) fn keys(job: &CommandJob) -> Vec<u64> {
     let remote = job.tidegate.data.iter().flat_map(|data| &data.inputs);
     let is_direct =

@@ -11,7 +11,7 @@ use tidegate_scheduler::asset::{AssetKey, AssetKind};
 use tidegate_scheduler::state::assets::Asset;
 use tidegate_spec::{CommandJob, JobInput, ModelChoice, ModelReference};
 
-/// Whether [`pin`] has anything to do. It is cheap, since every job is asked.
+/// Returns `true` if [`pin`] may have anything to do for `job`. This check is cheap, since it runs for every job.
 pub(crate) fn may_have_models(job: &CommandJob) -> bool {
     job.inputs
         .values()
@@ -66,7 +66,8 @@ pub(crate) async fn pin(
     Ok(())
 }
 
-/// The input and its version in an earlier job, if `wanted` can have meant that version.
+/// Returns the pinned `input` of the `earlier` job and its model version, if `wanted` can have referred to that
+/// version.
 fn find_pinned<'a>(
     earlier: &'a CommandJob,
     input: &str,
@@ -79,7 +80,7 @@ fn find_pinned<'a>(
     Some((earlier.inputs.get(input)?, version))
 }
 
-/// Gives an input the files of the chosen version, and returns its number.
+/// Points `input` at the files of the chosen version of a model, and returns that version's number.
 fn fill(
     job: &mut CommandJob,
     input: &str,

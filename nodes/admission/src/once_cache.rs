@@ -1,4 +1,5 @@
-//! Answers that the jobs of one request share, so that a batch asks the core once and not for each run.
+//! A cache for the lookups that the jobs of one request share, so that a batch queries the core once and not for each
+//! run.
 
 use std::collections::HashMap;
 use std::hash::Hash;
@@ -6,7 +7,7 @@ use std::sync::{Arc, Mutex};
 use tidegate_os::locked;
 use tokio::sync::OnceCell;
 
-/// A cache that computes each value once, even if several jobs ask for it at the same time.
+/// A cache that computes each value once, even if several jobs request it at the same time.
 pub(crate) struct OnceCache<K, V>(Mutex<HashMap<K, Arc<OnceCell<V>>>>);
 
 impl<K, V> Default for OnceCache<K, V> {
@@ -16,7 +17,8 @@ impl<K, V> Default for OnceCache<K, V> {
 }
 
 impl<K: Eq + Hash, V: Clone> OnceCache<K, V> {
-    /// Returns the cached answer, or calls `init` while other jobs with this question wait. Errors are not cached.
+    /// Returns the cached value for `question`, or computes it with `init` while other callers with the same key wait.
+    /// Errors are not cached.
     pub(crate) async fn get<E, F>(&self, question: K, init: impl FnOnce() -> F) -> Result<V, E>
     where
         F: Future<Output = Result<V, E>>,

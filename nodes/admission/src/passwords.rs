@@ -1,10 +1,11 @@
-//! Passwords in the URLs of jobs.
+//! Checks the passwords in the URLs of jobs.
 
 use crate::error::{AdmissionError, AdmissionFault};
 use serde_json::{Value, json};
 use tidegate_spec::CommandJob;
 
-/// Refuses a copy of a job or an environment whose password an answer has hidden. It would fail much later.
+/// Refuses a copy of a job or an environment whose password was masked in an API response. Such a copy would fail much
+/// later.
 pub(crate) fn check_passwords(value: &Value, key: &str) -> Result<(), AdmissionError> {
     if tidegate_spec::has_hidden_password(value) {
         Err(AdmissionError::new(AdmissionFault::HiddenPassword, key))
@@ -13,7 +14,8 @@ pub(crate) fn check_passwords(value: &Value, key: &str) -> Result<(), AdmissionE
     }
 }
 
-/// The same for a job whose stored form is `body`. A hidden password is a row of stars, which few jobs have.
+/// Refuses a `job` with a masked password, like `check_passwords`. `body` is its stored form, and serves as a quick
+/// filter: a masked password is a row of asterisks, which few jobs have.
 pub(crate) fn check_job_passwords(job: &CommandJob, body: &[u8]) -> Result<(), AdmissionError> {
     if body.contains(&b'*') { check_passwords(&json!(job), "job") } else { Ok(()) }
 }

@@ -28,7 +28,8 @@ use tidegate_spec::{
 use tidegate_store::Digest;
 use tidegate_store::cancellation::is_cancelled;
 
-/// The longest name of a run, less the room for a number that avoids a name that is taken.
+/// The maximum length of the name of a step's run: that of any run, less the space for a number that avoids a name that
+/// is taken.
 const STEP_NAME_LIMIT: usize = 255 - 3;
 
 impl Submissions<'_> {
@@ -103,7 +104,8 @@ impl Submissions<'_> {
         serde_json::from_slice(&text.unwrap_or_default()).map_err(AdmissionError::internal)
     }
 
-    /// The plan with pinned steps, and the warnings. What the core would refuse later is refused now.
+    /// Compiles `document`, and returns the plan with pinned steps, and the warnings. Whatever the core would refuse
+    /// later is refused now.
     async fn plan(
         &self,
         document: PipelineDocument,
@@ -190,7 +192,8 @@ fn in_own_folder(address: &str, is_file: bool) -> String {
     format!("{folder}/${{{{name}}}}{file}")
 }
 
-/// Later steps read these outputs by their addresses, so the addresses are fixed now.
+/// Expands `${{name}}` in the addresses of a step's outputs in remote datastores. Later steps read these outputs by
+/// their addresses, so the addresses are fixed now.
 fn name_remote_outputs(step: &mut PlannedStep, parent: &str) {
     for path in step.job.outputs.values_mut().filter_map(|output| output.path.as_mut()) {
         if DataAddress::own_path(path).is_none() {
@@ -270,7 +273,8 @@ fn check_names(
     Ok(())
 }
 
-/// Moves an error in the job of a step to the key of the pipeline from which that part comes.
+/// Translates an error in the job of the step at `position` to the key of the pipeline from which that part of the job
+/// comes.
 fn in_step(compiled: &CompiledPipeline, position: usize, mut error: AdmissionError) -> AdmissionError {
     if let AdmissionFault::Spec { errors, .. } = &mut *error.cause {
         for error in errors {

@@ -13,7 +13,7 @@ pub struct ContentReference {
     /// Dotted path of the job's key that refers to the content.
     pub key: String,
     pub digest: Digest,
-    /// The content is a folder: the blob lists the blobs of its files.
+    /// Whether the content is a folder, whose blob lists the blobs of its files.
     pub tree: bool,
 }
 
@@ -23,7 +23,8 @@ impl ContentReference {
     }
 }
 
-/// The content that a stored job names. A digest under another key, as in its command, was never checked and does not count.
+/// Returns the content that the stored job `body` refers to. A digest under another key, as in the job's command, was
+/// never checked and does not count.
 pub fn content_of_job(body: &[u8]) -> Vec<HeldContent> {
     // A pipeline names its plan, which is read like a job in turn.
     if let Some(plan) = PipelinePlan::address_in(body) {
@@ -36,8 +37,8 @@ pub fn content_of_job(body: &[u8]) -> Vec<HeldContent> {
     jobs.iter().flat_map(list_references).flatten().map(|reference| reference.content()).collect()
 }
 
-/// The content that a command job, a pipeline or a component names. Keys begin with `prefix`. Addresses outside of the store are
-/// left to the admission of each run.
+/// Returns the content that a command job, a pipeline or a component refers to. The keys of the references begin with
+/// `prefix`. Addresses outside of the store are left to the admission of each run.
 pub fn collect_references(json: &Value, prefix: &str) -> Result<Vec<ContentReference>, AdmissionError> {
     let mut all = Vec::new();
     for part in PipelineDocument::from_json(json.clone()).parts() {
@@ -64,7 +65,7 @@ pub fn collect_references(json: &Value, prefix: &str) -> Result<Vec<ContentRefer
     Ok(all)
 }
 
-/// Each path of a job, as a reference or as the reason why it is none.
+/// Returns each path of `job` as a reference to stored content, or as the error that explains why it is not one.
 pub(crate) fn list_references(job: &CommandJob) -> Vec<Result<ContentReference, AdmissionError>> {
     let code = job.code.iter().map(|code| ("job.code".to_owned(), code));
     let is_address =
@@ -86,8 +87,10 @@ pub(crate) fn list_references(job: &CommandJob) -> Vec<Result<ContentReference, 
         .collect()
 }
 
-/// The stored content that the environment of a job refers to, with its keys. Clients of earlier releases send the local path of a
-/// build, which is no error: nodes that build no images do not need it.
+/// Returns the stored content that the environment of `job` refers to, with its keys.
+///
+/// Clients of earlier releases send the local path of a build, which is no error: nodes that build no images do not
+/// need it.
 pub(crate) fn environment_contents(job: &CommandJob, prefix: &str) -> Vec<(String, DataPath)> {
     let EnvironmentRef::Inline(environment) = &job.environment else { return Vec::new() };
     let build = job.build_path().filter(|path| matches!(path, DataPath::Blob(_))).cloned();
@@ -98,7 +101,7 @@ pub(crate) fn environment_contents(job: &CommandJob, prefix: &str) -> Vec<(Strin
         .collect()
 }
 
-/// The content at a path, which must be a content address.
+/// Parses `path`, which must be a content address, as the reference at `key`.
 pub fn parse_reference(key: String, path: &DataPath) -> Result<ContentReference, AdmissionError> {
     let error = match path {
         DataPath::Blob(_) => match path.content_address() {

@@ -1,4 +1,5 @@
-//! Asks a registry of container images what a tag means now, by the OCI distribution protocol.
+//! Queries a registry of container images for the digest that a tag currently refers to, by the OCI distribution
+//! protocol.
 
 use std::sync::Arc;
 use std::time::Duration;
@@ -12,13 +13,13 @@ use ureq::unversioned::resolver::DefaultResolver;
 use ureq::unversioned::transport::{ConnectProxyConnector, Connector, TcpConnector};
 use ureq::{Agent, Body, Proxy};
 
-/// A submission waits this long for each answer.
+/// The timeout for each response of a registry, during which the submission waits.
 const TIMEOUT: Duration = Duration::from_secs(5);
 const MAX_TOKEN_BYTES: u64 = 64 << 10;
-/// The size that registries must accept for a manifest.
+/// The maximum size of a manifest in bytes, which is the size that registries must accept.
 const MAX_MANIFEST_BYTES: u64 = 4 << 20;
 const MAX_REDIRECTS: usize = 5;
-/// Lists come first: their digest is the same for all kinds of processors.
+/// The accepted media types of manifests. Lists come first, because their digest is the same for all CPU architectures.
 const MANIFESTS: &str = "application/vnd.oci.image.index.v1+json, application/vnd.docker.distribution.manifest.list.v2+json, \
                          application/vnd.oci.image.manifest.v1+json, application/vnd.docker.distribution.manifest.v2+json";
 
@@ -26,13 +27,14 @@ const MANIFESTS: &str = "application/vnd.oci.image.index.v1+json, application/vn
 pub(crate) enum TagResponse {
     Digest(String),
     Absent,
-    /// The registry wants a login, or another one. Many say so also of images that do not exist.
+    /// The registry requires a login, or a different one. Many registries also respond in this way for images that do
+    /// not exist.
     Refused,
-    /// There is no answer, for this reason.
+    /// The registry gave no usable response, for the given reason.
     Unknown(Arc<RegistryError>),
 }
 
-/// Why a registry has not said what a tag means.
+/// The reason why a registry has not resolved a tag.
 #[derive(Debug, thiserror::Error)]
 pub(crate) enum RegistryError {
     #[error("the name is invalid: {0}")]
@@ -55,17 +57,17 @@ pub(crate) enum RegistryError {
     IssuerResponse,
 }
 
-/// One question to a registry.
+/// A query to a registry for the digest of one image.
 pub(crate) struct TagQuestion {
     pub(crate) image: ImageName,
-    /// `USER:PASSWORD` of the workspace.
+    /// The workspace's login for the registry as `USER:PASSWORD`, if it has one.
     pub(crate) login: Option<SecretText>,
     /// Whether the registry may name another host, for its tokens or in a redirect.
     pub(crate) allow_other_hosts: bool,
 }
 
 impl TagQuestion {
-    /// Blocks until the registry has answered.
+    /// Sends the query, and blocks until the registry has responded.
     pub(crate) fn send(&self) -> TagResponse {
         let result = match self.send_with_scheme("https") {
             // A login is sent without encryption only within this machine.
@@ -98,7 +100,8 @@ impl TagQuestion {
         }
     }
 
-    /// The answer after all redirects. Only the registry itself gets the login.
+    /// Sends a request for `manifest`, and returns the response after all redirects. Only the registry itself gets the
+    /// login.
     fn follow(&self, method: &Method, manifest: &Uri) -> Result<Response<Body>, RegistryError> {
         let agent = self.agent();
         let mut address = manifest.clone();
@@ -146,7 +149,8 @@ impl TagQuestion {
         Uri::from_parts(parts).ok().filter(|to| self.can_follow(from, to)).ok_or(RegistryError::Redirect)
     }
 
-    /// Whether to follow a redirect or a token realm: never from TLS to plain HTTP, and to another host only if that is allowed.
+    /// Returns `true` if a redirect or a token realm may be followed: never from TLS to plain HTTP, and to another host
+    /// only if `allow_other_hosts` is set.
     fn can_follow(&self, from: &Uri, to: &Uri) -> bool {
         let is_encrypted = to.scheme_str() == Some("https");
         if to.host() == from.host() {
@@ -156,7 +160,8 @@ impl TagQuestion {
         }
     }
 
-    /// The authorization with a token of the registry's issuer. `None` if the issuer refuses.
+    /// Fetches a token from the registry's issuer at `realm`, and returns the value for the `Authorization` header.
+    /// Returns `None` if the issuer refuses.
     fn fetch_token(
         &self,
         agent: &Agent,
@@ -208,7 +213,7 @@ impl TagQuestion {
     }
 }
 
-/// The digest of a manifest is that of its bytes.
+/// Reads the manifest in `response`, and returns its digest, which is the SHA-256 of its bytes.
 fn read_digest(response: &mut Response<Body>) -> Result<String, RegistryError> {
     let bytes = response.body_mut().with_config().limit(MAX_MANIFEST_BYTES).read_to_vec()?;
     match serde_json::from_slice::<serde_json::Value>(&bytes) {
@@ -225,7 +230,7 @@ fn is_bearer(challenge: &str) -> bool {
     challenge.split(' ').next().is_some_and(|kind| kind.eq_ignore_ascii_case("bearer"))
 }
 
-/// The value of `name="value"` in a challenge.
+/// Returns the value of the parameter `name="value"` in a `WWW-Authenticate` challenge.
 fn parameter<'a>(challenge: &'a str, name: &str) -> Option<&'a str> {
     let (_, rest) = challenge.split_once(&format!("{name}=\""))?;
     Some(rest.split_once('"')?.0)

@@ -18,14 +18,15 @@ use tidegate_spec::CommandJob;
 pub(crate) struct RentedSizes {
     state: State,
     workspace: String,
-    /// The name, the price of disk and address, and the sizes of each account.
+    /// The name, the additional price for a VM's disk and address, and the VM sizes of each account.
     accounts: Vec<(String, u64, Vec<SizeOffer>)>,
-    /// Why the sizes of other accounts are not known.
+    /// The reasons why the sizes of the other accounts are not known.
     failures: Vec<String>,
 }
 
 impl RentedSizes {
-    /// `None` if the job names a pool, or if the workspace has no such account.
+    /// Loads the VM sizes on which the job of `request` may run. Returns `None` if the job names a pool, or if no
+    /// account accepts runs without a pool from its workspace.
     pub(crate) async fn of(
         controller: &Controller,
         request: &CommandRequest,
@@ -53,8 +54,8 @@ impl RentedSizes {
         Ok(Some(sizes))
     }
 
-    /// The suitable sizes of each account that has some, the account with the cheapest one first. Sizes that an account's
-    /// limits never allow are left out.
+    /// Returns the suitable sizes of each account that has some, the account with the cheapest size first. Sizes that
+    /// an account's limits never allow are left out.
     pub(crate) fn by_account(&self, job: &CommandJob, tier: Tier, capacity: &Resources) -> Vec<Serverless> {
         let gpus = WantedGpus::of(&job.tidegate.for_core());
         let of_account = |(name, extras, offers): &(String, u64, Vec<SizeOffer>)| {
@@ -123,7 +124,7 @@ impl RentedSizes {
     }
 }
 
-/// Whether a size has the name and the GPUs that a job asks for.
+/// Returns `true` if `offer` has the size name and the GPUs that `job` requests.
 fn is_wanted(offer: &SizeOffer, job: &CommandJob, gpus: &WantedGpus) -> bool {
     let name = job.instance_type();
     (offer.is_general || name.is_some() || gpus.model.is_some())

@@ -10,11 +10,11 @@ use tidegate_spec::{CommandJob, PipelineDocument, is_spark};
 /// A run that is to be admitted.
 #[derive(Debug)]
 pub enum JobRequest {
-    /// A command job, or a Spark job that has become one.
+    /// A command job, or a Spark job that has been converted to one.
     Command(CommandRequest),
     /// A pipeline, a sweep or a parallel job. Compiling the document parses the job of each step.
     Pipeline {
-        /// The run itself, with its labels and settings. Its command means nothing.
+        /// The run itself, with its labels and settings. Its command is not used.
         head: CommandRequest,
         document: PipelineDocument,
     },
@@ -25,16 +25,16 @@ pub enum JobRequest {
 pub struct CommandRequest {
     pub name: String,
     pub workspace: String,
-    /// Overrides the experiment of the job.
+    /// The experiment that overrides the job's own, if any.
     pub experiment: Option<String>,
     /// The number of elements of an array.
     pub count: Option<u32>,
-    /// In a box, since the futures that hold it exist for each run of a batch.
+    /// The job. It is boxed, since the futures that hold it exist for each run of a batch.
     pub job: Box<CommandJob>,
 }
 
 impl CommandRequest {
-    /// A single run in the job's own experiment.
+    /// Creates the request for a single run in the job's own experiment.
     pub fn new(workspace: &str, name: &str, job: CommandJob) -> CommandRequest {
         CommandRequest {
             name: name.to_owned(),
@@ -80,7 +80,8 @@ impl JobRequest {
     }
 }
 
-/// Generated clients send an empty map for one that was not set, also if it belongs to the other kind of job.
+/// Removes an empty `jobs` or `environment_variables` map that belongs to the other kind of job. Generated clients send
+/// an empty map for one that was not set.
 fn drop_unset_map(job: &mut Value) {
     let Some(keys) = job.as_object_mut() else { return };
     let other = if keys.contains_key("command") { "jobs" } else { "environment_variables" };

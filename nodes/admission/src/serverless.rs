@@ -15,7 +15,8 @@ use tidegate_spec::{CommandJob, DEFAULT_SIZE};
 
 const KEY: &str = "job.resources.instance_type";
 
-/// The VM size that the job names, or all suitable ones if it names none. Also returns those of further accounts.
+/// Returns the VM size that the job names, or all suitable ones if it names none, for the cheapest account. Also
+/// returns the sizes of the other accounts.
 pub(crate) fn choose_sizes(
     controller: &Controller,
     rented: Option<&RentedSizes>,
@@ -68,13 +69,14 @@ pub(crate) fn choose_sizes(
     Ok((local, Vec::new()))
 }
 
-/// The capacity that a node must have. A run that needs a whole node gets that of the default VM size.
+/// Returns the capacity that a node must have for `need`. A run that needs a whole node gets the capacity of
+/// `default_size`.
 fn required_capacity(need: &Need, default_size: VmSize) -> Resources {
     need.on(&default_size.capacity)
 }
 
-/// The VM sizes with at least this capacity. The cheapest of each family come first, so that there are alternatives
-/// when one family is out of quota or stock. Sizes with GPUs are offered only to runs that ask for GPUs.
+/// Returns the VM sizes with at least `required_capacity`. The cheapest of each family come first, so that there are
+/// alternatives when one family is out of quota or stock. Sizes with GPUs are offered only to runs that request GPUs.
 pub(crate) fn suitable_sizes<'a>(
     all: impl Iterator<Item = &'a VmSize>,
     required_capacity: &Resources,

@@ -1,7 +1,7 @@
-//! Divides the memory and the threads of this process, so that nobody can take them from the others.
+//! Divides the memory and the threads of this process among users, so that no user can take them from the others.
 //!
-//! A request waits first for its holder's share, and then for the total. So what one holder asks for beyond its share never stands
-//! in the queue of the others.
+//! A request waits first for its holder's share, and then for the total. So whatever one holder requests beyond its
+//! share never stands in the queue of the others.
 
 pub mod budgets;
 #[cfg(test)]
@@ -22,15 +22,15 @@ use tokio::time::{Instant, timeout, timeout_at};
 
 /// How long a request waits for its share before it is refused.
 pub const WAIT_TIMEOUT: Duration = Duration::from_secs(20);
-/// How long one search or other computation of a request that only reads may take.
+/// The timeout for one search or other computation of a read-only request.
 pub(crate) const LONGEST_READ: Duration = Duration::from_mins(1);
 
-/// Who has a share.
+/// The party to which a share of a budget belongs.
 #[derive(Clone, Debug, PartialEq, Eq, PartialOrd, Ord)]
 pub enum ShareHolder {
     User(String),
     Workspace(String),
-    /// A directory datastore, or one holder's use of it. The text names it.
+    /// A directory datastore, or one holder's use of it, identified by the text.
     Directory(String),
     /// All callers without a token together.
     Anonymous,
@@ -43,7 +43,7 @@ impl ShareHolder {
         user.map_or(ShareHolder::Anonymous, |user| ShareHolder::User(principal::user_of(&user).to_owned()))
     }
 
-    /// The user of the current request, or else the server.
+    /// Returns the holder for the current request, or `Server` outside of a request.
     pub fn current() -> ShareHolder {
         RequestScope::current().map_or(ShareHolder::Server, |scope| ShareHolder::of_user(scope.user))
     }
@@ -61,7 +61,7 @@ impl fmt::Display for ShareHolder {
     }
 }
 
-/// Why a request does not get what it needs now.
+/// The reason why a request cannot get a resource now.
 #[derive(Debug, PartialEq, Eq, thiserror::Error)]
 pub enum ShareRefusal {
     #[error(
@@ -88,7 +88,7 @@ pub struct TakenShare {
 }
 
 impl TakenShare {
-    /// Gives back all but this amount.
+    /// Gives back all but `amount` to the budget.
     pub fn shrink_to(&mut self, amount: usize) {
         let excess = self.of_share.num_permits().saturating_sub(amount);
         drop(self.of_share.split(excess));
@@ -96,7 +96,7 @@ impl TakenShare {
     }
 }
 
-/// A request that needs more than a whole share gets the whole share.
+/// Methods for taking a part of a budget. A request that needs more than a whole share gets the whole share.
 impl SharedBudget {
     const fn new(resource: &'static str, share: u32, total: u32) -> SharedBudget {
         assert!(share < total, "one holder leaves something for the others");
@@ -108,12 +108,13 @@ impl SharedBudget {
         }
     }
 
-    /// Takes an amount for the user of the current request. Waits for at most [`WAIT_TIMEOUT`].
+    /// Takes `amount` for the user of the current request. Waits for at most [`WAIT_TIMEOUT`].
     pub async fn take(&'static self, amount: usize) -> Result<TakenShare, ShareRefusal> {
         self.take_for(ShareHolder::current(), amount, WAIT_TIMEOUT).await
     }
 
-    /// Takes an amount in the middle of a request. A change may be half made by then, so it waits for its turn without a limit.
+    /// Takes `amount` in the middle of a request. A change may be half made by then, so the call waits without a
+    /// timeout, unless the request only reads.
     pub async fn take_midway(&'static self, amount: usize) -> Result<TakenShare, ShareRefusal> {
         if RequestScope::current().is_some_and(|scope| scope.only_reads) {
             return self.take(amount).await;
@@ -121,13 +122,13 @@ impl SharedBudget {
         Ok(self.take_in_turn(amount).await)
     }
 
-    /// Takes an amount for the user of the current request, however long that takes.
+    /// Takes `amount` for the user of the current request, waiting without a timeout.
     pub async fn take_in_turn(&'static self, amount: usize) -> TakenShare {
         let of_share = self.wait_for_share(&ShareHolder::current(), amount).await;
         self.wait_for_total(of_share).await
     }
 
-    /// Takes an amount for any holder.
+    /// Takes `amount` for `holder`, waiting for at most `timeout`.
     pub async fn take_for(
         &'static self,
         holder: ShareHolder,
@@ -165,8 +166,9 @@ impl SharedBudget {
     }
 }
 
-/// Does work on a thread of the current user's share. The work is [cancelled](tidegate_store::cancellation) if this future is
-/// dropped, and counts against the share until it has really ended.
+/// Runs `work` on a blocking thread from the current user's share of `threads`. The work is
+/// [cancelled](tidegate_store::cancellation) if this future is dropped, and counts against the share until it has
+/// really ended.
 pub async fn on_thread(
     threads: &'static SharedBudget,
     work: Box<dyn FnOnce() -> ErasedResult + Send>,

@@ -8,17 +8,18 @@ use std::sync::LazyLock;
 use tidegate_store::{Digest, FolderTree, MAX_TREE_BYTES};
 use tokio::runtime::{Builder, Runtime};
 
-/// The most bytes of memory for one byte of a stored tree.
+/// The maximum bytes of memory that one byte of a stored tree takes when it is decoded.
 const DECODED_BYTES: usize = 4;
 const LARGE_BYTES: u64 = 4 << 20;
 
-/// One thread decodes all large trees. The allocator keeps freed memory for the thread that took it, so with a pool each thread
-/// would hold that of a tree, outside the budget.
+/// The runtime whose single blocking thread decodes all large trees. The allocator keeps freed memory for the thread
+/// that took it, so with a pool each thread would hold the memory of a tree, outside the budget.
 static LARGE_TREES: LazyLock<std::io::Result<Runtime>> =
     LazyLock::new(|| Builder::new_current_thread().max_blocking_threads(1).build());
 
 impl Admission {
-    /// The tree, and the memory that it takes; `None` if it is not stored.
+    /// Reads the tree `digest`, and returns it with the share of the memory budget that it takes. Returns `None` if the
+    /// tree is not stored.
     pub async fn read_tree(
         &self,
         digest: Digest,
@@ -71,9 +72,11 @@ impl Admission {
         foreign.into_iter().min().map_or(Ok(()), |digest| Err(AdmissionFault::MissingBlob(digest).into()))
     }
 
-    /// Protects blobs from removal until the run is queued, and makes sure that a majority of the controllers has them. An
-    /// upload that failed may have reached only one controller. Blobs that this controller lacks are looked for on the
-    /// others. If none has one, the client must upload it.
+    /// Protects blobs from removal until the run is queued, and makes sure that a majority of the controllers has them,
+    /// since an upload that failed may have reached only one controller.
+    ///
+    /// Blobs that are missing on this controller are searched for on the others. If no controller has a blob, the
+    /// client must upload it.
     async fn hold(&self, digests: Vec<Digest>, tree: Option<&FolderTree>) -> Result<(), AdmissionError> {
         let blobs = self.controller.blobs();
         let local = blobs.local().clone();

@@ -31,17 +31,18 @@ use tidegate_scheduler::version;
 use tidegate_spec::{CommandJob, PipelinePlan};
 use tidegate_store::HeldContent;
 
-/// The command line uploads a long lock file with a real run, and sends only its address with a dry run.
+/// The job key of a project's lock file. The command line uploads a long lock file with a real run, and sends only its
+/// address with a dry run.
 const LOCK_KEY: &str = "job.environment.project.lock";
-/// The same holds for the long lists of packages below this key.
+/// The prefix of the job keys of package lists. A long list is uploaded in the same way as the lock file at `LOCK_KEY`.
 const FILES_KEY: &str = "job.environment.files.";
 
 /// What the jobs are admitted for.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub enum SubmitPurpose {
     Run,
-    /// Nothing new is stored. A dry run comes before the upload, so local paths pass, and content that is missing or that the
-    /// user may not read is a warning. All else is refused as for a run.
+    /// A dry run, in which nothing new is stored. A dry run comes before the upload, so local paths pass, and content
+    /// that is missing or that the user may not read is a warning. All else is refused as for a run.
     DryRun,
 }
 
@@ -49,9 +50,9 @@ pub enum SubmitPurpose {
 #[derive(Debug)]
 pub struct AdmittedJob {
     pub job: Box<Job>,
-    /// What the user should know about it.
+    /// The warnings about the job, for the user.
     pub warnings: Vec<String>,
-    /// The steps, if it is a pipeline. The job is then their parent.
+    /// The plan with the steps, if the job is a pipeline. `job` is then their parent.
     pub plan: Option<Box<PipelinePlan>>,
 }
 
@@ -59,7 +60,7 @@ pub struct AdmittedJob {
 #[derive(Debug)]
 pub struct AdmittedCommand {
     pub job: Box<Job>,
-    /// What the body of `job` holds, so that no caller has to parse it.
+    /// The parsed body of `job`, so that no caller has to parse it.
     pub pinned: Box<CommandJob>,
     pub warnings: Vec<String>,
 }
@@ -79,7 +80,8 @@ pub struct Submissions<'a> {
     /// Whether each workspace has reached its storage limit.
     full_storage: OnceCache<String, bool>,
     machine_version: OnceCache<(), u32>,
-    /// The slot of a pipeline's dry run, whose caller goes on to work with the plan.
+    /// The share of `budgets::EXPANSIONS` that a pipeline's dry run keeps, because its caller continues to work with
+    /// the plan.
     expansion: Mutex<Option<TakenShare>>,
 }
 
@@ -111,7 +113,7 @@ impl<'a> Submissions<'a> {
         JobRequest::parse(request, default_name)
     }
 
-    /// Whether a workspace had reached its storage limit when this request first asked.
+    /// Returns whether `workspace` had reached its storage limit when this request first checked it.
     pub async fn is_storage_full(&self, workspace: &str) -> Result<bool, AdmissionError> {
         let fetch = || {
             let workspace = workspace.to_owned();
@@ -145,7 +147,7 @@ impl<'a> Submissions<'a> {
         }
     }
 
-    /// The same for a job that is known to be a command, such as a step, a trial or an instance of a deployment.
+    /// Checks and pins a job that is known to be a command job, such as a step, a trial or an instance of a deployment.
     pub async fn admit_command(&self, request: CommandRequest) -> Result<AdmittedCommand, AdmissionError> {
         self.check_role(&request.workspace)?;
         tracing::debug!(
@@ -161,7 +163,7 @@ impl<'a> Submissions<'a> {
         Ok(admitted)
     }
 
-    /// Replaces the names in a job by what they mean now. Returns warnings.
+    /// Replaces the names in a job with what they currently refer to. Returns warnings.
     async fn pin(&self, request: &mut CommandRequest, is_step: bool) -> Result<Vec<String>, AdmissionError> {
         let admission = self.admission;
         let uploader = (self.purpose == SubmitPurpose::Run).then_some(self.user);
@@ -290,7 +292,8 @@ impl<'a> Submissions<'a> {
         Ok(warnings)
     }
 
-    /// A run can do without these settings, as it did in earlier releases. Returns a warning if it must.
+    /// Checks the `settings` for attempts, and drops those that cannot be used, in which case it returns a warning. A
+    /// run can do without these settings, as it did in earlier releases.
     async fn check_attempt_settings(
         &self,
         settings: &mut AttemptSettings,
@@ -317,7 +320,8 @@ impl<'a> Submissions<'a> {
         }
     }
 
-    /// Comes before all else: a refusal must not tell what the workspace has.
+    /// Checks that the user is at least a contributor in `workspace`. This must come before all other checks, because a
+    /// refusal must not reveal what the workspace has.
     fn check_role(&self, workspace: &str) -> Result<(), Refusal> {
         let role = AccessRole::Contributor;
         if self.admission.controller.users().role(self.user, Some(workspace)) >= Some(role) {

@@ -4,7 +4,8 @@ use tidegate_scheduler::State;
 use tidegate_scheduler::ids::PoolId;
 use tidegate_scheduler::state::pools::Pool;
 
-/// The named pool, or the workspace's default pool if the job names none.
+/// Returns the pool `name` of `workspace`, or the workspace's default pool if `name` is `None`. Returns `None` if there
+/// is no such pool.
 pub(crate) fn target_pool<'a>(
     state: &'a State,
     workspace: &str,

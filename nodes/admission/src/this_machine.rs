@@ -10,7 +10,7 @@ use tidegate_scheduler::run_rules::{RunRules, find_spare_capacity};
 use tidegate_scheduler::state::pools::{DEFAULT_POOL, Pool, THIS_MACHINE, plain_share};
 use tidegate_scheduler::{Core, State};
 
-/// The vCPU of common VM sizes, which have 4 GiB for each.
+/// The vCPU counts of common VM sizes, which have 4 GiB of memory for each vCPU.
 const COMMON_VCPU: [u32; 8] = [2, 4, 8, 16, 32, 48, 64, 96];
 
 /// Where a run goes that names no VM size or tier, and no pool but `default`.
@@ -91,7 +91,8 @@ fn in_one_pool(machine: &Pool, rules: &RunRules, need: Need, members: u64) -> Lo
     LocalPoolChoice::Imitated(Serverless { tier: settings.tier, region, sizes: vec![size], provider })
 }
 
-/// The machine without its GPUs. It offers no less than the common VM size with as many cores, on which earlier releases ran jobs.
+/// Returns the VM size of an imitated node: `machine` without its GPUs. The size offers no less than the common VM size
+/// with as many cores, on which earlier releases ran jobs.
 fn imitate_size(machine: &VmSize) -> VmSize {
     let Resources { vcpu, memory_mib, .. } = machine.capacity;
     let common = COMMON_VCPU.into_iter().rfind(|common| *common <= vcpu).unwrap_or(COMMON_VCPU[0]);
@@ -103,7 +104,8 @@ fn imitate_size(machine: &VmSize) -> VmSize {
     VmSize { name: "imitated".to_owned(), family: machine.family.clone(), capacity, hourly_price_micros: 0 }
 }
 
-/// The pool `this-machine`, if there is one, for a run that names `cpus`, `memory` or `gpus`.
+/// Returns the pool to use in place of the default one, if any. For a run that names `cpus`, `memory` or `gpus`, that
+/// is the pool `this-machine`. A run that needs a whole node is kept off `this-machine`.
 fn choose_machine_pool(state: &State, workspace: &str, need: Need, members: u64) -> Option<String> {
     match need {
         Need::Part(part) => {
@@ -113,7 +115,8 @@ fn choose_machine_pool(state: &State, workspace: &str, need: Need, members: u64)
     }
 }
 
-/// The oldest other pool, if the core would take `this-machine` as the default pool because `default` was deleted.
+/// Returns the oldest other pool if the core would take `this-machine` as the default pool because `default` was
+/// deleted. Returns `None` otherwise.
 fn in_place_of_this_machine(state: &State, workspace: &str) -> Option<String> {
     let workspace = state.workspace(workspace)?;
     state.default_pool(workspace).filter(|(_, pool)| pool.is_this_machine())?;
@@ -123,8 +126,8 @@ fn in_place_of_this_machine(state: &State, workspace: &str) -> Option<String> {
     state.pools().map(|(_, pool)| pool).find(|pool| is_open(pool)).map(|pool| pool.settings.name.clone())
 }
 
-/// Whether there is such a pool, and the default pool is not the only one that can ever hold the run: its nodes may offer
-/// more than the machine has, and runs have always started there.
+/// Returns `true` if the pool `this-machine` exists, and the default pool is not the only one that can ever hold the
+/// run. The default pool's nodes may offer more than the machine has, and such runs have always started there.
 fn is_for_this_machine(state: &State, workspace: &str, part: &Resources, members: u64) -> bool {
     let Some(workspace) = state.workspace(workspace) else { return false };
     let holds = |pool: &Pool| {

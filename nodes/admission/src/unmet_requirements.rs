@@ -17,14 +17,14 @@ use tidegate_scheduler::{Core, State};
 pub(crate) struct MachineSearch {
     workspace: String,
     pool: Option<String>,
-    /// The labels beside the GPU model.
+    /// The required labels, other than the GPU model.
     labels: Labels,
     gpus: WantedGpus,
     gpu_count: usize,
     is_uniform: bool,
 }
 
-/// Caches the warnings, so that a batch scans the machines once for each kind of run.
+/// A cache of the warning for each `MachineSearch`, so that a batch scans the machines once for each kind of run.
 pub(crate) type MachineSearches = OnceCache<MachineSearch, Option<String>>;
 
 /// Returns a warning if neither the run's pool nor a fallback has a node that meets its requirements, or one of the GPU
@@ -98,7 +98,8 @@ impl MachineSearch {
         ))
     }
 
-    /// Names the alternative models that none of the nodes has, since they may be misspelt.
+    /// Returns the alternative GPU models that none of `nodes` has, joined for a message, since they may be misspelt.
+    /// Returns `None` if there are none.
     fn find_absent_models(&self, state: &State, nodes: &[NodeId]) -> Option<String> {
         let models = self.gpus.model.as_deref()?.split([',', '|']).map(str::trim);
         let is_absent =

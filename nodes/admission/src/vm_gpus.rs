@@ -1,5 +1,6 @@
-//! Meets a job's requirements on GPUs where no machine has joined: the model follows from the VM size, or is that of the
-//! server's own machine. The core cannot tell that before a node exists, so admission tells it which pools match.
+//! Checks a job's GPU requirements for pools in which no machine has joined: the model follows from the VM size, or is
+//! that of the server's own machine. The core cannot know the model before a node exists, so admission records for it
+//! which pools match.
 
 use crate::admission::Admission;
 use crate::error::{AdmissionError, AdmissionFault};
@@ -25,9 +26,9 @@ struct VmPool {
 
 /// The pools in which a run can end up.
 struct ReachablePools {
-    /// The run's own pool, unless it is one of machines.
+    /// The run's own pool, or `None` if that is a pool of machines that join.
     own: Option<VmPool>,
-    /// The fallbacks that are no pools of machines.
+    /// The fallback pools, other than pools of machines that join.
     fallbacks: Vec<VmPool>,
     has_fallbacks: bool,
     machine_version: u32,
@@ -107,7 +108,7 @@ fn check_stays_in_pool(submit: &Submit, wanted: &WantedGpus) -> Result<(), Refus
     Err(Refusal::BadRun { run: submit.name.clone(), reason })
 }
 
-/// Returns `None` if the run's pool does not exist, which the core refuses.
+/// Loads the run's pool and its fallbacks. Returns `None` if the run's pool does not exist, which the core refuses.
 async fn load_pools(
     admission: &Admission,
     submit: &Submit,
@@ -131,7 +132,8 @@ async fn load_pools(
     Ok(admission.controller.read(read).await?)
 }
 
-/// Returns the GPUs that each node of a pool has. A cloud is asked only if the catalogue's model does not suit.
+/// Returns the GPUs that each node of `pool` has. The cloud is queried only if the catalogue's model does not meet the
+/// requirement.
 async fn fetch_gpus(
     admission: &Admission,
     pool: &VmPool,

@@ -5,10 +5,10 @@ use tidegate_scheduler::gpu_model;
 use tidegate_scheduler::job::JobSettings;
 use tidegate_scheduler::machine::GPU_LABEL;
 
-/// What each GPU of a run must be. The default accepts any GPU.
+/// The requirements that each GPU of a run must meet. The default accepts any GPU.
 #[derive(Clone, Debug, Default, PartialEq, Eq, Hash)]
 pub(crate) struct WantedGpus {
-    /// One model, or several alternatives.
+    /// The required model, or several alternatives. `None` accepts any model.
     pub(crate) model: Option<String>,
     pub(crate) min_memory_mib: u64,
 }
@@ -37,7 +37,7 @@ impl WantedGpus {
         model.map_or(self.is_empty(), |model| self.accepts(model, 0))
     }
 
-    /// Describes the GPUs that are on offer, each kind once. The memory is named only if the job asks about it.
+    /// Describes the GPUs that are on offer, each kind once. The memory is named only if the job requires a minimum.
     pub(crate) fn describe_others(&self, gpus: &mut dyn Iterator<Item = (&str, u64)>) -> String {
         let mut kinds: Vec<(&str, u64)> = Vec::new();
         for (name, memory_mib) in gpus {

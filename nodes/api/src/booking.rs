@@ -61,7 +61,7 @@ pub struct BookingPut {
 }
 
 impl BookingPut {
-    /// Returns the keys that say when the booking holds.
+    /// Returns the keys that define when the booking applies.
     pub fn select_time_keys(&self) -> BookingTimeKeys<'_> {
         BookingTimeKeys {
             start: &self.start,

@@ -11,15 +11,15 @@ pub const STDOUT_BYTE: u8 = 1;
 /// The first byte of a binary message with standard error.
 pub const STDERR_BYTE: u8 = 2;
 
-/// From the client.
+/// A text message from the client to the server.
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
 #[serde(rename_all = "snake_case")]
 pub enum ExecRequest {
-    /// Must be the first message, and the only one of its kind.
+    /// Starts the command. This must be the first message, and the only one of its kind.
     Start(ExecStart),
-    /// The terminal has another size now.
+    /// The client's terminal has been resized.
     Resize(TerminalSize),
-    /// A signal for the command, by its name without `SIG`, such as `INT`.
+    /// A signal to send to the command, by its name without `SIG`, such as `INT`.
     Signal(String),
     /// Standard input has ended.
     EndOfInput {},
@@ -28,13 +28,14 @@ pub enum ExecRequest {
 /// The command to start.
 #[derive(Clone, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
 pub struct ExecStart {
-    /// Program and arguments. Empty: a shell.
+    /// The program and its arguments. Empty to start a shell.
     #[serde(default)]
     pub command: Vec<String>,
-    /// `command` has the arguments of the node's own `tidegate`. Its `inside` commands serve SSH and copy files.
+    /// Whether `command` has only the arguments for the node's own `tidegate` program, whose `inside` commands serve
+    /// SSH and copy files.
     #[serde(default, skip_serializing_if = "is_false")]
     pub tidegate: bool,
-    /// Absent: the command gets pipes.
+    /// The terminal for the command. If `None`, the command gets pipes.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub terminal: Option<ExecTerminal>,
 }
@@ -58,30 +59,31 @@ pub struct TerminalSize {
     pub columns: u16,
 }
 
-/// From the server.
+/// A text message from the server to the client.
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
 #[serde(rename_all = "snake_case")]
 pub enum ExecEvent {
     /// The command was started.
     Started {
-        /// The most bytes of input that the client may have sent and that were not `taken` yet.
+        /// The maximum number of input bytes that the client may have sent without their having been acknowledged by
+        /// `taken`.
         input_window: u64,
     },
-    /// The command has taken more of its input.
+    /// The command has consumed `bytes` more bytes of its input.
     Taken { bytes: u64 },
-    /// The last message: how the command has ended.
+    /// The command has ended. This is the last message.
     Ended {
-        /// As in shells: 128 and the number of the signal, if one has ended the command.
+        /// The command's exit code. As in shells, it is 128 plus the signal's number if a signal ended the command.
         exit_code: i32,
         /// Why the command was ended, if the run has ended.
         #[serde(default, skip_serializing_if = "Option::is_none")]
         note: Option<String>,
     },
-    /// The last message: nothing was started, or the way to the command broke.
+    /// The command was not started, or the connection to it broke. This is the last message.
     Failed {
         /// The reason, as text for people.
         detail: String,
-        /// Whether the command had been started. It was ended then.
+        /// Whether the command had been started. If so, it has been ended.
         was_started: bool,
     },
 }

@@ -1,4 +1,4 @@
-//! Folders that clients upload.
+//! Types of the route by which clients upload folders.
 
 use serde::{Deserialize, Serialize};
 use utoipa::ToSchema;

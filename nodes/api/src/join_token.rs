@@ -4,7 +4,7 @@ use data_encoding::BASE64URL_NOPAD;
 use serde::{Deserialize, Serialize};
 
 const PREFIX: &str = "tdg1.";
-/// Longer texts are not read.
+/// The maximum length of a token's text, in bytes.
 const MAX_BYTES: usize = 16 << 10;
 
 /// The content of a join token. The cluster's state knows only the digest of the secret.
@@ -31,7 +31,7 @@ pub enum JoinTokenError {
 }
 
 impl JoinTokenText {
-    /// The token as one word, which needs no quotes in a shell.
+    /// Encodes the token as one word, which needs no quotes in a shell.
     ///
     /// # Errors
     /// The URLs are too long for a token.
@@ -41,7 +41,7 @@ impl JoinTokenText {
         if text.len() > MAX_BYTES { Err(JoinTokenError::TooLong) } else { Ok(text) }
     }
 
-    /// Reads a text of [`JoinTokenText::encode`]. Blanks around it are ignored.
+    /// Decodes a text produced by [`JoinTokenText::encode`]. Whitespace around it is ignored.
     ///
     /// # Errors
     /// It is no join token, or a part of it is missing.
@@ -55,12 +55,12 @@ impl JoinTokenText {
     }
 }
 
-/// A secret as `POST /join` takes it.
+/// Encodes `secret` in base64url, as `POST /join` expects it.
 pub fn write_secret(secret: &[u8; 32]) -> String {
     BASE64URL_NOPAD.encode(secret)
 }
 
-/// Reads a text of [`write_secret`].
+/// Decodes a text produced by [`write_secret`]. Returns `None` if `text` is not the encoding of 32 bytes.
 pub fn read_secret(text: &str) -> Option<[u8; 32]> {
     // Checked first, because the length of the text is up to the client.
     let bytes =

@@ -1,5 +1,13 @@
 //! Types of the REST API: the JSON that the gateway and its clients exchange.
 //!
+//! The types are plain serde structs and enums, which the gateway and the client library both use. A client sends a
+//! request body such as `SubmitRequest` or `BookingPut`, and gets back a view of a resource such as `RunDetails`,
+//! `PoolView` or `NodeView`. Long lists come as a `Page` at a time, and every error is a `Problem`. The schemas in
+//! `/openapi.json` are derived from these types and their doc comments.
+//!
+//! The crate also has the small formats that both sides must agree on, such as the text of a join token
+//! (`JoinTokenText`) and the messages of the `exec` WebSocket (`ExecRequest` and `ExecEvent`).
+//!
 //! Within `/api/v1` a release may add keys and never removes one. Clients must ignore keys that they do not know.
 
 mod advice;

@@ -1,4 +1,4 @@
-//! What a version of a model is, where it comes from, and what can change about it.
+//! Types for the versions of a model: their definition, their lineage, and the changes that can be made to them.
 
 use serde::{Deserialize, Serialize};
 use serde_json::Value;

@@ -139,7 +139,7 @@ pub struct Eviction {
     pub notice_s: f64,
 }
 
-/// The shortest notice that cloud providers give.
+/// Returns the default notice in seconds, which is the shortest that cloud providers give.
 fn default_notice() -> f64 {
     30.0
 }

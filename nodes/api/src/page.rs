@@ -14,7 +14,7 @@ pub struct Page<T> {
 }
 
 impl<T> Page<T> {
-    /// A list that fits on one page.
+    /// Creates the only page of a list, with all its `items`.
     pub fn whole(items: Vec<T>) -> Page<T> {
         Page { items, next_cursor: None }
     }

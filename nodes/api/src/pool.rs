@@ -94,7 +94,7 @@ pub struct PoolView {
 }
 
 impl PoolView {
-    /// The keys of a pool file that would leave the pool as it is.
+    /// Returns the keys of a pool file that, if applied, would leave the pool as it is.
     pub fn file(&self) -> serde_json::Value {
         let mut tidegate = self.tidegate.as_object().cloned().unwrap_or_default();
         let shares = json!({

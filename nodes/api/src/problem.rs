@@ -46,7 +46,7 @@ pub struct Finding {
 const KIND: &str = "urn:tidegate:problem:";
 
 impl Problem {
-    /// A problem whose `type` ends with `code`.
+    /// Creates a problem whose `type` ends with `code`.
     pub fn new(status: u16, code: &str, title: &str, detail: impl Into<String>) -> Problem {
         Problem {
             kind: format!("{KIND}{code}").into(),
@@ -60,23 +60,23 @@ impl Problem {
         }
     }
 
-    /// The last part of `type`, such as `not-found`.
+    /// Returns the last part of `type`, such as `not-found`.
     pub fn word(&self) -> &str {
         self.kind.strip_prefix(KIND).unwrap_or(&self.kind)
     }
 
-    /// `detail` without the `hint` at its end.
+    /// Returns `detail` without the `hint` at its end.
     pub fn without_hint(&self) -> &str {
         let rest = self.hint.as_ref().and_then(|hint| self.detail.strip_suffix(&format!("; {hint}")));
         rest.unwrap_or(&self.detail)
     }
 
-    /// `detail` without this key, with which that of a specification's error begins.
+    /// Returns `detail` without the prefix `KEY: `, with which the `detail` of an error in a specification begins.
     pub fn without_key(&self, key: &str) -> &str {
         self.detail.strip_prefix(&format!("{key}: ")).unwrap_or(&self.detail)
     }
 
-    /// `detail`, after `key` unless it begins with it.
+    /// Returns `detail` prefixed with `key`, unless there is no key or `detail` already begins with it.
     pub fn with_key(&self) -> String {
         match &self.key {
             Some(key) if !self.detail.starts_with(key.as_str()) => format!("{key}: {}", self.detail),

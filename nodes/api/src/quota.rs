@@ -144,7 +144,7 @@ pub struct QuotaPut {
 }
 
 impl QuotaPut {
-    /// Whether this request sets the quota that `quota` shows.
+    /// Returns `true` if this request sets the quota that `quota` shows.
     pub fn is_for(&self, quota: &QuotaView) -> bool {
         let tier = read_tier(self.tier.as_deref());
         self.family.as_ref().map(|family| family.to_lowercase())

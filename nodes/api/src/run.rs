@@ -55,7 +55,7 @@ impl RunState {
         RunState::Canceled,
     ];
 
-    /// Whether the run has ended; only a retry changes such a state.
+    /// Returns `true` if the run has ended. Only a retry changes such a state.
     pub fn is_over(self) -> bool {
         matches!(self, RunState::Completed | RunState::Failed | RunState::Canceled)
     }

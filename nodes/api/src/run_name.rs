@@ -20,13 +20,13 @@ const NOUNS: [&str; 64] = [
 
 const ALPHABET: &[u8; 31] = b"0123456789abcdfghjkmnpqrstvwxyz";
 
-/// A random name such as `brisk_pelican_0f3k9tq2vx`, with 61 bits of entropy. The only vowel of the suffix is `a`, so
-/// it hardly ever spells a word.
+/// Returns a random name such as `brisk_pelican_0f3k9tq2vx`, with 61 bits of entropy. The only vowel of the suffix is
+/// `a`, so it hardly ever spells a word.
 pub fn friendly_name() -> String {
     name_from_seed(&rand::random())
 }
 
-/// The name that belongs to a seed; always the same for the same seed.
+/// Derives a run name from `seed`. The same seed always gives the same name.
 pub fn name_from_seed(seed: &[u8; 32]) -> String {
     let first = usize::from(seed[0]);
     let second = usize::from(seed[1]);

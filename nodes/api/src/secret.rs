@@ -1,4 +1,4 @@
-//! Types of the secret routes. No answer contains the value of a secret.
+//! Types of the secret routes. No response contains the value of a secret.
 
 use crate::times::Timestamp;
 use serde::{Deserialize, Serialize};

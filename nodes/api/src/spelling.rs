@@ -2,7 +2,7 @@
 
 use tidegate_scheduler::resources::Tier;
 
-/// A word that is none of those that a request may use.
+/// The error for a keyword in a request that is not one of the allowed values.
 #[derive(Clone, Debug, PartialEq, Eq, thiserror::Error)]
 pub enum UnknownWord {
     #[error("`{0:.40}` is not a tier; use `dedicated` or `low_priority`")]
@@ -11,7 +11,7 @@ pub enum UnknownWord {
     RunState { word: String, known: Vec<String> },
 }
 
-/// Reads a tier; `None` gives `dedicated`.
+/// Parses the name of a tier. Returns `dedicated` if `name` is `None`.
 ///
 /// # Errors
 /// There is no such tier.
@@ -23,7 +23,8 @@ pub fn read_tier(name: Option<&str>) -> Result<Tier, UnknownWord> {
     }
 }
 
-/// Reads a region: `East US` and `eastus` are the same; `None` gives `local`.
+/// Normalises the name of a region, so that `East US` and `eastus` are the same. Returns `local` if `written` is `None`
+/// or empty.
 pub fn read_region(written: Option<&str>) -> String {
     let plain = written.unwrap_or_default().to_lowercase().replace(' ', "");
     if plain.is_empty() { "local".to_owned() } else { plain }

@@ -14,31 +14,32 @@ use utoipa::ToSchema;
 pub struct Timestamp(pub String);
 
 impl Timestamp {
-    /// The time as text; `None` for 0, which means that there is none.
+    /// Converts `wall` to a timestamp. Returns `None` for 0, which stands for no time.
     pub fn of(wall: WallMicros) -> Option<Timestamp> {
         (wall.0 > 0).then(|| Timestamp(format_wall(wall)))
     }
 
-    /// The time `millis` milliseconds ago, by this machine's clock.
+    /// Returns the time `millis` milliseconds ago by this machine's clock, or `None` if that is not after the Unix
+    /// epoch.
     pub fn ago(millis: u64) -> Option<Timestamp> {
         let now = SystemTime::now().duration_since(UNIX_EPOCH).ok()?;
         let then = now.checked_sub(Duration::from_millis(millis))?;
         Timestamp::of(WallMicros(u64::try_from(then.as_micros()).ok()?))
     }
 
-    /// Whether this is the end of the year 9999, which means for ever.
+    /// Returns `true` if this is the end of the year 9999, which means for ever.
     pub fn is_for_ever(&self) -> bool {
         self.micros() == Some(FOR_EVER.0)
     }
 
-    /// Microseconds since 1970; `None` if the text is not a valid time.
+    /// Returns the time in microseconds since the Unix epoch, or `None` if the text is not a valid time.
     pub fn micros(&self) -> Option<u64> {
         let parsed = OffsetDateTime::parse(&self.0, &Rfc3339).ok()?;
         u64::try_from(parsed.unix_timestamp_nanos() / 1000).ok()
     }
 }
 
-/// Formats a time, cut to milliseconds.
+/// Formats `wall` in RFC 3339, in UTC and truncated to milliseconds.
 pub fn format_wall(wall: WallMicros) -> String {
     let seconds = i64::try_from(wall.0 / 1_000_000).unwrap_or(i64::MAX);
     let moment = OffsetDateTime::from_unix_timestamp(seconds).ok();

@@ -1,4 +1,4 @@
-//! What runs measured: parameters, tags and metrics, of jobs and of runs that were logged from elsewhere.
+//! Types for tracked runs: the parameters, tags and metrics of jobs, and of runs that were logged from elsewhere.
 
 pub(crate) mod experiment;
 

@@ -78,7 +78,7 @@ pub struct UserView {
 }
 
 impl UserView {
-    /// Describes a user of the cluster.
+    /// Creates the view of the cluster's user `name`.
     pub fn of(name: &str, user: &User) -> UserView {
         UserView {
             created_at: Timestamp::of(user.created),
@@ -90,7 +90,7 @@ impl UserView {
         }
     }
 
-    /// A user without anything but roles.
+    /// Creates the view of a user who has only a name and `roles`.
     pub fn with_roles(name: &str, roles: &Roles) -> UserView {
         UserView {
             name: name.to_owned(),

@@ -1,4 +1,4 @@
-//! Types of the route by which one controller tells what it observes. Times are seconds since 1970.
+//! Types of the route by which one controller reports what it observes. Times are in seconds since the Unix epoch.
 
 use crate::{ConfigDifference, ControllerView, NodeState, PoolView, ProviderView, QuotaView, WebhookStatus};
 use serde::{Deserialize, Serialize};
@@ -124,12 +124,12 @@ pub struct BlockageSubject {
 }
 
 impl BlockageSubject {
-    /// The run with this name.
+    /// Creates the subject for the run `name` in `workspace`.
     pub fn run(workspace: &str, name: &str) -> BlockageSubject {
         BlockageSubject { workspace: workspace.to_owned(), kind: "run".to_owned(), name: name.to_owned() }
     }
 
-    /// The asset with this key.
+    /// Creates the subject for the asset `key`.
     pub fn asset(key: &AssetKey) -> BlockageSubject {
         BlockageSubject {
             workspace: key.workspace.clone(),

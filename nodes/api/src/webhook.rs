@@ -22,12 +22,12 @@ pub struct WebhookDefinition {
 }
 
 impl WebhookDefinition {
-    /// Whether the webhook is told events of this kind.
+    /// Returns `true` if the webhook is subscribed to events of `kind`.
     pub fn wants(&self, kind: &str) -> bool {
         self.events.is_empty() || self.events.iter().any(|wanted| WebhookDefinition::covers(wanted, kind))
     }
 
-    /// Whether an entry of `events` is this kind, or its group.
+    /// Returns `true` if `wanted`, an entry of `events`, is `kind` itself or the group of `kind`.
     pub fn covers(wanted: &str, kind: &str) -> bool {
         kind == wanted || kind.split('.').next() == Some(wanted)
     }

@@ -75,7 +75,7 @@ pub struct StorageItemView {
     pub bytes: u64,
 }
 
-/// A size in the largest unit that fits.
+/// Formats `bytes` in the largest binary unit that fits, such as `1.5 MiB`.
 pub fn format_size(bytes: u64) -> String {
     let units = ["B", "KiB", "MiB", "GiB", "TiB"];
     let mut value = bytes as f64;

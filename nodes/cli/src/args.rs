@@ -209,7 +209,7 @@ impl Cli {
         Cli::dispatch(command, &global)?.map_err(|failure| other_servers::suggest(failure, &global))
     }
 
-    /// Runs a command. Only the inner error may mean that the user has asked the wrong server.
+    /// Runs `command`. Only an error in the inner `Result` may mean that the user has addressed the wrong server.
     fn dispatch(command: CliCommand, global: &GlobalOptions) -> Result<Result<(), CliError>, CliError> {
         let (format, client) = (global.output, || global.client());
         Ok(match command {

@@ -1,4 +1,5 @@
-//! People name the elements of an array by the indices that they gave; the API counts them from 0.
+//! Translates between the indices by which users name the elements of an array, and the API's element numbers, which
+//! count from 0.
 
 use crate::error::CliError;
 use std::collections::btree_map::{BTreeMap, Entry};
@@ -10,7 +11,8 @@ pub(crate) fn fetch_indices(client: &Client, name: &str) -> Result<ArrayIndices,
     Ok(ArrayIndices::of_job(&client.run(name, None)?.job))
 }
 
-/// The number of the element that `--element` names.
+/// Returns the API's number for the element of the run `name` that has the `index` from `--element`. Returns `None` if
+/// no index is given.
 pub(crate) fn resolve_element(
     client: &Client,
     name: &str,
@@ -22,10 +24,10 @@ pub(crate) fn resolve_element(
     fetch_indices(client, name)?.find_element(index).map(Some).map_err(unknown)
 }
 
-/// Names elements by their indices, and fetches those of each run once.
+/// A formatter that names elements by their indices, and fetches the indices of each run only once.
 pub(crate) struct ArrayNames<'a> {
     client: &'a Client,
-    /// The indices by workspace and run.
+    /// The cached indices, keyed by workspace and run. `None` for a run that the server does not show.
     known: BTreeMap<(String, String), Option<ArrayIndices>>,
 }
 
@@ -66,7 +68,8 @@ pub(crate) fn name_by_indices(client: &Client, nodes: &mut [NodeView]) -> Result
     Ok(())
 }
 
-/// `None` if the server does not show the run, for example because it has just been deleted.
+/// Fetches the indices of the run `name`. Returns `None` if the server does not show the run, for example because it
+/// has just been deleted.
 fn readable_indices(client: &Client, name: &str) -> Result<Option<ArrayIndices>, ClientError> {
     match fetch_indices(client, name) {
         Err(ClientError::Refused(_)) => Ok(None),

@@ -1,4 +1,4 @@
-//! The checkpoints of runs: how to go on from them, and new runs that do.
+//! Explains how to continue from the checkpoint of a run, and sets up new runs that start from one.
 
 use crate::error::CliError;
 use crate::output::note;
@@ -9,10 +9,10 @@ use tidegate_client::Client;
 use tidegate_spec::{ArrayElements, CommandJob};
 use tidegate_store::ContentAddress;
 
-/// A job has room for the addresses of this many checkpoints.
+/// The maximum number of checkpoint addresses that fit into a job.
 const MAX_ELEMENTS: u32 = 500;
 
-/// Says how to go on, if the first element of a run that has ended has a checkpoint.
+/// Prints a note on how to continue, if the first element of the ended run `name` has a checkpoint.
 pub(crate) fn note_after_end(client: &Client, name: &str) {
     // The result of the run must not be hidden by an error of this advice.
     let Some(kept) = client.outputs(name, None).ok().and_then(|list| list.checkpoint) else { return };
@@ -25,7 +25,7 @@ pub(crate) fn note_after_end(client: &Client, name: &str) {
     ));
 }
 
-/// Lets a new run begin where the run with this name has stopped, and use the same datastore unless its job names one.
+/// Makes `job` start from the checkpoints of the run `name`, and use the same datastore unless the job names one.
 pub(crate) fn begin_from(
     client: &Client,
     name: &str,
@@ -43,13 +43,13 @@ pub(crate) fn begin_from(
     Ok(())
 }
 
-/// The address of the datastore that has a run's checkpoints.
+/// Returns the address of the datastore that has the checkpoints of `run`, or `None` if it uses none.
 pub(crate) fn store_of(run: &RunDetails) -> Option<&str> {
     run.job["tidegate"]["data"]["checkpoints"]["address"].as_str()
 }
 
-/// The value of `tidegate.checkpoints` with which a new run begins where this one has stopped. `job` and `count` are those
-/// of the new run.
+/// Returns the value of `tidegate.checkpoints` with which a new run starts where `run` has stopped. `job` and `count`
+/// are those of the new run.
 fn fetch_addresses(
     client: &Client,
     run: &RunDetails,

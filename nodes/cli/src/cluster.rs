@@ -34,7 +34,7 @@ use tidegate_controller::disk::lock_folder;
 use tidegate_gateway::url_for_others;
 use tidegate_server::{DEFAULT_HTTP, ServerConfig};
 
-/// A controller that ends this often right after its start will not come up.
+/// The number of exits right after a start from which a controller is assumed never to come up.
 const MAX_QUICK_EXITS: u32 = 6;
 const POLL_PAUSE: Duration = Duration::from_millis(50);
 /// How long to wait for the other controllers once there is a leader.
@@ -51,7 +51,7 @@ pub(crate) struct ClusterOptions {
     pub(crate) saves_context: bool,
 }
 
-/// The number of controllers in a data folder that `run_cluster` has made; otherwise `None`.
+/// Returns the number of controllers in the data `folder`, or `None` unless `run_cluster` has created that folder.
 pub(crate) fn controller_count(folder: &Path) -> anyhow::Result<Option<usize>> {
     Ok(ClusterFile::load(folder)?.map(|cluster_file| cluster_file.seats.len()))
 }
@@ -118,7 +118,7 @@ fn with_http_address(
     Ok(cluster_file)
 }
 
-/// Runs from the election of the first leader until the nodes are released.
+/// Waits for the first leader, serves until a stop signal, and returns once the nodes are released.
 async fn serve(
     supervisor: &Supervisor,
     token: String,
@@ -167,7 +167,7 @@ async fn serve(
     Ok(())
 }
 
-/// Waits for a leader, and for a limited time for the other controllers. Returns the text about the default pool.
+/// Waits for a leader, and for a limited time for the other controllers. Returns a description of the default pool.
 async fn wait_until_up(supervisor: &Supervisor) -> Result<String, CliError> {
     loop {
         match call_blocking(supervisor.client(), |client| client.pools()).await {

@@ -1,6 +1,8 @@
-//! Sends a file or folder as one stream, from one machine to another: a byte that says which it is, and then a tar archive.
+//! Sends a file or folder from one machine to another as one stream: a byte that tells files and folders apart,
+//! followed by a tar archive.
 //!
-//! The files belong to a running run, which may change them meanwhile. Each is sent with the length that it had at first.
+//! The files belong to a running run, which may change them during the transfer. Each is sent with the length that it
+//! had at first.
 
 use std::error::Error;
 use std::fs::{self, File};
@@ -12,7 +14,7 @@ use tidegate_os::atomic_file::DraftFile;
 const FILE: u8 = b'f';
 const FOLDER: u8 = b'd';
 
-/// Writes a file, or a folder with everything in it. Sockets and devices are left out.
+/// Writes the file or folder at `path` to `to`, recursively. Sockets and devices are left out.
 pub(crate) fn pack(path: &Path, mut to: impl Write) -> io::Result<()> {
     let is_folder = fs::metadata(path)?.is_dir();
     to.write_all(&[if is_folder { FOLDER } else { FILE }])?;

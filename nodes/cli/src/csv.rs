@@ -1,4 +1,4 @@
-//! Prints CSV, in which the text of users is never a formula.
+//! Prints CSV, escaping text from users so that a spreadsheet never treats it as a formula.
 
 use crate::error::CliError;
 use crate::output::{self, OutputFormat};
@@ -6,7 +6,7 @@ use crate::printable;
 use std::io::{self, IsTerminal};
 use tidegate_planner::report::csv_cell;
 
-/// Prints rows. Several calls continue one file.
+/// Prints `rows` as CSV on standard output. Successive calls continue the same table.
 pub(crate) fn print_csv(
     format: OutputFormat,
     rows: impl IntoIterator<Item = Vec<String>>,

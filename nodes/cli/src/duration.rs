@@ -2,19 +2,22 @@
 
 use std::time::Duration;
 
-/// Accepts `90s`, `45m`, `2h`, `1d`, combinations such as `1h30m`, Slurm's `01:30:00` and `2-00:00:00`, and a bare number of seconds.
+/// Parses a duration argument. Accepts `90s`, `45m`, `2h`, `1d`, combinations such as `1h30m`, Slurm's `01:30:00` and
+/// `2-00:00:00`, and a bare number of seconds.
 pub(crate) fn parse_duration_arg(text: &str) -> Result<Duration, &'static str> {
     let seconds =
         tidegate_spec::parse_duration(text).or_else(|| whole_clock_time(text)).map(Duration::from_secs);
     seconds.ok_or("give a duration such as 90s, 45m, 1h30m or 2d")
 }
 
-/// Slurm's shorter forms look like a time of day or a month, so only a run's time limit accepts them.
+/// Parses a Slurm duration that has hours, minutes and seconds, and returns it in seconds. Slurm's shorter forms look
+/// like a time of day or a month, so only a run's time limit accepts them.
 fn whole_clock_time(text: &str) -> Option<u64> {
     tidegate_spec::clock_time(text).filter(|_| text.matches(':').count() == 2)
 }
 
-/// For values that the server reads, which does not know Slurm's form of a duration.
+/// Converts a duration in Slurm's format, which the server does not understand, to seconds such as `90s`. Returns other
+/// text unchanged.
 pub(crate) fn for_server(text: &str) -> String {
     whole_clock_time(text).map_or_else(|| text.to_owned(), |seconds| format!("{seconds}s"))
 }

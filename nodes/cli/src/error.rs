@@ -21,7 +21,7 @@ use tidegate_study::PlanError;
 /// The exit code of a controller whose data folder must not be used again.
 pub(crate) const DAMAGED: u8 = 1;
 
-/// Why a command fails. The variants without a text have already been reported.
+/// The error of a command. The variants without a message have already been reported.
 #[derive(Debug)]
 pub(crate) enum CliError {
     RunFailed,
@@ -32,19 +32,19 @@ pub(crate) enum CliError {
     Spec(Vec<SpecError>),
     /// The server refused the request.
     Refused(Box<Problem>),
-    /// The same for a key whose place in a file is known. `located` says the first finding with that place.
+    /// The server refused a key whose position in a file is known. `located` is the first finding, with that position.
     RefusedAt {
         problem: Box<Problem>,
         located: SpecError,
     },
     Unreachable(String),
-    /// An HTTPS server that is not accepted. Asking again does not help.
+    /// The HTTPS server is not trusted. Retrying does not help.
     Untrusted(String),
     /// The command was ended with Ctrl-C.
     Interrupted,
     /// The exit code of a command inside a run.
     Command(u8),
-    /// The exit code of a failed simulation, or of an error after which the command went on.
+    /// The exit code of a failed simulation, or of an error that was reported while the command continued.
     Reported(u8),
     /// The connection to a command inside a run broke, so its result is not known.
     Broken(String),
@@ -52,7 +52,7 @@ pub(crate) enum CliError {
     Local(anyhow::Error),
     /// The data folder of a controller has lost acknowledged data and must not be used again.
     Damaged(String),
-    /// This machine is no member of its cluster any more, so its agents must not be started again.
+    /// This machine is no longer a member of its cluster, so its agents must not be restarted.
     LeftCluster(String),
     /// The reader of standard output has closed it.
     OutputClosed,
@@ -79,7 +79,7 @@ impl CliError {
         }
     }
 
-    /// The server's answer, if it has refused.
+    /// Returns the server's error response, or `None` if this error is not a refusal by the server.
     pub(crate) fn refusal(&self) -> Option<&Problem> {
         match self {
             CliError::Refused(problem) | CliError::RefusedAt { problem, .. } => Some(problem),
@@ -87,14 +87,14 @@ impl CliError {
         }
     }
 
-    /// Whether the same request may succeed a moment later.
+    /// Returns `true` if the same request may succeed when retried shortly afterwards.
     pub(crate) fn is_transient(&self) -> bool {
         matches!(self, CliError::Unreachable(_))
             || self.refusal().is_some_and(|problem| problem.status == 503)
     }
 
-    /// Prints the error on standard error, unless it was already reported. The commands that it suggests name the
-    /// workspace.
+    /// Prints the error on standard error, unless it was already reported. Adds `workspace` to the commands that the
+    /// message suggests.
     pub(crate) fn print_in(&self, workspace: Option<&str>) {
         let text = in_workspace(&self.to_string(), workspace.unwrap_or(DEFAULT_WORKSPACE));
         if !text.is_empty() {
@@ -142,7 +142,7 @@ impl fmt::Display for CliError {
     }
 }
 
-/// An error with its causes. A cause that is already part of the text is not repeated.
+/// Formats `error` with its chain of causes. A cause that is already part of the text is not repeated.
 fn with_causes(error: &anyhow::Error) -> String {
     let mut text = String::new();
     for cause in error.chain().map(ToString::to_string) {
@@ -155,7 +155,7 @@ fn with_causes(error: &anyhow::Error) -> String {
     text
 }
 
-/// The wrong lines of the file, if known; otherwise the advice of the error.
+/// Renders the lines of the file that `error` points to if they are known, and otherwise the error's help text.
 fn snippet(error: &SpecError) -> String {
     use miette::Diagnostic;
     if error.labels().is_none() {

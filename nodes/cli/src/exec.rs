@@ -1,4 +1,4 @@
-//! Uses a command inside a run: passes its input and output on, and learns its exit code.
+//! Runs a command inside a run, forwards its input and output, and obtains its exit code.
 
 mod conversation;
 mod part;
@@ -20,25 +20,25 @@ pub(crate) use self::terminal::{RawTerminal, terminal_size};
 /// The run that a command is started in.
 pub(crate) struct EnteredRun<'a> {
     pub(crate) name: &'a str,
-    /// Index of an element, or number of an instance.
+    /// The index of an array element, or the number of an instance.
     pub(crate) element: Option<u32>,
 }
 
-/// Where the command's input comes from, and its output goes to.
+/// The standard input, output and error of a command inside a run.
 pub(crate) struct CommandStreams {
     pub(crate) input: Box<dyn Read + Send>,
     pub(crate) stdout: Box<dyn Write + Send>,
     pub(crate) stderr: Box<dyn Write + Send>,
-    /// Whether the user is told why the command was ended.
+    /// Whether to print the reason if the command is terminated.
     pub(crate) reports_end: bool,
 }
 
-/// What signals to this process do.
+/// How this process handles signals while a command executes inside a run.
 #[derive(Clone, Copy, PartialEq, Eq)]
 pub(crate) enum LocalSignals {
-    /// Ctrl-C goes to the command, and the size of the terminal too.
+    /// Ctrl-C and changes of the terminal size are forwarded to the command.
     ForCommand,
-    /// Ctrl-Z does not stop this process: it belongs to another program, whose connection must stay.
+    /// Ctrl-Z does not suspend this process, because it carries a connection for another program that must stay open.
     KeepConnection,
     Default,
 }
@@ -74,7 +74,7 @@ pub(crate) fn exec(
     Ok(code)
 }
 
-/// The terminal for a command, like the one here.
+/// Returns terminal settings for a remote command that match the local terminal's type and size.
 pub(crate) fn terminal_here() -> ExecTerminal {
     let name = std::env::var(env_vars::TERM).ok().filter(|name| !name.is_empty());
     ExecTerminal { name: name.unwrap_or_else(|| "xterm".to_owned()), size: terminal_size() }

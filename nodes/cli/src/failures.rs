@@ -10,12 +10,13 @@ use tidegate_client::Client;
 use tidegate_scheduler::sorting::CompactSort;
 use tidegate_spec::ArrayIndices;
 
-/// Causes are read for this many failed elements at most.
+/// The maximum number of failed elements whose causes are fetched.
 const MAX_ELEMENTS: usize = 1000;
-/// The number of elements that a group lists.
+/// The maximum number of elements that are listed for a group.
 const MAX_LISTED: usize = 5;
 
-/// The option that selects one element of an array, or one instance of a distributed run.
+/// Returns the name of the option that selects one part of `run`: `element` for an array, and `rank` or `instance` for
+/// a distributed run.
 pub(crate) fn part_name(run: &RunDetails) -> &'static str {
     match processes_per_instance(run) {
         _ if run.gang.is_none() => "element",
@@ -24,7 +25,7 @@ pub(crate) fn part_name(run: &RunDetails) -> &'static str {
     }
 }
 
-/// How many processes each instance of the run starts.
+/// Returns the number of processes that each instance of `run` starts.
 pub(crate) fn processes_per_instance(run: &RunDetails) -> u32 {
     let count = run.job.pointer("/distribution/process_count_per_instance");
     count.and_then(Value::as_u64).and_then(|count| u32::try_from(count).ok()).unwrap_or(1).max(1)
@@ -37,7 +38,7 @@ pub(crate) struct SameFailures {
     pub(crate) elements: Vec<u32>,
 }
 
-/// Requests the failed elements of a run, and groups them: the most common cause first.
+/// Fetches the failed elements of a run and groups them by cause, with the most common cause first.
 pub(crate) fn fetch_failures(client: &Client, name: &str) -> Result<Vec<SameFailures>, CliError> {
     let mut failed: Vec<ElementView> = Vec::new();
     let mut cursor = None;
@@ -64,14 +65,14 @@ fn group_failures(failed: Vec<ElementView>) -> Vec<SameFailures> {
 }
 
 impl SameFailures {
-    /// The group for people: with the indices of its elements.
+    /// Returns a copy of the group for display, with array indices in place of element numbers.
     pub(crate) fn by_index(&self, run: &RunDetails) -> SameFailures {
         let indices = ArrayIndices::of_job(&run.job);
         let elements = self.elements.iter().map(|element| indices.index(*element)).collect();
         SameFailures { result: self.result.clone(), elements }
     }
 
-    /// The first elements of the group, such as `3, 7, 9 and 4 more`.
+    /// Formats the first elements of the group, such as `3, 7, 9 and 4 more`.
     fn format_elements(&self) -> String {
         let first: Vec<String> = self.elements.iter().take(MAX_LISTED).map(u32::to_string).collect();
         match self.elements.len().saturating_sub(MAX_LISTED) {
@@ -80,13 +81,13 @@ impl SameFailures {
         }
     }
 
-    /// The command that prints the log of the first element. `part` is the result of [`part_name`].
+    /// Returns the command that prints the log of the group's first element. `part` is the result of [`part_name`].
     fn logs_command(&self, name: &str, part: &str, workspace_option: &str) -> String {
         let first = self.elements.first().copied().unwrap_or_default();
         format!("tidegate run logs {name} --{part} {first}{workspace_option}")
     }
 
-    /// A line for a user who waits for the run.
+    /// Describes the group in one line, for a user who is waiting for the run.
     pub(crate) fn sentence(&self, name: &str, part: &str, workspace_option: &str) -> String {
         let noun = if part == "element" { "element" } else { "instance" };
         format!(
@@ -99,7 +100,7 @@ impl SameFailures {
     }
 }
 
-/// The groups as a table, with a command for the logs.
+/// Formats `groups` as a table, followed by a command that prints a failed element's log.
 pub(crate) fn failure_table(
     groups: &[SameFailures],
     name: &str,

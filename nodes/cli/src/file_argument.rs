@@ -1,4 +1,4 @@
-//! The file of an `apply`, with or without `-f` before it.
+//! The file argument of an `apply` command, which may be given with or without `-f`.
 
 use clap::Args;
 use std::path::PathBuf;

@@ -15,18 +15,18 @@ use tidegate_client::Client;
 /// Pending results are not reported for a run that ends within this time.
 const QUIET_PERIOD: Duration = Duration::from_secs(4);
 
-/// How often a download checks that its server answers.
+/// The interval at which a download checks that its server responds.
 const SERVER_CHECK: Duration = Duration::from_secs(2);
 
-/// Only the most common causes of failed elements are reported.
+/// The maximum number of causes of failed elements that are reported. The most common ones are chosen.
 const MAX_CAUSES: usize = 5;
 
-/// Waits until a run has ended, and reports each new note of it.
+/// Waits until a run has ended, and prints each new note of the run.
 pub(crate) fn wait(client: &Client, name: &str) -> Result<RunStatus, CliError> {
     Ok(client.wait(name, |text| note(format_args!("run {name}: {text}")))?)
 }
 
-/// Reports in the background why the results of a run are not stored yet, while its log is printed.
+/// Spawns a thread that reports why the results of a run are not stored yet, while the caller prints the run's log.
 pub(crate) fn report_pending_results(client: &Client, name: &str) {
     let client = client.clone().without_retries().without_lending().notifying(drop);
     let name = name.to_owned();
@@ -37,7 +37,8 @@ pub(crate) fn report_pending_results(client: &Client, name: &str) {
     });
 }
 
-/// From now on, says so when no server answers. A request to a machine that has lost its power never fails by itself.
+/// Spawns a thread that prints a note whenever no server responds any more. This is needed because a request to a
+/// machine that has lost power never fails by itself.
 pub(crate) fn report_silent_server(client: &Client) {
     let client = client.clone();
     std::thread::spawn(move || {
@@ -56,7 +57,8 @@ pub(crate) fn report_silent_server(client: &Client) {
     });
 }
 
-/// Reports how a run ended, and turns that into the exit code. With `quotes_log`, a failure comes with its last lines.
+/// Reports how a run ended, and returns the error that gives the matching exit code. With `quotes_log`, the report of a
+/// failure includes the last lines of the log.
 pub(crate) fn conclude(client: &Client, status: &RunStatus, quotes_log: bool) -> Result<(), CliError> {
     // The result of a run that was not executed to its end is only in its details.
     let details = match status.state {

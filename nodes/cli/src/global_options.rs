@@ -64,7 +64,8 @@ pub(crate) struct GlobalOptions {
 }
 
 impl GlobalOptions {
-    /// A child of the run in which this command executes goes to that run's cluster, whichever login its user has.
+    /// Returns a client for submitting a child of `parent`. If this command executes inside that run and no option
+    /// names a cluster, the client uses the run's cluster and token, whatever login the user has.
     pub(crate) fn client_for_child_of(&self, parent: Option<&str>) -> Result<Client, CliError> {
         let [run, server, token] =
             [env_vars::TIDEGATE_RUN, env_vars::TIDEGATE_RUN_API, env_vars::TIDEGATE_RUN_TOKEN]
@@ -89,7 +90,7 @@ impl GlobalOptions {
         GlobalOptions { server, token, ..self.clone() }
     }
 
-    /// A client for the cluster that the options name, otherwise for that of the current context.
+    /// Returns a client for the cluster that the options name, or else for that of the current context.
     pub(crate) fn client(&self) -> Result<Client, CliError> {
         let server = self.server.as_deref();
         let context = self.context.as_deref();

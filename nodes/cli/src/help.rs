@@ -1,4 +1,4 @@
-//! The help: `--help` fits a screen, and `tidegate help` leaves nothing out.
+//! Builds the help text. `--help` fits on one screen, and `tidegate help` leaves nothing out.
 
 pub(crate) mod pages;
 #[cfg(test)]
@@ -57,7 +57,8 @@ pub(crate) enum HelpDetail {
     Full,
 }
 
-/// The program as the help, the man pages and the completions show it: with examples, and with the short forms.
+/// Builds the `Command` of the program as the help, the man pages and the completions show it: with examples, and with
+/// the short forms of commands.
 pub(crate) fn build_documented() -> Command {
     let program = pages::attach(args::program(), "tidegate");
     let short_forms: Vec<Command> =
@@ -67,7 +68,7 @@ pub(crate) fn build_documented() -> Command {
     program
 }
 
-/// A command of [`build_documented`] as it is typed, such as `tidegate run logs`.
+/// Returns the name of a command from [`build_documented`] as it is typed, such as `tidegate run logs`.
 pub(crate) fn full_name(command: &Command) -> &str {
     command.get_bin_name().unwrap_or(command.get_name())
 }
@@ -76,7 +77,8 @@ pub(crate) fn listed_commands(command: &Command) -> impl Iterator<Item = &Comman
     command.get_subcommands().filter(|below| !below.is_hide_set())
 }
 
-/// The shown arguments of a command. Those that all commands have belong to the program itself.
+/// Returns the visible arguments of `command`. Arguments that all commands share are returned only for the program
+/// itself.
 fn own_arguments(command: &Command) -> impl Iterator<Item = &Arg> {
     let is_everywhere = |arg: &Arg| arg.is_global_set() || matches!(arg.get_short(), Some('h' | 'V'));
     command
@@ -100,7 +102,8 @@ fn named<'a>(program: &'a Command, names: &str) -> Vec<&'a Command> {
     names.split(' ').filter_map(|name| program.find_subcommand(name)).collect()
 }
 
-/// The visible commands by heading. One that no group names comes last, or with the assets if it is a kind of them.
+/// Groups the visible commands by heading. A command that is in no group comes last, or with the assets if it is a kind
+/// of asset.
 fn groups(program: &Command) -> Vec<(&'static str, Vec<&Command>)> {
     let ungrouped = listed_commands(program).filter(|command| !is_grouped(command));
     let (mut kinds, others): (Vec<&Command>, Vec<&Command>) =
@@ -121,7 +124,7 @@ fn about(command: &Command) -> String {
     command.get_about().map(ToString::to_string).unwrap_or_default()
 }
 
-/// Words separated by commas, in indented lines that fit a terminal of 80 columns.
+/// Formats `items` after `label` as a comma-separated list, in indented lines that fit a terminal of 80 columns.
 fn wrap_list(label: &str, items: &[String]) -> String {
     let mut lines = vec![format!(" {label}")];
     for token in items.join(", ").split(' ') {
@@ -133,7 +136,7 @@ fn wrap_list(label: &str, items: &[String]) -> String {
     lines.join("\n") + "\n"
 }
 
-/// The commands of the program, which clap would print as one long list.
+/// Formats the commands of the program in groups, because clap would print them as one long list.
 fn command_list(program: &Command, detail: HelpDetail) -> String {
     let header = program.get_styles().get_header();
     let literal = program.get_styles().get_literal();
@@ -156,7 +159,7 @@ fn command_list(program: &Command, detail: HelpDetail) -> String {
     list + "\n"
 }
 
-/// The help of a command of [`build_documented`].
+/// Renders the help of a command from [`build_documented`].
 pub(crate) fn text(command: &Command, detail: HelpDetail) -> StyledStr {
     let header = command.get_styles().get_header();
     let common = pages::common_options(command).filter(|_| detail == HelpDetail::Brief);
@@ -202,7 +205,7 @@ pub(crate) fn text(command: &Command, detail: HelpDetail) -> StyledStr {
     text.into()
 }
 
-/// Such as `tidegate help run logs`.
+/// Returns the command line that prints the full help of `command`, such as `tidegate help run logs`.
 pub(crate) fn help_command(command: &Command) -> String {
     full_name(command).replacen("tidegate", "tidegate help", 1)
 }

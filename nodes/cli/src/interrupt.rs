@@ -1,9 +1,9 @@
-//! Ctrl-C while a command follows a run: the command ends, and the run continues.
+//! Handles Ctrl-C while a command follows a run: the command exits, and the run continues.
 
 use crate::error::CliError;
 use crate::output::note;
 
-/// From now on Ctrl-C prints `farewell` and ends this process.
+/// Installs a Ctrl-C handler that prints `farewell` and exits the process.
 pub(crate) fn detach_with(farewell: String) -> Result<(), CliError> {
     let end = move || {
         note(format_args!("\n{farewell}"));

@@ -1,10 +1,10 @@
-//! Why the value of an argument cannot be read.
+//! The error for a command-line argument whose value cannot be parsed.
 
 use thiserror::Error;
 
 #[derive(Debug, PartialEq, Eq, Error)]
 pub(crate) enum InvalidArgument {
-    /// The value has another form than this one.
+    /// The value does not have the expected form, which the field describes.
     #[error("give {0}")]
     Expected(&'static str),
     #[error("`{keyword}` is not {expected}")]

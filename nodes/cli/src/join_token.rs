@@ -5,10 +5,10 @@ use anyhow::Context as _;
 use std::io::Read;
 use tidegate_api::JoinTokenText;
 
-/// Longer input is no token.
+/// The maximum number of bytes that are read from standard input. Longer input cannot be a token.
 const MAX_BYTES: u64 = 1 << 20;
 
-/// The token of an argument. `-` reads it from standard input, so that other users cannot see it.
+/// Decodes the join token in `argument`. For `-`, reads the token from standard input, where other users cannot see it.
 pub(crate) fn read(argument: &str) -> Result<JoinTokenText, CliError> {
     let text = match argument {
         "-" => {

@@ -1,6 +1,12 @@
 //! The commands of the program `tidegate`. Other programs use `tidegate-client` or `tidegate-server`.
 //!
-//! Cargo compiles a library while the crates below it are still being optimised, whereas a binary waits for all of them.
+//! The only entry point is `run`. It parses the arguments into `args::Cli` and dispatches to a module in `commands`.
+//! Most commands get a `Client` from `GlobalOptions`, call the REST API, and print the response through `OutputFormat`
+//! as a table, JSON or YAML. Others run a server, an agent or a keeper in this process. Results go to standard output
+//! and messages to standard error. A command fails with a `CliError`, which determines the message and the exit code.
+//!
+//! The commands are in a library because Cargo compiles a library while the crates below it are still being optimised,
+//! whereas a binary waits for all of them.
 
 mod args;
 
@@ -40,7 +46,7 @@ mod wait_reason;
 
 use std::process::ExitCode;
 
-/// Executes the command that the arguments of the process name.
+/// Parses the arguments of the process, executes the command, prints any error, and returns the exit code.
 pub fn run() -> ExitCode {
     if let Some(commit) = option_env!("BUILD_COMMIT") {
         tidegate_controller::set_commit(commit);

@@ -5,7 +5,8 @@ use tidegate_api::{BookingWindowView, Timestamp};
 use tidegate_scheduler::time::WallMicros;
 use tidegate_spec::NamedZone;
 
-/// Every time is shown with its zone, so UTC misleads nobody where the user's zone is unknown.
+/// The time zone in which times are shown: the user's, or UTC if that is unknown. Every time is shown with its zone, so
+/// the fallback misleads nobody.
 pub(crate) static DISPLAY_ZONE: LazyLock<NamedZone> =
     LazyLock::new(|| NamedZone::find_local().unwrap_or_else(|_| NamedZone::utc()));
 

@@ -15,18 +15,18 @@ use printer::LogPrinter;
 #[derive(Debug, Clone, Copy)]
 pub(crate) struct LogTarget<'a> {
     pub(crate) name: &'a str,
-    /// Number of an element or an instance; 0 if absent.
+    /// The number of an element or an instance. `None` means 0.
     pub(crate) element: Option<u32>,
-    /// Only the lines of this rank, in the log of an instance with several.
+    /// The rank whose lines are printed, if the log is that of an instance with several ranks. `None` prints all lines.
     pub(crate) rank: Option<u32>,
     pub(crate) attempts: LogAttempts,
-    /// Only the last lines of what is there at first.
+    /// The number of last lines to print from the output that already exists. `None` prints all of it.
     pub(crate) tail: Option<usize>,
-    /// Each line begins with this: the index of an element, or the name of a step.
+    /// The prefix of each line: the index of an element, or the name of a step.
     pub(crate) label: Option<&'a str>,
 }
 
-/// The log that has the output of a rank.
+/// Returns `target` narrowed to the log that contains the output of `rank`.
 pub(crate) fn resolve_rank_log<'a>(
     client: &Client,
     target: LogTarget<'a>,
@@ -36,7 +36,7 @@ pub(crate) fn resolve_rank_log<'a>(
     Ok(LogTarget { element: Some(instance), rank: (processes > 1).then_some(rank), ..target })
 }
 
-/// The instance with a rank, and how many processes each instance has.
+/// Returns the instance that runs `rank`, and the number of processes per instance.
 pub(crate) fn find_rank_instance(client: &Client, name: &str, rank: u32) -> Result<(u32, u32), CliError> {
     let run = client.run(name, None)?;
     let processes = processes_per_instance(&run);
@@ -64,12 +64,14 @@ pub(crate) fn print_log(
     LogPrinter::new(client, target, stream).print(follow)
 }
 
-/// Following a log is a wait for its run. A step has a label, and the wait for its pipeline lends for it.
+/// Starts lending, as for any wait for a run, if the log is being followed. Returns `None` for a step, which has a
+/// label, because the wait for its pipeline already lends.
 fn lend_while_following(client: &Client, target: LogTarget<'_>, follow: bool) -> Option<LendingGuard> {
     if follow && target.label.is_none() { client.lend_while_waiting(target.name) } else { None }
 }
 
-/// Prints both streams. At a terminal, what is there already comes in the order of printing.
+/// Prints both output streams of a run. On a terminal, existing output is interleaved in the order in which the run
+/// printed it.
 pub(crate) fn print_both(client: &Client, target: LogTarget<'_>, follow: bool) -> Result<(), CliError> {
     // Among the steps of a pipeline, only the shards of a parallel one are an array.
     if target.label.is_some_and(|step| step.rsplit('-').next() == Some("shards")) {
@@ -153,7 +155,7 @@ pub(crate) fn note_other_logs(client: &Client, target: LogTarget<'_>) -> Result<
     Ok(())
 }
 
-/// Where the last `lines` lines begin. An unfinished last line counts.
+/// Returns the offset in `text` at which the last `lines` lines start. An unterminated last line counts as a line.
 fn tail_start(text: &[u8], lines: usize) -> usize {
     let body = text.strip_suffix(b"\n").unwrap_or(text);
     let mut breaks = body.iter().enumerate().rev().filter(|(_, byte)| **byte == b'\n').map(|(at, _)| at + 1);

@@ -1,4 +1,4 @@
-//! Tells commands which server of this user to use, when one starts or stops.
+//! Updates which of this user's servers commands use, when a server starts or stops.
 
 use crate::error::CliError;
 use crate::global_options::GlobalOptions;
@@ -7,7 +7,8 @@ use std::fs;
 use std::path::Path;
 use tidegate_client::{Client, ClusterChoice, Context, Contexts};
 
-/// Makes a new cluster known to the user's commands. A failure is only noted, since a service may have no home folder.
+/// Saves the context of a new cluster, so that the user's commands find it. A failure only prints a note, because a
+/// service may have no home folder.
 pub(crate) fn register(context: &Context) {
     let Err(error) = Contexts::of_user().and_then(|contexts| contexts.write(context)) else { return };
     let data = context.data.as_deref().unwrap_or(Path::new(""));
@@ -23,13 +24,14 @@ pub(crate) fn register(context: &Context) {
     ));
 }
 
-/// Lets commands use the server that was started before this one, if it still runs. Called when this one stops.
+/// Switches the user's commands from the stopping server at `servers` to the server that was started before it, if that
+/// one still runs.
 pub(crate) async fn hand_over(servers: Vec<String>) {
     // If this fails, commands ask this server as before, and say that it does not answer.
     drop(tokio::task::spawn_blocking(move || Contexts::of_user()?.withdraw(&servers, is_reachable)).await);
 }
 
-/// Names another server in the error of a command whose server does not answer, if exactly one other runs.
+/// Adds a hint to an error about an unreachable server, if exactly one other server of this user is running.
 pub(crate) fn suggest(failure: CliError, global: &GlobalOptions) -> CliError {
     match failure {
         CliError::Unreachable(text) => CliError::Unreachable(match only_other(global) {

@@ -19,7 +19,8 @@ pub(crate) enum OutputFormat {
 }
 
 impl OutputFormat {
-    /// Prints a value as JSON or YAML, or the text that `table` makes of it. Control characters in the text become codes.
+    /// Prints `value` as JSON or YAML, or as the text that `table` returns for it. Control characters in that text are
+    /// escaped.
     pub(crate) fn print<T: Serialize>(
         self,
         value: &T,
@@ -33,8 +34,8 @@ impl OutputFormat {
         print_line(text.trim_end())
     }
 
-    /// Goes on after a refused name, and prints for programs what was deleted. The first error gives the exit code.
-    /// Hints in errors name the workspace of `client`.
+    /// Calls `delete` for each of `names`, continuing after a refusal, and prints the deleted names if the format is
+    /// JSON or YAML. The first error determines the exit code. Hints in errors name the workspace of `client`.
     pub(crate) fn delete_each(
         self,
         names: &[String],
@@ -44,7 +45,8 @@ impl OutputFormat {
         self.delete_each_resolved(names, client, |name| delete(name.as_str()).map(|()| name.clone()))
     }
 
-    /// The same, where `delete` returns the name to print, such as the version that an alias meant.
+    /// Deletes each of `names` like `delete_each`, but `delete` returns the name to print, such as the version that an
+    /// alias resolved to.
     pub(crate) fn delete_each_resolved<T>(
         self,
         names: &[T],
@@ -56,7 +58,8 @@ impl OutputFormat {
         result
     }
 
-    /// Refuses JSON and YAML for a command that only prints plain text. `reason` says why, and what to use instead.
+    /// Fails if the format is JSON or YAML, for a command that only prints plain text. `reason` explains why, and what
+    /// to use instead.
     pub(crate) fn require_text(self, reason: &str) -> Result<(), CliError> {
         let name = match self {
             OutputFormat::Table => return Ok(()),
@@ -67,7 +70,8 @@ impl OutputFormat {
     }
 }
 
-/// Prints each error, and goes on after a refused name. Returns what was deleted, and the result of the command.
+/// Calls `delete` for each of `names`, printing each error and continuing after a refusal or a usage error. Returns
+/// what was deleted, and the result of the command.
 pub(crate) fn try_deleting<'a, T, D>(
     names: &'a [T],
     client: Option<&Client>,

@@ -3,7 +3,7 @@
 use serde_json::Value;
 use std::borrow::Cow;
 
-/// The fields of the server's answers that are printed within a line, and may have text of users.
+/// The fields of server responses that are printed within one line and may contain text from users.
 const ONE_LINE_FIELDS: [&str; 15] = [
     "cause",
     "command",
@@ -22,8 +22,8 @@ const ONE_LINE_FIELDS: [&str; 15] = [
     "warnings",
 ];
 
-/// Prepares an answer of the server for people, so that no name or reason in it begins a line of its own. Jobs and
-/// definitions stay as they are, because they may be sent again.
+/// Escapes a server response for display, so that no name or reason in it can start a line of its own. `field` is the
+/// key under which `value` appears. Jobs and definitions are left unchanged, because they may be sent again.
 pub(crate) fn escape_response(value: &mut Value, field: &str) {
     match value {
         _ if matches!(field, "job" | "definition") => {}
@@ -36,17 +36,17 @@ pub(crate) fn escape_response(value: &mut Value, field: &str) {
     }
 }
 
-/// Text in one line, with codes such as `\n` and `\u{1b}` for control characters.
+/// Returns `text` as one line, with escapes such as `\n` and `\u{1b}` for control characters.
 pub(crate) fn one_line(text: &str) -> Cow<'_, str> {
     escape(text, is_control)
 }
 
-/// Text that keeps its line breaks and tabs.
+/// Escapes the control characters in `text`, except for line breaks and tabs.
 pub(crate) fn lines(text: &str) -> Cow<'_, str> {
     escape(text, |c| !matches!(c, '\n' | '\t') && is_control(c))
 }
 
-/// Control characters, and those that break a line or reverse the direction of the text after them.
+/// Returns `true` if `c` is a control character, breaks a line, or changes the direction of the text after it.
 fn is_control(c: char) -> bool {
     c.is_control() || matches!(c, '\u{2028}'..='\u{202e}' | '\u{2066}'..='\u{2069}')
 }

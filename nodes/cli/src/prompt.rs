@@ -1,13 +1,15 @@
-//! Asks at a terminal for secrets and confirmations. Secrets can also come from standard input.
+//! Prompts for secrets and confirmations at a terminal. Secrets can also come from standard input.
 
 use crate::error::CliError;
 use anyhow::Context as _;
 use std::io::{self, IsTerminal, Read, Write};
 
-/// More than the server accepts, so that the server's message tells the limit.
+/// The maximum number of bytes that are read of a secret. It is more than the server accepts, so that the server's
+/// error reports the real limit.
 const MAX_READ_BYTES: u64 = 1 << 20;
 
-/// Asks for a secret, which the terminal does not show, or reads standard input. See [`read_secret`].
+/// Prompts for a secret without echoing it, or reads it from standard input if that is not a terminal. See
+/// [`read_secret`].
 pub(crate) fn prompt_secret(name: &str) -> Result<String, CliError> {
     if io::stdin().is_terminal() {
         let entered = rpassword::prompt_password(format!("{name}: "));
@@ -16,7 +18,8 @@ pub(crate) fn prompt_secret(name: &str) -> Result<String, CliError> {
     Ok(read_secret(io::stdin().lock()).context("cannot read it from standard input")?)
 }
 
-/// Reads a secret. One line loses the line break at its end; several lines, such as a key file, stay as they are.
+/// Reads a secret from `source`. The trailing line break of a single line is removed. Several lines, such as a key
+/// file, are returned unchanged.
 pub(crate) fn read_secret(source: impl Read) -> io::Result<String> {
     let mut value = String::new();
     source.take(MAX_READ_BYTES).read_to_string(&mut value)?;
@@ -27,7 +30,8 @@ pub(crate) fn read_secret(source: impl Read) -> io::Result<String> {
     Ok(line.strip_suffix('\r').unwrap_or(line).to_owned())
 }
 
-/// Whether a person has answered no. Without a terminal the command goes on.
+/// Prompts with `question`, and returns `true` if the user declines. Returns `false` if there is no terminal, so that
+/// the command proceeds.
 pub(crate) fn is_declined(question: &str) -> anyhow::Result<bool> {
     let is_declined = confirm(question)? == Some(false);
     if is_declined {
@@ -36,7 +40,7 @@ pub(crate) fn is_declined(question: &str) -> anyhow::Result<bool> {
     Ok(is_declined)
 }
 
-/// Asks a question at the terminal. `None` if there is no terminal.
+/// Prompts with a yes/no `question`, and returns whether the reply is yes. Returns `None` if there is no terminal.
 pub(crate) fn confirm(question: &str) -> anyhow::Result<Option<bool>> {
     if !io::stdin().is_terminal() || !io::stderr().is_terminal() {
         return Ok(None);

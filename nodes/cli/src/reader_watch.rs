@@ -7,7 +7,7 @@ use rustix::io::Errno;
 use std::io;
 use tidegate_client::RunOutputStream;
 
-/// From now on, this process ends when the reader of the stream closes it, even if there is nothing to print.
+/// Spawns a thread that exits the process when the reader of `stream` closes it, even if there is nothing to print.
 pub(crate) fn exit_with_reader(stream: RunOutputStream) {
     std::thread::spawn(move || {
         let closed = match stream {
@@ -20,13 +20,14 @@ pub(crate) fn exit_with_reader(stream: RunOutputStream) {
     });
 }
 
-/// The same for a command that prints its progress on one stream, and its result on the other.
+/// Makes the process exit when the reader of either stdout or stderr closes it. This is for a command that prints its
+/// progress on one stream and its result on the other.
 pub(crate) fn exit_with_either_reader() {
     exit_with_reader(RunOutputStream::Stdout);
     exit_with_reader(RunOutputStream::Stderr);
 }
 
-/// Returns `true` once the reader has closed the stream, and `false` if that cannot be known.
+/// Blocks until the reader closes `stream`, and then returns `true`. Returns `false` if that cannot be detected.
 fn wait_until_closed(stream: &impl std::os::fd::AsFd) -> bool {
     loop {
         // Without requested events, only errors and the end of the connection are reported.

@@ -1,5 +1,5 @@
-//! How a run differs from the shell that submitted it. `submit` stores this in the job's properties, and the commands that
-//! report a failure repeat the part that matters.
+//! Records how a run differs from the shell that submitted it. `submit` stores the record in the job's properties, and
+//! the commands that report a failure print the relevant part.
 
 use crate::printable::one_line;
 use crate::upload::{MAX_NAMED, first_few};
@@ -21,13 +21,14 @@ pub(crate) struct UnusedEnvironment {
 #[derive(Debug, Clone, Default, PartialEq, Eq)]
 pub(crate) struct ShellRecord {
     pub(crate) environment: Option<UnusedEnvironment>,
-    /// Paths that the run lacks, relative to the code directory. Those above it begin with `../`, and `DIRECTORY/*`
-    /// stands for many files.
+    /// The paths that are missing from the run, relative to the code directory. Paths above it start with `../`, and
+    /// `DIRECTORY/*` stands for many files.
     pub(crate) missing: Vec<String>,
 }
 
 impl ShellRecord {
-    /// Anybody can set these properties, so a malformed list counts as empty.
+    /// Reads the record from a run's `properties`. Anybody can set these properties, so a malformed list counts as
+    /// empty.
     pub(crate) fn from_properties(properties: &BTreeMap<String, Option<String>>) -> ShellRecord {
         let get = |name: &str| properties.get(name)?.clone();
         let environment = get(UNUSED_ENVIRONMENT).zip(get(SUGGESTED_ENVIRONMENT));
@@ -50,7 +51,7 @@ impl ShellRecord {
             .collect()
     }
 
-    /// The whole record in one line; `None` if it is empty.
+    /// Summarises the whole record in one line. Returns `None` if the record is empty.
     pub(crate) fn summarize(&self) -> Option<String> {
         let environment = self.environment.as_ref().map(|UnusedEnvironment { path, suggestion }| {
             format!("does not use the active environment {path} (see `--environment {}`)", quoted(suggestion))
@@ -117,7 +118,7 @@ fn is_git(path: &str) -> bool {
     Path::new(path).ends_with(GIT_DIRECTORY)
 }
 
-/// Whether a log names a path of the code directory, or git if the path is a repository.
+/// Returns `true` if `log` mentions `path` of the code directory, or mentions git if `path` is a repository.
 fn is_mentioned(path: &str, log: &str) -> bool {
     if is_git(path) {
         // Names such as `InvalidGitRepositoryError` count, but `logits` does not.

@@ -13,14 +13,16 @@ use tidegate_api::{ElementCounts, Timestamp};
 pub(crate) use tidegate_scheduler::duration::span;
 use unicode_width::{UnicodeWidthChar, UnicodeWidthStr};
 
-/// The widest cell. Names of runs, pools and nodes have at most 255 characters, so programs get them whole.
+/// The maximum width of a cell. Names of runs, pools and nodes have at most 255 characters, so programs get them
+/// untruncated.
 const MAX_CELL: usize = 255;
-/// A narrow terminal cuts no cell below this width: times and generated names of runs fit in.
+/// The minimum width to which a cell is truncated on a narrow terminal. Times and generated run names fit in it.
 pub(crate) const MIN_CELL: usize = 28;
 /// Spaces between columns.
 const GAP: usize = 2;
 
-/// Columns without lines, which are easy to cut and grep. On a terminal the rows are made to fit; a pipe gets everything.
+/// Formats a table without borders, which is easy to process with `cut` and `grep`. On a terminal the rows are fitted
+/// to its width, and a pipe gets everything.
 pub(crate) fn table<const N: usize>(
     headings: [&str; N],
     rows: impl IntoIterator<Item = [String; N]>,
@@ -28,7 +30,7 @@ pub(crate) fn table<const N: usize>(
     table_within(headings, rows, terminal_width())
 }
 
-/// As [`table`], with columns that depend on the data.
+/// Formats a table like [`table`], with a number of columns that is known only at run time.
 pub(crate) fn wide_table(headings: Vec<String>, rows: impl IntoIterator<Item = Vec<String>>) -> String {
     table_within(headings, rows, terminal_width())
 }
@@ -37,7 +39,7 @@ fn terminal_width() -> Option<usize> {
     terminal_size::terminal_size_of(io::stdout()).map(|(width, _)| usize::from(width.0))
 }
 
-/// As [`table`], without those of the `optional` columns that have nothing but `-`.
+/// Formats a table like [`table`], but omits each of the `optional` columns whose cells are all `-`.
 pub(crate) fn table_without_empty<const N: usize>(
     headings: [&str; N],
     rows: Vec<[String; N]>,
@@ -89,7 +91,7 @@ fn layout(headings: &[String], rows: &[Vec<String>], terminal: Option<usize>) ->
     lines.chain(hint).collect::<Vec<_>>().join("\n")
 }
 
-/// The start of a text that fits into `width` columns, with `…` if something is missing.
+/// Truncates `text` to `width` terminal columns, ending it with `…` if anything was removed.
 pub(crate) fn cut(text: &str, width: usize) -> String {
     if text.width() <= width {
         return text.to_owned();
@@ -102,12 +104,12 @@ pub(crate) fn cut(text: &str, width: usize) -> String {
     text.chars().take_while(fits).chain(['…']).collect()
 }
 
-/// Labels in the form that `--require` takes.
+/// Formats `labels` as comma-separated `NAME=VALUE` pairs, the form that `--require` takes.
 pub(crate) fn labels(labels: &BTreeMap<String, String>) -> String {
     labels.iter().map(|(name, value)| format!("{name}={value}")).collect::<Vec<_>>().join(", ")
 }
 
-/// One `name  value` line for each pair. Pairs without a value are left out.
+/// Formats one aligned `name  value` line for each pair. Pairs without a value are left out.
 pub(crate) fn pairs<'a>(pairs: impl IntoIterator<Item = (&'a str, Option<String>)>) -> String {
     let pairs: Vec<(&str, String)> = pairs
         .into_iter()
@@ -120,12 +122,12 @@ pub(crate) fn pairs<'a>(pairs: impl IntoIterator<Item = (&'a str, Option<String>
     pairs.iter().map(line).collect::<Vec<_>>().join("\n")
 }
 
-/// A number with its noun: `1 node`, `3 nodes`.
+/// Formats `number` with `noun` in the singular or plural: `1 node`, `3 nodes`.
 pub(crate) fn count(number: usize, noun: &str) -> String {
     if number == 1 { format!("1 {noun}") } else { format!("{number} {noun}s") }
 }
 
-/// The time between two moments; without `to`, until now.
+/// Formats the time from `from` until `to`, or until now if `to` is `None`. Returns `-` if `from` is unknown.
 pub(crate) fn between(from: Option<&Timestamp>, to: Option<&Timestamp>) -> String {
     let now = SystemTime::now().duration_since(UNIX_EPOCH).map_or(0, |now| now.as_micros() as u64);
     let micros = |moment: &Timestamp| moment.micros();
@@ -135,7 +137,8 @@ pub(crate) fn between(from: Option<&Timestamp>, to: Option<&Timestamp>) -> Strin
     }
 }
 
-/// Ended elements of an array, such as `3/10 (1 failed)`; `-` for a single run.
+/// Formats how many elements of an array have ended, such as `3/10 (1 failed)`. Returns `-` for a run with a single
+/// element.
 pub(crate) fn elements(count: u32, elements: &ElementCounts) -> String {
     if count == 1 {
         return "-".to_owned();
@@ -147,7 +150,7 @@ pub(crate) fn elements(count: u32, elements: &ElementCounts) -> String {
     }
 }
 
-/// A size in MiB or GiB.
+/// Formats a size in MiB, or in GiB if it is at least 1 GiB and a multiple of 512 MiB.
 pub(crate) fn mib(mib: u64) -> String {
     if mib >= 1024 && mib.is_multiple_of(512) {
         format!("{} GiB", mib as f64 / 1024.0)

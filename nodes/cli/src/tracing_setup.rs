@@ -5,7 +5,7 @@ use std::io::IsTerminal;
 use tidegate_os::env_vars;
 use tracing_subscriber::EnvFilter;
 
-/// Writes log lines to standard error. `RUST_LOG` selects which, and `TIDEGATE_LOG_FORMAT` their form.
+/// Sets up logging to standard error. `RUST_LOG` filters the lines, and `TIDEGATE_LOG_FORMAT` selects their format.
 pub(crate) fn log_to_stderr() {
     let filter = EnvFilter::try_from_default_env().unwrap_or_else(|_| EnvFilter::new("warn,tidegate=info"));
     // The HTTP client would log URLs, and that of a webhook can be a secret.

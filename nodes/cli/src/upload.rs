@@ -1,4 +1,4 @@
-//! Reports on the upload of a job's files: what is left out, and how far it is.
+//! Reports on the upload of a job's files: what is left out, and the progress.
 
 use crate::error::CliError;
 use crate::output::note;
@@ -16,12 +16,12 @@ use tidegate_store::{
     VIRTUAL_ENVIRONMENT, preview_code,
 };
 
-/// A message names up to this many files.
+/// The maximum number of files that a message names.
 pub(crate) const MAX_NAMED: usize = 5;
-/// Files ignored by rules of the user are listed up to this number.
+/// The maximum number of files that are listed as ignored by the user's rules.
 const MAX_LISTED: usize = 100;
 
-/// [`tidegate_client::gather_files`] with notes.
+/// Calls [`tidegate_client::gather_files`], and prints notes about its events.
 pub(crate) fn gather_files(
     job: &mut CommandJob,
     folder: &Path,
@@ -29,16 +29,17 @@ pub(crate) fn gather_files(
     gather_files_as(job, folder, CodeOptions::default()).map(|files| (files.upload, files.earlier_job))
 }
 
-/// The content of a job, before it is sent.
+/// The files of a job, gathered but not yet uploaded.
 pub(crate) struct GatheredFiles {
     pub(crate) upload: Upload,
     /// The job as an older release would have sent it, if that differs.
     pub(crate) earlier_job: Option<CommandJob>,
-    /// What was left out of the code.
+    /// The paths that were left out of the code.
     pub(crate) ignored: Vec<IgnoredPath>,
 }
 
-/// Collects what is left out of code. The same event also reports on inputs and on the build directories of images.
+/// A collector of the paths that are left out of a job's code. It must filter, because `UploadEvent::Ignored` is also
+/// emitted for inputs and for the build directories of images.
 #[derive(Default)]
 struct IgnoredCode {
     is_in_code: Cell<bool>,
@@ -57,7 +58,7 @@ impl IgnoredCode {
     }
 }
 
-/// Like [`gather_files`], with options for the code.
+/// Gathers a job's files like [`gather_files`], with `options` for the code.
 pub(crate) fn gather_files_as(
     job: &mut CommandJob,
     folder: &Path,
@@ -77,12 +78,13 @@ pub(crate) fn gather_files_as(
     Ok(GatheredFiles { upload, earlier_job, ignored: of_code.paths.take() })
 }
 
-/// [`tidegate_client::gather_pipeline`] with notes, and one line for the code of all steps.
+/// Calls [`tidegate_client::gather_pipeline`], and prints notes about its events, with one line for the code of all
+/// steps.
 pub(crate) fn gather_pipeline(document: &mut PipelineDocument, folder: &Path) -> Result<Upload, CliError> {
     gather_pipeline_as(document, folder, CodeOptions::default()).map(|files| files.upload)
 }
 
-/// Like [`gather_pipeline`], with options for the code of all steps.
+/// Gathers a pipeline's files like [`gather_pipeline`], with `options` for the code of all steps.
 pub(crate) fn gather_pipeline_as(
     document: &mut PipelineDocument,
     folder: &Path,
@@ -111,12 +113,12 @@ pub(crate) fn gather_pipeline_as(
     Ok(GatheredFiles { upload, earlier_job: None, ignored: of_code.paths.take() })
 }
 
-/// [`Upload::send`] with a progress bar.
+/// Calls [`Upload::send`], and shows a progress bar.
 pub(crate) fn send_files(upload: &Upload, client: &Client) -> Result<(), CliError> {
     send_and_count(upload, client).map(drop)
 }
 
-/// Like [`send_files`], but returns how many bytes the server lacked.
+/// Uploads like [`send_files`], and returns the number of bytes that the server did not have yet.
 pub(crate) fn send_and_count(upload: &Upload, client: &Client) -> Result<u64, CliError> {
     let bar = OnceCell::new();
     let missing = Cell::new(0);
@@ -131,7 +133,7 @@ pub(crate) fn send_and_count(upload: &Upload, client: &Client) -> Result<u64, Cl
     Ok(missing.get())
 }
 
-/// Puts the content of the environment's files into a job that is not submitted.
+/// Inlines the content of the environment's files into `job`, for a preview that does not submit it.
 pub(crate) fn preview_files(job: &mut CommandJob, folder: &Path) -> Result<(), CliError> {
     Ok(tidegate_client::preview_files(job, folder, &|event| report(event, &OnceCell::new()))?)
 }
@@ -156,7 +158,8 @@ fn note_code_size(files: usize, bytes: u64) {
     note(format_args!("code: {}, {}", count(files, "file"), size(bytes)));
 }
 
-/// Warns if the command names a path that the user's rules leave out. Folders for results are made by the run.
+/// Warns if `command` refers to a path that the user's ignore rules exclude. `outputs/` and `logs/` are exempt, because
+/// the run creates them.
 fn warn_about_named(ignored: &[IgnoredPath], command: &str, options: CodeOptions<'_>) {
     let tokens = command.split(|c: char| c.is_whitespace() || "'\"=".contains(c));
     let tokens: Vec<&str> = tokens
@@ -208,7 +211,7 @@ fn note_default_ignores(ignored: &[IgnoredPath]) {
     note(format_args!("not uploaded: {}; {}", first_few(&others), advice.join("; ")));
 }
 
-/// Names the files that stay behind because they contain credentials.
+/// Prints a note that names the `files` that are not uploaded because they contain credentials.
 pub(crate) fn note_credentials(files: &[&str]) {
     let Some(first) = files.first() else { return };
     note(format_args!(
@@ -219,19 +222,21 @@ pub(crate) fn note_credentials(files: &[&str]) {
     ));
 }
 
-/// Joins the first paths, and counts the others.
+/// Joins the first `MAX_NAMED` of `paths` with commas, and appends the number of remaining ones.
 pub(crate) fn first_few(paths: &[&str]) -> String {
     let (named, others) = paths.split_at(paths.len().min(MAX_NAMED));
     let more = if others.is_empty() { String::new() } else { format!(" and {} more", others.len()) };
     format!("{}{more}", one_line(&named.join(", ")))
 }
 
-/// A new .amlignore would switch all of git's rules off, and upload secrets.
+/// Returns advice on how to include the ignored `path`. It does not suggest creating a `.amlignore`, which would
+/// disable all of git's rules and so upload secrets.
 fn how_to_include(path: &str) -> String {
     format!("add a line such as `!{}` to .gitignore, or to .amlignore if you have one", one_line(path))
 }
 
-/// Counts the code files that would be uploaded, and lists the others with the rules that exclude them. Returns those others.
+/// Prints the number of code files that would be uploaded, and the ignored paths with the rules that exclude them.
+/// Returns the ignored paths.
 pub(crate) fn note_code(
     job: &CommandJob,
     folder: &Path,
@@ -275,7 +280,8 @@ pub(crate) fn note_code(
     Ok(all_ignored)
 }
 
-/// A progress bar for large transfers; hidden if standard error is not a terminal.
+/// Creates a progress bar for a transfer of `total` bytes. The bar is hidden for small transfers, and if standard error
+/// is not a terminal.
 pub(crate) fn progress(doing: &'static str, total: u64) -> ProgressBar {
     let shown = io::stderr().is_terminal() && total > (1 << 20);
     let target = if shown { ProgressDrawTarget::stderr() } else { ProgressDrawTarget::hidden() };

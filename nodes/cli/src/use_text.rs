@@ -2,15 +2,15 @@
 
 use tidegate_api::{AttemptUseView, GaugeView, GpuUseView, NodeUseView};
 
-/// Stands for a value that is not known.
+/// The placeholder for an unknown value.
 pub(crate) const UNKNOWN: &str = "-";
 
-/// A measured amount of memory.
+/// Formats a measured amount of memory in MiB or GiB.
 pub(crate) fn memory(mib: f64) -> String {
     if mib < 1024.0 { format!("{mib:.0} MiB") } else { format!("{:.1} GiB", mib / 1024.0) }
 }
 
-/// Memory in use and all memory, such as `3.2/40 GiB` or `700 MiB/40 GiB`.
+/// Formats the used and the total memory, both given in MiB, such as `3.2/40 GiB` or `700 MiB/40 GiB`.
 pub(crate) fn format_memory(mib: Option<f64>, total: Option<u64>) -> String {
     match (mib, total.filter(|total| *total > 0)) {
         (Some(mib), Some(total @ ..1024)) => format!("{mib:.0}/{total} MiB"),
@@ -28,7 +28,7 @@ fn percent(load: f64) -> String {
     format!("{load:.0}%")
 }
 
-/// The cells `GPU LOAD` and `GPU MEMORY`, from the load, the MiB in use and all MiB of each GPU.
+/// Formats the cells `GPU LOAD` and `GPU MEMORY` from the load, the used MiB and the total MiB of each GPU.
 pub(crate) fn gpu_cells(gpus: impl Iterator<Item = (Option<f64>, Option<f64>, Option<u64>)>) -> [String; 2] {
     let gpus: Vec<_> = gpus.collect();
     let loads: Vec<String> =
@@ -38,7 +38,7 @@ pub(crate) fn gpu_cells(gpus: impl Iterator<Item = (Option<f64>, Option<f64>, Op
     [if loads.is_empty() { UNKNOWN.to_owned() } else { loads.join(" ") }, format_memory(used, total)]
 }
 
-/// The cells `CPU`, `MEMORY`, `GPU LOAD` and `GPU MEMORY` of a node.
+/// Formats the cells `CPU`, `MEMORY`, `GPU LOAD` and `GPU MEMORY` of a node.
 pub(crate) fn node_cells(usage: Option<&NodeUseView>) -> [String; 4] {
     let Some(usage) = usage else { return [UNKNOWN; 4].map(str::to_owned) };
     let float = |value: Option<u64>| value.map(|value| value as f64);
@@ -49,7 +49,7 @@ pub(crate) fn node_cells(usage: Option<&NodeUseView>) -> [String; 4] {
     [format!("{:.1}/{}", usage.vcpu, usage.total_vcpu), memory, load, gpu_memory]
 }
 
-/// What is in use on a node, with a line for each GPU.
+/// Formats the resource usage of a node, with a line for each GPU.
 pub(crate) fn node_lines(usage: &NodeUseView) -> String {
     let [cpu, memory, ..] = node_cells(Some(usage));
     let gpus = usage.gpus.iter().map(|gpu| {
@@ -61,7 +61,7 @@ pub(crate) fn node_lines(usage: &NodeUseView) -> String {
     lines.chain(usage.gpu_problem.clone()).collect::<Vec<_>>().join("\n")
 }
 
-/// What an attempt uses: a line each for CPU and memory, and two for each GPU.
+/// Formats the resource usage of an attempt: a line each for CPU and memory, and two for each GPU.
 pub(crate) fn attempt_lines(usage: &AttemptUseView) -> String {
     let mut lines = vec![
         format!("CPU: {}", gauge(Some(&usage.vcpu), |vcpu| format!("{vcpu:.2} vCPU"))),

@@ -1,18 +1,18 @@
-//! Tells a waiting user why a run does not start, and tells it again when the reason changes.
+//! Prints why a run has not started while the user waits for it, and prints again when the reason changes.
 
 use crate::output::note;
 use std::time::{Duration, Instant};
 use tidegate_api::{Explanation, RunState};
 use tidegate_client::Client;
 
-/// Most runs have started by then, and need no explanation.
+/// The delay before the first check. Most runs have started by then, and need no explanation.
 const FIRST_PAUSE: Duration = Duration::from_millis(500);
-/// A run that should start by itself is not explained before this time.
+/// The time for which no explanation is printed for a run that is expected to start by itself.
 const QUIET_PERIOD: Duration = Duration::from_secs(4);
-/// The pause between two explanations grows up to this, since each takes work of the server.
+/// The maximum interval between two explanations. The interval grows, because each explanation costs the server work.
 const MAX_PAUSE: Duration = Duration::from_secs(30);
 
-/// Prints the reasons in the background, until the run has ended.
+/// Spawns a thread that prints why the run `name` waits, until the run has ended.
 pub(crate) fn explain_wait(client: &Client, name: &str) {
     // The thread that waits for the run reports a server that does not answer.
     let client = client.clone().without_retries();
@@ -53,12 +53,13 @@ pub(crate) fn explain_wait(client: &Client, name: &str) {
     });
 }
 
-/// A sweep that runs some trials makes progress, and the others are expected to wait for them.
+/// Returns `true` if `sweep` has running trials. Such a sweep is making progress, and its other trials are expected to
+/// wait.
 fn has_running_trials(client: &Client, sweep: &str) -> bool {
     client.run(sweep, None).is_ok_and(|run| run.summary.children.is_some_and(|trials| trials.running > 0))
 }
 
-/// The last reason that was printed, without its numbers: a shorter queue is no new reason.
+/// The last reason that was printed, with its numbers removed, so that a shorter queue does not count as a new reason.
 #[derive(Default)]
 struct ReportedReason(String);
 
@@ -67,7 +68,7 @@ fn without_numbers(text: &str) -> String {
 }
 
 impl ReportedReason {
-    /// The reasons why the run waits, unless they were printed last.
+    /// Returns the reasons why the run waits, or `None` if it does not wait or the same reasons were printed last.
     fn new_reasons(&self, explanation: &Explanation) -> Option<String> {
         let advice = &explanation.advice;
         if (explanation.state != RunState::Queued && explanation.held_up_by.is_none())
@@ -80,7 +81,8 @@ impl ReportedReason {
         Some(reasons.join("; ")).filter(|reasons| without_numbers(reasons) != self.0)
     }
 
-    /// The text to print, if the reason is new and the run will not start in a moment.
+    /// Returns the text to print and remembers its reason. Returns `None` if the reason is not new or the run is about
+    /// to start.
     fn next(
         &mut self,
         explanation: &Explanation,

@@ -4,13 +4,13 @@ use std::io::{self, Read};
 use std::sync::mpsc::{Receiver, sync_channel};
 use std::time::Duration;
 
-/// A server that has sent nothing for this long is asked whether it is ready.
+/// The time without data after which the client checks whether the server is still ready.
 pub(crate) const SILENCE_LIMIT: Duration = Duration::from_secs(10);
 const CHUNK_BYTES: usize = 128 << 10;
 const MAX_WAITING_CHUNKS: usize = 4;
 
-/// Reads a body on a thread of its own. An empty chunk marks the end. The thread ends with the body, or when the
-/// receiver is dropped.
+/// Spawns a thread that reads `reader` in chunks, and returns their receiver. An empty chunk marks the end. The thread
+/// exits at the end of the body, or when the receiver is dropped.
 pub(crate) fn read_in_background(mut reader: impl Read + Send + 'static) -> Receiver<io::Result<Vec<u8>>> {
     let (to, chunks) = sync_channel(MAX_WAITING_CHUNKS);
     std::thread::spawn(move || {

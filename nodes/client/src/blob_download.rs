@@ -17,22 +17,23 @@ use ureq::http::Method;
 /// How long a server may take to check a blob, and to fetch it from another one.
 const REPAIR_TIMEOUT: Duration = Duration::from_secs(3600);
 
-/// Blobs of the server. Their digests are checked by the code that writes them.
+/// A source of blobs that downloads them from the server. The code that writes the blobs checks their digests.
 pub struct ServerBlobs<'a> {
     pub client: &'a Client,
-    /// Gets the length of each piece that arrives.
+    /// A callback that is called with the length of each received chunk, in bytes.
     pub received: &'a dyn Fn(u64),
 }
 
-/// Like [`ServerBlobs`], for several threads at once.
+/// A source of blobs like [`ServerBlobs`] that several threads can use at once.
 pub struct SharedServerBlobs<'a> {
     pub client: &'a Client,
-    /// Gets the length of each piece that arrives, on any of the threads.
+    /// A callback that is called with the length of each received chunk, in bytes, on any of the threads.
     pub received: &'a (dyn Fn(u64) + Sync),
 }
 
 impl SharedServerBlobs<'_> {
-    /// Reads a file of a datastore like a blob. The server passes it on from its first byte.
+    /// Opens a file of a datastore for reading from byte `offset`, like a blob. The server always sends the file from
+    /// its first byte, so the bytes before `offset` are received and discarded.
     pub fn read_data_file(
         &self,
         path: &str,
@@ -82,7 +83,7 @@ fn read_blob<'a>(
     }
 }
 
-/// Asks the server to check its copy of a blob, and to replace it if it is damaged.
+/// Requests that the server check its copy of a blob, and replace the copy if it is damaged.
 fn have_repaired(client: &Client, digest: &Digest) -> Result<(), StoreError> {
     (client.sender.notify)(
         "a file has arrived damaged; asking the server to check and repair its copy".to_owned(),
@@ -99,11 +100,11 @@ fn have_repaired(client: &Client, digest: &Digest) -> Result<(), StoreError> {
         .map_err(|failure| StoreError::Source(Arc::new(io::Error::other(failure))))
 }
 
-/// Reads one blob. Fails if no data has arrived for `RETRY_TIMEOUT`.
+/// A reader that downloads one blob. It fails if no data has arrived for `RETRY_TIMEOUT`.
 pub struct BlobDownload<'a> {
     client: &'a Client,
     path: String,
-    /// When the server checks the digest.
+    /// The value of the request header that selects when the server checks the digest.
     verify: Option<&'static str>,
     /// Position in the blob: bytes received or skipped.
     offset: u64,
@@ -112,7 +113,7 @@ pub struct BlobDownload<'a> {
     connection: Option<(Receiver<io::Result<Vec<u8>>>, usize)>,
     last_received: Instant,
     ended: bool,
-    /// The expected digest, and that of the bytes so far. `None` if the caller checks them.
+    /// The expected digest, and the running digest of the bytes so far. `None` if the caller verifies the bytes.
     check: Option<(Digest, DigestWriter)>,
 }
 
@@ -145,7 +146,7 @@ impl<'a> BlobDownload<'a> {
         Ok(blob)
     }
 
-    /// Retries until a server answers, since a server may be restarting.
+    /// Requests the blob from the current offset. Retries after transient errors, because a server may be restarting.
     fn connect(&mut self) -> Result<(), ClientError> {
         let mut first_failure = true;
         loop {
@@ -168,7 +169,8 @@ impl<'a> BlobDownload<'a> {
         }
     }
 
-    /// The server's check is not enough: it breaks off a damaged blob, but the download then resumes after the damaged bytes.
+    /// Adds the current chunk to the running digest, and verifies the digest at the end of the blob. The server's own
+    /// check is not enough: the server aborts a damaged blob, but the download then resumes after the damaged bytes.
     fn check_chunk(&mut self) -> io::Result<()> {
         let Some((expected, actual)) = &mut self.check else { return Ok(()) };
         actual.update(self.chunk.get_ref());
@@ -181,7 +183,7 @@ impl<'a> BlobDownload<'a> {
         Ok(())
     }
 
-    /// The next chunk; empty at the end of the blob.
+    /// Receives the next chunk, reconnecting if necessary. Returns an empty chunk at the end of the blob.
     fn next_chunk(&mut self) -> io::Result<Vec<u8>> {
         loop {
             let Some((chunks, server)) = &self.connection else {

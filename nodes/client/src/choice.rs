@@ -10,10 +10,11 @@ use std::sync::Arc;
 use tidegate_os::env_vars;
 use tidegate_transport::tls::Fingerprint;
 
-/// Used if neither an option nor a context names a server.
+/// The server that is used if neither an option nor a context names one.
 const DEFAULT_SERVER: &str = "http://127.0.0.1:8770";
 
-/// Names a cluster as the options `--server`, `--context` and `--token` do. The default is the current context.
+/// A choice of cluster, as made by the options `--server`, `--context` and `--token`. The default selects the current
+/// context.
 #[derive(Clone, Copy, Default)]
 pub struct ClusterChoice<'a> {
     /// URLs, separated by commas.
@@ -23,7 +24,7 @@ pub struct ClusterChoice<'a> {
 }
 
 impl Client {
-    /// A client for the chosen cluster. See [`Client::notifying`] for `notify`.
+    /// Creates a client for the cluster that `choice` selects. See [`Client::notifying`] for `notify`.
     pub fn choose(
         choice: ClusterChoice<'_>,
         notify: impl Fn(String) + Send + Sync + 'static,
@@ -49,14 +50,15 @@ impl Client {
     }
 }
 
-/// A cluster, and what is known about it.
+/// The servers of the chosen cluster, with its token and saved context if there are any.
 struct ChosenCluster {
     servers: Servers,
     token: Option<String>,
     context: Option<Context>,
 }
 
-/// Uses the named context, otherwise the servers from the options, otherwise the current context.
+/// Resolves `choice` to a cluster. Uses the named context, or else the servers from the options, or else the current
+/// context.
 fn choose(choice: ClusterChoice<'_>) -> Result<ChosenCluster, ClientError> {
     let is_variable = |name: &str, value: &str| env::var(name).is_ok_and(|set| set == value);
     let (server, context) = apply_precedence(choice.server, choice.context, is_variable)?;
@@ -108,8 +110,9 @@ fn choose(choice: ClusterChoice<'_>) -> Result<ChosenCluster, ClientError> {
     Ok(ChosenCluster { servers, token, context })
 }
 
-/// Lets the servers of a login use what earlier commands have learned. Other controllers are used only if the user has not
-/// named servers for this command, and if the cluster's CA proves them.
+/// Attaches to `servers` what earlier commands have saved about the controllers of a login. Other controllers are used
+/// only if `may_learn` is set, which means that the user has not named servers for this command, and if the cluster's
+/// CA can authenticate them.
 fn attach_known_servers(
     servers: Servers,
     context: Option<&Context>,
@@ -119,7 +122,8 @@ fn attach_known_servers(
     Ok(servers.with_memory(Contexts::of_user()?.known_file(login)?, may_learn && login.fingerprint.is_some()))
 }
 
-/// `--server` and `--context` each name a cluster. A typed option overrides the environment variable of the other.
+/// Keeps only one of `server` and `context`, which each name a cluster. A typed option overrides the environment
+/// variable of the other. Fails if both are typed or both come from variables.
 fn apply_precedence<'a>(
     server: Option<&'a str>,
     context: Option<&'a str>,

@@ -1,4 +1,4 @@
-//! The client, and its requests to any path.
+//! The `Client` type, and its untyped requests to any API path.
 
 use crate::error::ClientError;
 use crate::request::{ApiRequest, OpenedBody, RequestBody};
@@ -16,10 +16,10 @@ use ureq::http::{Method, Response, StatusCode};
 use ureq::{Body, BodyReader};
 
 const RESPONSE_MAX_BYTES: u64 = 256 << 20;
-/// Extra time for the answer to a blob upload, since several disks write the blob first.
+/// The extra time allowed for the response to a blob upload, because several disks write the blob first.
 const BLOB_STORE_TIMEOUT: Duration = Duration::from_secs(60);
 
-/// A client of one cluster. Its clones share their connections and the server in use.
+/// A client of one cluster. Clones share their connections and the choice of the current server.
 #[derive(Clone)]
 pub struct Client {
     pub(crate) sender: RequestSender,
@@ -29,7 +29,7 @@ pub struct Client {
 }
 
 impl Client {
-    /// A client for these servers, which reads no saved context.
+    /// Creates a client for `servers`, without reading any saved context.
     pub fn of(servers: Servers, token: Option<String>) -> Client {
         let trust = WebTrust::System;
         let sender = RequestSender {
@@ -44,46 +44,50 @@ impl Client {
         Client { sender, workspace: None, escape: None, lends: true }
     }
 
-    /// The same client, which passes notices for people to `notify`, such as that a request is being retried.
+    /// Returns this client with a callback for human-readable notices, such as that a request is being retried.
     pub fn notifying(mut self, notify: impl Fn(String) + Send + Sync + 'static) -> Client {
         self.sender.notify = Arc::new(notify);
         self
     }
 
-    /// The same client, which lets `escape` change each answer whose JSON has an escape sequence, such as a line break.
+    /// Returns this client with a function that may modify each response whose JSON contains an escape sequence, such
+    /// as a line break.
     pub fn escaping(self, escape: fn(&mut Value)) -> Client {
         Client { escape: Some(escape), ..self }
     }
 
-    /// The same client for answers that are exported, and so must stay as they are.
+    /// Returns a clone of this client without the `escape` function, for responses that are exported and so must stay
+    /// unchanged.
     pub(crate) fn unescaped(&self) -> Client {
         Client { escape: None, ..self.clone() }
     }
 
-    /// The same client, but each server is asked only once.
+    /// Returns this client with retries disabled, so that a request tries each server only once.
     pub fn without_retries(self) -> Client {
         let sender = RequestSender { retry_timeout: Duration::ZERO, ..self.sender };
         Client { sender, ..self }
     }
 
-    /// The same client for one controller of its cluster, which is asked only once.
+    /// Returns a clone of this client that sends requests only to the controller at `url`, without retries.
     pub fn at(&self, url: &str) -> Result<Client, ClientError> {
         let mut client = self.clone().without_retries();
         client.sender.servers = Arc::new(Servers::parse(url)?);
         Ok(client)
     }
 
-    /// The workspace that requests name, if any.
+    /// Returns the workspace that this client's requests name, if any.
     pub fn workspace(&self) -> Option<String> {
         self.workspace.clone()
     }
 
-    /// The option that makes a suggested command use the same workspace.
+    /// Returns the `--workspace` option, with a leading space, that makes a suggested command use this client's
+    /// workspace. Returns an empty string if the client has no workspace.
     pub fn workspace_option(&self) -> String {
         self.workspace.as_ref().map(|name| format!(" --workspace {name}")).unwrap_or_default()
     }
 
-    /// The same client for another workspace. Without one, lists cover all workspaces, and other calls use `default`.
+    /// Returns a clone of this client for another `workspace`. With `None`, lists cover all workspaces, and other calls
+    /// use `default`.
     pub fn in_workspace(&self, workspace: Option<String>) -> Client {
         Client { workspace, ..self.clone() }
     }
@@ -92,17 +96,17 @@ impl Client {
         self.sender.token.as_deref()
     }
 
-    /// All server URLs as text for a message. An address is made of [`Client::current_server`].
+    /// Returns all server URLs as one string, for messages. To build an address, use [`Client::current_server`].
     pub fn server(&self) -> String {
         self.sender.servers.list()
     }
 
-    /// The URL of the server that has answered last.
+    /// Returns the URL of the server that responded most recently.
     pub fn current_server(&self) -> &str {
         self.sender.servers.current().1
     }
 
-    /// The data folder of the servers, if `tidegate up` of this user has started them.
+    /// Returns the data folder of the servers, if this user started them with `tidegate up`.
     pub fn data_folder(&self) -> Result<Option<std::path::PathBuf>, ClientError> {
         // A client that was given both server and token has read no context.
         Ok(match (&self.sender.data, crate::context::Contexts::of_user()) {
@@ -115,17 +119,19 @@ impl Client {
         self.sender.servers.all()
     }
 
-    /// Whether a server was running since this client was made. If none was, it is useless to wait for one.
+    /// Returns `true` if any server has been seen running since this client was created. If none has, waiting for one
+    /// is pointless.
     pub(crate) fn had_contact(&self) -> bool {
         self.sender.servers.were_running()
     }
 
-    /// Sends a GET request to a path below `/api/v1`, for routes without a typed call. So do `post`, `put` and `delete`.
+    /// Sends a GET request to `path` below `/api/v1`, and deserializes the response. Like `post`, `put` and `delete`,
+    /// this is for routes without a typed call.
     pub fn get<T: DeserializeOwned>(&self, path: &str, query: &[(&str, String)]) -> Result<T, ClientError> {
         self.get_with_wait(path, query, Duration::ZERO)
     }
 
-    /// Like `get`, for a request that the server may hold for up to `server_wait` before it answers.
+    /// Sends a GET request like `get`, allowing the server to hold it for up to `server_wait` before it responds.
     pub(crate) fn get_with_wait<T: DeserializeOwned>(
         &self,
         path: &str,
@@ -137,7 +143,7 @@ impl Client {
         })
     }
 
-    /// Returns a body to be read piece by piece, and the index of the server that sends it.
+    /// Sends a GET request, and returns a streaming reader of the body and the index of the server that sends it.
     pub(crate) fn get_stream(
         &self,
         path: &str,
@@ -149,7 +155,7 @@ impl Client {
         })
     }
 
-    /// Returns a blob from byte `skip` on, and the index of the server that sends it.
+    /// Returns a reader of the blob at `path` that starts at byte `skip`, and the index of the server that sends it.
     pub(crate) fn get_from(
         &self,
         path: &str,
@@ -167,12 +173,12 @@ impl Client {
         })
     }
 
-    /// Sends the next requests to another server than the one with this index.
+    /// Directs subsequent requests away from the server with index `at`.
     pub(crate) fn switch_from(&self, at: usize) {
         self.sender.servers.switch_from(at);
     }
 
-    /// Whether the server with this index is ready. If not, the next requests go to another one.
+    /// Returns `true` if the server with index `at` is ready. If it is not, subsequent requests go to another server.
     pub fn is_ready(&self, at: usize) -> bool {
         let url = format!("{}/readyz", self.sender.servers.all()[at]);
         let response = self.sender.agent.get(url).config().timeout_global(Some(READY_TIMEOUT)).build().call();
@@ -183,7 +189,7 @@ impl Client {
         ready
     }
 
-    /// Whether a silent server has failed and another one could take over.
+    /// Returns `true` if the silent server with index `at` is not ready and there is another server to fail over to.
     pub(crate) fn should_leave(&self, at: usize) -> bool {
         self.sender.has_several() && !self.is_ready(at)
     }
@@ -204,7 +210,8 @@ impl Client {
             })
     }
 
-    /// Like `post`, with a given idempotency key: a request that is repeated with its key is executed once.
+    /// Sends a POST request like `post`, with the idempotency key `key`. A request that is repeated with the same key
+    /// is executed once.
     pub(crate) fn post_as<T: DeserializeOwned>(
         &self,
         key: &str,
@@ -215,12 +222,12 @@ impl Client {
         self.sender.send(&request.with(RequestBody::json(body)?), |response| self.json(response))
     }
 
-    /// Sends a POST request and ignores the body of the answer.
+    /// Sends a POST request with an empty JSON object, and ignores the response body.
     pub(crate) fn command(&self, path: &str) -> Result<(), ClientError> {
         self.command_with(path, &[], &serde_json::json!({}))
     }
 
-    /// Like `command`, with a body.
+    /// Sends a POST request with `query` and `body`, and ignores the response body.
     pub(crate) fn command_with(
         &self,
         path: &str,
@@ -242,7 +249,8 @@ impl Client {
         })
     }
 
-    /// Posts an empty object, and reads an answer for which the server may need `server_wait`.
+    /// Posts an empty JSON object and deserializes the response, for which the server may take up to `server_wait`
+    /// longer.
     pub(crate) fn post_with_wait<T: DeserializeOwned>(
         &self,
         path: &str,
@@ -251,7 +259,7 @@ impl Client {
         self.post_and_wait(path, &serde_json::json!({}), server_wait)
     }
 
-    /// The same with a body.
+    /// Posts `body` and deserializes the response, for which the server may take up to `server_wait` longer.
     pub(crate) fn post_and_wait<T: DeserializeOwned>(
         &self,
         path: &str,
@@ -262,13 +270,14 @@ impl Client {
         self.sender.send(&request.with(RequestBody::json(body)?), |response| self.json(response))
     }
 
-    /// Sends a PUT request and ignores the body of the answer.
+    /// Sends a PUT request and ignores the response body.
     pub(crate) fn put_discarding_body(&self, path: &str, body: &impl Serialize) -> Result<(), ClientError> {
         let body = RequestBody::json(body)?;
         self.sender.send(&self.request(Method::PUT, path, &[]).with(body), |_| Ok(()))
     }
 
-    /// Uploads `length` bytes. `open` returns those that the server lacks, and is called again for each retry.
+    /// Uploads `length` bytes with a resumable PUT request. `open` returns the bytes that the server does not have yet,
+    /// and is called again for each retry.
     pub(crate) fn put_bytes<'a>(
         &self,
         path: &'a str,
@@ -279,7 +288,8 @@ impl Client {
         self.sender.send(&request.with(RequestBody::resumable(length, open)), |_| Ok(()))
     }
 
-    /// Sends `length` bytes and reads the reply. `open` is called for each try and returns the bytes from the start.
+    /// Posts `length` bytes and deserializes the response. `open` is called for each try, and returns the bytes from
+    /// the start.
     pub(crate) fn post_bytes<'a, T: DeserializeOwned>(
         &self,
         path: &'a str,
@@ -313,7 +323,8 @@ impl Client {
         Ok(serde_json::from_slice(&self.read_escaped_body(response)?)?)
     }
 
-    /// Returns bytes and not a `Value`, from which each type of answer would need a second reader.
+    /// Reads the response body and applies the client's `escape` function to it. Returns bytes rather than a `Value`,
+    /// which would need a second deserializer to be compiled for each response type.
     fn read_escaped_body(&self, response: Response<Body>) -> Result<Vec<u8>, ureq::Error> {
         let bytes = response.into_body().into_with_config().limit(RESPONSE_MAX_BYTES).read_to_vec()?;
         // JSON has no line break in a text without a backslash.

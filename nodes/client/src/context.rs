@@ -23,7 +23,7 @@ use tidegate_scheduler::sorting::CompactSort;
 use tidegate_transport::tls::Fingerprint;
 
 const FILE_MAX_BYTES: u64 = 64 << 10;
-/// This file holds the name of the current context.
+/// The name of the file that holds the name of the current context.
 const CURRENT: &str = "current";
 
 /// The address and token of a cluster.
@@ -36,12 +36,12 @@ pub struct Context {
     /// The data folder, if the servers were started by this user on this machine.
     pub data: Option<PathBuf>,
     pub name: Option<String>,
-    /// The fingerprint of the CA of servers with HTTPS. Without it, this machine must trust their certificate.
+    /// The fingerprint of the CA of the HTTPS servers. If `None`, this machine must already trust their certificate.
     pub fingerprint: Option<[u8; 32]>,
 }
 
 impl Context {
-    /// The name that the user has given, otherwise the address of the first server.
+    /// Returns the name that the user gave this context, or else the address of its first server.
     pub fn label(&self) -> &str {
         let server = self.servers.first().map_or("", String::as_str);
         let address = server.split_once("://").map_or(server, |(_, address)| address);
@@ -64,14 +64,15 @@ impl Context {
     }
 }
 
-/// The file format. Releases that support one server only read `server`.
+/// The serialized form of a `Context`. Releases that support only one server read `server`.
 #[derive(Serialize, Deserialize)]
 struct ContextFile {
     server: String,
     #[serde(default)]
     servers: Vec<String>,
     token: String,
-    /// Empty for a cluster on other machines: older releases require the key.
+    /// The data folder. It is empty rather than absent for a cluster on other machines, because older releases require
+    /// the key.
     data: PathBuf,
     #[serde(default, skip_serializing_if = "Option::is_none")]
     name: Option<String>,
@@ -118,7 +119,7 @@ impl Contexts {
         Ok(true)
     }
 
-    /// The context that contains one of these servers.
+    /// Returns the context that contains one of `servers`, if any.
     pub fn find(&self, servers: &[String]) -> Result<Option<Context>, ContextError> {
         for server in servers {
             // Different URLs can have the same file name.
@@ -131,18 +132,18 @@ impl Contexts {
         Ok(self.all()?.into_iter().find(|context| context.has_any_of(servers)))
     }
 
-    /// The file with what commands have learned about the servers of a context.
+    /// Returns the path of the file in which commands cache what they learn about the servers of `context`.
     pub(crate) fn known_file(&self, context: &Context) -> Result<PathBuf, ContextError> {
         Ok(KnownServers::path(&self.0.join(context.file_name()?)))
     }
 
-    /// The servers of a context, and the other controllers that they have named.
+    /// Returns the servers of `context`, followed by the other controllers that those servers have reported.
     pub fn servers_of(&self, context: &Context) -> Vec<String> {
         let known = self.known_file(context).map(|path| KnownServers::load(&path)).unwrap_or_default();
         joined(&context.servers, &known.learned)
     }
 
-    /// As [`Contexts::find`], also by a controller that was learned.
+    /// Finds a context like [`Contexts::find`], but also matches controllers that were learned from its servers.
     pub(crate) fn find_known(&self, servers: &[String]) -> Result<Option<Context>, ContextError> {
         let knows = |context: &Context| self.servers_of(context).iter().any(|url| servers.contains(url));
         match self.find(servers)? {
@@ -158,14 +159,14 @@ impl Contexts {
         })
     }
 
-    /// The context with this name, or with a server of this URL.
+    /// Returns the context whose label is `name`, or that has a server with the URL `name`.
     pub fn named(&self, name: &str) -> Result<Option<Context>, ContextError> {
         let has_name =
             |context: &Context| context.label() == name || context.servers.iter().any(|url| url == name);
         Ok(self.all()?.into_iter().find(has_name))
     }
 
-    /// Lets commands use this cluster.
+    /// Makes `context` the one that commands use by default.
     pub fn make_current(&self, context: &Context) -> Result<(), ContextError> {
         write(&self.0.join(CURRENT), context.file_name()?.as_bytes())
     }
@@ -181,7 +182,7 @@ impl Contexts {
         self.forget_servers(context)
     }
 
-    /// All contexts, the last written first. Broken files are skipped.
+    /// Returns all contexts, the most recently written first. Invalid files are skipped.
     pub fn all(&self) -> Result<Vec<Context>, ContextError> {
         let entries = match fs::read_dir(&self.0) {
             Ok(entries) => entries,
@@ -198,8 +199,8 @@ impl Contexts {
         Ok(found.into_iter().map(|(_, context)| context).collect())
     }
 
-    /// If the cluster with these servers is the current one, makes another one current: the last started of those that
-    /// still answer.
+    /// Makes another cluster current if the one with `servers` is current now. Chooses the most recently started
+    /// cluster for which `is_reachable` returns `true`.
     pub fn withdraw(
         &self,
         servers: &[String],
@@ -219,7 +220,7 @@ impl Contexts {
         }
     }
 
-    /// The context of the cluster that commands use.
+    /// Returns the context that commands use by default, or `None` if there is none.
     pub fn current(&self) -> Result<Option<Context>, ContextError> {
         let path = self.0.join(CURRENT);
         match fs::read_to_string(&path) {
@@ -261,7 +262,7 @@ impl Contexts {
     }
 }
 
-/// Whether a path does not exist, or cannot exist because a parent is a file.
+/// Returns `true` if `error` means that a path does not exist, or cannot exist because a parent is a file.
 fn is_absent(error: &io::Error) -> bool {
     matches!(error.kind(), ErrorKind::NotFound | ErrorKind::NotADirectory)
 }
@@ -270,7 +271,8 @@ fn write(path: &Path, content: &[u8]) -> Result<(), ContextError> {
     atomic_file::write(path, content, PRIVATE, Durability::Synced).map_err(ContextError::io("write", path))
 }
 
-/// The folder `tidegate` in an XDG base directory, such as `$XDG_DATA_HOME`.
+/// Returns the folder `tidegate` in the XDG base directory named by `variable`, such as `XDG_DATA_HOME`. If the
+/// variable is not an absolute path, the base is `otherwise` in the home directory.
 pub fn user_folder(variable: &'static str, otherwise: &str) -> Result<PathBuf, ContextError> {
     let set = std::env::var_os(variable).map(PathBuf::from).filter(|path| path.is_absolute());
     let home = || std::env::var_os(env_vars::HOME).map(|home| PathBuf::from(home).join(otherwise));

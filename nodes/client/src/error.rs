@@ -1,4 +1,4 @@
-//! Why a call of the client fails.
+//! The error types of the client.
 
 use std::io;
 use std::path::{Path, PathBuf};
@@ -12,16 +12,16 @@ use ureq::http::StatusCode;
 
 type ConnectCause = Box<dyn std::error::Error + Send + Sync>;
 
-/// Why a call fails.
+/// The error of a call of the client.
 #[derive(Debug, Error)]
 pub enum ClientError {
     /// The server has refused the request.
     #[error("{0}")]
     Refused(Box<Problem>),
-    /// No usable answer. The same request may succeed later.
+    /// No usable response was received. The same request may succeed later.
     #[error("{reason}{advice}")]
     Unreachable { reason: ConnectFailure, advice: ConnectAdvice },
-    /// An HTTPS server that is not accepted. Asking again does not help.
+    /// The HTTPS server is not trusted. Retrying does not help.
     #[error("{server}: {reason}{advice}")]
     Untrusted { server: String, reason: ConnectCause, advice: ConnectAdvice },
     #[error("give at least one server, such as --server http://127.0.0.1:8770")]
@@ -46,7 +46,7 @@ pub enum ClientError {
 }
 
 impl ClientError {
-    /// Whether the same request may succeed a moment later.
+    /// Returns `true` if the same request may succeed when retried shortly afterwards.
     pub fn is_transient(&self) -> bool {
         match self {
             ClientError::Unreachable { .. } => true,
@@ -55,7 +55,7 @@ impl ClientError {
         }
     }
 
-    /// Replaces the advice about a server that is unreachable or not accepted.
+    /// Replaces the advice in an error about an unreachable or untrusted server. Other errors are returned unchanged.
     #[must_use]
     pub fn with_advice(self, advice: ConnectAdvice) -> ClientError {
         match self {
@@ -95,7 +95,7 @@ impl From<ConnectFailure> for ClientError {
     }
 }
 
-/// Why there is no usable answer. `servers` lists the URLs that were tried.
+/// The reason why no usable response was received. `servers` lists the URLs that were tried.
 #[derive(Debug, Error)]
 pub enum ConnectFailure {
     #[error("cannot reach the server at {server}: {cause}")]
@@ -122,14 +122,14 @@ pub enum ConnectFailure {
 
 const SELECT: &str = "or select another with --server or TIDEGATE_SERVER";
 
-/// What to do about a server that is unreachable or not accepted. Its text continues that of the reason.
+/// Advice on what to do about an unreachable or untrusted server. It is displayed directly after the reason.
 #[derive(Debug, Error)]
 pub enum ConnectAdvice {
     #[error("")]
     None,
     #[error("; start one with `tidegate up`, {SELECT}")]
     Start,
-    /// The server had this data folder.
+    /// Restart the server, which had this data folder.
     #[error("; start it again with `tidegate up --data {}`, {SELECT}", quoted(&.0.to_string_lossy()))]
     Restart(PathBuf),
     #[error("; check the address, and that a controller runs there, {SELECT}")]
@@ -140,12 +140,12 @@ pub enum ConnectAdvice {
         "; compare the new fingerprint with that of `tidegate status` on a controller, and repeat `tidegate login {0}`"
     )]
     LoginAgain(String),
-    /// From a caller that knows more about the situation.
+    /// Advice from a caller that has more context.
     #[error("; {0}")]
     Custom(&'static str),
 }
 
-/// Why the saved contexts cannot be used.
+/// An error in reading or writing the saved contexts.
 #[derive(Debug, Error)]
 pub enum ContextError {
     #[error("neither {0} nor HOME is set; set one of them")]
@@ -168,7 +168,7 @@ impl ContextError {
     }
 }
 
-/// Why the local files of a job cannot be uploaded.
+/// An error in uploading the local files of a job.
 #[derive(Debug, Error)]
 pub enum UploadError {
     #[error("cannot read {path}: {cause}")]

@@ -4,7 +4,7 @@
 #[error("a fingerprint has 64 hex digits: `tidegate status` on a controller shows it")]
 pub struct InvalidFingerprint;
 
-/// Reads a fingerprint as Tidegate and OpenSSL print it: 64 hex digits, perhaps with colons.
+/// Parses a fingerprint as Tidegate and OpenSSL print it: 64 hex digits, optionally with colons.
 pub fn parse_fingerprint(text: &str) -> Result<[u8; 32], InvalidFingerprint> {
     let digits: Vec<u32> =
         text.chars().filter(|c| *c != ':').map(|c| c.to_digit(16)).collect::<Option<_>>().unwrap_or_default();

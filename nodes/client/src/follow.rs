@@ -8,17 +8,19 @@ use tidegate_api::{RunState, RunStatus};
 
 /// How long the server may hold a request. Short, so that a server that hangs is noticed, and new notes appear soon.
 const LONG_POLL: Duration = Duration::from_secs(15);
-/// As `LONG_POLL`, after a failure. Very short, so that a server that works again is noticed even if it is killed soon.
+/// The long-poll timeout that replaces `LONG_POLL` after a failure. It is very short, so that a recovered server is
+/// noticed even if it is killed again soon.
 const SHORT_POLL: Duration = Duration::from_secs(1);
-/// How long requests are retried if no server answers, since a server may be restarting.
+/// How long requests are retried if no server responds, because a server may be restarting.
 pub(crate) const RETRY_TIMEOUT: Duration = Duration::from_secs(60);
-/// As `RETRY_TIMEOUT`, if no server was running since the command began. Then a restart is less likely.
+/// The timeout that replaces `RETRY_TIMEOUT` if no server has been running since the command started, which makes a
+/// restart less likely.
 const START_TIMEOUT: Duration = Duration::from_secs(15);
 pub(crate) const RETRY_PAUSE: Duration = Duration::from_millis(250);
 
 impl Client {
-    /// Waits until a run has ended, also if the server is restarted meanwhile. `on_note` gets each note that the run has
-    /// before its end, once.
+    /// Waits until a run has ended, even if the server is restarted meanwhile. `on_note` is called once for each note
+    /// that the run has before it ends.
     pub fn wait(&self, name: &str, mut on_note: impl FnMut(String)) -> Result<RunStatus, ClientError> {
         let _lending = self.lend_while_waiting(name);
         let mut unreachable_since: Option<Instant> = None;
@@ -49,7 +51,7 @@ impl Client {
         }
     }
 
-    /// The status of a run when it has left `state`, or after `longest`.
+    /// Waits until a run has left `state`, for at most `longest`, and returns its status.
     pub fn wait_for_change(
         &self,
         name: &str,
@@ -59,7 +61,7 @@ impl Client {
         self.long_poll(name, &[("until", "changed".to_owned()), ("state", state.to_string())], longest)
     }
 
-    /// The status of a run now.
+    /// Returns the current status of a run.
     pub fn run_status(&self, name: &str) -> Result<RunStatus, ClientError> {
         self.long_poll(name, &[], Duration::ZERO)
     }
@@ -74,7 +76,7 @@ impl Client {
         self.get_with_wait(&format!("/runs/{}/wait", segment(name)), &query, longest)
     }
 
-    /// How long to retry if no server answers.
+    /// Returns how long to keep retrying if no server responds.
     pub(crate) fn restart_timeout(&self) -> Duration {
         if self.had_contact() { RETRY_TIMEOUT } else { START_TIMEOUT }
     }
@@ -85,7 +87,8 @@ impl Client {
     }
 }
 
-/// The notes that have not been reported yet. A changed number, such as that of free bytes, does not make a note new.
+/// Returns the `notes` that have not been reported yet, and records them in `reported`. A changed number, such as that
+/// of free bytes, does not make a note new.
 fn take_unreported(notes: Vec<String>, reported: &mut Vec<String>) -> Vec<String> {
     let wording = |note: &String| note.replace(|c: char| c.is_ascii_digit(), "");
     let new: Vec<String> = notes.into_iter().filter(|note| !reported.contains(&wording(note))).collect();

@@ -1,5 +1,5 @@
-//! TCP connections that end when the server's machine is gone. The HTTP library sets no keep-alive, so a request that waits
-//! for a log or a run would never learn of a power cut, a reboot or a new route.
+//! TCP connections that fail when the server's machine is gone. The HTTP library sets no keep-alive, so a request that
+//! waits for a log or a run would otherwise never notice a power cut, a reboot or a route change.
 
 use crate::send::CONNECT_TIMEOUT;
 use rustix::net::sockopt;
@@ -10,13 +10,14 @@ use ureq::unversioned::transport::{
     Buffers, ConnectionDetails, Connector, LazyBuffers, NextTimeout, Transport,
 };
 
-/// The kernel probes a quiet connection this often.
+/// The interval at which the kernel probes an idle connection.
 const PROBE_INTERVAL: Duration = Duration::from_secs(3);
-/// A connection ends when neither data nor probes were acknowledged for this long.
+/// The time in milliseconds after which a connection fails if neither data nor probes were acknowledged.
 const DEAD_MS: u32 = 15_000;
-/// The same during an upload. The kernel also counts the time in which a busy server reads nothing.
+/// The timeout in milliseconds that replaces `DEAD_MS` during an upload. It is longer because the kernel also counts
+/// the time in which a busy server reads nothing.
 const UPLOAD_DEAD_MS: u32 = 120_000;
-/// A request of more bytes is an upload.
+/// The size in bytes above which a request counts as an upload.
 const UPLOAD_BYTES: usize = 64 << 10;
 
 #[derive(Debug)]
@@ -26,7 +27,7 @@ pub(crate) struct KeepaliveConnector;
 pub(crate) struct KeepaliveTransport {
     stream: TcpStream,
     buffers: LazyBuffers,
-    /// Bytes that were sent since the server has last sent any.
+    /// The number of bytes sent since data was last received from the server.
     unacknowledged: usize,
 }
 
@@ -68,7 +69,8 @@ fn keep_alive(stream: &TcpStream) -> io::Result<()> {
     stream.set_nodelay(true)
 }
 
-/// A socket's own time limit ends a call with `WouldBlock`.
+/// Converts an I/O error to a `ureq::Error`. `WouldBlock` becomes a timeout, because that is how a socket reports its
+/// own timeout.
 fn failure(error: io::Error, timeout: NextTimeout) -> ureq::Error {
     if error.kind() == ErrorKind::WouldBlock { ureq::Error::Timeout(timeout.reason) } else { error.into() }
 }
@@ -104,7 +106,8 @@ impl Transport for KeepaliveTransport {
         Ok(amount > 0)
     }
 
-    /// A connection can be used again only if nothing has arrived on it, not even its end.
+    /// Returns `true` if the connection can be reused, which requires that nothing has arrived on it, not even an end
+    /// of stream.
     fn is_open(&mut self) -> bool {
         let peeked = self.stream.set_nonblocking(true).and_then(|()| self.stream.peek(&mut [0]));
         peeked.is_err_and(|error| error.kind() == ErrorKind::WouldBlock)

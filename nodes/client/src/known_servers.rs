@@ -1,6 +1,8 @@
-//! What commands have learned about the cluster of a context: its other controllers, and which one has answered last.
+//! Caches what commands have learned about the cluster of a context: its other controllers, and which one responded
+//! last.
 //!
-//! This has a file beside that of the context, so that no command writes an old token over that of a new login.
+//! The cache is a separate file beside the context's, so that no command overwrites the token of a new login with an
+//! old one.
 
 use crate::error::ContextError;
 use serde::{Deserialize, Serialize};
@@ -13,7 +15,7 @@ const FILE_MAX_BYTES: u64 = 64 << 10;
 
 #[derive(Clone, Default, PartialEq, Eq, Serialize, Deserialize)]
 pub(crate) struct KnownServers {
-    /// URLs that the login has not named.
+    /// The URLs of controllers that were learned from responses rather than given at login.
     pub(crate) learned: Vec<String>,
     pub(crate) answered: String,
     /// The highest [`RESTORED_HEADER`](tidegate_api::RESTORED_HEADER) since the login.
@@ -22,12 +24,13 @@ pub(crate) struct KnownServers {
 }
 
 impl KnownServers {
-    /// The file that belongs to that of a context.
+    /// Returns the path of the cache file that belongs to the context file `context`.
     pub(crate) fn path(context: &Path) -> PathBuf {
         context.with_extension("servers")
     }
 
-    /// Nothing is known if the file is missing or damaged: the next answer replaces it.
+    /// Loads the cache from `path`. A missing or damaged file gives an empty cache, and is replaced after the next
+    /// response.
     pub(crate) fn load(path: &Path) -> KnownServers {
         let text = File::open(path).and_then(|file| io::read_to_string(file.take(FILE_MAX_BYTES)));
         text.ok().and_then(|text| serde_json::from_str(&text).ok()).unwrap_or_default()

@@ -1,4 +1,4 @@
-//! Lends the place of the run in which this process executes, while the process waits for a run below it.
+//! Lends the resources of the run in which this process executes, while the process waits for a descendant of that run.
 
 use crate::client::Client;
 use crate::error::ClientError;
@@ -12,25 +12,29 @@ use std::time::Duration;
 use tidegate_api::LoanAnswer;
 use tidegate_os::env_vars::{TIDEGATE_RUN, TIDEGATE_RUN_API, TIDEGATE_RUN_TOKEN};
 
-/// The pause between two offers grows from the first to the second. The server forgets a wait after three seconds.
+/// The initial interval between two offers, which grows to `MAX_PAUSE`. The server forgets a wait after three seconds.
 const MIN_PAUSE: Duration = Duration::from_millis(200);
 const MAX_PAUSE: Duration = Duration::from_secs(1);
 
-/// Lends until it is dropped.
+/// A guard that keeps lending the current run's resources until it is dropped.
 #[must_use]
 pub struct LendingGuard {
     _stop: Sender<()>,
 }
 
 impl Client {
-    /// The same client, whose waits do not count as those of the run in which this process executes.
+    /// Returns this client with lending disabled, so that its waits do not count as waits of the run in which this
+    /// process executes.
     pub fn without_lending(mut self) -> Client {
         self.lends = false;
         self
     }
 
-    /// Lets the run `awaited` start in the place of the run in which this process executes, if it is below that run. If it
-    /// could never start, it is cancelled with a notice, so that the wait ends. [`Client::wait`] calls this by itself.
+    /// Lets the run `awaited` start on the resources of the run in which this process executes, if it is a descendant
+    /// of that run. If `awaited` could never start, it is cancelled with a notice, so that the wait ends.
+    /// [`Client::wait`] calls this automatically.
+    ///
+    /// Returns `None` outside a run, or if lending is disabled.
     pub fn lend_while_waiting(&self, awaited: &str) -> Option<LendingGuard> {
         let [run, url, token] =
             [TIDEGATE_RUN, TIDEGATE_RUN_API, TIDEGATE_RUN_TOKEN].map(|name| env::var(name).ok());
@@ -81,7 +85,8 @@ impl PlaceLender {
         }
     }
 
-    /// The child of this run that is the awaited run, or is above it.
+    /// Returns the child of the current run that is the awaited run or one of its ancestors. Returns `None` if the
+    /// awaited run is not a descendant.
     fn find_child(&self) -> Result<Option<String>, ClientError> {
         let mut name = self.awaited.clone();
         loop {
@@ -93,7 +98,8 @@ impl PlaceLender {
         }
     }
 
-    /// Returns whether something has started.
+    /// Offers the current run's resources once, and cancels `child` if it is deadlocked. Returns `true` if anything has
+    /// started.
     fn offer(&self, child: &str) -> Result<bool, ClientError> {
         let path = format!("/runs/{}/lend", segment(&self.run));
         let response: LoanAnswer = self.client.post(&path, &[], &json!({}))?;

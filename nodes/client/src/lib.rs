@@ -1,7 +1,16 @@
-//! A client for the REST API of a Tidegate cluster. It uses any controller that answers, and has each change executed once.
+//! A client for the REST API of a Tidegate cluster. It uses any controller that responds, and ensures that each change
+//! is executed once.
 //!
-//! Start with [`Client`]. All calls block, except [`Client::open_exec`]. The crate prints nothing: notices and progress go to
-//! callbacks.
+//! Start with [`Client`], which has a typed method for each route. `Client::choose` finds the cluster from options or
+//! from a saved `Context`, and `Client::of` takes explicit `Servers`. A request goes to the current server. After a
+//! transient failure it is retried on the next one, and a change keeps its idempotency key across retries. Failures are
+//! returned as `ClientError`.
+//!
+//! To submit a job, `gather_files` replaces its local paths with content addresses, `Upload::send` uploads the content
+//! that the server does not have, and `Client::submit` queues the run. `RunLogReader` and `BlobDownload` stream logs
+//! and files, and resume on another controller if one fails.
+//!
+//! All calls block, except [`Client::open_exec`]. The crate prints nothing: notices and progress go to callbacks.
 
 #![deny(clippy::print_stdout, clippy::print_stderr)]
 

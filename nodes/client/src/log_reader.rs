@@ -9,7 +9,7 @@ use std::io;
 use std::sync::mpsc::RecvTimeoutError;
 use std::time::Instant;
 
-/// A log is given up after this many connections without data.
+/// The maximum number of consecutive connections without data, after which reading a log fails.
 const MAX_EMPTY_CONNECTIONS: u32 = 10;
 const MAX_ORDER_BYTES: u64 = 16 << 20;
 
@@ -39,23 +39,24 @@ pub enum LogAttempts {
     Only(u32),
 }
 
-/// Reads one output stream of a run, and passes it to a sink piece by piece, each with its offset. The offset is 0 again when
-/// a new attempt begins.
+/// A reader of one output stream of a run. It passes the stream to a sink in chunks, each with its offset. The offset
+/// restarts at 0 when a new attempt starts.
 pub struct RunLogReader<'a> {
     client: &'a Client,
     run: &'a str,
     element: Option<u32>,
     wanted: LogAttempts,
     stream: RunOutputStream,
-    /// The number of attempts at the last connection.
+    /// The run's number of attempts at the time of the last connection. `None` until it is first fetched.
     attempts: Option<usize>,
     offset: u64,
-    /// Connections since the last data.
+    /// The number of connections since data was last received.
     empty_connections: u32,
 }
 
 impl<'a> RunLogReader<'a> {
-    /// `element` is an index in an array, or the number of an instance; 0 if absent.
+    /// Creates a reader for one stream of `run`. `element` is an index in an array or the number of an instance, and
+    /// `None` means 0.
     pub fn new(
         client: &'a Client,
         (run, element): (&'a str, Option<u32>),
@@ -65,7 +66,8 @@ impl<'a> RunLogReader<'a> {
         RunLogReader { client, run, element, wanted, stream, attempts: None, offset: 0, empty_connections: 0 }
     }
 
-    /// Notes which attempt is the latest. Call this before `read_present`, if `follow` comes after that.
+    /// Records which attempt is currently the latest. Call this before `read_present` if `follow` will be called
+    /// afterwards.
     pub fn pin_attempt(&mut self) -> Result<(), ClientError> {
         if self.attempts.is_none() {
             self.attempts = Some(self.count_attempts()?);
@@ -73,7 +75,7 @@ impl<'a> RunLogReader<'a> {
         Ok(())
     }
 
-    /// Reads what is there now, or only its last `tail` lines.
+    /// Reads the output that exists now, or only its last `tail` lines.
     pub fn read_present<E: From<ClientError>>(
         &mut self,
         tail: Option<usize>,
@@ -97,8 +99,8 @@ impl<'a> RunLogReader<'a> {
         }
     }
 
-    /// The lengths of stdout and stderr at each moment at which stdout went on after stderr. Servers and agents of earlier
-    /// releases do not know them: then the request fails.
+    /// Returns the lengths of stdout and stderr at each point at which output switched from stderr to stdout. Fails
+    /// with servers and agents of earlier releases, which do not record them.
     pub fn order(&self) -> Result<Vec<[u64; 2]>, ClientError> {
         let attempt = if let LogAttempts::Only(attempt) = self.wanted { Some(attempt) } else { None };
         let query = present([
@@ -161,8 +163,8 @@ impl<'a> RunLogReader<'a> {
         Ok(self.client.run(self.run, self.element)?.attempts.len())
     }
 
-    /// Waits until a server answers. A new attempt is read from its start, unless all attempts are read: then the position
-    /// counts over all of them.
+    /// Waits until a server responds again. A new attempt is then read from its start, unless all attempts are being
+    /// read, in which case the offset spans all of them.
     fn reconnect(&mut self, failure: ClientError) -> Result<(), ClientError> {
         let since = Instant::now();
         self.empty_connections += 1;
@@ -190,8 +192,8 @@ impl<'a> RunLogReader<'a> {
     }
 }
 
-/// Whether the attempt being read is still the latest. `before` and `now` are numbers of attempts; 0 means that the
-/// first one has not started yet.
+/// Returns `true` if the attempt being read is still the latest. `before` and `now` are attempt counts, and 0 means
+/// that the first attempt has not started yet.
 fn is_same_attempt(before: usize, now: usize) -> bool {
     before.max(1) == now.max(1)
 }

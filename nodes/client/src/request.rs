@@ -11,18 +11,18 @@ use ureq::http::{Method, Request};
 /// Header by which the server recognises a repeated change.
 const IDEMPOTENCY_KEY: &str = "idempotency-key";
 
-/// A request without its server.
+/// An API request that is not bound to a particular server.
 pub(crate) struct ApiRequest<'a> {
     pub(crate) method: Method,
     pub(crate) path: &'a str,
     pub(crate) query: Vec<(&'a str, String)>,
     /// Idempotency key of a change; the same in every retry.
     pub(crate) key: Option<String>,
-    /// How long the server may hold the request on purpose before it answers.
+    /// How long the server may deliberately hold the request before it responds.
     pub(crate) server_wait: Duration,
-    /// Bytes of the answer to skip. A server that does not support ranges sends them anyway.
+    /// The number of bytes of the response body to skip. A server that does not support ranges sends them anyway.
     pub(crate) skip: u64,
-    /// When the server checks the blob that it sends.
+    /// The mode that selects when the server verifies the blob that it sends. `None` leaves the default.
     pub(crate) verify: Option<&'static str>,
     pub(crate) body: Option<RequestBody<'a>>,
 }
@@ -37,11 +37,12 @@ pub(crate) struct RequestBody<'a> {
 /// The part of a body that one try sends.
 pub(crate) struct OpenedBody<'a> {
     pub(crate) bytes: Box<dyn Read + 'a>,
-    /// Where `bytes` begin in the whole body, if the upload is resumable.
+    /// The offset of `bytes` in the whole body. `None` if the upload is not resumable.
     pub(crate) offset: Option<u64>,
 }
 
-/// Reads the body, and keeps its read error: that one must not be taken for a failure of the server.
+/// A reader of a request body that records its own read error, so that the error is not mistaken for a failure of the
+/// server.
 pub(crate) struct BodyUpload<'a> {
     bytes: Box<dyn Read + 'a>,
     /// The size of the whole body. Like `bytes_read`, it includes the bytes before `offset`.
@@ -53,7 +54,7 @@ pub(crate) struct BodyUpload<'a> {
     pub(crate) last: Instant,
 }
 
-/// A new random idempotency key.
+/// Returns a new random idempotency key.
 pub fn new_key() -> String {
     format!("{:032x}", rand::random::<u128>())
 }
@@ -77,7 +78,7 @@ impl<'a> ApiRequest<'a> {
         ApiRequest { body: Some(body), ..self }
     }
 
-    /// The request line and headers for this server.
+    /// Builds the request line and headers for `server`.
     pub(crate) fn head(&self, server: &str, token: Option<&str>) -> Builder {
         let mut url = format!("{server}/api/v1{}", self.path);
         for (at, (name, value)) in self.query.iter().enumerate() {
@@ -112,7 +113,7 @@ impl<'a> RequestBody<'a> {
         Ok(RequestBody { kind: "application/json", length, open: Box::new(open) })
     }
 
-    /// A body of `length` bytes; `open` returns them from the start.
+    /// Creates a body of `length` bytes. `open` returns them from the start.
     pub(crate) fn bytes(
         length: u64,
         open: impl Fn() -> Result<Box<dyn Read + 'a>, ClientError> + 'a,
@@ -120,7 +121,7 @@ impl<'a> RequestBody<'a> {
         RequestBody::resumable(length, move || Ok(OpenedBody { bytes: open()?, offset: None }))
     }
 
-    /// A body of `length` bytes; `open` returns those that the server lacks.
+    /// Creates a resumable body of `length` bytes. `open` returns the bytes that the server does not have yet.
     pub(crate) fn resumable(
         length: u64,
         open: impl Fn() -> Result<OpenedBody<'a>, ClientError> + 'a,
@@ -142,7 +143,7 @@ impl<'a> RequestBody<'a> {
 }
 
 impl BodyUpload<'_> {
-    /// Adds the headers that say which bytes follow.
+    /// Adds the `content-length` header to `head`, and the offset header if the upload is resumable.
     pub(crate) fn announce(&self, head: Builder) -> Builder {
         match self.offset {
             Some(offset) => {
@@ -152,7 +153,7 @@ impl BodyUpload<'_> {
         }
     }
 
-    /// The error if the body could not be read.
+    /// Takes the error that occurred while reading the body, if any.
     pub(crate) fn failure(&mut self) -> Option<ClientError> {
         Some(UploadError::Body(self.failed.take()?).into())
     }
@@ -174,7 +175,7 @@ impl Read for BodyUpload<'_> {
     }
 }
 
-/// The query parameters that have a value.
+/// Returns the query parameters in `pairs` that have a value.
 pub(crate) fn present<const N: usize>(pairs: [(&str, Option<String>); N]) -> Vec<(&str, String)> {
     pairs.into_iter().filter_map(|(key, value)| Some((key, value?))).collect()
 }

@@ -6,31 +6,33 @@ use std::time::{Duration, Instant};
 pub(crate) const RETRY_TIMEOUT: Duration = Duration::from_secs(30);
 /// How long a request is retried if all servers refuse connections: then none is running.
 pub(crate) const REFUSED_TIMEOUT: Duration = Duration::from_secs(3);
-/// After this time the user is told that the request is being retried.
+/// The time after which the user is notified that a request is being retried.
 const NOTIFY_AFTER: Duration = Duration::from_secs(2);
-/// How long one of several servers may take to begin its answer. Doubles with each round of servers.
+/// The initial timeout for the start of a response, when there are several servers. It doubles with each round over the
+/// servers.
 const RESPONSE_TIMEOUT: Duration = Duration::from_secs(5);
-/// An upload may stall this many times longer than an answer may take, since the disk of the server may be slow.
+/// The ratio of the timeout for a stalled upload to the response timeout. Uploads get longer because the server's disk
+/// may be slow.
 const UPLOAD_FACTOR: u32 = 3;
 /// The pause after the first round of servers; it doubles with each further round.
 const PAUSE: Duration = Duration::from_millis(50);
 const PAUSE_MAX: Duration = Duration::from_millis(800);
 
-/// The progress of one request over all servers.
+/// The retry state of one request across all servers.
 pub(crate) struct RetryState {
     servers: usize,
     retry_timeout: Duration,
-    /// As `retry_timeout`, while all servers refuse connections.
+    /// The timeout that replaces `retry_timeout` while all servers refuse connections.
     refused_timeout: Duration,
-    /// Start of the request, or its last progress.
+    /// The time at which the request started or last made progress.
     since: Instant,
-    /// The first failure since then.
+    /// The time of the first failure after `since`. `None` if there has been none.
     failing_since: Option<Instant>,
-    /// Refused connections since the last other failure.
+    /// The number of refused connections since the last failure of another kind.
     refusals: usize,
     failures: u32,
     failures_since_progress: usize,
-    /// The largest number of body bytes that a server has taken.
+    /// The largest number of body bytes that any server has accepted.
     pub(crate) sent_bytes: u64,
     notified: bool,
 }
@@ -38,14 +40,15 @@ pub(crate) struct RetryState {
 /// What to do after a failed request.
 #[derive(Debug, PartialEq, Eq)]
 pub(crate) enum RetryStep {
-    /// Send the request to the next server after this pause; `notify` the user that it takes long.
+    /// Send the request to the next server after `pause`. If `notify` is set, notify the user of the delay.
     TryNext { pause: Duration, notify: bool },
     /// The request was retried for long enough.
     GiveUp,
 }
 
 impl RetryState {
-    /// If the servers `were_running` during this command, they are probably restarting, and it is worth waiting for them.
+    /// Creates the retry state for a request to `servers` servers. If they `were_running` during this command, they are
+    /// probably restarting, so refused connections are retried for the full `retry_timeout`.
     pub(crate) fn new(servers: usize, retry_timeout: Duration, were_running: bool) -> RetryState {
         let refused_timeout = if were_running { retry_timeout } else { retry_timeout.min(REFUSED_TIMEOUT) };
         let servers = servers.max(1);
@@ -64,24 +67,26 @@ impl RetryState {
         }
     }
 
-    /// How many times all servers have failed.
+    /// Returns the number of complete rounds in which all servers have failed.
     fn rounds(&self) -> u32 {
         self.failures / u32::try_from(self.servers).unwrap_or(u32::MAX)
     }
 
-    /// How long the current server may take to begin its answer, on top of an intended wait. There is no limit if it
-    /// is the only server. The limit grows with each failed round, since the answer itself may take long.
+    /// Returns how long the current server may take to start its response, in addition to any intended wait. Returns
+    /// `None` if it is the only server. The timeout grows with each failed round, because the response may be slow to
+    /// compute.
     pub(crate) fn response_timeout(&self) -> Option<Duration> {
         (self.servers > 1).then(|| RESPONSE_TIMEOUT * 2_u32.saturating_pow(self.rounds().min(6)))
     }
 
-    /// How long the current server may go without taking more of the body.
+    /// Returns how long the current server may go without accepting more of the body, or `None` if it is the only
+    /// server.
     pub(crate) fn upload_timeout(&self) -> Option<Duration> {
         self.response_timeout().map(|timeout| timeout * UPLOAD_FACTOR)
     }
 
-    /// Records that a server has taken `bytes` of the body, the last of them at `last`. A long upload that gets
-    /// further than ever before counts as progress: the timeout and the round of servers start again.
+    /// Records that a server has accepted `bytes` of the body, the last of them at `last`. A long upload that gets
+    /// further than ever before counts as progress, which resets the timeout and the round over the servers.
     pub(crate) fn record_upload(&mut self, bytes: u64, last: Instant) {
         if bytes > self.sent_bytes {
             self.sent_bytes = bytes;
@@ -93,18 +98,18 @@ impl RetryState {
         }
     }
 
-    /// Whether each server has refused a connection when it was last asked.
+    /// Returns `true` if every server refused the most recent connection to it.
     pub(crate) fn all_refuse(&self) -> bool {
         self.refusals >= self.servers
     }
 
-    /// Decides what to do after a failure; `refused` tells that the server did not accept a connection.
+    /// Records a failure, and decides whether to retry. `refused` is `true` if the server refused the connection.
     pub(crate) fn on_failure(&mut self, refused: bool) -> RetryStep {
         let since = *self.failing_since.get_or_insert_with(Instant::now);
         self.on_failure_at(since.elapsed(), refused)
     }
 
-    /// As [`on_failure`](Self::on_failure), this long after the first failure.
+    /// Records a failure like [`on_failure`](Self::on_failure), where `elapsed` is the time since the first failure.
     fn on_failure_at(&mut self, elapsed: Duration, refused: bool) -> RetryStep {
         self.failures += 1;
         self.failures_since_progress += 1;

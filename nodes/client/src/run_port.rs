@@ -1,4 +1,4 @@
-//! Logs from inside a run, by the loopback port of its agent.
+//! Logs from inside a run, through the loopback port of its agent.
 
 use serde_json::Value;
 use std::time::{Duration, Instant};
@@ -10,7 +10,7 @@ use ureq::Agent;
 const RESTART_TIMEOUT: Duration = Duration::from_secs(120);
 const PAUSE: Duration = Duration::from_millis(200);
 
-/// Why a run could not log.
+/// An error in logging from inside a run.
 #[derive(Debug, Error)]
 pub enum RunPortError {
     #[error("{0}")]
@@ -19,7 +19,8 @@ pub enum RunPortError {
     Unreachable { url: String, source: ureq::Error },
 }
 
-/// Sends the body of MLflow's `runs/log-batch` for the job's own run. `waiting` is called once if the agent does not answer.
+/// Sends `batch`, a body for MLflow's `runs/log-batch`, to the agent at `url` for the job's own run. `waiting` is
+/// called once if the agent does not respond.
 pub fn log_from_run(
     url: &str,
     token: &str,

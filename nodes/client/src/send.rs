@@ -1,4 +1,4 @@
-//! Sends a request to the servers of a cluster until one of them answers.
+//! Sends a request to the servers of a cluster until one of them responds.
 
 use crate::error::{ClientError, ConnectAdvice, ConnectFailure};
 use crate::keepalive::KeepaliveConnector;
@@ -22,14 +22,15 @@ use ureq::{Agent, AsSendBody, Body, SendBody};
 pub(crate) const CONNECT_TIMEOUT: Duration = Duration::from_secs(5);
 pub(crate) const READY_TIMEOUT: Duration = Duration::from_secs(3);
 const PROBLEM_MAX_BYTES: u64 = 1 << 20;
-/// What a reverse proxy answers while the controller behind it is down.
+/// The statuses that a reverse proxy returns while the controller behind it is down.
 const PROXY_FAILURES: [StatusCode; 3] =
     [StatusCode::BAD_GATEWAY, StatusCode::SERVICE_UNAVAILABLE, StatusCode::GATEWAY_TIMEOUT];
 
-/// Reads an answer. It keeps the result to itself, so that retries are compiled once and not for each type of answer.
+/// A callback that reads a response. It stores its result instead of returning it, so that the retry loop is compiled
+/// once and not for each response type.
 type ResponseHandler<'a> = dyn FnMut(Response<Body>) -> Result<(), ureq::Error> + 'a;
 
-/// The HTTP library with our settings and TLS.
+/// Creates an HTTP agent with Tidegate's settings, keep-alive and TLS.
 pub(crate) fn agent(trust: WebTrust, learn: LearnAuthority) -> Agent {
     let config = Agent::config_builder()
         .http_status_as_error(false)
@@ -44,7 +45,7 @@ pub(crate) fn agent(trust: WebTrust, learn: LearnAuthority) -> Agent {
 #[derive(Clone)]
 pub(crate) struct RequestSender {
     pub(crate) agent: Agent,
-    /// The same as that of `agent`, for connections that it cannot make.
+    /// The trust settings of `agent`, kept for connections that `agent` cannot make.
     pub(crate) trust: WebTrust,
     pub(crate) servers: Arc<Servers>,
     pub(crate) token: Option<String>,
@@ -55,31 +56,32 @@ pub(crate) struct RequestSender {
     pub(crate) notify: Arc<dyn Fn(String) + Send + Sync>,
 }
 
-/// Why a server did not give a usable answer.
+/// The reason why one server did not give a usable response.
 enum ServerFailure {
-    /// Nothing listens at the server's address. Another server may answer.
+    /// Nothing listens at the server's address. Another server may respond.
     ConnectionRefused(ClientError),
-    /// The server has closed the connection before it answered, as it does at the moment when its start is complete.
+    /// The server closed the connection before it responded, as it does at the moment when its startup completes.
     Closed(ClientError),
-    /// No connection for another reason, or a broken answer. Another server may answer.
+    /// Connecting failed for another reason, or the response was broken. Another server may respond.
     Unreachable(ClientError),
-    /// No answer at the moment, for example during an election. Retry on any server.
+    /// The server cannot handle the request at the moment, for example during an election. Retry on any server.
     Busy(Box<Problem>),
-    /// The server takes no new runs. Another one may if only this one is stopping; a full disk needs the user.
+    /// The server accepts no new runs. Another server may, if only this one is stopping, but a full disk needs the
+    /// user's action.
     Refusing(ClientError),
     /// The disk of the leader is full. Another controller with free disk space may soon lead.
     Full(ClientError),
-    /// An answer that no retry would change.
+    /// A response that no retry would change.
     Final(ClientError),
 }
 
 impl RequestSender {
-    /// Whether there is another server to try if one fails.
+    /// Returns `true` if there is another server to try when one fails.
     pub(crate) fn has_several(&self) -> bool {
         self.servers.all().len() > 1
     }
 
-    /// Sends a request to one server after another until one answers, and reads the answer with `take`.
+    /// Sends `request` to one server after another until one responds, and reads the response with `take`.
     pub(crate) fn send<T>(
         &self,
         request: &ApiRequest<'_>,
@@ -227,7 +229,7 @@ impl RequestSender {
         self.agent.run(request.timeout_recv_response(timeout).timeout_per_write(write_timeout).build())
     }
 
-    /// Classifies an answer with an error status.
+    /// Classifies a response that has an error status.
     fn refusal(&self, server: &str, response: Response<Body>) -> ServerFailure {
         let status = response.status();
         let is_temporary = [StatusCode::SERVICE_UNAVAILABLE, StatusCode::TOO_MANY_REQUESTS].contains(&status);
@@ -267,7 +269,7 @@ impl RequestSender {
         problem.into()
     }
 
-    /// What to do if no server runs.
+    /// Returns the advice to give the user if no server is running.
     fn advice(&self) -> ConnectAdvice {
         match &self.data {
             Some(data) => ConnectAdvice::Restart(data.clone()),
@@ -304,7 +306,7 @@ impl RequestSender {
         if try_others { ServerFailure::Refusing(failure) } else { ServerFailure::Final(failure) }
     }
 
-    /// Why none of the servers has answered so far.
+    /// Returns the reason why none of the servers has responded so far.
     fn explain_no_response(
         &self,
         retry: &RetryState,

@@ -1,4 +1,4 @@
-//! The time on a server, from the header `Date` of its answers.
+//! Reads a server's clock from the `Date` header of a response.
 
 use crate::client::Client;
 use crate::send::READY_TIMEOUT;
@@ -7,7 +7,7 @@ use time::OffsetDateTime;
 use time::format_description::well_known::Rfc2822;
 
 impl Client {
-    /// The clock of the server that is in use; `None` if it does not answer.
+    /// Returns the time on the current server, or `None` if the server does not respond.
     pub fn server_time(&self) -> Option<SystemTime> {
         let url = format!("{}/healthz", self.sender.servers.current().1);
         let response = self.sender.agent.get(url).config().timeout_global(Some(READY_TIMEOUT)).build().call();

@@ -6,30 +6,31 @@ use std::path::PathBuf;
 use std::sync::atomic::{AtomicBool, AtomicUsize, Ordering};
 use std::sync::{Mutex, OnceLock, PoisonError};
 
-/// Limits how many URLs are learned from a server. No cluster has more controllers.
+/// The maximum number of URLs that are learned from a server. No cluster has more controllers.
 const MAX_LEARNED: usize = 32;
 
 /// The URLs of the controllers of one cluster.
 pub struct Servers {
     all: Vec<String>,
     at: AtomicUsize,
-    /// Whether any of them did not refuse a connection.
+    /// Whether any server has been contacted without refusing the connection.
     contacted: AtomicBool,
-    /// Takes the place of `all` once a server has named the others. It begins with `all`, so indexes stay valid.
+    /// The list that replaces `all` once a server has reported the other controllers. It starts with `all`, so indexes
+    /// stay valid.
     extended: OnceLock<Vec<String>>,
     memory: Option<ServerMemory>,
 }
 
-/// Keeps what this command learns for the next one.
+/// The cache that saves what this command learns about the servers for the next command.
 struct ServerMemory {
     path: PathBuf,
     known: Mutex<KnownServers>,
-    /// How many of the servers the user has named, if others may be learned.
+    /// The number of servers that the user has named. `None` if no others may be learned.
     named: Option<usize>,
 }
 
 impl Servers {
-    /// Fails if the list is empty.
+    /// Creates a server list from the URLs in `all`. Fails if `all` is empty.
     pub fn new(all: Vec<String>) -> Result<Servers, ClientError> {
         if all.is_empty() {
             return Err(ClientError::NoServer);
@@ -43,8 +44,8 @@ impl Servers {
         })
     }
 
-    /// Begins with the server that has answered last, as the file says. If it `learns`, it also uses the cluster's other
-    /// controllers.
+    /// Attaches the cache file at `path`, and selects the server that it records as the last to respond. If `learns` is
+    /// set, the cluster's other controllers are used too.
     pub(crate) fn with_memory(mut self, path: PathBuf, learns: bool) -> Servers {
         let known = KnownServers::load(&path);
         let named = learns.then_some(self.all.len());
@@ -55,19 +56,20 @@ impl Servers {
         Servers { memory: Some(ServerMemory { path, known: Mutex::new(known), named }), ..self }
     }
 
-    /// Whether the next request should ask for the URLs of the other controllers.
+    /// Returns `true` if the next request should also request the URLs of the other controllers.
     pub(crate) fn wants_others(&self) -> bool {
         self.memory.as_ref().is_some_and(|memory| memory.named.is_some()) && self.extended.get().is_none()
     }
 
-    /// The latest restore from a backup that this login has seen; a server from before it is stale. `None` with `--server`.
+    /// Returns the latest restore from a backup that this login has seen. A server from before that restore is stale.
+    /// Returns `None` if no restore was seen, or with `--server`.
     pub(crate) fn restored(&self) -> Option<u64> {
         let memory = self.memory.as_ref().filter(|memory| memory.named.is_some())?;
         Some(memory.known.lock().unwrap_or_else(PoisonError::into_inner).restored)
             .filter(|restore| *restore > 0)
     }
 
-    /// Records that `server` has answered, with its restore and the other controllers if it has named them.
+    /// Records that `server` has responded, with its latest restore and the `others` controllers if it reported them.
     pub(crate) fn record_response(
         &self,
         server: &str,
@@ -116,7 +118,7 @@ impl Servers {
         self.all.iter().any(|server| server.starts_with("https://"))
     }
 
-    /// The server to ask now, with its index.
+    /// Returns the index and the URL of the server that the next request goes to.
     pub(crate) fn current(&self) -> (usize, &str) {
         let at = self.at.load(Ordering::Relaxed) % self.all().len();
         (at, &self.all()[at])
@@ -129,28 +131,29 @@ impl Servers {
         let _ = self.at.compare_exchange(at, next, Ordering::Relaxed, Ordering::Relaxed);
     }
 
-    /// Records that one of them did not refuse a connection.
+    /// Records that a server was contacted without refusing the connection.
     pub(crate) fn record_contact(&self) {
         self.contacted.store(true, Ordering::Relaxed);
     }
 
-    /// Whether one of them was running during this command. If it is not any more, it is probably restarting.
+    /// Returns `true` if any server was running during this command. If none is running now, they are probably
+    /// restarting.
     pub(crate) fn were_running(&self) -> bool {
         self.contacted.load(Ordering::Relaxed)
     }
 
-    /// All URLs as text.
+    /// Returns all URLs as a comma-separated string.
     pub(crate) fn list(&self) -> String {
         self.all().join(", ")
     }
 }
 
-/// `first`, and then those of `more` that are new.
+/// Returns the URLs in `first`, followed by those in `more` that are not in `first`.
 pub(crate) fn joined(first: &[String], more: &[String]) -> Vec<String> {
     first.iter().chain(more.iter().filter(|url| !first.contains(url))).cloned().collect()
 }
 
-/// Adds `http://` if needed and refuses everything after the port.
+/// Normalises a server URL by adding `http://` if it has no scheme. Fails if anything follows the port.
 fn normalize_url(server: &str) -> Result<String, ClientError> {
     let server = server.trim().trim_end_matches('/');
     let with_scheme = if server.contains("://") { server.to_owned() } else { format!("http://{server}") };

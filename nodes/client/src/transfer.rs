@@ -2,7 +2,7 @@
 
 use std::io::{self, Read};
 
-/// Calls `count` with the length of each piece that is read.
+/// A reader that calls `count` with the length of each chunk that it reads.
 pub(crate) struct CountingReader<R, F> {
     pub(crate) bytes: R,
     pub(crate) count: F,

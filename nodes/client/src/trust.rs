@@ -1,4 +1,4 @@
-//! Which HTTPS servers a client accepts. By default, they are those whose certificate this machine trusts.
+//! Decides which HTTPS servers a client accepts. By default, it accepts those whose certificate this machine trusts.
 
 use crate::client::Client;
 use crate::error::ClientError;
@@ -13,19 +13,20 @@ use ureq::http::uri::InvalidUri;
 
 /// The CA of the cluster whose servers are accepted, at any address.
 pub enum ServerTrust {
-    /// Its certificate in PEM.
+    /// The CA's certificate in PEM format.
     Ca(String),
-    /// SHA-256 of its certificate.
+    /// The SHA-256 digest of the CA's certificate.
     Fingerprint([u8; 32]),
 }
 
 impl Client {
-    /// The same client, which accepts only the HTTPS servers of this cluster.
+    /// Returns this client, restricted to the HTTPS servers of the cluster whose CA `trust` identifies.
     pub fn trusting(self, trust: ServerTrust) -> Result<Client, ClientError> {
         self.with_trust_and_learning(trust, Arc::new(|_| {}))
     }
 
-    /// As [`Client::trusting`]. While the cluster's CA is renewed, `learn` gets the new one.
+    /// Restricts the client like [`Client::trusting`]. While the cluster's CA is being renewed, `learn` is called with
+    /// the new one.
     pub(crate) fn with_trust_and_learning(
         mut self,
         trust: ServerTrust,
@@ -41,8 +42,8 @@ impl Client {
     }
 }
 
-/// The fingerprint of the CA that an `https` server presents. `None` if this machine trusts the server's certificate
-/// already. No token is sent.
+/// Returns the fingerprint of the CA that the `https` server presents, or `None` if this machine already trusts the
+/// server's certificate. No token is sent.
 pub fn untrusted_ca(server: &str) -> Result<Option<[u8; 32]>, ClientError> {
     let uri: Uri = server.parse().map_err(|error: InvalidUri| ClientError::unreachable(server, error))?;
     let host = uri.host().unwrap_or_default();

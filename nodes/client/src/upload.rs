@@ -24,33 +24,33 @@ use tidegate_store::{
     ScannedFolder, TreeEntry, TreeKind, hash_reader, scan_folder_by,
 };
 
-/// Size limit for one input folder, in case a path such as `/` was given by mistake.
+/// The maximum size of one input folder in bytes, in case a path such as `/` was given by mistake.
 const INPUT_MAX_BYTES: u64 = 1 << 40;
 
 const DIGESTS_PER_REQUEST: usize = 4096;
 
-/// What happens during an upload.
+/// An event that is reported while a job's files are gathered and uploaded.
 pub enum UploadEvent<'a> {
-    /// The folder from which an image would be built is missing. The job goes on without it.
+    /// The folder from which an image would be built is missing. The submission continues without it.
     NoBuildFolder(SpecError),
-    /// The conda file is missing. The job goes on without it.
+    /// The conda file is missing. The submission continues without it.
     NoCondaFile(SpecError),
     /// These files of a folder are left out.
     Ignored(&'a [IgnoredPath]),
-    /// Something about a folder's ignore rules that the user should know.
+    /// A warning for the user about a folder's ignore rules.
     Warning(&'a str),
     /// The job's code is a folder with this many files and bytes.
     Code { files: usize, bytes: u64 },
-    /// The server lacks this many bytes.
+    /// The upload starts, with this many bytes that the server does not have yet.
     Begun(u64),
-    /// This many of them have been sent. A retry lowers the number.
+    /// This many bytes have been sent so far. A retry can lower the number.
     Sent(u64),
 }
 
-/// What decides about the files of a job's code, besides the ignore file of its directory.
+/// Options that select the files of a job's code, in addition to the ignore file of its directory.
 #[derive(Debug, Clone, Copy, Default)]
 pub struct CodeOptions<'a> {
-    /// All that git ignores is left out, as for a typed command.
+    /// Whether everything that git ignores is left out, as for a typed command.
     pub as_git: bool,
     pub included: &'a [IncludedPath],
 }
@@ -58,9 +58,11 @@ pub struct CodeOptions<'a> {
 type UploadReporter<'a> = &'a dyn Fn(UploadEvent<'_>);
 
 impl Client {
-    /// Makes a job complete: uploads its local content, replaces the paths by addresses, and puts the content of its conda file into
-    /// it. Also returns the job as older releases would have sent it, if that differs: they did not keep the names of input files,
-    /// and did not read the files of environments.
+    /// Prepares `job` for submission: uploads its local content, replaces the paths with addresses, and inlines its
+    /// conda file.
+    ///
+    /// Returns the job as older releases would have sent it, if that differs. They did not keep the names of input
+    /// files, and did not read the files of environments.
     pub fn upload(
         &self,
         job: &mut CommandJob,
@@ -73,7 +75,8 @@ impl Client {
     }
 }
 
-/// The first half of [`Client::upload`], which needs no server. The job is complete once the content is [sent](Upload::send).
+/// Performs the first half of [`Client::upload`], which needs no server. The job can be submitted once the content is
+/// [sent](Upload::send).
 pub fn gather_files(
     job: &mut CommandJob,
     folder: &Path,
@@ -82,7 +85,7 @@ pub fn gather_files(
     gather_files_as(job, folder, CodeOptions::default(), report)
 }
 
-/// The same, with options for the code.
+/// Gathers a job's files like `gather_files`, with `options` for the code.
 pub fn gather_files_as(
     job: &mut CommandJob,
     folder: &Path,
@@ -130,7 +133,7 @@ pub fn gather_files_as(
     Ok((upload, earlier))
 }
 
-/// Puts the content of the environment's files into a job that is not submitted.
+/// Inlines the content of the environment's files into `job`, for a preview that does not submit it.
 pub fn preview_files(
     job: &mut CommandJob,
     folder: &Path,
@@ -166,7 +169,7 @@ fn find_data_mut<'a>(job: &'a mut CommandJob, role: &LocalPathRole) -> Option<&'
     }
 }
 
-/// Whether the input is a data file. Models that are single files are handled as models.
+/// Returns `true` if an input of `kind` is a data file. Models that are single files are handled as models.
 fn is_data_file(kind: Option<DataKind>) -> bool {
     matches!(kind, None | Some(DataKind::UriFile))
 }
@@ -179,12 +182,12 @@ fn refuse_backup(folder: &Path) -> Result<(), UploadError> {
     Ok(())
 }
 
-/// The name of a file if it is UTF-8.
+/// Returns the file name of `path`, or `None` if it has none or the name is not UTF-8.
 fn name(path: &Path) -> Option<&str> {
     path.file_name()?.to_str()
 }
 
-/// The content of a job, by digest.
+/// The local content that a job refers to, keyed by digest and ready to be uploaded.
 #[derive(Default)]
 pub struct Upload {
     contents: BTreeMap<Digest, (u64, UploadSource)>,
@@ -193,7 +196,7 @@ pub struct Upload {
 /// The address by which a job refers to uploaded content.
 struct Address {
     address: String,
-    /// For a file that is uploaded with its name: the address without the name.
+    /// The address without the file name, for a file that is uploaded with its name. `None` otherwise.
     content_only: Option<String>,
 }
 
@@ -276,7 +279,7 @@ impl Upload {
         Ok(())
     }
 
-    /// Adds a folder that contains only this file. Returns its address and the digest of the file.
+    /// Adds a folder that contains only the file at `path`. Returns the folder's address and the file's digest.
     fn add_file_as_folder(&mut self, path: &Path, executable: bool) -> Result<(String, Digest), UploadError> {
         let name = name(path).ok_or_else(|| UploadError::Name(path.to_owned()))?;
         let (digest, size) = self.add_file(path)?;
@@ -284,7 +287,8 @@ impl Upload {
         Ok((self.add_tree(&FolderTree::new(vec![entry])?), digest))
     }
 
-    /// Adds the modification times of the tree at `address`, which was made from `path`. Returns their own address.
+    /// Adds a blob with the modification times of the tree at `address`, which was read from `path`. Returns the blob's
+    /// address, or `None` if `address` is not a tree of this upload.
     fn add_times(
         &mut self,
         address: &str,
@@ -322,7 +326,7 @@ impl Upload {
         Ok((digest, length))
     }
 
-    /// Uploads what the server lacks.
+    /// Uploads the content that the server does not have yet.
     pub fn send(&self, client: &Client, report: UploadReporter<'_>) -> Result<(), ClientError> {
         let digests: Vec<&Digest> = self.contents.keys().collect();
         let mut missing = Vec::new();

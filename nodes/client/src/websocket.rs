@@ -1,4 +1,5 @@
-//! The client's side of a WebSocket. The HTTP library has none: it uses one direction of a connection after the other.
+//! The client side of a WebSocket. The HTTP library has no WebSocket support, because it uses only one direction of a
+//! connection at a time.
 
 use crate::client::Client;
 use crate::error::ClientError;
@@ -18,7 +19,7 @@ use tokio::net::TcpStream;
 use tokio::time::timeout;
 use ureq::http::{Method, Uri};
 
-/// A controller without a leader waits for one before it answers.
+/// The timeout for the response to the upgrade request. A controller without a leader waits for one before it responds.
 const RESPONSE_TIMEOUT: Duration = Duration::from_secs(15);
 const HEAD_MAX_BYTES: usize = 64 << 10;
 const MESSAGE_MAX_BYTES: usize = 1 << 20;
@@ -40,13 +41,13 @@ pub struct SocketWriter {
 pub enum ServerMessage {
     Text(Bytes),
     Binary(Bytes),
-    /// A sign of life.
+    /// A frame without data, such as a ping, which shows that the server is alive.
     Alive,
 }
 
 impl Client {
-    /// Opens the WebSocket for a command inside a run, with the server that has answered last. Call this after another request,
-    /// which finds such a server.
+    /// Opens the WebSocket for a command inside a run, on the server that responded most recently. Call this after
+    /// another request, which finds a working server.
     pub async fn open_exec(
         &self,
         run: &str,
@@ -124,7 +125,7 @@ async fn connect(
 struct UpgradeResponse {
     status: u16,
     head: String,
-    /// The body, or the first bytes of the WebSocket.
+    /// The bytes received after the head: the body, or the first bytes of the WebSocket stream.
     rest: Vec<u8>,
 }
 
@@ -161,7 +162,7 @@ async fn read_response(stream: &mut Box<dyn Duplex>) -> io::Result<UpgradeRespon
 }
 
 impl ClientSocketReader {
-    /// The next message of the server; `None` if it has closed the socket.
+    /// Receives the next message from the server. Returns `None` if the server has closed the socket.
     pub async fn next(&mut self) -> io::Result<Option<ServerMessage>> {
         loop {
             match self.codec.decode(&mut self.bytes).map_err(io::Error::other)? {

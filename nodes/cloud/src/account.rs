@@ -1,4 +1,4 @@
-//! An account of the controller's file with its cloud.
+//! Combines a provider account from the controller's configuration file with the client for its cloud.
 
 use crate::azure::Azure;
 use crate::cloud::{CloudResult, RentingCloud, TaggedVm, VmOrder};
@@ -20,7 +20,7 @@ use tidegate_scheduler::rental::ListedVm;
 use tidegate_scheduler::resources::VmSize;
 use tidegate_scheduler::sorting::CompactSort;
 
-/// The accounts of the controller's file, by name.
+/// The accounts in the controller's configuration file, keyed by name.
 pub type CloudAccounts = BTreeMap<String, Arc<CloudAccount>>;
 
 const HOURS_A_MONTH: f64 = 730.0;
@@ -29,17 +29,17 @@ const HOURS_A_MONTH: f64 = 730.0;
 pub struct CloudAccount {
     pub settings: AccountSettings,
     pub(crate) cloud: Box<dyn RentingCloud>,
-    /// The program that its VMs download.
+    /// The path of the program that the account's VMs download.
     pub(crate) program: PathBuf,
     offers: Expiring<FetchedOffers>,
-    /// The default images, for pools that name none.
+    /// A cache of the default image for each driver, for pools that name no image.
     images: Mutex<BTreeMap<ImageDriver, String>>,
 }
 
 #[derive(Clone)]
 struct FetchedOffers {
     all: Vec<SizeOffer>,
-    /// The sizes of the configuration at that time.
+    /// The sizes that the configuration had when the offers were fetched.
     configured: Vec<SizeOffer>,
 }
 
@@ -60,18 +60,19 @@ impl CloudAccount {
         }
     }
 
-    /// The VMs with exactly this owner's tag. They are filtered here too, since a cloud's filter may match more.
+    /// Lists the VMs whose owner tag is exactly `owner`. They are filtered here too, because a cloud's filter may match
+    /// more.
     pub fn list(&self, owner: &str, with_leftovers: bool) -> CloudResult<Vec<ListedVm>> {
         let all = self.cloud.list(Some(owner), with_leftovers)?;
         Ok(all.into_iter().filter(|tagged| tagged.owner == owner).map(|tagged| tagged.vm).collect())
     }
 
-    /// What any cluster has in this account.
+    /// Lists the VMs and leftovers that any cluster has in this account.
     pub fn list_all(&self) -> CloudResult<Vec<TaggedVm>> {
         self.cloud.list(None, true)
     }
 
-    /// The request for a VM of a pool, with the default image and in any zone.
+    /// Builds the request for a VM of `pool`, with the default image and without a zone.
     pub fn order(&self, owner: &str, pool: &PoolSettings, boot: &BootOrder<'_>) -> VmOrder {
         VmOrder {
             owner: owner.to_owned(),
@@ -90,7 +91,7 @@ impl CloudAccount {
         }
     }
 
-    /// The zones of a pool, in order of preference. One empty name if the cloud chooses.
+    /// Returns the zones of `pool` in order of preference, or a single empty name if the cloud chooses the zone.
     pub fn zones(&self, pool: &RentedSettings) -> Vec<String> {
         // An availability set cannot be placed in a zone.
         if self.settings.kind == CloudKind::Azure && pool.has_fast_network() {
@@ -116,7 +117,7 @@ impl CloudAccount {
         Ok(known.entry(driver).or_insert(image).clone())
     }
 
-    /// Returns whether the cloud says that the VM is gone.
+    /// Deletes a VM, and returns `true` if the cloud reports that it is gone.
     pub fn delete(&self, vm: &str) -> CloudResult<bool> {
         self.cloud.delete(vm)
     }
@@ -125,13 +126,13 @@ impl CloudAccount {
         self.cloud.boot_log(vm).map(|console| crate::boot_log::plain(&console))
     }
 
-    /// The account's limits on vCPU.
+    /// Fetches the account's vCPU limits.
     pub fn limits(&self) -> CloudResult<Vec<CloudLimit>> {
         self.cloud.limits()
     }
 
-    /// The sizes by name, with their prices: those that the cloud lists, and those of the configuration. The cloud is asked
-    /// only the first time, and when the configuration has changed.
+    /// Returns the sizes that the cloud lists and those of the configuration, by name and with their prices. The result
+    /// is cached, so the cloud is queried only the first time and when the configuration has changed.
     pub fn list_offers(&self, catalogue: &Catalogue) -> CloudResult<Vec<SizeOffer>> {
         let mut known = self.offers.get(|| self.fetch_offers(catalogue))?;
         if known.configured != self.configured(catalogue) {
@@ -149,7 +150,8 @@ impl CloudAccount {
         Ok(all)
     }
 
-    /// Asks the cloud for sizes and prices again. Until it has answered, and if it does not, the known ones stay.
+    /// Fetches the sizes and prices from the cloud again. The cached ones stay in use until the cloud responds, and
+    /// also if the request fails.
     pub fn refresh_offers(&self, catalogue: &Catalogue) -> CloudResult<()> {
         self.fetch_offers(catalogue).map(|sizes| self.offers.set(Some(sizes)))
     }
@@ -179,8 +181,8 @@ impl CloudAccount {
         Ok(FetchedOffers { all: sizes, configured })
     }
 
-    /// What the disk and the address of a pool's VM cost an hour. The defaults are list prices in the eastern US, for gp3
-    /// and Standard SSD.
+    /// Returns the hourly cost of the disk and the public address of one VM of `pool`, in millionths of a dollar. The
+    /// defaults are the list prices in the eastern US for gp3 and Standard SSD.
     pub fn extras(&self, pool: &RentedSettings) -> u64 {
         let (disk, address) = if matches!(self.settings.kind, CloudKind::Command | CloudKind::Kubernetes) {
             (0.0, 0.0)

@@ -1,4 +1,4 @@
-//! VMs on Azure. Operations and fields have the names of the models of `azure-mgmt-compute`.
+//! Rents VMs on Azure. Operations and fields are named as in the models of `azure-mgmt-compute`.
 
 mod api;
 mod availability_sets;
@@ -22,14 +22,15 @@ use tidegate_scheduler::resources::{Tier, VmSize};
 
 const VMS: &str = "Microsoft.Compute/virtualMachines";
 
-/// What a VM can leave behind: the type, its version of the API, and the field that names what uses it.
+/// The resources that a VM can leave behind. Each has its type, its API version, and the JSON pointer to the field that
+/// names its user.
 const LEFTOVERS: [(&str, &str, &str); 3] = [
     ("Microsoft.Compute/disks", DISKS, "/managedBy"),
     ("Microsoft.Network/networkInterfaces", NETWORK, "/properties/virtualMachine"),
     ("Microsoft.Network/publicIPAddresses", NETWORK, "/properties/ipConfiguration"),
 ];
 
-/// What the account's role must allow. `docs/operate/azure.md` has a role with all of it.
+/// The actions that the account's role must allow. `docs/operate/azure.md` has a role with all of them.
 const ACTIONS: [&str; 8] = [
     "Microsoft.Compute/virtualMachines/write",
     "Microsoft.Compute/virtualMachines/delete",
@@ -46,7 +47,8 @@ pub(crate) struct Azure {
     sets: AvailabilitySets,
 }
 
-/// The state of a `VirtualMachine`, by its `instanceView.statuses`. These come from a later call, so a VM may lack them.
+/// Returns the state of a `VirtualMachine` from its `instanceView.statuses`, or `None` if the state cannot be
+/// determined yet. The statuses come from a later call, so they may be missing for a VM.
 fn state(vm: &Value, statuses: Option<&Value>) -> Option<VmState> {
     let has_failed = matches!(text(&vm["properties"]["provisioningState"]), "Failed" | "Deleting");
     let Some(statuses) = statuses.and_then(Value::as_array) else {
@@ -64,7 +66,7 @@ fn state(vm: &Value, statuses: Option<&Value>) -> Option<VmState> {
     })
 }
 
-/// An `ImageReference`, from a resource id or a URN.
+/// Builds an `ImageReference` from a resource id or a URN.
 fn image_reference(image: &str) -> Value {
     match image.split(':').collect::<Vec<_>>()[..] {
         [publisher, offer, sku, version] => {
@@ -77,7 +79,7 @@ fn image_reference(image: &str) -> Value {
     }
 }
 
-/// Whether a pattern of a role, in which `*` is any text, matches an action.
+/// Returns `true` if a role's `pattern`, in which `*` matches any text, matches `action`.
 fn allows(pattern: &str, action: &str) -> bool {
     match pattern.split_once('*') {
         None => pattern == action,
@@ -102,7 +104,8 @@ impl Azure {
         }
     }
 
-    /// A `VirtualMachine`. Azure makes its network card and address in the same call, and gives its disk the VM's tags.
+    /// Builds the `VirtualMachine` for `order`. Azure creates the VM's network card and address in the same call, and
+    /// copies its tags to its disk.
     fn build_body(&self, order: &VmOrder) -> CloudResult<Value> {
         let settings = &self.api.settings;
         let name = order.name();

@@ -1,23 +1,27 @@
-//! Finds the lines of a console that say why a VM has not joined.
+//! Finds the lines of a VM's console output that explain why the VM has not joined.
 //!
-//! The user data shares the console with the kernel and systemd, which fill its end when the VM powers off.
+//! The user data script shares the console with the kernel and systemd, which fill the end of the output when the VM
+//! powers off.
 
-/// The user data begins its own lines with this, and so does a provider that adds what the cloud knows.
+/// The prefix of the lines that the user data script prints itself, and of those in which a provider adds information
+/// from the cloud.
 pub(crate) const PREFIX: &str = "tidegate: ";
 const STEP_BEGINS: &str = "tidegate: starting ";
 const STEP_FAILED: &str = " failed with exit code ";
 const MAX_LINES: usize = 12;
-/// With these limits an excerpt fits into the reason of a failure.
+/// The maximum number of characters in an excerpt. With this and the other limits, an excerpt fits into the reason of a
+/// failure.
 const MAX_CHARS: usize = 800;
 const MAX_LINE_CHARS: usize = 300;
 
-/// A console without colours and carriage returns.
+/// Returns `console` without colour codes and carriage returns.
 pub(crate) fn plain(console: &str) -> String {
     let lines = console.lines().flat_map(|line| line.trim_matches('\r').split('\r'));
     lines.map(|line| without_escapes(line) + "\n").collect()
 }
 
-/// The last lines that the last step of the user data has printed; those of the whole console if no step has begun.
+/// Returns the last lines that the last step of the user data script printed, or the last lines of the whole console if
+/// no step has started.
 pub fn boot_log_excerpt(console: &str) -> String {
     let lines: Vec<&str> = console.lines().collect();
     let step = lines.iter().rposition(|line| line.contains(STEP_BEGINS));
@@ -58,7 +62,8 @@ fn truncate_line(line: &str) -> String {
     }
 }
 
-/// The text of a line such as `[   12.345678] cloud-init[567]: text`.
+/// Returns the message of a line such as `[   12.345678] cloud-init[567]: text`, or `None` if the line is not from
+/// cloud-init.
 fn of_cloud_init(line: &str) -> Option<&str> {
     Some(line.split_once("cloud-init[")?.1.split_once("]:")?.1)
 }

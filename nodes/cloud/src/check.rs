@@ -1,4 +1,4 @@
-//! Tries an account before its first run, and says what to mend.
+//! Checks an account before its first run, and reports what to fix.
 
 use crate::account::CloudAccount;
 use crate::cloud::{CloudDryRun, CloudResult, VmOrder, refused};
@@ -41,7 +41,8 @@ impl CheckFinding {
 }
 
 impl CloudAccount {
-    /// The URLs at which VMs reach the controllers. `listed` are those that the cluster lists.
+    /// Returns the URLs at which VMs can reach the controllers: the account's `servers` if it has any, and otherwise
+    /// the cluster's, given as `listed`. Fails if VMs could reach none.
     pub fn resolve_servers(&self, listed: Vec<String>) -> CloudResult<Vec<String>> {
         let settings = &self.settings;
         let is_here = settings.kind == CloudKind::Command
@@ -159,7 +160,7 @@ impl CloudAccount {
         found
     }
 
-    /// Tries the request of each pool. Without a pool, a small VM stands for them.
+    /// Checks the VM request of each pool. If there are no pools, a request for a small VM is checked instead.
     fn check_orders(
         &self,
         owner: &str,
@@ -183,7 +184,7 @@ impl CloudAccount {
         found
     }
 
-    /// The order of a node that does not exist. Its user data has no token.
+    /// Builds an order for a node that does not exist, for use in checks. Its user data has no token.
     fn trial_order(&self, owner: &str, pool: &PoolSettings, own: &RentedSettings) -> VmOrder {
         self.order(
             owner,

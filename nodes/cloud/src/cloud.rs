@@ -1,4 +1,4 @@
-//! What every cloud can do.
+//! The `RentingCloud` trait that every cloud implements, and the types of its calls.
 
 use crate::check::CheckFinding;
 use crate::images::{CloudImage, ImageDriver};
@@ -9,23 +9,23 @@ use tidegate_scheduler::ids::NodeId;
 use tidegate_scheduler::rental::{CallFailure, FailureKind, ListedVm, VmState};
 use tidegate_scheduler::resources::{Tier, VmSize};
 
-/// The tag that says whose a VM, disk, network card or address is.
+/// The key of the tag that names the owner of a VM, disk, network card or address.
 pub(crate) const OWNER_TAG: &str = "tidegate-owner";
 pub(crate) const NODE_TAG: &str = "tidegate-node";
 
 pub(crate) type CloudResult<T> = Result<T, CallFailure>;
 
-/// A call that would fail again in the same way.
+/// Returns the failure of a call that would fail in the same way if it were repeated.
 pub(crate) fn refused(message: impl Into<String>) -> CallFailure {
     CallFailure { kind: FailureKind::Refused, message: message.into() }
 }
 
-/// A call of which it is unknown whether it took effect.
+/// Returns the failure of a call that may or may not have taken effect.
 pub(crate) fn uncertain(message: impl Into<String>) -> CallFailure {
     CallFailure { kind: FailureKind::Uncertain, message: message.into() }
 }
 
-/// The value of the owner's tag for an account of a cluster.
+/// Returns the value of the owner tag for `account` of `cluster`.
 pub fn owner_tag(cluster: &str, account: &str) -> String {
     format!("{cluster}-{account}")
 }
@@ -33,17 +33,17 @@ pub fn owner_tag(cluster: &str, account: &str) -> String {
 /// The request for one VM.
 #[derive(Clone, serde::Serialize)]
 pub struct VmOrder {
-    /// As [`owner_tag`] gives it.
+    /// The value of the owner tag, as returned by [`owner_tag`].
     pub owner: String,
     pub node: NodeId,
-    /// `WORKSPACE/POOL`, for the cloud's own cost reports.
+    /// The pool as `WORKSPACE/POOL`, for the cloud's own cost reports.
     pub pool: String,
     pub size: String,
     pub has_gpus: bool,
     pub tier: Tier,
-    /// Empty if the cloud chooses.
+    /// The availability zone. Empty if the cloud chooses.
     pub zone: String,
-    /// Empty for the default.
+    /// The image to boot. Empty for the default image.
     pub image: String,
     pub disk_gb: u32,
     pub public_ip: bool,
@@ -52,13 +52,14 @@ pub struct VmOrder {
     pub fast_network: bool,
     /// A shell script, which holds the VM's join token.
     pub user_data: String,
-    /// Those of the account and the pool.
+    /// The custom tags of the account and the pool.
     #[serde(skip_serializing_if = "BTreeMap::is_empty")]
     pub tags: BTreeMap<String, String>,
 }
 
 impl VmOrder {
-    /// Equal for repeats of a request, and for no other: the VM's name, and its idempotency key. At most 64 characters.
+    /// Returns the VM's name, which is also its idempotency key. It is the same for repeats of a request, differs for
+    /// all other requests, and has at most 64 characters.
     pub(crate) fn name(&self) -> String {
         let cluster = self.owner.split('-').next().unwrap_or_default();
         let zone: String =
@@ -66,7 +67,7 @@ impl VmOrder {
         format!("tg-{cluster}-{}-{zone}", self.node).trim_end_matches('-').to_owned()
     }
 
-    /// The tags of the account, the pool and Tidegate.
+    /// Returns the tags of the account and the pool, together with Tidegate's own.
     pub(crate) fn all_tags(&self) -> BTreeMap<String, String> {
         let mut all = self.tags.clone();
         all.extend(self.own_tags().map(|(key, value)| (key.to_owned(), value)));
@@ -90,7 +91,8 @@ pub struct TaggedVm {
 }
 
 impl TaggedVm {
-    /// `None` unless both tags are there: anything else is a stranger's.
+    /// Creates a `TaggedVm` from the tags that `tag` looks up. Returns `None` unless both the owner tag and the node
+    /// tag are present, because other resources do not belong to Tidegate.
     pub(crate) fn of<'a>(
         id: &str,
         state: VmState,
@@ -106,47 +108,49 @@ pub(crate) fn listed(id: &str, node: NodeId, state: VmState) -> ListedVm {
     ListedVm { id, node, state, zone: String::new(), address: String::new(), notice: None, overuse: None }
 }
 
-/// What became of a dry run that the cloud has not refused.
+/// The outcome of a dry run that the cloud did not refuse.
 pub(crate) enum CloudDryRun {
     Passed,
-    /// It could not be made, for this reason.
+    /// The dry run could not be performed, for this reason.
     Skipped(String),
     Unsupported,
 }
 
-/// A cloud. The first three calls are all that the reconciler needs.
+/// A cloud from which VMs are rented. The reconciler needs only `list`, `create` and `delete`.
 pub(crate) trait RentingCloud: Send + Sync {
-    /// What has the owner's tag: with this value, or with any.
+    /// Lists the resources whose owner tag has the value `owner`, or any value if it is `None`.
     fn list(&self, owner: Option<&str>, with_leftovers: bool) -> CloudResult<Vec<TaggedVm>>;
-    /// Tags are part of the request. Disk, network card and address go with the VM.
+    /// Creates a VM. The tags are set in the same request, and the disk, network card and address are deleted with the
+    /// VM.
     fn create(&self, order: &VmOrder) -> CloudResult<ListedVm>;
-    /// Returns whether the cloud says that it is gone.
+    /// Deletes the resource `id`, and returns `true` if the cloud reports that it is gone.
     fn delete(&self, id: &str) -> CloudResult<bool>;
     fn boot_log(&self, id: &str) -> CloudResult<String>;
-    /// The sizes on which this program runs.
+    /// Lists the VM sizes on which this program can run.
     fn sizes(&self) -> CloudResult<Vec<SizeOffer>>;
-    /// Fills in the prices of the cloud's price list.
+    /// Fills in the prices of `sizes` from the cloud's price list.
     fn price(&self, sizes: &mut [SizeOffer]) -> CloudResult<()>;
-    /// Offers a size of the configuration, if its name is one of this cloud.
+    /// Returns the offer for a size from the configuration, or `None` if its name does not belong to this cloud.
     fn configured_size(&self, _: &VmSize) -> Option<SizeOffer> {
         None
     }
-    /// The driver for a size that has GPUs.
+    /// Returns the driver that the GPUs of a size need.
     fn driver(&self, _size: &str) -> ImageDriver {
         ImageDriver::Nvidia
     }
-    /// The named image, or the default one with this driver. Unless a cloud can look it up, it is taken as it is named.
+    /// Resolves the image `named`, or the default image for the driver if the name is empty. A cloud that cannot look
+    /// images up takes the name as it is.
     fn image(&self, named: &str, _: ImageDriver) -> CloudResult<CloudImage> {
         Ok(CloudImage::opaque(named))
     }
-    /// Has the cloud check the request of `create`, and creates nothing.
+    /// Makes the cloud validate the request that `create` would send, without creating anything.
     fn dry_run(&self, _: &VmOrder) -> CloudResult<CloudDryRun> {
         Ok(CloudDryRun::Unsupported)
     }
     fn limits(&self) -> CloudResult<Vec<CloudLimit>>;
-    /// Tries what all pools need, such as the network, and creates nothing.
+    /// Checks what all pools need, such as the network, without creating anything.
     fn probe(&self, order: &VmOrder) -> Vec<CheckFinding>;
-    /// Checks what the fast network of a pool needs and a dry run does not show.
+    /// Checks the requirements of a pool's fast network that a dry run does not cover.
     fn probe_fast_network(&self, _: &VmOrder) -> CloudResult<String> {
         Err(refused("only EC2 and Azure have one; remove `fast_network`"))
     }

@@ -1,4 +1,5 @@
-//! A cloud behind a program of the operator: one call a process, JSON in and out. `docs/reference/clouds.md` has the contract.
+//! A cloud that is implemented by a program of the operator. Each call starts one process, with JSON as input and
+//! output. `docs/reference/clouds.md` has the contract.
 
 use crate::check::CheckFinding;
 use crate::cloud::{CloudResult, RentingCloud, TaggedVm, VmOrder, listed, refused, uncertain};
@@ -61,7 +62,8 @@ struct CommandSize {
 }
 
 impl CommandCloud {
-    /// One field of the answer to an action. `None` if the program says that it does not have the action.
+    /// Runs the program for `action`, and returns `field` of its response. Returns `None` if the program reports that
+    /// it does not support the action.
     fn call<T: DeserializeOwned>(&self, action: &str, input: &Value, field: &str) -> CloudResult<Option<T>> {
         let call = format!("`{} {action}`", self.0.program.join(" "));
         let mut command = Command::new(&self.0.program[0]);
@@ -169,7 +171,7 @@ impl RentingCloud for CommandCloud {
         Ok(self.require::<Vec<CommandSize>>("sizes", &json!({}), "sizes")?.into_iter().map(offer).collect())
     }
 
-    /// The prices came with the sizes.
+    /// Does nothing, because the program reports prices together with the sizes.
     fn price(&self, _: &mut [SizeOffer]) -> CloudResult<()> {
         Ok(())
     }

@@ -1,4 +1,4 @@
-//! Reads credentials from a file, a profile or a program, and keeps them for a while. No error repeats their text.
+//! Reads credentials from a file, a profile or a program, and caches them. No error message contains their text.
 
 use crate::cloud::{CloudResult, refused};
 use serde_json::{Value, json};
@@ -11,12 +11,13 @@ use std::time::{Duration, Instant};
 use std::{env, fs};
 use tidegate_os::{command, env_vars};
 
-/// Both clouds hand out temporary credentials that last for at least five minutes more.
+/// How long credentials are cached. AWS and Azure both hand out temporary credentials that are valid for at least five
+/// more minutes.
 const KEPT: Duration = Duration::from_secs(240);
 const COMMAND_TIMEOUT: Duration = Duration::from_secs(60);
 const MAX_BYTES: u64 = 1 << 20;
 
-/// A value that is fetched again when it is old. Callers that come meanwhile wait for it.
+/// A cached value that is fetched again when it has expired. Concurrent callers wait for that fetch.
 pub(crate) struct Expiring<T> {
     value: Mutex<Option<(Instant, T)>>,
     kept: Duration,
@@ -39,7 +40,7 @@ impl<T: Clone> Expiring<T> {
         }
     }
 
-    /// With `None`, the next caller fetches it.
+    /// Replaces the cached value. With `None`, the next call of `get` fetches it.
     pub(crate) fn set(&self, value: Option<T>) {
         *self.value.lock().unwrap_or_else(PoisonError::into_inner) =
             value.map(|value| (Instant::now(), value));
@@ -88,7 +89,8 @@ pub(crate) fn run_for_json(command: &mut Command) -> CloudResult<Value> {
     })
 }
 
-/// The keys of a profile of the AWS command line, in the form of `credential_process`.
+/// Reads the keys of the profile `name` of the AWS command line, and returns them in the JSON format of
+/// `credential_process`.
 pub(crate) fn from_profile(name: &str) -> CloudResult<Value> {
     let home = PathBuf::from(env::var_os(env_vars::HOME).unwrap_or_default()).join(".aws");
     let file = |variable, default| env::var_os(variable).map_or_else(|| home.join(default), PathBuf::from);
@@ -113,7 +115,7 @@ pub(crate) fn from_profile(name: &str) -> CloudResult<Value> {
     }
 }
 
-/// The keys below `[NAME]` or `[profile NAME]`.
+/// Returns the keys and values in the section `[NAME]` or `[profile NAME]` of `file`.
 fn section(file: &str, name: &str) -> Vec<(String, String)> {
     let is_heading = |line: &&str| line.starts_with('[');
     let is_ours = |line: &&str| {

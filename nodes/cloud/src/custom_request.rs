@@ -4,7 +4,8 @@ use crate::cloud::{CloudResult, refused};
 use crate::settings::{AccountSettings, CloudKind};
 use serde_json::{Map, Value};
 
-/// The fields by which Tidegate finds, counts, boots and ends its VMs.
+/// Returns the fields that `request` must not set, because Tidegate uses them to find, count, boot and terminate its
+/// VMs.
 fn reserved_fields(kind: CloudKind) -> &'static [&'static str] {
     match kind {
         CloudKind::Ec2 => &[
@@ -39,10 +40,11 @@ fn reserved_fields(kind: CloudKind) -> &'static [&'static str] {
     }
 }
 
-/// The AWS command line names these lists in the plural, and the API in the singular.
+/// The lists that the AWS command line names in the plural, but the API in the singular.
 const EC2_LISTS: [&str; 3] = ["BlockDeviceMapping", "NetworkInterface", "LicenseSpecification"];
 
-/// Each value with its path, as EC2's query protocol has them: `NetworkInterface.1.InterfaceType`.
+/// Flattens `request` into pairs of a path and a value, with paths as in EC2's query protocol, such as
+/// `NetworkInterface.1.InterfaceType`.
 pub(crate) fn flatten(request: &Map<String, Value>) -> Vec<(String, String)> {
     fn walk(path: String, value: &Value, all: &mut Vec<(String, String)>) {
         match value {
@@ -61,7 +63,8 @@ pub(crate) fn flatten(request: &Map<String, Value>) -> Vec<(String, String)> {
     all
 }
 
-/// Merges maps by key and lists by position. Only a plain value can be replaced, so no field is ever lost.
+/// Merges `custom` into `own`: maps by key, and lists by position. Only a scalar can be replaced, so no field is ever
+/// lost.
 fn merge(own: &mut Value, custom: &Value, path: &str) -> CloudResult<()> {
     let is_plain = |value: &Value| !value.is_object() && !value.is_array();
     match (own, custom) {
@@ -93,13 +96,13 @@ fn merge(own: &mut Value, custom: &Value, path: &str) -> CloudResult<()> {
 }
 
 impl AccountSettings {
-    /// A request in JSON, with the account's own fields.
+    /// Merges the account's custom fields into the JSON `request`.
     pub(crate) fn customise(&self, mut request: Value) -> CloudResult<Value> {
         merge(&mut request, &Value::Object(self.request.clone()), "request")?;
         Ok(request)
     }
 
-    /// Says why a field of `request` cannot be set.
+    /// Returns an error message if the account's `request` has a field that must not be set.
     pub(crate) fn wrong_request(&self) -> Option<String> {
         flatten(&self.request).into_iter().find_map(|(path, _)| {
             let lower = path.to_lowercase() + ".";

@@ -1,4 +1,4 @@
-//! VMs on EC2. Operations and fields have the names of botocore's model `ec2/2016-11-15`.
+//! Rents VMs on EC2. Operations and fields are named as in botocore's model `ec2/2016-11-15`.
 
 mod api;
 mod catalogue;
@@ -22,10 +22,10 @@ use tidegate_scheduler::resources::{Tier, VmSize};
 
 /// The owner and the name of the default image: Canonical's Ubuntu.
 const PLAIN_IMAGE: (&str, &str) = ("099720109477", "ubuntu/images/hvm-ssd-gp3/ubuntu-noble-24.04-*-server-*");
-/// The same for GPUs: Amazon's Ubuntu with NVIDIA's driver.
+/// The owner and the name of the default image for GPUs: Amazon's Ubuntu with NVIDIA's driver.
 const GPU_IMAGE: (&str, &str) = ("amazon", "Deep Learning *Base OSS Nvidia Driver GPU AMI (Ubuntu 24.04)*");
 
-/// VMs execute the controller's own program, so they have its kind of processor.
+/// The CPU architecture of VMs. They execute the controller's own program, so they need its architecture.
 const ARCHITECTURE: &str = if cfg!(target_arch = "aarch64") { "arm64" } else { "x86_64" };
 
 type Parameters = Vec<(String, String)>;
@@ -46,7 +46,7 @@ fn filters(pairs: &[(&str, &str)]) -> Parameters {
 
 pub(crate) struct Ec2 {
     api: AwsApi,
-    /// The root device of each image that was used.
+    /// A cache of the root device name of each image that was used.
     root_devices: std::sync::Mutex<std::collections::BTreeMap<String, String>>,
 }
 
@@ -93,7 +93,7 @@ impl Ec2 {
         Ok(known[image].clone())
     }
 
-    /// The fields of `RunInstancesRequest`.
+    /// Builds the fields of the `RunInstancesRequest` for `order`.
     fn request(&self, order: &VmOrder) -> CloudResult<Parameters> {
         let settings = &self.api.settings;
         let mut all = parameters(&[
@@ -152,7 +152,8 @@ impl Ec2 {
         Ok(String::from_utf8_lossy(&bytes).into_owned())
     }
 
-    /// Why EC2 has ended an instance, unless the instance has powered itself off.
+    /// Fetches the reason why EC2 ended the instance `id`. Returns `None` if there is none, or the instance powered
+    /// itself off.
     fn fetch_state_reason(&self, id: &str) -> CloudResult<Option<String>> {
         let all = self.api.all("DescribeInstances", parameters(&[("InstanceId.1", id)]), "reservationSet")?;
         let mut instances = all.iter().flat_map(|reservation| reservation.items("instancesSet"));

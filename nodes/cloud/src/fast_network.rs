@@ -7,13 +7,13 @@ use crate::settings::CloudKind;
 use tidegate_provider::RentedSettings;
 use tidegate_scheduler::resources::Tier;
 
-/// Azure's limit for an availability set.
+/// The maximum number of VMs that Azure allows in an availability set.
 const MAX_VMS_IN_SET: u32 = 200;
 const NO_SPOT_IN_SET: &str =
     "Azure connects VMs by InfiniBand in an availability set, which takes no spot VMs";
 
 impl CloudAccount {
-    /// Refuses a pool that asks for a fast network which it would not get.
+    /// Fails if `pool` requests a fast network that it would not get.
     pub fn check_fast_network(
         &self,
         offer: &SizeOffer,
@@ -53,7 +53,8 @@ impl CloudAccount {
         }))
     }
 
-    /// Returns a warning if a pool of several VMs leaves their fast network unused without saying so.
+    /// Returns a warning if a pool of several VMs leaves their fast network unused without setting `fast_network`
+    /// explicitly.
     pub fn describe_unused_network(
         &self,
         offer: &SizeOffer,

@@ -1,10 +1,12 @@
-//! The version of the C library that a program needs, and the one that an image has. Both are the N of glibc 2.N.
+//! Determines the glibc version that a program needs, and the one that an image has. A version is given as the N of
+//! glibc 2.N.
 
 use std::fs::File;
 use std::os::unix::fs::FileExt;
 use std::path::Path;
 
-/// A distribution, the ways in which the names of images spell one of its releases, and the glibc of that release.
+/// The known releases of distributions. Each has the distribution, the spellings of the release in image names, and its
+/// glibc version.
 const RELEASES: [(&str, &[&str], u32); 13] = [
     ("ubuntu", &["26.04", "26_04", "2604"], 43),
     ("ubuntu", &["24.04", "24_04", "2404"], 39),
@@ -28,7 +30,7 @@ const SECTION_HEADER_BYTES: u64 = 64;
 const SHT_GNU_VERNEED: u64 = 0x6fff_fffe;
 const MAX_STRING_BYTES: u64 = 16 << 20;
 
-/// The glibc of an image, if its name tells the distribution.
+/// Returns the glibc version of the image `name`, or `None` if the name does not identify a known release.
 pub(crate) fn infer_image_version(name: &str) -> Option<u32> {
     let name = name.to_lowercase();
     let is_digit = |c: char| c.is_ascii_digit();
@@ -44,7 +46,8 @@ pub(crate) fn infer_image_version(name: &str) -> Option<u32> {
     found.map(|(.., glibc)| *glibc)
 }
 
-/// The newest version that a program asks of glibc. `None` if it is linked statically, or is no readable ELF file.
+/// Returns the newest glibc version that the program at `path` requires. Returns `None` if the program is statically
+/// linked or is not a readable ELF file.
 pub(crate) fn read_required_version(path: &Path) -> Option<u32> {
     let file = File::open(path).ok()?;
     let bytes = |at: u64, count: u64| {

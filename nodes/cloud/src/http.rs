@@ -1,4 +1,4 @@
-//! HTTP requests to a cloud, with limits of time and size.
+//! Sends HTTP requests to a cloud, with timeouts and size limits.
 
 use crate::cloud::{CloudResult, refused, uncertain};
 use crate::settings::is_loopback;
@@ -12,9 +12,9 @@ use ureq::{Agent, Proxy};
 
 /// The address at which a VM of EC2 or Azure reaches its metadata service.
 pub(crate) const METADATA: &str = "http://169.254.169.254";
-/// A page of a price list has a few MiB.
+/// The maximum size of a response body. A page of a price list has a few MiB.
 const MAX_BYTES: u64 = 64 << 20;
-/// The most pages of a listing. One that has more counts as failed, never as complete.
+/// The maximum number of pages in a listing. A longer listing counts as failed, never as complete.
 pub(crate) const MAX_PAGES: usize = 1000;
 
 pub(crate) struct CloudResponse {
@@ -39,7 +39,7 @@ impl CloudResponse {
 
 pub(crate) struct CloudHttp {
     direct: Agent,
-    /// Uses the proxy of `HTTPS_PROXY`, if there is one.
+    /// The agent that uses the proxy in `HTTPS_PROXY`, if that is set.
     outside: Agent,
 }
 
@@ -91,7 +91,7 @@ impl CloudHttp {
         })
     }
 
-    /// Asks EC2's metadata service, version 2. `None` if it has no such entry.
+    /// Reads `path` from version 2 of EC2's metadata service. Returns `None` if there is no such entry.
     pub(crate) fn ec2_metadata(&self, base: &str, path: &str) -> CloudResult<Option<String>> {
         let lifetime = [("X-aws-ec2-metadata-token-ttl-seconds", "60")];
         let mut response = self.send("PUT", &format!("{base}/latest/api/token"), &lifetime, "")?;
@@ -107,18 +107,18 @@ impl CloudHttp {
     }
 }
 
-/// Pairs as a form, or as the query of a URL.
+/// URL-encodes `pairs` as a form body or a query string.
 pub(crate) fn form<K: AsRef<str>, V: AsRef<str>>(pairs: &[(K, V)]) -> String {
     let pairs: Vec<(&str, &str)> = pairs.iter().map(|(key, value)| (key.as_ref(), value.as_ref())).collect();
     serde_urlencoded::to_string(pairs).expect("pairs of strings can always be encoded")
 }
 
-/// The items of a JSON array; none for any other value.
+/// Returns the items of a JSON array, or an empty slice for any other value.
 pub(crate) fn items(value: &Value) -> &[Value] {
     value.as_array().map_or(&[], Vec::as_slice)
 }
 
-/// The text of a JSON string; empty for any other value.
+/// Returns the text of a JSON string, or an empty string for any other value.
 pub(crate) fn text(value: &Value) -> &str {
     value.as_str().unwrap_or_default()
 }

@@ -16,28 +16,28 @@ pub(crate) enum ImageDriver {
     /// NVIDIA's proprietary modules, for the V100.
     Volta,
     Rocm,
-    /// One that no default image has: GRID, or that of a retired or unknown GPU.
+    /// A driver that no default image has: GRID, or that of a retired or unknown GPU.
     Special,
 }
 
 /// An image that exists.
 #[derive(Clone, Debug, Default)]
 pub(crate) struct CloudImage {
-    /// With a fixed version.
+    /// The image's id, pinned to a fixed version.
     pub(crate) id: String,
-    /// `None` if its name does not tell, as for `glibc`.
+    /// The image's GPU driver. Like `glibc`, it is `None` if it cannot be inferred from the image's name.
     pub(crate) driver: Option<ImageDriver>,
     pub(crate) glibc: Option<u32>,
 }
 
 impl CloudImage {
-    /// An image of which nothing is known.
+    /// Creates an image of which only the `id` is known.
     pub(crate) fn opaque(id: &str) -> CloudImage {
         CloudImage { id: id.to_owned(), ..CloudImage::default() }
     }
 }
 
-/// The error for a size whose driver is in no default image.
+/// Returns the error for a size whose driver is in no default image.
 pub(crate) fn no_default<T>() -> CloudResult<T> {
     Err(refused(
         "no default image has the driver for the GPUs of this size; name an image that has it as `tidegate.image` of a pool, \
@@ -46,7 +46,7 @@ pub(crate) fn no_default<T>() -> CloudResult<T> {
 }
 
 impl CloudAccount {
-    /// The id of the named image, or of the default one if the name is empty, with a fixed version.
+    /// Returns the id of the image `named`, or of the default image if the name is empty, pinned to a fixed version.
     pub fn image(&self, named: &str, size: &VmSize, pool: &RentedSettings) -> CloudResult<String> {
         self.find_pool_image(named, size, pool).map(|image| image.id)
     }

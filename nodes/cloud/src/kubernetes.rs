@@ -1,4 +1,4 @@
-//! Kubernetes as a cloud: a VM is a Pod, and its user data a Secret of the same name.
+//! Uses Kubernetes as a cloud. A VM is a Pod, and its user data is a Secret of the same name.
 
 mod api;
 mod kubeconfig;
@@ -21,8 +21,9 @@ use tidegate_scheduler::command::CloudLimit;
 use tidegate_scheduler::rental::{CallFailure, FailureKind, ListedVm, VmState};
 use tidegate_scheduler::resources::Tier;
 
-/// Begins the id of a Pod that no machine has taken, or of which only the Secret exists. It is listed as a leftover, so the next
-/// leader repeats its request and learns of a stock-out, or deletes it if its node is no longer wanted.
+/// The id prefix of a Pod that is not scheduled on a machine, or of which only the Secret exists. Such a Pod is listed
+/// as a leftover, so the next leader repeats its request and detects a stock-out, or deletes it if its node is no
+/// longer wanted.
 const UNSCHEDULED: &str = "unscheduled/";
 
 pub(crate) struct Kubernetes {
@@ -39,7 +40,8 @@ impl Kubernetes {
         self.api.get(&format!("pods/{name}"))
     }
 
-    /// The Secret comes first, so no Pod lacks it if the leader ends in between.
+    /// Creates the Secret and then the Pod for `order`. In this order, no Pod is left without its Secret if the leader
+    /// stops in between.
     fn submit(&self, name: &str, order: &VmOrder) -> CloudResult<()> {
         let pod = pod::build_manifest(&self.settings, order)?;
         self.api.create("secrets", &pod::secret(order), false)?;
@@ -50,7 +52,8 @@ impl Kubernetes {
         created
     }
 
-    /// Waits until a machine has taken the Pod. Otherwise the Pod is deleted, and that is a stock-out.
+    /// Waits until the Pod `name` is scheduled on a machine. After `schedule_timeout`, deletes the Pod and reports a
+    /// stock-out.
     fn await_machine(&self, name: &str) -> CloudResult<()> {
         let started = Instant::now();
         let limit = self.settings.schedule_timeout.unwrap_or(30);
@@ -70,7 +73,8 @@ impl Kubernetes {
         }
     }
 
-    /// Makes each call that the provider needs. No node has the number of this order, so nothing is found.
+    /// Checks the credentials' permissions by making each call that the provider needs. No node has the number in
+    /// `order`, so the calls find no object.
     fn try_rights(&self, order: &VmOrder) -> CloudResult<String> {
         let name = pod::name(order);
         self.api.create("secrets", &pod::secret(order), true)?;
@@ -135,7 +139,7 @@ impl RentingCloud for Kubernetes {
         self.settings.sizes.iter().map(|(name, size)| size.offer(name)).collect()
     }
 
-    /// The prices came with the sizes.
+    /// Does nothing, because the sizes already carry their prices.
     fn price(&self, _: &mut [SizeOffer]) -> CloudResult<()> {
         Ok(())
     }
@@ -181,12 +185,12 @@ impl RentingCloud for Kubernetes {
     }
 }
 
-/// The name of a Pod and of its Secret.
+/// Returns the name of the Pod and of the Secret for the VM `id`.
 fn name_in(id: &str) -> &str {
     id.trim_start_matches(UNSCHEDULED)
 }
 
-/// The objects with the owner's label. `get_page` takes a query.
+/// Lists the objects that have the owner label, across all pages. `get_page` fetches the page for a query string.
 fn all_pages(
     owner: Option<&str>,
     get_page: &dyn Fn(&str) -> CloudResult<Value>,
@@ -207,7 +211,7 @@ fn all_pages(
     Err(uncertain(format!("the list of Pods or Secrets has more than {MAX_PAGES} pages")))
 }
 
-/// Rounds down a quantity as the server writes it: `8`, `2500m`, `1k`.
+/// Parses a CPU quantity in the API server's format, such as `8`, `2500m` or `1k`, and rounds it down to whole CPUs.
 fn parse_whole_cpus(quantity: &str) -> CloudResult<u64> {
     let mut units = [("m", 1.0), ("", 1e3), ("k", 1e6), ("M", 1e9)].into_iter();
     let milli =

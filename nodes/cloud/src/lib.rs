@@ -1,7 +1,14 @@
-//! The clouds from which VMs are rented: EC2, Azure, Kubernetes, and any other by a program of the operator.
+//! Rents VMs from clouds: EC2, Azure, Kubernetes, and any other through a program of the operator.
 //!
-//! A cloud lists, creates and deletes; `tidegate_scheduler::rental` decides which. All calls block. Nothing here asks a host
-//! that the controller's file does not name, by an account or by an address.
+//! The main type is `CloudAccount`, which is built from the `AccountSettings` in the controller's configuration file.
+//! It lists, creates and deletes VMs, and reports sizes, prices and quota. `tidegate_scheduler::rental` decides which
+//! VMs to create or delete.
+//!
+//! To rent a VM, `CloudAccount::order` turns a pool and a `BootOrder` into a `VmOrder`, whose user data script installs
+//! Tidegate and joins the cluster, and `CloudAccount::create` sends the order. Each resource gets an owner tag, by
+//! which later listings find it. On the VM, a `NoticeSource` is polled for eviction notices.
+//!
+//! All calls block. The crate contacts only hosts that the controller's file names, through an account or an address.
 
 mod account;
 mod azure;

@@ -1,4 +1,4 @@
-//! Finds out on a VM or in a Pod whether it is being evicted.
+//! Detects, on a VM or in a Pod, whether it is being evicted.
 
 use crate::cloud::{CloudResult, refused};
 use crate::http::{CloudHttp, items, text};
@@ -31,7 +31,8 @@ pub enum NoticeSource {
 }
 
 impl NoticeSource {
-    /// A function that asks once, and returns how long the VM stays if it has notice.
+    /// Returns a function that checks once for an eviction notice. That function returns the time until the eviction,
+    /// or `None` if there is no notice.
     pub fn into_poller(self) -> impl FnMut() -> CloudResult<Option<Duration>> {
         // Azure may take two minutes for its first answer.
         let timeout_s = if matches!(self, NoticeSource::Azure { .. }) { 130 } else { 2 };
@@ -81,7 +82,8 @@ impl NoticeSource {
     }
 }
 
-/// Reads a notice file. Whatever it contains, it is a notice, since a missed one would cost the runs their checkpoints.
+/// Returns the time left according to the notice file at `path`, or `None` if the file does not exist. Any content
+/// counts as a notice, because a missed notice would cost the runs their checkpoints.
 fn read_time_left(path: &Path) -> io::Result<Option<Duration>> {
     let file = match File::open(path) {
         Err(error) if error.kind() == io::ErrorKind::NotFound => return Ok(None),
@@ -96,7 +98,8 @@ fn read_time_left(path: &Path) -> io::Result<Option<Duration>> {
     ))
 }
 
-/// When the first event begins that ends the runs of this VM. A `Freeze` of some seconds does not.
+/// Returns the start time of the first scheduled event that ends the runs of the VM `name`. A `Freeze` of a few seconds
+/// does not count. Returns `None` if there is no such event, and `Some(None)` if its time cannot be parsed.
 fn azure_end(document: &Value, name: &str) -> Option<Option<OffsetDateTime>> {
     let ends_runs = |event: &&Value| {
         ["Preempt", "Terminate", "Reboot", "Redeploy"].contains(&text(&event["EventType"]))

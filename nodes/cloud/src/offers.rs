@@ -14,24 +14,25 @@ pub(crate) static AZURE_SIZES: LazyLock<Catalogue> = LazyLock::new(Catalogue::bu
 /// A size that an account can rent.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub struct SizeOffer {
-    /// With the price of a dedicated VM alone.
+    /// The size, with the price of a dedicated VM, excluding its disk and address.
     pub size: VmSize,
-    /// In millionths of a US dollar an hour; 0 if unknown.
+    /// The price of a low-priority VM in millionths of a US dollar per hour, or 0 if unknown.
     pub low_priority_price: u64,
-    /// Whether it may be chosen for a run that names no size.
+    /// Whether the size may be chosen for a run that names no size.
     pub is_general: bool,
-    /// Such as `A100-80GB`.
+    /// The GPU model, such as `A100-80GB`. `None` if the size has no GPUs or the model is unknown.
     pub gpu_model: Option<String>,
-    /// Whether a default image works on it. Without one it needs a pool that names its image.
+    /// Whether a default image works on this size. Otherwise the size needs a pool that names an image.
     pub has_default_image: bool,
-    /// The family whose quota low-priority VMs use, if it is another one.
+    /// The family whose quota low-priority VMs use, if it differs from the size's own family.
     pub low_priority_family: Option<String>,
-    /// How many network interfaces a VM has when it uses its fast network; 0 if the size has none.
+    /// The number of network interfaces that a VM has when it uses its fast network, or 0 if the size has no fast
+    /// network.
     pub fast_interfaces: usize,
 }
 
 impl SizeOffer {
-    /// A size that suits any run.
+    /// Creates a general-purpose offer for `size`, which may be chosen for any run.
     pub(crate) fn of(size: VmSize) -> SizeOffer {
         SizeOffer {
             size,
@@ -44,12 +45,12 @@ impl SizeOffer {
         }
     }
 
-    /// Returns whether its GPUs are known to be of a model, or of one of several alternatives.
+    /// Returns `true` if the size's GPUs are known to be of the model `wanted`, which may list several alternatives.
     pub fn has_gpu_model(&self, wanted: &str) -> bool {
         self.gpu_model.as_deref().is_some_and(|model| gpu_model::matches(model, 0, wanted))
     }
 
-    /// The size with the price of a tier and of the extras. A price that is unknown stays 0.
+    /// Returns the size with its hourly price for `tier`, plus `extras`. An unknown price stays 0.
     pub fn to_priced_size(&self, tier: Tier, extras: u64) -> VmSize {
         let price =
             if tier == Tier::Dedicated { self.size.hourly_price_micros } else { self.low_priority_price };
@@ -62,7 +63,8 @@ impl SizeOffer {
     }
 }
 
-/// Sets the price of the size with this name. Of several prices the highest counts, so that a limit in money holds.
+/// Sets the price of the size `name` for `tier`. If there are several prices, the highest is kept, so that spending
+/// limits hold.
 pub(crate) fn set_price(sizes: &mut [SizeOffer], name: &str, tier: Tier, dollars: f64) {
     if let Some(offer) = sizes.iter_mut().find(|offer| offer.size.name.eq_ignore_ascii_case(name)) {
         let price = if tier == Tier::Dedicated {
@@ -74,7 +76,7 @@ pub(crate) fn set_price(sizes: &mut [SizeOffer], name: &str, tier: Tier, dollars
     }
 }
 
-/// Takes all prices from a file with the columns `size,dedicated,low_priority`.
+/// Replaces all prices in `sizes` with those from a CSV file with the columns `size,dedicated,low_priority`.
 pub(crate) fn load_prices(sizes: &mut [SizeOffer], path: &Path) -> CloudResult<()> {
     let file = read_small(path)?;
     for offer in &mut *sizes {

@@ -12,7 +12,7 @@ use tidegate_scheduler::time::Millis;
 #[derive(Clone, Debug, Serialize, Deserialize)]
 #[serde(deny_unknown_fields)]
 pub struct AccountSettings {
-    /// `ec2`, `azure`, `kubernetes` or `command`.
+    /// Returns the kind of cloud: `ec2`, `azure`, `kubernetes` or `command`.
     pub(crate) kind: CloudKind,
     /// The cloud's region. It cannot change while the account has VMs.
     pub(crate) region: Option<String>,
@@ -152,13 +152,13 @@ pub struct InvalidAccount {
     what: String,
 }
 
-/// Millionths of a US dollar.
+/// Converts US dollars to millionths of a dollar, rounding to the nearest.
 pub fn micros(dollars: f64) -> u64 {
     (dollars * 1e6).round() as u64
 }
 
 impl AccountSettings {
-    /// `ec2`, `azure`, `kubernetes` or `command`.
+    /// Returns the kind of cloud: `ec2`, `azure`, `kubernetes` or `command`.
     pub fn kind(&self) -> &'static str {
         match self.kind {
             CloudKind::Ec2 => "ec2",
@@ -168,27 +168,27 @@ impl AccountSettings {
         }
     }
 
-    /// The cloud's region; empty for a program.
+    /// Returns the cloud's region, or an empty string if the account has none, as with a `command` provider.
     pub fn region(&self) -> &str {
         self.region.as_deref().unwrap_or_default()
     }
 
-    /// The zones, in order of preference. Empty if the cloud chooses.
+    /// Returns the zones in order of preference. The list is empty if the cloud chooses the zone.
     pub fn zones(&self) -> Vec<String> {
         if self.zones.is_empty() { self.subnets.keys().cloned().collect() } else { self.zones.clone() }
     }
 
-    /// The resource as which a Pod of this size requests its `gpus`. `None` for VMs.
+    /// Returns the name of the resource by which a Pod of `size` requests its GPUs. Returns `None` for VMs.
     pub fn gpu_resource(&self, size: &str) -> Option<&str> {
         self.sizes.get(size).map(PodSize::gpu_resource)
     }
 
-    /// Whether a workspace may rent VMs here.
+    /// Returns `true` if `workspace` may rent VMs from this account.
     pub fn admits(&self, workspace: &str) -> bool {
         self.workspaces.as_ref().is_none_or(|all| all.iter().any(|name| name == workspace))
     }
 
-    /// What the scheduler needs to know.
+    /// Returns the part of these settings that the scheduler needs.
     pub fn to_scheduler_settings(&self) -> AccountTerms {
         let place = [
             Some(self.kind()),
@@ -219,7 +219,7 @@ impl AccountSettings {
         }
     }
 
-    /// Makes paths absolute. `folder` is that of the file.
+    /// Makes the paths in these settings absolute. `folder` is the folder of the configuration file.
     pub fn resolve(&mut self, folder: &Path) {
         let program = |args: &mut Vec<String>| {
             if let Some(first) = args.first_mut().filter(|first| first.contains('/')) {
@@ -236,7 +236,7 @@ impl AccountSettings {
         }
     }
 
-    /// Refuses what is missing, and what would have no effect.
+    /// Validates the settings of the account `name`. Fails if a required key is missing, or a key would have no effect.
     pub fn check(&self, name: &str) -> Result<(), InvalidAccount> {
         let is_plain =
             |text: &str| text.chars().all(|c| c.is_ascii_lowercase() || c.is_ascii_digit() || c == '-');
@@ -345,14 +345,15 @@ impl AccountSettings {
         })
     }
 
-    /// The address of one of the cloud's other services. An account whose endpoint is a stand-in on loopback asks no other host.
+    /// Returns the URL of one of the cloud's other services: `given` if set, and otherwise `default`. If the account's
+    /// endpoint is a stand-in on loopback, that replaces `default`, so that no other host is contacted.
     pub(crate) fn service(&self, given: Option<&String>, default: &str) -> String {
         let stand_in = self.endpoint.as_ref().filter(|url| is_loopback(url));
         given.or(stand_in).map_or(default, |url| url.trim_end_matches('/')).to_owned()
     }
 }
 
-/// Whether a URL leads to this machine.
+/// Returns `true` if the host of `url` is `localhost` or a loopback address.
 pub(crate) fn is_loopback(url: &str) -> bool {
     let host =
         url.parse::<ureq::http::Uri>().ok().and_then(|uri| uri.host().map(str::to_owned)).unwrap_or_default();

@@ -4,12 +4,12 @@ use crate::cloud::{CloudResult, refused};
 use crate::settings::{AccountSettings, CloudKind};
 use std::collections::BTreeMap;
 
-/// EC2 and Azure allow 50, of which Tidegate needs up to four.
+/// The maximum number of custom tags. EC2 and Azure allow 50, of which Tidegate needs up to four.
 const MAX_TAGS: usize = 46;
 const MAX_KEY_CHARS: usize = 128;
 const MAX_VALUE_CHARS: usize = 256;
 
-/// Whether Kubernetes accepts a text as the value of a label, or as its name after the prefix.
+/// Returns `true` if Kubernetes accepts `text` as the value of a label, or as the name after a label's prefix.
 pub(crate) fn is_label(text: &str) -> bool {
     let is_punctuation = |c| "-_.".contains(c);
     text.len() <= 63
@@ -17,7 +17,8 @@ pub(crate) fn is_label(text: &str) -> bool {
         && text.chars().all(|c| c.is_ascii_alphanumeric() || is_punctuation(c))
 }
 
-/// Whether a key is `NAME` or `DOMAIN/NAME`. The domain as a whole may be longer than a name.
+/// Returns `true` if `key` is a valid label key of the form `NAME` or `DOMAIN/NAME`. The domain as a whole may be
+/// longer than a name.
 fn is_label_key(key: &str) -> bool {
     let is_name = |text: &str| !text.is_empty() && is_label(text);
     match key.split_once('/') {
@@ -27,18 +28,18 @@ fn is_label_key(key: &str) -> bool {
 }
 
 impl AccountSettings {
-    /// The tags of a pool together with those of the account, which prevail.
+    /// Returns the tags `of_pool` merged with those of the account, which take precedence.
     pub(crate) fn tags_with(&self, of_pool: &BTreeMap<String, String>) -> BTreeMap<String, String> {
         let added = of_pool.iter().filter(|(key, _)| self.tag(key).is_none());
         added.chain(&self.tags).map(|(key, value)| (key.clone(), value.clone())).collect()
     }
 
-    /// Azure ignores the case of keys.
+    /// Returns the value of the account's tag `wanted`. Keys are compared case-insensitively, as Azure does.
     fn tag(&self, wanted: &str) -> Option<&String> {
         self.tags.iter().find(|(key, _)| key.eq_ignore_ascii_case(wanted)).map(|(_, value)| value)
     }
 
-    /// Refuses tags that the cloud would refuse, and those that would replace a tag of Tidegate or of the account.
+    /// Fails if the cloud would refuse `tags`, or if one of them would replace a tag of Tidegate or of the account.
     pub fn check_tags(&self, tags: &BTreeMap<String, String>) -> CloudResult<()> {
         if self.tags_with(tags).len() > MAX_TAGS {
             return Err(refused(format!("an account and a pool can have {MAX_TAGS} tags together")));

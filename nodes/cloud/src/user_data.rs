@@ -43,7 +43,7 @@ fn quote_args(all: &[String]) -> String {
 }
 
 impl CloudAccount {
-    /// The user data of a VM.
+    /// Builds the user data script for the VM that `order` describes.
     pub(crate) fn user_data(&self, order: &BootOrder<'_>) -> String {
         let settings = &self.settings;
         let url = settings

@@ -1,5 +1,6 @@
-//! The controller's actors. One each owns the core, the durable log and run history; there is one for each node's link and
-//! one for each pool's provider. They do I/O for the core, and decide nothing about runs.
+//! The controller's actors. The core, the durable log and run history are each owned by one actor, and there is one
+//! actor for each node's link and for each pool's provider. The actors do I/O for the core, and decide nothing about
+//! runs.
 
 pub(crate) mod core;
 pub(crate) mod disk;

@@ -21,7 +21,7 @@ use tidegate_transport::tls::{CaCert, ClusterCa};
 use tokio::runtime::Handle;
 use tokio::sync::oneshot;
 
-/// Why this controller cannot give a backup now.
+/// The reason why this controller cannot take a backup now.
 #[derive(Debug, Error)]
 pub enum NoBackup {
     #[error(transparent)]
@@ -34,7 +34,8 @@ pub enum NoBackup {
     Copy(#[from] TransferError),
 }
 
-/// What a cluster needs beside its state. The key of its secrets is in the state, encrypted for this CA.
+/// The keys that a restored cluster needs besides its state. The key of the cluster's secrets is in the state,
+/// encrypted for this CA.
 #[derive(Serialize, Deserialize)]
 struct ClusterKeys {
     ca: String,
@@ -44,7 +45,8 @@ struct ClusterKeys {
 }
 
 impl Controller {
-    /// A backup with all that this controller has applied. `token` is that of the clients.
+    /// Takes a backup of everything that this controller has applied. `token` is the clients' token, which is stored in
+    /// the backup.
     pub async fn backup(&self, token: String) -> Result<BackupSource, NoBackup> {
         // Before the state: a controller follows a renewal that its CA lacks, but not one that its state lacks.
         let ca = self.authority();
@@ -82,7 +84,8 @@ impl Controller {
     }
 }
 
-/// Serves the thread that sends a backup.
+/// The `BackupRepair` implementation through which the thread that sends a backup fetches missing blobs from the
+/// cluster.
 struct ClusterRepair {
     handles: Arc<Handles>,
     runtime: Handle,

@@ -4,7 +4,8 @@ use std::time::{Duration, Instant, SystemTime, UNIX_EPOCH};
 use tidegate_os::clock::time_asleep;
 use tidegate_scheduler::time::{Millis, Moment, WallMicros};
 
-/// Measures time since its creation. It goes on while the machine sleeps, as the bills of rented VMs do.
+/// A clock that measures the time since its creation. It keeps running while the machine sleeps, as the bills of rented
+/// VMs do.
 #[derive(Clone, Copy, Debug)]
 pub(crate) struct Clock {
     started: Instant,
@@ -22,7 +23,7 @@ impl Clock {
     }
 }
 
-/// The wall clock. Times before 1970 read as 0.
+/// Returns the current wall-clock time. A time before 1970 is returned as 0.
 pub fn wall() -> WallMicros {
     let since = SystemTime::now().duration_since(UNIX_EPOCH);
     WallMicros(since.map_or(0, |since| since.as_micros() as u64))

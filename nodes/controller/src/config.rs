@@ -25,7 +25,8 @@ pub struct NodeSetup<'a> {
     pub cluster: &'a str,
 }
 
-/// Writes a node's configuration files into its folder. A node that exists only gets its new certificates.
+/// A callback that writes a node's configuration files into its folder. For a node that already exists, it writes only
+/// the new certificates.
 pub type SetUpNode = Arc<dyn Fn(NodeSetup<'_>) -> Result<(), Box<dyn std::error::Error>> + Send + Sync>;
 
 /// What a controller needs to rent VMs.
@@ -34,7 +35,7 @@ pub struct CloudConfig {
     pub accounts: tidegate_cloud::CloudAccounts,
     /// The program that the gateway serves.
     pub program: PathBuf,
-    /// The URL of a gateway that the cluster does not list, because it serves this machine alone.
+    /// The URL of a gateway that the cluster does not list because it serves only this machine, if there is one.
     pub local_url: Option<String>,
 }
 
@@ -49,13 +50,13 @@ pub struct ControllerConfig {
     pub listen: SocketAddr,
     /// The `ip:port` that others connect to, if it differs from `listen`.
     pub advertise: Option<SocketAddr>,
-    /// The base URL of the HTTP server that other controllers show. Empty if there is none.
+    /// The base URL of this controller's HTTP server, as other controllers display it. Empty if there is no server.
     pub http: String,
     /// The folder of local nodes, which all controllers on this machine share. The default is `nodes` in the data folder.
     pub nodes: Option<PathBuf>,
     /// A file that records all inputs of the core, for a replay in the simulator.
     pub record: Option<PathBuf>,
-    /// Limits and time-outs of the core. The shared configuration replaces those for which it has keys.
+    /// The limits and timeouts of the core. The shared configuration overrides those for which it has keys.
     pub limits: Limits,
     /// The keys of the controller's file that concern the whole cluster.
     pub file: OwnFile,
@@ -64,7 +65,7 @@ pub struct ControllerConfig {
     pub catalogue: Catalogue,
     pub clouds: CloudConfig,
     /// The absolute path of the program that a local node runs, and its first arguments. The path of the node's
-    /// `worker.toml` is added.
+    /// `worker.toml` is appended to them.
     pub worker_program: (PathBuf, Vec<OsString>),
     /// Writes a node's `worker.toml` and the files that it names.
     pub set_up_node: SetUpNode,

@@ -1,4 +1,5 @@
-//! The configuration that this controller works with: the cluster's, or its own file's until the cluster has one.
+//! The configuration in effect on this controller: the cluster's shared configuration or, until the cluster has one,
+//! the values from this controller's own file.
 
 mod keys;
 mod startup_file;
@@ -27,7 +28,7 @@ use tidegate_wire::node::{
 };
 use tokio::sync::watch;
 
-/// The values that hold at one moment. The core reads its own keys from the state.
+/// A snapshot of the configuration values in effect. The core does not use this type: it reads its keys from the state.
 pub struct ClusterSettings {
     revision: u64,
     values: BTreeMap<String, Value>,
@@ -65,68 +66,72 @@ impl ClusterSettings {
         self.value(key).as_u64().unwrap_or_default()
     }
 
-    /// The environments that nodes set up for runs, by the name or image that jobs use.
+    /// Returns the environments that nodes set up for runs, keyed by the name or image that jobs use.
     pub fn environments(&self) -> Map<String, Value> {
         keys::table(&self.values, keys::ENVIRONMENTS)
     }
 
-    /// Whether nodes make the conda environments and packages that jobs name.
+    /// Returns `true` if nodes create the conda environments and install the packages that jobs name.
     pub fn conda(&self) -> bool {
         self.value(keys::CONDA) == true
     }
 
-    /// Whether local nodes and rented VMs install Python packages with `uv`. They do until `preparation.conda` is turned off.
+    /// Returns `true` if local nodes and rented VMs install Python packages with `uv`, which they do unless
+    /// `preparation.conda` is explicitly turned off.
     pub fn local_packages(&self) -> bool {
         self.conda() || !self.values.contains_key(keys::CONDA)
     }
 
-    /// Whether nodes run commands in the container images that jobs name.
+    /// Returns `true` if nodes run commands in the container images that jobs name.
     pub fn containers(&self) -> bool {
         self.value(keys::CONTAINERS) == true
     }
 
-    /// Whether new pools may have local nodes, whose runs execute on a controller's machine.
+    /// Returns `true` if new pools may have local nodes, whose runs execute on a controller's machine.
     pub fn allows_local_nodes(&self) -> bool {
         self.value(keys::LOCAL_NODES) == true
     }
 
-    /// The limit for each output stream of a run, if the configuration has one.
+    /// Returns the size limit for each output stream of a run in MiB, or `None` if the configuration sets none.
     pub fn log_limit_mib(&self) -> Option<u64> {
         self.values.get(keys::LOG_LIMIT)?.as_u64()
     }
 
-    /// Only a run whose command ran for so long is told that it reserved too much.
+    /// Returns how long a run's command must have run before the run gets a note that it reserved more than it used.
     pub fn usage_notes_after(&self) -> Millis {
         Millis::seconds(self.number(keys::USAGE_NOTES))
     }
 
-    /// How long the outputs of ended runs are stored, if that is shorter than the runs themselves are kept.
+    /// Returns how long the outputs of ended runs are stored, or `None` if they are kept as long as the runs
+    /// themselves.
     pub fn outputs_retention(&self) -> Option<Millis> {
         let days = self.values.get(keys::OUTPUTS_DAYS)?.as_u64()?;
         (days < self.number(RETENTION_DAYS)).then(|| Millis::seconds(days.saturating_mul(86_400)))
     }
 
-    /// How long entries of the audit log are kept, unless that is for ever.
+    /// Returns how long entries of the audit log are kept, or `None` if they are kept for ever.
     pub(crate) fn audit_retention(&self) -> Option<Millis> {
         let days = self.number(keys::AUDIT_DAYS);
         (days > 0).then(|| Millis(days.saturating_mul(86_400_000)))
     }
 
-    /// The blob that lists the acknowledged losses.
+    /// Returns the digest of the blob that lists the lost files that an operator has acknowledged, or `None` if there
+    /// is no such list.
     pub(crate) fn acknowledged_losses(&self) -> Option<Digest> {
         Digest::from_hex(self.values.get(ACKNOWLEDGED_LOSSES)?.as_str()?.as_bytes())
     }
 
-    /// Checks a user's change. Returns the value as it is stored, or `None` for `null`.
+    /// Validates a user's request to set `key` to `value`. Returns the value in its stored form, or `None` if `value`
+    /// is `null`.
     pub fn check_change(&self, key: &str, value: &Value) -> Result<Option<String>, InvalidConfig> {
         keys::check_change(&self.values, key, value)
     }
 }
 
-/// This controller's file, and the values that hold now.
+/// This controller's configuration file, and the settings currently in effect.
 pub(crate) struct LiveSettings {
     pub(crate) file: OwnFile,
-    /// Without the VM sizes of the configuration.
+    /// The catalogue of VM sizes, without those that the configuration adds.
     catalogue: Catalogue,
     now: watch::Sender<Arc<ClusterSettings>>,
 }
@@ -145,7 +150,7 @@ impl LiveSettings {
         self.now.subscribe()
     }
 
-    /// Takes over the state's configuration. Returns whether it has changed.
+    /// Updates the settings from the configuration in `state`. Returns `true` if the configuration has changed.
     pub(crate) fn follow(&self, state: &State) -> bool {
         let has_changed = self.now.borrow().revision != state.configuration().revision();
         if has_changed {
@@ -155,7 +160,8 @@ impl LiveSettings {
         has_changed
     }
 
-    /// Gives an agent the keys that concern it. Only the leader does, so no agent gets an older value after a newer one.
+    /// Sends the agent of `node` the configuration values that concern it. Only the leader sends them, so no agent
+    /// receives an older value after a newer one.
     pub(crate) fn notify_node(&self, node: NodeId, state: &State, links: &NodeLinks) {
         let link = links.link(node).filter(|link| link.protocol() >= CONFIGURE_PROTOCOL);
         let Some((link, of)) = link.zip(state.node(node)).filter(|_| state.configuration().is_shared())
@@ -188,12 +194,12 @@ impl LiveSettings {
 }
 
 impl Controller {
-    /// The configuration that holds, as of the last change that this controller knows.
+    /// Returns the configuration in effect, as of the last change known to this controller.
     pub fn settings(&self) -> Arc<ClusterSettings> {
         self.0.handles.settings.now()
     }
 
-    /// The VM sizes that pools may have.
+    /// Returns the catalogue of VM sizes that pools may use.
     pub fn catalogue(&self) -> Arc<Catalogue> {
         self.settings().catalogue.clone()
     }

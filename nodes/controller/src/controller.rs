@@ -34,11 +34,11 @@ use tidegate_wire::bulk::LogStream;
 use tidegate_wire::peer::HttpRequest;
 use tokio::sync::{broadcast, watch};
 
-/// How long a stop waits for closed links. Peers are told at once. After that QUIC keeps a connection for up to nine round
-/// trips, and a paused peer makes a round trip last for seconds.
+/// The timeout for links to close when the controller stops. Peers are notified immediately, but QUIC then keeps a
+/// connection for up to nine round trips, and a round trip to a paused peer can take seconds.
 const CLOSE_TIMEOUT: Duration = Duration::from_secs(2);
 
-/// A running controller. Clones share it.
+/// A handle to a running controller. Clones refer to the same controller.
 #[derive(Clone)]
 pub struct Controller(pub(crate) Arc<ControllerInner>);
 
@@ -54,7 +54,7 @@ pub(crate) struct ControllerInner {
     pub(crate) tracking: std::sync::Mutex<crate::tracking::TrackingQueue>,
 }
 
-/// Why this controller cannot answer from its run history now. Another one may.
+/// The reason why this controller cannot currently answer from its run history. Another controller may be able to.
 #[derive(Debug, Error)]
 pub enum IncompleteHistory {
     #[error("this controller is still copying earlier run history; try again in a moment")]
@@ -65,7 +65,7 @@ pub enum IncompleteHistory {
     Stopping(#[from] Stopping),
 }
 
-/// Why a controller could not be invited.
+/// The reason why a controller could not be invited.
 #[derive(Debug, Error)]
 pub enum InviteError {
     #[error(transparent)]
@@ -98,33 +98,34 @@ impl Controller {
         Controller(Arc::new(inner))
     }
 
-    /// Waits until this controller knows a leader. If it leads itself, it waits until it can answer.
+    /// Waits until this controller knows a leader. If this controller is the leader, waits until it can serve requests.
     pub(crate) async fn wait_until_settled(&self) -> Result<(), Stopping> {
         let settled = |now: &Leadership| now.leading || now.leader.is_some_and(|leader| leader != now.own);
         self.leadership().wait_for(settled).await.map(drop).map_err(|_| Stopping)
     }
 
-    /// The current leader, and every change of it.
+    /// Returns a receiver that holds the current leadership and is notified of every change.
     pub fn leadership(&self) -> watch::Receiver<Leadership> {
         self.0.handles.leadership.subscribe()
     }
 
-    /// How long the outputs of ended runs are stored, if that is shorter than the runs themselves are kept.
+    /// Returns how long the outputs of ended runs are stored, or `None` if they are kept as long as the runs
+    /// themselves.
     pub fn outputs_retention(&self) -> Option<Millis> {
         self.settings().outputs_retention()
     }
 
-    /// The cluster's CA, which issues all certificates.
+    /// Returns the cluster's CA, which issues all certificates.
     pub fn authority(&self) -> Arc<ClusterCa> {
         self.0.handles.authority.now()
     }
 
-    /// The cluster's CA, and each one that replaces it.
+    /// Returns a receiver that holds the cluster's CA and is notified when the CA is replaced.
     pub fn watch_authority(&self) -> watch::Receiver<Arc<ClusterCa>> {
         self.0.handles.authority.watch()
     }
 
-    /// The cluster's users, as of the last change that this controller knows.
+    /// Returns the cluster's users, as of the last change known to this controller.
     pub fn users(&self) -> Users {
         self.0.handles.users.borrow().clone()
     }
@@ -133,14 +134,14 @@ impl Controller {
         &self.0.member
     }
 
-    /// Returns once this controller's state holds all entries that were committed before the call. Waits while there
-    /// is no leader.
+    /// Waits until this controller's state includes all entries that were committed before the call. Keeps waiting
+    /// while there is no leader.
     pub async fn readable(&self) -> Result<(), Stopping> {
         self.0.handles.core.request(CoreMessage::AwaitReadable).await
     }
 
-    /// Adds a controller to the cluster, and returns the bundle with which it joins. The bundle's secret key is not stored.
-    /// If the bundle is lost, a call with the same request key makes another.
+    /// Adds a controller to the cluster, and returns the bundle with which it joins. The bundle's secret key is not
+    /// stored. If the bundle is lost, another call with the same `key` creates a new one.
     pub async fn invite(
         &self,
         key: Option<RequestKey>,
@@ -186,18 +187,18 @@ impl Controller {
         Ok(JoinBundle::make(&self.authority(), id.0, self.0.member.founders.clone(), peers)?)
     }
 
-    /// Gives leadership to controller `to`, or to the one with the longest log. Returns `true` once this controller no longer
-    /// leads, and `false` if it still leads after the time limit.
+    /// Transfers leadership to controller `to` or, if `to` is `None`, to the controller with the longest log. Returns
+    /// `true` once this controller is no longer the leader, and `false` if it still is after the timeout.
     pub async fn transfer(&self, to: Option<ControllerId>) -> bool {
         self.0.handles.transfer(to).await
     }
 
-    /// The link to another controller, if it is connected.
+    /// Returns the link to controller `to`, or `None` if that controller is not connected.
     pub(crate) fn peer_link(&self, to: ControllerId) -> Option<Link> {
         self.0.handles.peers.link(to.0)
     }
 
-    /// Forwards a client's request to another controller, for what this one cannot answer itself.
+    /// Forwards a client's request that this controller cannot serve itself to controller `to`.
     pub async fn forward(
         &self,
         to: ControllerId,
@@ -206,19 +207,20 @@ impl Controller {
         self.0.handles.forwarder.forward(to, head).await
     }
 
-    /// Sets the function that answers requests forwarded by other controllers. Later calls have no effect.
+    /// Sets the handler for requests forwarded by other controllers. Later calls have no effect.
     pub fn on_forwarded(&self, handler: ForwardHandler) {
         self.0.handles.forwarder.set_handler(handler);
     }
 
-    /// Executes a client's command if this controller leads; see [`Controller::execute_on_leader`]. When this returns `Ok`, the change is
-    /// durable on a majority of the controllers. A command that is repeated with the same key changes nothing a second time.
+    /// Executes a client's command if this controller is the leader; see [`Controller::execute_on_leader`]. When this
+    /// returns `Ok`, the change is durable on a majority of the controllers. Repeating a command with the same `key`
+    /// has no further effect.
     pub async fn execute(&self, key: Option<RequestKey>, command: ClientCommand) -> Result<Outcome, Refusal> {
         let reply = self.0.handles.core.request(|reply| CoreMessage::Command { key, command, reply }).await;
         reply.unwrap_or_else(|stopping| Err(Refusal::Unavailable(stopping.to_string())))
     }
 
-    /// Runs a function on the core's thread. It must be short: the core does nothing else meanwhile.
+    /// Runs `read` on the core's thread, and returns its result. `read` must be quick, because it blocks the core.
     pub async fn read<T, F>(&self, read: F) -> Result<T, Stopping>
     where
         T: Send + 'static,
@@ -227,18 +229,18 @@ impl Controller {
         self.0.handles.core.read(read).await
     }
 
-    /// The longest time that the core's thread spent on one input since the last call.
+    /// Returns the longest time that the core's thread has spent on one input since the previous call.
     pub async fn longest_step(&self) -> Result<Duration, Stopping> {
         self.0.handles.core.request(CoreMessage::LongestStep).await
     }
 
-    /// Waits until history holds all changes that were acknowledged before the call. Returns `false` if that is not
-    /// possible now, because the disk is full or earlier history is still being copied.
+    /// Waits until run history includes all changes that were acknowledged before the call. Returns `false` if that is
+    /// currently impossible, because the disk is full or earlier history is still being copied.
     pub async fn settle_history(&self) -> Result<bool, Stopping> {
         self.0.handles.history_writer.send(SettleHistory).await.map_err(|_| Stopping)
     }
 
-    /// Run history, once it contains every change that the core has announced.
+    /// Waits until run history contains every change that the core has announced, and returns the history.
     pub async fn complete_history(&self) -> Result<RunHistory, IncompleteHistory> {
         self.check_history()?;
         // A controller without others answers with what it has: no other controller could know more.
@@ -250,28 +252,28 @@ impl Controller {
         Ok(self.history().clone())
     }
 
-    /// Fails if run history has gaps.
+    /// Returns an error if run history has gaps.
     pub fn check_history(&self) -> Result<(), IncompleteHistory> {
         if self.history().is_behind() { Err(IncompleteHistory::Copying) } else { Ok(()) }
     }
 
-    /// The blobs, which the controllers replicate.
+    /// Returns the blob store that is replicated between the controllers.
     pub fn blobs(&self) -> &ReplicatedBlobs {
         &self.0.handles.blobs
     }
 
-    /// Run history. The latest events can be missing: see [`Controller::settle_history`].
+    /// Returns the run history. The latest events may be missing: see [`Controller::settle_history`].
     pub fn history(&self) -> &RunHistory {
         &self.0.handles.history
     }
 
-    /// The provider accounts of this controller's file.
+    /// Returns the provider accounts defined in this controller's file.
     pub fn accounts(&self) -> &tidegate_cloud::CloudAccounts {
         &self.0.clouds.accounts
     }
 
-    /// Checks a pool's provider settings, and returns them with all defaults filled in. Empty settings stand
-    /// for the defaults.
+    /// Validates a pool's provider settings, and returns them with all defaults filled in. If `given` is empty, returns
+    /// the defaults.
     pub fn provider_settings(&self, given: &[u8]) -> Result<Vec<u8>, InvalidSettings> {
         LocalSettings::parse(given).map(|settings| settings.to_json())
     }
@@ -280,13 +282,14 @@ impl Controller {
         &self.0.folder
     }
 
-    /// Subscribes to all later events. They arrive in order, after they are durable. A slow subscriber misses some, and gets
-    /// an error then.
+    /// Subscribes to all future events. Events arrive in order, once they are durable. A subscriber that lags too far
+    /// behind misses events, and receives an error.
     pub fn watch_events(&self) -> broadcast::Receiver<Arc<Event>> {
         self.0.handles.events.subscribe()
     }
 
-    /// Changes whenever a node reports the progress of a run. On a follower, while [`Controller::follow_phases`] runs.
+    /// Returns a receiver that is notified whenever a node reports the progress of a run. On a follower, this works
+    /// only while [`Controller::follow_phases`] is running.
     pub fn watch_phases(&self) -> watch::Receiver<u64> {
         self.0.handles.progress.subscribe()
     }
@@ -304,18 +307,20 @@ impl Controller {
         LiveLog::open(&link, fence, stream, offset, follow).await
     }
 
-    /// Starts no more runs, and waits until all nodes are released. With `force`, running attempts are stopped first.
+    /// Stops starting runs, and waits until all nodes are released. If `force` is set, running attempts are stopped
+    /// first.
     pub async fn drain(&self, force: bool) {
         // A core that has stopped has no nodes left to drain.
         let _stopped = self.0.handles.core.request(|drained| CoreMessage::Drain { force, drained }).await;
     }
 
-    /// From now on no client can end a drain, because the server ends with it.
+    /// Marks the server as exiting when the drain completes. From then on, no client can cancel a drain.
     pub fn end_with_drain(&self) {
         self.0.handles.process.is_ending.store(true, Ordering::Relaxed);
     }
 
-    /// Gives leadership away if another controller can lead, detaches nodes, closes links and makes history durable.
+    /// Stops the controller: transfers leadership if another controller can lead, detaches the nodes, closes the links
+    /// and makes history durable.
     pub(crate) async fn stop(&self) {
         let alone = |core: &Core| core.members().is_alone(core.id().0);
         if let Ok(false) = self.read(alone).await
@@ -340,7 +345,8 @@ impl Controller {
     }
 }
 
-/// How long a new node of such a pool takes until it is ready, as its provider states it.
+/// Returns how long a new node of `pool` typically takes to become ready, according to its provider, or `None` if the
+/// pool does not have local nodes.
 pub fn typical_boot_time(pool: &PoolSettings) -> Option<Millis> {
     // Empty settings usually mean local nodes, but serverless pools of rented VMs have none either.
     let is_rented =

@@ -1,4 +1,5 @@
-//! The address of the core's actor. It names only the messages, so that all other actors can hold it.
+//! The handle for sending messages to the core's actor. It depends only on the message types, so all other actors can
+//! hold it.
 
 use crate::messages::CoreMessage;
 use actix::Recipient;
@@ -7,7 +8,7 @@ use tidegate_os::erased::ErasedResult;
 use tidegate_scheduler::{Core, Input};
 use tokio::sync::oneshot;
 
-/// The controller is stopping, or has stopped.
+/// The error returned when the controller is stopping or has stopped.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, Error)]
 #[error("the controller is stopping")]
 pub struct Stopping;
@@ -25,12 +26,12 @@ impl CoreHandle {
         self.0.do_send(message);
     }
 
-    /// Gives the core an input.
+    /// Sends `input` to the core.
     pub(crate) fn input(&self, input: Input) {
         self.send(CoreMessage::Input(input));
     }
 
-    /// Sends a message that carries the channel for its reply, and waits for the reply.
+    /// Sends the message that `message` builds from a reply channel, and waits for the reply.
     pub(crate) async fn request<T>(
         &self,
         message: impl FnOnce(oneshot::Sender<T>) -> CoreMessage,
@@ -40,7 +41,7 @@ impl CoreHandle {
         replied.await.map_err(|_| Stopping)
     }
 
-    /// Runs a function on the core's thread. It must be short: the core does nothing else meanwhile.
+    /// Runs `read` on the core's thread, and returns its result. `read` must be quick, because it blocks the core.
     pub(crate) async fn read<T, F>(&self, read: F) -> Result<T, Stopping>
     where
         T: Send + 'static,

@@ -1,11 +1,12 @@
-//! The one list of what this controller lacks: files that are damaged or missing, with the runs and assets that need them.
+//! The single list of the files that are damaged or missing on this controller, with the runs and assets that need
+//! them.
 //!
 //! ```text
 //! any read, the scrub ─▶ quarantine ─┐            ┌─ fetched from another controller
 //! history, assets ─▶ missing files ──┴─▶ repair ──┴─ the list ─▶ doctor, /metrics, backups
 //! ```
 //!
-//! The list is made anew by each repair, from what is on the disks. Only acknowledged losses are stored, for the whole cluster.
+//! Each repair rebuilds the list from what is on the disks. Only acknowledged losses are stored, for the whole cluster.
 
 pub(crate) mod acknowledged;
 pub(crate) mod repair;
@@ -22,12 +23,14 @@ use tidegate_scheduler::state::assets::AssetVersion;
 use tidegate_store::{BlobUser, ContentOfJob, Digest, HeldContent, StoreError};
 use tokio::sync::Notify;
 
-/// A view names so many files of each group.
+/// The maximum number of files that a `DamageView` names for each group.
 const NAMED_FILES: usize = 100;
-/// A view looks at once whether listed files were stored again, unless there are more than this.
+/// The maximum number of listed files for which building a `DamageView` checks whether they have been stored again.
+/// Above this number, the check is skipped.
 const MAX_RECHECKED: usize = 1000;
 
-/// Find the content that jobs and assets name. Only admission, which lies above this crate, can read them.
+/// Functions that find the content that jobs and assets refer to. They are supplied from outside because only
+/// admission, which is layered above this crate, can parse jobs and assets.
 #[derive(Clone, Copy)]
 pub struct ContentReaders {
     pub of_job: ContentOfJob,
@@ -36,9 +39,9 @@ pub struct ContentReaders {
 
 #[derive(Default)]
 pub(crate) struct DamageList {
-    /// What the last repair could not fetch.
+    /// The files that the last repair could not fetch.
     files: Mutex<Arc<MissingFiles>>,
-    /// Blobs that are stored here, and for which the disk has returned an error.
+    /// Blobs that are stored on this controller, but for which the disk has returned an error.
     unreadable: Mutex<BTreeSet<Digest>>,
     scrub: Mutex<scrub::ScrubStatus>,
     readers: OnceLock<ContentReaders>,
@@ -52,14 +55,14 @@ pub(crate) type MissingFiles = BTreeMap<Digest, MissingFile>;
 /// A blob that is referred to or damaged, and that could not be fetched.
 #[derive(Clone, Default)]
 pub(crate) struct MissingFile {
-    /// Every other controller was asked, and lacks it too.
+    /// Whether every other controller was queried and does not have the blob either.
     is_lost: bool,
-    /// Empty for a digest that a job merely mentions.
+    /// The runs and assets that need the blob. Empty for a digest that a job merely mentions.
     users: Vec<Arc<BlobUser>>,
 }
 
 impl DamageList {
-    /// Starts a repair soon.
+    /// Requests that a repair start soon.
     pub(crate) fn request_repair(&self) {
         self.is_due.notify_one();
     }
@@ -87,7 +90,8 @@ pub(crate) fn to_subject(user: &BlobUser) -> BlockageSubject {
     BlockageSubject { workspace: user.workspace.clone(), kind: user.kind.to_owned(), name: user.name.clone() }
 }
 
-/// The list, with what reads have found and uploads have repaired since it was made. It blocks.
+/// Builds a view of the damage list, updated with the damage that reads have found and uploads have repaired since the
+/// last repair. Blocks on disk I/O.
 pub(crate) fn build_view(handles: &Handles) -> Result<DamageView, StoreError> {
     let store = handles.blobs.local();
     let listed = locked(&handles.damage.files).clone();
@@ -128,7 +132,8 @@ pub(crate) fn build_view(handles: &Handles) -> Result<DamageView, StoreError> {
 }
 
 impl Controller {
-    /// Lets the list of damage name the runs whose inputs are affected, and assets. Later calls have no effect.
+    /// Sets the functions with which the damage list identifies affected assets, and runs with affected inputs. Later
+    /// calls have no effect.
     pub fn set_content_readers(&self, readers: ContentReaders) {
         self.0.handles.damage.readers.get_or_init(|| readers);
     }

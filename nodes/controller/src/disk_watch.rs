@@ -1,6 +1,7 @@
 //! Detects when I/O on the data directory hangs, so that one disk does not block the rest of the cluster.
 //!
-//! The disk's actor times its calls here. A hung call cannot report itself, so a task on another thread looks at the time.
+//! The disk's actor records the start of each call here. A hung call cannot report itself, so a task on another thread
+//! checks the elapsed time.
 
 use crate::controller::Controller;
 use crate::handles::Handles;
@@ -11,21 +12,22 @@ use tidegate_scheduler::Input;
 use tokio::sync::watch;
 
 const CHECK_EVERY: Duration = Duration::from_millis(500);
-/// After this time an idle leader writes to the log, which shows whether the others can do better.
+/// The duration of a disk call after which an idle leader writes to the log, to find out whether the other controllers'
+/// disks respond faster.
 const SUSPECT_AFTER: Duration = Duration::from_millis(1500);
 const OVERDUE_AFTER: Duration = Duration::from_secs(5);
 
 #[derive(Default)]
 pub(crate) struct DiskWatch {
-    /// The start of the call in progress.
+    /// The start time of the call in progress, or `None` if there is none.
     busy_since: Mutex<Option<Instant>>,
-    /// Whether a call is overdue, and other controllers should do the work. A leader goes on waiting: if another controller could
-    /// do better, it would step down.
+    /// Whether a call is overdue and other controllers should take over the work. Never set on the leader, which keeps
+    /// waiting: it would step down if another controller could do better.
     has_failed: watch::Sender<bool>,
 }
 
 impl DiskWatch {
-    /// Makes a call to the disk. Only one thread may do so.
+    /// Runs the disk operation `call`, and tracks how long it takes. Only one thread may call this method.
     pub(crate) fn time<T>(&self, call: impl FnOnce() -> T) -> T {
         *locked(&self.busy_since) = Some(Instant::now());
         let result = call();
@@ -41,13 +43,14 @@ impl DiskWatch {
         *self.has_failed.borrow()
     }
 
-    /// Returns when work should be left to other controllers.
+    /// Waits until the disk counts as failed, so that work should be left to other controllers.
     pub(crate) async fn wait_for_failure(&self) {
         // The sender is borrowed, so the channel cannot close.
         drop(self.has_failed.subscribe().wait_for(|has_failed| *has_failed).await);
     }
 
-    /// Runs work for another member, and gives it up if the disk fails. That member then asks another controller.
+    /// Runs `work` on behalf of another member. Abandons it and returns `None` if the disk fails; that member then
+    /// turns to another controller.
     pub(crate) async fn run_unless_failed<T>(&self, work: impl Future<Output = T>) -> Option<T> {
         tokio::select! {
             biased;
@@ -79,17 +82,17 @@ pub(crate) async fn run(handles: Arc<Handles>) {
 }
 
 impl Controller {
-    /// For how long a call to the disk has not returned, if that is overdue.
+    /// Returns how long the current disk call has been pending, or `None` if no call is overdue.
     pub fn disk_overdue(&self) -> Option<Duration> {
         Some(self.0.handles.disk.waited()).filter(|waited| *waited >= OVERDUE_AFTER)
     }
 
-    /// Whether the disk is overdue, and clients should ask another controller.
+    /// Returns `true` if a disk call is overdue and clients should use another controller.
     pub fn has_disk_failed(&self) -> bool {
         self.0.handles.disk.has_failed()
     }
 
-    /// Returns when [`Controller::has_disk_failed`] holds.
+    /// Waits until [`Controller::has_disk_failed`] returns `true`.
     pub async fn wait_for_disk_failure(&self) {
         self.0.handles.disk.wait_for_failure().await;
     }

@@ -1,4 +1,4 @@
-//! Carries out the core's effects: each goes to the actor or handle that does the work. Nothing is decided here.
+//! Dispatches each of the core's effects to the actor or handle that carries it out. This module makes no decisions.
 
 use crate::actors::disk::DiskActor;
 use crate::actors::pool::Pools;
@@ -17,7 +17,7 @@ use tidegate_scheduler::ids::RunId;
 use tidegate_scheduler::state::authority::Authority;
 use tidegate_scheduler::{Effect, State, version};
 
-/// Carries out effects. The core's actor owns it.
+/// The dispatcher of the core's effects, owned by the core's actor.
 pub(crate) struct Effects {
     handles: Arc<Handles>,
     disk: Addr<DiskActor>,
@@ -51,7 +51,7 @@ impl Effects {
         &self.handles
     }
 
-    /// Raises the data folder's format to what this machine version writes.
+    /// Raises the data folder's format to the one that `machine_version` writes.
     pub(crate) fn follow_version(&mut self, machine_version: u32) -> Result<(), FolderError> {
         self.format.raise_to(machine_version)?;
         if machine_version >= version::DAMAGE_REPAIR
@@ -118,7 +118,8 @@ impl Effects {
         }
     }
 
-    /// Passes on what the controllers have agreed on about their CA. The leader also gives new certificates to nodes.
+    /// Publishes the controllers' agreed state of the cluster's CA. On the leader, also has nodes with old certificates
+    /// get new ones.
     fn follow_authority(&mut self, state: &State) {
         let handles = &self.handles;
         let agreed = state.authority();
@@ -151,7 +152,8 @@ impl Effects {
     }
 }
 
-/// Lets an operator follow a run by its name. Specifications and reports are left out, since they may hold secrets.
+/// Logs a scheduling decision, so that an operator can follow a run by its name. Specifications and reports are
+/// omitted, since they may contain secrets.
 fn log_decision(what: &What, state: &State) {
     let name = |id: RunId| state.run(id).map_or("", |run| &*run.name);
     match what {

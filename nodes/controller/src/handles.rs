@@ -29,14 +29,14 @@ use tidegate_scheduler::state::users::Users;
 use tidegate_store::RunHistory;
 use tokio::sync::{broadcast, watch};
 
-/// All handles that more than one part of the controller uses. There is one value for each controller, behind an `Arc`.
+/// All handles that more than one part of the controller uses. Each controller has one instance, behind an `Arc`.
 pub(crate) struct Handles {
     pub(crate) authority: HeldAuthority,
-    /// What the controllers have agreed on about their CA.
+    /// The state of the cluster's CA that the controllers have agreed on.
     pub(crate) agreed_authority: watch::Sender<Authority>,
     pub(crate) core: CoreHandle,
     pub(crate) history_writer: Addr<HistoryActor>,
-    /// Run history, for reading. It can be behind the events that the writer has taken.
+    /// The run history, for reading. It can lag behind the events that `history_writer` has received.
     pub(crate) history: RunHistory,
     pub(crate) blobs: ReplicatedBlobs,
     pub(crate) damage: Arc<DamageList>,
@@ -51,32 +51,32 @@ pub(crate) struct Handles {
     pub(crate) leadership: watch::Sender<Leadership>,
     pub(crate) process: Process,
     pub(crate) settings: Arc<LiveSettings>,
-    /// The members. A blob is stored once a majority of the voters has it.
+    /// The cluster's members. A blob counts as stored once a majority of the voters has it.
     pub(crate) roster: watch::Sender<Roster>,
     /// The cluster's users, as of the last entry that this controller applied.
     pub(crate) users: watch::Sender<Users>,
-    /// Events of the log, in order.
+    /// Broadcasts the events of the log, in order.
     pub(crate) events: broadcast::Sender<Arc<Event>>,
-    /// Counts the progress messages of nodes.
+    /// The number of progress messages received from nodes.
     pub(crate) progress: watch::Sender<u64>,
     pub(crate) fatal: FatalSignal,
     pub(crate) removed: RemovalSignal,
 }
 
 impl Handles {
-    /// What this controller's process says about itself.
+    /// Returns the status of this controller's process.
     pub(crate) fn process_view(&self) -> ProcessView {
         let environments = self.settings.now().environments().into_iter().map(|(name, _)| name);
         self.process.view(self.blobs.shortage(), environments.collect())
     }
 
-    /// Gives leadership to controller `to`, or to the one with the longest log. Returns `true` once this controller no longer
-    /// leads, and `false` if it still leads after the time limit.
+    /// Transfers leadership to controller `to` or, if `to` is `None`, to the controller with the longest log. Returns
+    /// `true` once this controller is no longer the leader, and `false` if it still is after the timeout.
     pub(crate) async fn transfer(&self, to: Option<ControllerId>) -> bool {
         leadership::transfer(self.leadership.subscribe(), || self.core.input(Input::Transfer { to })).await
     }
 
-    /// Ends a drain, unless the server is about to end.
+    /// Cancels a drain. Returns `false` and does nothing if the server is about to exit.
     pub(crate) fn resume(&self) -> bool {
         if self.process.is_ending.load(Ordering::Relaxed) {
             return false;

@@ -1,4 +1,4 @@
-//! Follows leadership for requests that only the leader can carry out.
+//! Tracks leadership changes on behalf of requests that only the leader can carry out.
 
 use crate::controller::Controller;
 use crate::leadership::Leadership;
@@ -7,17 +7,17 @@ use tidegate_scheduler::ids::ControllerId;
 use tokio::sync::watch;
 use tokio::time::{Instant, sleep_until};
 
-/// How long a request waits for a leader in total.
+/// The total time that a request waits for a leader.
 pub const LEADER_TIMEOUT: Duration = Duration::from_secs(10);
-/// A request is tried again after this time, even if leadership has not changed.
+/// The interval after which a request is retried even if leadership has not changed.
 const RETRY_INTERVAL: Duration = Duration::from_millis(50);
 
-/// Follows one request from leader to leader.
+/// The retry state of one request that must reach the leader, across leadership changes.
 pub struct LeaderWatch {
     leadership: watch::Receiver<Leadership>,
-    /// When the request was last sent to a leader.
+    /// The time at which the request was last sent to a leader.
     last_sent: Instant,
-    /// When to give up. Set by the first failure.
+    /// The time at which to give up. `None` until the first failure.
     deadline: Option<Instant>,
 }
 
@@ -26,13 +26,14 @@ impl LeaderWatch {
         LeaderWatch { leadership: controller.leadership(), last_sent: Instant::now(), deadline: None }
     }
 
-    /// The current leadership, for the next attempt.
+    /// Returns the current leadership, and records that an attempt to send the request starts now.
     pub fn current(&mut self) -> Leadership {
         self.last_sent = Instant::now();
         *self.leadership.borrow_and_update()
     }
 
-    /// Waits until the request is worth another attempt. Returns `false` when the time is over, or this controller stops.
+    /// Waits until the request should be retried. Returns `false` if the deadline has passed or this controller is
+    /// stopping.
     pub async fn wait(&mut self) -> bool {
         // A leader that held the request for so long was working, so its loss starts a new wait.
         if self.last_sent.elapsed() > LEADER_TIMEOUT {
@@ -49,8 +50,8 @@ impl LeaderWatch {
         }
     }
 
-    /// Waits for a reply of controller `from`. Returns `None` when `from` loses leadership, because a stopped or disconnected
-    /// controller never replies.
+    /// Waits for `pending`, a reply from controller `from`. Returns `None` if `from` loses leadership first, because a
+    /// stopped or disconnected controller never replies.
     pub async fn while_leading<T>(&self, from: ControllerId, pending: impl Future<Output = T>) -> Option<T> {
         tokio::select! {
             biased;

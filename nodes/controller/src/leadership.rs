@@ -1,4 +1,4 @@
-//! The current leader, as this controller knows it, and the wait for a successor.
+//! The current leader as known to this controller, and the transfer of leadership to a successor.
 
 use std::time::Duration;
 use tidegate_scheduler::Core;
@@ -6,17 +6,19 @@ use tidegate_scheduler::ids::ControllerId;
 use tokio::sync::watch;
 use tokio::time::timeout;
 
-/// Raft abandons a transfer after 400 ms, and accepts no change until then. Waiting changes use the rest of this interval.
+/// The interval between attempts to transfer leadership. Raft abandons a transfer after 400 ms and accepts no changes
+/// until then, so pending changes use the rest of the interval.
 const TRANSFER_INTERVAL: Duration = Duration::from_millis(500);
-/// All attempts together take less than the five seconds for which a client waits for an answer.
+/// The maximum number of attempts to transfer leadership. Together they take less than the five seconds for which a
+/// client waits for a response.
 const TRANSFER_ATTEMPTS: u32 = 8;
 
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub struct Leadership {
     pub own: ControllerId,
-    /// The leader, if this controller knows it.
+    /// The leader, or `None` if this controller does not know one.
     pub leader: Option<ControllerId>,
-    /// Whether this controller leads and can answer requests.
+    /// Whether this controller is the leader and can serve requests.
     pub leading: bool,
     /// The Raft term.
     pub term: u64,
@@ -27,16 +29,17 @@ impl Leadership {
         Leadership { own: core.id(), leader: core.leader(), leading: core.is_leading(), term: core.term() }
     }
 
-    /// Publishes the leadership if it has changed.
+    /// Publishes the leadership of `core` on `sender` if it has changed.
     pub(crate) fn publish(core: &Core, sender: &watch::Sender<Leadership>) {
         let now = Leadership::of(core);
         sender.send_if_modified(|known| std::mem::replace(known, now) != now);
     }
 }
 
-/// Calls `start` until this controller no longer leads, and returns `false` if it still does after the last attempt.
+/// Calls `start` repeatedly until this controller is no longer the leader. Returns `false` if it still is after the
+/// last attempt.
 ///
-/// One attempt is not enough: a single slow write to the successor's disk keeps it from catching up in time.
+/// One attempt is not enough: a single slow write to the successor's disk keeps the successor from catching up in time.
 pub(crate) async fn transfer(mut leadership: watch::Receiver<Leadership>, start: impl Fn()) -> bool {
     if !leadership.borrow().leading {
         return true;

@@ -1,4 +1,13 @@
-//! The controller: actors around the scheduler's core, and the controller's files.
+//! The controller: the actors that connect the scheduler's core to the disk, the network and the providers, and the
+//! files in the controller's data folder.
+//!
+//! `start` takes a `ControllerConfig` and returns a `RunningController`, which its owner uses to stop the controller
+//! and to learn of fatal errors. `Controller` is the cloneable handle for all requests: `execute_on_leader` submits a
+//! command, `read` inspects the core's state, `history` gives access to run history, and `blobs` returns the
+//! `ReplicatedBlobs` that are shared with the other controllers.
+//!
+//! The core performs no I/O. One actor owns it and feeds it each `Input` from clients, nodes and providers. Each
+//! `Effect` that the core returns is dispatched to the actor or handle that carries it out:
 //!
 //! ```text
 //! clients ───┐                    ┌─ disk       the durable log
@@ -8,8 +17,8 @@
 //!                                 └─ peers      the links to the other controllers
 //! ```
 //!
-//! `messages` and `core_handle` are below the actors, so that actors can address each other without naming each other. All
-//! share one value of `handles`.
+//! The modules `messages` and `core_handle` are layered below the actors, so that actors can send each other messages
+//! without depending on each other's types. All actors share one instance of `Handles`, from the module `handles`.
 
 mod actors;
 mod audit_retention;

@@ -1,4 +1,4 @@
-//! The links to nodes and to other controllers, and what travels on them besides the messages of the core.
+//! The links to nodes and to other controllers, and the traffic on them other than the core's messages.
 
 pub(crate) mod connections;
 pub(crate) mod enter;

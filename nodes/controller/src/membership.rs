@@ -1,5 +1,5 @@
-//! Two small files in the data folder: the controller that the folder belongs to, and the last known addresses
-//! of the others.
+//! Reads and writes two small files in the data folder: one identifies the controller that the folder belongs to, and
+//! the other holds the last known addresses of the other controllers.
 
 use serde::{Deserialize, Serialize};
 use std::fs;
@@ -11,15 +11,15 @@ use tidegate_os::atomic_file::{self, Durability, PRIVATE};
 const FILE: &str = "member.toml";
 const PEERS: &str = "peers.toml";
 
-/// The controller that a data folder belongs to.
+/// The identity of the controller that a data folder belongs to.
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
 #[serde(deny_unknown_fields)]
 pub struct Membership {
     pub id: u64,
-    /// The voters when the cluster was founded.
+    /// The ids of the voters at the time the cluster was founded.
     pub founders: Vec<u64>,
     pub cluster: String,
-    /// Whether the log was begun. If it was and is missing, it was lost.
+    /// Whether the durable log has been created. If so, a missing log means that it was lost.
     #[serde(default)]
     pub begun: bool,
 }
@@ -29,7 +29,7 @@ struct PeersFile {
     peers: Vec<(u64, String)>,
 }
 
-/// One of the files cannot be read or written.
+/// The error returned when `member.toml` or `peers.toml` cannot be read or written.
 #[derive(Debug, Error)]
 #[error("{}: {reason}", path.display())]
 pub struct MembershipError {
@@ -37,7 +37,8 @@ pub struct MembershipError {
     pub reason: String,
 }
 
-/// Reads which controller a data folder belongs to, without opening the folder. `None` if it belongs to none yet.
+/// Reads which controller the data folder `data` belongs to, without opening the folder. Returns `None` if it belongs
+/// to none yet.
 ///
 /// # Errors
 /// When the file exists and cannot be read.
@@ -49,7 +50,7 @@ pub(crate) fn write(data: &Path, member: &Membership) -> Result<(), MembershipEr
     write_file(&data.join(FILE), member)
 }
 
-/// The last known addresses of the other controllers.
+/// Reads the last known ids and addresses of the other controllers.
 pub(crate) fn read_peers(data: &Path) -> Result<Vec<(u64, String)>, MembershipError> {
     Ok(read_file::<PeersFile>(&data.join(PEERS))?.unwrap_or_default().peers)
 }

@@ -25,21 +25,23 @@ pub(crate) type ClientReply = Result<Outcome, Refusal>;
 pub(crate) enum CoreMessage {
     /// An input for the core.
     Input(Input),
-    /// A client's command. A command that is sent again with the same key changes nothing a second time.
+    /// A client's command. Sending a command again with the same `key` has no further effect.
     Command { key: Option<RequestKey>, command: ClientCommand, reply: oneshot::Sender<ClientReply> },
     /// A function that reads the core on the core's thread.
     Read(Box<dyn FnOnce(&Core) + Send>),
-    /// Asks for a reply once the state holds all that was committed before this message.
+    /// Requests a reply once the state includes all entries that were committed before this message.
     AwaitReadable(oneshot::Sender<()>),
-    /// The leader has told what only it knows. Asks for a reply once the state holds what the leader's state held.
+    /// Delivers the information that only the leader has. Requests a reply on `readable` once this controller's state
+    /// has caught up with the leader's state at the time of `view`.
     LeaderReported { view: Box<LeaderView>, readable: oneshot::Sender<()> },
-    /// Asks for the duration of the longest step since the last such message.
+    /// Requests the duration of the core's longest step since the previous `LongestStep` message.
     LongestStep(oneshot::Sender<Duration>),
-    /// A node has connected. Its new link replaces an earlier one.
+    /// A node has connected. The new link replaces any earlier one.
     NodeConnected {
         node: NodeId,
         link: NodeLink,
-        /// Lets the link's actor read from the link; with `true` it also answers requests for blobs and secrets.
+        /// Signals the link's actor to start reading from the link. If the value is `true`, the actor also serves
+        /// requests for blobs and secrets.
         admit: oneshot::Sender<bool>,
     },
     /// Another controller has dialled this one.
@@ -53,59 +55,62 @@ pub(crate) enum CoreMessage {
 /// A connected node's link, and the actor that owns it.
 #[derive(Clone)]
 pub(crate) struct NodeLink {
-    /// Increases with each link that this process accepts.
+    /// A serial number that increases with each link that this process accepts.
     pub(crate) number: u64,
     pub(crate) link: Link,
     pub(crate) actor: Recipient<SendToNode>,
-    /// Only for a machine that joined.
+    /// The handshake of the node's machine, or `None` unless the machine joined with a token.
     pub(crate) machine: Option<MachineHello>,
-    /// What the node has sent last on this link.
+    /// The latest usage sample that the node has sent on this link.
     pub(crate) sample: Option<Arc<NodeSample>>,
 }
 
-/// To a node link's actor: sends a message of the core to the node.
+/// A message to a node link's actor: sends a message from the core to the node.
 #[derive(Message)]
 #[rtype(result = "()")]
 pub(crate) struct SendToNode(pub(crate) ToWorker);
 
-/// To the disk's actor: writes to the durable log.
+/// A message to the disk's actor: writes to the durable log.
 #[derive(Message)]
 #[rtype(result = "()")]
 pub(crate) struct WriteLog(pub(crate) Persist);
 
-/// To the disk's actor: drops log entries up to this index, as far as the oldest snapshot on disk allows.
+/// A message to the disk's actor: drops log entries up to this index, as far as the oldest snapshot on disk allows.
 #[derive(Message)]
 #[rtype(result = "()")]
 pub(crate) struct CompactLog(pub(crate) u64);
 
-/// To the history's actor: records one event.
+/// A message to the history's actor: records one event.
 #[derive(Message)]
 #[rtype(result = "()")]
 pub(crate) struct RecordEvent(pub(crate) Arc<Event>);
 
-/// To the history's actor: writes all events that were recorded before. The reply is `false` if that is not possible now.
+/// A message to the history's actor: writes all previously recorded events. The reply is `false` if that is currently
+/// impossible.
 #[derive(Message)]
 #[rtype(result = "bool")]
 pub(crate) struct SettleHistory;
 
-/// To the history's actor: events up to this log index were skipped by a snapshot, and must be copied
-/// from another controller.
+/// A message to the history's actor: events up to this log index were skipped by a snapshot, and must be copied from
+/// another controller.
 #[derive(Message)]
 #[rtype(result = "()")]
 pub(crate) struct CopyHistory(pub(crate) u64);
 
-/// To the history's actor: no older release can open the data folder any more, so the pages of history may get checksums.
+/// A message to the history's actor: older releases can no longer open the data folder, so checksums may be added to
+/// the pages of the history database.
 #[derive(Message)]
 #[rtype(result = "()")]
 pub(crate) struct AddChecksums;
 
-/// To the history's actor: makes all events that were recorded before durable. With an index, the sender states that these
-/// are all events up to that log entry.
+/// A message to the history's actor: makes all previously recorded events durable. By passing an index, the sender
+/// asserts that these are all events up to that log entry.
 #[derive(Message)]
 #[rtype(result = "Result<(), TransferError>")]
 pub(crate) struct FlushHistory(pub(crate) Option<u64>);
 
-/// Replies with history as of the events that were sent before this message.
+/// A message to the history's actor: replies with the history pinned as of the events that were sent before this
+/// message.
 #[derive(Message)]
 #[rtype(result = "()")]
 pub(crate) struct PinHistory(

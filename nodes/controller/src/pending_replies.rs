@@ -1,11 +1,11 @@
-//! The clients and readers that wait for a reply of the core.
+//! The clients and readers that are waiting for a reply from the core.
 
 use crate::messages::ClientReply;
 use std::collections::HashMap;
 use tidegate_scheduler::ids::ClientToken;
 use tokio::sync::oneshot;
 
-/// The channels for replies, by the token that the core knows.
+/// The reply channels, keyed by the `ClientToken` with which the core identifies each request.
 #[derive(Default)]
 pub(crate) struct PendingReplies {
     clients: HashMap<ClientToken, oneshot::Sender<ClientReply>>,
@@ -14,14 +14,14 @@ pub(crate) struct PendingReplies {
 }
 
 impl PendingReplies {
-    /// Adds a client that waits for the reply to a command.
+    /// Registers a client that waits for the reply to a command, and returns its token.
     pub(crate) fn add_client(&mut self, reply: oneshot::Sender<ClientReply>) -> ClientToken {
         let token = self.next_token();
         self.clients.insert(token, reply);
         token
     }
 
-    /// Adds a reader that waits until the state is readable.
+    /// Registers a reader that waits until the state is readable, and returns its token.
     pub(crate) fn add_reader(&mut self, readable: oneshot::Sender<()>) -> ClientToken {
         let token = self.next_token();
         // The core may never answer a reader, so those that stopped waiting are removed here.

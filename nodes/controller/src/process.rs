@@ -1,4 +1,4 @@
-//! What the processes of this controller and of the leader say about themselves, beside their cores.
+//! Status information about this controller's process and the leader's process that is not part of the core's state.
 
 pub(crate) mod blockages;
 
@@ -12,31 +12,32 @@ use std::time::Instant;
 use tidegate_api::BlockageView;
 use tokio::sync::watch;
 
-/// What a controller's process says about itself.
+/// The status that a controller's process reports about itself.
 #[derive(Clone, Debug, Default, PartialEq, Serialize, Deserialize)]
 pub struct ProcessView {
     pub version: String,
-    /// The data folder.
+    /// The path of the data folder.
     pub data: String,
     pub uptime_seconds: f64,
     /// Names of the environments that nodes set up for runs.
     pub environments: Vec<String>,
-    /// Why results of runs cannot be stored now, if disks are full.
+    /// The reason why results of runs cannot currently be stored, such as a full disk, or `None` if they can.
     pub shortage: Option<String>,
     /// The commit that the program was built from, if it is known.
     #[serde(default)]
     pub commit: Option<String>,
-    /// The oldest blockages of its reconcilers.
+    /// The oldest blockages of the controller's reconcilers.
     #[serde(default)]
     pub blockages: Vec<BlockageView>,
 }
 
-/// A follower gets the leader's view before each read, in one frame.
+/// The maximum number of blockages in a `ProcessView`. It is limited because a follower fetches the leader's view, in
+/// one frame, before each read.
 const SHARED_BLOCKAGES: usize = 100;
 
 static COMMIT: OnceLock<&str> = OnceLock::new();
 
-/// Tells the controllers of this process which commit the program was built from. Later calls have no effect.
+/// Sets the commit that the program was built from, for all controllers in this process. Later calls have no effect.
 pub fn set_commit(commit: &'static str) {
     COMMIT.get_or_init(|| commit);
 }
@@ -46,9 +47,9 @@ pub(crate) struct Process {
     data: PathBuf,
     pub(crate) events: EventCounters,
     pending: PendingWork,
-    /// The server ends when the present drain is done, so no client may end the drain.
+    /// Whether the server exits when the current drain completes. If so, no client may cancel the drain.
     pub(crate) is_ending: AtomicBool,
-    /// What the leader's process has said last, while this controller follows.
+    /// The latest status of the leader's process, while this controller is a follower.
     pub(crate) leader: watch::Sender<ProcessView>,
 }
 

@@ -1,4 +1,4 @@
-//! The SHA-256 of the program that machines and VMs download.
+//! Computes the SHA-256 digest of the program that machines and VMs download.
 
 use ring::digest::{Context, SHA256};
 use std::collections::BTreeMap;
@@ -8,9 +8,11 @@ use std::path::{Path, PathBuf};
 use std::sync::{Mutex, PoisonError};
 use tidegate_store::Digest;
 
-/// Reads the program once in this process, and blocks meanwhile.
+/// Returns the SHA-256 digest of the program at `path`. Blocks while reading the file, which happens only once in each
+/// process.
 ///
-/// The thread that computes the digest also keeps it: on a busy machine a client gives up before the answer, and asks again.
+/// The thread that computes the digest also caches it, because on a busy machine a client times out before the response
+/// and then retries.
 pub fn compute_program_digest(path: &Path) -> io::Result<Digest> {
     static KNOWN: Mutex<BTreeMap<PathBuf, Digest>> = Mutex::new(BTreeMap::new());
     let mut known = KNOWN.lock().unwrap_or_else(PoisonError::into_inner);
@@ -20,7 +22,8 @@ pub fn compute_program_digest(path: &Path) -> io::Result<Digest> {
     Ok(known[path])
 }
 
-/// ring has assembly also for processors without SHA instructions.
+/// Computes the SHA-256 digest of `file`. Uses `ring`, which has assembly implementations even for processors without
+/// SHA instructions.
 fn hash(mut file: File) -> io::Result<Digest> {
     let mut context = Context::new(&SHA256);
     let mut chunk = vec![0; 1 << 20];

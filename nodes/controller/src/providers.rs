@@ -1,4 +1,4 @@
-//! Makes the provider of a pool from the pool's settings.
+//! Creates the provider of a pool from the pool's settings.
 
 use crate::config::{ControllerConfig, NodeSetup, SetUpNode};
 use crate::trust::ca::HeldAuthority;
@@ -16,13 +16,14 @@ use tidegate_scheduler::State;
 use tidegate_scheduler::ids::PoolId;
 use tidegate_transport::tls::PeerRole;
 
-/// The validity of a node's certificate. It is not renewed, so it must outlast the node.
+/// The validity period of a node's certificate. The certificate is not renewed, so it must outlast the node.
 const VALID: Duration = Duration::from_secs(20 * 365 * 24 * 3600);
 
-/// Why a pool has no provider.
+/// The reason why a pool has no provider.
 #[derive(Debug, thiserror::Error)]
 pub(crate) enum NoProvider {
-    /// The next leader would not find the nodes: it would make new ones, and their runs would be lost.
+    /// The controllers do not share a folder for local nodes. The next leader would not find the nodes and would create
+    /// new ones, so the old nodes' runs would be lost.
     #[error(
         "with several controllers, local nodes need a directory that all of them share: they run on one machine, and each has \
          the same `nodes = \"FOLDER\"` in its configuration"
@@ -68,14 +69,14 @@ impl Providers {
         Providers { folder, program, arguments, node, is_shared: config.nodes.is_some() }
     }
 
-    /// The pools that have folders from an earlier run of this controller.
+    /// Returns the pools that have folders left over from an earlier process of this controller.
     pub(crate) fn find_leftover_pools(&self) -> BTreeSet<PoolId> {
         let entries = std::fs::read_dir(&self.folder).into_iter().flatten().flatten();
         let number = |name: OsString| name.to_str()?.strip_prefix('p')?.parse().ok().map(PoolId);
         entries.filter_map(|entry| number(entry.file_name())).collect()
     }
 
-    /// Makes the provider of a pool.
+    /// Creates the provider of pool `id`.
     pub(crate) fn make(&self, id: PoolId, state: &State) -> Result<Box<dyn Provider>, NoProvider> {
         match ProviderSettings::of(state, id)? {
             ProviderSettings::Machines(_) => Ok(Box::new(MachineProvider::default())),

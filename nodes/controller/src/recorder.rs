@@ -1,4 +1,5 @@
-//! Records all inputs of the core and what it did, for a replay in the simulator that must give the same result.
+//! Records all inputs of the core and their effects, so that the simulator can replay them and check that the result is
+//! the same.
 
 use crate::stop_signals::FatalSignal;
 use std::fs::{File, OpenOptions};
@@ -12,7 +13,7 @@ use tidegate_scheduler::{Core, Effect, Input};
 /// The number of steps between two recorded states.
 const STATE_EVERY: u64 = 2000;
 
-/// Writes the record: for each item a header, then MessagePack.
+/// The writer of a recording. Each item is written as a header followed by MessagePack.
 pub(crate) struct Recorder {
     out: BufWriter<File>,
     did: Did,
@@ -21,7 +22,7 @@ pub(crate) struct Recorder {
 }
 
 impl Recorder {
-    /// Starts a record. Only its owner can read the file, because it contains job specifications.
+    /// Starts a recording at `path`. Only the file's owner can read it, because it contains job specifications.
     pub(crate) fn begin(path: &Path, start: Start, fatal: FatalSignal) -> io::Result<Recorder> {
         let file = OpenOptions::new().write(true).create(true).truncate(true).mode(0o600).open(path)?;
         let mut recorder = Recorder { out: BufWriter::new(file), did: Did::default(), steps: 0, fatal };
@@ -29,7 +30,7 @@ impl Recorder {
         Ok(recorder)
     }
 
-    /// Records an input before the core gets it.
+    /// Records `input`, before it is passed to the core.
     pub(crate) fn step(&mut self, moment: Moment, input: &Input) {
         self.steps += 1;
         let written = self.write(&Recorded::Step { moment, input: input.clone() });
@@ -41,7 +42,7 @@ impl Recorder {
         self.did.add(effect);
     }
 
-    /// Ends the record of a step. After some steps the hash of the state is recorded too.
+    /// Finishes recording a step. Every `STATE_EVERY` steps, also records the hash of the state.
     pub(crate) fn end_step(&mut self, core: &Core) {
         let did = std::mem::take(&mut self.did);
         let written = self.write(&Recorded::Did(did));
@@ -58,7 +59,7 @@ impl Recorder {
         self.stop_on_error(written);
     }
 
-    /// Ends the record.
+    /// Finishes the recording with the hash of the final state.
     pub(crate) fn end(mut self, core: &Core) {
         self.record_state(core);
     }
@@ -70,7 +71,7 @@ impl Recorder {
         self.out.write_all(&bytes)
     }
 
-    /// A write error stops the controller, because a record with a gap cannot be replayed.
+    /// Stops the controller if `written` is an error, because a recording with a gap cannot be replayed.
     fn stop_on_error(&self, written: io::Result<()>) {
         if let Err(error) = written {
             self.fatal.report(format!("the inputs of the core cannot be recorded: {error}"));

@@ -20,10 +20,11 @@ use tidegate_scheduler::time::Millis;
 use tidegate_scheduler::{Core, Input, Refusal, State, version};
 use tokio::sync::{mpsc, oneshot};
 
-/// The longest pause between two steps.
+/// The maximum interval between two steps of the reconciler.
 const TICK: Duration = Duration::from_millis(250);
 
-/// Does blocking work on a thread for which nothing waits when the controller stops: a call to a cloud can take minutes.
+/// Runs the blocking function `work` on a detached thread, and returns its result. The controller does not wait for the
+/// thread when it stops, because a call to a cloud can take minutes.
 pub async fn on_thread<T: Send + 'static>(work: impl FnOnce() -> T + Send + 'static) -> T {
     run_erased_on_thread(erase(work)).await.restore()
 }
@@ -60,7 +61,7 @@ async fn lead(controller: Controller) -> Option<()> {
     }
 }
 
-/// Reconciles the VMs of one account until this Raft term ends.
+/// Reconciles the VMs of the account `name` until the Raft term `term` ends.
 async fn drive(controller: &Controller, name: &str, term: u64) -> Option<()> {
     let account = controller.accounts().get(name);
     let mut reconciler =
@@ -122,14 +123,16 @@ async fn drive(controller: &Controller, name: &str, term: u64) -> Option<()> {
     }
 }
 
-/// The terms of the file. A cap waits until all controllers are upgraded, so that VMs are managed meanwhile.
+/// Returns the account's terms from the configuration file, in the form in which the state can store them. A spending
+/// cap is left out until all controllers are upgraded, so that VMs are still managed in the meantime.
 fn storable_settings(account: &CloudAccount, state: &State) -> AccountTerms {
     let mut settings = account.settings.to_scheduler_settings();
     settings.limits.is_cap &= state.version() >= version::SPENDING_CAPS;
     settings
 }
 
-/// Whether the stored terms need an update from the file. The location cannot change while VMs exist.
+/// Returns `true` if the account's terms in `state` must be updated from the configuration file. The location is
+/// ignored while VMs exist, because it cannot change then.
 fn is_outdated(account: &CloudAccount, state: &State, name: &str) -> bool {
     state.rentals().account(name).is_some_and(|known| {
         let settings = storable_settings(account, state);
@@ -160,7 +163,7 @@ async fn register(controller: &Controller, name: &str, account: &CloudAccount, s
     }
 }
 
-/// Only logs a refusal: callers repeat the command until the state reflects it.
+/// Executes `command`. A refusal is only logged, because callers repeat the command until the state reflects it.
 async fn send(controller: &Controller, command: RentalCommand) {
     let response = controller.execute(None, ClientCommand::Rental(Box::new(command))).await;
     // Of several accounts that are set up at once, one makes the key.

@@ -1,5 +1,5 @@
-//! What controllers copy from each other: blobs, run history and snapshots of the state; and what a follower needs from the
-//! leader to answer clients.
+//! Replication between controllers: copies blobs, run history and snapshots of the state, and fetches from the leader
+//! what a follower needs to serve clients.
 
 pub(crate) mod blobs;
 pub(crate) mod controller_addresses;

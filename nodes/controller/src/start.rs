@@ -1,4 +1,4 @@
-//! Starts a controller: loads its durable state, makes the shared handles and starts the actors.
+//! Starts a controller: loads its durable state, creates the shared handles and starts the actors.
 
 pub(crate) mod durable_state;
 pub(crate) mod error;
@@ -58,9 +58,9 @@ use tidegate_transport::endpoint::Endpoint;
 use tidegate_transport::tls::ClusterCa;
 use tokio::sync::{broadcast, watch};
 
-/// How many events a slow subscriber may fall behind before it misses some.
+/// The number of events by which a slow subscriber may lag before it misses some.
 const MAX_EVENTS_BEHIND: usize = 4096;
-/// The mailbox size that actix gives to actors. Senders inside the controller do not wait for space.
+/// The default mailbox size of actix actors. Senders inside the controller do not wait for space.
 const MAILBOX: usize = 16;
 
 /// A running controller, and what its owner needs to stop it.
@@ -71,14 +71,14 @@ pub struct RunningController {
     pub fatal: FatalSignal,
     /// Reports that the controller was removed from the cluster.
     pub removed: RemovalSignal,
-    /// Repairs and refused files of the data folder, as text for the operator.
+    /// Messages for the operator about files in the data folder that were repaired or rejected at startup.
     pub notices: Vec<String>,
     arbiters: Vec<Arbiter>,
 }
 
 impl RunningController {
-    /// Tells the cluster this controller's file as soon as there is a leader. A controller without others waits for that, so its
-    /// first client sees what was edited.
+    /// Reports this controller's configuration file to the cluster as soon as there is a leader. If this is the only
+    /// controller, waits for that to complete, so that the first client sees edits to the file.
     pub async fn adopt_file(&self) {
         let controller = self.controller.clone();
         let (done, adopted) = tokio::sync::oneshot::channel();
@@ -92,7 +92,8 @@ impl RunningController {
         }
     }
 
-    /// Stops the actors. Running nodes stay, and belong to the next start on the same folder.
+    /// Stops the actors. Running nodes are left running, and are taken over by the next controller started on the same
+    /// folder.
     pub async fn stop(self) {
         self.controller.stop().await;
         for arbiter in &self.arbiters {
@@ -126,7 +127,7 @@ impl Threads {
     }
 }
 
-/// Makes the core, and the recorder of its inputs if the configuration asks for one.
+/// Creates the core and, if `config` enables recording, the recorder of its inputs.
 fn make_core(
     config: &ControllerConfig,
     member: &Membership,
@@ -153,7 +154,7 @@ fn make_core(
     Ok((core, recorder))
 }
 
-/// Starts the history's actor. It copies the events before the log entry `behind` that it lacks from another controller.
+/// Starts the history's actor, which copies any missing events up to the log entry `behind` from another controller.
 fn start_history(threads: &Threads, actor: HistoryActor, behind: u64) -> Addr<HistoryActor> {
     let actor = HistoryActor::start_in_arbiter(&threads.history.handle(), move |_| actor);
     actor.do_send(CopyHistory(behind));
@@ -164,7 +165,8 @@ fn start_disk(threads: &Threads, actor: DiskActor) -> Addr<DiskActor> {
     DiskActor::start_in_arbiter(&threads.disk.handle(), move |_| actor)
 }
 
-/// Starts the core's actor on a mailbox that exists already, because the other actors need its address first.
+/// Starts the core's actor on an existing mailbox. The mailbox is created earlier because the other actors need its
+/// address first.
 fn start_core(
     threads: &Threads,
     mailbox: AddressReceiver<CoreActor>,
@@ -178,7 +180,7 @@ fn start_core(
     });
 }
 
-/// What this controller tells the others about itself.
+/// Builds the information about this controller that is sent to the other controllers.
 fn member_info(address: String, config: &ControllerConfig, authority: &ClusterCa) -> ControllerCard {
     let authority = authority.previous().is_some().then(|| id_of(authority));
     ControllerCard { address, http: config.http.clone(), supports: version::NEWEST, authority }
@@ -254,7 +256,8 @@ pub async fn start(config: ControllerConfig) -> Result<RunningController, StartE
     finish_start(Controller::new(handles, endpoint, config, member, folder), threads, notices, alone).await
 }
 
-/// Hands the controller to its owner, once it can answer or has to wait for others.
+/// Waits until the controller can serve requests or has to wait for other controllers, then starts the remaining tasks
+/// and returns the `RunningController`.
 async fn finish_start(
     controller: Controller,
     threads: Threads,
@@ -304,7 +307,7 @@ fn start_tasks(
     threads.net.spawn(disk_watch::run(handles.clone()));
 }
 
-/// Says which blobs the store keeps for assets, and when it drops those of outputs.
+/// Configures which blobs the store retains, such as those of assets, and when the blobs of outputs expire.
 fn keep_and_expire_blobs(history: &RunHistory, core: &CoreHandle, settings: Arc<LiveSettings>) {
     keep_acknowledged_losses(history, settings.clone());
     expire_outputs(history, core, settings);
@@ -312,7 +315,8 @@ fn keep_and_expire_blobs(history: &RunHistory, core: &CoreHandle, settings: Arc<
     keep_code_times(history, core);
 }
 
-/// Waits until the only controller of a cluster can answer. With several, the others may not have started yet.
+/// Waits until the controller can serve requests, if it is the cluster's only founder. With several founders, returns
+/// immediately, because the others may not have started yet.
 async fn wait_if_alone(controller: &Controller, fatal: &FatalSignal, alone: bool) -> Result<(), StartError> {
     if controller.membership().founders != [controller.membership().id] {
         return Ok(());

@@ -1,9 +1,9 @@
-//! Signals that end a controller: an error that it cannot recover from, and its removal from the cluster.
+//! Signals that stop a controller: an unrecoverable error, and the controller's removal from the cluster.
 
 use tokio::sync::watch;
 
-/// Reports a fatal error if the actor that holds this value panics. Without it the controller would run on with
-/// an actor missing.
+/// A guard that reports a fatal error if the actor that holds it panics. Without the guard, the controller would keep
+/// running with an actor missing.
 #[derive(Debug)]
 pub(crate) struct PanicGuard(pub(crate) FatalSignal, pub(crate) &'static str);
 
@@ -50,7 +50,7 @@ impl Default for FatalSignal {
 }
 
 impl FatalSignal {
-    /// Reports an error. Waiters get the first one.
+    /// Reports a fatal error. Waiters receive only the first `reason` reported.
     pub fn report(&self, reason: String) {
         tracing::error!(%reason, "the controller must stop");
         self.0.send_if_modified(|known| {

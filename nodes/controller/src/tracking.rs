@@ -1,7 +1,8 @@
 //! Sends metrics, parameters and tags through the log into history.
 //!
-//! One batch is under way at a time. Requests that arrive meanwhile form the next one, so a lone request does not wait. A
-//! batch ends when this controller's history has written it, so no more enters the log than history can take.
+//! One batch is in flight at a time. Requests that arrive meanwhile form the next batch, so a lone request does not
+//! wait. A batch completes when this controller's history has written it, so data enters the log no faster than history
+//! can store it.
 
 use crate::controller::Controller;
 use std::collections::VecDeque;
@@ -16,10 +17,10 @@ use tokio::sync::oneshot;
 /// The size limit of a batch's requests, in bytes. It leaves 1 KiB for the command that wraps them.
 const MAX_BATCH: usize = MAX_COMMAND - 1024;
 
-/// Requests are refused while so many bytes wait.
+/// The maximum size of the queued requests, in bytes. Above it, new requests are refused.
 const MAX_WAITING: usize = 32 << 20;
 
-/// Why a change of a tracked item was not confirmed.
+/// The reason why a change to a tracked item was not confirmed.
 #[derive(Clone, Debug, Error)]
 pub enum TrackError {
     #[error(transparent)]
@@ -43,7 +44,8 @@ pub(crate) struct TrackingQueue {
 }
 
 impl TrackingQueue {
-    /// Takes the next batch. An empty one ends the sending.
+    /// Removes the next batch from the queue, and returns it. If the batch is empty, marks the queue as no longer
+    /// sending.
     fn take(&mut self) -> Vec<WaitingRequest> {
         let mut batch = Vec::new();
         let mut bytes = 0;
@@ -60,8 +62,8 @@ impl TrackingQueue {
 }
 
 impl Controller {
-    /// Changes a tracked item, and returns its id. Then the change is durable on a majority of the controllers, and in this
-    /// controller's history. Must be called inside an actix system.
+    /// Changes a tracked item, and returns its id. On success, the change is durable on a majority of the controllers,
+    /// and recorded in this controller's history. Must be called inside an actix system.
     pub async fn track(&self, request: &TrackingRequest) -> Result<String, TrackError> {
         let request = request.encode();
         let (reply, replied) = oneshot::channel();

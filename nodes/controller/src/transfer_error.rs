@@ -1,4 +1,4 @@
-//! Why a blob, history or a snapshot was not stored, or not copied from or to another member.
+//! The errors of storing blobs, history and snapshots, and of copying them between members.
 
 use crate::core_handle::Stopping;
 use crate::disk::SnapshotError;
@@ -15,14 +15,14 @@ use tokio::task::JoinError;
 pub enum TransferError {
     #[error("the controller is not connected")]
     NotConnected,
-    /// The other side has refused, for this reason.
+    /// The other side refused the request, for the given reason.
     #[error("{0}")]
     Refused(String),
     #[error(transparent)]
     BlobRefused(BulkRefusal),
     #[error("unexpected reply: {0}")]
     Unexpected(String),
-    /// The other side has broken a rule of the protocol.
+    /// The other side violated the protocol.
     #[error("{0}")]
     Protocol(&'static str),
     #[error("its own history is behind too")]
@@ -61,7 +61,7 @@ pub enum TransferError {
     Panicked(#[from] JoinError),
 }
 
-/// Why the cluster's blobs cannot be read or written.
+/// The reason why the cluster's blobs cannot be read or written.
 #[derive(Debug, Error)]
 pub enum BlobError {
     /// This controller's own store failed.
@@ -74,7 +74,8 @@ pub enum BlobError {
         /// The error of one of the other controllers.
         why: Box<TransferError>,
     },
-    /// Another controller may have the blob. The error is that of the last one that was asked.
+    /// The blob could not be copied, although another controller may have it. Holds the error from the last controller
+    /// that failed.
     #[error("the blob is not on this controller, and could not be copied from another one: {0}")]
     NotCopied(Box<TransferError>),
     #[error("storing the blob was interrupted: {0}")]
@@ -86,7 +87,7 @@ impl TransferError {
         TransferError::Unexpected(format!("{reply:?}"))
     }
 
-    /// Whether a disk is full, here or on the other side, so that a retry can succeed.
+    /// Returns `true` if the cause is a full disk on either side, in which case a retry can succeed.
     pub(crate) fn is_disk_full(&self) -> bool {
         match self {
             TransferError::Store(error) | TransferError::Blob(BlobError::Store(error)) => {
@@ -102,7 +103,7 @@ impl TransferError {
     }
 }
 
-/// Does work that blocks on a thread of its own.
+/// Runs the blocking function `work` on the blocking thread pool, and returns its result.
 pub(crate) async fn run_blocking<T: Send + 'static, E: Into<TransferError> + Send + 'static>(
     work: impl FnOnce() -> Result<T, E> + Send + 'static,
 ) -> Result<T, TransferError> {

@@ -1,4 +1,4 @@
-//! Who may connect and read: the CA and its rotation, certificates, join bundles, joining machines and secrets.
+//! Authentication and encryption: the CA and its rotation, certificates, join bundles, joining machines and secrets.
 
 pub(crate) mod bundle;
 pub(crate) mod bundle_file;

@@ -1,4 +1,4 @@
-//! What a controller observes of itself, with or without a leader.
+//! Metrics that a controller collects about itself, whether or not there is a leader.
 
 use crate::controller::Controller;
 use crate::process::ProcessView;
@@ -22,7 +22,7 @@ const COUNTED: [&str; 10] = [
     "node_lost",
 ];
 
-/// How many events of each kind this process has applied as the leader.
+/// The number of events of each kind that this process has applied as the leader.
 #[derive(Default)]
 pub(crate) struct EventCounters([AtomicU64; COUNTED.len()]);
 
@@ -47,19 +47,19 @@ impl EventCounters {
     }
 }
 
-/// The readings of one controller that need no disk.
+/// The metrics of one controller that can be read without disk access.
 #[derive(Debug)]
 pub struct ControllerVitals {
     pub process: ProcessView,
-    /// The other controllers to which it has a link.
+    /// The ids of the other controllers to which this controller has a link.
     pub peers: Vec<u64>,
     pub events: [(&'static str, u64); COUNTED.len()],
 }
 
-/// The readings of one controller's data folder. What cannot be read is absent.
+/// The metrics of one controller's data folder. A field is `None` if it could not be read.
 #[derive(Debug, Default)]
 pub struct FolderVitals {
-    /// The free and all bytes of its disk.
+    /// The free and the total size of the folder's disk, in bytes.
     pub disk: Option<(u64, u64)>,
     pub damage: Option<DamageView>,
     pub certificate_expires: Option<SystemTime>,
@@ -77,7 +77,7 @@ impl Controller {
         }
     }
 
-    /// Reads files, so it blocks.
+    /// Reads the metrics of the data folder. Blocks on disk I/O.
     pub fn read_folder_vitals(&self) -> FolderVitals {
         let disk = rustix::fs::statvfs(self.folder()).ok();
         let certificate = self.0.lock.tls().join(crate::trust::certificate::FILE);

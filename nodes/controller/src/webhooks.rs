@@ -1,6 +1,7 @@
-//! Delivers the messages that wait for webhooks while this controller leads.
+//! Delivers pending webhook messages while this controller is the leader.
 //!
-//! A message leaves the state only after its receiver has accepted it. So the next leader sends it again, with the same id.
+//! A message is removed from the state only after its receiver has accepted it, so the next leader resends unconfirmed
+//! messages, with the same id.
 
 mod message;
 mod post;
@@ -24,9 +25,10 @@ use tidegate_spec::fill_secrets;
 use tidegate_transport::host_list::HostRefusal;
 use tokio::task::JoinHandle;
 
-/// How often the leader looks for messages and troubles.
+/// The interval at which the leader checks for pending messages and for problems to report.
 const TICK: Duration = Duration::from_millis(500);
-/// Deliveries are reported at least so often, which bounds what the next leader repeats.
+/// The maximum interval between reports of deliveries to the state, which bounds the number of messages that the next
+/// leader resends.
 const REPORT_AFTER: Duration = Duration::from_secs(2);
 
 pub(crate) fn start(thread: &Arbiter, controller: Controller) {
@@ -80,7 +82,8 @@ fn load_definition(state: &State, key: &AssetKey) -> Result<WebhookDefinition, D
         .map_err(DeliveryError::Definition)
 }
 
-/// Stores a result in the state. If that fails, the next round repeats the delivery or the check.
+/// Stores the result of a delivery or check in the state. If storing fails, the next round repeats the delivery or
+/// check.
 async fn report(controller: &Controller, command: WebhookCommand) {
     let command = ClientCommand::Webhook(Box::new(command));
     let is_leading = controller.leadership().borrow().leading;
@@ -95,7 +98,8 @@ async fn report(controller: &Controller, command: WebhookCommand) {
     }
 }
 
-/// Sends messages until one fails, and reports that. Returns the reason of the failure.
+/// Sends the messages in `due` until one fails, and stores the outcome in the state. Returns the reason for the
+/// failure, if any.
 async fn deliver(
     controller: &Controller,
     webhook: AssetKey,
@@ -153,7 +157,7 @@ async fn resolve_target(
     WebhookTarget::new(hosts, workspace, url.trim(), key.as_deref(), format)
 }
 
-/// A text with the values of the workspace's secrets.
+/// Returns `text` with its references to secrets replaced by the values of those secrets in `workspace`.
 async fn fill(controller: &Controller, workspace: &str, text: &str) -> Result<String, DeliveryError> {
     let mut values = BTreeMap::new();
     loop {
@@ -167,7 +171,8 @@ async fn fill(controller: &Controller, workspace: &str, text: &str) -> Result<St
 }
 
 impl Controller {
-    /// Why this controller cannot send to a webhook, as far as that is known without asking a name server or the receiver.
+    /// Returns the reason why this controller cannot send to `webhook`, or `None` if no problem is found. Contacts
+    /// neither a name server nor the receiver.
     pub async fn check_webhook(&self, webhook: &AssetKey) -> Result<Option<String>, SecretError> {
         let state = self.read(|core| core.state().fork()).await?;
         let no_host = DeliveryError::Host { refusal: HostRefusal::NotListed, redirected: false };
@@ -176,7 +181,7 @@ impl Controller {
         Ok(target.err().or(no_host).map(|error| error.to_string()))
     }
 
-    /// Sends a test message to a webhook, once. Returns the reason if it is not delivered.
+    /// Sends a test message to `webhook`, without retrying. Returns the reason if the message is not delivered.
     pub async fn test_webhook(&self, webhook: AssetKey) -> Result<Option<String>, SecretError> {
         let state = self.read(|core| core.state().fork()).await?;
         state.assets().find(&webhook).ok_or_else(|| Refusal::unknown_asset(&webhook, None))?;

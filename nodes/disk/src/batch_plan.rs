@@ -3,9 +3,9 @@
 use super::error::LogError;
 use tidegate_scheduler::consensus::{HardState, Persist};
 
-/// The largest accepted entry. The engine's own limit is 2 GiB for a whole write.
+/// The maximum size of one entry. The engine's own limit is 2 GiB for a whole write.
 const ENTRY_BYTES_MAX: usize = 64 << 20;
-/// The most bytes of all entries in one write.
+/// The maximum total size of the entries in one write.
 const WRITE_BYTES_MAX: usize = 1 << 30;
 
 /// The state of the log after the batch.
@@ -18,8 +18,8 @@ pub(super) struct BatchPlan {
 }
 
 impl BatchPlan {
-    /// Checks that `persists` continue a log of `first..=last`. The engine checks this only after it has written,
-    /// and then panics.
+    /// Computes the plan for `persists`, and checks that they continue a log that holds `first..=last`. The engine
+    /// checks this only after it has written, and then panics.
     pub(super) fn of(
         persists: &[Persist],
         first: u64,

@@ -17,12 +17,12 @@ const TRAILER: usize = 17;
 const COMMANDS: u8 = 1;
 const MEMBERSHIP: u8 = 2;
 
-/// The first entry of a compacted log.
+/// The position at which a compacted log begins.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub(super) struct Beginning {
     /// The first index that the log may hold.
     pub(super) first: u64,
-    /// The term of the index before it; 0 when there is none.
+    /// The term of the entry before `first`, or 0 if there is none.
     pub(super) term_before: u64,
 }
 
@@ -32,7 +32,7 @@ impl Default for Beginning {
     }
 }
 
-/// Tells `raft-engine` how to find the index of a stored entry.
+/// The adapter through which `raft-engine` finds the index of a stored entry.
 pub(super) struct StoredEntry;
 
 impl MessageExt for StoredEntry {
@@ -61,7 +61,7 @@ pub(super) fn to_stored(entry: &LogEntry) -> BytesValue {
     stored
 }
 
-/// Decodes an entry. `None` if the bytes are not a valid entry.
+/// Decodes an entry. Returns `None` if the bytes are not a valid entry.
 pub(super) fn from_stored(stored: BytesValue) -> Option<LogEntry> {
     let mut data = stored.value;
     let at = data.len().checked_sub(TRAILER)?;

@@ -42,8 +42,8 @@ pub(super) fn open(
     call_guarded(path, "open", || Engine::open_with_file_system(config, files))
 }
 
-/// The engine locks its folder too, and does not wait for the lock. A child process that is just being started can
-/// still share the lock of a log that was closed a moment ago, so this waits for it.
+/// Waits until the engine's lock file in `folder` is free. The engine takes this lock without waiting, but a child
+/// process that is just being spawned can still share the lock of a log that was closed a moment ago.
 fn wait_for_lock(folder: &Path) -> Result<(), LogError> {
     let path = folder.join("LOCK");
     match pidfile::wait_until_free(&path) {
@@ -94,9 +94,11 @@ pub(super) fn error(folder: &Path, action: &'static str, error: raft_engine::Err
     }
 }
 
-/// Reads on a new thread. The engine caches the last block that a thread has read, by file number and offset only. The
-/// same thread would get that block for another log too, or for the same log after its end was cut off. Reads are rare
-/// (at a start, or for a member that fell behind), and a thread costs about 30 us.
+/// Runs the read `call` on a new thread, to bypass the engine's thread-local cache.
+///
+/// The engine caches the last block that a thread has read, by file number and offset only. The same thread would get
+/// that block for another log too, or for the same log after it was truncated. Reads are rare (at startup, or for a
+/// member that fell behind), and a thread costs about 30 us.
 pub(super) fn read<T: Send>(
     folder: &Path,
     call: impl FnOnce() -> raft_engine::Result<T> + Send,

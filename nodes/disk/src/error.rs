@@ -8,7 +8,7 @@ use thiserror::Error;
 const REMEDY: &str = "nothing was deleted or changed. Restore the data directory from a backup, or start this \
                       controller on an empty data directory so that it joins again as a new member";
 
-/// Why the durable log cannot be opened, written or read.
+/// An error in opening, writing or reading the durable log.
 #[derive(Debug, Error)]
 pub enum LogError {
     /// A record cannot be read, and later data shows that it was acknowledged.
@@ -36,7 +36,7 @@ pub enum LogError {
     )]
     DiskFull {
         folder: PathBuf,
-        /// The free disk space that this process can use.
+        /// The free disk space that this process can use, in bytes.
         free_bytes: u64,
     },
     /// The write does not continue the log. Nothing was written. This is a bug in the caller.
@@ -66,7 +66,7 @@ pub enum LogError {
 }
 
 impl LogError {
-    /// Makes a function for `map_err` that adds the action and the path to an I/O error.
+    /// Returns a function for `map_err` that adds `action` and `path` to an I/O error.
     pub(super) fn io(action: &'static str, path: &Path) -> impl FnOnce(std::io::Error) -> Self {
         let path = path.to_path_buf();
         move |source| Self::Io { action, path, source }

@@ -100,15 +100,16 @@ pub(super) struct FileCursor {
     reserve: Arc<Reserve>,
     ahead: u64,
     position: u64,
-    /// The file's length. Only zeros are between the log's end and this.
+    /// The file's length in bytes. There are only zeros between the log's end and this offset.
     end: u64,
-    /// The length that the engine has allocated. When it closes the file, it cuts off unused space only up to here, so no
-    /// zeros may be written beyond.
+    /// The length that the engine has allocated, in bytes. When the engine closes the file, it truncates unused space
+    /// only up to this length, so no zeros may be written beyond it.
     allowed_end: u64,
 }
 
 impl FileCursor {
-    /// Failures are ignored (the disk may be full), because the zeros only make later writes faster.
+    /// Extends the file with zeros to `ahead` bytes after the current position. Failures are ignored (the disk may be
+    /// full), because the zeros only make later writes faster.
     fn write_zeros_ahead(&mut self) {
         let to = (self.position + self.ahead).min(self.allowed_end);
         if to <= self.end {
@@ -179,7 +180,7 @@ impl WriteExt for FileCursor {
     }
 }
 
-/// Calls `attempt`, and again while the disk is full and the reserve can release space.
+/// Calls `attempt`, and retries while it fails because the disk is full and the reserve can release space.
 fn retry_with_reserve<T>(
     reserve: &Reserve,
     needed: u64,

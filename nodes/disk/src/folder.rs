@@ -32,8 +32,8 @@ pub const TLS_FOLDER: &str = "tls";
 const NODES: &str = "nodes";
 const PARTS: [&str; 5] = ["log", "snapshots", "store", TLS_FOLDER, NODES];
 
-/// Creates a folder that only its owner can read, and locks it until the returned file is dropped. It is also used for a
-/// folder that contains several data folders.
+/// Creates a folder that only its owner can read, and locks it until the returned file is dropped. This also works for
+/// a folder that contains several data folders.
 ///
 /// # Errors
 /// When another process has locked the folder, or it cannot be created.
@@ -76,17 +76,17 @@ impl DataFolder {
         Ok(Self { path, lock: Arc::new(lock), format })
     }
 
-    /// The folder's absolute path.
+    /// Returns the folder's absolute path.
     pub fn path(&self) -> &Path {
         &self.path
     }
 
-    /// The format of the folder, which its user raises with the machine version.
+    /// Returns the folder's format, which the caller raises together with the machine version.
     pub fn format(&self) -> Format {
         self.format.clone()
     }
 
-    /// The lock lasts until all clones are dropped.
+    /// Returns a shared handle to the folder's lock, which is held until all handles are dropped.
     pub(super) fn lock(&self) -> Arc<File> {
         self.lock.clone()
     }
@@ -99,17 +99,17 @@ impl DataFolder {
         self.path.join("snapshots")
     }
 
-    /// The folder for blobs and run history.
+    /// Returns the path of the folder for blobs and run history.
     pub fn store(&self) -> PathBuf {
         self.path.join("store")
     }
 
-    /// The folder for keys and certificates.
+    /// Returns the path of the folder for keys and certificates.
     pub fn tls(&self) -> PathBuf {
         self.path.join(TLS_FOLDER)
     }
 
-    /// The folder for the files of local nodes.
+    /// Returns the path of the folder for the files of local nodes.
     pub fn nodes(&self) -> PathBuf {
         self.path.join("nodes")
     }

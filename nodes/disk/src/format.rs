@@ -23,7 +23,7 @@ const OLDEST: u32 = 5;
 const NEWEST: u32 = of_machine_version(version::NEWEST);
 pub(super) const FILE: &str = "format";
 
-/// Each machine version has a format of its own.
+/// Returns the format number for `machine_version`. Each machine version has its own format.
 const fn of_machine_version(machine_version: u32) -> u32 {
     OLDEST + machine_version.saturating_sub(version::FIRST)
 }
@@ -33,7 +33,7 @@ const fn of_machine_version(machine_version: u32) -> u32 {
 pub struct Format {
     folder: PathBuf,
     number: u32,
-    /// The folder had no log when it was opened, so no older release has used it.
+    /// Whether the folder had no log when it was opened, in which case no older release has used it.
     is_new: bool,
 }
 
@@ -67,7 +67,8 @@ impl Format {
         }
     }
 
-    /// Raises the format to the one of this machine version. The change is durable when this returns.
+    /// Raises the format to that of `machine_version`, unless it is already as high. The change is durable when this
+    /// returns.
     pub fn raise_to(&mut self, machine_version: u32) -> Result<(), FolderError> {
         let number = of_machine_version(machine_version);
         if number <= self.number {

@@ -1,4 +1,5 @@
-//! A snapshot while it is received from another controller. The received part survives a broken transfer and a restart.
+//! Stores a snapshot while it is received from another controller. The received part survives a broken transfer and a
+//! restart.
 
 use super::snapshot::{SnapshotError, SnapshotStore, io_error, read};
 use std::fs::{self, File, OpenOptions};
@@ -51,12 +52,12 @@ impl SnapshotStore {
 }
 
 impl IncomingSnapshot {
-    /// The number of received bytes.
+    /// Returns the number of bytes received so far.
     pub fn len(&self) -> u64 {
         self.received
     }
 
-    /// Whether no bytes were received.
+    /// Returns `true` if no bytes have been received.
     pub fn is_empty(&self) -> bool {
         self.received == 0
     }

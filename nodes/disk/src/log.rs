@@ -25,7 +25,7 @@ use super::reserve::{DiskPressure, Reserve};
 /// The content of a log when it was opened.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub struct RecoveredLog {
-    /// The newest hard state on disk. More entries may have been committed than its `commit` says.
+    /// The newest hard state on disk. More entries may have been committed than its `commit` indicates.
     pub hard_state: HardState,
     /// The first index that the log can hold: 1, or the one after the last compacted entry.
     pub first_index: u64,
@@ -41,14 +41,15 @@ pub struct DurableLog {
     reserve: Arc<Reserve>,
     newest_file: NewestFile,
     folder: PathBuf,
-    /// Kept between writes to reuse its buffers. Dropped after a failed write, because it is then partly encoded.
+    /// The batch that is kept between writes to reuse its buffers. It is dropped after a failed write, because it is
+    /// then partly encoded.
     batch: Option<LogBatch>,
     beginning: Beginning,
     last: u64,
     hard_state: HardState,
     /// Whether `hard_state` is newer than the one on disk. They can differ only in `commit`.
     hard_state_unwritten: bool,
-    /// The reason why no more writes are accepted, after a failed one.
+    /// The reason why no more writes are accepted, set by a failed write. `None` while the log is usable.
     broken: Option<String>,
     /// Keeps the data folder locked while the log is open.
     _lock: Arc<File>,
@@ -155,7 +156,7 @@ impl DurableLog {
         })
     }
 
-    /// The term of the entry `index`. It is also known for the last compacted entry.
+    /// Returns the term of the entry `index`, which may also be the last compacted entry.
     ///
     /// # Errors
     /// [`LogError::Compacted`] or [`LogError::NotReached`] for all other entries that the log does not hold.
@@ -167,17 +168,17 @@ impl DurableLog {
         entry.first().map(|entry| entry.term).ok_or(LogError::NotReached { index, last: self.last })
     }
 
-    /// The first index that the log can hold.
+    /// Returns the first index that the log can hold.
     pub fn first_index(&self) -> u64 {
         self.beginning.first
     }
 
-    /// The newest hard state. Its `commit` may not be on disk yet.
+    /// Returns the newest hard state. Its `commit` may not be on disk yet.
     pub fn hard_state(&self) -> HardState {
         self.hard_state
     }
 
-    /// The last index in the log; one less than the first if the log is empty.
+    /// Returns the last index in the log, which is one less than the first index if the log is empty.
     pub fn last_index(&self) -> u64 {
         self.last
     }
@@ -221,8 +222,8 @@ impl DurableLog {
         self.write_beginning(beginning, self.last.max(point.index) + 1, point.index, hard_state)
     }
 
-    /// Returns the shortage while the disk is full, so that new runs can be refused. It also tries to refill the reserve now and
-    /// then, and can be called often.
+    /// Returns the shortage of space while the disk is full, so that new runs can be refused, and `None` otherwise.
+    /// Also tries to refill the reserve periodically. This method may be called often.
     pub fn pressure(&self) -> Option<DiskPressure> {
         self.reserve.pressure()
     }
@@ -247,8 +248,8 @@ impl DurableLog {
         self.remove_stale_files()
     }
 
-    /// Removes files without current data. The engine also ends the current file when it does this, so it is called only if
-    /// there is an older file.
+    /// Removes the log files that hold no current data. The engine also closes the current file when it purges, so
+    /// nothing is done unless there is an older file.
     fn remove_stale_files(&mut self) -> Result<(), LogError> {
         let (oldest, newest) = self.engine.file_span(LogQueue::Append);
         if oldest == newest {

@@ -8,7 +8,7 @@ use super::record::Item;
 /// The Raft group of this log. Every record contains its number.
 pub(super) const GROUP: u64 = 1;
 
-/// How valid records contradict each other.
+/// A contradiction in the content of records that have valid checksums.
 #[derive(Debug, thiserror::Error)]
 pub(super) enum Contradiction {
     #[error("a record cannot be parsed although its checksum is valid")]
@@ -26,7 +26,7 @@ pub(super) enum Contradiction {
 /// The log's content after the records that were read so far.
 #[derive(Debug, Default, PartialEq, Eq)]
 pub(super) struct LogSummary {
-    /// The first and the last index in the log, unless it is empty.
+    /// The first and the last index in the log. `None` if the log is empty.
     span: Option<(u64, u64)>,
     pub(super) hard_state: HardState,
     pub(super) beginning: Beginning,
@@ -77,8 +77,8 @@ impl LogSummary {
         }
     }
 
-    /// The first index that the log can hold, and the last that it holds (one less if the log is empty). The error says
-    /// which entries are missing.
+    /// Returns the first index that the log can hold, and the last index that it holds (one less if the log is empty).
+    /// Fails if entries are missing.
     pub(super) fn compute_bounds(&self) -> Result<(u64, u64), Contradiction> {
         let first = self.beginning.first;
         let last = match self.span {

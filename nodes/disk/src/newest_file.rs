@@ -12,14 +12,14 @@ use super::error::LogError;
 
 const NAME: &str = "newest-file";
 
-/// The open file with the number.
+/// The open file that stores the number of the newest log file.
 #[derive(Debug)]
 pub(super) struct NewestFile {
     file: File,
     newest: u64,
 }
 
-/// Reads the number from `folder`; 0 if there is none yet.
+/// Reads the number of the newest log file from `folder`. Returns 0 if none has been recorded yet.
 pub(super) fn read(folder: &Path) -> Result<u64, LogError> {
     let path = folder.join(NAME);
     match std::fs::read_to_string(&path) {

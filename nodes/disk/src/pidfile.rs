@@ -18,7 +18,7 @@ const MAX_LINGER: Duration = Duration::from_secs(1);
 
 #[derive(Debug)]
 pub(super) enum LockError {
-    /// Another process has the lock. Its id is known if the file could be read.
+    /// Another process holds the lock. Its process id is `None` if the file could not be read.
     Held(Option<u32>),
     Io(std::io::Error),
 }
@@ -69,14 +69,14 @@ fn take(path: &Path) -> Result<File, LockError> {
     Ok(file)
 }
 
-/// Whether the process that has the lock is another one and still runs.
+/// Returns `true` if `holder` is the id of another process that is still running.
 fn is_held_by_running_process(holder: Option<u32>) -> bool {
     let Some(pid) = holder.filter(|&pid| pid != std::process::id()) else { return false };
     let Some(pid) = i32::try_from(pid).ok().and_then(Pid::from_raw) else { return false };
     test_kill_process(pid) != Err(Errno::SRCH)
 }
 
-/// The id of the process that has the lock. `None` if it has not written its id yet.
+/// Reads the id of the process that holds the lock. Returns `None` if that process has not written its id yet.
 fn read_holder(file: &mut File) -> Option<u32> {
     let mut text = String::new();
     file.rewind().ok()?;

@@ -19,7 +19,7 @@ const CHECKSUM: usize = 4;
 /// One change that a record makes.
 #[derive(Debug, PartialEq, Eq)]
 pub(super) enum Item<'a> {
-    /// Entries `first .. first + count`.
+    /// The entries `first .. first + count` are appended.
     Entries { first: u64, count: u64 },
     /// Everything before `index` is dropped.
     Compact { index: u64 },
@@ -39,7 +39,7 @@ pub(super) struct Record<'a> {
     items: &'a [u8],
 }
 
-/// Whether a file begins with a valid header.
+/// Returns `true` if `file` starts with a valid header.
 pub(super) fn has_valid_header(file: &[u8]) -> bool {
     file.len() >= FILE_HEADER
         && file.starts_with(MAGIC)
@@ -47,8 +47,8 @@ pub(super) fn has_valid_header(file: &[u8]) -> bool {
         && big_endian(&file[MAGIC.len() + 8..]) == 0
 }
 
-/// Parses the record at the start of `bytes`, which come from the file with the number `sequence`. `None` if the record is
-/// incomplete or damaged.
+/// Parses the record at the start of `bytes`, which come from the file with the number `sequence`. Returns `None` if
+/// the record is incomplete or damaged.
 pub(super) fn parse(bytes: &[u8], sequence: u64) -> Option<Record<'_>> {
     if bytes.len() < RECORD_HEADER {
         return None;
@@ -68,14 +68,15 @@ pub(super) fn parse(bytes: &[u8], sequence: u64) -> Option<Record<'_>> {
     Some(Record { len, items })
 }
 
-/// The offset of the first valid record at or after `from`, in the file with the number `sequence`.
+/// Returns the offset of the first valid record at or after `from`, if any. `sequence` is the number of `file`.
 pub(super) fn search(file: &[u8], from: usize, sequence: u64) -> Option<usize> {
     (from.max(FILE_HEADER)..file.len().saturating_sub(RECORD_HEADER))
         .find(|&offset| parse(&file[offset..], sequence).is_some())
 }
 
 impl<'a> Record<'a> {
-    /// The record's changes in order. `None` if they cannot be parsed or belong to another group.
+    /// Returns the record's changes in order, or `None` if they cannot be parsed or belong to a group other than
+    /// `group`.
     pub(super) fn items(&self, group: u64) -> Option<Vec<Item<'a>>> {
         let mut rest = self.items;
         let count = varint(&mut rest)?;
@@ -114,7 +115,7 @@ fn parse_item<'a>(rest: &mut &'a [u8]) -> Option<Item<'a>> {
     }
 }
 
-/// The content of `block` without the checksum at its end. `None` if the checksum does not match.
+/// Returns the content of `block` without its trailing checksum, or `None` if the checksum does not match.
 fn verify_checksum(block: &[u8], signature: u32) -> Option<&[u8]> {
     let (content, checksum) = block.split_at_checked(block.len().checked_sub(CHECKSUM)?)?;
     let expected = u32::from_le_bytes(checksum.try_into().ok()?) ^ signature;

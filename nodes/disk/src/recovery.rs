@@ -19,9 +19,9 @@ use super::record::{self, FILE_HEADER};
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub struct TornTail {
     pub file: PathBuf,
-    /// The position of the write in the file. The log now ends there.
+    /// The byte offset of the write in the file, which is now the end of the log.
     pub offset: u64,
-    /// The length of the write, up to its last byte that is not zero.
+    /// The length of the write in bytes, up to its last non-zero byte.
     pub bytes_dropped: u64,
 }
 
@@ -59,7 +59,7 @@ pub(super) struct LogFindings {
     pub(super) records: u64,
 }
 
-/// Checks all files in `folder`, and changes none.
+/// Checks all log files in `folder` without changing any, and returns the repairs that are needed.
 pub(super) fn inspect(folder: &Path) -> Result<LogFindings, LogError> {
     let mut findings = LogFindings::default();
     let rewritten = list_numbered_files(folder, ".rewrite")?;
@@ -88,7 +88,7 @@ pub(super) fn inspect(folder: &Path) -> Result<LogFindings, LogError> {
     Ok(findings)
 }
 
-/// The files of one queue with their numbers, in ascending order. A gap in the numbers is an error.
+/// Returns the files of one queue with their numbers, in ascending order. Fails if the numbers have a gap.
 fn list_numbered_files(folder: &Path, suffix: &str) -> Result<Vec<(u64, PathBuf)>, LogError> {
     let mut files = Vec::new();
     for entry in fs::read_dir(folder).map_err(LogError::io("list", folder))? {

@@ -8,7 +8,7 @@ use tidegate_os::atomic_file::sync_folder;
 use super::error::LogError;
 use super::recovery::Cut;
 
-/// Makes the cuts durable. A crash between them does no harm, because each can be repeated.
+/// Applies `cuts` durably. A crash between two cuts does no harm, because each can be repeated.
 pub(super) fn cut(folder: &Path, cuts: &[Cut]) -> Result<(), LogError> {
     for cut in cuts {
         match cut {

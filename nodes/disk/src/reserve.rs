@@ -14,14 +14,15 @@ use tidegate_os::is_disk_full;
 
 use super::error::LogError;
 
-/// The reserve is released in steps of this size, so that other writers on the disk cannot take all of it at once.
+/// The step in bytes by which the reserve is released, so that other writers on the disk cannot take all of it at once.
 const STEP: u64 = 1 << 20;
-/// The last part of the reserve, which entries cannot use. Compaction needs some space before it can free more.
+/// The size in bytes of the last part of the reserve, which entries cannot use. Compaction needs some space before it
+/// can free more.
 const LAST_SLICE: u64 = 256 << 10;
-/// The shortest pause between two attempts to refill the reserve.
+/// The minimum interval between two attempts to refill the reserve.
 const REFILL_EVERY: Duration = Duration::from_millis(500);
 
-/// The disk is full and the log uses its reserve, so new submissions should be refused.
+/// A report that the disk is full and the log is using its reserve, so new submissions should be refused.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub struct DiskPressure {
     pub folder: PathBuf,
@@ -29,7 +30,7 @@ pub struct DiskPressure {
     pub free_bytes: u64,
     /// The remaining bytes of the reserve.
     pub reserve_bytes: u64,
-    /// The bytes that the reserve has when it is full.
+    /// The size of the reserve when it is full.
     pub reserve_full_bytes: u64,
 }
 
@@ -50,7 +51,7 @@ impl fmt::Display for DiskPressure {
     }
 }
 
-/// What reserved space is needed for.
+/// The purpose for which reserved space is needed.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub(super) enum Purpose {
     /// Log entries, which cannot use [`LAST_SLICE`].
@@ -121,7 +122,8 @@ impl Reserve {
         Ok(true)
     }
 
-    /// Returns the shortage while the reserve is not full. Tries to refill it at most every [`REFILL_EVERY`].
+    /// Returns the shortage of space, or `None` if the reserve is full. Tries to refill the reserve at most every
+    /// [`REFILL_EVERY`].
     pub(super) fn pressure(&self) -> Option<DiskPressure> {
         let mut state = self.lock();
         if state.left == self.full {
@@ -154,7 +156,8 @@ impl Reserve {
         free_bytes(&self.folder)
     }
 
-    /// A panic cannot leave the numbers inconsistent, because each is set before the next step. So a poisoned lock is used.
+    /// Locks the reserve's state, ignoring poisoning. A panic cannot leave the numbers inconsistent, because each is
+    /// set before the next step.
     fn lock(&self) -> MutexGuard<'_, ReserveFile> {
         self.state.lock().unwrap_or_else(PoisonError::into_inner)
     }
@@ -179,7 +182,7 @@ impl ReserveFile {
         Ok(())
     }
 
-    /// Reserves space on file systems that cannot allocate it without writing.
+    /// Grows the reserve to `full` bytes by writing zeros, for file systems that cannot allocate space without writing.
     fn write_zeros(&mut self, full: u64) -> io::Result<()> {
         let zeros = vec![0; 1 << 16];
         io::Seek::seek(&mut self.file, io::SeekFrom::Start(self.left))?;
@@ -193,13 +196,14 @@ impl ReserveFile {
     }
 }
 
-/// The free bytes that are needed to refill the reserve. That is more than the missing part, so that the log does not need the
-/// reserve again at once.
+/// Returns the free bytes that are needed to refill the reserve. That is more than the missing part, so that the log
+/// does not need the reserve again immediately.
 fn needed_to_refill(full: u64, left: u64) -> u64 {
     full - left + full / 4
 }
 
-/// The free disk space that this process can use. 0 if it is unknown, so that the reserve is not refilled.
+/// Returns the free disk space that this process can use. Returns 0 if it is unknown, so that the reserve is not
+/// refilled.
 fn free_bytes(folder: &Path) -> u64 {
     statvfs(folder).map_or(0, |stat| stat.f_bavail.saturating_mul(stat.f_frsize))
 }

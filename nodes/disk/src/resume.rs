@@ -5,7 +5,7 @@ use tidegate_scheduler::consensus::{HardState, Persist, Restored, SnapshotPoint}
 use super::error::LogError;
 use super::log::DurableLog;
 
-/// The most bytes of log entries that are read at once.
+/// The maximum number of bytes of log entries that are read at once.
 const MAX_READ: usize = 8 << 20;
 
 impl DurableLog {
@@ -30,7 +30,8 @@ impl DurableLog {
         self.append(rest)
     }
 
-    /// Reads what a core needs beside the snapshot at `point`. `None` if entries between the snapshot and the log are missing.
+    /// Reads what a core needs to restart, in addition to the snapshot at `point`. Returns `None` if entries between
+    /// the snapshot and the log are missing.
     ///
     /// # Errors
     /// When the log cannot be read or restarted.

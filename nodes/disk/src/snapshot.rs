@@ -19,7 +19,7 @@ use super::folder::DataFolder;
 const MAGIC: &[u8; 8] = b"TIDESNP1";
 const SUFFIX: &str = ".snapshot";
 const REFUSED_SUFFIX: &str = ".refused";
-/// The size of the image's length and the checksum.
+/// The size in bytes of a file's trailer: the image's length and the checksum.
 const TRAILER: usize = 12;
 /// The number of stored snapshots. The second newest is used if the newest turns out to be damaged.
 const MAX_SNAPSHOTS: usize = 2;
@@ -38,7 +38,7 @@ pub enum SnapshotError {
     Encode(#[from] rmp_serde::encode::Error),
 }
 
-/// Why a file is not a valid snapshot.
+/// The reason why a file is not a valid snapshot.
 #[derive(Debug, Error)]
 pub enum SnapshotDamage {
     #[error("the file is too short")]
@@ -66,9 +66,9 @@ pub struct RefusedSnapshot {
 /// The result of looking for the newest valid snapshot.
 #[derive(Debug, Default)]
 pub struct LatestSnapshot {
-    /// The newest valid snapshot and its image.
+    /// The point and the image of the newest valid snapshot. `None` if there is no valid snapshot.
     pub found: Option<(SnapshotPoint, Vec<u8>)>,
-    /// The damaged snapshots that are newer, newest first.
+    /// The damaged snapshots that are newer than `found`, newest first.
     pub refused: Vec<RefusedSnapshot>,
 }
 
@@ -138,8 +138,8 @@ impl SnapshotStore {
         Ok(latest)
     }
 
-    /// The log entry up to which the log can be compacted. It is that of the older one of two snapshots, so that the log
-    /// continues either of them. `None` while there is only one.
+    /// Returns the index up to which the log can be compacted. This is the index of the older of the two snapshots, so
+    /// that the log continues either of them. Returns `None` while there are fewer than two.
     ///
     /// # Errors
     /// When the folder cannot be read.
@@ -178,7 +178,8 @@ impl SnapshotStore {
         drafts.iter().try_for_each(|draft| fs::remove_file(draft).map_err(io_error("remove", draft)))
     }
 
-    /// File names begin with the padded index, so they sort by index.
+    /// Lists the files whose names end with `suffix`, newest first. File names start with the padded log index, so they
+    /// sort by index.
     fn list_newest_first(&self, suffix: &str) -> Result<Vec<PathBuf>, SnapshotError> {
         let mut paths = Vec::new();
         for entry in fs::read_dir(&self.folder).map_err(io_error("list", &self.folder))? {
@@ -199,7 +200,7 @@ fn rename_damaged(path: &Path, reason: String) -> Result<RefusedSnapshot, Snapsh
     Ok(RefusedSnapshot { file, reason })
 }
 
-/// Computes the checksum of everything that is written through it.
+/// A writer that computes the checksum of everything that is written through it.
 struct ChecksumWriter<W> {
     inner: W,
     checksum: crc32fast::Hasher,

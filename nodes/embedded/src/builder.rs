@@ -19,8 +19,10 @@ use tidegate_scheduler::{Limits, Member};
 use tokio::runtime::Handle;
 use tokio::sync::{mpsc, watch};
 
-/// A scheduler that has not started yet. Pools and quota are applied at each start; those that only an earlier builder
-/// had are removed, a pool once its work has ended.
+/// A builder that configures and starts a `Scheduler`.
+///
+/// Pools and quota are applied at each start. Those that only an earlier builder had are removed, a pool once its work
+/// has ended.
 #[must_use]
 #[derive(Default)]
 pub struct SchedulerBuilder {
@@ -35,9 +37,10 @@ pub struct SchedulerBuilder {
 }
 
 impl SchedulerBuilder {
-    /// Registers an async function. Stored work has only its name, so keep the name when the code changes.
+    /// Registers an async function under `name`. Stored work has only the function's name, so keep the name when the
+    /// code changes.
     ///
-    /// It runs as a task, and must not block its thread. To stop it, its future is dropped.
+    /// The function runs as a task, and must not block its thread. It is stopped by dropping its future.
     pub fn function<A, R, F>(
         mut self,
         name: impl Into<String>,
@@ -52,8 +55,8 @@ impl SchedulerBuilder {
         self
     }
 
-    /// Registers a function that may block its thread for any time. Nothing can stop a thread from outside, so a long one should
-    /// look at [`CallContext::is_stopping`].
+    /// Registers a function that may block its thread for any time. Nothing can stop a thread from outside, so a
+    /// long-running function should check [`CallContext::is_stopping`].
     pub fn blocking_function<A: DeserializeOwned + Send + 'static, R: Serialize>(
         mut self,
         name: impl Into<String>,
@@ -63,38 +66,40 @@ impl SchedulerBuilder {
         self
     }
 
-    /// How many calls run at once in the default pool, on all replicas together. Without a limit and without a pool it is the
-    /// number of this machine's processors.
+    /// Sets how many calls run at once in the default pool, on all replicas together. If neither a limit nor a pool is
+    /// set, the limit is the number of this machine's CPUs.
     pub fn limit(self, calls: u32) -> SchedulerBuilder {
         self.pool(WorkPool::new("default", calls))
     }
 
-    /// Adds a pool. Work that names none gets the oldest of its team, the one called `default`, or else the oldest.
+    /// Adds a pool. Work that names no pool gets the oldest pool of its team, the one called `default`, or else the
+    /// oldest pool.
     pub fn pool(mut self, pool: WorkPool) -> SchedulerBuilder {
         self.pools.retain(|known| !known.settings.name.eq_ignore_ascii_case(&pool.settings.name));
         self.pools.push(pool);
         self
     }
 
-    /// The vCPU that the nodes of all pools may have together.
+    /// Sets the maximum vCPU that the nodes of all pools may have together.
     pub fn total_vcpu(mut self, vcpu: u64) -> SchedulerBuilder {
         self.quotas.push((quota_key(None), Allowance::limited(vcpu)));
         self
     }
 
-    /// The vCPU that the [pools of a team](WorkPool::team) own of the total, and what they may borrow and lend.
+    /// Sets the vCPU that the [pools of a team](WorkPool::team) own of the total, and what they may borrow and lend.
     pub fn quota(mut self, team: &str, allowance: Allowance) -> SchedulerBuilder {
         self.quotas.push((quota_key(Some(team)), allowance));
         self
     }
 
-    /// Ended work is removed, with its result and its key, beyond this number or this age: 100,000 and a week by default.
+    /// Sets how much ended work is kept. Beyond `count` items or `age`, ended work is removed with its result and its
+    /// key. The defaults are 100,000 and a week.
     pub fn keep(mut self, count: u64, age: Duration) -> SchedulerBuilder {
         self.keep = Some((count, age));
         self
     }
 
-    /// Makes this scheduler one replica of a cluster. Every replica takes every call, and runs functions.
+    /// Makes this scheduler one replica of a cluster. Every replica accepts every call, and runs functions.
     #[cfg(feature = "peers")]
     pub fn with_peers(mut self, peers: crate::ReplicaSet) -> SchedulerBuilder {
         self.peers = Some(peers);

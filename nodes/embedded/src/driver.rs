@@ -25,9 +25,9 @@ use tokio::time::Instant;
 
 /// The machine version that every release of this crate supports, and that its notes need.
 const FIRST_VERSION: u32 = version::LATE_REPORTS;
-/// How often time limits, leases and unanswered requests are checked.
+/// How often time limits, leases and requests without a response are checked.
 const TICK: Millis = Millis(100);
-/// How long a replica that shuts down tries to tell the others.
+/// How long a replica that shuts down tries to notify the others.
 const FAREWELL: Millis = Millis::seconds(2);
 
 #[derive(Clone)]
@@ -45,11 +45,12 @@ pub(crate) struct DriverParts {
     pub(crate) restored: Restored,
     pub(crate) folder: Option<std::sync::mpsc::Sender<FolderJob>>,
     pub(crate) links: Option<Box<dyn ReplicaLinks>>,
-    /// How long a silent replica keeps its calls; for ever if there is only one.
+    /// How long an unresponsive replica keeps its calls. Unlimited if there is only one replica.
     pub(crate) lost_after: Millis,
     /// The latest incarnation of this replica that has shut down without a majority.
     pub(crate) previous: Option<Incarnation>,
-    /// They run after the driver's end, the last one first, and end when the folder or the port is free.
+    /// Futures that are awaited after the driver has ended, the last one first. Each completes when the folder or the
+    /// port is free.
     pub(crate) closers: Vec<BoxFuture<()>>,
 }
 
@@ -95,7 +96,8 @@ pub(crate) struct EmbeddedDriver {
     lost_after: Millis,
     lease_until: Millis,
     next_alive: Millis,
-    /// Once it shuts down: until when it tries to tell the others.
+    /// The deadline until which the driver tries to notify the other replicas of its shutdown. `None` until the
+    /// shutdown starts.
     closing: Option<Millis>,
     ended: Option<Result<(), SchedulerError>>,
 }
@@ -151,7 +153,7 @@ impl EmbeddedDriver {
         Ok(driver)
     }
 
-    /// Runs until it is shut down or fails. Its functions and its calls to sources end with it.
+    /// Runs the driver until it is shut down or fails. Running functions and calls to node sources end with it.
     pub(crate) async fn run(
         mut self,
         mut jobs: mpsc::UnboundedReceiver<DriverJob>,
@@ -180,7 +182,8 @@ impl EmbeddedDriver {
         }
     }
 
-    /// A replica whose lease has ended becomes a new incarnation before it acts on anything. The leader may have given up the old one.
+    /// Updates `now`, and starts a new incarnation if this replica's lease has ended. That must happen before the
+    /// replica acts on anything, because the leader may have given up the old incarnation.
     fn read_clock(&mut self) {
         self.now = millis(self.started.elapsed());
         if self.lease_until <= self.now {
@@ -194,7 +197,8 @@ impl EmbeddedDriver {
         }
     }
 
-    /// The lease ends a third earlier than the leader's patience, which leaves time to stop functions.
+    /// Extends this replica's lease to two thirds of `lost_after` after `from`. The lease thus ends a third earlier
+    /// than the leader's timeout, which leaves time to stop functions.
     fn extend_lease(&mut self, from: Millis) {
         self.lease_until = self.lease_until.max(from.after(Millis(self.lost_after.0 / 3 * 2)));
     }
@@ -232,13 +236,13 @@ impl EmbeddedDriver {
         }
     }
 
-    /// Begins to shut down: functions are asked to stop.
+    /// Starts the shutdown, in which running functions are signalled to stop.
     pub(crate) fn close(&mut self) {
         self.closing.get_or_insert(Millis::NEVER);
         self.next_tick = self.now;
     }
 
-    /// Leaves the roster once its results are stored, so that its other calls start elsewhere at once.
+    /// Takes this replica off the roster once its results are stored, so that its other calls start elsewhere at once.
     fn leave(&mut self, until: Millis, is_due: bool) {
         if !self.ledger.roster.contains_key(&self.process) {
             self.ended.get_or_insert(Ok(()));
@@ -267,7 +271,8 @@ impl EmbeddedDriver {
         }
     }
 
-    /// The roster knows a replica that only this one cannot reach, and a link shows one that has not joined yet.
+    /// Returns `true` if `replica` is this one, is on the roster, or is reachable by a link. The roster covers a
+    /// replica that only this one cannot reach, and a link covers one that has not joined yet.
     pub(crate) fn is_running(&self, replica: u64) -> bool {
         replica == self.process.replica
             || self.ledger.roster.keys().any(|process| process.replica == replica)
@@ -280,7 +285,8 @@ impl EmbeddedDriver {
         full.map_or(Ok(()), |full| Err(SchedulerError::Refused(full)))
     }
 
-    /// When this returns, the ledger is at the same entry as the state.
+    /// Passes `input` to the core, and carries out the resulting effects. When this returns, the ledger is at the same
+    /// log entry as the state.
     pub(crate) fn step(&mut self, input: Input) {
         if self.ended.is_some() {
             return;
@@ -297,7 +303,8 @@ impl EmbeddedDriver {
         }
     }
 
-    /// Never steps the core: what an effect leads to goes through the inbox.
+    /// Carries out one effect of the core. This never steps the core: whatever an effect leads to goes through the
+    /// inbox.
     fn carry_out(&mut self, effect: Effect) {
         match effect {
             Effect::Persist(write) => self.store(FolderJob::Write(write)),
@@ -371,7 +378,8 @@ impl EmbeddedDriver {
     }
 }
 
-/// Tells the core the highest machine version of a replica. It raises that of the cluster once all support more.
+/// Returns the input that informs the core of the highest machine version that `replica` supports. The core raises the
+/// cluster's version once all replicas support a higher one.
 pub(crate) fn supports_version(replica: u64, supports: u32) -> Input {
     Input::PeerSaid {
         peer: ControllerId(replica),

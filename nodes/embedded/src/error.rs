@@ -8,10 +8,10 @@ use thiserror::Error;
 use tidegate_scheduler::Refusal;
 use tidegate_scheduler::ids::NodeId;
 
-/// Any error, so that `?` works in your functions.
+/// A boxed error of any type, so that `?` works in your functions.
 pub type BoxError = Box<dyn std::error::Error + Send + Sync>;
 
-/// Why a call to the scheduler has no result.
+/// An error returned by a call to the scheduler.
 #[derive(Clone, Debug, Error)]
 #[non_exhaustive]
 pub enum SchedulerError {
@@ -19,11 +19,11 @@ pub enum SchedulerError {
     #[error("{}work {id} {failure}", .index.map(|index| format!("call {index} of ")).unwrap_or_default())]
     Failed {
         id: WorkId,
-        /// The call, in the results of `wait_all`.
+        /// The index of the failed call in an array or gang. Set in the results of `wait_all`.
         index: Option<u32>,
         failure: WorkFailure,
     },
-    /// A function waits for this work, which cannot run before that function has ended. The work stays queued.
+    /// A function waits for the given work, which cannot run before that function has ended. The work stays queued.
     #[error(
         "work {0} can never end: functions that wait hold the places that it needs; give it a pool and quota of its own, or \
          submit the next step with `after` instead of waiting"
@@ -47,18 +47,20 @@ pub enum SchedulerError {
     /// The scheduler refuses the request, and has changed nothing.
     #[error("{}", crate::wording::describe_refusal(.0))]
     Refused(Refusal),
-    /// Limit or quota have become too low for the work; or the pool has no node, and its source has failed three times in a row.
+    /// The work is still queued, because the limit or the quota have become too low for it, or because its pool has no
+    /// node and the pool's source has failed three times in a row.
     #[error("work {id} is still queued, but pool {pool} gets no node: {reason}; wait again, or cancel it")]
     NoNode { id: WorkId, pool: String, reason: String },
     #[error("node {node} could not be deleted at the end: {reason}; delete its machine yourself")]
     NodeLeft { node: NodeId, reason: String },
-    /// A change may or may not have been made.
+    /// No majority of the replicas responded in time. A requested change may or may not have been made.
     #[error(
         "no majority of the replicas answers; check that they run, and have each other's addresses; if \
          this was a submission, it may have been stored, and can be repeated with the same key"
     )]
     NoMajority,
-    /// In place of [`NoMajority`](SchedulerError::NoMajority), while the replicas at these addresses and this one refuse each other.
+    /// Returned in place of [`NoMajority`](SchedulerError::NoMajority) while this replica and those at `addresses`
+    /// refuse each other.
     #[error(
         "the secret of this replica is not that of {}, so it finds no majority; give all replicas the same secret. If they \
          have it, their counts of addresses or their clocks differ",
@@ -73,7 +75,7 @@ pub enum SchedulerError {
     /// The folder cannot be used.
     #[error("{0}")]
     Storage(Arc<dyn std::error::Error + Send + Sync>),
-    /// The log has something that this release does not know. It is never skipped.
+    /// The log has an entry that this release cannot read. Such an entry is never skipped.
     #[error(
         "entry {index} of the log cannot be read: {reason}; a newer release may have written it: start that one"
     )]
@@ -106,7 +108,7 @@ pub enum WorkFailure {
     TimedOut,
     #[error("was cancelled")]
     Canceled,
-    /// The work that it comes [after](crate::Work::after) has failed or was cancelled.
+    /// The work that this work comes [after](crate::Work::after) has failed or was cancelled.
     #[error("has not started, because work {0} has not completed")]
     Dependency(WorkId),
     #[error("was stopped, because call {0} of its gang has failed")]
@@ -116,7 +118,7 @@ pub enum WorkFailure {
     Lost(String),
 }
 
-/// An error with its causes.
+/// Formats `error` with its chain of causes, shortened for the log.
 pub(crate) fn error_text(error: &BoxError) -> String {
     let first: &dyn std::error::Error = &**error;
     let chain = std::iter::successors(Some(first), |error| error.source());
@@ -128,7 +130,7 @@ pub(crate) fn panic_text(panic: &(dyn Any + Send)) -> String {
     shortened(text.or(panic.downcast_ref::<&str>().copied()).unwrap_or("without a message"))
 }
 
-/// These texts go into the log.
+/// Truncates `text` to 4000 characters, because error texts go into the log.
 fn shortened(text: &str) -> String {
     text.char_indices().nth(4000).map_or_else(|| text.to_owned(), |(at, _)| format!("{}...", &text[..at]))
 }

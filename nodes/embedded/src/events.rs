@@ -9,10 +9,10 @@ use tidegate_scheduler::event::{Ending, NodeChange, What};
 use tidegate_scheduler::ids::NodeId;
 use tokio::sync::mpsc;
 
-/// How many events may wait for one reader.
+/// The maximum number of events that are buffered for one reader.
 const BACKLOG: usize = 1 << 16;
 
-/// Something that the log has recorded. All replicas see the same events in the same order.
+/// An event that the log has recorded. All replicas see the same events in the same order.
 #[derive(Clone, Debug, PartialEq, Eq)]
 #[non_exhaustive]
 pub enum WorkEvent {
@@ -76,7 +76,7 @@ impl WorkEvents {
         (sender, WorkEvents(receiver))
     }
 
-    /// Waits for the next event.
+    /// Waits for the next event. Returns `None` once the scheduler has ended.
     pub async fn next(&mut self) -> Option<WorkEvent> {
         self.0.recv().await
     }

@@ -1,4 +1,4 @@
-//! The functions of a program by their names, and what each call gets to know.
+//! The table of a program's registered functions, and the context that each call receives.
 
 use crate::BoxFuture;
 use crate::error::{BoxError, SchedulerError, error_text, panic_text};
@@ -12,40 +12,42 @@ use std::sync::Arc;
 use tidegate_scheduler::ids::NodeId;
 use tokio::sync::watch;
 
-/// The largest result. Results are part of the log, and stay in memory while they are kept.
+/// The maximum size of a serialized result, in bytes. Results are part of the log, and stay in memory while they are
+/// kept.
 const RESULT_BYTES: usize = 1 << 20;
 
-/// What a function knows about its call.
+/// The information about a call that is passed to its function.
 #[derive(Clone, Debug)]
 #[non_exhaustive]
 pub struct CallContext {
     pub id: WorkId,
-    /// Its number in an array or gang, from 0.
+    /// The call's index in its array or gang, counted from 0.
     pub index: u32,
     /// The size of the array or gang; otherwise 1.
     pub count: u32,
-    /// Counted from 1.
+    /// The number of this attempt, counted from 1.
     pub attempt: u32,
-    /// Higher for each later attempt. A store that refuses lower numbers is safe from an attempt that was given up.
+    /// The attempt's fencing number, which is higher for each later attempt. A store that refuses lower numbers is safe
+    /// from an attempt that was given up.
     pub fence: u64,
     pub node: NodeId,
-    /// What the [source](crate::NodeSource) of the node has returned; empty without a source.
+    /// The address that the node's [source](crate::NodeSource) has returned. Empty without a source.
     pub address: String,
     /// The addresses of a gang's nodes, by index.
     pub members: Vec<String>,
-    /// The numbers of its GPUs on the node.
+    /// The numbers of the call's GPUs on the node.
     pub gpus: Vec<usize>,
     pub(crate) stop: watch::Receiver<bool>,
 }
 
 impl CallContext {
-    /// Whether the function should end, by returning an error: it is cancelled, preempted or out of time, or its replica
-    /// shuts down or is cut off.
+    /// Returns `true` if the function should end, by returning an error: the call is cancelled, preempted or out of
+    /// time, or its replica is shutting down or is cut off.
     pub fn is_stopping(&self) -> bool {
         *self.stop.borrow() || self.stop.has_changed().is_err()
     }
 
-    /// Waits until [`CallContext::is_stopping`] holds.
+    /// Waits until [`CallContext::is_stopping`] returns `true`.
     pub async fn stopping(&self) {
         // An error means that the scheduler has ended, which is a reason to stop too.
         drop(self.stop.clone().wait_for(|stop| *stop).await);
@@ -56,9 +58,9 @@ impl CallContext {
 pub(crate) enum CallReturn {
     Value(Vec<u8>),
     Error(String),
-    /// A retry would not help.
+    /// The result cannot be stored, for the given reason. A retry would not help.
     Unstorable(String),
-    /// Whatever it was, it came after the time limit.
+    /// The function returned after its time limit, so its result is discarded.
     Late,
 }
 

@@ -1,7 +1,8 @@
-//! What replicas agree on beside the core's state: arguments, results, and which process makes which call.
+//! The ledger, which replicas agree on in addition to the core's state: arguments, results, and which process makes
+//! which call.
 //!
-//! It follows from the events of the log alone, and is part of each snapshot. Its types are stored, so they grow only as
-//! `tidegate_scheduler::stored` says.
+//! The ledger is derived from the events of the log alone, and is part of each snapshot. Its types are stored, so they
+//! may grow only as `tidegate_scheduler::stored` prescribes.
 
 use crate::error::WorkFailure;
 use crate::work::{WorkBody, WorkId};
@@ -21,7 +22,8 @@ use tidegate_scheduler::{Loaded, State};
 /// The exit code that reports a panic, as that of a Rust program does.
 pub(crate) const PANICKED: i32 = 101;
 
-/// No attempt has this number, so the core passes a report on it through the log, and changes nothing.
+/// The fencing number of reports that carry a `LedgerNote`. No attempt has this number, so the core passes such a
+/// report through the log, and changes nothing.
 const NOTE: Fence = Fence(0);
 
 /// One life of a replica: from its start, or from the end of a lease, to the next.
@@ -31,21 +33,21 @@ pub(crate) struct Incarnation {
     pub(crate) nonce: u64,
 }
 
-/// The pools, in lower case, and the quota that a builder has.
+/// The names of the pools, in lower case, and the keys of the quota that a builder declares.
 #[derive(Clone, Default, Serialize, Deserialize)]
 pub(crate) struct BuilderNames {
     pub(crate) pools: BTreeSet<String>,
     pub(crate) quotas: BTreeSet<QuotaKey>,
 }
 
-/// A change that no event of the core stands for.
+/// A change to the ledger for which the core has no event.
 #[derive(Serialize, Deserialize)]
 pub(crate) enum LedgerNote {
-    /// It makes calls from now on, in place of the replica's earlier life.
+    /// The incarnation makes calls from now on, in place of the replica's earlier one.
     Joined(Incarnation),
-    /// It was silent for too long.
+    /// The incarnation has sent nothing for too long, and is given up.
     Left(Incarnation),
-    /// It has shut down cleanly, so its interrupted calls do not use up a retry.
+    /// The incarnation has shut down cleanly, so its interrupted calls do not use up a retry.
     ShutDown(Incarnation),
     /// The work is held between two attempts.
     Paused {
@@ -53,7 +55,7 @@ pub(crate) enum LedgerNote {
         until: WallMicros,
     },
     Declared(BuilderNames),
-    /// It can read work that another could not.
+    /// The incarnation `by` takes over `run`, because it can read work that another incarnation could not.
     Adopted {
         run: RunId,
         by: Incarnation,
@@ -81,20 +83,20 @@ pub(crate) fn report(fence: Fence, end: End) -> Report {
     }
 }
 
-/// The artifacts of an attempt that is given back.
+/// The reason why an attempt is given back, which is stored as the artifacts of its report.
 #[derive(Serialize, Deserialize)]
 pub(crate) enum GiveBackCause {
     ShutDown,
-    /// The replica does not know its function or argument.
+    /// The replica does not know the attempt's function, or cannot decode its argument.
     Unreadable,
 }
 
-/// The report on an attempt that uses up no try.
+/// Returns the report for an attempt that is given back, which uses up no try.
 pub(crate) fn given_back(fence: Fence, cause: GiveBackCause, reason: String) -> Report {
     Report { artifacts: stored::write(&cause), ..report(fence, End::GivenBack { reason }) }
 }
 
-/// The reason, if the attempt was given back as unreadable.
+/// Returns the reason in `report` if the attempt was given back as unreadable, and otherwise `None`.
 pub(crate) fn unreadable_reason(report: &Report) -> Option<&String> {
     let End::GivenBack { reason } = &report.end else { return None };
     matches!(stored::read(&report.artifacts), Ok(GiveBackCause::Unreadable)).then_some(reason)
@@ -107,14 +109,15 @@ pub(crate) struct WorkRecord {
     pub(crate) id: WorkId,
     count: u32,
     is_gang: bool,
-    /// Empty once the work has completed.
+    /// The serialized `WorkBody`. Empty once the work has completed.
     body: ByteBuf,
     results: BTreeMap<u32, ElementResult>,
     has_ended: bool,
     adopter: Option<Incarnation>,
-    /// The work that it came after, if that has not completed.
+    /// The dependency of this work that did not complete, if any.
     unmet: Option<WorkId>,
-    /// It has ended while it was paused or parked. The core keeps that hold, which is not its user's.
+    /// Whether the work ended while it was paused or parked. The core then keeps that hold, which the user did not
+    /// request.
     #[serde(default)]
     ended_in_pause: bool,
 }
@@ -124,7 +127,7 @@ impl WorkRecord {
         stored::read(&self.body)
     }
 
-    /// The result of each element, once all have ended.
+    /// Returns the result of each element, or `None` until all have ended.
     pub(crate) fn collect_results(&self) -> Option<Vec<ElementResult>> {
         if !self.has_ended {
             return None;
@@ -141,7 +144,8 @@ impl WorkRecord {
     }
 }
 
-/// A clone shares the records of work until one side changes them.
+/// The replicated records of all work, and of the processes that make its calls. A clone shares the records of work
+/// until one side changes them.
 #[derive(Clone, Default, Serialize, Deserialize)]
 pub(crate) struct WorkLedger {
     works: PageMap<RunId, WorkRecord>,
@@ -149,15 +153,15 @@ pub(crate) struct WorkLedger {
     pub(crate) parked: BTreeMap<RunId, String>,
     /// Work that is held after a failed attempt, and until when.
     pub(crate) paused: BTreeMap<RunId, WallMicros>,
-    /// What the builder of the latest start has named.
+    /// The pools and quota that the builder of the latest start has declared.
     pub(crate) declared: BuilderNames,
     /// Pools that only earlier builders have named. They take no new work, and are deleted once they have none.
     pub(crate) retired: BTreeSet<String>,
     /// Open attempts whose process has shut down.
     pub(crate) given_back: BTreeSet<Fence>,
-    /// The processes that make calls, and how many each has.
+    /// The processes that make calls, each with its number of open calls.
     pub(crate) roster: BTreeMap<Incarnation, u32>,
-    /// The open attempts. One has no caller while the roster is empty.
+    /// The fencing number and the calling process of each open attempt. The caller is `None` while the roster is empty.
     pub(crate) callers: BTreeMap<Slot, (Fence, Option<Incarnation>)>,
     turn: u64,
 }
@@ -282,7 +286,8 @@ impl WorkLedger {
         }
     }
 
-    /// The process that has adopted the work gets the call, or else the one with the fewest. Equal ones take turns.
+    /// Assigns the call for an attempt to a process: the one that has adopted the work, or else the one with the fewest
+    /// calls. Ties are broken in turn.
     fn assign(&mut self, slot: Slot, fence: Fence) {
         let adopter = self.work(slot.run).and_then(|work| work.adopter);
         self.turn += 1;

@@ -1,4 +1,4 @@
-//! What the driver gets from handles, disk and network, and what it gives to them.
+//! The messages between the driver and the handles, the disk and the network.
 
 use crate::driver::EmbeddedDriver;
 use crate::error::SchedulerError;
@@ -14,10 +14,11 @@ use tokio::sync::{mpsc, oneshot};
 
 pub(crate) type Responder<T> = oneshot::Sender<Result<T, SchedulerError>>;
 
-/// Runs on the driver's task.
+/// A closure that runs on the driver's task.
 pub(crate) type DriverJob = Box<dyn FnOnce(&mut EmbeddedDriver) + Send>;
 
-/// The way to the driver. What is sent after its end is dropped, and with it any responder.
+/// The channel for sending jobs to the driver. A job that is sent after the driver has ended is dropped, and with it
+/// any responder.
 #[derive(Clone)]
 pub(crate) struct DriverInbox(pub(crate) mpsc::UnboundedSender<DriverJob>);
 
@@ -35,27 +36,28 @@ impl DriverInbox {
     }
 }
 
-/// What replicas tell each other beside Raft. All but the last three go to the leader.
+/// A message between replicas, apart from Raft's own. All but the last three variants go to the leader.
 #[derive(Clone, Serialize, Deserialize)]
 pub(crate) enum ReplicaMessage {
     Command {
         number: u64,
         key: Option<RequestKey>,
         command: ClientCommand,
-        /// Comes with the first command of a start, whose answer thus confirms it.
+        /// The pools and quota of the sender's builder. They are sent with the first command of a start, whose response
+        /// thus confirms them.
         declares: Option<BuilderNames>,
     },
     Ended {
         node: NodeId,
         report: Box<Report>,
     },
-    /// Asks to make calls, and for a lease that counts from `sent`.
+    /// A heartbeat, which requests the right to make calls, and a lease that counts from `sent`.
     Alive {
         process: Incarnation,
         sent: Millis,
-        /// An earlier life that has shut down in order, but could not tell a majority.
+        /// An earlier incarnation of the sender that shut down cleanly, but could not notify a majority.
         former: Option<Incarnation>,
-        /// Its calls that wait for work.
+        /// The sender's calls that wait for work, each with the run that it waits for.
         waits: Vec<(Fence, RunId)>,
     },
     Leave(Incarnation),
@@ -71,18 +73,18 @@ pub(crate) enum ReplicaMessage {
         process: Incarnation,
         sent: Millis,
     },
-    /// The waits of this call can never end.
+    /// The call with this fence waits for work that can never end.
     Deadlock(Fence),
 }
 
-/// The links to the other replicas. What cannot be sent now is dropped, and its sender repeats it.
+/// The links to the other replicas. A message that cannot be sent now is dropped, and its sender repeats it.
 pub(crate) trait ReplicaLinks: Send {
     fn raft(&self, to: u64, message: &PeerMessage);
-    /// Returns whether the message is on its way.
+    /// Sends `message` to the replica `to`. Returns `true` if the message is on its way, and `false` if it was dropped.
     fn tell(&self, to: u64, message: &ReplicaMessage) -> bool;
     fn snapshot(&self, to: u64, message: PeerMessage);
     fn reaches(&self, replica: u64) -> bool;
-    /// The addresses at which the last attempt to connect has ended with a refused certificate.
+    /// Returns the addresses at which the last attempt to connect has ended with a refused certificate.
     fn strangers(&self) -> Vec<String>;
 }
 
@@ -95,8 +97,8 @@ pub(crate) enum FolderJob {
         ledger: Box<WorkLedger>,
     },
     Compact(u64),
-    /// The machine version has risen to this.
+    /// The machine version has risen to the given value.
     Version(u32),
-    /// For the next start: this life has shut down in order, and no majority knows it.
+    /// Records for the next start that this incarnation has shut down cleanly, and that no majority knows it.
     ShutDown(Incarnation),
 }

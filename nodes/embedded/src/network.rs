@@ -1,4 +1,4 @@
-//! The links between replicas: QUIC with mutual TLS, by certificates that follow from their shared secret.
+//! The links between replicas: QUIC with mutual TLS, by certificates that are derived from the replicas' shared secret.
 
 use crate::driver::{DriverParts, supports_version};
 use crate::error::{BoxError, SchedulerError};
@@ -28,9 +28,10 @@ use tidegate_wire::Digest;
 use tokio::task::{JoinSet, spawn_blocking};
 use tracing::Instrument;
 
-/// The shortest secret. A certificate lets anyone test guesses, so a password is not enough.
+/// The minimum length of the shared secret, in bytes. A certificate lets anyone test guesses, so a password is not
+/// enough.
 const SECRET_BYTES: usize = 32;
-/// The largest snapshot that is received.
+/// The maximum size of a received snapshot, in bytes.
 const SNAPSHOT_BYTES: u64 = 64 << 30;
 /// The version of [`ReplicaMessage`].
 const PROTOCOL: u32 = 1;
@@ -47,10 +48,14 @@ pub struct ReplicaSet {
 }
 
 impl ReplicaSet {
-    /// Replica `number`, counted from 1, of as many as there are `addresses`. Each is `host:port` for UDP, and this replica
-    /// listens on the one at its own place. Addresses may change between starts; the numbers and their count may not.
+    /// Creates the settings for replica `number`, counted from 1, in a cluster with one replica for each of
+    /// `addresses`.
     ///
-    /// All replicas have the same `secret`: at least 32 random characters, such as those of `openssl rand -hex 32`.
+    /// Each address is `host:port` for UDP, and this replica listens on the one at its own position. Addresses may
+    /// change between starts, but the numbers and their count may not.
+    ///
+    /// All replicas must have the same `secret`: at least 32 random characters, such as those of
+    /// `openssl rand -hex 32`.
     pub fn new(
         number: u64,
         addresses: impl IntoIterator<Item = impl Into<String>>,
@@ -61,14 +66,17 @@ impl ReplicaSet {
         ReplicaSet { number, addresses, secret, listen: None, lost_after: Duration::from_secs(15) }
     }
 
-    /// Listens here instead, such as on `0.0.0.0:7000`. The successor of a replaced replica needs it.
+    /// Sets the address to listen on, such as `0.0.0.0:7000`, in place of this replica's entry in the addresses. The
+    /// successor of a replaced replica must set it.
     pub fn listen(mut self, address: impl Into<String>) -> ReplicaSet {
         self.listen = Some(address.into());
         self
     }
 
-    /// The calls of a replica that is silent for this long start elsewhere; one that hears no leader stops them after two thirds
-    /// of it. 15 s by default, at least 1 s, and the same on all replicas.
+    /// Sets the time after which the calls of an unresponsive replica start elsewhere. A replica that cannot reach a
+    /// leader stops its calls after two thirds of this time.
+    ///
+    /// The default is 15 s. The value must be at least 1 s, and the same on all replicas.
     pub fn lost_after(mut self, time: Duration) -> ReplicaSet {
         self.lost_after = time;
         self
@@ -166,7 +174,8 @@ async fn resolve(address: String) -> io::Result<SocketAddr> {
     found.ok_or_else(|| io::ErrorKind::NotFound.into())
 }
 
-/// Whether one side has refused the certificate of the other. Certificates follow from the secret.
+/// Returns `true` if `error` means that one side has refused the certificate of the other. Certificates are derived
+/// from the secret.
 fn is_stranger(error: &DialError) -> bool {
     let DialError::Connect(ConnectError::Refused { reason, .. }) = error else { return false };
     matches!(reason, CloseReason::Untrusted { .. } | CloseReason::Rejected { .. })
@@ -175,7 +184,7 @@ fn is_stranger(error: &DialError) -> bool {
 /// The first message on a link, in both directions.
 #[derive(serde::Serialize, serde::Deserialize)]
 struct ReplicaGreeting {
-    /// As in [`ReplicaIdentity::folders`].
+    /// The sender's [`ReplicaIdentity::folders`]: the random number of each replica's folder that it knows.
     folders: BTreeMap<u64, u64>,
     /// The highest machine version of the sender.
     supports: u32,
@@ -184,7 +193,8 @@ struct ReplicaGreeting {
 struct ReplicaMesh {
     number: u64,
     identity: Mutex<ReplicaIdentity>,
-    /// Each replica dials every other, and the newest link serves. So one that returns is reached as soon as it has dialled.
+    /// The open links to each replica. Each replica dials every other, and the newest link is used, so a replica that
+    /// returns is reached as soon as it has dialled.
     links: Mutex<BTreeMap<u64, Vec<Link>>>,
     strangers: Mutex<BTreeSet<String>>,
     snapshots: SnapshotStore,
@@ -231,7 +241,8 @@ impl ReplicaMesh {
         }
     }
 
-    /// The link of a replica to itself stays open and unused, so that it is not dialled again and again.
+    /// Exchanges greetings on `link`, then handles its messages until it closes. The link of a replica to itself stays
+    /// open and unused, so that it is not dialled again and again.
     async fn serve(self: Arc<Self>, link: Link) {
         match self.greet(&link).await {
             Ok(Some(peer)) => {
@@ -253,7 +264,8 @@ impl ReplicaMesh {
         link.close(CloseCode::Done, "the link has failed");
     }
 
-    /// Returns the number of the peer, unless that is this replica itself.
+    /// Exchanges greetings on `link`, and checks the folders that they name. Returns the number of the peer, or `None`
+    /// if the peer is this replica itself.
     async fn greet(self: &Arc<Self>, link: &Link) -> Result<Option<u64>, BoxError> {
         let peer = link.peer().name.parse::<u64>()?;
         let folders = locked(&self.identity).folders.clone();

@@ -12,36 +12,38 @@ use tidegate_scheduler::ids::NodeId;
 use tidegate_scheduler::policy::Preemption;
 use tidegate_scheduler::resources::{Resources, VmSize};
 
-/// Makes and deletes the machines of a pool. Functions still run in your program, and reach their machine by
-/// [its address](crate::CallContext::address).
+/// A provider that creates and deletes the machines of a pool. Functions still run in your program, and reach their
+/// machine by [its address](crate::CallContext::address).
 ///
-/// Only the leading replica calls its source. After a restart or a change of leader a call can come again, so name each machine
-/// after [`WantedNode::id`], and find it by that name.
+/// Only the leading replica calls its source. After a restart or a change of leader a call can come again, so name each
+/// machine after [`WantedNode::id`], and find it by that name.
 pub trait NodeSource: Send + Sync + 'static {
-    /// Returns the machine's address once it can take work, within ten minutes. After an error the node is deleted, and another
-    /// is asked for after a pause.
+    /// Creates the machine for `node`, and returns its address once it can take work. This must complete within ten
+    /// minutes. After an error the node is deleted, and another is requested after a pause.
     fn create(&self, node: &WantedNode) -> impl Future<Output = Result<String, BoxError>> + Send;
 
-    /// Also succeeds if there is no such machine. It is repeated until it succeeds, and the node counts against quota until then.
+    /// Deletes the machine for `node`. This must also succeed if there is no such machine. The call is retried until it
+    /// succeeds, and the node counts against quota until then.
     fn delete(&self, node: &WantedNode) -> impl Future<Output = Result<(), BoxError>> + Send;
 
-    /// Ends, with the reason, when the machine has broken or is gone. Its work then starts again on another node.
+    /// Waits until the node's machine has broken or is gone, and returns the reason. The node's work then starts again
+    /// on another node. The default implementation never completes.
     fn lost(&self, _node: &WantedNode) -> impl Future<Output = String> + Send {
         pending()
     }
 }
 
-/// A node that the scheduler asks its source about.
+/// The node for which the scheduler calls a `NodeSource`.
 #[derive(Clone, Debug)]
 #[non_exhaustive]
 pub struct WantedNode {
-    /// Never used again by this scheduler.
+    /// The node's id, which this scheduler never reuses.
     pub id: NodeId,
     pub pool: String,
     pub capacity: Resources,
 }
 
-/// A source behind a pointer. A panic of its code becomes an error.
+/// A type-erased `NodeSource`. A panic in the source's code becomes an error.
 pub(crate) trait AnySource: Send + Sync {
     fn create_any(self: Arc<Self>, node: WantedNode) -> BoxFuture<Result<String, BoxError>>;
     fn delete_any(self: Arc<Self>, node: WantedNode) -> BoxFuture<Result<(), BoxError>>;
@@ -74,8 +76,8 @@ fn catch_panics<T>(
     }))
 }
 
-/// Nodes of one size, which come when work needs them and go when they are idle. Without a source a node is only a share of your
-/// program, and is there at once.
+/// A pool of nodes of one size, which are added when work needs them and removed when they are idle. Without a source,
+/// a node is only a share of your program, and is available at once.
 #[must_use]
 pub struct WorkPool {
     pub(crate) settings: PoolSettings,
@@ -83,7 +85,8 @@ pub struct WorkPool {
 }
 
 impl WorkPool {
-    /// At most `max_nodes` nodes of 1 vCPU. The size of a pool's nodes cannot change later; all else can.
+    /// Creates a pool of at most `max_nodes` nodes with 1 vCPU each. Once a pool exists, the size of its nodes cannot
+    /// change, but all its other settings can.
     pub fn new(name: impl Into<String>, max_nodes: u32) -> WorkPool {
         let capacity = Resources { vcpu: 1, ..Resources::default() };
         let size =
@@ -91,37 +94,37 @@ impl WorkPool {
         WorkPool { settings: PoolSettings::new(name, size, max_nodes), source: None }
     }
 
-    /// The vCPU of each node.
+    /// Sets the vCPU of each node.
     pub fn vcpu(self, vcpu: u32) -> WorkPool {
         self.settings(|pool| pool.size.capacity.vcpu = vcpu)
     }
 
-    /// The memory of each node.
+    /// Sets the memory of each node, in MiB.
     pub fn memory_mib(self, memory_mib: u64) -> WorkPool {
         self.settings(|pool| pool.size.capacity.memory_mib = memory_mib)
     }
 
-    /// The GPUs of each node.
+    /// Sets the number of GPUs of each node.
     pub fn gpus(self, gpus: u8) -> WorkPool {
         self.settings(|pool| pool.size.capacity.gpu_milli = u32::from(gpus) * 1000)
     }
 
-    /// How long an idle node is kept; two minutes by default.
+    /// Sets how long an idle node is kept. The default is two minutes.
     pub fn idle_time(self, time: Duration) -> WorkPool {
         self.settings(|pool| pool.idle_time_before_scale_down = millis(time))
     }
 
-    /// The team against whose [quota](crate::SchedulerBuilder::quota) the nodes count.
+    /// Sets the team against whose [quota](crate::SchedulerBuilder::quota) the nodes count.
     pub fn team(self, team: impl Into<String>) -> WorkPool {
         self.settings(|pool| pool.team = Some(team.into()))
     }
 
-    /// Which work is stopped, and queued again, for more entitled work.
+    /// Sets which work may be stopped, and queued again, in favour of more entitled work.
     pub fn preemption(self, preemption: Preemption) -> WorkPool {
         self.settings(|pool| pool.policy.preemption = preemption)
     }
 
-    /// Where the nodes come from.
+    /// Sets the source that creates and deletes the pool's machines.
     pub fn source(mut self, source: impl NodeSource) -> WorkPool {
         self.source = Some(Arc::new(source));
         // It is stored, so that a program without the source does not take the nodes for shares of itself.

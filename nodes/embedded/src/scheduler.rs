@@ -49,22 +49,23 @@ impl fmt::Debug for Scheduler {
     }
 }
 
-/// How far a piece of work is.
+/// The progress of a piece of work.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 #[non_exhaustive]
 pub struct WorkStatus {
-    /// Its calls by their state. Those that are `placed` run.
+    /// The number of the work's calls in each state. Those that are `placed` are running.
     pub counts: Counts,
-    /// Set once all calls have ended.
+    /// How the work ended. `None` until all calls have ended.
     pub ending: Option<Ending>,
 }
 
-/// Why a piece of work waits, or else what it does. It prints as sentences.
+/// An explanation of why a piece of work waits, or else of what it is doing. Its `Display` implementation prints
+/// sentences.
 #[derive(Clone, Debug)]
 #[non_exhaustive]
 pub struct WorkExplanation {
     pub sentences: Vec<String>,
-    /// The reasons as values. Empty if it does not wait.
+    /// The reasons for waiting, as structured values. Empty if the work does not wait.
     pub reasons: Vec<Blocker>,
 }
 
@@ -80,7 +81,7 @@ pub(crate) fn quota_key(team: Option<&str>) -> QuotaKey {
     QuotaKey { region: "local".into(), family: None, tier: Tier::Dedicated, workspace, team }
 }
 
-/// What work does for which the core knows no reason to wait.
+/// Describes the state of a `run` for which the core knows no reason to wait.
 fn describe_activity(run: &Run) -> &'static str {
     match run.elements.ending() {
         Some(Ending::Completed) => "it has completed",
@@ -114,12 +115,13 @@ fn decode<R: DeserializeOwned>(
 }
 
 impl Scheduler {
-    /// A scheduler that stores nothing.
+    /// Returns a builder for a scheduler that stores nothing on disk.
     pub fn in_memory() -> SchedulerBuilder {
         SchedulerBuilder::default()
     }
 
-    /// A scheduler whose work and results are in this folder, which is made if it does not exist.
+    /// Returns a builder for a scheduler that stores its work and results in `folder`, which is created if it does not
+    /// exist.
     #[cfg(feature = "disk")]
     pub fn at(folder: impl Into<std::path::PathBuf>) -> SchedulerBuilder {
         let mut builder = SchedulerBuilder::default();
@@ -142,7 +144,8 @@ impl Scheduler {
         }
     }
 
-    /// Queues the work, and returns once that is stored. A change of leader neither fails nor doubles it.
+    /// Queues the work, and returns its id once it is stored. A change of leader neither fails nor duplicates the
+    /// submission.
     pub async fn submit(&self, work: Work) -> Result<WorkId, SchedulerError> {
         let (id, command) = work.into_command(&self.0.functions)?;
         self.command(command).await.map(|_| id)
@@ -176,13 +179,14 @@ impl Scheduler {
         self.call_driver(move |driver, responder| driver.wait(id, task, responder)).await
     }
 
-    /// Cancels the work, and returns whether it was still open. It has ended when its functions have: `wait` tells when.
+    /// Cancels the work, and returns whether it was still open. The work has ended only when its functions have
+    /// returned, which `wait` can be used to await.
     pub async fn cancel(&self, id: &WorkId) -> Result<bool, SchedulerError> {
         self.change_work(id, ClientCommand::Cancel(id.selector())).await
     }
 
-    /// Lets [held](Work::held) work start, and returns whether it was still open. Work that was cancelled is an error: it will
-    /// not start.
+    /// Lets [held](Work::held) work start, and returns whether it was still open. Returns an error for work that was
+    /// cancelled, because that will not start.
     pub async fn release(&self, id: &WorkId) -> Result<bool, SchedulerError> {
         let was_open = self.change_work(id, id.hold(false)).await?;
         if !was_open && self.status(id).await?.ending == Some(Ending::Canceled) {
@@ -218,7 +222,7 @@ impl Scheduler {
         }
     }
 
-    /// How many of the work's calls wait, run and have ended.
+    /// Returns how many of the work's calls are waiting, are running and have ended.
     pub async fn status(&self, id: &WorkId) -> Result<WorkStatus, SchedulerError> {
         let id = id.clone();
         self.read(move |driver| {
@@ -228,7 +232,7 @@ impl Scheduler {
         .await
     }
 
-    /// Why the work waits.
+    /// Explains why the work is waiting, or else what it is doing.
     pub async fn explain(&self, id: &WorkId) -> Result<WorkExplanation, SchedulerError> {
         let id = id.clone();
         let look = move |driver: &EmbeddedDriver| {
@@ -254,14 +258,14 @@ impl Scheduler {
         Ok(WorkExplanation { sentences, reasons })
     }
 
-    /// When the work should start. This simulates the queue several times, which can take seconds.
+    /// Estimates when the work will start. This simulates the queue several times, which can take seconds.
     pub async fn forecast(&self, id: &WorkId) -> Result<Advice, SchedulerError> {
         let id = id.clone();
         let (run, fork) = self.read(move |driver| Ok((driver.find(&id)?, Fork::of(&driver.core)))).await?;
         self.run_blocking(move || forecast::explain(fork, run)).await
     }
 
-    /// Computes on another thread what would delay the driver.
+    /// Runs `job` on a blocking thread, for computations that would delay the driver.
     async fn run_blocking<T: Send + 'static>(
         &self,
         job: impl FnOnce() -> T + Send + 'static,
@@ -269,7 +273,7 @@ impl Scheduler {
         self.0.runtime.spawn_blocking(job).await.map_err(|error| SchedulerError::Runtime(error.to_string()))
     }
 
-    /// What happens from now on, as this replica learns it.
+    /// Returns a stream of the events from now on, as this replica learns of them.
     pub fn events(&self) -> WorkEvents {
         let (reader, events) = WorkEvents::channel();
         self.0.inbox.run(|driver| driver.readers.0.push(reader));
@@ -285,7 +289,7 @@ impl Scheduler {
         self.command(ClientCommand::ApplyPool(Box::new(settings))).await.map(drop)
     }
 
-    /// Sets the quota of a team, or without a team the total. `None` as allowance removes it.
+    /// Sets the quota of `team`, or the total quota if `team` is `None`. An `allowance` of `None` removes the quota.
     pub async fn set_quota(
         &self,
         team: Option<&str>,
@@ -314,17 +318,18 @@ impl Scheduler {
         }
     }
 
-    /// Any command of the core, such as `DeletePool` or `EvictNode`. It is carried out once.
+    /// Sends any command of the core, such as `DeletePool` or `EvictNode`, and returns its outcome. The command is
+    /// carried out once.
     pub async fn command(&self, command: ClientCommand) -> Result<Outcome, SchedulerError> {
         self.call_driver(|driver, responder| driver.submit_command(command, responder)).await
     }
 
-    /// A cheap copy of the core's state, with all pools, nodes, quota and work.
+    /// Returns a cheap copy of the core's state, with all pools, nodes, quota and work.
     pub async fn state(&self) -> Result<State, SchedulerError> {
         self.read(|driver| Ok(driver.core.state().fork())).await
     }
 
-    /// For a health check: why this scheduler cannot take work now.
+    /// Returns an error if this scheduler cannot accept work now. This is meant for health checks.
     pub fn health(&self) -> Result<(), SchedulerError> {
         let is_gone = self.0.status.has_changed().is_err();
         match &*self.0.status.borrow() {
@@ -343,8 +348,10 @@ impl Scheduler {
         }
     }
 
-    /// Stops the functions that run here, waits for them, and frees folder and port. With a folder their work starts again: on
-    /// another replica, or at the next start. Without one it is lost, and the machines of sources are deleted.
+    /// Stops the functions that run on this replica, waits for them, and frees the folder and the port.
+    ///
+    /// With a folder, their work starts again on another replica, or at the next start. Without one, the work is lost,
+    /// and the machines of sources are deleted.
     pub async fn shutdown(&self) -> Result<(), SchedulerError> {
         self.0.inbox.run(EmbeddedDriver::close);
         self.stopped().await
@@ -362,7 +369,7 @@ impl Scheduler {
         }
     }
 
-    /// Looks at the driver once it has all that was committed before this call.
+    /// Calls `look` with the driver once that has applied all that was committed before this call.
     async fn read<T: Send + 'static>(
         &self,
         look: impl FnOnce(&EmbeddedDriver) -> Result<T, SchedulerError> + Send + 'static,

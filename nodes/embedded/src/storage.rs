@@ -20,15 +20,15 @@ use tokio::sync::oneshot;
 
 /// How often a full disk is checked for space while nothing is written.
 const CHECK_EVERY: Duration = Duration::from_secs(2);
-/// The file in `store` for [`FolderJob::ShutDown`].
+/// The name of the file in `store` that [`FolderJob::ShutDown`] writes.
 const SHUT_DOWN: &str = "shut-down";
 
 /// The content of the file `store/replica`.
 #[derive(Serialize, Deserialize)]
 pub(crate) struct ReplicaIdentity {
     member: Member,
-    /// A random number for the folder of each replica that this one has met, and for its own. A replica that came back with
-    /// another folder has forgotten what it has promised, and must not vote.
+    /// A random number for the folder of each replica that this replica has met, and for its own. A replica that came
+    /// back with another folder has forgotten what it has promised, and must not vote.
     pub(crate) folders: BTreeMap<u64, u64>,
     #[serde(skip)]
     path: PathBuf,
@@ -89,7 +89,10 @@ fn load(path: &Path, member: Member) -> Result<(DataFolder, DurableLog, OpenFold
     Ok((folder, log, OpenFolder { parts, identity, snapshots }))
 }
 
-/// The identity is written after the log was made and before it has an entry. So either without the other shows a loss.
+/// Opens the Raft log and the identity in `folder`, and checks them against `member`.
+///
+/// The identity is written after the log was created and before the log has an entry. So either of them without the
+/// other shows that data was lost.
 fn open_log(folder: &DataFolder, member: &Member) -> Result<(DurableLog, ReplicaIdentity), SchedulerError> {
     let path = folder.store().join("replica");
     let refuse = |why: String| SchedulerError::Replica {
@@ -132,7 +135,7 @@ fn open_log(folder: &DataFolder, member: &Member) -> Result<(DurableLog, Replica
     Ok((log, identity))
 }
 
-/// The log's advice on damage is for a server.
+/// Converts `error` into a `SchedulerError`, replacing the log's own advice on damage, which is meant for a server.
 fn with_own_advice(error: LogError, member: &Member) -> SchedulerError {
     let damage = match error {
         LogError::Damaged { file, offset, .. } => {
@@ -164,7 +167,7 @@ fn resume(
     Ok((log, parts))
 }
 
-/// Runs until the driver has ended. Writes that wait together share one sync.
+/// Carries out the `jobs` for the folder until the driver has ended. Writes that are queued together share one sync.
 fn write(
     folder: &DataFolder,
     mut log: DurableLog,

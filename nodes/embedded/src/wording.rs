@@ -1,5 +1,5 @@
-//! The core's sentences in the words of this crate. They speak of runs, workspaces, commands and YAML keys, which a program
-//! that embeds it does not have.
+//! Rephrases the core's messages in the terms of this crate. The originals speak of runs, workspaces, commands and YAML
+//! keys, which a program that embeds the scheduler does not have.
 
 use crate::error::WorkFailure;
 use tidegate_scheduler::command::QuotaKey;
@@ -36,7 +36,7 @@ fn describe_rule(rule: BrokenRule) -> String {
     text.to_owned()
 }
 
-/// The same refusal, with this crate's words for its rule.
+/// Returns a copy of `refusal` in which the broken rule is described in this crate's terms.
 fn reword(refusal: &Refusal) -> Refusal {
     let mut own = refusal.clone();
     match (&mut own, refusal.rule().map(describe_rule)) {
@@ -51,7 +51,7 @@ fn without_hint(text: &str, hint: Option<String>) -> String {
     hint.and_then(|hint| text.strip_suffix(&format!("; {hint}"))).unwrap_or(text).to_owned()
 }
 
-/// Whose quota has this key.
+/// Returns the owner of the quota with `key`, for messages: a team, or all pools.
 fn owner(key: &str) -> String {
     QuotaKey::team_in(key).map_or("all pools".into(), |team| format!("team {team}"))
 }
@@ -145,7 +145,7 @@ pub(crate) fn describe_blocker(blocker: &Blocker) -> String {
     }
 }
 
-/// Why an attempt has ended without a result. `reason` is the core's sentence.
+/// Describes why an attempt has ended without a result. `reason` is the core's message.
 pub(crate) fn describe_requeue(reason: &str, report: Option<&Report>) -> String {
     match report.map(|report| (&report.end, report.notes.last())) {
         Some((End::System { reason } | End::GivenBack { reason }, _) | (_, Some(reason))) => reason.clone(),
@@ -157,7 +157,8 @@ pub(crate) fn describe_requeue(reason: &str, report: Option<&Report>) -> String 
     }
 }
 
-/// Why bytes are no value of some type. MessagePack's own text names a marker.
+/// Describes why bytes cannot be decoded as some type. MessagePack's own message for a type mismatch would name a
+/// format marker.
 pub(crate) fn describe_mismatch(error: &rmp_serde::decode::Error) -> String {
     match error {
         rmp_serde::decode::Error::TypeMismatch(_) => "a value has another type".into(),

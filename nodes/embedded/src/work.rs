@@ -20,7 +20,8 @@ use tidegate_wire::Digest;
 /// The longest pause between two attempts, unless the first one is longer.
 const LONGEST_PAUSE: Millis = Millis::seconds(60);
 
-/// Names a piece of work on every replica and after a restart. It is the key of the work, if that has one.
+/// The id of a piece of work, which is valid on every replica and after a restart. It is the work's key, if the work
+/// has one.
 #[derive(Clone, Debug, PartialEq, Eq, PartialOrd, Ord, Hash, Serialize, Deserialize)]
 #[serde(transparent)]
 pub struct WorkId(pub String);
@@ -57,7 +58,7 @@ pub(crate) struct WorkBody {
 }
 
 impl WorkBody {
-    /// The pause before the attempt that follows this many failed ones.
+    /// Returns the pause before the attempt that follows `failures` failed ones.
     pub(crate) fn pause(&self, failures: u16) -> Millis {
         let factor = failures.checked_sub(1).map_or(0, |doublings| 1 << doublings.min(32));
         Millis(self.retry_pause.0.saturating_mul(factor)).min(LONGEST_PAUSE.max(self.retry_pause))
@@ -78,7 +79,8 @@ pub struct Work {
 }
 
 impl Work {
-    /// The argument is stored as MessagePack with the names of its fields, in at most 64 KiB.
+    /// Creates a call of the registered `function` with `argument`. The argument is stored as MessagePack with the
+    /// names of its fields, in at most 64 KiB.
     pub fn new(function: impl Into<String>, argument: impl Serialize) -> Work {
         let name = format!("{:016x}{:016x}", random(), random());
         Work {
@@ -92,50 +94,54 @@ impl Work {
         }
     }
 
-    /// Becomes the id. While the work is kept, the same key with the same function and argument adds and changes nothing, also
-    /// after a failure. It has up to 255 letters, digits, `-`, `_` and `.`, and begins with a letter or digit.
+    /// Sets the key, which becomes the work's id. While the work is kept, submitting the same key with the same
+    /// function and argument adds and changes nothing, even after a failure.
+    ///
+    /// A key has up to 255 letters, digits, `-`, `_` and `.`, and begins with a letter or digit.
     pub fn key(mut self, key: impl Into<String>) -> Work {
         self.submit.name = key.into();
         self
     }
 
-    /// The work does not start before [`Scheduler::release`](crate::Scheduler::release).
+    /// Holds the work, so that it does not start before [`Scheduler::release`](crate::Scheduler::release) is called.
     pub fn held(mut self) -> Work {
         self.settings.starts_held = true;
         self
     }
 
-    /// Higher values start first; the default is 50. Up to 37 is the low band, and from 63 on the high one.
+    /// Sets the priority. Higher values start first, and the default is 50. Up to 37 is the low band, and from 63 on
+    /// the high one.
     pub fn priority(mut self, priority: u8) -> Work {
         self.submit.priority = priority;
         self
     }
 
-    /// Teams share a pool fairly. A team needs no set-up, and may be a user. Its name has the form of a key.
+    /// Sets the work's team. Teams share a pool fairly. A team needs no set-up, and may be a user. Its name has the
+    /// form of a key.
     pub fn team(mut self, team: impl Into<String>) -> Work {
         self.submit.scheduling.team = Some(team.into());
         self
     }
 
-    /// Names the pool, in place of the default one.
+    /// Sets the pool in which the work runs, in place of the default one.
     pub fn pool(mut self, pool: impl Into<String>) -> Work {
         self.submit.pool = Some(pool.into());
         self
     }
 
-    /// The vCPU that each call takes of its node.
+    /// Sets the vCPU that each call takes of its node.
     pub fn vcpu(mut self, vcpu: u32) -> Work {
         self.need.vcpu = vcpu;
         self
     }
 
-    /// The memory that each call takes of its node. It is counted, not enforced.
+    /// Sets the memory that each call takes of its node, in MiB. The amount is counted, but not enforced.
     pub fn memory_mib(mut self, memory_mib: u64) -> Work {
         self.need.memory_mib = memory_mib;
         self
     }
 
-    /// The GPUs that each call takes of its node.
+    /// Sets the number of GPUs that each call takes of its node.
     pub fn gpus(mut self, gpus: u8) -> Work {
         self.need.gpu_milli = u32::from(gpus) * 1000;
         self
@@ -148,38 +154,42 @@ impl Work {
         self
     }
 
-    /// An array whose calls start at once or not at all. If one must start again, all do.
+    /// Makes the work a gang: an array of `count` calls that start together or not at all. If one must start again, all
+    /// do.
     pub fn gang(mut self, count: u32) -> Work {
         self.submit.count = count;
         self.submit.scheduling.gang = Some(Gang::default());
         self
     }
 
-    /// How often a call starts again after an error, a panic or its time limit.
+    /// Sets how often a call is retried after an error, a panic or a timeout.
     pub fn retries(mut self, retries: u16) -> Work {
         self.submit.retries = retries;
         self
     }
 
-    /// The pause before the first retry; 1 s by default. It doubles with each further one, up to a minute.
+    /// Sets the pause before the first retry, which is 1 s by default. The pause doubles with each further retry, up to
+    /// a minute.
     pub fn retry_pause(mut self, pause: Duration) -> Work {
         self.retry_pause = millis(pause);
         self
     }
 
-    /// Starts when the other work has completed, and is cancelled if that does not.
+    /// Makes the work start only when `other` has completed. The work is cancelled if `other` does not complete.
     pub fn after(mut self, other: &WorkId) -> Work {
         self.submit.scheduling.after.push(After { run: other.0.clone(), on: DependsOn::Completed });
         self
     }
 
-    /// An attempt that runs longer is stopped, and counts as failed, whatever it returns.
+    /// Sets the time limit of each attempt. An attempt that runs longer is stopped, and counts as failed, whatever it
+    /// returns.
     pub fn time_limit(mut self, limit: Duration) -> Work {
         self.time_limit = Some(limit);
         self
     }
 
-    /// How long an async function may go on once it is [asked to stop](crate::CallContext::stopping). The default is 0.
+    /// Sets how long an async function may continue once it is [asked to stop](crate::CallContext::stopping). The
+    /// default is 0.
     pub fn grace(mut self, grace: Duration) -> Work {
         self.submit.grace = millis(grace);
         self
@@ -191,7 +201,8 @@ impl Work {
         self
     }
 
-    /// Refuses work that this program could not run, which is usually a typo or an argument of the wrong type.
+    /// Converts the work into its id and the command that submits it. Refuses work that this program could not run,
+    /// which usually means a typo or an argument of the wrong type.
     pub(crate) fn into_command(
         self,
         functions: &FunctionTable,

@@ -32,7 +32,7 @@ pub(crate) struct App {
     pub(crate) services: Arc<Services>,
     pub(crate) config: GatewayConfig,
     pub(crate) guard: Guard,
-    /// The files of the operator's certificate for HTTPS, and of its key.
+    /// The paths of the operator's HTTPS certificate and of its key, if configured.
     pub(crate) https_files: Option<(PathBuf, PathBuf)>,
     pub(crate) uploads: OpenUploads,
     pub(crate) listings: LastListings,
@@ -81,8 +81,8 @@ impl App {
         }
     }
 
-    /// Reads from the core. The relay calls a route only when the core holds every change that was acknowledged before the
-    /// request.
+    /// Calls `read` with the core, and returns its result. The relay calls a route only when the core holds every
+    /// change that was acknowledged before the request.
     pub(crate) async fn read<T: Send + 'static>(
         &self,
         read: impl FnOnce(&Core) -> T + Send + 'static,
@@ -90,12 +90,14 @@ impl App {
         self.controller.read(read).await.map_err(stopping)
     }
 
-    /// Learns of changes of users that were made a moment ago, before a request is refused. Returns whether a leader answered.
+    /// Catches up with the leader, so that very recent changes of users are known before a request is refused. Returns
+    /// `true` if a leader responded in time.
     pub(crate) async fn refresh_users(&self) -> bool {
         matches!(timeout(USERS_TIMEOUT, self.controller.catch_up()).await, Ok(Ok(())))
     }
 
-    /// Sends a change to the leader. With the same `key` a change is made only once, however often it is sent.
+    /// Executes `command` on the leader on behalf of `caller`. A change with the same `key` is made only once, however
+    /// often it is sent.
     pub(crate) async fn execute(
         &self,
         caller: &Caller,
@@ -106,13 +108,13 @@ impl App {
         self.controller.execute_on_leader(Some(key.request()), command).await.map_err(ApiError::from)
     }
 
-    /// The outcome of an earlier request with this key. A handler whose commands depend on the state asks for it first,
-    /// because that request has changed the state.
+    /// Returns the outcome of an earlier request with `key`, if any. A handler whose commands depend on the state calls
+    /// this first, because the earlier request has changed the state.
     pub(crate) async fn earlier_outcome(&self, key: IdempotencyKey) -> Result<Option<Outcome>, ApiError> {
         self.read(move |core| core.state().outcome_of(key.request()).cloned()).await
     }
 
-    /// Refuses a user who lacks a role in a workspace.
+    /// Fails unless `caller` has `role` in `workspace`.
     pub(crate) fn require(&self, caller: &Caller, role: AccessRole, workspace: &str) -> Result<(), ApiError> {
         let need = RouteNeed::InWorkspace(role);
         check_right(need, caller.user(), Some(workspace), &self.controller.users())
@@ -141,7 +143,7 @@ impl App {
         Ok(())
     }
 
-    /// Asks the core whether the user may do something that is no change of the state, and notes it in the audit log.
+    /// Has the core authorise `act`, an action that does not change the state, and records it in the audit log.
     pub(crate) async fn authorise(&self, caller: &Caller, act: Act) -> Result<(), ApiError> {
         let command = ClientCommand::Act(act).requested_by(caller.requester());
         // Without a key: the same act again is another entry of the log.

@@ -1,5 +1,5 @@
-//! Cuts off clients that send a request's body a byte at a time. Otherwise each could hold a connection for as long as it
-//! likes.
+//! Cuts off clients that send a request body too slowly, such as a byte at a time. Otherwise each could hold a
+//! connection indefinitely.
 
 use actix_http::error::PayloadError;
 use actix_web::dev::Payload;
@@ -10,12 +10,13 @@ use tokio::time::{Instant, sleep, timeout};
 
 /// How long the server waits for a client that sends nothing. Time that the server needs itself does not count.
 const IDLE_TIMEOUT: Duration = Duration::from_secs(60);
-/// Each byte that arrives gives the client so much more time, up to `IDLE_TIMEOUT`: 1,000 bytes a second are enough.
+/// The time that each received byte adds to the client's allowance, up to `IDLE_TIMEOUT`. A rate of 1,000 bytes a
+/// second is therefore enough.
 const TIME_PER_BYTE: Duration = Duration::from_millis(1);
 /// How long the unread body of a refused request is kept, so that the response goes out first.
 const LINGER_TIME: Duration = Duration::from_secs(5);
 
-/// The same body, which ends with an error if the client is too slow.
+/// Wraps `body` so that it ends with an error if the client sends too slowly.
 pub(crate) fn enforce_pace(body: Payload) -> Payload {
     if matches!(body, Payload::None) {
         return body;
@@ -36,8 +37,9 @@ pub(crate) fn enforce_pace(body: Payload) -> Payload {
     Payload::Stream { payload: Box::pin(chunks) }
 }
 
-/// Leaves the rest of a body unread. If the payload were dropped before the response, the server would read a chunked body
-/// to its end, however slowly it arrives. As it is, the server closes the connection after the response.
+/// Leaves the rest of `body` unread, and drops it only after `LINGER_TIME`, so that the server closes the connection
+/// after the response. If the payload were dropped before the response, the server would read a chunked body to its
+/// end, however slowly it arrives.
 pub(crate) fn abandon(body: Payload) {
     if !matches!(body, Payload::None) {
         actix_rt::spawn(async move {

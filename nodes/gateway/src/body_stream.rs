@@ -13,9 +13,9 @@ use tidegate_admission::shares::budgets;
 use tidegate_store::{BlobReader, Digest};
 use tokio::sync::mpsc;
 
-/// Bytes to read from a blob at once.
+/// The number of bytes that are read from a blob at once.
 const CHUNK: usize = 256 << 10;
-/// Chunks of a request body that may wait for the disk.
+/// The maximum number of chunks of a request body that are buffered for the disk.
 const WAITING_CHUNKS: usize = 8;
 /// Number of chunks to read ahead of a slow client.
 const READ_AHEAD: usize = 4;
@@ -58,7 +58,7 @@ pub(crate) struct RequestBodyReader {
 }
 
 impl RequestBodyReader {
-    /// Waits for the first bytes, which stay in the reader.
+    /// Waits for the first chunk of the body, and returns it without consuming it.
     pub(crate) async fn peek(&mut self) -> Result<&[u8], ApiError> {
         if let Some(chunk) = self.arriving.recv().await {
             self.chunk = chunk.map_err(|error| bad_request(format!("the body cannot be read: {error}")))?;
@@ -114,7 +114,8 @@ pub(crate) fn body_of<T>(mut receiver: mpsc::Receiver<T>) -> impl Stream<Item = 
     poll_fn(move |context| receiver.poll_recv(context))
 }
 
-/// Streams a blob from `offset` on, and returns the number of remaining bytes. `None` if the blob is not stored.
+/// Opens a blob at `offset`, and returns the number of remaining bytes and a stream of them. Returns `None` if the blob
+/// is not stored.
 pub(crate) async fn stream_blob(
     app: &App,
     digest: Digest,
@@ -123,7 +124,8 @@ pub(crate) async fn stream_blob(
     app.controller.blobs().open_blob(digest).await?.map(|reader| stream_from(reader, offset)).transpose()
 }
 
-/// The same for an open blob. Its digest is verified only if it is read from its first byte.
+/// Returns the number of bytes of an open blob from `offset` on, and a stream of them. The digest is verified only if
+/// the blob is read from its first byte.
 pub(crate) fn stream_from(
     mut reader: BlobReader,
     offset: u64,
@@ -155,7 +157,7 @@ fn read_ahead(mut reader: BoxedReader) -> impl Stream<Item = io::Result<Bytes>> 
     body_of(arriving)
 }
 
-/// Sends as many pieces as the channel has room for. Returns the reader unless it has ended.
+/// Reads and sends chunks until the channel is full. Returns the reader, or `None` if it has ended or failed.
 fn send_chunks(mut reader: BoxedReader, chunks: &mpsc::Sender<io::Result<Bytes>>) -> Option<BoxedReader> {
     while let Ok(permit) = chunks.try_reserve() {
         let mut chunk = vec![0; CHUNK];

@@ -15,23 +15,24 @@ use tidegate_scheduler::ids::Fence;
 pub(crate) struct Caller(pub(crate) Requester);
 
 impl Caller {
-    /// Reads a caller that another controller has named.
+    /// Parses a caller that another controller has serialized with `text`.
     pub(crate) fn read(text: &str) -> Option<Caller> {
         let (user, from) = text.split_once(' ')?;
         Some(Caller(Requester { user: user.to_owned(), from: from.to_owned() }))
     }
 
-    /// The caller as another controller reads it. Names of users have no space.
+    /// Serializes the caller for another controller, as the user and the origin separated by a space. User names
+    /// contain no spaces.
     pub(crate) fn text(&self) -> String {
         format!("{} {}", self.0.user, self.0.from)
     }
 
-    /// The owner of a run, for a request with the token of this attempt.
+    /// Returns the caller for a request with the token of the attempt `fence`, which acts as the run's `owner`.
     pub(crate) fn of_attempt(owner: &str, fence: Fence) -> Caller {
         Caller(rights::for_attempt(owner, fence))
     }
 
-    /// The attempt whose token was used, if one's was.
+    /// Returns the attempt whose token was used, or `None` if the request did not use a run's token.
     pub(crate) fn attempt(&self) -> Option<Fence> {
         rights::attempt_of(self)
     }

@@ -20,17 +20,18 @@ pub struct GatewayConfig {
     pub limits: BodyLimits,
     /// The GPUs that the server's own machine offers, as they were at its start.
     pub own_gpus: Vec<GpuRecord>,
-    /// The addresses for which this server has local content.
+    /// The outside addresses for which this server has local content.
     pub outside: OutsideAccess,
-    /// The hosts and folders that workspaces may name.
+    /// The hosts and folders that workspaces may refer to.
     pub data: DataRules,
-    /// The program that machines without one download.
+    /// The path of the program that machines download if they do not have it.
     pub program: PathBuf,
-    /// Looks which tools local nodes have now, so that one that is installed later needs no restart.
+    /// A function that returns the build tools that local nodes have now, so that installing one later needs no
+    /// restart.
     pub local_tools: Arc<dyn Fn() -> Vec<BuildTool> + Send + Sync>,
     /// Settings for the agents of machines that join, which the gateway passes on.
     pub machine_settings: serde_json::Value,
-    /// The issuer at which people sign in.
+    /// The settings of the OpenID Connect issuer at which people sign in. `None` if there is none.
     pub sign_in: Option<SignInSettings>,
 }
 
@@ -45,7 +46,7 @@ impl fmt::Debug for GatewayConfig {
 }
 
 impl GatewayConfig {
-    /// A configuration with default limits.
+    /// Creates a configuration with `token` and default limits.
     pub fn new(token: impl Into<String>) -> GatewayConfig {
         GatewayConfig {
             token: token.into(),
@@ -63,29 +64,30 @@ impl GatewayConfig {
     }
 }
 
-/// How the gateway serves HTTPS, which it does at every address but loopback.
+/// The HTTPS settings of the gateway, which serves HTTPS on every address except loopback.
 #[derive(Clone, Debug, Default)]
 pub struct HttpsConfig {
-    /// Serve HTTPS on loopback too.
+    /// Whether to serve HTTPS on loopback too.
     pub on_loopback: bool,
     /// The files of a certificate with its chain, and of its key, for clients that do not know the cluster's CA.
     pub files: Option<(PathBuf, PathBuf)>,
     /// Host names for the cluster's certificate, besides those of the machine.
     pub names: Vec<String>,
-    /// The cluster's CA, if there is one before the controller starts. Without it, clients get no answer until then.
+    /// The cluster's CA, if it exists before the controller starts. Without it, clients get no response until the
+    /// controller has started.
     pub authority: Option<Arc<ClusterCa>>,
 }
 
-/// Largest request bodies that the gateway accepts, in bytes.
+/// The maximum sizes of the request bodies that the gateway accepts, in bytes.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub struct BodyLimits {
-    /// A JSON request.
+    /// The limit for a JSON request.
     pub json: usize,
-    /// A batch of submissions.
+    /// The limit for a batch of submissions.
     pub batch: usize,
-    /// A single blob.
+    /// The limit for a single blob.
     pub blob: u64,
-    /// A folder that is uploaded as an archive, and the total size of its files.
+    /// The limit for a folder that is uploaded as an archive, and for the total size of its files.
     pub folder: u64,
 }
 

@@ -19,9 +19,9 @@ use tidegate_wire::enter::{
 };
 use tokio::time::{sleep, timeout};
 
-/// How often a quiet client is asked for a sign of life, which also keeps the connection open in routers and proxies.
+/// The interval at which the client is pinged. The pings also keep the connection open in routers and proxies.
 const PING_INTERVAL: Duration = Duration::from_secs(5);
-/// A client that is silent for this long is gone. Its command is ended.
+/// The time of silence after which a client counts as gone, and its command is terminated.
 const MAX_SILENCE: Duration = Duration::from_secs(30);
 
 /// A user's request to run a command inside one attempt.
@@ -69,7 +69,7 @@ pub(crate) async fn serve(
     drop(timeout(PING_INTERVAL, to_client.close()).await);
 }
 
-/// Waits until the user could not enter the run any more, and returns why.
+/// Waits until the user is no longer allowed to enter the run, and returns the reason.
 async fn wait_for_revocation(app: &App, entry: &AttemptEntry) -> ApiError {
     loop {
         sleep(RECHECK_INTERVAL).await;
@@ -86,7 +86,7 @@ async fn wait_for_revocation(app: &App, entry: &AttemptEntry) -> ApiError {
     }
 }
 
-/// Why a command was not started.
+/// The reason why a command was not started.
 #[derive(Debug, thiserror::Error)]
 enum NotStarted {
     #[error("the first message must be JSON with the key `start`")]
@@ -101,7 +101,7 @@ enum NotStarted {
     Node(#[from] tidegate_controller::NotEntered),
 }
 
-/// Waits for the client's first message, and carries it out.
+/// Waits for the client's first message, which must be `start`, and starts the command on the node.
 async fn start(app: &App, entry: &AttemptEntry, client: &mut SocketReader) -> Result<BulkStream, NotStarted> {
     let first = async {
         loop {
@@ -130,7 +130,8 @@ async fn start(app: &App, entry: &AttemptEntry, client: &mut SocketReader) -> Re
     }
 }
 
-/// The program as the audit log names it. Internal helpers appear as the command that the user typed, such as `cp`.
+/// Returns the program name to record in the audit log. Internal helpers appear as the command that the user typed,
+/// such as `cp`.
 fn program(start: &ExecStart) -> &str {
     let mut args = start.command.iter().map(String::as_str);
     match (start.tidegate, args.next()) {
@@ -157,7 +158,8 @@ fn size(size: tidegate_api::TerminalSize) -> TerminalSize {
     TerminalSize { rows: size.rows, columns: size.columns }
 }
 
-/// Passes on what the client sends, until it is gone or has sent something wrong, which is returned.
+/// Forwards the client's messages to the node until the client is gone. Returns an error message if the client sends
+/// something invalid.
 async fn pass_input(
     client: &mut SocketReader,
     to_node: &mut BulkSend,
@@ -195,7 +197,7 @@ async fn send_input(to_node: &mut BulkSend, bytes: &[u8]) -> Result<(), BulkErro
     Ok(())
 }
 
-/// Passes on what the node sends, up to the end of the command.
+/// Forwards the node's messages to the client until the command ends.
 async fn pass_output(
     mut from_node: BulkRecv,
     to_client: &SocketSender,

@@ -13,7 +13,7 @@ use tidegate_scheduler::state::runs::Attempt;
 use tidegate_scheduler::time::WallMicros;
 use tidegate_scheduler::{Core, State};
 
-/// Returns the thousandths of a GPU that a new run can get, provided that its node takes runs.
+/// Returns the thousandths of the GPU `device` that a new run can get, provided that `node` accepts runs.
 pub(crate) fn count_free_milli(state: &State, id: NodeId, node: &Node, device: usize) -> u32 {
     let free = node.gpus.free().get(device).filter(|_| state.find_gpu_outage(id, device).is_none());
     free.copied().map_or(0, u32::from)
@@ -38,7 +38,7 @@ fn to_known(text: &str) -> Option<String> {
     (!text.is_empty()).then(|| text.to_owned())
 }
 
-/// Lists the GPUs of a node. Their load is still missing: see [`add_readings`].
+/// Lists the GPUs of a node, without their load: see [`add_readings`].
 pub(crate) fn list_gpus(app: &App, core: &Core, id: NodeId, node: &Node) -> Vec<GpuView> {
     let state = core.state();
     let Some(pool) = state.pool(node.pool).map(|pool| &pool.settings) else { return Vec::new() };

@@ -1,7 +1,8 @@
-//! Checks host, origin and token of each request before a handler runs.
+//! Checks the host, origin and token of each request before a handler runs.
 //!
-//! There are three doors: the API, the port of an agent at which runs call, and endpoints. A door only finds out which
-//! [`CallerCredential`] a request has. It then answers through [`Permit::pass`], which treats all of them alike.
+//! Requests arrive through three entry points: the API, the agent port that runs call, and endpoints. An entry point
+//! only determines the request's [`CallerCredential`]. It then responds through [`Permit::pass`], which treats all
+//! three alike.
 
 mod credential;
 mod host;
@@ -35,7 +36,7 @@ use tidegate_scheduler::time::WallMicros;
 use tidegate_store::Digest;
 use token::{ServerToken, TokenHolder};
 
-/// Browsers send this header with every request over HTTPS, and other programs do not.
+/// The header that identifies a browser. Browsers send it with every request over HTTPS, and other programs do not.
 const FROM_BROWSER: HeaderName = HeaderName::from_static("sec-fetch-site");
 
 pub(crate) struct Guard {
@@ -90,13 +91,13 @@ impl Guard {
         Ok(holder)
     }
 
-    /// The holder of the token that a grant comes from, while that token is valid.
+    /// Returns the holder of the token from which `grant` was derived. Fails if that token is no longer valid.
     pub(crate) fn find_holder(&self, grant: &SessionGrant, users: &Users) -> Result<TokenHolder, ApiError> {
         let holder = self.token.find_holder(grant.token, users).ok();
         holder.filter(|holder| holder.principal == grant.user).ok_or_else(session::ended)
     }
 
-    /// The digest of the token behind a request that was admitted, perhaps by another controller.
+    /// Returns the digest of the token behind a request that has already been admitted, possibly by another controller.
     pub(crate) fn extract_token(&self, headers: &HeaderMap) -> Result<Digest, ApiError> {
         let authorization = single_value(headers, header::AUTHORIZATION)?;
         self.sessions
@@ -104,7 +105,8 @@ impl Guard {
             .map_or_else(|| token::parse_authorization(authorization), |session| Ok(session.token))
     }
 
-    /// An expired grant that is bound to the token of this request. [`SessionGrant::lasting`] gives it a lifetime.
+    /// Creates a grant that is bound to the token of this request. The grant is expired until [`SessionGrant::lasting`]
+    /// gives it a lifetime.
     pub(crate) fn grant(
         &self,
         caller: &Caller,
@@ -117,7 +119,8 @@ impl Guard {
         Ok(SessionGrant { user: caller.user().to_owned(), token, expires: WallMicros(0), read_only })
     }
 
-    /// Returns the user who sent the request, or an error if it must not be answered.
+    /// Checks the host and the token of a request, and returns the user who sent it. Fails if the request must not be
+    /// served.
     pub(crate) fn admit(
         &self,
         headers: &HeaderMap,
@@ -129,7 +132,7 @@ impl Guard {
         Ok(Caller(Requester { user, from: address_text(from) }))
     }
 
-    /// Refuses the key of a read-only session where more than a reader is needed.
+    /// Fails if `authorization` is the key of a read-only session and `need` exceeds the reader role.
     pub(crate) fn check_read_only(
         &self,
         authorization: Option<&str>,
@@ -144,7 +147,7 @@ impl Guard {
         Ok(())
     }
 
-    /// Digest of the token in this server's data folder.
+    /// Returns the digest of the token in this server's data folder.
     pub(crate) fn server_token(&self) -> ContentId {
         self.token.id()
     }

@@ -16,9 +16,10 @@ use tidegate_store::{EventFilter, RunHistory};
 use tidegate_wire::artifacts::Artifacts;
 use tidegate_wire::note::{Note, NoteKind};
 
-/// A run can have any number of events. Notes are made from the latest ones only.
+/// The maximum number of a run's events from which notes are built. A run can have any number of events, and only the
+/// latest are used.
 const MAX_EVENTS: u32 = 1000;
-/// For an array run, missing results are reported for this many elements at most.
+/// The maximum number of an array's elements for which missing results are reported.
 const MAX_ELEMENTS: u32 = 10;
 
 /// Queries history once it contains every change that the core has announced.
@@ -30,7 +31,7 @@ pub(crate) async fn query<T: Send + 'static>(
     run_blocking(move || read(&history)).await
 }
 
-/// The indices by which people know the elements of a run.
+/// Loads the array indices by which users refer to the elements of `run`.
 pub(crate) fn load_indices(history: &RunHistory, run: RunId) -> Result<ArrayIndices, ApiError> {
     let job =
         history.load_body(run)?.map(|body| serde_json::from_slice(&body)).transpose().map_err(internal)?;
@@ -41,7 +42,7 @@ fn load_index(history: &RunHistory, slot: Slot) -> Result<u32, ApiError> {
     Ok(load_indices(history, slot.run)?.index(slot.element))
 }
 
-/// Notes on what happened to a run while it was queued, oldest first.
+/// Returns notes on what happened to `run` while it was queued, oldest first.
 pub(crate) async fn queue_notes(app: &App, run: RunId) -> Result<Vec<String>, ApiError> {
     query(app, move |history| {
         let mut lines = Vec::new();
@@ -76,7 +77,8 @@ pub(crate) async fn queue_notes(app: &App, run: RunId) -> Result<Vec<String>, Ap
     .await
 }
 
-/// Says why an attempt was stopped for the run `by`. History knows the cause only once the attempt has ended.
+/// Describes why the attempt `fence` was stopped for the run `by`. History has the cause only once the attempt has
+/// ended.
 fn describe_stop(history: &RunHistory, slot: Slot, fence: Fence, by: RunId) -> Result<String, ApiError> {
     let name = history.run(by)?.map_or_else(|| by.to_string(), |row| row.submit.name);
     let is_array = history
@@ -100,7 +102,8 @@ fn describe_stop(history: &RunHistory, slot: Slot, fence: Fence, by: RunId) -> R
     })
 }
 
-/// Nodes that were reserved for a gang and released unused, because the other nodes could not be obtained.
+/// The totals for nodes that were reserved for a gang and released unused, because the other nodes could not be
+/// obtained.
 #[derive(Clone, Copy, Debug, Default)]
 struct IdleGangNodes {
     nodes: u64,
@@ -129,8 +132,8 @@ impl IdleGangNodes {
     }
 }
 
-/// Notes on logs and outputs that could not be kept, and on the first failure of a distributed run. For an array run, those
-/// of the first elements that have such notes.
+/// Loads the notes on logs and outputs that could not be kept, and on the first failure of a distributed run. For an
+/// array, loads those of the first elements that have such notes, skipping `except_element`.
 pub(crate) async fn load_missing_result_notes(
     app: &App,
     run: RunId,

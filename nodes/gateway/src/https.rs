@@ -1,7 +1,7 @@
 //! Serves HTTPS.
 //!
-//! The connections are accepted here and not by actix-web's own TLS support: that can only drop a client that speaks plain
-//! HTTP at this port, and here the client gets an answer that says what is wrong.
+//! Connections are accepted here and not by actix-web's own TLS support, which can only drop a client that speaks plain
+//! HTTP at this port. Here such a client gets a response that explains the mistake.
 
 mod machine;
 mod plain_http;
@@ -28,7 +28,7 @@ use tokio::net::TcpStream;
 /// How long a connection may take to close, as with actix-web's own server.
 const DISCONNECT_TIMEOUT: Duration = Duration::from_secs(1);
 
-/// How the server treats its connections.
+/// The settings for the server's connections.
 #[derive(Clone, Copy)]
 pub(crate) struct Connections {
     pub(crate) workers: usize,
@@ -37,7 +37,7 @@ pub(crate) struct Connections {
     pub(crate) last_requests_seconds: u64,
 }
 
-/// Starts a server that answers with `app`.
+/// Starts an HTTPS server on `listener` that serves `app`.
 pub(crate) fn serve<F, I, S, B>(
     listener: TcpListener,
     acceptor: WebAcceptor,

@@ -19,9 +19,9 @@ pub(crate) const DESCRIPTION: &str = "A unique key of 1 to 255 visible ASCII cha
      the same key within 24 hours is executed once and gets the same answer. A different request of the same user with that key is \
      refused (422). If the header is absent, the server generates a key, so that it can repeat the request itself when \
      the leader changes. A submission is identified by the run's name; without a name, one is derived from the key.";
-/// Describes the key of requests that need none.
+/// The description of the header for requests that ignore it.
 pub(crate) const IGNORED: &str = "Accepted and ignored: the request does the same when it is sent again";
-/// Paths of requests that do the same when they are sent again. They ignore the key.
+/// The paths of requests that are idempotent by themselves, and so ignore the key.
 pub(crate) const IGNORED_BY: [&str; 30] = [
     "/api/v1/providers/{name}/delete-vms",
     "/api/v1/authority/end-renewal",
@@ -54,10 +54,11 @@ pub(crate) const IGNORED_BY: [&str; 30] = [
     "/api/v1/users/{name}/unix-user",
     "/api/v1/webhooks/{name}/test",
 ];
-/// The maximum length in characters.
+/// The maximum length of a key, in characters.
 pub(crate) const MAX_LENGTH: usize = 255;
 
-/// What the key means for the requests of a path. A dry run of a `PUT` changes nothing.
+/// Returns the description of the header for the requests of `path`. A dry run of a `PUT` changes nothing, so it
+/// ignores the key.
 pub(crate) fn description(path: &str) -> &'static str {
     if IGNORED_BY.contains(&path) || path.ends_with("{name}/dry-run") { IGNORED } else { DESCRIPTION }
 }
@@ -73,8 +74,9 @@ impl IdempotencyKey {
         IdempotencyKey(RequestKey(key))
     }
 
-    /// The same key, made different for each user; `user` is empty for requests without one. Controllers of earlier releases
-    /// do not do so, and a request that is repeated at one of them must have the same key.
+    /// Derives a key that is specific to `user`, which is empty for requests without a user. Returns the key unchanged
+    /// while the cluster may have controllers of earlier releases, because they do not scope keys, and a request that
+    /// is repeated at one of them must have the same key.
     fn scope_to_user(self, user: &str, state: &State) -> IdempotencyKey {
         if state.version() < version::KEYS_OF_USERS {
             return self;
@@ -84,7 +86,7 @@ impl IdempotencyKey {
         IdempotencyKey::of(&[format!("{user} {created} ").as_bytes(), &self.0.0[..]].concat())
     }
 
-    /// The key in the form that the core uses.
+    /// Returns the key in the form that the core uses.
     pub(crate) fn request(self) -> RequestKey {
         self.0
     }
@@ -94,7 +96,7 @@ impl IdempotencyKey {
         IdempotencyKey::of(&[&self.0.0[..], action.as_bytes()].concat())
     }
 
-    /// The key for one of several commands that the request consists of.
+    /// Derives the key for the command at `position`, for a request that consists of several commands.
     pub(crate) fn part(self, position: usize) -> IdempotencyKey {
         match position {
             0 => self,
@@ -102,8 +104,7 @@ impl IdempotencyKey {
         }
     }
 
-    /// Name for a run that was submitted without one, as number `position` of the request. The same key always gives
-    /// the same names.
+    /// Derives a name for the unnamed run at `position` in the request. The same key always gives the same names.
     pub(crate) fn run_name(self, position: usize) -> String {
         let mut seed = self.0.0.to_vec();
         seed.extend((position as u64).to_be_bytes());
@@ -111,7 +112,7 @@ impl IdempotencyKey {
     }
 }
 
-/// Whether requests with this method change the cluster.
+/// Returns `true` if requests with `method` change the cluster.
 pub(crate) fn is_change(method: &Method) -> bool {
     ![Method::GET, Method::HEAD, Method::OPTIONS, Method::TRACE].contains(method)
 }

@@ -2,9 +2,9 @@
 
 use std::collections::VecDeque;
 
-/// The most lines that a client can ask for. Their positions are kept in memory.
+/// The maximum number of last lines that a client can request. Their positions are kept in memory.
 pub(crate) const MAX_LINES: usize = 100_000;
-/// Bytes before the end of the log that are read first.
+/// The number of bytes at the end of the log that the first pass reads.
 const FIRST_WINDOW: u64 = 128 << 10;
 
 /// A search for the last lines before `end`. The caller reads the log from [`from`](Self::from) to `end` and passes the
@@ -15,7 +15,7 @@ pub(crate) struct LastLines {
     end: u64,
     window: u64,
     at: u64,
-    /// The latest positions after a line end.
+    /// The offsets at which the most recently seen lines start.
     starts: VecDeque<u64>,
 }
 
@@ -26,7 +26,7 @@ impl LastLines {
         search
     }
 
-    /// The offset at which the log has to be read.
+    /// Returns the offset from which the caller must read the log.
     pub(crate) fn from(&self) -> u64 {
         self.end.saturating_sub(self.window)
     }
@@ -46,7 +46,8 @@ impl LastLines {
         self.at < self.end
     }
 
-    /// The offset of the first of the last lines. `None` if the log has to be read again from an earlier offset.
+    /// Returns the offset at which the last lines start, or `None` if the log must be read again from an earlier
+    /// offset.
     pub(crate) fn start(&mut self) -> Option<u64> {
         if self.lines == 0 {
             return Some(self.end);

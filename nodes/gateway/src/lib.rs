@@ -1,16 +1,21 @@
 //! The gateway: Tidegate's HTTP interface.
 //!
-//! It serves REST under `/api/v1`, described at `/openapi.json`. Errors are problem documents (RFC 9457); logs and
-//! states can be followed as server-sent events. Each route is registered with the role that it needs. A request needs a
-//! token, even on loopback, and its `Host` and `Origin` headers are checked. Otherwise any local user or web page
+//! It serves REST under `/api/v1`, described at `/openapi.json`. Errors are problem documents (RFC 9457), and logs and
+//! states can be followed as server-sent events. Each route is registered with the role that it needs. A request needs
+//! a token, even on loopback, and its `Host` and `Origin` headers are checked. Otherwise any local user or web page
 //! could run code. Beyond loopback there is only HTTPS.
 //!
-//! **Any controller answers**, and all give the same answer. A follower asks the leader for what only the leader knows, and
-//! sends it the changes that clients want. Every read includes all changes that were acknowledged before it.
+//! `GatewaySocket` is the listening socket, and `Gateway` is the running server, configured by `GatewayConfig`. A
+//! request first passes `guard`, which authenticates it. Then `relay` either calls its handler in `routes` or forwards
+//! it to another controller.
 //!
-//! **Requests can be repeated safely.** A run's name is its idempotency key: submitting the same run again returns the
+//! **Any controller can serve a request**, and all give the same response. A follower queries the leader for what only
+//! the leader knows, and sends it the changes that clients request. Every read includes all changes that were
+//! acknowledged before it.
+//!
+//! **Requests can be retried safely.** A run's name is its idempotency key: submitting the same run again returns the
 //! existing one (200), and a different run with that name is a conflict (409). Other changes use the header
-//! `Idempotency-Key`: with the same key a change is made once and gets the same answer.
+//! `Idempotency-Key`: with the same key a change is made once and gets the same response.
 //!
 //! Handlers make no scheduling decisions. They send commands to the [`Controller`](tidegate_controller::Controller) and
 //! read its state and history.

@@ -16,7 +16,7 @@ use tidegate_scheduler::resources::Need;
 use tidegate_scheduler::state::elements::ElementState;
 use tidegate_scheduler::time::{Millis, WallMicros};
 
-/// Number of a run's children by state. `None` for a command that has none.
+/// Counts the children of `run` by state. Returns `None` for a command run without children.
 pub(crate) fn children(core: &Core, run: RunId) -> Option<ElementCounts> {
     let state = core.state();
     let mut counts = ElementCounts::default();
@@ -32,7 +32,8 @@ pub(crate) fn children(core: &Core, run: RunId) -> Option<ElementCounts> {
     (state.has_steps(run) || counts != ElementCounts::default()).then_some(counts)
 }
 
-/// The dependencies of a run that the core still knows. Lists omit them, because there can be many.
+/// Loads the dependencies of `run` that the core still knows. Lists of runs omit dependencies, because there can be
+/// many.
 pub(crate) async fn load_dependencies(app: &App, run: RunId) -> Result<Vec<AfterView>, ApiError> {
     app.read(move |core| {
         let view = |(id, on): &(RunId, DependsOn)| {
@@ -55,7 +56,7 @@ pub(crate) enum ElementPosition {
         fence: Fence,
         node: NodeId,
         state: RunState,
-        /// Start of the command, if it runs and the agent has reported it.
+        /// The time at which the command started. `None` unless it is running and the agent has reported it.
         started: Option<WallMicros>,
     },
     /// The element has ended, or its run was removed.
@@ -93,7 +94,7 @@ pub(crate) struct Interruptions {
     pub(crate) evictions: u16,
     pub(crate) preemptions: u16,
     pub(crate) unconfirmed_yields: u16,
-    /// Time since the last checkpoint.
+    /// The time since the last checkpoint, or `None` if there is none.
     pub(crate) saved: Option<Millis>,
 }
 
@@ -120,7 +121,7 @@ pub(crate) async fn load_interruptions(app: &App, slot: Slot) -> Result<Interrup
     .await
 }
 
-/// Status of a run; includes its result once the run has ended.
+/// Loads the id and the status of a run. The status includes the result once the run has ended.
 pub(crate) async fn load_status(
     app: &App,
     workspace: String,
@@ -160,13 +161,13 @@ pub(crate) async fn load_status(
     Ok((run.id, status))
 }
 
-/// Why the leader has made no progress on a run for a minute or more.
+/// Returns warnings that explain why the leader has made no progress on a run for a minute or more.
 pub(crate) fn blockage_notes(app: &App, workspace: &str, name: &str) -> Vec<String> {
     let warnings = app.controller.blockage_warnings(&BlockageSubject::run(workspace, name));
     warnings.into_iter().map(|warning| format!("warning: {warning}")).collect()
 }
 
-/// A note that results are not stored yet, because disks are full or cannot be written.
+/// Returns a note if the results of an ending run cannot be stored yet, because disks are full or cannot be written.
 pub(crate) fn storage_note(app: &App, state: RunState) -> Option<String> {
     let is_ending = matches!(state, RunState::Finalizing | RunState::CancelRequested);
     let reason = app.controller.leader_process().shortage.filter(|_| is_ending)?;

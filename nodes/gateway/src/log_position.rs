@@ -5,11 +5,12 @@ use std::str::FromStr;
 use tidegate_scheduler::ids::Fence;
 use tidegate_wire::bulk::LogStream;
 
-/// A byte in the log of an attempt.
+/// A byte offset in the log of an attempt.
 pub(crate) type AttemptOffset = (Fence, u64);
 
-/// Up to where a client has both outputs of a run. The text form is opaque to clients, for example `17.3400,17.0` for stdout
-/// and stderr, with `-` for an output without an attempt yet, and `,end` after the last event.
+/// The position up to which a client has received both outputs of a run. The text form is opaque to clients. It is for
+/// example `17.3400,17.0` for stdout and stderr, with `-` for an output without an attempt yet, and `,end` after the
+/// last event.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
 pub(crate) struct OutputPosition {
     outputs: [Option<AttemptOffset>; 2],

@@ -19,9 +19,10 @@ use tidegate_wire::artifacts::StoredLog;
 use tidegate_wire::bulk::LogStream;
 use tokio::sync::mpsc;
 
-/// Pause before a node is asked again for a log.
+/// The delay before a log is requested from a node again.
 const RETRY_INTERVAL: Duration = Duration::from_millis(50);
-/// After this many failures the controller's copy is sent. Without one and without `follow`, the log counts as unavailable.
+/// The number of failed requests to a node after which the controller's copy of the log is sent. Without a copy and
+/// without `follow`, the log then counts as unavailable.
 const MAX_TRIES: u32 = 40;
 
 /// A part of the output, or the reason why the stream ends.
@@ -36,7 +37,7 @@ pub(crate) enum LogOutput {
     Failed(ApiError),
 }
 
-/// Why the stream ends early: the client has disconnected, or an error occurred.
+/// The reason why the stream ends early: the client has disconnected, or an error occurred.
 enum TailStop {
     ClientLeft,
     Failed(ApiError),
@@ -48,25 +49,25 @@ impl<E: Into<ApiError>> From<E> for TailStop {
     }
 }
 
-/// Which part of a log to stream.
+/// Options that select the part of a log to stream.
 #[derive(Clone, Debug)]
 pub(crate) struct LogTailOptions {
-    /// Only this attempt, which has ended.
+    /// The ended attempt to which the stream is limited, if any.
     pub(crate) attempt: Option<HistoryAttempt>,
-    /// Continue with later output until the run ends.
+    /// Whether to continue with later output until the run ends.
     pub(crate) follow: bool,
-    /// Start with the first attempt instead of the latest one.
+    /// Whether to start with the first attempt instead of the latest one.
     pub(crate) all_attempts: bool,
-    /// Bytes that the client already has: of the first attempt that is streamed, or of all attempts
-    /// together with `all_attempts`.
+    /// The number of bytes that the client already has. It refers to the first attempt that is streamed, or with
+    /// `all_attempts` to all attempts together.
     pub(crate) skip: u64,
-    /// Only this many lines at the end of the first attempt that is streamed.
+    /// The number of last lines to send of the first attempt that is streamed. `None` sends all.
     pub(crate) lines: Option<usize>,
-    /// Only the output before this offset.
+    /// The offset at which to stop. `None` streams to the end.
     pub(crate) before: Option<u64>,
 }
 
-/// Streams one output of an element to a client.
+/// A task that streams one output of an element to a client.
 pub(crate) struct RunLogTail {
     app: web::Data<App>,
     slot: Slot,
@@ -86,7 +87,8 @@ pub(crate) struct RunLogTail {
 }
 
 impl RunLogTail {
-    /// `sent` is the position up to which the client has this output from an earlier request.
+    /// Creates a task that sends the output `stream` of `slot` to the channel `to`. `sent` is the position up to which
+    /// the client has received this output in an earlier request.
     pub(crate) fn new(
         app: web::Data<App>,
         slot: Slot,
@@ -227,8 +229,8 @@ impl RunLogTail {
         }
     }
 
-    /// Tries again after a pause: the node may not know the attempt yet, or no longer. If it stays silent, the client gets
-    /// what this controller has copied.
+    /// Waits before the next try, because the node may not know the attempt yet, or no longer. After `MAX_TRIES`
+    /// failures, sends the client this controller's copy of the log. Returns `false` at the end of the log.
     async fn retry_later(&mut self, fence: Fence, error: Option<LogUnavailable>) -> Result<bool, TailStop> {
         self.tries += 1;
         if self.tries == MAX_TRIES
@@ -305,12 +307,12 @@ impl RunLogTail {
         found.map(|(_, body)| body).ok_or_else(|| crate::problem::internal(missing()))
     }
 
-    /// Where the requested part of a stored log ends.
+    /// Returns the offset at which the requested part of a stored log ends.
     fn stored_end(&self, log: &StoredLog) -> u64 {
         self.before.map_or(log.kept, |before| resume_at(log, before))
     }
 
-    /// The offset of the last lines in a stored log.
+    /// Returns the offset at which the last `lines` lines of a stored log start, as an offset in the live log.
     async fn find_stored_lines(&self, log: &StoredLog, lines: usize) -> Result<u64, TailStop> {
         let mut search = LastLines::new(lines, self.stored_end(log));
         loop {
@@ -326,7 +328,7 @@ impl RunLogTail {
         }
     }
 
-    /// The offset of the last lines in the log of an attempt that still runs.
+    /// Returns the offset at which the last `lines` lines start in the log of a running attempt.
     async fn find_live_lines(&self, node: NodeId, fence: Fence, lines: usize) -> Result<u64, LogUnavailable> {
         let controller = &self.app.controller;
         // Beyond the end there is nothing to read, and the answer has the log's length.
@@ -381,7 +383,7 @@ impl RunLogTail {
     }
 }
 
-/// Offset in the stored log that follows `sent` bytes of the live log. If the middle of the log was dropped, the
+/// Converts the offset `sent` in the live log to an offset in the stored log. If the middle of the log was dropped, the
 /// position is counted from the end.
 fn resume_at(log: &StoredLog, sent: u64) -> u64 {
     if log.kept == log.written || sent == 0 {
@@ -391,7 +393,7 @@ fn resume_at(log: &StoredLog, sent: u64) -> u64 {
     }
 }
 
-/// Offset in the live log of a byte in the stored log, the inverse of `resume_at`.
+/// Converts an offset in the stored log to an offset in the live log. This is the inverse of `resume_at`.
 fn live_offset(log: &StoredLog, stored: u64) -> u64 {
     stored + log.written.saturating_sub(log.kept)
 }

@@ -1,11 +1,12 @@
-//! The states that only nodes on machines that joined can have, with what a user can do about them.
+//! Describes the states that only nodes on joined machines can have, with what a user can do about them.
 
 use tidegate_api::NodeState;
 use tidegate_scheduler::ids::NodeId;
 use tidegate_scheduler::state::machines::MachineNode;
 use tidegate_scheduler::state::nodes::NodePhase;
 
-/// `None` if the node's state is the same as it would be on a VM.
+/// Returns the state of a node on a joined machine, with an explanation. Returns `None` if the state is the same as it
+/// would be on a VM.
 pub(crate) fn machine_state(
     id: NodeId,
     phase: &NodePhase,

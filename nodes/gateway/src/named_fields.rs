@@ -1,5 +1,5 @@
-//! Reads JSON bodies whose objects name their fields. serde alone also accepts an array with the fields' values in order,
-//! so that `[7, 9]` would set two limits that the client never named.
+//! Deserializes JSON bodies so that structs must be objects with named fields. serde alone also accepts an array with
+//! the fields' values in order, so that `[7, 9]` would set two limits that the client never named.
 
 use actix_web::web;
 use serde::Deserialize;
@@ -10,7 +10,8 @@ use std::ops::Deref;
 /// A JSON body. Handlers take this instead of `web::Json`.
 pub(crate) type JsonBody<T> = web::Json<NamedFields<T>>;
 
-/// A value whose structs were read from objects, at every depth. The same type wraps the parts of serde that read it.
+/// A value whose structs, at every depth, were deserialized from JSON objects. The same type also wraps the
+/// deserializers and visitors that enforce this.
 pub(crate) struct NamedFields<T>(pub(crate) T);
 
 impl<T> Deref for NamedFields<T> {
@@ -27,7 +28,7 @@ impl<'de, T: Deserialize<'de>> Deserialize<'de> for NamedFields<T> {
     }
 }
 
-/// Passes calls on, with a wrapped visitor.
+/// Generates `Deserializer` methods that forward to the inner deserializer with a wrapped visitor.
 macro_rules! pass_on {
     ($($method:ident($($name:ident: $kind:ty),*))*) => {
         $(fn $method<V: Visitor<'de>>(self, $($name: $kind,)* visitor: V) -> Result<V::Value, D::Error> {
@@ -63,7 +64,7 @@ impl<'de, D: Deserializer<'de>> Deserializer<'de> for NamedFields<D> {
     }
 }
 
-/// Passes plain values on.
+/// Generates `Visitor` methods that forward scalar values to the inner visitor.
 macro_rules! visit_plain {
     ($($method:ident($kind:ty))*) => {
         $(fn $method<E: Error>(self, value: $kind) -> Result<V::Value, E> {
@@ -109,7 +110,8 @@ impl<'de, V: Visitor<'de>> Visitor<'de> for NamedFields<V> {
         self.0.visit_map(NamedFields(entries))
     }
 
-    /// The enums of request bodies are plain words, so they have nothing inside to wrap.
+    /// Forwards `data` without wrapping it. The enums of request bodies are plain strings, so they contain nothing to
+    /// wrap.
     fn visit_enum<A: EnumAccess<'de>>(self, data: A) -> Result<V::Value, A::Error> {
         self.0.visit_enum(data)
     }

@@ -1,5 +1,5 @@
-//! Tells a client that asks for it where the other controllers are, so that it can go on without this one, and
-//! keeps it from a cluster that a restored one has replaced.
+//! Sends a client the URLs of the other controllers on request, so that it can fail over to them. Also keeps a client
+//! from using a cluster that a restored one has replaced.
 
 use crate::app::App;
 use crate::caller::Caller;
@@ -10,7 +10,8 @@ use actix_web::{HttpMessage, web};
 use tidegate_api::{CONTROLLERS_HEADER, RESTORED_HEADER};
 use tidegate_scheduler::{Core, Refusal};
 
-/// Adds the header to a successful answer for a user, if the request has it.
+/// Adds the headers with the other controllers' URLs and the latest restore to a successful response for a user, if the
+/// request has `CONTROLLERS_HEADER`.
 pub(crate) async fn add_headers<B>(response: &mut ServiceResponse<B>) {
     let request = response.request();
     let name = HeaderName::from_static(CONTROLLERS_HEADER);
@@ -29,7 +30,8 @@ pub(crate) async fn add_headers<B>(response: &mut ServiceResponse<B>) {
     }
 }
 
-/// Refuses a client that has used a cluster that was restored later than this one. It then tries its other servers.
+/// Fails if the client has used a cluster that was restored more recently than this one. The client then tries its
+/// other servers.
 pub(crate) async fn refuse_if_replaced(app: &App, headers: &HeaderMap) -> Result<(), ApiError> {
     let known = headers.get(RESTORED_HEADER).and_then(|value| value.to_str().ok()?.parse::<u64>().ok());
     match known {
@@ -42,12 +44,13 @@ pub(crate) async fn refuse_if_replaced(app: &App, headers: &HeaderMap) -> Result
     }
 }
 
-/// A copy in standby has replaced nothing.
+/// Returns the value of `RESTORED_HEADER`, which identifies the cluster's latest restore. Returns 0 if there was none,
+/// or for a copy in standby, which has replaced nothing.
 fn restored(core: &Core) -> u64 {
     if core.state().is_standby() { 0 } else { core.state().skipped_entries().1 }
 }
 
-/// `None` if this controller's list may be old.
+/// Returns the comma-separated HTTPS URLs of the other controllers, or `None` if this controller's list may be stale.
 fn urls(core: &Core) -> Option<String> {
     core.leader()?;
     core.state().controller(core.id())?;

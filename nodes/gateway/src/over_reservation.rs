@@ -1,6 +1,6 @@
-//! Tells an ended run that it has reserved far more than it used.
+//! Builds notes for an ended run that reserved far more than it used.
 //!
-//! All elements of a run ask for the same amounts, so the one that used most decides.
+//! All elements of a run request the same amounts, so the element that used the most is the one that counts.
 
 use crate::app::App;
 use crate::history_view::{self, HistoryAttempt};
@@ -11,20 +11,21 @@ use tidegate_scheduler::ids::Slot;
 use tidegate_scheduler::resources::Need;
 use tidegate_wire::usage::{AttemptUsage, Gauge, GpuUsage};
 
-/// A GPU with a lower mean load was hardly used.
+/// The mean load below which a GPU counts as hardly used.
 const IDLE_PERCENT: f64 = 10.0;
-/// A run is told if it asked for this many times its peak, ...
+/// The minimum ratio of requested to peak memory for which a run gets a note. The run must also have left `UNUSED_MIB`
+/// unused.
 const MEMORY_FACTOR: u64 = 4;
-/// ... and left at least this much unused.
+/// The minimum amount of unused memory for which a run gets a note.
 const UNUSED_MIB: u64 = 1024;
-/// The most elements that are read.
+/// The maximum number of elements that are read.
 const MAX_ELEMENTS: u32 = 1000;
-/// If all of the first elements were short, no more are read.
+/// The number of elements that are read first. If all of them ran only briefly, no more are read.
 const FIRST_ELEMENTS: u32 = 16;
-/// Readings still represent an attempt if they miss this much of it, plus a fifth of its duration.
+/// The time that an attempt's readings may miss, in addition to a fifth of its duration, and still represent it.
 const UNMEASURED_MS: u64 = 10_000;
 
-/// Notes on GPUs and memory that the run held and hardly used.
+/// Returns notes on the GPUs and the memory that `run` held but hardly used.
 pub(crate) async fn build_notes(app: &App, run: &LiveRun) -> Result<Vec<String>, ApiError> {
     let min_ms = app.controller.settings().usage_notes_after().0;
     let requested_mib = match run.need {
@@ -82,18 +83,19 @@ fn usage(attempt: &HistoryAttempt) -> Option<&AttemptUsage> {
     attempt.artifacts.as_ref()?.usage.as_ref()
 }
 
-/// How long its command ran.
+/// Returns how long the command of `attempt` ran, in milliseconds, or 0 if that is unknown.
 fn millis(attempt: &HistoryAttempt) -> u64 {
     let times = attempt.started.filter(|started| started.0 > 0).zip(attempt.ended);
     times.map_or(0, |(started, ended)| ended.0.saturating_sub(started.0) / 1000)
 }
 
-/// Whether the readings stand for the attempt. They do not if its agent or `nvidia-smi` failed for long.
+/// Returns `true` if the readings in `gauge` cover enough of `attempt` to represent it. They do not if its agent or
+/// `nvidia-smi` failed for long.
 fn covers(gauge: &Gauge, attempt: &HistoryAttempt) -> bool {
     gauge.millis > 0 && gauge.millis.saturating_add(UNMEASURED_MS) >= millis(attempt) / 5 * 4
 }
 
-/// What was found about GPUs, and what to do.
+/// Returns a finding and advice if `attempts` hardly used some of their GPUs.
 fn gpu_note(attempts: &[&HistoryAttempt]) -> Option<(String, &'static str)> {
     let mut all = Vec::new();
     for (attempt, usage) in attempts.iter().filter_map(|attempt| Some((attempt, usage(attempt)?))) {
@@ -127,7 +129,7 @@ fn gpu_note(attempts: &[&HistoryAttempt]) -> Option<(String, &'static str)> {
     }
 }
 
-/// What was found about memory, and what to do.
+/// Returns a finding and advice if `attempts` used far less memory than `requested_mib`.
 fn memory_note(requested_mib: u64, attempts: &[HistoryAttempt]) -> Option<(String, &'static str)> {
     let peak = |attempt: &HistoryAttempt| {
         usage(attempt)

@@ -118,27 +118,27 @@ impl ResponseError for ApiError {
     }
 }
 
-/// 400: the request is malformed.
+/// Returns a 400 error for a malformed request.
 pub(crate) fn bad_request(detail: impl Into<String>) -> ApiError {
     ApiError::new(400, "bad-request", "The request cannot be understood", detail)
 }
 
-/// 401: the request has no valid token.
+/// Returns a 401 error for a request without a valid token.
 pub(crate) fn unauthorized(detail: &str) -> ApiError {
     ApiError::new(401, "unauthorized", "The request needs a token", detail)
 }
 
-/// 404: the object does not exist.
+/// Returns a 404 error for an object that does not exist.
 pub(crate) fn not_found(detail: impl Into<String>) -> ApiError {
     ApiError::new(404, "not-found", "Not found", detail)
 }
 
-/// 413: the request exceeds a limit.
+/// Returns a 413 error for a request that exceeds a limit.
 pub(crate) fn too_large(detail: impl Into<String>) -> ApiError {
     ApiError::new(413, "too-large", "The request is too large", detail)
 }
 
-/// Converts an error in a JSON body.
+/// Converts an error in reading a JSON body to a 400 or 413 error.
 pub(crate) fn bad_json(error: JsonPayloadError, request: &HttpRequest) -> ApiError {
     let path = request.path();
     match error {
@@ -152,7 +152,7 @@ pub(crate) fn bad_json(error: JsonPayloadError, request: &HttpRequest) -> ApiErr
     }
 }
 
-/// 503: no controller can answer now. Nothing was changed.
+/// Returns a 503 error for when no controller can serve the request now. Nothing was changed.
 pub(crate) fn no_leader(detail: impl fmt::Display) -> ApiError {
     ApiError::new(503, "no-leader", "No controller can answer now", detail.to_string()).with_hint(
         Hint::plain(
@@ -161,20 +161,21 @@ pub(crate) fn no_leader(detail: impl fmt::Display) -> ApiError {
     )
 }
 
-/// 503: this controller's disk hangs. Nothing was changed. It has the type of [`no_leader`], on which every client fails over.
+/// Returns a 503 error for when this controller's disk hangs. Nothing was changed. The error has the same problem type
+/// as [`no_leader`], on which every client fails over.
 pub(crate) fn disk_hangs() -> ApiError {
     let detail = "the disk of this controller does not answer".to_owned();
     ApiError::new(503, "no-leader", "This controller cannot answer now", detail)
         .with_hint(Hint::plain("use another controller; `tidegate doctor` names the disk"))
 }
 
-/// 503: too many requests are in progress. Nothing was changed.
+/// Returns a 503 error for when too many requests are in progress. Nothing was changed.
 pub(crate) fn crowded(detail: impl fmt::Display) -> ApiError {
     ApiError::new(503, "crowded", "Too many requests are under way", detail.to_string())
         .with_hint(Hint::plain("use another controller, or try again when some of them have ended"))
 }
 
-/// 503: the controller is starting. Nothing was changed.
+/// Returns a 503 error for when the controller is starting. Nothing was changed.
 pub(crate) fn starting() -> ApiError {
     ApiError::new(
         503,
@@ -185,32 +186,33 @@ pub(crate) fn starting() -> ApiError {
     .with_hint(Hint::plain("try again later, or use another controller"))
 }
 
-/// 503: the controller is stopping. Nothing was changed.
+/// Returns a 503 error for when the controller is stopping. Nothing was changed.
 pub(crate) fn stopping(stopping: Stopping) -> ApiError {
     ApiError::new(503, "stopping", "The server is stopping", stopping.to_string())
 }
 
-/// 503: the change may have been made, but was not confirmed.
+/// Returns a 503 error for a change that may have been made, but was not confirmed.
 pub(crate) fn uncertain(detail: impl fmt::Display) -> ApiError {
     ApiError::new(503, UNCERTAIN, NOT_KNOWN, detail.to_string())
 }
 
-/// 503: this controller's run history has gaps, which are being filled.
+/// Returns a 503 error for when this controller's run history has gaps, which are being filled.
 fn history_behind(detail: impl fmt::Display) -> ApiError {
     ApiError::new(503, BEHIND, "Run history is not complete here yet", detail.to_string())
 }
 
-/// Whether the request must go to the next leader.
+/// Returns `true` if `problem` means that the request must be retried on the next leader.
 pub(crate) fn needs_next_leader(problem: &Problem) -> bool {
     problem.word() == NOT_LEADER || may_be_done(problem)
 }
 
-/// Whether the change may have been made.
+/// Returns `true` if the change may have been made despite `problem`.
 pub(crate) fn may_be_done(problem: &Problem) -> bool {
     problem.word() == UNCERTAIN
 }
 
-/// 404: this controller has no boot log of a node. The client gets this only if no other has one either.
+/// Returns a 404 error for when this controller has no boot log of `node`. The client gets it only if no other
+/// controller has one either.
 pub(crate) fn no_boot_log(node: impl fmt::Display) -> ApiError {
     let detail = format!(
         "no running controller has a boot log of {node}; only those of the last VMs that did not join are kept"
@@ -218,7 +220,8 @@ pub(crate) fn no_boot_log(node: impl fmt::Display) -> ApiError {
     ApiError::new(404, NO_BOOT_LOG, "There is no such boot log", detail)
 }
 
-/// Whether another controller may have what is missing here: run history, a boot log, or content for which this disk has no space.
+/// Returns `true` if another controller may have what `problem` reports as missing here: run history, a boot log, or
+/// content for which this disk has no space.
 pub(crate) fn is_elsewhere(problem: &Problem) -> bool {
     [BEHIND, BLOB_ELSEWHERE, NO_BOOT_LOG].contains(&problem.word())
 }
@@ -302,7 +305,8 @@ impl From<Refusal> for ApiError {
     }
 }
 
-/// Clients of release 0.2.0 expect `not-allowed` where that release found the owner in a definition.
+/// Returns the problem code for refusing a user who does not own `what`. Clients of release 0.2.0 expect `not-allowed`
+/// where that release found the owner in a definition.
 fn ownership_code(what: &OwnedThing) -> &'static str {
     let OwnedThing::Asset { kind, .. } = what else { return "not-yours" };
     let owned = if let Ownership::PartOf(whole) = kind.ownership { whole } else { kind };

@@ -1,15 +1,20 @@
-//! Lets every controller answer every client. A follower asks the leader for what only the leader knows, answers from its own
-//! state and history, and sends changes to the leader as commands.
+//! Lets every controller serve every client. A follower queries the leader for what only the leader knows, responds
+//! from its own state and history, and sends changes to the leader as commands.
 //!
 //! ```text
 //! client ─▶ guard ─▶ relay ─┬─ this controller has caught up ─▶ local routes ─▶ commands ═▶ leader
 //!                           └─ it cannot answer ─▶ forward ═▶ (there) forwarded requests ─▶ local routes
 //! ```
 //!
-//! A whole request is forwarded in these cases only: this controller has just started and is far behind the leader; its run
-//! history has gaps; or its disk has no space for the content that is asked for. A forwarded request names its user, and is never
-//! forwarded again: `forwarded_requests` can only call the local routes. Changes carry an
-//! [idempotency key](crate::idempotency_key), so that they are made once however often they are sent.
+//! A whole request is forwarded in these cases only:
+//!
+//! - This controller has just started and is far behind the leader.
+//! - Its run history has gaps.
+//! - Its disk has no space for the requested content.
+//!
+//! A forwarded request names its user, and is never forwarded again: `forwarded_requests` can only call the local
+//! routes. Changes carry an [idempotency key](crate::idempotency_key), so that they are made once however often they
+//! are sent.
 
 mod forward;
 mod forwarded_requests;
@@ -36,7 +41,7 @@ use local_routes::ControllerReply;
 use tidegate_controller::{LEADER_TIMEOUT, LeaderWatch, NotCaughtUp};
 use tokio::time::timeout;
 
-/// Paths that every controller answers itself, even if it knows no leader.
+/// The paths that every controller serves itself, even if it knows no leader.
 const LOCAL_PATHS: [&str; 13] = [
     "/healthz",
     "/readyz",
@@ -53,7 +58,8 @@ const LOCAL_PATHS: [&str; 13] = [
     "/api/v1/tickets",
 ];
 
-/// Answers a client's request.
+/// Serves a client's request, locally or through another controller. Errors are converted to the format of the API that
+/// was called.
 pub(crate) async fn relay(request: HttpRequest, body: web::Payload, app: web::Data<App>) -> HttpResponse {
     routes::adapt_response(request.path(), relay_untranslated(request.clone(), body, app).await)
 }
@@ -66,8 +72,8 @@ async fn relay_untranslated(request: HttpRequest, body: web::Payload, app: web::
     handle_guarded(&app, &local, RequestHead::of(&request), credential, body.into_inner()).await
 }
 
-/// Answers a request of a client or a run. The right is watched here and not with the routes, because only this controller knows
-/// its own first token.
+/// Serves a request of a client or a run under a `Permit`. The permission is watched here and not in the routes,
+/// because only this controller knows its own server token.
 async fn handle_guarded(
     app: &web::Data<App>,
     routes: &LocalRoutes,
@@ -118,7 +124,8 @@ struct RelayedRequest<'a> {
 }
 
 impl RelayedRequest<'_> {
-    /// Sends the client to another controller if this one's disk hangs, also in the middle of a request.
+    /// Serves the request, but fails it if this controller's disk hangs, even in the middle of the request, so that the
+    /// client tries another controller.
     async fn run_while_disk_works(&self, body: Payload) -> HttpResponse {
         const WHY: &str = "the disk of this controller has stopped answering";
         if self.app.controller.has_disk_failed() {
@@ -187,7 +194,8 @@ impl RelayedRequest<'_> {
         }
     }
 
-    /// Asks the other controllers, which may have what this one lacks; the leader first.
+    /// Forwards the request to the other controllers, starting with the leader, because they may have what is missing
+    /// here. Returns the first response, or else `problem`.
     async fn try_other_controllers(&self, problem: ApiError) -> HttpResponse {
         let now = *self.app.controller.leadership().borrow();
         let known = self.app.read(|core| core.state().controllers().map(|(id, _)| id).collect::<Vec<_>>());
@@ -203,8 +211,8 @@ impl RelayedRequest<'_> {
         problem.error_response()
     }
 
-    /// The response when no leader has carried out the request. It says whether the change may have been made, and has the
-    /// idempotency key with which the client can send it again.
+    /// Builds the response for a request that no leader has executed. It states whether the change may have been made,
+    /// and includes the idempotency key with which the client can retry.
     fn give_up(&self, last: &ApiError) -> HttpResponse {
         let problem = if self.is_change() && problem::may_be_done(last) {
             problem::uncertain(format_args!(

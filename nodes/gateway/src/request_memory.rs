@@ -1,4 +1,5 @@
-//! Counts the memory of bodies and answers against [`budgets`]. A request takes its part before it needs it.
+//! Counts the memory of request and response bodies against [`budgets`]. A request reserves its share before it needs
+//! the memory.
 
 use crate::problem::{ApiError, ApiResult, bad_request, internal};
 use actix_web::HttpResponse;
@@ -12,17 +13,21 @@ use std::time::Duration;
 use tidegate_admission::shares::{ShareHolder, SharedBudget, TakenShare, WAIT_TIMEOUT, budgets};
 use tidegate_store::MAX_TREE_BYTES;
 
-/// A body up to this size needs no budget while it arrives: the buffers of its connection are as large.
+/// The size in bytes up to which a body needs no budget while it arrives, because the buffers of its connection are as
+/// large.
 const SMALL_BODY: usize = 16 << 10;
-/// The most bytes of memory for one byte of JSON that is parsed. Lists of tiny lists or objects come near it.
+/// The maximum bytes of memory that one byte of JSON takes when parsed. Lists of tiny lists or objects come close to
+/// it.
 pub(crate) const PARSED_BYTES: usize = 128;
 /// The highest compression ratio of gzip and zip.
 const COMPRESSION: usize = 1024;
-/// An answer of this size counts until it is sent.
+/// The size from which a response counts against a budget until it is sent.
 const LARGE_RESPONSE_BYTES: u64 = 1 << 20;
-/// The HTTP server copies each piece of an answer into the buffer of its connection.
+/// The size in bytes of the chunks in which a large response is sent, because the HTTP server copies each chunk into
+/// the buffer of its connection.
 const RESPONSE_CHUNK: usize = 128 << 10;
-/// An answer has its memory already, so it cannot wait long for its share.
+/// How long a response waits for its share of the budget. The response already occupies its memory, so it cannot wait
+/// long.
 const RESPONSE_TIMEOUT: Duration = Duration::from_millis(100);
 
 /// Bytes that count against a budget until their last clone is dropped.
@@ -84,14 +89,14 @@ pub(crate) async fn receive<E: Display>(
     Ok(attach_share(bytes.into(), share))
 }
 
-/// The body of a request that the router has received already, in one piece.
+/// Returns the body of a request that the router has already received, and therefore delivers as one chunk.
 pub(crate) async fn take_received_body<E: Display>(
     mut body: impl Stream<Item = Result<Bytes, E>> + Unpin,
 ) -> ApiResult<Bytes> {
     Ok(body.next().await.transpose().map_err(internal)?.unwrap_or_default())
 }
 
-/// The same response, which counts against the holder's share until the client has read it.
+/// Wraps a large `response` so that it counts against the share of `holder` until the client has read it.
 pub(crate) async fn count_response(holder: ShareHolder, response: HttpResponse) -> ApiResult {
     let BodySize::Sized(length @ LARGE_RESPONSE_BYTES..) = response.body().size() else {
         return Ok(response);

@@ -1,5 +1,5 @@
-//! The tracing span of a request. It has the route's pattern and never the path or the query, which hold names and may hold
-//! secrets. Its level is debug, so nothing is computed unless it is logged.
+//! Creates the tracing span of a request. The span has the route's pattern and never the path or the query, which hold
+//! names and may hold secrets. Its level is debug, so nothing is computed unless it is logged.
 
 use crate::caller::Caller;
 use crate::routes::table;
@@ -21,7 +21,7 @@ fn unlisted_route(path: &str) -> &'static str {
     if path.starts_with(SERVED_PATH) { SERVED_PATH } else { "none" }
 }
 
-/// Adds the user, once the token has been checked.
+/// Records the user in `span`, once the token has been checked.
 pub(crate) fn name_user(span: &Span, caller: Option<&Caller>) {
     span.record("user", caller.map(Caller::user));
 }

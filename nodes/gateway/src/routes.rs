@@ -47,7 +47,7 @@ const UNAVAILABLE: &str =
     "Unavailable now. `Retry-After` says when to try again, and `detail` whether anything was changed";
 const NEVER_REFUSED: [&str; 2] = ["/healthz", "/readyz"];
 
-/// Every route, by the role that it needs. A handler is reached through this table alone.
+/// Returns every route, grouped by the role that it needs. Handlers can be reached only through this table.
 fn by_role() -> Vec<Route> {
     table::routes! {
         // These tell only whether the server is up and which program it is, or a secret or a signature proves the request.
@@ -118,7 +118,7 @@ fn by_role() -> Vec<Route> {
     }
 }
 
-/// The response to a request for this path: an error gets the form that the path's clients read.
+/// Converts an error `response` to the format that clients of `path` expect: MLflow's, Azure's, or a problem document.
 pub(crate) fn adapt_response(path: &str, response: HttpResponse) -> HttpResponse {
     if mlflow::is_path(path) {
         mlflow::error::in_mlflow_form(response)
@@ -129,14 +129,15 @@ pub(crate) fn adapt_response(path: &str, response: HttpResponse) -> HttpResponse
     }
 }
 
-/// Every route as `METHOD PATH: ROLE`, sorted by path. Unlike the OpenAPI document, it includes MLflow's and Azure's routes.
+/// Lists every route as `METHOD PATH: ROLE`, sorted by path. Unlike the OpenAPI document, the list includes MLflow's
+/// and Azure's routes.
 pub fn list_routes() -> Vec<String> {
     let mut routes: Vec<&Route> = table::all().iter().collect();
     routes.compact_sort_by_key(|route| (&route.template, route.method.as_str()));
     routes.iter().map(|route| format!("{} {}: {}", route.method, route.template, route.need)).collect()
 }
 
-/// The OpenAPI document for all routes.
+/// Builds the OpenAPI document for all routes.
 pub(crate) fn describe() -> OpenApi {
     let mut api = OpenApi::default();
     table::all().iter().for_each(|route| route.describe(&mut api));

@@ -9,14 +9,17 @@ use tokio::sync::broadcast::{self, error::RecvError};
 use tokio::sync::watch;
 use tokio::time::{Instant, sleep, sleep_until, timeout};
 
-/// Shortest time between two notifications, for runs that change all the time.
+/// The minimum time between two notifications, for runs that change constantly.
 const MIN_INTERVAL: Duration = Duration::from_millis(10);
-/// A notification comes at least this often. A silent agent changes a run's state without an event.
+/// The maximum time between two notifications. It is needed because a silent agent changes a run's state without an
+/// event.
 const MAX_INTERVAL: Duration = Duration::from_secs(1);
-/// After skipping this many events, a watcher reads them in batches, so that a busy cluster does not wake it for each one.
+/// The number of skipped events after which a watcher reads events in batches, so that a busy cluster does not wake it
+/// for each one.
 const FEW_EVENTS: u32 = 16;
 
-/// Notifies about possible changes of a run. Create it before the run is first read, so that no change is missed.
+/// A watcher that notifies about possible changes of a run. Create it before the run is first read, so that no change
+/// is missed.
 pub(crate) struct RunWatcher {
     events: broadcast::Receiver<Arc<Event>>,
     phases: watch::Receiver<u64>,
@@ -40,7 +43,8 @@ impl RunWatcher {
         notified
     }
 
-    /// Like [`RunWatcher::wait_for_change`], but only for the end of the run: a large array changes all the time.
+    /// Waits like [`RunWatcher::wait_for_change`], but only for the end of the run, because a large array changes
+    /// constantly.
     pub(crate) async fn wait_for_end(&mut self) -> bool {
         let controller = self.controller.clone();
         tokio::select! {
@@ -86,7 +90,7 @@ fn concerns(what: &What, wanted: RunId) -> bool {
     event_run(what) == Some(wanted) || matches!(what, What::Forgotten { runs } if runs.contains(&wanted))
 }
 
-/// The one run that an event is about.
+/// Returns the run that an event is about, or `None` if it is not about a single run.
 pub(crate) fn event_run(what: &What) -> Option<RunId> {
     match what {
         What::Submitted { run, .. }

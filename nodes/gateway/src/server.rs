@@ -27,7 +27,7 @@ use tidegate_controller::Controller;
 use tidegate_reconcile::{CertificateRenewal, Services};
 use tracing::Instrument;
 
-/// Two threads are enough, since slow work runs on others.
+/// The server's connection settings. Two worker threads are enough, because slow work runs on other threads.
 const CONNECTIONS: Connections = Connections {
     workers: 2,
     keep_alive: KeepAlive::Timeout(Duration::from_secs(75)),
@@ -59,13 +59,13 @@ impl GatewaySocket {
         })
     }
 
-    /// The same port with other settings for HTTPS.
+    /// Returns this socket with the HTTPS settings `https`.
     #[must_use]
     pub fn with_https(self, https: HttpsConfig) -> GatewaySocket {
         GatewaySocket { https, ..self }
     }
 
-    /// Answers every request with "starting" until a gateway takes over the port.
+    /// Responds to every request with a "starting" error until a gateway takes over the port.
     ///
     /// # Errors
     /// The certificate for HTTPS cannot be used, or the operating system refuses another thread or handle.
@@ -82,28 +82,28 @@ impl GatewaySocket {
         Ok(())
     }
 
-    /// Whether the port serves HTTPS.
+    /// Returns `true` if the port serves HTTPS.
     pub fn is_secure(&self) -> bool {
         is_secure(self.address, self.https.on_loopback)
     }
 
-    /// The URL for clients on this machine.
+    /// Returns the URL for clients on this machine.
     pub fn url(&self) -> String {
         local_url(self.address, self.https.on_loopback)
     }
 
-    /// The URL for clients on other machines. `known` is an address at which others reach this machine.
+    /// Returns the URL for clients on other machines. `known` is an address at which others reach this machine.
     pub fn url_for_others(&self, known: Option<IpAddr>) -> String {
         url_for_others(self.address, self.https.on_loopback, known)
     }
 
-    /// The address, with the actual port if port 0 was requested.
+    /// Returns the bound address, with the actual port if port 0 was requested.
     pub fn address(&self) -> SocketAddr {
         self.address
     }
 }
 
-/// The URL for clients on this machine of a gateway that listens on `listen`.
+/// Returns the URL at which clients on this machine reach a gateway that listens on `listen`.
 pub fn local_url(listen: SocketAddr, https_on_loopback: bool) -> String {
     let ip = match listen.ip() {
         IpAddr::V4(ip) if ip.is_unspecified() => Ipv4Addr::LOCALHOST.into(),
@@ -113,7 +113,8 @@ pub fn local_url(listen: SocketAddr, https_on_loopback: bool) -> String {
     url(SocketAddr::new(ip, listen.port()), is_secure(listen, https_on_loopback))
 }
 
-/// As [`local_url`], for clients on other machines. `known` is an address at which others reach this machine.
+/// Returns the gateway's URL like [`local_url`], but for clients on other machines. `known` is an address at which
+/// others reach this machine.
 pub fn url_for_others(listen: SocketAddr, https_on_loopback: bool, known: Option<IpAddr>) -> String {
     url(https::address_for_others(listen, known), is_secure(listen, https_on_loopback))
 }
@@ -129,15 +130,17 @@ fn url(address: SocketAddr, secure: bool) -> String {
 /// A running gateway. It serves while `server` is polled.
 pub struct Gateway {
     pub address: SocketAddr,
-    /// The URL for clients on this machine.
+    /// Returns the URL for clients on this machine.
     pub url: String,
     /// The server's future, to be spawned or awaited.
     pub server: LocalBoxFuture<'static, io::Result<()>>,
-    /// Stops the server.
+    /// The handle that stops the server.
     pub handle: ServerHandle,
-    /// What the routes work with. No pipeline, schedule or deployment moves until the caller starts the reconcilers on it.
+    /// The services that the routes use. No pipeline, schedule or deployment makes progress until the caller starts the
+    /// reconcilers on them.
     pub services: Arc<Services>,
-    /// For the reconcilers too, if the port serves HTTPS.
+    /// The renewal of the HTTPS certificate, which the caller also passes to the reconcilers. `None` unless the port
+    /// serves HTTPS.
     pub renewal: Option<CertificateRenewal>,
 }
 
@@ -208,7 +211,7 @@ impl Gateway {
     }
 }
 
-/// Passes an allowed request on to the relay, and answers others with an error.
+/// Passes an admitted request on to the relay, and responds to any other with an error.
 async fn guard_request<B: MessageBody + 'static>(
     mut request: ServiceRequest,
     next: Next<B>,
@@ -245,8 +248,8 @@ async fn guard_request<B: MessageBody + 'static>(
     Ok(response)
 }
 
-/// Finds the user of a request; open paths have none. A token that this controller does not know may have been made a moment
-/// ago on another one.
+/// Authenticates `request` and returns its caller, or `None` for an open path. An unknown token is checked again after
+/// catching up with the leader, because it may have just been created on another controller.
 async fn admit(app: &App, request: &mut ServiceRequest) -> Result<Option<Caller>, ApiError> {
     if table::is_open(request.match_info().as_str()) {
         return Ok(None);
@@ -264,7 +267,7 @@ async fn admit(app: &App, request: &mut ServiceRequest) -> Result<Option<Caller>
     verdict
 }
 
-/// The OpenAPI document of the REST API.
+/// Returns the OpenAPI document of the REST API.
 pub fn openapi() -> utoipa::openapi::OpenApi {
     routes::describe()
 }

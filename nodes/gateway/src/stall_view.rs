@@ -12,7 +12,7 @@ use tidegate_scheduler::stall::{StallAction, StallRule};
 use tidegate_scheduler::state::elements::ElementState;
 use tidegate_store::{EventFilter, RunHistory};
 
-/// Notes for `run show` on an element that is stalled or whose GPUs are idle.
+/// Returns the notes for `run show` about an element that is stalled or whose GPUs are idle.
 pub(crate) fn notes(state: &State, slot: Slot) -> Vec<String> {
     let Some(ElementState::Placed(fence)) = state.element(slot) else { return Vec::new() };
     let rules = state.stall_rules(slot.run);
@@ -31,8 +31,8 @@ fn stopped_after(rule: Option<StallRule>) -> Option<String> {
     rule.filter(|rule| rule.action != StallAction::Report).map(|rule| span(rule.after.0 as f64 / 1000.0))
 }
 
-/// The element of the last attempt that has stalled and ended. `attempt` limits the search to one attempt number.
-/// Blocks on the history database.
+/// Returns the element of the most recent attempt of `run` that stalled and has ended. `attempt` limits the search to
+/// one attempt number. Blocks on the history database.
 pub(crate) fn find_last_stalled(
     history: &RunHistory,
     run: RunId,

@@ -1,5 +1,5 @@
-//! Answers requests while the controller loads its stored state, which can take long. Otherwise clients would connect
-//! and get no reply.
+//! Responds to requests while the controller loads its stored state, which can take long. Otherwise clients would
+//! connect and get no reply.
 
 use crate::https::{self, Connections};
 use crate::problem::starting;
@@ -12,18 +12,19 @@ use std::sync::mpsc;
 use std::thread::{self, JoinHandle};
 use tidegate_transport::tls::web::WebAcceptor;
 
-/// Each connection is closed after its answer, so that the next request reaches the gateway.
+/// The connection settings. Each connection is closed after its response, so that the next request reaches the gateway.
 const CONNECTIONS: Connections =
     Connections { workers: 1, keep_alive: KeepAlive::Disabled, last_requests_seconds: 0 };
 
-/// Answers every request until it is dropped. It has its own thread, because starting a controller blocks the caller's.
+/// A temporary server that responds to every request until it is dropped. It has its own thread, because starting a
+/// controller blocks the caller's.
 pub(crate) struct StartupResponder {
     handle: ServerHandle,
     thread: Option<JoinHandle<io::Result<()>>>,
 }
 
 impl StartupResponder {
-    /// Answers on this port, over HTTPS if there is an acceptor. The caller keeps the port open for the gateway.
+    /// Starts responding on `listener`, over HTTPS if `tls` is given. The caller keeps the port open for the gateway.
     pub(crate) fn open(listener: TcpListener, tls: Option<WebAcceptor>) -> io::Result<StartupResponder> {
         let (sender, receiver) = mpsc::channel();
         let serve = async move {

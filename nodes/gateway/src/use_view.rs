@@ -5,12 +5,12 @@ use tidegate_api::{AttemptUseView, GaugeView, GpuUseView, NodeGpuView, NodeUseVi
 use tidegate_scheduler::ids::{Fence, NodeId};
 use tidegate_wire::usage::{AttemptUsage, Gauge, GpuReading, GpuUsage};
 
-/// What an attempt on this node uses now.
+/// Returns the current resource usage of the attempt `fence` on `node`, or `None` if there is no sample.
 pub(crate) fn running(app: &App, node: NodeId, fence: Fence) -> Option<AttemptUseView> {
     attempt(app.controller.node_sample(node)?.attempts.get(&fence.0)?, true)
 }
 
-/// What an ended attempt has used.
+/// Converts the stored resource usage of an ended attempt to its view.
 pub(crate) fn ended(usage: &AttemptUsage) -> Option<AttemptUseView> {
     attempt(usage, false)
 }
@@ -38,7 +38,7 @@ fn attempt(usage: &AttemptUsage, is_running: bool) -> Option<AttemptUseView> {
     })
 }
 
-/// Adds what the node's agent has told this controller.
+/// Adds to `node` what its agent has reported to this controller, such as its resource usage.
 pub(crate) fn with_agent(app: &App, id: NodeId, node: NodeView) -> NodeView {
     let gpu = |gpu: &GpuReading| NodeGpuView {
         index: gpu.index,

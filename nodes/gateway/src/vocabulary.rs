@@ -29,7 +29,7 @@ pub(crate) fn element_state(core: &Core, state: ElementState) -> RunState {
     }
 }
 
-/// State of a node, and the reason if it is unusable or draining.
+/// Returns the state of a node, and the reason if it is unusable or draining.
 pub(crate) fn node_state(core: &Core, id: NodeId, node: &Node) -> (NodeState, Option<String>) {
     let machine = core.state().machines().node(id).filter(|_| core.state().is_own_machine(id));
     if let Some((state, why)) = machine.and_then(|machine| machine_state(id, &node.phase, machine)) {
@@ -98,7 +98,7 @@ pub(crate) fn node_counts<'a>(core: &Core, nodes: impl Iterator<Item = (NodeId, 
     counts
 }
 
-/// How many nodes are machines that joined and have no run.
+/// Returns the number of nodes that are joined machines and have no run.
 pub(crate) fn idle_machines(core: &Core) -> u64 {
     let state = core.state();
     let is_idle = |(id, node): &(NodeId, &Node)| state.is_own_machine(*id) && node.attempts.is_empty();
@@ -114,7 +114,7 @@ pub(crate) fn topology(topology: Topology) -> String {
     .to_owned()
 }
 
-/// Number of GPUs from thousandths.
+/// Converts thousandths of a GPU to a number of GPUs.
 pub(crate) fn gpus(milli: u32) -> f64 {
     f64::from(milli) / 1000.0
 }

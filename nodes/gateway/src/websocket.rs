@@ -11,9 +11,9 @@ use futures_util::StreamExt;
 use std::convert::Infallible;
 use tokio::sync::mpsc;
 
-/// The most bytes in one message of a client.
+/// The maximum size of one message from a client.
 const MAX_BYTES: usize = 256 << 10;
-/// Messages that may wait for a slow client.
+/// The maximum number of messages that are buffered for a slow client.
 const WAITING: usize = 4;
 
 /// Accepts a WebSocket. Messages can be exchanged once the response was returned.
@@ -34,7 +34,7 @@ pub(crate) fn accept(
 pub(crate) enum ClientMessage {
     Text(Vec<u8>),
     Binary(Vec<u8>),
-    /// Must be answered with the same bytes.
+    /// A ping, which must get a pong with the same bytes.
     Ping(Bytes),
     Pong,
 }
@@ -43,12 +43,13 @@ pub(crate) struct SocketReader {
     body: web::Payload,
     codec: Codec,
     bytes: BytesMut,
-    /// The first parts of a message that comes in several, and whether it is text.
+    /// Whether the fragmented message in progress is text, and its bytes so far. `None` between messages.
     partial: Option<(bool, Vec<u8>)>,
 }
 
 impl SocketReader {
-    /// The client's next message. `None`: it has closed the socket, is gone, or has sent something wrong.
+    /// Receives the client's next message. Returns `None` if the client has closed the socket, is gone, or has sent
+    /// something invalid.
     pub(crate) async fn next(&mut self) -> Option<ClientMessage> {
         loop {
             match self.codec.decode(&mut self.bytes) {
@@ -67,7 +68,8 @@ impl SocketReader {
         }
     }
 
-    /// Adds a part of a message; `None` if the message is too long.
+    /// Adds a fragment to the current message. Returns `Some(Some(_))` when the message is complete, `Some(None)` if
+    /// more fragments follow, and `None` if the message is too long or has no first fragment.
     fn add(&mut self, part: Item) -> Option<Option<ClientMessage>> {
         let (bytes, is_last) = match part {
             Item::FirstText(bytes) => {
@@ -100,7 +102,7 @@ impl SocketReader {
 pub(crate) struct SocketSender(mpsc::Sender<Bytes>);
 
 impl SocketSender {
-    /// Sends a message. Waits while the client is slow; returns false if it is gone.
+    /// Sends `message`, waiting while the client is slow. Returns `false` if the client is gone.
     async fn send(&self, message: Message) -> bool {
         self.0.send(encode(message)).await.is_ok()
     }
@@ -117,7 +119,8 @@ impl SocketSender {
         self.send(Message::Ping(Bytes::new())).await
     }
 
-    /// Answers a ping, unless the client reads nothing now: then it does not wait for the answer either.
+    /// Sends a pong with `bytes`. It is dropped if the send buffer is full, because a client that is not reading is not
+    /// waiting for it either.
     pub(crate) fn pong(&self, bytes: Bytes) {
         drop(self.0.try_send(encode(Message::Pong(bytes))));
     }

@@ -1,4 +1,4 @@
-//! Accepts agents on the keeper's socket: checks their user, reads the hello, then their orders.
+//! Accepts agents on the keeper's socket: checks their user, reads their hello message, and then reads their orders.
 
 use std::{
     fs, io,
@@ -21,7 +21,7 @@ use super::{
     protocol::{Confinement, FRAME_MAX_BYTES, FREEZER, FromKeeper, ToKeeper, VERSION},
 };
 
-/// A new connection must say hello within this time.
+/// The time within which a new connection must send its hello message.
 const HELLO: Duration = Duration::from_secs(10);
 const READ_BYTES: usize = 64 * 1024;
 
@@ -40,7 +40,8 @@ pub(super) fn listen(path: &Path) -> io::Result<UnixListener> {
     Ok(listener)
 }
 
-/// Accepts one connection, if there is one, and reads it in a thread of its own. `number` must rise from call to call.
+/// Accepts one connection if one is pending, and spawns a thread that reads it. `number` must increase from call to
+/// call.
 pub(super) fn accept(keeper: &Arc<KeeperState>, listener: &UnixListener, number: u64) -> io::Result<()> {
     let stream = match listener.accept() {
         Ok((stream, _)) => stream,

@@ -1,7 +1,8 @@
-//! Resource limits by cgroups: finds out which limits this machine can enforce, and makes the cgroups for them.
+//! Enforces resource limits with cgroups: detects which limits this machine can enforce, and creates the cgroups for
+//! them.
 //!
-//! A slot keeps its cgroup from run to run. Making one is slow, and moving a process between cgroups makes all forks on the
-//! machine wait for a grace period of the kernel.
+//! A slot keeps its cgroup from run to run. Creating one is slow, and moving a process between cgroups makes all forks
+//! on the machine wait for a grace period of the kernel.
 
 use std::{
     fs, io,
@@ -44,7 +45,7 @@ pub(super) enum Cgroup {
     None(none::Cgroup),
 }
 
-/// Finds out what can be enforced, and makes the root cgroup, called `name`, unless cgroups are not `wanted`.
+/// Detects which limits can be enforced, and creates the root cgroup `name`. If `wanted` is `false`, uses no cgroups.
 pub(super) fn detect(name: &str, wanted: bool) -> (CgroupRoot, Confinement) {
     if !wanted {
         return (
@@ -77,13 +78,13 @@ pub(super) fn detect(name: &str, wanted: bool) -> (CgroupRoot, Confinement) {
     }
 }
 
-/// Moves this process, which has one thread, into the cgroups of a run's command. If the run has none of its own, the command
-/// is in those of the keeper, and nothing changes.
+/// Moves this process, which must have only one thread, into the cgroups of a run's command. `command` and `keeper` are
+/// process ids. If the run has no cgroups of its own, its command is in those of the keeper, and nothing changes.
 pub fn join_command(command: i32, keeper: i32) -> io::Result<()> {
     find_own_folders(command, keeper)?.iter().try_for_each(|folder| set(&folder.join("cgroup.procs"), 0))
 }
 
-/// The cgroups of a run's command that are not the keeper's.
+/// Returns the cgroup folders of the process `command` that it does not share with the process `keeper`.
 pub(super) fn find_own_folders(command: i32, keeper: i32) -> io::Result<Vec<PathBuf>> {
     let theirs = mounts::Mounts::of(&command.to_string())?;
     let keepers = mounts::Mounts::of(&keeper.to_string())?;
@@ -92,7 +93,7 @@ pub(super) fn find_own_folders(command: i32, keeper: i32) -> io::Result<Vec<Path
 }
 
 impl CgroupRoot {
-    /// The folders that the next keeper must remove if this one dies.
+    /// Returns the cgroup folders that the next keeper must remove if this keeper dies.
     pub(super) fn folders(&self) -> Vec<PathBuf> {
         match self {
             Self::V1(root) => root.folders(),
@@ -101,12 +102,12 @@ impl CgroupRoot {
         }
     }
 
-    /// Whether cgroups contain the processes of a run, which cannot escape from them.
+    /// Returns `true` if cgroups are in use, so that the processes of a run cannot escape.
     pub(super) fn contains_processes(&self) -> bool {
         !matches!(self, Self::None)
     }
 
-    /// Makes the cgroup of slot `number`.
+    /// Creates the cgroup of slot `number`.
     pub(super) fn group(&self, number: u64) -> io::Result<Cgroup> {
         match self {
             Self::V1(root) => root.group(number).map(Cgroup::V1),
@@ -125,7 +126,8 @@ impl CgroupRoot {
 }
 
 impl Cgroup {
-    /// Moves the calling thread, a slot's, to where its children must start. Call this once.
+    /// Moves the calling thread, which must be the slot's, into the cgroup in which its children must start. Call this
+    /// once.
     pub(super) fn enter(&self) -> io::Result<()> {
         match self {
             Self::V1(group) => group.enter(),
@@ -133,7 +135,7 @@ impl Cgroup {
         }
     }
 
-    /// The limits last set.
+    /// Returns the limits that were last set.
     pub(super) fn limits(&self) -> CgroupLimits {
         match self {
             Self::V1(group) => group.limits(),
@@ -151,7 +153,8 @@ impl Cgroup {
         }
     }
 
-    /// Denies these character devices to the commands that start from now on. Call this from the slot's own thread.
+    /// Denies the character devices `files` to the commands that start from now on. Call this from the slot's own
+    /// thread.
     pub(super) fn deny_devices(&self, files: &[PathBuf]) -> io::Result<()> {
         match self {
             Self::V1(group) => group.deny_devices(files),
@@ -168,7 +171,8 @@ impl Cgroup {
         }
     }
 
-    /// Whether a process other than the ended, unreaped command is alive inside. `None`: unknown without a cgroup.
+    /// Returns whether any process other than the ended, unreaped command is alive in the cgroup. Returns `None` if
+    /// there is no cgroup, so that this is unknown.
     pub(super) fn has_leftovers(&self) -> io::Result<Option<bool>> {
         match self {
             Self::V1(group) => group.has_leftovers().map(Some),
@@ -177,7 +181,7 @@ impl Cgroup {
         }
     }
 
-    /// The live processes inside. `None`: unknown without a cgroup.
+    /// Lists the live processes in the cgroup. Returns `None` if there is no cgroup.
     pub(super) fn list_processes(&self) -> io::Result<Option<Vec<Pid>>> {
         let folder = match self {
             Self::V1(group) => group.folders().next(),
@@ -187,7 +191,8 @@ impl Cgroup {
         folder.map(|folder| read_members(&folder.join("cgroup.procs"))).transpose()
     }
 
-    /// Sends SIGKILL to all processes inside, and lets no new one start. `None`: impossible without a cgroup.
+    /// Sends SIGKILL to all processes in the cgroup, and prevents new ones from starting. Returns `None` if there is no
+    /// cgroup, so that this is impossible.
     pub(super) fn kill(&self) -> io::Result<Option<()>> {
         match self {
             Self::V1(group) => group.kill().map(Some),
@@ -196,7 +201,7 @@ impl Cgroup {
         }
     }
 
-    /// Stops or resumes all processes inside, without a signal.
+    /// Freezes or thaws all processes in the cgroup, without sending a signal.
     pub(super) fn set_frozen(&self, is_frozen: bool) -> io::Result<()> {
         match self {
             Self::V1(group) => group.set_frozen(is_frozen),
@@ -205,7 +210,7 @@ impl Cgroup {
         }
     }
 
-    /// Kills the processes inside until none is left.
+    /// Kills the processes in the cgroup until none is left. Fails if some are still alive after `KILL_TIMEOUT`.
     pub(super) fn kill_until_empty(&self) -> io::Result<()> {
         let deadline = Instant::now() + KILL_TIMEOUT;
         while self.has_leftovers()? == Some(true) {
@@ -219,7 +224,7 @@ impl Cgroup {
         Ok(())
     }
 
-    /// How many processes the kernel has killed for lack of memory since the last call.
+    /// Returns the number of processes that the kernel has OOM-killed since the last call.
     pub(super) fn new_oom_kills(&self) -> io::Result<u64> {
         match self {
             Self::V1(group) => group.new_oom_kills(),
@@ -238,7 +243,7 @@ impl Cgroup {
     }
 }
 
-/// Removes a cgroup's folder with all cgroups below it, and kills the processes inside except this one.
+/// Removes a cgroup's folder with all cgroups below it, and kills the processes inside, except for the calling process.
 pub(super) fn remove_tree(folder: &Path) -> io::Result<()> {
     let entries = match fs::read_dir(folder) {
         Err(error) if error.kind() == io::ErrorKind::NotFound => return Ok(()),
@@ -284,7 +289,7 @@ fn kill_members(procs: &Path) -> io::Result<usize> {
     Ok(members.len())
 }
 
-/// The live members of a cgroup, without this process.
+/// Reads the live members of a cgroup from its file `procs`, leaving out this process.
 fn read_members(procs: &Path) -> io::Result<Vec<Pid>> {
     let own = std::process::id() as i32;
     let list = fs::read_to_string(procs)?;

@@ -1,4 +1,4 @@
-//! What the process of a command does between its creation and its program.
+//! The steps that the process of a command takes between its creation and `exec`.
 
 use std::{
     ffi::{CStr, c_char, c_long},
@@ -21,7 +21,8 @@ pub(super) static IGNORED_SIGNALS: LazyLock<Vec<c_long>> = LazyLock::new(|| {
 /// The action for a signal, as the kernel has it. The handler comes first, and all zeros are the default.
 type SignalAction = [usize; 4];
 
-/// Sets an action unless it is null, and returns the former handler. The C library would refuse the signals that it uses itself.
+/// Sets the action for `signal` unless `action` is null, and returns the previous handler. This uses the raw system
+/// call, because the C library refuses the signals that it uses itself.
 fn swap_action(signal: c_long, action: *const SignalAction) -> usize {
     let mut previous: SignalAction = [0; 4];
     // SAFETY: both pointers are null or to values that are large enough, and live through the call.
@@ -29,19 +30,21 @@ fn swap_action(signal: c_long, action: *const SignalAction) -> usize {
     previous[0]
 }
 
-/// What the child needs, all allocated before it exists, since it may only make system calls.
+/// The data that the child needs before `exec`. All of it is allocated before the child exists, because the child may
+/// only make system calls.
 pub(super) struct ChildSteps<'a> {
     pub(super) program: &'a CStr,
-    /// Ends with a null pointer.
+    /// The arguments, terminated by a null pointer.
     pub(super) argv: &'a [*const c_char],
-    /// Ends with a null pointer.
+    /// The arguments, terminated by a null pointer.
     pub(super) env: &'a [*const c_char],
     pub(super) cwd: &'a CStr,
     pub(super) stdout: &'a CStr,
     pub(super) stderr: Option<&'a CStr>,
-    /// Open descriptors that replace the two files.
+    /// Open descriptors for stdout and stderr that are used instead of the files `stdout` and `stderr`.
     pub(super) ends: Option<(i32, i32)>,
-    /// The kernel kills the command if the thread that starts it dies. Its other processes live on.
+    /// Whether the kernel kills the command's process if the thread that started it dies. The command's other processes
+    /// survive.
     pub(super) dies_with_keeper: bool,
     /// The user to run as; `None` for the keeper's own.
     pub(super) user: Option<&'a RunUser>,
@@ -51,7 +54,7 @@ pub(super) struct ChildSteps<'a> {
 }
 
 impl ChildSteps<'_> {
-    /// Returns only if a step has failed, with its error.
+    /// Performs the steps and executes the program. Returns only if a step has failed, with its `errno`.
     ///
     /// # Safety
     ///

@@ -1,7 +1,8 @@
 //! Creates the process of a command.
 //!
-//! The process uses the keeper's memory until it executes its program, while the thread that creates it waits. So no page table is
-//! copied. `posix_spawn` works in the same way, but it maps a new stack and resets 64 signals for each process, and knows no cgroups.
+//! The process shares the keeper's memory until it executes its program, while the thread that created it waits. So no
+//! page table is copied. `posix_spawn` works in the same way, but it maps a new stack and resets 64 signals for each
+//! process, and does not support cgroups.
 
 use std::{
     ffi::{c_int, c_void},
@@ -18,18 +19,18 @@ use super::{
     descriptors::{CAN_UNSHARE, unshare_up_to},
 };
 
-/// `clone3`: the child is created in the given cgroup (Linux 5.7). Moving it later would delay all forks on the machine. The
-/// constant of `libc` is too narrow for it.
+/// The `clone3` flag that creates the child in a given cgroup (Linux 5.7). Moving the child later would delay all forks
+/// on the machine. The constant in `libc` has too narrow a type for this value.
 const CLONE_INTO_CGROUP: u64 = 1 << 33;
 const STACK_BYTES: usize = 32 << 10;
 
 #[repr(align(16))]
 struct ChildStack(#[expect(dead_code, reason = "only the child uses it")] MaybeUninit<[u8; STACK_BYTES]>);
 
-/// What a child that shares our memory reads and writes.
+/// The data that a child reads and writes while it shares the keeper's memory.
 struct SharedWithChild<'a> {
     steps: &'a ChildSteps<'a>,
-    /// The error of the step that has failed, or 0.
+    /// The `errno` of the step that failed, or 0.
     error: AtomicI32,
 }
 
@@ -87,7 +88,8 @@ fn clone_arguments(group: BorrowedFd<'_>) -> libc::clone_args {
     arguments
 }
 
-/// As `libc::clone`, by `clone3`, for which the C library has no function.
+/// Creates a child like `libc::clone`, but in the cgroup `group`. This uses `clone3`, for which the C library has no
+/// function.
 ///
 /// # Safety
 ///
@@ -121,7 +123,8 @@ unsafe fn share_in_cgroup(group: BorrowedFd<'_>, stack: *mut u8, argument: *mut 
     if result < 0 { Err(io::Error::from_raw_os_error(-result as i32)) } else { Ok(result as i32) }
 }
 
-/// Starts a child with a copy of our memory, as `fork` does. It sends the error of a failed step through a pipe.
+/// Starts a child with a copy of the keeper's memory, as `fork` does. The child reports the error of a failed step
+/// through a pipe.
 fn start_copy(steps: &ChildSteps<'_>, group: Option<BorrowedFd<'_>>) -> io::Result<i32> {
     let (error_reader, error_writer) = pipe_with(PipeFlags::CLOEXEC)?;
     // SAFETY: the child is a copy with one thread. It makes only system calls and ends in exec or _exit, so it never touches a lock

@@ -1,6 +1,7 @@
-//! Reads how much CPU time and memory the processes of a run use. The agent calls this, so the keeper spends nothing on it.
+//! Reads how much CPU time and memory the processes of a run use. The agent calls this, so it costs the keeper nothing.
 //!
-//! The run's cgroups count where they can. Without them the processes are found as the keeper finds them, and added up.
+//! The counters of the run's cgroups are used where they exist. Without them, the run's processes are found as the
+//! keeper finds them, and their usage is summed.
 
 use std::{
     cell::OnceCell,
@@ -15,16 +16,16 @@ use super::{
     procfs::{self, ProcfsProcess},
 };
 
-/// The processes of the machine. They are listed when the first run needs them, and once for all runs.
+/// A cache of the machine's processes. They are listed when the first run needs them, and then reused for all runs.
 #[derive(Debug, Default)]
 pub struct MachineProcesses(OnceCell<Vec<ProcfsProcess>>);
 
-/// What a run uses.
+/// One reading of a run's resource usage.
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub struct RunReading {
-    /// The time since the last reading, or since the command started.
+    /// The time since the previous reading, or since the command started, in milliseconds.
     pub millis: u64,
-    /// The mean over that time, in thousandths of a CPU.
+    /// The mean CPU usage over `millis`, in thousandths of a CPU.
     pub cpu_milli: u64,
     /// Resident memory. Pages that processes share count once, and cached files that nothing maps do not count.
     pub memory_bytes: u64,
@@ -40,7 +41,7 @@ pub struct RunCounters {
     cgroups: Vec<PathBuf>,
     /// The boot clock and the CPU time at the last reading, in microseconds.
     last: Option<(u64, u64)>,
-    /// The CPU time was lower at the last reading than before.
+    /// Whether the CPU time at the last reading was lower than at the one before.
     has_dropped: bool,
 }
 
@@ -52,7 +53,7 @@ impl RunCounters {
         RunCounters { fence, command, keeper, cgroups, last: None, has_dropped: false }
     }
 
-    /// Reads the counters; `None` if the command has ended. Blocks.
+    /// Takes a reading, or returns `None` if the command has ended. This call blocks.
     pub fn read(&mut self, table: &MachineProcesses) -> Option<RunReading> {
         let members = self.file("cgroup.procs");
         let counted_us = self.cgroup_cpu_us();
@@ -84,19 +85,21 @@ impl RunCounters {
         Some(RunReading { millis, cpu_milli: used_us / millis, memory_bytes, pids })
     }
 
-    /// The file of the first cgroup that has it.
+    /// Reads the file `name` from the first of the run's cgroups that has it.
     fn file(&self, name: impl AsRef<Path>) -> Option<String> {
         self.cgroups.iter().find_map(|folder| fs::read_to_string(folder.join(&name)).ok())
     }
 
-    /// With cgroup v1 there is a counter only where `cpuacct` is mounted together with `cpu`.
+    /// Returns the CPU time that the run's cgroups have counted, in microseconds. With cgroup v1, there is a counter
+    /// only where `cpuacct` is mounted together with `cpu`.
     fn cgroup_cpu_us(&self) -> Option<u64> {
         let v2 = |folder: &PathBuf| value(&fs::read_to_string(folder.join("cpu.stat")).ok()?, "usage_usec");
         let v1 = || Some(self.file("cpuacct.usage")?.trim().parse::<u64>().ok()? / 1000);
         self.cgroups.iter().find_map(v2).or_else(v1)
     }
 
-    /// Adds the command's session, the orphans with its mark, and all descendants. Zombies count: they still have their CPU time.
+    /// Adds to `pids` the processes in the command's session, the orphans with the run's marker, and all their
+    /// descendants. Zombies are included, because they still have their CPU time.
     fn add_processes(&self, pids: &mut Vec<i32>, table: &MachineProcesses) {
         let all = table.0.get_or_init(|| procfs::list_processes().unwrap_or_default());
         let ending = format!(":{}", self.fence);
@@ -116,7 +119,7 @@ impl RunCounters {
     }
 }
 
-/// The number after the first word of a line, as in `memory.stat` and `/proc/meminfo`.
+/// Returns the number after `name` on the line of `text` that starts with it, as in `memory.stat` and `/proc/meminfo`.
 pub fn value(text: &str, name: &str) -> Option<u64> {
     text.lines().find_map(|line| {
         let mut fields = line.split_ascii_whitespace();
@@ -125,7 +128,8 @@ pub fn value(text: &str, name: &str) -> Option<u64> {
     })
 }
 
-/// Reads `memory.stat` of v2 or v1. The cgroup's own total would include the page cache, which grows to any limit.
+/// Returns the resident memory according to `stat`, the content of `memory.stat` of v2 or v1. The cgroup's own total
+/// would include the page cache, which grows up to any limit.
 fn cgroup_memory_bytes(stat: &str) -> Option<u64> {
     let resident = |[anonymous, mapped, shared]: [&str; 3]| {
         // Shared memory that is mapped is in both.
@@ -135,15 +139,15 @@ fn cgroup_memory_bytes(stat: &str) -> Option<u64> {
         .or_else(|| resident(["total_rss", "total_mapped_file", "total_shmem"]))
 }
 
-/// The CPU time of a process and of the children that it has waited for.
+/// Returns the CPU time of the process `pid` and of the children that it has waited for, in microseconds.
 fn cpu_us(pid: i32) -> Option<u64> {
     let stat = procfs::read_text(pid, "stat")?;
     let times = stat.rsplit_once(") ")?.1.split(' ').skip(11).take(4);
     Some(times.filter_map(|ticks| ticks.parse::<u64>().ok()).sum::<u64>() * procfs::tick_us())
 }
 
-/// The proportional set size in bytes, so that forked data loaders do not count their parent's memory again. Of a process that
-/// hides it, the resident set.
+/// Returns the proportional set size of the process `pid` in bytes, so that forked data loaders do not count their
+/// parent's memory again. Falls back to the resident set size if the process hides it.
 fn pss(pid: i32) -> Option<u64> {
     let kib = |file: &str, name| value(&procfs::read_text(pid, file)?, name);
     Some(kib("smaps_rollup", "Pss:").or_else(|| kib("status", "VmRSS:"))? << 10)

@@ -21,7 +21,7 @@ pub(super) struct Deadlines {
     earlier: Condvar,
 }
 
-/// The time `milliseconds` from now; at most a century, since larger sums may overflow.
+/// Returns the time `milliseconds` from now, capped at a century because larger sums may overflow.
 pub(super) fn after(milliseconds: u64) -> Instant {
     const CENTURY_MS: u64 = 100 * 366 * 24 * 3600 * 1000;
     Instant::now() + Duration::from_millis(milliseconds.min(CENTURY_MS))
@@ -45,7 +45,8 @@ impl Deadlines {
         self.entries().remove(&(at, fence, due));
     }
 
-    /// Waits until the earliest deadline passes; for ever if there is none.
+    /// Waits until the earliest deadline passes, removes it, and returns its fence and kind. Blocks indefinitely while
+    /// there is none.
     pub(super) fn next(&self) -> (u64, DeadlineKind) {
         let mut entries = self.entries();
         loop {

@@ -1,7 +1,7 @@
-//! Open files. Runs inherit none from the keeper.
+//! Manages the keeper's file descriptors. Runs inherit none of them.
 //!
-//! The keeper needs several descriptors per run, more than the thousand that most programs may open, so it raises its own
-//! limit. Its runs get the original one, since some programs visit every possible descriptor.
+//! The keeper needs several descriptors per run, more in total than the thousand that most programs may open, so it
+//! raises its own limit. Its runs get the original limit, because some programs iterate over every possible descriptor.
 
 use std::{
     fs::{self, File},
@@ -12,7 +12,7 @@ use std::{
 
 use rustix::process::{Resource, Rlimit, getrlimit, setrlimit};
 
-/// The keeper asks for no more than this, which is enough for any node.
+/// The highest limit on open files that the keeper requests, which is enough for any node.
 const KEEPER_LIMIT: u64 = 65_536;
 
 /// The limit that the keeper started with, if it has been raised.
@@ -31,7 +31,8 @@ pub(super) fn raise() {
     }
 }
 
-/// Keeps runs from inheriting descriptors that our parent left open. Our own are all close-on-exec.
+/// Keeps runs from inheriting descriptors that the keeper's parent left open, by marking them close-on-exec. The
+/// keeper's own descriptors already are.
 pub(super) fn keep_from_runs() -> io::Result<()> {
     // A system call: glibc has a function for it since 2.34, and the program also starts with older ones.
     // SAFETY: no pointers; descriptors are marked, none is closed.
@@ -50,12 +51,13 @@ pub(super) fn keep_from_runs() -> io::Result<()> {
     Ok(())
 }
 
-/// The limit on open files that commands get, if the keeper has raised its own.
+/// Returns the limit on open files that commands get, or `None` if the keeper has not raised its own.
 pub(super) fn original_limit() -> Option<Rlimit> {
     ORIGINAL_LIMIT.get().copied()
 }
 
-/// Opens a file that a slot keeps from run to run. It gets a high number if there is one, so that [`unshare_up_to`] skips it.
+/// Opens a file that a slot keeps from run to run. The descriptor gets a high number if one is available, so that
+/// [`unshare_up_to`] skips it.
 pub(super) fn open_high(path: impl AsRef<Path>) -> io::Result<File> {
     let file = File::open(path)?;
     Ok(rustix::io::fcntl_dupfd_cloexec(&file, 512).map_or(file, File::from))
@@ -68,8 +70,8 @@ pub(super) static CAN_UNSHARE: LazyLock<bool> = LazyLock::new(|| {
     probe.is_ok_and(|probe| probe.join().unwrap_or(false))
 });
 
-/// Gives a child that shares the keeper's descriptor table its own, which ends at `last`. Otherwise each start would copy and then
-/// close the descriptors of all slots. Returns whether it worked.
+/// Gives a child that shares the keeper's descriptor table its own table, with only the descriptors up to `last`.
+/// Otherwise each start would copy and then close the descriptors of all slots. Returns `true` on success.
 ///
 /// # Safety
 ///

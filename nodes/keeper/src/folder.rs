@@ -15,14 +15,14 @@ use rustix::fs::{FlockOperation, flock};
 /// The longest path that fits the address of a unix socket, without the final NUL.
 const SOCKET_PATH_MAX_BYTES: usize = 107;
 
-/// The most bytes that [`read_run_file`] reads.
+/// The maximum number of bytes that [`read_run_file`] reads.
 const RUN_FILE_MAX_BYTES: u64 = 16 << 10;
 
 /// The node's folder, as the keeper uses it.
 #[derive(Debug)]
 pub struct KeeperFolder {
     path: PathBuf,
-    /// Stays open, because [`KeeperFolder::socket`] may refer to the folder by this descriptor.
+    /// The open folder. It stays open because [`KeeperFolder::socket`] may refer to the folder by this descriptor.
     directory: File,
 }
 
@@ -35,7 +35,7 @@ impl KeeperFolder {
         Ok(Self { path, directory })
     }
 
-    /// Takes the lock that admits one keeper per folder; `None` if another keeper holds it.
+    /// Takes the lock that allows only one keeper per folder. Returns `None` if another keeper holds it.
     pub fn lock(&self) -> io::Result<Option<File>> {
         let mut options = OpenOptions::new();
         let file = options
@@ -51,7 +51,8 @@ impl KeeperFolder {
         }
     }
 
-    /// The address of the keeper's socket. If its path is too long, a short one through `/proc/self/fd`.
+    /// Returns the address of the keeper's socket. If its path is too long, returns a short one through
+    /// `/proc/self/fd`.
     pub fn socket(&self) -> PathBuf {
         let socket = self.path.join("keeper.sock");
         if socket.as_os_str().len() <= SOCKET_PATH_MAX_BYTES {
@@ -72,15 +73,15 @@ impl KeeperFolder {
         &self.path
     }
 
-    /// An id that is unique among the folders of this machine, and that a later keeper computes again.
+    /// Returns an id that is unique among the folders of this machine, and that is the same for a later keeper.
     pub(super) fn id(&self) -> io::Result<String> {
         let metadata = self.directory.metadata()?;
         Ok(format!("{:x}-{:x}", metadata.dev(), metadata.ino()))
     }
 }
 
-/// Reads the start of a small file in a run's own folder. The run may have put a link, a pipe or a huge file in its place, which
-/// must not hold up the keeper or the agent.
+/// Reads the start of a small file in a run's own folder. The run may have put a link, a pipe or a huge file in its
+/// place, none of which may block the keeper or the agent.
 pub fn read_run_file(path: &Path) -> io::Result<Vec<u8>> {
     let file = OpenOptions::new().read(true).custom_flags(libc::O_NOFOLLOW | libc::O_NONBLOCK).open(path)?;
     if !file.metadata()?.is_file() {

@@ -1,4 +1,4 @@
-//! Asks a run for a checkpoint, freezes it and thaws it. `lease.rs` says when.
+//! Requests a checkpoint from a run, freezes it and thaws it. `lease.rs` decides when.
 
 pub(crate) mod list;
 
@@ -12,12 +12,13 @@ use tidegate_os::clock::boot_us;
 
 use super::{protocol::FrozenTime, run::RunProcess};
 
-/// The file that asks the command with this working folder for a checkpoint. It is not the notice file, at which programs exit.
+/// Returns the path of the file that requests a checkpoint from the command with the working folder `work`. It is
+/// separate from the notice file, which makes programs exit.
 pub fn checkpoint_request(work: &Path) -> PathBuf {
     work.with_file_name("checkpoint-request")
 }
 
-/// When a run was frozen.
+/// The periods in which a run was frozen, and whether a checkpoint is requested from it.
 #[derive(Debug, Default)]
 pub(super) struct Freezes {
     is_requested: bool,
@@ -27,7 +28,7 @@ pub(super) struct Freezes {
 #[derive(Debug)]
 struct FrozenSpan {
     wall: SystemTime,
-    /// Milliseconds of the boot clock.
+    /// The start of the period, in milliseconds of the boot clock.
     from_ms: u64,
     until_ms: Option<u64>,
 }
@@ -37,7 +38,7 @@ fn now_ms() -> u64 {
 }
 
 impl Freezes {
-    /// How long the run was frozen after this moment.
+    /// Returns the total length, in milliseconds, of the freezes that started at or after `moment`.
     pub(super) fn ms_since(&self, moment: SystemTime) -> u64 {
         let spans = self.spans.iter().filter(|span| span.wall >= moment);
         spans.map(|span| span.until_ms.unwrap_or_else(now_ms) - span.from_ms).sum()
@@ -54,7 +55,8 @@ impl RunProcess {
         self.control().freezes.spans.last().is_some_and(|span| span.until_ms.is_none())
     }
 
-    /// Makes or removes the request, once for each change. The command may remove it when it has saved.
+    /// Creates or removes the checkpoint request file, once for each change of `is_wanted`. The command may remove the
+    /// file when it has saved.
     pub(super) fn request_checkpoint(&self, is_wanted: bool) -> io::Result<()> {
         if std::mem::replace(&mut self.control().freezes.is_requested, is_wanted) == is_wanted {
             return Ok(());
@@ -69,7 +71,7 @@ impl RunProcess {
         }
     }
 
-    /// Returns `false` if the command has not started, has ended, or is being stopped.
+    /// Freezes the run's processes. Returns `false` if the command has not started, has ended, or is being stopped.
     pub(super) fn freeze(&self) -> io::Result<bool> {
         let mut control = self.control();
         let Some(group) = control.group.as_ref().filter(|_| control.pid.is_some() && control.stop.is_none())

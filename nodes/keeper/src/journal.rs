@@ -19,11 +19,12 @@ use tidegate_os::atomic_file::{self, Durability, PRIVATE};
 use super::protocol::Exit;
 
 const HEADER_BYTES: usize = 8;
-/// A longer record is damaged: the largest field is an error text, and that is cut.
+/// The maximum size of a record's body. A longer one is damaged, because the largest field is an error text, and that
+/// is truncated.
 const BODY_MAX_BYTES: usize = 1 << 20;
 /// Disk space reserved ahead of the end, so that the journal can grow even if runs fill the disk.
 const RESERVE_BYTES: u64 = 8 << 20;
-/// A shorter journal is not compacted.
+/// The size up to which the journal is not compacted.
 const COMPACT_ABOVE_BYTES: u64 = 4 << 20;
 
 /// A fact that must survive the death of the keeper.
@@ -31,16 +32,16 @@ const COMPACT_ABOVE_BYTES: u64 = 4 << 20;
 pub(super) enum JournalRecord {
     /// A keeper opened this journal.
     Opened {
-        /// The boot and the process namespace; process ids of any other mean nothing.
+        /// The identity of the boot and the process namespace. Process ids from any other are meaningless.
         boot_id: String,
-        /// Where this keeper makes its cgroups.
+        /// The folders in which that keeper creates its cgroups.
         cgroup_roots: Vec<PathBuf>,
     },
     /// An attempt is about to be spawned.
     Intent {
         fence: u64,
     },
-    /// The attempt was spawned; `boot_us` is the boot clock before and after.
+    /// The attempt was spawned. `boot_us` is the boot clock before and after the spawn, in microseconds.
     Spawned {
         fence: u64,
         pid: u32,
@@ -63,9 +64,9 @@ pub(super) enum JournalRecord {
 pub(super) struct Journal {
     path: PathBuf,
     file: File,
-    /// Length of the valid records.
+    /// The length of the valid records, in bytes.
     len: u64,
-    /// Disk space is reserved up to this offset.
+    /// The offset up to which disk space is reserved.
     reserved: u64,
     scratch: Vec<u8>,
 }
@@ -114,12 +115,13 @@ impl Journal {
         Ok(())
     }
 
-    /// Whether the journal is more than twice as long as `live` records need (about 128 bytes each).
+    /// Returns `true` if the journal is longer than `COMPACT_ABOVE_BYTES` and more than twice as long as `live` records
+    /// need (about 128 bytes each).
     pub(super) fn wants_compaction(&self, live: usize) -> bool {
         self.len > COMPACT_ABOVE_BYTES && self.len > live as u64 * 256
     }
 
-    /// Replaces the whole journal by these records, atomically.
+    /// Atomically replaces the whole journal with `records`.
     pub(super) fn replace(&mut self, records: &[JournalRecord]) -> io::Result<()> {
         *self = atomic_file::write_with(&self.path, PRIVATE, Durability::Unsynced, |file| {
             let mut fresh = Self {
@@ -172,7 +174,7 @@ fn encode(buffer: &mut Vec<u8>, record: &JournalRecord) -> io::Result<()> {
     Ok(())
 }
 
-/// The records up to the first incomplete one, and how many bytes they take.
+/// Parses the records up to the first incomplete one, and returns them with the number of bytes that they take.
 fn parse(bytes: &[u8]) -> (Vec<JournalRecord>, usize) {
     let mut records = Vec::new();
     let mut good = 0;

@@ -1,12 +1,14 @@
-//! Keeps leased runs from executing after the lease of the machine, when they may start elsewhere.
+//! Keeps leased runs from executing after the machine's lease has ended, when they may start elsewhere.
 //!
-//! A run that the lease names is frozen. It is thawed by a later lease that names it, and killed by one that does not. Other
-//! runs are stopped. The agent does that with a notice; here it is done for an agent that is dead or hangs.
+//! A run that the lease names is frozen. It is thawed by a later lease that names it, and killed by one that does not.
+//! Other runs are stopped. The agent normally stops them, with a notice. This module does it for an agent that is dead
+//! or hangs.
 //!
-//! If the keeper dies, the next one kills its runs. Until then, if the agent is dead too, only the kernel helps: it kills
-//! each command at once, but not the processes that the command started.
+//! If the keeper dies, the next keeper kills its runs. Until then, if the agent is dead too, only the kernel helps: it
+//! kills each command at once, but not the processes that the command started.
 //!
-//! A thread waits on a timer of the boot clock. If the machine has slept past the end, the timer fires as it wakes up.
+//! A thread waits on a timer of the boot clock. If the machine has slept past the end of the lease, the timer fires as
+//! it wakes up.
 
 use std::{
     io,
@@ -30,15 +32,15 @@ use super::{
     slot,
 };
 
-/// The pause between repeated kills of a run that is still there after the lease has ended.
+/// The interval between repeated kills of a run that is still alive after the lease has ended.
 const AGAIN_MS: u64 = 50;
 
-/// The lease of the machine, and the timer for the next run that it ends.
+/// The machine's lease, and the timer for the next run that must be frozen or ended because of it.
 #[derive(Debug)]
 pub(super) struct LeaseWatch {
     /// The lease with the fences that it names; `None` until the agent has sent one.
     lease: Mutex<Option<(Lease, Vec<u64>)>>,
-    /// Set only while `lease` is locked, so that no change is missed.
+    /// The timerfd. It is set only while `lease` is locked, so that no change is missed.
     timer: OwnedFd,
 }
 
@@ -52,7 +54,7 @@ impl LeaseWatch {
         self.lease.lock().unwrap_or_else(PoisonError::into_inner)
     }
 
-    /// Whether leased runs may start.
+    /// Returns `true` if the lease has not ended, so that leased runs may start.
     pub(super) fn is_valid(&self) -> bool {
         self.lock().as_ref().is_some_and(|(lease, _)| boot_us() / 1000 < lease.end_ms)
     }
@@ -63,13 +65,13 @@ impl LeaseWatch {
         self.wake_at(Some(0));
     }
 
-    /// Must be called after a leased run was added to the live runs.
+    /// Wakes the lease thread so that it sees a new run. Must be called after a leased run is added to the live runs.
     pub(super) fn run_added(&self) {
         let _held = self.lock();
         self.wake_at(Some(0));
     }
 
-    /// Wakes the thread at this time of the boot clock, or never.
+    /// Sets the timer to wake the lease thread at `at_ms` of the boot clock. `None` disarms it.
     fn wake_at(&self, at_ms: Option<u64>) {
         // Zero would switch the timer off.
         let at_ms = at_ms.map_or(0, |at| at.max(1));
@@ -103,7 +105,8 @@ fn list_frozen_commands(keeper: &KeeperState) -> Vec<i32> {
     runs.iter().filter(|run| run.is_frozen()).filter_map(|run| run.control().pid).collect()
 }
 
-/// Does what is due for each run. Returns when the next step is due.
+/// Freezes or ends the leased runs for which that is due. Returns the boot clock time, in milliseconds, at which the
+/// next step is due, if any.
 fn enforce(keeper: &KeeperState, lease: Lease, named: &[u64]) -> Option<u64> {
     let leased = |run: &&Arc<RunProcess>| run.request.is_leased;
     let runs: Vec<Arc<RunProcess>> = keeper.live().values().filter(leased).cloned().collect();

@@ -7,7 +7,7 @@ use super::{
     protocol::{AttemptStatus, Exit, KeeperPhase},
 };
 
-/// Longer error texts are cut before they are stored.
+/// The maximum length of a stored error text. Longer ones are truncated.
 const ERROR_MAX_BYTES: usize = 4096;
 
 /// All attempts that have not been forgotten, and the journal behind them.
@@ -17,9 +17,9 @@ pub(super) struct AttemptLedger {
     /// The first record of a compacted journal.
     opened: Option<JournalRecord>,
     attempts: BTreeMap<u64, LedgerAttempt>,
-    /// Records that the disk refused, in order. What they say is not reported until they are written.
+    /// The records that could not be written to disk, in order. Their content is not reported until they are written.
     refused: Vec<JournalRecord>,
-    /// Attempts whose end was refused at first, is now written, and is still to be reported.
+    /// The attempts whose end could not be written at first, is now written, and is still to be reported.
     late: Vec<AttemptStatus>,
 }
 
@@ -34,7 +34,8 @@ struct LedgerAttempt {
 #[derive(Debug, PartialEq, Eq)]
 pub(super) struct OrphanedAttempt {
     pub(super) fence: u64,
-    /// Process id, boot clock before and after the spawn, start time; `None` if the keeper died during the spawn.
+    /// The process id, the boot clock before and after the spawn, and the Unix start time, with times in microseconds.
+    /// `None` if the keeper died during the spawn.
     pub(super) spawned: Option<(u32, (u64, u64), u64)>,
 }
 
@@ -87,8 +88,9 @@ impl AttemptLedger {
         Ok(())
     }
 
-    /// Like [`AttemptLedger::write`], for an event that has already happened. If the disk refuses the record, it is kept
-    /// in memory, and each later write and [`AttemptLedger::take_late`] try again. Returns whether the record is written.
+    /// Writes a record like [`AttemptLedger::write`], for an event that has already happened. If the write fails, the
+    /// record is kept in memory, and each later write and [`AttemptLedger::take_late`] retry it. Returns `true` if the
+    /// record was written.
     pub(super) fn write_or_keep(&mut self, record: JournalRecord) -> bool {
         match self.write(&record) {
             Ok(()) => true,
@@ -122,13 +124,13 @@ impl AttemptLedger {
         Ok(())
     }
 
-    /// The status of an attempt; `None` if it is unknown.
+    /// Returns the status of the attempt `fence`, or `None` if it is unknown.
     pub(super) fn status(&self, fence: u64) -> Option<AttemptStatus> {
         let phase = self.attempts.get(&fence)?.phase.clone();
         Some(AttemptStatus { fence, phase })
     }
 
-    /// The statuses of all attempts, by rising fence.
+    /// Returns the statuses of all attempts, in ascending order of fence.
     pub(super) fn statuses(&self) -> Vec<AttemptStatus> {
         let status = |(fence, attempt): (&u64, &LedgerAttempt)| AttemptStatus {
             fence: *fence,
@@ -137,7 +139,7 @@ impl AttemptLedger {
         self.attempts.iter().map(status).collect()
     }
 
-    /// Whether some records are not on disk yet.
+    /// Returns `true` if some records are not on disk yet.
     pub(super) fn has_unwritten(&self) -> bool {
         !self.refused.is_empty()
     }
@@ -182,7 +184,7 @@ impl AttemptLedger {
         self.attempts.insert(fence, LedgerAttempt { phase, boot_us });
     }
 
-    /// The fewest records that rebuild the current state.
+    /// Returns the minimal list of records that rebuilds the current state.
     fn snapshot(&self) -> Vec<JournalRecord> {
         let mut records: Vec<JournalRecord> = self.opened.iter().cloned().collect();
         records.extend(self.attempts.iter().map(|(&fence, attempt)| match &attempt.phase {
@@ -200,7 +202,7 @@ impl AttemptLedger {
     }
 }
 
-/// Cuts an error text to the length that the journal keeps.
+/// Truncates `error` to the length that the journal keeps.
 pub(super) fn cut_error(mut error: String) -> String {
     let cut = error.floor_char_boundary(ERROR_MAX_BYTES);
     error.truncate(cut);

@@ -1,9 +1,12 @@
 //! The keeper: one small process per node that owns all runs of the node.
 //!
 //! The keeper spawns runs, waits for them, limits and stops them, and writes each exit to its journal before it reports
-//! the exit. So neither a crash nor an upgrade of the agent touches a run. The agent talks to the keeper over a unix
-//! socket ([`protocol`]), and decides what to start and when to stop. Only the timeout, which comes
-//! with the start request, is enforced by the keeper itself.
+//! the exit. So neither a crash nor an upgrade of the agent affects a run. The agent talks to the keeper over a unix
+//! socket ([`protocol`]), and decides what to start and when to stop. The keeper itself enforces only the timeout,
+//! which comes with the start request, and the end of the machine's lease.
+//!
+//! The entry point is `run`, which takes a `KeeperConfig` and blocks until the keeper exits. The agent sends it
+//! `ToKeeper` orders, and receives `FromKeeper` messages about the start and the exit of each attempt.
 //!
 //! - All processes of a run are in a session of their own and, where permitted, in a cgroup. **A run ends when its
 //!   command ends**: processes that the command leaves behind are killed.
@@ -11,8 +14,9 @@
 //! - The journal survives the death of processes, but not of the machine. When a keeper dies, the next one kills the
 //!   processes that still run, and reports their runs as lost.
 //!
-//! The worker's systemd unit needs `KillMode=process`, or an upgrade of the agent kills the keeper and all runs. It needs
-//! `Delegate=yes` and a slice that its user may write to for limits under cgroup v2. The units in `packaging/` have these.
+//! The worker's systemd unit needs `KillMode=process`, or an upgrade of the agent kills the keeper and all runs. It
+//! needs `Delegate=yes` and a slice that its user may write to for limits under cgroup v2. The units in `packaging/`
+//! have these.
 
 use std::{
     io,
@@ -75,16 +79,17 @@ pub struct KeeperConfig {
     pub folder: PathBuf,
     /// The node's name, used in the names of its cgroups.
     pub node: String,
-    /// The keeper exits after this time without a live run and without an agent.
+    /// The time without a live run and without an agent after which the keeper exits.
     pub linger: Duration,
     /// How long a slot (a thread and its cgroup) is kept without a run.
     pub slot_idle: Duration,
-    /// Use cgroups where the machine has them.
+    /// Whether to use cgroups where the machine has them.
     pub cgroups: bool,
 }
 
 impl KeeperConfig {
-    /// Defaults: cgroups where available, 10 minutes of `linger`, 5 minutes of `slot_idle`.
+    /// Creates a configuration with the defaults: cgroups where available, 10 minutes of `linger`, and 5 minutes of
+    /// `slot_idle`.
     pub fn new(folder: impl Into<PathBuf>, node: impl Into<String>) -> Self {
         Self {
             folder: folder.into(),
@@ -96,7 +101,7 @@ impl KeeperConfig {
     }
 }
 
-/// Why the keeper could not start, or had to end.
+/// The reason why the keeper could not start, or had to exit.
 #[derive(Debug, thiserror::Error)]
 pub enum KeeperError {
     /// Another keeper has locked the folder.
@@ -105,7 +110,7 @@ pub enum KeeperError {
     /// A system call failed at startup, while listening or at shutdown.
     #[error("the keeper cannot {what}: {error}")]
     Io {
-        /// Completes the sentence "the keeper cannot ...".
+        /// The action that failed, completing the sentence "the keeper cannot ...".
         what: String,
         #[source]
         error: io::Error,
@@ -128,13 +133,14 @@ struct KeeperState {
     slots: slots::Slots,
     deadlines: deadlines::Deadlines,
     link: Arc<link::KeeperAgentLink>,
-    /// Identifies the node's folder among all folders of this machine.
+    /// The id of the node's folder, which is unique among all folders of this machine.
     id: String,
     root: cgroup::CgroupRoot,
     confinement: Confinement,
     /// An eventfd that wakes the main thread.
     event: OwnedFd,
-    /// The main thread wakes up rarely, since no run is live. The thread that starts one must wake it.
+    /// Whether the main thread is waking up only rarely, because no run is live. The thread that starts a run must then
+    /// wake it.
     main_thread_idle: AtomicBool,
     shutting_down: AtomicBool,
 }

@@ -1,8 +1,8 @@
-//! The keeper's connection to the agent. There is one at a time; a new one replaces the old.
+//! The keeper's connection to the agent. There is one at a time, and a new one replaces the old.
 //!
-//! There is no writing thread. A thread that has a message writes it, with all that other threads have queued meanwhile:
-//! frames go out at once when there are few, and in batches under load. If the agent is slow, a new thread waits for it,
-//! and no other thread does.
+//! There is no dedicated writer thread. A thread that has a message writes it, together with all that other threads
+//! have queued meanwhile. So frames go out immediately when there are few, and in batches under load. If the agent is
+//! slow, a new thread is spawned to wait for it, so that no other thread blocks.
 
 use std::{
     io,
@@ -19,14 +19,16 @@ use tidegate_frame as frame;
 
 use super::protocol::{FRAME_MAX_BYTES, FromKeeper};
 
-/// An agent that leaves more than this unread is disconnected. It asks for what it missed when it connects again.
+/// The maximum number of unread bytes before the agent is disconnected. The agent requests what it missed when it
+/// reconnects.
 const UNREAD_MAX_BYTES: usize = 32 << 20;
-/// An agent that reads nothing for this long is disconnected too.
+/// The time after which an agent that reads nothing is disconnected.
 const WRITE_TIMEOUT: Timespec = Timespec { tv_sec: 60, tv_nsec: 0 };
 
 #[derive(Debug, Default)]
 pub(super) struct KeeperAgentLink {
-    /// Held while an order is executed, and while one agent replaces another. Taken before `out`.
+    /// The lock that is held while an order is executed, and while one agent replaces another. It is taken before
+    /// `out`.
     order_lock: Mutex<()>,
     out: Mutex<AgentOutbox>,
 }
@@ -40,7 +42,7 @@ struct AgentOutbox {
     buffer: Vec<u8>,
     /// An empty buffer that the last writer gave back for reuse.
     spare: Vec<u8>,
-    /// A thread is writing, and will also write what is added meanwhile.
+    /// Whether a thread is writing. That thread also writes what is added meanwhile.
     writing: bool,
 }
 
@@ -53,8 +55,8 @@ impl KeeperAgentLink {
         self.order_lock.lock().unwrap_or_else(PoisonError::into_inner)
     }
 
-    /// Executes an order, unless another agent has replaced the one that sent it: the new agent would see runs start that
-    /// were not there when it asked for the list. Returns whether the order was executed.
+    /// Calls `execute` for an order from `agent`, unless another agent has replaced it. Otherwise the new agent would
+    /// see runs start that were not there when it requested the list. Returns `true` if the order was executed.
     pub(super) fn run_if_current(&self, agent: &Arc<UnixStream>, execute: impl FnOnce()) -> bool {
         let _lock = self.order_lock();
         let current = self.out().is_current(agent);
@@ -64,8 +66,8 @@ impl KeeperAgentLink {
         current
     }
 
-    /// Makes this the current agent, sends `welcome` to it, and disconnects the previous one. Returns false if a newer
-    /// connection (with a higher `number`) is already current: then this agent is dead or about to end.
+    /// Makes `agent` the current agent, sends it `welcome`, and disconnects the previous one. Returns `false` if a
+    /// newer connection (with a higher `number`) is already current, which means that `agent` is dead or about to exit.
     pub(super) fn replace(
         self: &Arc<Self>,
         agent: Arc<UnixStream>,
@@ -85,7 +87,7 @@ impl KeeperAgentLink {
         true
     }
 
-    /// Drops the connection to this agent, if it is the current one.
+    /// Drops the connection to `agent` if it is the current one.
     pub(super) fn disconnect(&self, agent: &Arc<UnixStream>) {
         let mut out = self.out();
         if out.is_current(agent) {
@@ -97,7 +99,8 @@ impl KeeperAgentLink {
         self.out().agent.is_some()
     }
 
-    /// Sends messages to the agent, if there is one. Without one nothing is lost: a new agent asks for the list.
+    /// Sends `messages` to the agent, if there is one. Nothing is lost without an agent, because a new agent requests
+    /// the list of attempts.
     pub(super) fn send(self: &Arc<Self>, messages: impl IntoIterator<Item = FromKeeper>) {
         let mut out = self.out();
         if out.agent.is_none() {
@@ -111,7 +114,8 @@ impl KeeperAgentLink {
         self.write_unless_another_does(out);
     }
 
-    /// Adds messages to the next that are sent. The agent is then woken once for the start and the end of a short command.
+    /// Queues `messages` to go out with the next send. That way the agent is woken only once for the start and the end
+    /// of a short command.
     pub(super) fn send_later(&self, messages: impl IntoIterator<Item = FromKeeper>) {
         let mut out = self.out();
         if out.agent.is_some() {

@@ -1,8 +1,9 @@
-//! The size limit of a run's logs. The middle of a longer log becomes a hole; half of the limit stays at either end.
+//! Enforces the size limit of a run's logs. The middle of a longer log becomes a hole, and half of the limit stays at
+//! either end.
 //!
-//! The file keeps its size, so that the offsets of readers stay valid. The hole reads as zeros, and `SEEK_HOLE` finds it. On
-//! a file system without holes nothing is cut: the run's exit says that the limit was passed, and the reader of the log
-//! decides what to do.
+//! The file keeps its size, so that the offsets of readers stay valid. The hole reads as zeros, and `SEEK_HOLE` finds
+//! it. On a file system without holes nothing is cut. The run's exit then reports that the limit was exceeded, and the
+//! reader of the log decides what to do.
 
 use std::{
     fs::{self, OpenOptions},
@@ -19,7 +20,7 @@ use rustix::fs::{FallocateFlags, fallocate};
 
 use super::protocol::StartRequest;
 
-/// Holes begin and end at a multiple of this.
+/// The alignment of the start and the end of a hole.
 const BLOCK_BYTES: u64 = 4096;
 
 /// The logs of one run and their limit.
@@ -33,11 +34,12 @@ pub(super) struct LogLimit {
 #[derive(Debug)]
 struct LimitedLog {
     path: PathBuf,
-    /// The end of the hole so far.
+    /// The offset at which the hole currently ends.
     hole_end: u64,
-    /// Size at the last check.
+    /// The log's size in bytes at the last check.
     size: u64,
-    /// The log could not be cut, for example because the file system has no holes; do not log that again.
+    /// Whether cutting the log has failed, for example because the file system has no holes, so that the failure is
+    /// logged only once.
     given_up: bool,
 }
 
@@ -55,7 +57,7 @@ impl LogLimit {
         }
     }
 
-    /// Whether a log has grown past the limit.
+    /// Returns `true` if a log has grown past the limit.
     pub(super) fn truncated(&self) -> bool {
         self.truncated.load(Ordering::Relaxed)
     }

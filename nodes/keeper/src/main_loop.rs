@@ -1,5 +1,5 @@
-//! The keeper's main thread: sets up the process and takes over from a dead keeper. Then it serves connections, trims logs
-//! and reaps adopted processes until the keeper is told to exit or is no longer needed.
+//! The keeper's main thread. It sets up the process and takes over from a dead keeper. Then it serves connections,
+//! trims logs and reaps adopted processes until the keeper is ordered to exit or is no longer needed.
 
 use std::{
     io,
@@ -34,9 +34,9 @@ use super::{
 
 /// How often logs are checked and adopted processes reaped while runs are live.
 const TICK: Duration = Duration::from_millis(250);
-/// The same while a log grows fast.
+/// The interval that replaces `TICK` while a log grows fast.
 const FAST_TICK: Duration = Duration::from_millis(50);
-/// The same while no run is live.
+/// The interval that replaces `TICK` while no run is live.
 const IDLE_TICK: Duration = Duration::from_secs(10);
 
 /// Runs the keeper of a folder, in a process of its own. It ends when its agent orders that, on SIGTERM or SIGINT (all three
@@ -149,7 +149,7 @@ fn take_over(config: &KeeperConfig, folder: &KeeperFolder) -> Result<Arc<KeeperS
     }))
 }
 
-/// The node's name, with every character replaced that is unsafe in a folder's name.
+/// Returns the name `node`, truncated to 64 characters, with `_` for every character that is unsafe in a folder name.
 fn file_name(node: &str) -> String {
     let keep = |c: char| if c.is_ascii_alphanumeric() || "-_.".contains(c) { c } else { '_' };
     node.chars().take(64).map(keep).collect()

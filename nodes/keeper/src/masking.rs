@@ -1,6 +1,6 @@
-//! Replaces the values of secrets in what a command prints, before it reaches a log file.
+//! Masks the values of secrets in a command's output before it reaches a log file.
 //!
-//! The values travel among the command's variables, which a keeper of any release accepts and never stores.
+//! The values are passed among the command's variables, which a keeper of any release accepts and never stores.
 
 use std::{fmt, ops::Range};
 
@@ -9,28 +9,29 @@ use tidegate_os::env_vars::TIDEGATE_MASK;
 
 use crate::variables::CommandVariables;
 
-/// What a log has in place of a secret.
+/// The text that replaces a secret in a log.
 const MASK: &[u8] = b"****";
-/// Shorter lines of a secret, such as the `{` of a JSON file, give nothing away and occur in every log.
+/// The minimum length of a line of a secret that is masked on its own. Shorter lines, such as the `{` of a JSON file,
+/// reveal nothing and occur in every log.
 const MIN_LINE_BYTES: usize = 8;
 
-/// Tells the keeper to mask these values in the output of the command that has these variables.
+/// Adds entries to a command's `variables` that make the keeper mask `values` in the command's output.
 pub fn mask_values(variables: &mut CommandVariables, values: &[&str]) {
     for (number, value) in values.iter().enumerate() {
         variables.set(&format!("{TIDEGATE_MASK}:{number}"), value);
     }
 }
 
-/// Whether a variable is meant for the keeper, and not for the command.
+/// Returns `true` if the variable `name` holds a value for the keeper to mask, and is not meant for the command.
 pub(crate) fn is_mask(name: &str) -> bool {
     name.strip_prefix(TIDEGATE_MASK).is_some_and(|rest| rest.starts_with(':'))
 }
 
-/// The filter of one output stream.
+/// A filter that masks secrets in one output stream.
 #[derive(Clone)]
 pub(crate) struct SecretMask {
     patterns: Vec<Vec<u8>>,
-    /// The end of the output so far, if the next write could complete it to a secret.
+    /// The end of the output so far, which is held back because the next write could complete it to a secret.
     held: Vec<u8>,
     /// How many of the held bytes belong to a secret whose mask is already written.
     masked: usize,
@@ -43,7 +44,7 @@ impl fmt::Debug for SecretMask {
 }
 
 impl SecretMask {
-    /// Returns `None` for a command without secrets.
+    /// Creates the filter for the secrets in `variables`. Returns `None` for a command without secrets.
     pub(crate) fn of(variables: &CommandVariables) -> Option<SecretMask> {
         let mut patterns = Vec::new();
         for (_, value) in variables.iter().filter(|(name, _)| is_mask(name)) {
@@ -58,7 +59,7 @@ impl SecretMask {
         (!patterns.is_empty()).then_some(SecretMask { patterns, held: Vec::new(), masked: 0 })
     }
 
-    /// What can be written to the log, now that the command has printed `chunk`.
+    /// Consumes the next `chunk` of output, and returns the masked bytes that can now be written to the log.
     pub(crate) fn pass(&mut self, chunk: &[u8]) -> Vec<u8> {
         self.held.extend_from_slice(chunk);
         let unfinished =
@@ -66,12 +67,12 @@ impl SecretMask {
         self.release(unfinished.unwrap_or(self.held.len()))
     }
 
-    /// What was held back, once no more output can come.
+    /// Returns the bytes that were held back, masked. Call this when no more output can come.
     pub(crate) fn finish(&mut self) -> Vec<u8> {
         self.release(self.held.len())
     }
 
-    /// Gives up the first `count` held bytes. Secrets that overlap get one mask.
+    /// Removes the first `count` held bytes, and returns them with secrets masked. Overlapping secrets get one mask.
     fn release(&mut self, count: usize) -> Vec<u8> {
         let mut secrets: Vec<Range<usize>> = Vec::new();
         for pattern in &self.patterns {
@@ -95,7 +96,7 @@ impl SecretMask {
     }
 }
 
-/// A value as it is, and as `set -x`, JSON and Python quote it.
+/// Returns `value` as it is, and as `set -x`, JSON and Python quote it.
 fn spellings(value: &str) -> [String; 4] {
     let escaped = value.replace('\\', r"\\").replace('\n', r"\n");
     [
@@ -106,7 +107,7 @@ fn spellings(value: &str) -> [String; 4] {
     ]
 }
 
-/// Where the longest end of `text` starts that is the beginning of `pattern`, but not all of it.
+/// Returns the offset of the longest suffix of `text` that is a proper prefix of `pattern`, if any.
 fn find_partial_match(text: &[u8], pattern: &[u8]) -> Option<usize> {
     let earliest = text.len().saturating_sub(pattern.len() - 1);
     let mut starts = memchr_iter(pattern[0], &text[earliest..]).map(|offset| earliest + offset);

@@ -1,5 +1,5 @@
-//! Processes whose parent has died. The keeper is the subreaper of all processes that it starts, so it becomes the new
-//! parent: it reaps them, and without cgroups it finds among them what a run leaves behind.
+//! Handles processes whose parent has died. The keeper is the subreaper of all processes that it starts, so it becomes
+//! their new parent. It reaps them, and without cgroups it finds among them what a run leaves behind.
 
 use std::{
     collections::BTreeMap,
@@ -24,12 +24,13 @@ const KILL_TIMEOUT: Duration = Duration::from_secs(10);
 /// The live runs, by fence.
 pub(super) type LiveRuns = BTreeMap<u64, Arc<RunProcess>>;
 
-/// The value of `TIDEGATE_RUN_MARK` for an attempt.
+/// Returns the value of `TIDEGATE_RUN_MARK` for the attempt `fence`.
 pub(super) fn format_marker(folder_id: &str, fence: u64) -> String {
     format!("{folder_id}:{fence}")
 }
 
-/// Whether a process that the run `fence` left behind is alive. With `kill`, each of them gets SIGKILL.
+/// Returns `true` if any process that the attempt `fence` left behind is alive. With `kill`, sends SIGKILL to each of
+/// them.
 pub(super) fn has_leftovers(
     fence: u64,
     folder_id: &str,
@@ -73,8 +74,8 @@ pub(super) fn kill_leftovers(fence: u64, folder_id: &str, live: &Mutex<LiveRuns>
     Ok(())
 }
 
-/// The live run that an adopted process belongs to: by the mark in its environment, else by its session. If the process has
-/// dropped both, the longest-running run that could have started it.
+/// Returns the fence of the live run that an adopted `process` belongs to, by the marker in its environment or else by
+/// its session. If the process has dropped both, returns the longest-running run that could have started it.
 fn owner(process: &ProcfsProcess, folder_id: &str, live: &LiveRuns) -> Option<u64> {
     let marker = procfs::environment_variable(process.pid, env_vars::TIDEGATE_RUN_MARK);
     if let Some((id, fence)) = marker.as_deref().and_then(|marker| marker.split_once(':'))

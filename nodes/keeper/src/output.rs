@@ -31,27 +31,28 @@ use super::{
     masking::SecretMask, output_order::OutputOrder, protocol::StartRequest, start_error::CommandStartError,
 };
 
-/// Most bytes copied at once. They lie on the stack of a thread that has a small one.
+/// The maximum number of bytes that are copied at once. The buffer is on the stack of a thread that has a small stack.
 const CHUNK_BYTES: usize = 16 << 10;
-/// Most pieces copied after a command has ended; a pipe holds far fewer.
+/// The maximum number of chunks that are copied after a command has ended. A pipe holds far fewer.
 const LAST_CHUNKS: usize = 1024;
 /// How long a command waits for space on a full disk before its output is closed.
 const DISK_FULL_TIMEOUT: Duration = Duration::from_secs(5);
-/// How often a full disk is tried again, and the command checked where the system cannot signal its end.
+/// The interval at which a write to a full disk is retried, and at which the command is polled where the system cannot
+/// signal its exit.
 const POLL: Duration = Duration::from_millis(50);
-/// A command counts as short for this time.
+/// The time after its start for which a command counts as short.
 const SHORT: Duration = Duration::from_millis(20);
 
 /// The pipe ends that a command writes to.
 #[derive(Debug)]
 pub(super) struct PipeEnds {
     pub(super) stdout: OwnedFd,
-    /// `None`: the same as `stdout`.
+    /// The pipe end for stderr. `None` if stderr goes to `stdout`.
     pub(super) stderr: Option<OwnedFd>,
 }
 
 impl PipeEnds {
-    /// Lets a user open the pipes by their names, such as `/dev/stdout`.
+    /// Changes the owner of the pipes to `user`, so that the user can open them by names such as `/dev/stdout`.
     pub(super) fn give_to(&self, user: &RunUser) -> io::Result<()> {
         let owner = Uid::from_raw(user.user);
         let group = Gid::from_raw(user.group);
@@ -74,11 +75,11 @@ pub(super) struct CommandOutput {
 
 #[derive(Debug)]
 struct OutputStream {
-    /// `None` once no more output can come.
+    /// The read end of the pipe. `None` once no more output can come.
     from: Option<OwnedFd>,
     log: File,
     mask: Option<SecretMask>,
-    /// A piece that the disk had no space for, and since when it waits.
+    /// A chunk that the disk had no space for, and the time since which it has been waiting.
     blocked: Option<(Vec<u8>, Instant)>,
 }
 
@@ -120,13 +121,13 @@ impl CommandOutput {
         Ok((CommandOutput { streams, ends: None, order: Some(order) }, Some(ends)))
     }
 
-    /// Keeps the ends of a command that has started, for as long as it counts as short.
+    /// Keeps the write `ends` of a started command's pipes open for as long as the command counts as short.
     pub(super) fn keep_open(&mut self, ends: Option<PipeEnds>) {
         self.ends = ends;
     }
 
-    /// Copies what a command prints until the command has ended. It is not reaped, so its process id cannot be reused. `is_long` is
-    /// called once if the command does not end soon.
+    /// Copies a command's output until the command has exited. The command is not reaped, so its process id cannot be
+    /// reused. `is_long` is called once if the command does not exit soon.
     pub(super) fn copy_until_exit(&mut self, command: Pid, is_long: impl FnOnce()) -> io::Result<()> {
         if self.streams.is_empty() {
             is_long();
@@ -156,7 +157,7 @@ impl CommandOutput {
         Ok(())
     }
 
-    /// Copies one piece from each pipe. Returns whether any of them had one.
+    /// Copies one chunk from each pipe. Returns `true` if any of them had data.
     pub(super) fn copy_some(&mut self) -> bool {
         let ([stdout, stderr], Some(order)) = (&mut self.streams[..], &mut self.order) else {
             return self.streams.iter_mut().any(|stream| stream.copy_some().is_some());
@@ -170,7 +171,7 @@ impl CommandOutput {
         printed.is_some() || has_errors
     }
 
-    /// Copies what is left in the pipes. No process of the run writes any more.
+    /// Copies what is left in the pipes. Call this when no process of the run writes any more.
     pub(super) fn finish(&mut self) {
         for _ in 0..LAST_CHUNKS {
             if !self.copy_some() {
@@ -211,7 +212,8 @@ impl OutputStream {
         OutputStream { from: Some(from), log, mask, blocked: None }
     }
 
-    /// Returns how many bytes the log gets; `None` if the pipe was empty.
+    /// Copies one chunk from the pipe to the log, and returns its length after masking. Returns `None` if the pipe was
+    /// empty.
     fn copy_some(&mut self) -> Option<usize> {
         if let Some((chunk, since)) = self.blocked.take() {
             self.write(&chunk, since);
@@ -235,8 +237,8 @@ impl OutputStream {
         None
     }
 
-    /// Writes a piece to the log. If the disk is full, the piece waits, and the command with it. After [`DISK_FULL_TIMEOUT`] the
-    /// output is closed, as it is after any other error.
+    /// Writes `chunk` to the log. If the disk is full, the chunk is held back, which also blocks the command. The
+    /// output is closed [`DISK_FULL_TIMEOUT`] after `since`, or after any other error.
     fn write(&mut self, mut chunk: &[u8], since: Instant) {
         while !chunk.is_empty() {
             match self.log.write(chunk) {
@@ -262,7 +264,7 @@ fn open_log(path: &Path) -> Result<File, CommandStartError> {
     opened.map_err(|error| CommandStartError::Log { path: path.to_owned(), error })
 }
 
-/// The end that the keeper reads from, which never blocks, and the end for the command.
+/// Creates a pipe, and returns the keeper's non-blocking read end and the command's write end.
 ///
 /// # Errors
 ///

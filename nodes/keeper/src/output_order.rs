@@ -1,7 +1,8 @@
-//! Records in which order a command has printed to its two logs, so that a terminal can show them in that order later.
+//! Records the order in which a command has printed to its two logs, so that a terminal can show them in that order
+//! later.
 //!
-//! The record has a line with the lengths of both logs for each time that stdout goes on after stderr. Most short commands never
-//! do that, and get no file.
+//! The record has a line with the lengths of both logs for each switch from stderr to stdout. Most short commands never
+//! switch, and get no file.
 
 use std::{
     fs::{File, OpenOptions},
@@ -10,10 +11,10 @@ use std::{
     path::{Path, PathBuf},
 };
 
-/// The record ends after this many lines, a few megabytes. What is printed later has no known order.
+/// The maximum number of lines in the record, which is a few megabytes. Later output has no known order.
 const MAX_LINES: u32 = 200_000;
 
-/// The file with the order of an attempt's logs, beside its standard output.
+/// Returns the path of the file with the order of an attempt's logs, which is beside its `stdout` log.
 pub fn order_file(stdout: &Path) -> PathBuf {
     stdout.with_extension("order")
 }
@@ -23,7 +24,7 @@ pub(super) struct OutputOrder {
     path: PathBuf,
     file: Option<File>,
     lines: u32,
-    /// The last piece went to stderr.
+    /// Whether the last chunk went to stderr.
     pub(super) is_at_stderr: bool,
 }
 
@@ -32,7 +33,7 @@ impl OutputOrder {
         OutputOrder { path: order_file(stdout), file: None, lines: 0, is_at_stderr: false }
     }
 
-    /// Notes that the last `added` bytes of stdout came after all that stderr has.
+    /// Records that the last `added` bytes of stdout came after everything that is in stderr.
     pub(super) fn note_stdout(&mut self, added: usize, stdout: &File, stderr: &File) {
         if !std::mem::take(&mut self.is_at_stderr) || self.lines >= MAX_LINES {
             return;

@@ -1,4 +1,4 @@
-//! Reads about processes from `/proc`: parent, session, start time, children, environment.
+//! Reads information about processes from `/proc`: parent, session, start time, children and environment.
 
 use std::{fs, io, path::Path};
 
@@ -12,23 +12,24 @@ pub struct ProcfsProcess {
     pub parent: i32,
     pub(super) session: i32,
     pub zombie: bool,
-    /// Boot clock at its start, in microseconds, rounded down to the kernel's clock tick.
+    /// The boot clock at the process's start, in microseconds, rounded down to the kernel's clock tick.
     pub started_boot_us: u64,
 }
 
 impl ProcfsProcess {
-    /// Whether it still runs. A later process with its id does not count.
+    /// Returns `true` if this process is still running. A later process with the same id does not count.
     pub fn is_alive(&self) -> bool {
         process(self.pid).is_some_and(|now| !now.zombie && now.started_boot_us == self.started_boot_us)
     }
 }
 
-/// What a process executes, and which signals it handles. All is empty for one that has ended.
+/// The program that a process executes, and the signals that it handles. All fields are empty for a process that has
+/// ended.
 pub(super) struct ProcessImage {
-    /// The name of its main thread, which a program may set.
+    /// The name of the process's main thread, which a program may set.
     pub(super) name: String,
     pub(super) arguments: Vec<String>,
-    /// It is a copy of its parent, and has executed no other program.
+    /// Whether the process is a fork of its parent that has not called `exec`.
     pub(super) is_fork: bool,
     handled_signals: u64,
 }
@@ -51,24 +52,25 @@ impl ProcessImage {
         self.handled_signals & (1 << (signal - 1)) != 0
     }
 
-    /// An argument without the directories of its path.
+    /// Returns the argument at `position` without the directories of its path, or an empty string if there is none.
     pub(super) fn arg_basename(&self, position: usize) -> &str {
         self.arguments.get(position).and_then(|arg| arg.rsplit('/').next()).unwrap_or_default()
     }
 }
 
-/// Reads one process; `None` if it does not exist.
+/// Reads the process `pid`. Returns `None` if it does not exist.
 pub fn process(pid: i32) -> Option<ProcfsProcess> {
     parse_stat(&read_text(pid, "stat")?)
 }
 
-/// Reads a file of a process. It may not be UTF-8: the kernel cuts a process's name after 15 bytes, even within a character.
+/// Reads `/proc/PID/FILE`, replacing invalid UTF-8. That can occur because the kernel truncates a process's name after
+/// 15 bytes, even within a character.
 pub fn read_text(pid: i32, file: &str) -> Option<String> {
     let bytes = fs::read(format!("/proc/{pid}/{file}")).ok()?;
     Some(String::from_utf8_lossy(&bytes).into_owned())
 }
 
-/// All visible processes.
+/// Lists all visible processes.
 pub fn list_processes() -> io::Result<Vec<ProcfsProcess>> {
     let mut all = Vec::new();
     for entry in fs::read_dir("/proc")? {
@@ -92,8 +94,8 @@ pub fn add_descendants(tree: &mut Vec<i32>, all: &[ProcfsProcess]) {
     }
 }
 
-/// Processes whose parent died and that the kernel gave to this process, their nearest subreaper. They are the children of
-/// the main thread, which starts none itself.
+/// Lists the processes whose parent died and that the kernel reparented to this process, their nearest subreaper. They
+/// are the children of the main thread, which starts none itself.
 pub(super) fn list_adopted() -> io::Result<Vec<i32>> {
     let own = std::process::id();
     match fs::read_to_string(format!("/proc/self/task/{own}/children")) {
@@ -108,7 +110,7 @@ pub(super) fn list_adopted() -> io::Result<Vec<i32>> {
     }
 }
 
-/// The value of a variable in the environment that a process was started with.
+/// Returns the value of the variable `name` in the environment that the process `pid` was started with.
 pub fn environment_variable(pid: i32, name: &str) -> Option<String> {
     let environment = fs::read(Path::new("/proc").join(pid.to_string()).join("environ")).ok()?;
     let value = environment
@@ -117,13 +119,13 @@ pub fn environment_variable(pid: i32, name: &str) -> Option<String> {
     String::from_utf8(value.to_vec()).ok()
 }
 
-/// Identifies the boot and the process namespace, outside which process ids mean nothing.
+/// Returns an id of the boot and the process namespace, outside which process ids are meaningless.
 pub(super) fn boot_id() -> io::Result<String> {
     let boot = fs::read_to_string("/proc/sys/kernel/random/boot_id")?;
     Ok(format!("{} {}", boot.trim(), fs::read_link("/proc/self/ns/pid")?.display()))
 }
 
-/// The length of one clock tick of `/proc/PID/stat`, in microseconds.
+/// Returns the length of one clock tick of `/proc/PID/stat`, in microseconds.
 pub(super) fn tick_us() -> u64 {
     1_000_000 / rustix::param::clock_ticks_per_second().max(1)
 }

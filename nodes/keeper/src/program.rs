@@ -11,11 +11,11 @@ use tidegate_os::{env_vars, search_path::is_executable};
 
 use super::{protocol::StartRequest, start_error::CommandStartError};
 
-/// Where programs are looked for when the environment has no `PATH`.
+/// The directories that are searched for programs when the environment has no `PATH`.
 const DEFAULT_PATH: &str = "/usr/local/bin:/usr/bin:/bin";
 
-/// The program's file. A name with a `/` is used as it is (relative to the working folder); any other name is looked up in
-/// the `PATH` of the request.
+/// Returns the path of the request's program. A name with a `/` is used as it is, relative to the working folder. Any
+/// other name is looked up in the `PATH` of the request.
 pub(super) fn resolve(request: &StartRequest) -> Result<PathBuf, CommandStartError> {
     let Some(name) = request.argv.first().filter(|name| !name.is_empty()) else {
         return Err(CommandStartError::Empty);
@@ -37,7 +37,7 @@ pub(super) fn resolve(request: &StartRequest) -> Result<PathBuf, CommandStartErr
     found.ok_or_else(|| CommandStartError::NotInPath { name: name.clone(), path: path.to_owned() })
 }
 
-/// Explains why a command could not be started: the error does not say which of its steps failed.
+/// Determines why a command could not be started, because `error` does not show which of its steps failed.
 pub(super) fn diagnose(request: &StartRequest, error: io::Error) -> CommandStartError {
     if let Err(error) = fs::read_dir(&request.cwd).map(drop)
         && error.kind() != ErrorKind::PermissionDenied

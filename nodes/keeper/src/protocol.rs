@@ -10,61 +10,65 @@ use tidegate_os::unix_user::RunUser;
 
 use crate::variables::CommandVariables;
 
-/// The version of this protocol. Raise it with each change that an older keeper would misread. A keeper answers an older agent in
-/// that agent's version, and an agent sends an older keeper nothing that it does not know.
+/// The version of this protocol. Raise it with each change that an older keeper would misread. A keeper responds to an
+/// older agent in that agent's version, and an agent never sends a message that an older keeper does not know.
 pub const VERSION: u32 = 5;
 
-/// From this version on keepers know [`ToKeeper::StartAs`].
+/// The first protocol version whose keepers accept [`ToKeeper::StartAs`].
 pub const START_AS: u32 = 2;
 
-/// From this version on keepers know [`ToKeeper::Timeout`].
+/// The first protocol version whose keepers accept [`ToKeeper::Timeout`].
 pub const TIMEOUT_ORDER: u32 = 3;
-/// From this version on agents read [`Confinement::freezer`].
+/// The first protocol version whose agents read [`Confinement::freezer`].
 pub const FREEZER: u32 = 4;
-/// From this version on keepers know [`ToKeeper::StartIsolated`].
+/// The first protocol version whose keepers accept [`ToKeeper::StartIsolated`].
 pub const START_ISOLATED: u32 = 5;
 
 /// The largest frame that either side accepts.
 pub const FRAME_MAX_BYTES: usize = 4 << 20;
 
-/// Most attempts in one [`FromKeeper::Attempts`].
+/// The maximum number of attempts in one [`FromKeeper::Attempts`].
 pub const ATTEMPTS_PER_FRAME: usize = 1024;
 
-/// From the agent to the keeper.
+/// A message from the agent to the keeper.
 #[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
 pub enum ToKeeper {
-    /// Must be the first message of a connection.
+    /// Opens the handshake. Must be the first message of a connection.
     Hello {
         /// The [`VERSION`] of the agent.
         version: u32,
     },
-    /// Start an attempt. If its fence is already known, the keeper answers with its status and does not start it again.
+    /// Starts an attempt. If its fence is already known, the keeper responds with its status and does not start it
+    /// again.
     Start(StartRequest),
-    /// The same, with the rights and limits of another user. The keeper must be root.
+    /// Starts an attempt like `Start`, but with the rights and limits of another user. The keeper must be root.
     StartAs(RunUser, StartRequest),
-    /// Stop an attempt: SIGTERM now, and SIGKILL to all its remaining processes after the grace period.
+    /// Stops an attempt: SIGTERM now, and SIGKILL to all its remaining processes after the grace period.
     Stop {
         fence: u64,
         /// Milliseconds between SIGTERM and SIGKILL. A second stop may shorten it, never lengthen it.
         grace_ms: u64,
-        /// The cause that the exit will report; the first one given stays. [`Cause::Natural`] counts as [`Cause::Stopped`].
+        /// The cause that the exit will report. If an attempt is stopped twice, the first cause is kept.
+        /// [`Cause::Natural`] counts as [`Cause::Stopped`].
         cause: Cause,
     },
-    /// The agent no longer needs the exits of these attempts. Attempts that still run are not affected.
+    /// Discards the exits of these attempts, which the agent no longer needs. Attempts that still run are not affected.
     Forget { fences: Vec<u64> },
-    /// Report all attempts that are not forgotten.
+    /// Requests the status of all attempts that are not forgotten.
     List,
-    /// Stop every attempt (each with its own grace period), remove the cgroups and exit.
+    /// Stops every attempt (each with its own grace period), removes the cgroups and makes the keeper exit.
     Shutdown,
-    /// The lease of this machine, in place of the last one. Keepers of 0037fe1 do not know this order: it is sent
-    /// only on machines that joined.
+    /// Replaces the lease of this machine. Keepers of 0037fe1 do not know this order: it is sent only on machines that
+    /// joined.
     Lease(Lease),
     /// Replaces [`StartRequest::timeout_ms`] of an attempt. The time still counts from the start of its command.
     Timeout { fence: u64, timeout_ms: Option<u64> },
-    /// A lease that names the attempts that are valid under it. Those are frozen at its end, and thawed if they are frozen. A
-    /// lease of either kind kills the frozen attempts that it does not name. Only for a keeper with [`Confinement::freezer`].
+    /// Replaces the lease with one that names the attempts that are valid under it. Those attempts are thawed if they
+    /// are frozen, and frozen when the lease ends. A lease of either kind kills the frozen attempts that it does not
+    /// name. Only for a keeper with [`Confinement::freezer`].
     NamingLease { lease: Lease, fences: Vec<u64> },
-    /// Start an attempt that cannot open these character devices. If that cannot be enforced, the start fails.
+    /// Starts an attempt that cannot open the character devices in `denied_devices`. If that cannot be enforced, the
+    /// start fails.
     StartIsolated { user: Option<RunUser>, request: StartRequest, denied_devices: Vec<PathBuf> },
 }
 
@@ -79,7 +83,8 @@ impl ToKeeper {
         }
     }
 
-    /// Makes an order that starts an attempt deny these devices to it.
+    /// Turns an order that starts an attempt into a `StartIsolated` with `denied_devices`. Returns the order unchanged
+    /// if the list is empty, or if the order is neither `Start` nor `StartAs`.
     #[must_use]
     pub fn deny_devices(self, denied_devices: Vec<PathBuf>) -> Self {
         match self {
@@ -91,31 +96,33 @@ impl ToKeeper {
     }
 }
 
-/// Until when attempts with [`StartRequest::is_leased`] may run.
+/// The period during which attempts with [`StartRequest::is_leased`] may run.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, Serialize, Deserialize)]
 pub struct Lease {
-    /// When the last of their processes is killed, in milliseconds of the boot clock.
+    /// The time at which the last process of a leased attempt is killed, in milliseconds of the boot clock.
     pub end_ms: u64,
     /// The longest grace period before the end, in milliseconds.
     pub grace_max_ms: u64,
 }
 
 impl Lease {
-    /// When an attempt with this grace period must be told to stop.
+    /// Returns the time at which an attempt with the grace period `grace_ms` must be signalled to stop, in milliseconds
+    /// of the boot clock.
     pub fn stop_ms(&self, grace_ms: u64) -> u64 {
         self.end_ms.saturating_sub(grace_ms.min(self.grace_max_ms))
     }
 
-    /// When attempts are frozen. With cgroup v1 each of their processes takes a moment.
+    /// Returns the time at which attempts are frozen, in milliseconds of the boot clock. It is shortly before the end,
+    /// because with cgroup v1 each process takes a moment to freeze.
     pub fn freeze_ms(&self) -> u64 {
         self.end_ms.saturating_sub(self.grace_max_ms / 5)
     }
 }
 
-/// From the keeper to the agent.
+/// A message from the keeper to the agent.
 #[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
 pub enum FromKeeper {
-    /// The answer to [`ToKeeper::Hello`].
+    /// The response to [`ToKeeper::Hello`].
     Welcome {
         /// The [`VERSION`] of the keeper, or that of the agent if it is lower.
         version: u32,
@@ -129,7 +136,7 @@ pub enum FromKeeper {
         fence: u64,
         /// Process id of the command, and the id of its session and process group.
         pid: u32,
-        /// Microseconds since the Unix epoch.
+        /// The time at which the command started, in microseconds since the Unix epoch.
         started_unix_us: u64,
     },
     /// The command could not be started; no process of it runs. Listed until forgotten, like an exit.
@@ -140,11 +147,11 @@ pub enum FromKeeper {
     },
     /// The command has ended, and so have all processes that it started.
     Exited(Exit),
-    /// A part of the answer to [`ToKeeper::List`], by rising fence.
+    /// A part of the response to [`ToKeeper::List`], in ascending order of fence.
     Attempts {
-        /// At most [`ATTEMPTS_PER_FRAME`] of them.
+        /// The statuses of at most [`ATTEMPTS_PER_FRAME`] attempts.
         attempts: Vec<AttemptStatus>,
-        /// Whether this is the last part of the answer.
+        /// Whether this is the last part of the response.
         last: bool,
     },
 }
@@ -165,14 +172,15 @@ pub struct StartRequest {
     /// File that standard error is appended to; may be the same as `stdout`.
     pub stderr: PathBuf,
     pub limits: CgroupLimits,
-    /// The attempt is stopped with [`Cause::TimedOut`] after this time.
+    /// The time limit, after which the attempt is stopped with [`Cause::TimedOut`]. `None` means no limit.
     pub timeout_ms: Option<u64>,
     /// Milliseconds between SIGTERM and SIGKILL when the keeper itself stops the attempt.
     pub grace_ms: u64,
-    /// Most bytes kept of `stdout` and of `stderr` each, half from the start and half from the end. 0: no limit.
+    /// The maximum number of bytes kept of `stdout` and of `stderr` each, half from the start and half from the end. 0
+    /// means no limit.
     pub log_limit_bytes: u64,
-    /// The attempt ends with the lease of its machine, also without an agent. A field that is false is not sent, because
-    /// keepers of 0037fe1 refuse it.
+    /// Whether the attempt ends with the lease of its machine, even without an agent. The field is not serialized when
+    /// `false`, because keepers of 0037fe1 reject it.
     #[serde(default, skip_serializing_if = "is_false")]
     pub is_leased: bool,
 }
@@ -184,11 +192,11 @@ fn is_false(flag: &bool) -> bool {
 /// Resource limits of a run; `None` is unlimited. [`Confinement`] says which of them are enforced.
 #[derive(Debug, Clone, Copy, Default, PartialEq, Eq, Serialize, Deserialize)]
 pub struct CgroupLimits {
-    /// In thousandths of one CPU.
+    /// The CPU limit, in thousandths of one CPU.
     pub cpu_milli: Option<u32>,
-    /// Includes the page cache of the command; swap does not add to it.
+    /// The memory limit. It includes the page cache of the command, and swap does not add to it.
     pub memory_bytes: Option<u64>,
-    /// Number of processes and threads together.
+    /// The maximum number of processes and threads together.
     pub pids: Option<u32>,
 }
 
@@ -198,7 +206,7 @@ pub struct Exit {
     pub fence: u64,
     pub outcome: CommandOutcome,
     pub cause: Cause,
-    /// The kernel killed a process of the attempt because its memory limit was reached.
+    /// Whether the kernel killed a process of the attempt because its memory limit was reached.
     pub oom_killed: bool,
     /// Start of the command in microseconds since the Unix epoch; 0 if unknown.
     pub started_unix_us: u64,
@@ -206,10 +214,10 @@ pub struct Exit {
     pub ended_unix_us: u64,
     /// CPU time of the command and of the descendants that it waited for.
     pub cpu_us: u64,
-    /// Largest resident set of any single one of these processes.
+    /// The largest resident set of any single process, among the command and the descendants that it waited for.
     pub max_rss_kib: u64,
-    /// Standard output or error grew past its limit. Its middle is a hole that reads as zeros. On a file system without
-    /// holes the file is whole, and the reader must cut it.
+    /// Whether standard output or error grew past its limit. The middle of such a log is a hole that reads as zeros. On
+    /// a file system without holes the file is complete, and the reader must truncate it.
     pub log_truncated: bool,
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub frozen: Option<FrozenTime>,
@@ -219,7 +227,7 @@ pub struct Exit {
 #[derive(Debug, Clone, Copy, PartialEq, Eq, Serialize, Deserialize)]
 pub struct FrozenTime {
     pub total_ms: u64,
-    /// From its last thaw to its end; `None` if it has ended frozen.
+    /// The time from the attempt's last thaw to its end, or `None` if it ended while frozen.
     pub thawed_for_ms: Option<u64>,
 }
 
@@ -239,7 +247,7 @@ pub enum CommandOutcome {
 pub enum Cause {
     /// The command ended by itself.
     Natural,
-    /// The command was told to stop.
+    /// The command was signalled to stop.
     Stopped,
     /// The command's timeout passed.
     TimedOut,
@@ -257,11 +265,11 @@ pub struct AttemptStatus {
 /// The phases of an attempt in the keeper.
 #[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
 pub enum KeeperPhase {
-    /// The order is accepted, but the command does not run yet.
+    /// The order has been accepted, but the command is not running yet.
     Starting,
     Running {
         pid: u32,
-        /// Microseconds since the Unix epoch.
+        /// The time at which the command started, in microseconds since the Unix epoch.
         started_unix_us: u64,
     },
     StartFailed {
@@ -271,7 +279,7 @@ pub enum KeeperPhase {
 }
 
 impl KeeperPhase {
-    /// Whether the attempt has ended or failed to start: no process of it runs, now or later.
+    /// Returns `true` if the attempt has ended or failed to start, so that no process of it runs now or later.
     pub fn is_over(&self) -> bool {
         match self {
             Self::Starting | Self::Running { .. } => false,
@@ -281,7 +289,8 @@ impl KeeperPhase {
 }
 
 impl AttemptStatus {
-    /// The message that reports this status; `None` for [`KeeperPhase::Starting`], which has none.
+    /// Converts this status into the message that reports it. Returns `None` for [`KeeperPhase::Starting`], which has
+    /// no message.
     pub(super) fn into_message(self) -> Option<FromKeeper> {
         let fence = self.fence;
         match self.phase {

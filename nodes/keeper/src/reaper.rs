@@ -9,7 +9,8 @@ use rustix::process::{Pid, Signal, WaitId, WaitIdOptions, kill_process, waitid};
 
 use super::procfs;
 
-/// Held from reading a process id to signalling it: nothing is reaped in between, so the id cannot be reused.
+/// A lock that is held from reading a process id until signalling it. Nothing is reaped in between, so the id cannot be
+/// reused.
 static REAPING: Mutex<()> = Mutex::new(());
 
 pub(super) fn reaping() -> MutexGuard<'static, ()> {

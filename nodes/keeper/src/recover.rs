@@ -18,7 +18,7 @@ use super::{
     slot::unix_us,
 };
 
-/// How long killed processes may take to die.
+/// The maximum time to wait for killed processes to die.
 const KILL_TIMEOUT: Duration = Duration::from_secs(10);
 
 /// Kills the processes that a dead keeper's runs left behind, and removes its cgroups.
@@ -75,8 +75,8 @@ pub(super) fn report_lost(ledger: &mut AttemptLedger, inheritance: &DeadKeeperSt
     Ok(())
 }
 
-/// The live processes of these attempts: the sessions that their commands led, all descendants of those, and all processes
-/// with the mark of this folder.
+/// Returns the ids of the live processes of the `unfinished` attempts: the members of the sessions that their commands
+/// led, the processes whose `TIDEGATE_RUN_MARK` names `folder_id`, and all descendants of both.
 fn find_survivors(unfinished: &[OrphanedAttempt], folder_id: &str) -> io::Result<Vec<i32>> {
     let own = std::process::id() as i32;
     let all: Vec<ProcfsProcess> = procfs::list_processes()?
@@ -95,9 +95,11 @@ fn find_survivors(unfinished: &[OrphanedAttempt], folder_id: &str) -> io::Result
     Ok(found)
 }
 
-/// Whether a process is in the session that an attempt's command led. The session id alone proves nothing, since it may have
-/// been reused: the session's leader must have started while the command was spawned. If the leader is gone, the remaining
-/// members keep the id from being reused, so they belong to the attempt if they started after it.
+/// Returns `true` if `process` is in the session that the command of `attempt` led.
+///
+/// The session id alone proves nothing, since it may have been reused: the session's leader must have started while the
+/// command was being spawned. If the leader is gone, the remaining members keep the id from being reused, so they
+/// belong to the attempt if they started after it.
 fn is_in_session(attempt: &OrphanedAttempt, process: &ProcfsProcess, all: &[ProcfsProcess]) -> bool {
     let Some((pid, (before, after), _)) = attempt.spawned else {
         return false;

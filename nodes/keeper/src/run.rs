@@ -28,7 +28,7 @@ pub(super) struct RunProcess {
     pub(super) request: StartRequest,
     /// The user to run as; `None` for the keeper's own.
     pub(super) user: Option<RunUser>,
-    /// The character devices that its processes cannot open.
+    /// The character devices that the run's processes cannot open.
     pub(super) denied_devices: Vec<PathBuf>,
     pub(super) logs: LogLimit,
     control: Mutex<RunControl>,
@@ -38,16 +38,16 @@ pub(super) struct RunProcess {
     session: AtomicI32,
 }
 
-/// What must not change while the run is being signalled.
+/// The state of a run that must not change while the run is being signalled.
 #[derive(Debug, Default)]
 pub(super) struct RunControl {
     /// Process id of the command, from its spawn until it is reaped: during that time the id cannot be reused.
     pub(super) pid: Option<i32>,
     /// The cgroup of the run's slot, set at the spawn.
     pub(super) group: Option<Arc<Cgroup>>,
-    /// Set while the run is being stopped.
+    /// The stop in progress, or `None` if the run is not being stopped.
     pub(super) stop: Option<PendingStop>,
-    /// When the run's timeout passes.
+    /// The time at which the run's timeout expires.
     pub(super) timeout_at: Option<Instant>,
     /// The time limit, from the request or from a later order of the agent.
     pub(super) timeout_ms: Option<u64>,
@@ -60,7 +60,7 @@ pub(super) struct RunControl {
 #[derive(Debug, Clone, Copy)]
 pub(super) struct PendingStop {
     pub(super) cause: Cause,
-    /// When SIGKILL is sent.
+    /// The time at which SIGKILL is sent.
     pub(super) kill_at: Instant,
 }
 
@@ -83,20 +83,24 @@ impl RunProcess {
         self.control.lock().unwrap_or_else(PoisonError::into_inner)
     }
 
-    /// The time limit of the job's preparation. It is sent as a variable, which keepers of earlier releases ignore.
+    /// Returns the time limit of the job's preparation, if there is one. The limit is sent as an environment variable,
+    /// which keepers of earlier releases ignore.
     fn preparation_ms(&self) -> Option<u64> {
         let seconds = self.request.env.get(env_vars::TIDEGATE_PREPARE_TIMEOUT)?;
         seconds.parse().ok().map(|seconds: u64| seconds.saturating_mul(1000))
     }
 
-    /// The shortest of the run's time limits, which is when they must first be checked.
+    /// Returns the shortest of the run's time limits, which is when they must first be checked. Returns `None` if the
+    /// run has no limit.
     pub(super) fn first_limit_ms(&self) -> Option<u64> {
         let timeout_ms = self.control().timeout_ms;
         timeout_ms.into_iter().chain(self.preparation_ms()).min()
     }
 
-    /// The time until a limit may expire, or 0 if one has. The command's limit counts from the end of the job's preparation.
-    /// Frozen time does not count.
+    /// Returns the time until one of the run's time limits may expire, or 0 if one has. Returns `None` if the run is
+    /// frozen or no limit applies.
+    ///
+    /// The command's limit counts from the end of the job's preparation. Frozen time does not count.
     pub(super) fn time_left_ms(&self) -> Option<u64> {
         if self.is_frozen() {
             return None;
@@ -119,12 +123,13 @@ impl RunProcess {
         timeout_ms.map(|limit| limit.saturating_sub(used_ms))
     }
 
-    /// Boot clock just before the spawn, in microseconds; `None` if not spawned yet.
+    /// Returns the boot clock just before the spawn, in microseconds, or `None` if the command has not been spawned
+    /// yet.
     pub(super) fn started_boot_us(&self) -> Option<u64> {
         Some(self.started_boot_us.load(Ordering::Relaxed)).filter(|&at| at != 0)
     }
 
-    /// Session id of the command; `None` if not spawned yet.
+    /// Returns the session id of the command, or `None` if it has not been spawned yet.
     pub(super) fn session(&self) -> Option<i32> {
         Some(self.session.load(Ordering::Relaxed)).filter(|&session| session != 0)
     }

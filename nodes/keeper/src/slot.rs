@@ -26,7 +26,8 @@ use super::{
     stop_signals,
 };
 
-/// How often to check whether processes that a stopped command left behind still use its grace period.
+/// The interval for checking whether processes that a stopped command left behind are still running during its grace
+/// period.
 const GRACE_POLL: Duration = Duration::from_millis(10);
 
 /// A running command and its output.
@@ -36,7 +37,8 @@ struct StartedCommand {
     output: CommandOutput,
 }
 
-/// The main function of a slot's thread.
+/// Runs the thread of `slot`: enters its cgroup, and executes one run after another until the slot ends or becomes
+/// unusable.
 pub(super) fn run_slot(keeper: &Arc<KeeperState>, slot: &Arc<KeeperSlot>) {
     let entered = slot.group.enter();
     while let Some(run) = slot.next(&keeper.slots) {
@@ -56,7 +58,7 @@ pub(super) fn run_slot(keeper: &Arc<KeeperState>, slot: &Arc<KeeperSlot>) {
     keeper.wake_main_thread();
 }
 
-/// Takes one run from spawn to end. Returns false if the slot must not be used again.
+/// Executes one run from spawn to end. Returns `false` if the slot must not be used again.
 fn execute_run(keeper: &Arc<KeeperState>, slot: &Arc<KeeperSlot>, run: &Arc<RunProcess>) -> bool {
     // A denial lasts as long as its cgroup, so the next run needs another slot.
     let mut usable = run.denied_devices.is_empty();
@@ -238,8 +240,8 @@ fn reap(run: &RunProcess, pid: Pid) -> (CommandOutcome, Cause, CommandUsage) {
     (outcome, cause, used)
 }
 
-/// Writes the end to the journal, then reports it. The slot is free before the agent hears of the end, so that the agent's
-/// next run can use it.
+/// Writes the end of `run` to the journal, then reports it to the agent. The slot is freed before the report is sent,
+/// so that the agent's next run can use it.
 pub(super) fn finish(
     keeper: &Arc<KeeperState>,
     run: &RunProcess,
@@ -268,7 +270,7 @@ pub(super) fn finish(
     }
 }
 
-/// The current time in microseconds since the Unix epoch.
+/// Returns the current time in microseconds since the Unix epoch.
 pub(super) fn unix_us() -> u64 {
     let since = SystemTime::now().duration_since(UNIX_EPOCH).unwrap_or_default();
     u64::try_from(since.as_micros()).unwrap_or(u64::MAX)

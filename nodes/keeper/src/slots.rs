@@ -1,4 +1,5 @@
-//! The slots: threads with one cgroup each. They are made when all are busy, kept from run to run, and ended when idle.
+//! Manages the slots, which are threads with one cgroup each. A slot is created when all others are busy, reused from
+//! run to run, and ended when idle.
 
 use std::{
     io,
@@ -13,16 +14,17 @@ use std::{
 use super::{KeeperState, cgroup::Cgroup, protocol::CgroupLimits, run::RunProcess, slot};
 use tidegate_os::locked;
 
-/// How long all slots together may take to end when the keeper exits.
+/// The maximum time to wait for all slots to end when the keeper exits.
 const END: Duration = Duration::from_secs(10);
-/// Small, since a slot's thread only prepares a command and waits for it.
+/// The stack size of a slot's thread. It is small, since the thread only prepares a command and waits for it.
 const STACK_BYTES: usize = 256 * 1024;
 
 #[derive(Debug)]
 pub(super) struct Slots {
-    /// An idle slot ends after this time.
+    /// The idle time after which a slot ends.
     keep: Duration,
-    /// The slot used last is at the end and is used again first: its thread's memory is warm.
+    /// The idle slots. The most recently used one is at the end and is reused first, because its thread's memory is
+    /// warm.
     idle: Mutex<Vec<Arc<KeeperSlot>>>,
     /// Slots whose thread has ended or is about to. Their cgroups are still to be removed.
     ended: Mutex<Vec<Arc<KeeperSlot>>>,
@@ -39,7 +41,7 @@ pub(super) struct KeeperSlot {
     thread: Mutex<Option<JoinHandle<()>>>,
 }
 
-/// What a slot's thread does next.
+/// The next task of a slot's thread.
 #[derive(Debug, Default)]
 enum SlotTask {
     #[default]
@@ -49,7 +51,7 @@ enum SlotTask {
 }
 
 impl Slots {
-    /// Without slots at first. An idle slot is kept for `keep`.
+    /// Creates an empty set of slots. An idle slot is kept for `keep`.
     pub(super) fn new(keep: Duration) -> Self {
         let made = AtomicU64::new(0);
         let removed = AtomicU64::new(0);
@@ -106,12 +108,12 @@ impl Slots {
         locked(&self.idle).push(slot.clone());
     }
 
-    /// Takes a slot whose thread is about to end, so that its cgroup is removed.
+    /// Queues a slot whose thread is about to end, so that its cgroup is removed later.
     pub(super) fn end(&self, slot: &Arc<KeeperSlot>) {
         locked(&self.ended).push(slot.clone());
     }
 
-    /// Takes an idle slot out of use. Returns false if it has just been given a run.
+    /// Takes an idle slot out of use. Returns `false` if the slot has just been given a run.
     fn retire(&self, slot: &Arc<KeeperSlot>) -> bool {
         let mut idle = locked(&self.idle);
         let at = idle.iter().position(|one| Arc::ptr_eq(one, slot));
@@ -155,7 +157,7 @@ impl KeeperSlot {
         self.given.notify_one();
     }
 
-    /// Waits for the next run; `None` when the slot must end, on request or after a long idle time.
+    /// Waits for the next run. Returns `None` when the slot must end, on request or after a long idle time.
     pub(super) fn next(self: &Arc<Self>, slots: &Slots) -> Option<Arc<RunProcess>> {
         let mut next = locked(&self.next);
         loop {

@@ -1,4 +1,5 @@
-//! Starts one command. It has a session of its own, and gets nothing from the keeper but what the request names.
+//! Spawns one command. The command has a session of its own, and inherits nothing from the keeper but what the request
+//! names.
 
 use std::{
     ffi::{CString, OsStr, c_char},
@@ -29,7 +30,7 @@ pub(super) struct SpawnCommand {
     env: CommandVariables,
     cwd: CString,
     stdout: CString,
-    /// `None`: the same file as `stdout`.
+    /// The log file for standard error, or `None` if it is the same file as `stdout`.
     stderr: Option<CString>,
     /// Pipes that replace the two log files.
     ends: Option<PipeEnds>,
@@ -80,7 +81,7 @@ impl SpawnCommand {
         Self { user, ..self }
     }
 
-    /// The pipes that the command writes to.
+    /// Returns the pipes that the command writes to, or `None` if it writes to its log files directly.
     pub(super) fn into_ends(self) -> Option<PipeEnds> {
         self.ends
     }
@@ -104,7 +105,7 @@ impl SpawnCommand {
         clone::start(&steps, group)
     }
 
-    /// The descriptors of stdout and stderr, if they are pipes.
+    /// Returns the file descriptors of stdout and stderr, if they are pipes.
     fn ends(&self) -> Option<(i32, i32)> {
         let PipeEnds { stdout, stderr } = self.ends.as_ref()?;
         Some((stdout.as_raw_fd(), stderr.as_ref().unwrap_or(stdout).as_raw_fd()))

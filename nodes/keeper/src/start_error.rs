@@ -1,8 +1,8 @@
-//! Why the keeper could not start a command.
+//! The error type for commands that the keeper could not start.
 
 use std::{ffi::OsString, io, path::PathBuf};
 
-/// Its text goes to the journal, and to the user as the reason why the run cannot start.
+/// The reason why a command could not be started. The error's text is written to the journal and shown to the user.
 #[derive(Debug, thiserror::Error)]
 pub(crate) enum CommandStartError {
     #[error("the command is empty: it needs at least a program")]

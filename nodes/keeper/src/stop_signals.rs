@@ -1,8 +1,8 @@
-//! Tells commands that were stopped together with the whole node from commands that failed.
+//! Distinguishes commands that were stopped together with the whole node from commands that failed.
 //!
-//! A service manager that stops a unit, or a machine that shuts down, signals one process after another. A command that ends
-//! after the keeper's signal was sent counts as stopped, whatever its exit code, since it may have saved and returned 0. One
-//! that dies of such a signal also does if the keeper's own follows soon.
+//! A service manager that stops a unit, or a machine that shuts down, signals one process after another. A command that
+//! ends after the keeper was signalled counts as stopped, whatever its exit code, since it may have saved its work and
+//! returned 0. A command that dies of such a signal also counts as stopped if the keeper's own signal follows soon.
 
 use std::{
     mem::MaybeUninit,
@@ -17,11 +17,12 @@ use super::{
 
 /// Signals that are sent to all processes of a unit, a session or a machine.
 const SIGNALS: [i32; 3] = [libc::SIGTERM, libc::SIGHUP, libc::SIGINT];
-/// How long after a command's end the keeper's own signal may arrive.
+/// The maximum time to wait for the keeper's own signal after a command has ended.
 const SIGNAL_TIMEOUT: Duration = Duration::from_secs(1);
 const POLL: Duration = Duration::from_millis(10);
 
-/// Why a command ended that the keeper had not told to stop.
+/// Returns the cause of the end of a command that the keeper had not stopped: `Stopped` if the whole node is being
+/// stopped, and `Natural` otherwise. May block for up to `SIGNAL_TIMEOUT`.
 pub(super) fn cause(keeper: &KeeperState, outcome: &CommandOutcome) -> Cause {
     let signal = match outcome {
         CommandOutcome::Signal(signal) => *signal,
@@ -40,7 +41,7 @@ pub(super) fn cause(keeper: &KeeperState, outcome: &CommandOutcome) -> Cause {
     Cause::Stopped
 }
 
-/// Whether this process was sent SIGTERM or SIGINT, which all its threads block, and has not taken the signal yet.
+/// Returns `true` if SIGTERM or SIGINT is pending for this process. All its threads block both signals.
 fn is_stop_pending() -> bool {
     let mut pending = MaybeUninit::<libc::sigset_t>::zeroed();
     // SAFETY: all zeros is the empty set, and it lives through the calls.

@@ -1,4 +1,4 @@
-//! A shell script that ends at its first command that fails, and says which one that was.
+//! Runs a shell script so that it ends at its first failing command, and records which command that was.
 
 use std::{
     fs, io,
@@ -8,15 +8,18 @@ use std::{
 
 use tidegate_os::search_path::shell_program;
 
-/// What the file has once the script has succeeded. The last command of a script that failed has no new line at its end.
+/// The content of the outcome file once the script has succeeded. If the script failed, the file holds its last command
+/// without a trailing newline.
 const DONE: &str = "done\n";
 
-/// What the shell calls itself in messages.
+/// The name that the shell uses for itself in messages (`$0`).
 pub(crate) const SCRIPT_NAME: &str = "tidegate-script";
 
-/// The shell's own script. Its first argument is the script to execute, and the second one the file for the outcome. The others
-/// are a command that then takes the place of the shell. Names of variables that a job could have are avoided, since the shell
-/// would change their values for that command. `set -e` has no effect in a part of `if`, `&&` or `||`.
+/// The wrapper script that the shell runs. Its first argument is the script to execute, and the second one the outcome
+/// file. The remaining arguments are a command that then replaces the shell.
+///
+/// Variable names that a job could use are avoided, since the shell would change their values for that command.
+/// `set -e` has no effect in a part of `if`, `&&` or `||`.
 const SHELL: &str = r#"
 tidegate_script=$1 tidegate_outcome=$2
 shift 2
@@ -44,14 +47,14 @@ echo done >"$tidegate_outcome"
 #[derive(Debug, Clone)]
 pub struct ScriptOutcome(PathBuf);
 
-/// How far a script is.
+/// The progress of a script.
 #[derive(Debug, PartialEq, Eq)]
 pub enum ScriptState {
     /// There is no script.
     None,
-    /// It runs, or has failed. bash names the command that failed.
+    /// The script is running or has failed. With bash, `failed` is the command that failed.
     Incomplete { failed: Option<String> },
-    /// It succeeded at this time.
+    /// The script succeeded at this time.
     Done(SystemTime),
 }
 
@@ -60,17 +63,17 @@ impl ScriptOutcome {
         Self(file)
     }
 
-    /// The outcome of a job's preparation, which lies beside the run's working folder.
+    /// Returns the outcome file of a job's preparation, which is next to the run's working folder `work`.
     pub fn of_preparation(work: &Path) -> Self {
         Self(work.with_file_name("preparation"))
     }
 
-    /// Makes the file, which says from then on that the script is not complete.
+    /// Creates the outcome file empty, which marks the script as incomplete.
     pub fn begin(&self) -> io::Result<()> {
         fs::write(&self.0, [])
     }
 
-    /// Program and arguments for the script, and for the command that follows it in the same process.
+    /// Returns the program and arguments that run `script`, and then `command` in the same process.
     pub fn line(&self, script: &str, command: Vec<String>) -> Vec<String> {
         let outcome = self.0.display().to_string();
         let shell = [shell_program(), "-c", SHELL, SCRIPT_NAME, script, &outcome].map(str::to_owned);

@@ -1,4 +1,5 @@
-//! One SIGTERM for each process of a run, also for those outside its process group: below `timeout` or `setsid`, and daemons.
+//! Sends one SIGTERM to each process of a run, including those outside its process group: children of `timeout` or
+//! `setsid`, and daemons.
 
 mod roles;
 
@@ -16,10 +17,10 @@ use tidegate_os::env_vars;
 use self::roles::{DeferredStop, StopOrder};
 use super::{cgroup::Cgroup, procfs, strict_script::SCRIPT_NAME};
 
-/// How often to check whether the programs have ended for which other processes were spared.
+/// The interval for checking whether the programs for which other processes were spared have ended.
 const DEFERRED_POLL: Duration = Duration::from_millis(20);
 
-/// The processes of the run whose command is `command`, without those that the command itself will tell.
+/// Returns the processes of the run whose command is `command`, except those that the command will signal itself.
 pub(super) fn find_run_processes(
     command: Pid,
     group: Option<&Cgroup>,
@@ -44,7 +45,8 @@ pub(super) fn find_run_processes(
     Ok(all)
 }
 
-/// The cgroup also has the sessions of people who have entered the run. Those end by themselves when its command does.
+/// Returns `true` if `pid` descends from the keeper. A run's cgroup also contains the sessions of people who have
+/// entered the run. Those end by themselves when the run's command does.
 fn descends_from_keeper(pid: Pid) -> bool {
     let parent = |pid: &i32| procfs::process(*pid).map(|process| process.parent);
     let keeper = getpid().as_raw_nonzero().get();
@@ -58,7 +60,8 @@ fn is_launcher_of_ranks(pid: i32) -> bool {
     matches!(args[..], [.., b"ranks", b"run", _, b""]) && !args.contains(&SCRIPT_NAME.as_bytes())
 }
 
-/// A process, the session that it leads, the processes in `more`, and all their descendants.
+/// Returns the process `leader`, the members of the session that it leads, the processes in `more`, and all their
+/// descendants.
 pub fn find_process_family(leader: i32, mut more: Vec<i32>) -> io::Result<Vec<Pid>> {
     let all = procfs::list_processes()?;
     more.extend(
@@ -129,8 +132,8 @@ fn group_signal(pid: Pid, signal: Signal) -> io::Result<()> {
     }
 }
 
-/// Sends SIGTERM to these processes, except for those in process groups that have had it: a second signal can interrupt a
-/// program that saves its work.
+/// Sends SIGTERM to `processes`, except those in `groups`, which have been signalled already. A second signal can
+/// interrupt a program that is saving its work.
 fn terminate_outside_groups(processes: &[Pid], groups: &[Pid]) -> io::Result<()> {
     let is_missed = |pid: &&Pid| getpgid(Some(**pid)).is_ok_and(|group| !groups.contains(&group));
     let mut result = Ok(());

@@ -1,15 +1,17 @@
-//! The environment variables of a command, in one buffer.
+//! Stores the environment variables of a command in one buffer.
 //!
-//! A command has about forty. As single strings they would be most of a short run's allocations, each freed by another thread.
+//! A command has about forty. As separate strings they would be most of a short run's allocations, each freed by
+//! another thread.
 
 use std::{borrow::Cow, fmt};
 
 use serde::{Deserialize, Deserializer, Serialize, Serializer};
 
-/// Variables in the order in which they were first set. They are sent as a list of pairs.
+/// Environment variables, in the order in which they were first set. They are serialized as a list of pairs.
 #[derive(Clone, Default)]
 pub struct CommandVariables {
-    /// `NAME=value` and a NUL for each, as `execve` reads them. A replaced one stays, unused.
+    /// `NAME=value` and a NUL for each variable, as `execve` reads them. The text of a replaced variable remains,
+    /// unused.
     text: String,
     entries: Vec<VariableOffsets>,
 }
@@ -22,12 +24,12 @@ struct VariableOffsets {
 }
 
 impl CommandVariables {
-    /// Names and values.
+    /// Returns an iterator over the names and values.
     pub fn iter(&self) -> impl Iterator<Item = (&str, &str)> {
         self.entries.iter().map(|at| (&self.text[at.name..at.equals], &self.text[at.equals + 1..at.nul]))
     }
 
-    /// The value of a variable.
+    /// Returns the value of the variable `name`, or `None` if it is not set.
     pub fn get(&self, name: &str) -> Option<&str> {
         let at = self.entries[self.position(name)?];
         Some(&self.text[at.equals + 1..at.nul])
@@ -42,7 +44,7 @@ impl CommandVariables {
         }
     }
 
-    /// Each as `NAME=value`, with a final NUL.
+    /// Returns an iterator over the variables, each as `NAME=value` with a terminating NUL.
     pub(crate) fn terminated(&self) -> impl Iterator<Item = &str> {
         self.entries.iter().map(|at| &self.text[at.name..=at.nul])
     }
@@ -85,7 +87,7 @@ impl PartialEq for CommandVariables {
 
 impl Eq for CommandVariables {}
 
-/// Names alone, since values can be secrets.
+/// Prints only the names, since values can be secrets.
 impl fmt::Debug for CommandVariables {
     fn fmt(&self, out: &mut fmt::Formatter<'_>) -> fmt::Result {
         out.debug_list().entries(self.iter().map(|(name, _)| name)).finish()

@@ -12,12 +12,13 @@ use tidegate_os::env_vars;
 pub(crate) const MACHINE_FILE: &str = "/etc/nccl.conf";
 const MAX_BYTES: u64 = 1 << 20;
 
-/// The lines `NAME=VALUE` of one file. If a name repeats, NCCL takes the first value.
+/// The `NAME=VALUE` lines of one NCCL configuration file. If a name repeats, NCCL takes the first value.
 #[derive(Default)]
 pub(crate) struct NcclSettings(pub(crate) String);
 
 impl NcclSettings {
-    /// Reads a file. One that is missing or that this user may not read sets nothing, as for NCCL itself.
+    /// Reads the settings from `path`. A file that is missing, or that this user may not read, sets nothing, as for
+    /// NCCL itself.
     pub(crate) fn read(path: &Path) -> io::Result<NcclSettings> {
         if !path.is_file() {
             return Ok(NcclSettings::default());
@@ -40,7 +41,7 @@ impl NcclSettings {
     }
 }
 
-/// Whether one of the files that NCCL reads in this process sets a variable.
+/// Returns `true` if one of the files that NCCL reads in this process sets `variable`.
 pub(crate) fn is_set_in_file(variable: &str) -> bool {
     let named = env::var_os(env_vars::NCCL_CONF_FILE).filter(|path| !path.is_empty()).map(PathBuf::from);
     let own = named.or_else(|| Some(Path::new(&env::var_os(env_vars::HOME)?).join(".nccl.conf")));

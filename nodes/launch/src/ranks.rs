@@ -1,10 +1,12 @@
-//! The launcher of distributed runs: a process in place of the command, on each instance.
+//! The launcher of distributed runs: a process that runs in place of the command, on each instance.
 //!
-//! The keeper starts it like any other command, with the file in which the agent has written what to run. It
+//! The keeper starts the launcher like any other command, with the file in which the agent has written what to run. The
+//! launcher
 //!
-//! - meets the launchers of the other instances, before any rank starts: the first one is the hub, and the others connect to it
-//!   at an address and a port that the controllers have chosen (`gang`, `hub`). Only those who have the run's key can;
-//! - starts the ranks, copies their output, and passes SIGTERM on (`processes`);
+//! - meets the launchers of the other instances, before any rank starts: the first one is the hub, and the others
+//!   connect to it at an address and a port that the controllers have chosen (`gang`, `hub`). Only a launcher that has
+//!   the run's key can connect;
+//! - starts the ranks, copies their output, and forwards SIGTERM (`processes`);
 //! - ends all ranks once one fails anywhere. The hub decides which failure was the first (`hub`).
 
 use std::{collections::BTreeMap, io, path::Path};
@@ -39,12 +41,13 @@ pub use slurm::{SlurmPlan, find_own_user_name, run_slurm_part};
 
 use stand_in::StandInRequest;
 
-/// Why a launcher or a stand-in of `mpirun` could not do its work.
+/// An error that kept a launcher or a stand-in of `mpirun` from doing its work.
 #[derive(Debug, thiserror::Error)]
 #[error("cannot run the ranks of this instance: {0}")]
 pub struct RanksError(io::Error);
 
-/// Runs the ranks of an instance until all have ended. Blocks. This process must then end in the same way.
+/// Runs the ranks of an instance, and blocks until all have ended. The caller must then end this process as the
+/// returned `RankEnd` describes.
 ///
 /// # Errors
 ///
@@ -62,7 +65,7 @@ pub fn run_ranks(plan: &Path) -> Result<RankEnd, RanksError> {
     run().map_err(RanksError)
 }
 
-/// In the place of a rank that `mpirun` starts: lets the launcher of the instance run it.
+/// Stands in for a rank that `mpirun` starts, and has the instance's launcher run the rank.
 ///
 /// # Errors
 ///
@@ -76,7 +79,7 @@ fn own_variables() -> BTreeMap<String, String> {
     std::env::vars_os().filter_map(|(name, value)| Some((text(name)?, text(value)?))).collect()
 }
 
-/// In the place of `ssh` for `mpirun`: lets the launcher of another instance execute a command.
+/// Stands in for `ssh` under `mpirun`, and has the launcher of the instance `host` execute `command`.
 ///
 /// # Errors
 ///

@@ -1,6 +1,7 @@
-//! The supervisor of an instance: starts the model's server, probes it, and passes it the requests of all controllers.
+//! The supervisor of an instance: starts the model's server, probes it, and forwards the requests of all controllers to
+//! it.
 //!
-//! Every request of the instance comes by here, so this is where concurrency is limited and load is measured.
+//! Every request to the instance passes through here, so this is where concurrency is limited and load is measured.
 
 mod calls;
 mod forward;
@@ -26,11 +27,12 @@ pub use calls::{read_message, write_message};
 use model_server::{ModelServer, ProbeFailure};
 use slots::RequestSlots;
 
-/// How long an instance that retires waits for its open requests, beyond their time limit. Only streams and WebSockets last so long.
+/// The time for which a retiring instance waits for its open requests, beyond their time limit. Only streams and
+/// WebSockets last so long.
 const LAST_STREAMS: Duration = Duration::from_secs(900);
-/// How long the server has to end by itself.
+/// The time that the server has to exit by itself after SIGTERM.
 const EXIT_TIMEOUT: Duration = Duration::from_secs(5);
-/// How often the log says why the instance is not ready yet.
+/// The interval for logging why the instance is not ready yet.
 const EXPLAIN_EVERY: Duration = Duration::from_secs(30);
 
 /// Why an instance has failed.
@@ -111,7 +113,7 @@ fn listen() -> io::Result<UnixListener> {
     UnixListener::bind(format!("/proc/self/fd/{}/{INSTANCE_SOCKET}", folder.as_raw_fd()))
 }
 
-/// Asks the server to exit, and waits briefly. The keeper kills what is left.
+/// Sends SIGTERM to the server, and waits briefly for it to exit. The keeper kills what is left.
 async fn end(child: &mut Child) {
     let Some(pid) = child.id().and_then(|id| rustix::process::Pid::from_raw(id.cast_signed())) else {
         return;
@@ -167,7 +169,8 @@ async fn keep_probing(server: &ModelServer, slots: &RequestSlots) -> InstanceFai
     }
 }
 
-/// Probes until the failure threshold is reached. A timeout does not count while the server is busy with requests.
+/// Probes the server until the failure threshold is reached, and returns the number of failures and the last reason. A
+/// timeout does not count while the server is busy with requests.
 async fn probe_until_failure(server: &ModelServer, probe: &ServerProbe) -> (u32, String) {
     let is_busy = || server.progress.is_busy(server.request_timeout());
     let mut failed = 0;

@@ -24,13 +24,14 @@ use tokio::sync::mpsc::{UnboundedReceiver, UnboundedSender, unbounded_channel};
 use tokio::task::JoinHandle;
 use tokio::time::{Interval, interval, sleep};
 
-/// How often the controllers are asked whether this machine is a member, on average. The answer has new certificates.
+/// The mean interval for checking with the controllers whether this machine is still a member. The response has new
+/// certificates.
 const REFRESH_INTERVAL: Duration = Duration::from_secs(600);
-/// How soon they are asked again if none has answered.
+/// The delay before that check is retried if no controller has responded.
 const REFRESH_RETRY_DELAY: Duration = Duration::from_secs(60);
-/// How often to check whether `tidegate worker leave` has ended the membership.
+/// The interval for checking whether `tidegate worker leave` has ended the membership.
 const CHECK_EVERY: Duration = Duration::from_secs(1);
-/// How soon an agent that has failed is started again.
+/// The policy for restarting an agent that has failed.
 const RESTARTS: RestartPolicy = RestartPolicy {
     stable_after: Duration::from_secs(60),
     immediate: 0,
@@ -38,7 +39,7 @@ const RESTARTS: RestartPolicy = RestartPolicy {
     longest_pause: Duration::from_secs(60),
 };
 
-/// Runs the agents until a signal ends them, or the machine is no member any more.
+/// Runs the agents until a signal ends them, or the machine is no longer a member.
 pub fn run(folder: MachineFolder) -> Result<(), MemberError> {
     let member = folder.require_membership()?;
     let Some(_lock) = folder.lock()? else {
@@ -86,7 +87,7 @@ pub fn run(folder: MachineFolder) -> Result<(), MemberError> {
 /// Why all agents have ended.
 enum AgentsEnd {
     BySignal,
-    /// The machine is no member any more, with the reason.
+    /// The machine is no longer a member, for this reason.
     Left(String),
 }
 
@@ -99,24 +100,24 @@ enum MachineEvent {
     StartAgain(u64),
     Standing(Result<MachineStanding, MemberError>),
     QueryControllers,
-    /// The leader asks for new certificates. Each agent reports that.
+    /// The leader requests new certificates. Each agent reports this event.
     CaRenewed,
 }
 
 struct Agents {
     folder: MachineFolder,
-    /// Only on a rented VM.
+    /// The agent's settings for a rented VM, or `None` on any other machine.
     vm: Option<RentedAgent>,
     events: UnboundedSender<MachineEvent>,
     running: BTreeSet<u64>,
-    /// The agents that have failed.
+    /// The restart state of each agent that has failed, by node.
     failed: BTreeMap<u64, Restarts>,
     refresh_state: StandingRefresh,
-    /// The timer for the next question to the controllers.
+    /// The timer for the next request to the controllers.
     next_question: Option<JoinHandle<()>>,
 }
 
-/// Whether the controllers are being asked for new certificates.
+/// Whether a request to the controllers for new certificates is in progress.
 #[derive(Clone, Copy, PartialEq, Eq)]
 enum StandingRefresh {
     No,
@@ -148,7 +149,8 @@ impl Agents {
         Ok(())
     }
 
-    /// Asks on a thread of its own, since the answer can take long, and must not delay the end of this process.
+    /// Requests the machine's standing and new certificates from the controllers, unless a request is in progress. Uses
+    /// a thread of its own, since the response can take long and must not delay the end of this process.
     fn query_controllers(&mut self) -> anyhow::Result<()> {
         if self.refresh_state != StandingRefresh::No {
             return Ok(());
@@ -161,7 +163,7 @@ impl Agents {
         Ok(())
     }
 
-    /// Asks the controllers ahead of time whenever their addresses seem to have changed.
+    /// Spawns a thread that triggers an early request to the controllers whenever their addresses seem to have changed.
     fn watch_addresses(&self) -> anyhow::Result<()> {
         let folder = self.folder.clone();
         let events = self.events.clone();
@@ -248,7 +250,8 @@ impl Agents {
         Ok(())
     }
 
-    /// Starts an agent again that has failed, after a pause. Returns a reason if all agents are to end.
+    /// Handles the exit of the agent of `node`, and schedules a restart after a pause if it has failed. Returns a
+    /// reason if all agents are to end.
     fn handle_agent_exit(
         &mut self,
         node: u64,
@@ -274,7 +277,8 @@ impl Agents {
         Ok(None)
     }
 
-    /// Handles the controllers' answer, and schedules the next request. Returns the reason if the machine was removed.
+    /// Handles the controllers' response, and schedules the next request. Returns the reason if the machine was
+    /// removed.
     fn on_standing(&mut self, standing: Result<MachineStanding, MemberError>) -> Option<String> {
         let again = std::mem::replace(&mut self.refresh_state, StandingRefresh::No) == StandingRefresh::Again;
         let pause = match standing {
@@ -295,7 +299,7 @@ impl Agents {
     }
 }
 
-/// Ends all agents, because the machine is no member any more. Their runs are stopped afterwards.
+/// Ends all agents, because the machine is no longer a member. Their runs are stopped afterwards.
 fn leave(why: &str) -> anyhow::Result<AgentsEnd> {
     tracing::warn!("ending the agents of this machine: {why}");
     end_agents()?;

@@ -6,9 +6,10 @@ use std::time::{Duration, SystemTime};
 use tidegate_client::Client;
 use tidegate_scheduler::duration::span;
 
-/// Smaller differences are not worth a message: the header has whole seconds.
+/// The clock difference above which a warning is shown. Smaller differences are not worth a message, because the header
+/// has whole seconds.
 const NOTED: Duration = Duration::from_secs(5);
-/// Beyond this difference, a machine does not join. Certificates begin a day before they are made.
+/// The clock difference above which a machine does not join. Certificates are valid from a day before they are issued.
 const REFUSED: Duration = Duration::from_secs(3600);
 
 /// Warns of clock skew, or fails if it is large. Passes if the controllers do not send their time.

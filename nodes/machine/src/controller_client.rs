@@ -4,7 +4,8 @@ use crate::Notify;
 use crate::error::MemberError;
 use tidegate_client::{Client, ServerTrust, Servers};
 
-/// A client that has no token yet, and accepts only the servers of the cluster whose CA has this fingerprint.
+/// Builds a client that has no token yet, and accepts only the servers of the cluster whose CA has the fingerprint
+/// `authority`.
 pub(crate) fn build_client(
     servers: Vec<String>,
     authority: [u8; 32],

@@ -1,8 +1,8 @@
-//! Why a machine cannot join, run or leave.
+//! The error type for joining, running and leaving.
 
 use tidegate_client::ClientError;
 
-/// Why a machine cannot join, run or leave. Each text says what to do.
+/// The reason why a machine cannot join, run or leave. Each message explains what to do.
 #[derive(Debug, thiserror::Error)]
 pub enum MemberError {
     /// The machine's current state does not allow the operation.
@@ -10,7 +10,7 @@ pub enum MemberError {
     Refused(String),
     #[error("{0}")]
     Unreachable(String),
-    /// Its membership has ended while the agents ran.
+    /// The machine's membership ended while the agents were running.
     #[error("{0}")]
     Left(String),
     #[error(transparent)]

@@ -26,7 +26,7 @@ use tidegate_store::{FolderLock, StoreError};
 use tidegate_transport::tls::{CaCert, MachineKey};
 use tidegate_worker::WorkerConfig;
 
-/// Used by root, and so by the systemd unit.
+/// The data folder of root, and so of the systemd unit.
 const SYSTEM_FOLDER: &str = "/var/lib/tidegate-worker";
 const MEMBER_MAX_BYTES: u64 = 1 << 20;
 
@@ -45,12 +45,12 @@ pub struct MachineFile {
     pub nodes: Vec<u64>,
     /// URLs of the controllers.
     pub servers: Vec<String>,
-    /// Runs of a machine that is silent for this many seconds are queued again.
+    /// The time without contact after which the machine's runs are queued again, in seconds.
     pub lost_after_s: f64,
 }
 
 impl MachineFolder {
-    /// The named folder, or the usual one of this user.
+    /// Returns the folder `named`, or this user's default folder if it is `None`.
     pub fn choose(named: Option<&Path>) -> anyhow::Result<MachineFolder> {
         let folder = match named {
             Some(named) => {
@@ -66,7 +66,7 @@ impl MachineFolder {
         &self.0
     }
 
-    /// Whether the systemd unit uses this folder.
+    /// Returns `true` if this is the folder that the systemd unit uses.
     pub fn is_of_system(&self) -> bool {
         self.0 == Path::new(SYSTEM_FOLDER)
     }
@@ -77,7 +77,7 @@ impl MachineFolder {
         made.with_context(|| format!("cannot create {}", self.0.display()))
     }
 
-    /// Keeps other agents out; `None` if agents are running.
+    /// Locks the folder against other agents. Returns `None` if agents are already running.
     pub(crate) fn lock(&self) -> anyhow::Result<Option<FolderLock>> {
         match FolderLock::take(&self.0) {
             Ok(lock) => Ok(Some(lock)),
@@ -86,12 +86,12 @@ impl MachineFolder {
         }
     }
 
-    /// Whether `tidegate worker run` uses the folder now.
+    /// Returns `true` if `tidegate worker run` is using the folder now.
     pub fn is_running(&self) -> anyhow::Result<bool> {
         Ok(self.lock()?.is_none())
     }
 
-    /// The membership; `None` if the machine is no member.
+    /// Reads the membership, or returns `None` if the machine is not a member.
     pub fn member(&self) -> anyhow::Result<Option<MachineFile>> {
         let path = self.member_file();
         let doing = || format!("cannot read {}", path.display());
@@ -107,7 +107,7 @@ impl MachineFolder {
         toml::from_str(&text).map(Some).with_context(doing)
     }
 
-    /// The membership, or an error that says how to join.
+    /// Reads the membership. If the machine is not a member, returns an error that explains how to join.
     pub fn require_membership(&self) -> Result<MachineFile, MemberError> {
         self.member()?.ok_or_else(|| {
             let as_root = if !self.is_of_system() && Path::new(SYSTEM_FOLDER).exists() {
@@ -133,7 +133,7 @@ String::new()
         remove_file(&self.member_file())
     }
 
-    /// Deletes what is left when all nodes are gone, the key included: if it was stolen, it is worth nothing any more.
+    /// Deletes what is left when all nodes are gone. That includes the key, so that a stolen copy is worthless.
     pub(crate) fn clear(&self) -> anyhow::Result<()> {
         self.forget_member()?;
         remove_file(&self.key_file())?;
@@ -146,7 +146,7 @@ String::new()
         Ok(())
     }
 
-    /// The machine's key. It is made when the machine first joins.
+    /// Loads the machine's key, or generates and saves one when the machine first joins.
     pub(crate) fn load_or_create_key(&self) -> anyhow::Result<MachineKey> {
         let path = self.key_file();
         if path.exists() {
@@ -165,7 +165,7 @@ String::new()
         CaCert::load(&self.authority_file()).context("cannot use the certificate of the cluster's authority")
     }
 
-    /// Numbers of all nodes that have a folder here, also of an earlier membership.
+    /// Returns the numbers of all nodes that have a folder here, including those of an earlier membership.
     pub(crate) fn list_nodes(&self) -> anyhow::Result<Vec<u64>> {
         let entries = fs::read_dir(&self.0).with_context(|| format!("cannot read {}", self.0.display()))?;
         let number = |entry: fs::DirEntry| entry.file_name().to_str()?.strip_prefix('n')?.parse().ok();
@@ -176,7 +176,7 @@ String::new()
         self.0.join(format!("n{number}"))
     }
 
-    /// The configuration of a node's agent.
+    /// Loads the configuration of the agent of the node `number`.
     pub fn worker(&self, number: u64) -> anyhow::Result<WorkerConfig> {
         Ok(WorkerConfig::load(&self.worker_file(number))?)
     }
@@ -189,12 +189,12 @@ String::new()
         self.0.join("authority.pem")
     }
 
-    /// Environments are built here, once for all nodes of the machine.
+    /// Returns the folder in which environments are built, once for all nodes of the machine.
     pub(crate) fn environments(&self) -> PathBuf {
         self.0.join("environments")
     }
 
-    /// Where the nodes of the machine note which GPUs runs have.
+    /// Returns the path at which the machine's nodes record which GPUs are in use by runs.
     pub(crate) fn gpu_register(&self) -> PathBuf {
         self.0.join("gpus-in-use")
     }
@@ -207,8 +207,8 @@ String::new()
         self.0.join("machine.key")
     }
 
-    /// If root runs this command and the folder belongs to another user, runs the command again as that user: the agents have
-    /// that user's rights, and must be able to read all files.
+    /// Executes this command again as the folder's owner, if root runs it and the folder belongs to another user. The
+    /// agents have that user's rights, and must be able to read all files.
     pub fn continue_as_owner(&self) -> anyhow::Result<()> {
         let Ok(owner) = fs::metadata(&self.0) else { return Ok(()) };
         if owner.uid() == 0 || !rustix::process::geteuid().is_root() {

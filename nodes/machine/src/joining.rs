@@ -19,33 +19,33 @@ use tidegate_scheduler::gpus::Gpus;
 use tidegate_scheduler::machine::{GPU_LABEL, Labels};
 use tidegate_worker::{Accelerator, Capacity, HealthCheckSettings, Machine, remove_node};
 
-/// How long the controllers may take to answer. Another five seconds may go into their UDP port.
+/// The timeout for the controllers' response. Testing their UDP port may take another five seconds.
 const RESPONSE_TIMEOUT: Duration = Duration::from_secs(9);
 
 /// What the operator specifies about a machine, in addition to what is detected.
 #[derive(Debug, Default)]
 pub struct JoinOptions {
-    /// Default: the host name.
+    /// The machine's name, or `None` to use the host name.
     pub name: Option<String>,
     pub labels: Labels,
     pub address: Option<String>,
-    /// This machine is a copy of another one, and needs a key of its own.
+    /// Whether this machine is a copy of another one, and so needs a key of its own.
     pub is_new: bool,
     pub node: NodeOptions,
 }
 
-/// What the operator says about the nodes of a machine.
+/// The operator's settings for the nodes of a machine.
 #[derive(Debug, Default)]
 pub struct NodeOptions {
-    /// Default: all cores.
+    /// The number of vCPUs to offer, or `None` for all cores.
     pub vcpu: Option<u32>,
-    /// Default: all memory.
+    /// The memory to offer, or `None` for all memory.
     pub memory_mib: Option<u64>,
-    /// Default: the one that the machine had before, if any.
+    /// The health check, or `None` to keep the one that the machine had before, if any.
     pub health_check: Option<HealthCheckSettings>,
 }
 
-/// Makes this machine a member of the token's cluster. A machine that is one already gets new certificates.
+/// Makes this machine a member of the token's cluster. A machine that is already a member gets new certificates.
 pub fn join(
     folder: &MachineFolder,
     token: &JoinTokenText,
@@ -119,7 +119,8 @@ fn format_device_count(Accelerator { kind, devices, profile, .. }: &Accelerator,
     format!("{warning}the pool's accelerator is {kind}{which}, and this machine has {count}")
 }
 
-/// What the machine offers. Agents read their size and their health check when they start, so those stay while they run.
+/// Returns the resources that the machine offers. Agents read their size and their health check when they start, so
+/// neither can change while they run.
 fn offer(
     folder: &MachineFolder,
     machine: Machine,
@@ -169,7 +170,8 @@ fn offer(
     Ok(offer)
 }
 
-/// Sends the secret of a token to the controllers, with a machine or, for a controller, without.
+/// Sends the secret of `token` to the controllers, and returns their response. `machine` describes the joining machine,
+/// and is `None` when a controller joins.
 pub fn send_join_request(
     token: &JoinTokenText,
     machine: Option<MachineRequest>,
@@ -212,7 +214,8 @@ fn forget_original(folder: &MachineFolder) -> Result<(), MemberError> {
     Ok(remove_nodes(folder)?)
 }
 
-/// Refuses a second cluster: the folder has one key and one CA.
+/// Fails if the machine is a member of another cluster than the token's, because the folder has only one key and one
+/// CA.
 fn check_cluster(folder: &MachineFolder, token: &JoinTokenText, note: Notify) -> Result<(), MemberError> {
     let Some(known) = folder.member()? else { return Ok(()) };
     let authority = folder.authority()?.fingerprint().0;
@@ -246,7 +249,8 @@ fn remove_old_nodes(folder: &MachineFolder, member: &MachineMember) -> anyhow::R
     Ok(())
 }
 
-/// Agents connect by UDP, which a firewall may drop although HTTPS works.
+/// Checks that the controllers are reachable by UDP. Agents connect by UDP, which a firewall may drop although HTTPS
+/// works.
 fn check_port(folder: &MachineFolder, member: &MachineFile, note: Notify) -> Result<(), MemberError> {
     let Some(first) = folder.diagnose_unreachable(member)? else { return Ok(()) };
     note(format!("this machine is a member of cluster {}, but its agent cannot connect", member.cluster));

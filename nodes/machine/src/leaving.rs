@@ -12,7 +12,7 @@ use tidegate_api::RenewRequest;
 use tidegate_client::ClientError;
 use tidegate_worker::{boot, remove_node};
 
-/// How long running agents may take to stop their runs, beyond the longest usual grace period.
+/// The maximum time to wait for running agents to stop their runs. It exceeds the longest usual grace period.
 const AGENTS_END: Duration = Duration::from_secs(600);
 const POLL: Duration = Duration::from_millis(200);
 
@@ -66,7 +66,8 @@ fn notify_controllers(folder: &MachineFolder, member: &MachineFile, note: Notify
     }
 }
 
-/// As [`remove_nodes`], and tells the controllers, so that the runs start elsewhere before the lease ends.
+/// Removes the nodes like [`remove_nodes`], and notifies the controllers, so that the runs start elsewhere before the
+/// lease ends.
 pub(crate) fn remove_nodes_and_notify(folder: &MachineFolder, member: &MachineFile) -> anyhow::Result<()> {
     // Sign the request first, because removing the nodes deletes the key.
     let prepare = || -> Result<_, MemberError> {

@@ -1,4 +1,12 @@
-//! This machine as a member of a cluster: it joins with a token, runs the agents of its nodes, and leaves.
+//! Manages this machine as a member of a cluster: it joins with a token, runs the agents of its nodes, and leaves.
+//!
+//! A `MachineFolder` holds all state: the machine's key, the cluster's CA, a folder for each node, and the membership
+//! as a `MachineFile`. `join` exchanges a join token for certificates, and writes them to that folder. `run` reads the
+//! folder, runs the agent of each node on a thread, restarts agents that fail, and renews their certificates. `leave`
+//! notifies the controllers, stops all runs, and deletes the files. All three fail with a `MemberError`.
+//!
+//! `SystemdUnit`, `add_service_user` and `format_start_help` help to run the agents as a service. The crate prints
+//! nothing: notices for people go to a `Notify` callback.
 
 mod agents;
 mod clock;
@@ -22,5 +30,5 @@ pub use leaving::leave;
 pub use service::{SystemdUnit, add_service_user};
 pub use start_help::format_start_help;
 
-/// Takes the notices for people, such as that a request is being retried.
+/// A callback that receives notices for people, such as that a request is being retried.
 pub type Notify = fn(String);

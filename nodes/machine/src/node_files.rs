@@ -13,26 +13,29 @@ use tidegate_worker::{
     Accelerator, HealthCheckSettings, Machine, MachineGpus, WorkerConfig, controller_urls,
 };
 
-/// A certificate is renewed when it is valid for less than this: a third of its 30 days.
+/// The remaining validity below which a certificate is renewed: a third of its 30 days.
 const RENEWED_BEFORE_END: Duration = Duration::from_secs(10 * 24 * 3600);
-/// Seconds without a controller after which an agent leaves its cluster. A machine that joined never does so by itself.
+/// The time without a controller, in seconds, after which an agent leaves its cluster. It is effectively infinite,
+/// because a machine that joined never leaves by itself.
 const NEVER: u64 = 100 * 365 * 24 * 3600;
 
-/// What only the machine itself knows.
+/// The settings that come from the machine itself, and not from the controllers.
 pub(crate) struct OwnSettings {
-    /// How many GPUs the machine has.
+    /// The number of GPUs that the machine has.
     pub(crate) gpus: u32,
-    /// What `gpus` counts, if the pool names it.
+    /// The kind of accelerator that `gpus` counts, if the pool names one.
     pub(crate) accelerator: Option<Accelerator>,
-    /// The address at which other nodes reach it, if it differs from the one that controllers see.
+    /// The address at which other nodes reach the machine, if it differs from the one that controllers see.
     pub(crate) address: Option<String>,
-    /// Replaces the health check that its nodes have.
+    /// A health check that replaces the one that the machine's nodes have.
     pub(crate) health_check: Option<HealthCheckSettings>,
 }
 
 impl MachineFolder {
-    /// Writes all that a member needs, the membership last. The machine has reached the controllers at `known` URLs. `own` is
-    /// given when the machine joins; later those settings stay.
+    /// Writes all files that a member machine needs, the membership file last.
+    ///
+    /// `known` has the URLs at which the machine has reached the controllers. `own` is given when the machine joins;
+    /// later calls pass `None`, which keeps those settings.
     pub(crate) fn install(
         &self,
         name: &str,
@@ -124,8 +127,8 @@ impl MachineFolder {
         Ok(())
     }
 
-    /// The URLs at which the controllers are asked: first those that the agents have learnt, since all controllers may have been
-    /// replaced after the last answer.
+    /// Returns the URLs at which to call the controllers. Those that the agents have learnt come first, since all
+    /// controllers may have been replaced after the last response.
     pub(crate) fn controller_urls(&self, member: &MachineFile) -> Vec<String> {
         let workers = member.nodes.iter().filter_map(|node| self.worker(*node).ok());
         workers.fold(member.servers.clone(), |known, worker| {
@@ -133,7 +136,7 @@ impl MachineFolder {
         })
     }
 
-    /// When the first certificate of the machine ends; `None` if one of them cannot be read.
+    /// Returns the earliest expiry time of the machine's certificates, or `None` if one of them cannot be read.
     pub fn certificates_end(&self, member: &MachineFile) -> Option<SystemTime> {
         let ends = member.nodes.iter().map(|node| {
             let identity = Identity::load(&self.worker(*node).ok()?.identity).ok()?;
@@ -149,7 +152,8 @@ fn is_due(config: &WorkerConfig, authority: &CaCert) -> bool {
         .map_or(true, |identity| identity.not_after() < soon || !identity.is_from(authority))
 }
 
-/// The controllers' URLs. Those that are known stay as the last resort, since some controllers have none for other machines.
+/// Merges the controllers' current HTTPS URLs, `now`, with the `known` ones. The known URLs are kept as a last resort,
+/// since some controllers have no URL for other machines.
 fn servers(now: &[String], known: &[String]) -> Vec<String> {
     const MAX: usize = 16;
     let mut servers: Vec<String> = now.iter().filter(|url| url.starts_with("https://")).cloned().collect();

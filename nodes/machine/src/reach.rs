@@ -1,4 +1,5 @@
-//! Notices that the controllers answer at their URL, but not at the UDP addresses that the agents know, as after a restore.
+//! Detects that the controllers respond at their URL, but not at the UDP addresses that the agents know, as happens
+//! after a restore.
 
 use crate::controller_client::build_client;
 use crate::error::MemberError;
@@ -7,20 +8,22 @@ use std::net::SocketAddr;
 use std::time::Duration;
 use tidegate_worker::unreachable_controllers;
 
-/// A check costs each controller a handshake, and a cluster may have thousands of machines.
+/// The interval between checks. It is long because a check costs each controller a handshake, and a cluster may have
+/// thousands of machines.
 const CHECK_EVERY: Duration = Duration::from_secs(60);
-/// A server on loopback has few machines, and takes any free UDP port.
+/// The interval between checks of a server on loopback, which has few machines and binds any free UDP port.
 const CHECK_LOOPBACK_EVERY: Duration = Duration::from_secs(5);
 
 impl MachineFolder {
-    /// Why no controller answers where the agents connect; `None` if one does. Blocks for some seconds.
+    /// Returns the reason why no controller responds at the addresses to which the agents connect, or `None` if one
+    /// does. Blocks for some seconds.
     pub fn diagnose_unreachable(&self, member: &MachineFile) -> anyhow::Result<Option<String>> {
         let Some(node) = member.nodes.first() else { return Ok(None) };
         Ok(unreachable_controllers(&self.worker(*node)?)?.first().map(ToString::to_string))
     }
 }
 
-/// Blocks until it is worth asking the controllers for their addresses.
+/// Blocks until the controllers appear to have moved, so that it is worth requesting their addresses again.
 pub(crate) fn wait_until_moved(folder: &MachineFolder) {
     loop {
         let is_local = is_on_loopback(folder).unwrap_or(false);

@@ -1,4 +1,5 @@
-//! What only a rented VM does: it asks for eviction notices, and powers off when it is of no use any more.
+//! Handles what is specific to a rented VM: polls for eviction notices, and powers the VM off when it is no longer of
+//! use.
 
 use crate::folder::MachineFolder;
 use anyhow::{Context as _, anyhow};
@@ -9,9 +10,9 @@ use tidegate_cloud::{NoticeSource, VmSettings};
 use tidegate_worker::RentedAgent;
 use tokio::sync::watch;
 
-/// A notice is to reach the runs within a second.
+/// The interval between polls for an eviction notice, which must reach the runs within a second.
 const POLL_INTERVAL: Duration = Duration::from_millis(500);
-/// Where the VM of a custom provider raises its own notice.
+/// The name of the file in which the VM of a custom provider raises its own eviction notice.
 const NOTICE_FILE: &str = "eviction-notice";
 
 pub(crate) struct RentedMachine {
@@ -20,7 +21,8 @@ pub(crate) struct RentedMachine {
 }
 
 impl RentedMachine {
-    /// Begins to ask for notices. `None` for a machine that no provider's user data has set up.
+    /// Spawns a thread that polls for eviction notices. Returns `None` if the machine was not set up by a provider's
+    /// user data.
     pub(crate) fn start(folder: &MachineFolder) -> anyhow::Result<Option<RentedMachine>> {
         let path = folder.path().join("vm.json");
         if !path.exists() {
@@ -54,7 +56,8 @@ impl RentedMachine {
     }
 }
 
-/// The names of the variables of a Pod's image and template, without those that the shell has added.
+/// Returns the names of the environment variables from a Pod's image and template, without those that the shell has
+/// added.
 fn container_variables() -> Vec<String> {
     let names = std::env::vars_os().filter_map(|(name, _)| name.into_string().ok());
     names.filter(|name| !["PWD", "OLDPWD", "SHLVL", "_"].contains(&name.as_str())).collect()

@@ -15,16 +15,17 @@ use tidegate_os::unix_user::FileUser;
 
 const USER: &str = "tidegate";
 const USER_HOME: &str = "/var/lib/tidegate";
-/// The program that the texts of the units name.
+/// The path of the program as written in the embedded unit files.
 const DEFAULT_PROGRAM: &str = "/usr/local/bin/tidegate";
-/// Where administrators, `make install` and packages put units.
+/// The folders in which administrators, `make install` and packages put unit files.
 const UNIT_FOLDERS: [&str; 4] = [
     "/etc/systemd/system",
     "/usr/local/lib/systemd/system",
     "/usr/lib/systemd/system",
     "/lib/systemd/system",
 ];
-/// The first subordinate id and their number for one user, as `useradd` gives them to people.
+/// The lowest subordinate id. Like the number of ids for one user, `SUBORDINATES`, it is what `useradd` gives to
+/// regular users.
 const FIRST_SUBORDINATE: u64 = 100_000;
 const SUBORDINATES: u64 = 65_536;
 
@@ -41,7 +42,7 @@ impl SystemdUnit {
     pub const CONTROLLER: SystemdUnit =
         SystemdUnit { name: "tidegate-controller", text: include_str!("tidegate-controller.service") };
 
-    /// The unit's file, with the path of this program.
+    /// Returns the content of the unit file, with the path of this program filled in.
     pub fn text(self) -> anyhow::Result<String> {
         Ok(self.text.replace(DEFAULT_PROGRAM, &current_program()?.to_string_lossy()))
     }
@@ -50,7 +51,8 @@ impl SystemdUnit {
         UNIT_FOLDERS.iter().any(|folder| Path::new(&format!("{folder}/{}.service", self.name)).exists())
     }
 
-    /// Makes the user and the unit's file if they are missing, and returns the user. `otherwise` says how to do without a unit.
+    /// Creates the service user and the unit file if they are missing, and returns the user. `otherwise` is added to
+    /// the error message, and explains how to do without a unit.
     pub fn prepare(self, otherwise: &str) -> Result<FileUser, MemberError> {
         let refuse =
             |why: &str| Err(MemberError::Refused(format!("{why}; nothing was changed. {otherwise}")));
@@ -87,7 +89,7 @@ impl SystemdUnit {
         systemctl(&["daemon-reload"])
     }
 
-    /// Starts the unit, now and at each boot. One that runs is not disturbed.
+    /// Starts the unit, now and at each boot. A unit that is already running is not restarted.
     pub fn enable(self) -> anyhow::Result<()> {
         systemctl(&["enable", "--now", self.name])
     }
@@ -101,7 +103,7 @@ pub(crate) fn has_systemd() -> bool {
     Path::new("/run/systemd/system").exists()
 }
 
-/// The user of the units, if it exists.
+/// Returns the user under which the units run, or `None` if that user does not exist.
 pub(crate) fn service_user() -> Option<FileUser> {
     let id = |which| capture_output(Command::new("id").args([which, USER])).ok()?.trim().parse().ok();
     let user = id("-u")?;
@@ -109,7 +111,8 @@ pub(crate) fn service_user() -> Option<FileUser> {
     Some(FileUser { user, group, groups: vec![group] })
 }
 
-/// Makes the user of the units if it is missing. It gets subordinate ids, without which podman cannot unpack most images.
+/// Creates the user under which the units run, if it is missing, and returns it. The user gets subordinate ids, without
+/// which podman cannot unpack most images.
 pub fn add_service_user() -> anyhow::Result<FileUser> {
     ensure!(rustix::process::geteuid().is_root(), "only root can add the user {USER}; use `sudo`");
     if service_user().is_none() {
@@ -142,8 +145,8 @@ pub fn add_service_user() -> anyhow::Result<FileUser> {
     Ok(user)
 }
 
-/// A range of subordinate ids above all in `given`, whose lines are `USER:FIRST:COUNT`; `None` if the user has a range
-/// already.
+/// Returns a range of subordinate ids above all those in `given`, whose lines are `USER:FIRST:COUNT`. Returns `None` if
+/// the user already has a range.
 fn new_range(given: &str, user: u32) -> Option<String> {
     let mut first = FIRST_SUBORDINATE;
     for line in given.lines() {
@@ -156,7 +159,8 @@ fn new_range(given: &str, user: u32) -> Option<String> {
     Some(format!("{first}-{}", first + SUBORDINATES - 1))
 }
 
-/// After a plain `su`, Debian's `PATH` lacks these programs.
+/// Creates a `Command` for the administration program `name`. Falls back to `/usr/sbin`, which is missing from Debian's
+/// `PATH` after a plain `su`.
 fn admin_command(name: &str) -> Command {
     Command::new(find_program(&[name]).unwrap_or_else(|| Path::new("/usr/sbin").join(name)))
 }

@@ -1,4 +1,4 @@
-//! Asks the controllers whether this machine is still a member, and renews its certificates.
+//! Checks with the controllers whether this machine is still a member, and renews its certificates.
 
 use crate::controller_client::build_client;
 use crate::error::MemberError;
@@ -6,18 +6,19 @@ use crate::folder::MachineFolder;
 use tidegate_api::RenewRequest;
 use tidegate_client::{ClientError, ConnectAdvice};
 
-/// The problem type with which controllers answer a machine that is not a member.
+/// The problem type with which controllers respond to a machine that is not a member.
 pub(crate) const UNKNOWN: &str = "unknown-machine";
 
-/// What the controllers say about this machine.
+/// The membership status of this machine, as the controllers report it.
 #[derive(Debug, PartialEq, Eq)]
 pub(crate) enum MachineStanding {
     Member,
-    /// It was revoked, or its pool was deleted. The text says what to do.
+    /// The machine was revoked, or its pool was deleted. The text explains what to do.
     Removed(String),
 }
 
-/// Asks once, and stores what has changed: addresses, settings, and certificates that are due. Blocks.
+/// Queries the controllers once for the machine's membership status, and stores what has changed: addresses, settings,
+/// and certificates that are due for renewal. This function blocks.
 pub(crate) fn refresh(folder: &MachineFolder) -> Result<MachineStanding, MemberError> {
     let member = folder.require_membership()?;
     let servers = folder.controller_urls(&member);

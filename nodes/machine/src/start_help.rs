@@ -1,9 +1,9 @@
-//! Says how the agents of this machine are started, now and at each boot.
+//! Formats instructions for starting the agents of this machine, now and at each boot.
 
 use crate::folder::MachineFolder;
 use crate::service::{SystemdUnit, has_systemd, service_user};
 
-/// The commands that start the agents.
+/// Returns the command that starts the agents, or the advice to install their systemd unit first.
 pub fn format_start_help(folder: &MachineFolder) -> String {
     if !folder.is_of_system() || !has_systemd() {
         let is_default = MachineFolder::choose(None).is_ok_and(|default| default.path() == folder.path());

@@ -1,4 +1,4 @@
-//! Tries the table `sign_in` against its issuer without signing anyone in, and says what to change.
+//! Tests the `sign_in` table against its issuer without signing anyone in, and reports what to change.
 
 use crate::error::OidcError;
 use crate::issuer::{OidcIssuer, random_secret};
@@ -79,7 +79,8 @@ pub fn check_issuer(settings: SignInSettings, path: &str) -> Vec<IssuerFinding> 
 }
 
 impl IssuerCheck {
-    /// Whether a list of the discovery document has an item. `None` if the issuer publishes no such list.
+    /// Returns whether the list named `list` in the discovery document contains `item`, or `None` if the issuer
+    /// publishes no such list.
     fn lists(&self, list: &str, item: &str) -> Option<bool> {
         Some(self.metadata[list].as_array()?.iter().any(|listed| listed == item))
     }
@@ -91,7 +92,8 @@ impl IssuerCheck {
         OidcIssuer::new(settings)
     }
 
-    /// An issuer need not list all its scopes, so these are only warnings.
+    /// Compares the requested scopes with those that the issuer lists. The findings are only warnings, because an
+    /// issuer need not list all its scopes.
     fn check_scopes(&self) -> Vec<IssuerFinding> {
         let settings = &self.issuer.settings;
         let scope = settings.scope();
@@ -115,7 +117,8 @@ impl IssuerCheck {
         advice.into_iter().map(|text| report("scopes", Warning, text)).collect()
     }
 
-    /// Redeems a code that does not exist. An issuer that objects to the code, and not to the client, has accepted the latter.
+    /// Checks the client's ID and secret by redeeming a code that does not exist. An issuer that objects to the code,
+    /// and not to the client, has accepted the client.
     fn check_client(&self, path: &str) -> IssuerFinding {
         let origin =
             self.issuer.settings.list_origins().pop().unwrap_or_else(|| "http://localhost".to_owned());
@@ -142,7 +145,8 @@ impl IssuerCheck {
         report("client", Failed, format!("the issuer refuses it ({reason}); {advice}"))
     }
 
-    /// Requests a sign-in that may show no page. The issuer then redirects at once, but only to an address that is registered.
+    /// Checks that the redirect URI at `origin` is registered, by requesting a sign-in that must not show a page. The
+    /// issuer then redirects at once, but only to a registered address.
     fn check_redirect(&self, origin: &str, path: &str) -> IssuerFinding {
         let uri = format!("{origin}{path}");
         let silent = self.vary(|settings| drop(settings.parameters.insert("prompt".into(), "none".into())));
@@ -203,7 +207,8 @@ impl IssuerCheck {
         report("device codes", verdict, text)
     }
 
-    /// Some issuers pass every check above, and fail only once a person has signed in.
+    /// Checks the settings for known problems of particular issuers, which pass all other checks and fail only once a
+    /// person has signed in.
     fn check_known_issuers(&self) -> Vec<IssuerFinding> {
         let settings = &self.issuer.settings;
         let base = settings.issuer.trim_end_matches('/');

@@ -1,4 +1,4 @@
-//! Why a sign-in fails. No message contains a code or a token.
+//! The errors of a sign-in. No message contains a code or a token.
 
 use std::io;
 use std::path::PathBuf;
@@ -70,7 +70,7 @@ pub enum IdTokenFault {
     Missing(String),
 }
 
-/// A key of the table `sign_in` that cannot be used.
+/// An error for a key of the `sign_in` table whose value cannot be used.
 #[derive(Debug, Error)]
 pub enum InvalidSignInSetting {
     #[error("sign_in.{key}: {url:?} must be a URL that begins with https://, or with http:// on loopback")]

@@ -1,4 +1,4 @@
-//! Requests to the issuer, with limits of time and size. Redirects are not followed.
+//! Sends requests to the issuer, with a timeout and a size limit. Redirects are not followed.
 
 use crate::error::OidcError;
 use serde::Deserialize;
@@ -47,7 +47,7 @@ impl IssuerHttp {
         parse(url, &read_body(url, request.call())?)
     }
 
-    /// Requests a page as a browser would. Returns its status, and where it redirects.
+    /// Requests a page as a browser would. Returns the response's status and its redirect location, if any.
     pub(crate) fn visit(&self, url: &str) -> Result<(u16, Option<String>), OidcError> {
         let response = self.0.get(url).header("accept", "text/html").call().map_err(|cause| {
             let page = url.split('?').next().unwrap_or(url);
@@ -71,7 +71,8 @@ impl IssuerHttp {
     }
 }
 
-/// Discards the parser's error message, because it could quote a token.
+/// Parses the JSON `body` of a response from `url`. Discards the parser's error message, because it could quote a
+/// token.
 fn parse<T: DeserializeOwned>(url: &str, body: &[u8]) -> Result<T, OidcError> {
     serde_json::from_slice(body).map_err(|_| OidcError::Unreadable(url.to_owned()))
 }
@@ -124,7 +125,7 @@ pub(crate) fn is_loopback(url: &str) -> bool {
     host == "localhost" || host.trim_matches(['[', ']']).parse::<IpAddr>().is_ok_and(|ip| ip.is_loopback())
 }
 
-/// Whether requests to this URL are encrypted, or stay on this machine.
+/// Returns `true` if requests to `url` are encrypted, or stay on this machine.
 pub(crate) fn is_protected(url: &str) -> bool {
     (url.starts_with("https://") && url.parse::<Uri>().is_ok())
         || (url.starts_with("http://") && is_loopback(url))

@@ -55,7 +55,8 @@ impl IssuerKeys {
     }
 }
 
-/// A token with several audiences must name the client that requested it in the claim `azp`.
+/// Returns `true` if a token with these claims was issued to `client_id`. A token with several audiences must name the
+/// client that requested it in the claim `azp`.
 fn is_issued_to(claims: &Value, client_id: &str) -> bool {
     match claims.get("azp") {
         Some(party) => party == client_id,

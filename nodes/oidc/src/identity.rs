@@ -4,12 +4,12 @@ use crate::error::{IdTokenFault, OidcError};
 use crate::settings::SignInSettings;
 use serde_json::Value;
 
-/// What the issuer says about a person.
+/// The issuer's claims about a person.
 pub struct PersonClaims {
-    /// Identifies the person. Names and addresses can change, or pass to others.
+    /// The stable identifier of the person. Names and addresses can change, or pass to others.
     pub subject: String,
     pub name: Option<String>,
-    /// `None` if the issuer has sent no such claim.
+    /// The person's groups, or `None` if the issuer has sent no groups claim.
     pub groups: Option<Vec<String>>,
 }
 
@@ -36,18 +36,20 @@ impl PersonClaims {
     }
 }
 
-/// Whether something is left of a name or an address in a user's name, which is ASCII.
+/// Returns `true` if something is left of `name`, a name or an email address, when it is turned into a user name, which
+/// is ASCII.
 pub(crate) fn is_usable_name(name: &str) -> bool {
     let local = name.split('@').next().unwrap_or_default();
     local.contains(|c: char| c.is_ascii_alphabetic() || (c.is_ascii_digit() && local.is_ascii()))
 }
 
-/// The first name that is usable, or else the first that exists.
+/// Returns the first of the two names that is usable, or else the first that exists.
 pub(crate) fn choose_name(first: Option<String>, second: Option<String>) -> Option<String> {
     [first, second].into_iter().flatten().min_by_key(|name| !is_usable_name(name))
 }
 
-/// Tries `name` as one key before reading it as a dotted path, because some claims are named by URLs.
+/// Looks up the claim `name`. Tries `name` as one key before reading it as a dotted path, because some claims are named
+/// by URLs.
 fn claim<'a>(claims: &'a Value, name: &str) -> Option<&'a Value> {
     claims.get(name).or_else(|| name.split('.').try_fold(claims, |outer, key| outer.get(key)))
 }

@@ -1,4 +1,4 @@
-//! Discovery, and the three grants: an authorization code with PKCE, a device code, and a refresh token.
+//! Implements discovery and the three grants: an authorization code with PKCE, a device code, and a refresh token.
 
 use crate::error::{IdTokenFault, OidcError};
 use crate::http::{IssuerHttp, form, is_loopback, is_protected};
@@ -73,7 +73,7 @@ pub struct IssuedTokens {
     public_client: Option<String>,
 }
 
-/// 256 random bits, as hexadecimal digits.
+/// Returns 256 random bits, as hexadecimal digits.
 pub fn random_secret() -> String {
     HEXLOWER.encode(&rand::random::<[u8; 32]>())
 }
@@ -144,7 +144,8 @@ impl OidcIssuer {
         self.post(&discovery.metadata, url, self.settings.device_client_id.as_deref(), &fields)
     }
 
-    /// Fails with [`OidcError::Pending`] until the person has confirmed the code.
+    /// Redeems `device_code`, and returns the person's claims and tokens. Fails with [`OidcError::Pending`] until the
+    /// person has confirmed the code.
     pub fn finish_on_device(
         &self,
         device_code: &str,
@@ -157,7 +158,9 @@ impl OidcIssuer {
         Ok((self.identify(&tokens, None)?, tokens))
     }
 
-    /// If the answer has a new refresh token, the old one may no longer work. Store the new one even if
+    /// Exchanges `refresh_token` for new tokens.
+    ///
+    /// If the response has a new refresh token, the old one may no longer work. Store the new one even if
     /// [`OidcIssuer::fetch_current_groups`] fails.
     pub fn refresh(&self, refresh_token: &str) -> Result<IssuedTokens, OidcError> {
         let (public_client, token) = renewal::split(refresh_token);
@@ -175,7 +178,8 @@ impl OidcIssuer {
         }
     }
 
-    /// A person's groups according to refreshed tokens, which need not include an ID token.
+    /// Returns the groups of the person `subject` according to the refreshed `tokens`, which need not include an ID
+    /// token. Returns `None` if the issuer sends no groups claim.
     pub fn fetch_current_groups(
         &self,
         subject: &str,
@@ -191,7 +195,8 @@ impl OidcIssuer {
         Ok(person.groups)
     }
 
-    /// Validates the ID token, and asks the UserInfo endpoint for the claims that it lacks.
+    /// Validates the ID token and returns the person's claims. Queries the UserInfo endpoint for claims that are
+    /// missing from the token.
     fn identify(&self, tokens: &IssuedTokens, nonce: Option<&str>) -> Result<PersonClaims, OidcError> {
         let claims = self.validate(tokens)?;
         if nonce.is_some_and(|nonce| claims["nonce"] != nonce) {
@@ -241,7 +246,7 @@ impl OidcIssuer {
         })
     }
 
-    /// Sends a form with the application's credentials, or as a public client.
+    /// Posts the form `fields` to `url` with the application's credentials, or as `public_client` if that is given.
     fn post<T: DeserializeOwned>(
         &self,
         metadata: &IssuerMetadata,
@@ -271,7 +276,7 @@ impl OidcIssuer {
         self.http.post(url, basic, &fields)
     }
 
-    /// Checks the issuer's metadata, and returns how many keys for signatures it publishes.
+    /// Checks the issuer's metadata, and returns the number of signing keys that the issuer publishes.
     pub(crate) fn count_signing_keys(&self) -> Result<usize, OidcError> {
         Ok(self.load_discovery()?.keys.signing_keys().count())
     }

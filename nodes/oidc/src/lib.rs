@@ -1,6 +1,13 @@
 //! The client of an OpenID Connect issuer. It finds out who a person is, and which roles that person's groups give.
 //!
-//! All calls block, and nothing is stored. The gateway signs people in with it, and a reconciler renews their sign-ins.
+//! `SignInSettings` is the `sign_in` table of a controller's configuration, from which an `OidcIssuer` is created. A
+//! sign-in starts as a `CodeFlow` in a browser or as a `DeviceFlow` with a device code. Finishing either flow validates
+//! the ID token against the `IssuerKeys`, and returns the `PersonClaims` and the `IssuedTokens`, whose refresh token
+//! later renews the sign-in. `SignInSettings::rights_of` maps the person's groups to roles, and `check_issuer` tests
+//! the settings without signing anyone in.
+//!
+//! All calls block, and nothing is stored. The gateway signs people in with this crate, and a reconciler renews their
+//! sign-ins.
 
 mod check;
 mod error;

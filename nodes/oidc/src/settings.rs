@@ -1,4 +1,4 @@
-//! The table `sign_in` of a controller's file.
+//! The `sign_in` table of a controller's configuration file.
 
 use crate::error::InvalidSignInSetting;
 use crate::http::{is_loopback, is_protected};
@@ -87,7 +87,8 @@ pub struct GroupRole {
 }
 
 impl SignInSettings {
-    /// Refuses settings that cannot work. Sends no request, so a controller can start while the issuer is down.
+    /// Returns an error if the settings cannot work. Sends no request, so a controller can start while the issuer is
+    /// down.
     pub fn check(&self) -> Result<(), InvalidSignInSetting> {
         let mut urls =
             self.portal_urls.iter().map(|url| ("portal_urls", url)).chain([("issuer", &self.issuer)]);
@@ -115,7 +116,8 @@ impl SignInSettings {
         self.rights_of(&groups).check_names().map_err(|refusal| InvalidSignInSetting::Name(refusal.into()))
     }
 
-    /// The file is read for each request, so a new secret needs no restart.
+    /// Reads the client secret from its file, or returns `None` if no file is configured. The file is read for each
+    /// request, so a new secret needs no restart.
     pub(crate) fn read_client_secret(&self) -> Result<Option<String>, InvalidSignInSetting> {
         let Some(path) = &self.client_secret_file else { return Ok(None) };
         let text = fs::read_to_string(path)
@@ -123,7 +125,7 @@ impl SignInSettings {
         Ok(Some(text.trim().to_owned()))
     }
 
-    /// What a member of these groups may do.
+    /// Returns the rights that a member of `groups` has.
     pub fn rights_of(&self, groups: &[String]) -> GroupRights {
         let mut rights = GroupRights::default();
         for row in self.roles.iter().filter(|row| groups.contains(&row.group)) {
@@ -132,7 +134,7 @@ impl SignInSettings {
         rights
     }
 
-    /// Whether the issuer may send a browser, and with it a code, to this origin.
+    /// Returns `true` if the issuer may redirect a browser, and with it a code, to `origin`.
     pub fn may_redirect_to(&self, origin: &str) -> bool {
         // Browsers split a URL with user information or a backslash in other ways than libraries do.
         let is_plain = |c: char| c.is_ascii_alphanumeric() || ".:[]".contains(c);
@@ -141,7 +143,8 @@ impl SignInSettings {
             || self.portal_urls.iter().any(|url| parse_origin(url).eq_ignore_ascii_case(origin))
     }
 
-    /// The origins to which the issuer redirects: those of the portal, and that of `tidegate login` if its port is fixed.
+    /// Returns the origins to which the issuer redirects: those of the portal, and that of `tidegate login` if its port
+    /// is fixed.
     pub(crate) fn list_origins(&self) -> Vec<String> {
         let login = (self.login_port() != 0).then(|| format!("http://localhost:{}", self.login_port()));
         self.portal_urls.iter().map(|url| parse_origin(url).to_owned()).chain(login).collect()
@@ -174,7 +177,7 @@ impl SignInSettings {
     }
 }
 
-/// The origin of a URL as browsers write it: without a path, and without the default port of HTTPS.
+/// Returns the origin of `url` as browsers write it: without a path, and without the default port of HTTPS.
 fn parse_origin(url: &str) -> &str {
     // The first two slashes follow the scheme.
     let path_start = url.match_indices('/').nth(2).map_or(url.len(), |(position, _)| position);

@@ -16,26 +16,26 @@ use std::{
 pub const PRIVATE: u32 = 0o600;
 /// The mode of a file that all users can read, as far as the umask allows.
 pub const SHARED: u32 = 0o666;
-/// The ending of a draft's name. A draft stays behind only if its process dies.
+/// The suffix of a draft's file name. A draft is left behind only if its process dies.
 pub const DRAFT_SUFFIX: &str = ".new";
-/// How much of the target's name a draft repeats, so that its own name stays within 255 bytes.
+/// The maximum number of bytes of the target's name that a draft's name repeats, so that it stays within 255 bytes.
 const MAX_KEPT_NAME: usize = 240;
 
-/// What a file survives once it is written.
+/// The kind of failure that a file survives once it is written.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub enum Durability {
-    /// The death of the process. After a power failure the file may be old, empty or missing.
+    /// The file survives the death of the process. After a power failure it may be old, empty or missing.
     Unsynced,
-    /// A power failure too: the file and its folder are synced.
+    /// The file also survives a power failure: the file and its folder are synced.
     Synced,
 }
 
-/// Replaces `path` by a file with `content` and `mode`.
+/// Atomically replaces `path` with a file that has `content` and `mode`.
 pub fn write(path: &Path, content: impl AsRef<[u8]>, mode: u32, durability: Durability) -> io::Result<()> {
     write_with(path, mode, durability, |file| file.write_all(content.as_ref()))
 }
 
-/// As [`write()`], with the content that `fill` writes. If `fill` fails, `path` does not change.
+/// Replaces `path` like [`write()`], with the content that `fill` writes. If `fill` fails, `path` does not change.
 pub fn write_with<T>(
     path: &Path,
     mode: u32,
@@ -57,17 +57,18 @@ pub fn write_with<T>(
     Ok(filled)
 }
 
-/// Makes it durable that files were created, renamed or removed in `folder`.
+/// Syncs `folder`, so that the creation, renaming and removal of files in it are durable.
 pub fn sync_folder(folder: &Path) -> io::Result<()> {
     File::open(folder)?.sync_all()
 }
 
-/// The name of the file that a draft with this name was to replace.
+/// Returns the name of the file that the draft `name` was to replace, or `None` if `name` is not that of a draft.
 pub fn target_of_draft(name: &str) -> Option<&str> {
     Some(name.strip_prefix('.')?.strip_suffix(DRAFT_SUFFIX)?.rsplit_once('.')?.0)
 }
 
-/// The place of a draft, for a file that another program or library creates. It is deleted unless it is published.
+/// The path of a draft, for a file that another program or library creates. The draft is deleted on drop unless it was
+/// published.
 #[derive(Debug)]
 pub struct DraftFile<'a> {
     path: PathBuf,
@@ -90,7 +91,7 @@ impl<'a> DraftFile<'a> {
         &self.path
     }
 
-    /// Puts the draft in the place of its target, [`Durability::Unsynced`].
+    /// Renames the draft to its target, with the guarantee of [`Durability::Unsynced`].
     pub fn publish(mut self) -> io::Result<()> {
         fs::rename(&self.path, self.target)?;
         self.is_published = true;

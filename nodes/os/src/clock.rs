@@ -1,15 +1,15 @@
-//! The boot clock.
+//! Reads the boot clock, which includes the time for which the machine was suspended.
 
 use rustix::time::{ClockId, clock_gettime};
 use std::time::Duration;
 
-/// The boot clock in microseconds. It is the same for all processes, and goes on while the machine sleeps. The kernel records
-/// the start of processes by it.
+/// Returns the time of the boot clock in microseconds. This clock is the same for all processes, and keeps running
+/// while the machine is suspended. The kernel uses it for the start times of processes.
 pub fn boot_us() -> u64 {
     read_us(ClockId::Boottime)
 }
 
-/// How long the machine has slept since it booted. An `Instant` stands still meanwhile.
+/// Returns how long the machine has been suspended since it booted. An `Instant` does not advance during that time.
 pub fn time_asleep() -> Duration {
     Duration::from_micros(boot_us().saturating_sub(read_us(ClockId::Monotonic)))
 }

@@ -1,4 +1,4 @@
-//! Deletes folders, also if their owner has taken permissions from them, but never through a mount.
+//! Deletes folders, even if their owner has removed permissions from them, but never through a mount.
 
 use std::{
     ffi::OsString,
@@ -7,9 +7,10 @@ use std::{
     path::{Path, PathBuf},
 };
 
-/// Deletes a folder with all that is in it. One that is absent is no error.
+/// Deletes `folder` with all its content. Succeeds if the folder does not exist.
 ///
-/// What is mounted in it stays, with the folders above: a run may have mounted a bucket into its working folder.
+/// Mounts inside the folder are kept, along with the folders above them: a run may have mounted a bucket into its
+/// working folder.
 pub fn remove_folder(folder: &Path) -> io::Result<()> {
     // Most folders are gone or empty by now. This touches no mount, not even one that hangs.
     match fs::remove_dir(folder) {
@@ -24,7 +25,8 @@ pub fn remove_folder(folder: &Path) -> io::Result<()> {
     remove_around(&folder, &list_mounts_below(&folder)?)
 }
 
-/// The mount points at and below a path without links, in the order in which they were mounted.
+/// Returns the mount points at and below `folder`, in the order in which they were mounted. The path `folder` must
+/// contain no symbolic links.
 pub fn list_mounts_below(folder: &Path) -> io::Result<Vec<PathBuf>> {
     let table = match fs::read("/proc/self/mountinfo") {
         Err(error) if error.kind() == io::ErrorKind::NotFound => Vec::new(),
@@ -35,7 +37,8 @@ pub fn list_mounts_below(folder: &Path) -> io::Result<Vec<PathBuf>> {
     Ok(points.map(unescape).filter(|point| point.starts_with(folder)).collect())
 }
 
-/// The kernel writes white space and backslashes as a backslash and three octal digits.
+/// Decodes a path from the mount table, in which the kernel writes white space and backslashes as a backslash and three
+/// octal digits.
 fn unescape(written: &[u8]) -> PathBuf {
     let mut parts = written.split(|byte| *byte == b'\\');
     let mut bytes = parts.next().unwrap_or_default().to_vec();

@@ -1,4 +1,4 @@
-//! Asks another program, with limits of time and size.
+//! Runs another program and captures its output, with a timeout and a size limit.
 
 use std::{
     io::{self, Read, Write},
@@ -11,18 +11,18 @@ use std::{
 
 use rustix::process::{Pid, Signal, kill_process_group};
 
-/// Largest part of an answer that is read.
+/// The maximum number of bytes of a command's output that are read.
 const RESPONSE_MAX_BYTES: u64 = 64 << 10;
 const POLL: Duration = Duration::from_millis(5);
 
-/// What a command has answered.
+/// The result of a command that has ended.
 pub struct CommandResponseBody {
     pub succeeded: bool,
-    /// Its standard output; absent if it is no text.
+    /// The command's standard output, or `None` if it could not be read as text.
     pub text: Option<String>,
 }
 
-/// Executes a command that must end within the time limit.
+/// Runs `command` and returns its result. Kills the command and fails if it does not end within `limit`.
 pub fn run_with_timeout(command: &mut Command, limit: Duration) -> io::Result<CommandResponseBody> {
     let deadline = Instant::now() + limit;
     let command = command.stdin(Stdio::null()).stdout(Stdio::piped()).stderr(Stdio::null());
@@ -40,12 +40,13 @@ pub fn run_with_timeout(command: &mut Command, limit: Duration) -> io::Result<Co
     Ok(CommandResponseBody { succeeded: status.success(), text: text.ok().flatten() })
 }
 
-/// Gives a command its input, and returns what it has printed, up to 16 MiB on each stream. It must end within the time limit.
+/// Runs `command` with `input` on its standard input, and returns its output, up to 16 MiB of each stream. The command
+/// must end within `limit`.
 pub fn exchange(command: &mut Command, input: Vec<u8>, limit: Duration) -> io::Result<Output> {
     exchange_up_to(command, input, limit, 16 << 20)
 }
 
-/// Like [`exchange`], but reads up to `max_bytes` of each stream.
+/// Runs `command` like [`exchange`], but reads up to `max_bytes` of each stream.
 pub fn exchange_up_to(
     command: &mut Command,
     input: Vec<u8>,

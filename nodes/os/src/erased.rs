@@ -1,11 +1,11 @@
-//! Hides the types of work for another thread, and of its result.
+//! Erases the types of a closure for another thread, and of its result.
 //!
-//! A runtime compiles its tasks and channels again for each type of closure and of result, which is over a hundred functions
-//! each time. With the types here it compiles them once.
+//! A runtime's tasks and channels are compiled again for each type of closure and of result, which is over a hundred
+//! functions each time. With the types here they are compiled once.
 
 use std::any::Any;
 
-/// The result of work, without its type.
+/// The type-erased result of a closure.
 pub struct ErasedResult(Box<dyn Any + Send>);
 
 impl ErasedResult {
@@ -13,7 +13,7 @@ impl ErasedResult {
         ErasedResult(Box::new(result))
     }
 
-    /// Gives the result its type back. Call it in the function that has erased the type.
+    /// Downcasts the result to its original type `T`. Call this in the function that has erased the type.
     ///
     /// # Panics
     /// If `T` is another type.
@@ -25,7 +25,7 @@ impl ErasedResult {
     }
 }
 
-/// Turns any work into one type of closure.
+/// Boxes `work` into a closure of one fixed type, which returns an `ErasedResult`.
 pub fn erase<T: Send + 'static>(
     work: impl FnOnce() -> T + Send + 'static,
 ) -> Box<dyn FnOnce() -> ErasedResult + Send> {

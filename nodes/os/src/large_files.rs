@@ -1,10 +1,10 @@
-//! System calls that save a pass over a large file, or let the disk work while the processor does.
+//! System calls that save a pass over a large file, or let disk I/O overlap with computation.
 
 use std::fs::File;
 use std::os::fd::AsRawFd;
 use std::path::PathBuf;
 
-/// The `fcntl` that chooses the signal of a lease. The `libc` crate lacks it.
+/// The `fcntl` command that sets the signal of a file lease. The `libc` crate does not define it.
 const F_SETSIG: libc::c_int = 10;
 
 /// Makes `to` a copy-on-write clone of `from`. Returns false if the file system cannot do that.
@@ -18,7 +18,8 @@ pub fn start_writeback(file: &File) {
     unsafe { libc::sync_file_range(file.as_raw_fd(), 0, 0, libc::SYNC_FILE_RANGE_WRITE) };
 }
 
-/// Whether it is certain that no process has the file open or mapped for writing. Only then does the kernel grant a read lease.
+/// Returns `true` if it is certain that no process has `file` open or mapped for writing. Tests this with a read lease,
+/// which the kernel grants only in that case.
 pub fn has_no_writer(file: &File) -> bool {
     let descriptor = file.as_raw_fd();
     // SAFETY: plain system calls without pointers, on an open file.
@@ -30,7 +31,7 @@ pub fn has_no_writer(file: &File) -> bool {
     }
 }
 
-/// A symbolic link that leads to an open file, whatever happens to its name.
+/// Returns the path of a symbolic link that leads to the open `file`, even if the file is renamed or deleted.
 pub fn link_to_open(file: &File) -> PathBuf {
     format!("/proc/self/fd/{}", file.as_raw_fd()).into()
 }

@@ -1,4 +1,14 @@
-//! What all parts of Tidegate need of the operating system. Nothing here is asynchronous.
+//! Operating system utilities that all parts of Tidegate share. Nothing here is asynchronous.
+//!
+//! The modules are largely independent of each other:
+//!
+//! - Files: `atomic_file` replaces files atomically, `closed_folders` deletes folders without crossing mounts, and
+//!   `large_files` and `parallel` speed up work on large files.
+//! - Processes: `command` runs a program with a timeout, `search_path` finds other programs, `program` finds this
+//!   program's own file, and `restarts` computes the back-off before a restart.
+//! - Users: `unix_user` looks up Unix accounts, and runs commands and accesses files with their rights.
+//! - Others: `env_vars` has the names of all environment variables, `clock` reads the boot clock, and `erased` erases
+//!   the types of closures for other threads.
 
 pub mod atomic_file;
 pub mod clock;
@@ -16,12 +26,12 @@ pub mod unix_user;
 use std::io;
 use std::sync::{Mutex, MutexGuard, PoisonError};
 
-/// Locks a mutex whose value stays consistent if a holder panics.
+/// Locks `mutex`, ignoring poisoning. Use this only for a value that stays consistent if a holder of the lock panics.
 pub fn locked<T>(mutex: &Mutex<T>) -> MutexGuard<'_, T> {
     mutex.lock().unwrap_or_else(PoisonError::into_inner)
 }
 
-/// Whether an operation failed because the disk is full, or the user's disk quota is.
+/// Returns `true` if `error` means that the disk is full, or that the user's disk quota is exceeded.
 pub fn is_disk_full(error: &io::Error) -> bool {
     matches!(error.kind(), io::ErrorKind::StorageFull | io::ErrorKind::QuotaExceeded)
 }

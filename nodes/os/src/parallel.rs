@@ -1,4 +1,4 @@
-//! Works on several files at once, each on a core of its own.
+//! Processes several files in parallel, with one thread for each CPU core.
 
 use std::sync::Mutex;
 use std::sync::atomic::{AtomicUsize, Ordering::Relaxed};
@@ -6,12 +6,12 @@ use std::thread;
 
 use crate::locked;
 
-/// Less work than this does not pay for starting threads.
+/// The minimum total size of the files, in bytes, for which spawning threads pays off.
 const PARALLEL_FROM_BYTES: u64 = 4 << 20;
 const MAX_THREADS: usize = 8;
 
-/// Calls `work` for each of `files`, which have `bytes` together, and returns the results in the same order. No file is begun
-/// after an error. The threads have the caller's rights.
+/// Calls `work` for each of `files`, whose total size is `bytes`, and returns the results in the same order. No further
+/// file is started after an error. The threads have the caller's rights.
 pub fn map_files<F: Sync, T: Send, E: Send>(
     files: &[F],
     bytes: u64,
@@ -28,7 +28,7 @@ pub fn map_files<F: Sync, T: Send, E: Send>(
     locked(&results).drain(..).flatten().collect()
 }
 
-/// Stops early once `work` returns false.
+/// Calls `work` for each index below `count`, on several threads. Stops early once `work` returns `false`.
 fn for_each_index(count: usize, work: &(dyn Fn(usize) -> bool + Sync)) {
     let next = AtomicUsize::new(0);
     let take_turns = || {

@@ -3,13 +3,14 @@
 use std::path::{Path, PathBuf};
 use std::{env, io, process};
 
-/// Linux appends this to the path of a running program whose file was deleted.
+/// The suffix that Linux appends to the path of a running program whose file was deleted.
 const GONE: &str = " (deleted)";
 
-/// This program in the containers of runs.
+/// The path of this program inside the containers of runs.
 pub const IN_CONTAINER: &str = "/run/tidegate-run/tidegate";
 
-/// The path of this program's file, which may be a newer release by now. `None` if there is no file any more.
+/// Returns the path of this program's file, which may be a newer release by now, or `None` if the file no longer
+/// exists.
 ///
 /// # Errors
 /// The system does not say where this program came from.
@@ -22,23 +23,24 @@ pub fn find_installed_program() -> io::Result<Option<PathBuf>> {
     })
 }
 
-/// Whether this program's file was replaced or deleted.
+/// Returns `true` if this program's file was replaced or deleted.
 pub fn is_replaced() -> bool {
     env::current_exe().is_ok_and(|path| path.to_str().is_some_and(|path| path.ends_with(GONE)))
 }
 
-/// Whether another file has taken the place of the program that a process runs.
+/// Returns `true` if the program that the process `pid` runs has been replaced by another file.
 pub fn has_successor(pid: i32) -> bool {
     let path = std::fs::read_link(format!("/proc/{pid}/exe")).unwrap_or_default();
     path.to_str().and_then(|path| path.strip_suffix(GONE)).is_some_and(|path| Path::new(path).is_file())
 }
 
-/// A path to this program as it runs. It is valid as long as this process lives.
+/// Returns a path to the executable that this process is running. The path is valid as long as this process lives.
 pub fn running_program() -> PathBuf {
     format!("/proc/{}/exe", process::id()).into()
 }
 
-/// The program by which other parts of Tidegate are started: the installed one, or this running one if its file is gone.
+/// Returns the program with which to start other parts of Tidegate: the installed one, or the running one if its file
+/// is gone. Inside the container of a run, this is `IN_CONTAINER`.
 ///
 /// # Errors
 /// Those of [`find_installed_program`].

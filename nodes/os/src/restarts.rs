@@ -1,15 +1,15 @@
-//! Exponential back-off for a process that keeps ending.
+//! Exponential back-off for a process that keeps exiting.
 
 use std::time::Duration;
 
-/// How soon a supervisor starts a process again.
+/// The back-off with which a supervisor restarts a process.
 #[derive(Debug, Clone, Copy)]
 pub struct RestartPolicy {
-    /// A process that ran for this long did not fail at its start, so the count begins anew.
+    /// The lifetime after which a process counts as having started successfully, so that the count of exits is reset.
     pub stable_after: Duration,
-    /// This many exits in quick succession are followed by no pause.
+    /// The number of exits in quick succession after which the process is restarted without a pause.
     pub immediate: u32,
-    /// The pause after the next exit. It doubles with each further one.
+    /// The pause after the first exit beyond `immediate`. It doubles with each further exit.
     pub first_pause: Duration,
     pub longest_pause: Duration,
 }
@@ -28,7 +28,7 @@ impl Restarts {
         policy.first_pause.saturating_mul(2_u32.saturating_pow(doublings)).min(policy.longest_pause)
     }
 
-    /// Exits in quick succession.
+    /// Returns the number of exits in quick succession.
     pub fn exits(self) -> u32 {
         self.exits
     }

@@ -7,8 +7,8 @@ use rustix::fs::{Access, access};
 
 use crate::env_vars;
 
-/// Makes the path of a program in a configuration file absolute. A bare name, such as `docker`, stays for the search in `PATH`,
-/// unless the file's `folder` has that program.
+/// Resolves the path of a program in a configuration file against that file's `folder`. A bare name, such as `docker`,
+/// is left for the search in `PATH`, unless `folder` contains that program.
 pub fn resolve_program(program: &mut Option<PathBuf>, folder: &Path) {
     if let Some(program) = program {
         let beside = folder.join(&*program);
@@ -18,7 +18,7 @@ pub fn resolve_program(program: &mut Option<PathBuf>, folder: &Path) {
     }
 }
 
-/// The first of these programs that is in the `PATH` of this process.
+/// Returns the path of the first of `names` that is found in the `PATH` of this process.
 pub fn find_program(names: &[&str]) -> Option<PathBuf> {
     find_in(&std::env::var_os(env_vars::PATH)?, names)
 }
@@ -34,15 +34,17 @@ pub const CONDA_PROGRAMS: [&str; 3] = ["micromamba", "mamba", "conda"];
 /// Programs that fetch and build images.
 pub const CONTAINER_PROGRAMS: [&str; 2] = ["podman", "docker"];
 
-/// On a rented VM whose image lacks `uv` or `py-spy`, that is a link to this script until its first use.
+/// The name of the script that installs a tool. On a rented VM whose image has no `uv` or `py-spy`, the missing tool is
+/// a link to this script until its first use.
 pub const TOOL_INSTALLER: &str = "tidegate-install-tool";
 
-/// Whether a program is only a link to the [`TOOL_INSTALLER`] so far.
+/// Returns `true` if `program` is still only a link to the [`TOOL_INSTALLER`].
 pub fn is_installer(program: &Path) -> bool {
     program.read_link().is_ok_and(|target| target.ends_with(TOOL_INSTALLER))
 }
 
-/// The program that a configuration names, if it exists. If none is named, the first of the `defaults` ones in `PATH`.
+/// Finds the program `named` in a configuration or, if none is named, the first of `defaults` in `PATH`. Returns `None`
+/// if the program does not exist.
 pub fn find_tool(named: Option<&Path>, defaults: &[&str]) -> Option<PathBuf> {
     match named {
         Some(named) => find_program(&[&named.to_string_lossy()]),
@@ -50,12 +52,13 @@ pub fn find_tool(named: Option<&Path>, defaults: &[&str]) -> Option<PathBuf> {
     }
 }
 
-/// The same for `uv`. The wheel installs it beside this program, in a directory that need not be in `PATH`.
+/// Finds the program `named` in a configuration or, if none is named, `uv`. Also looks beside this program, where the
+/// wheel installs `uv`, because that directory need not be in `PATH`.
 pub fn find_uv(named: Option<&Path>) -> Option<PathBuf> {
     find_tool(named, &["uv"]).or_else(|| beside_this_program("uv").filter(|_| named.is_none()))
 }
 
-/// Finds `py-spy`, which the wheel installs as it does `uv`.
+/// Finds `py-spy` in `PATH`, or else beside this program, where the wheel installs it.
 pub fn find_py_spy() -> Option<PathBuf> {
     find_program(&["py-spy"]).or_else(|| beside_this_program("py-spy"))
 }
@@ -64,12 +67,12 @@ fn beside_this_program(name: &str) -> Option<PathBuf> {
     Some(std::env::current_exe().ok()?.with_file_name(name)).filter(|file| is_executable(file))
 }
 
-/// Whether this process may execute the file.
+/// Returns `true` if `file` is a file that this process may execute.
 pub fn is_executable(file: &Path) -> bool {
     access(file, Access::EXEC_OK).is_ok() && file.is_file()
 }
 
-/// The shell of runs, and of people who enter them.
+/// Returns the shell for runs, and for people who enter them: `/bin/bash` if it exists, or else `/bin/sh`.
 pub fn shell_program() -> &'static str {
     if Path::new("/bin/bash").exists() { "/bin/bash" } else { "/bin/sh" }
 }

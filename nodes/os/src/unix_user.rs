@@ -1,8 +1,9 @@
-//! Runs as other Unix users than the agent's, which must be root for that.
+//! Executes runs as Unix users other than the agent's. The agent must be root for that.
 //!
 //! The agent finds the user on its machine ([`Accounts`]), and the keeper starts the command with the user's rights
-//! ([`RunUser`]). Commands that people start inside the run get the same rights. What the run can change belongs to the user, and lies in a folder of its own. Other processes of the user may put
-//! links there at any moment, so the agent uses these files with the user's rights, too ([`FileUser`]).
+//! ([`RunUser`]). Commands that people start inside the run get the same rights. The files that the run can change
+//! belong to the user, and are in a separate folder. Other processes of the user may put links there at any moment, so
+//! the agent also accesses these files with the user's rights ([`FileUser`]).
 
 mod account;
 mod file_user;

@@ -1,4 +1,7 @@
-//! The built files of the web portal. Only the program uses this crate, so new files recompile no library.
+//! Embeds the built files of the web portal, whose TypeScript sources are in `web/`. The function `file` returns the
+//! content of one file by name.
+//!
+//! Only the `tidegate` binary depends on this crate, so new files cause no library to be recompiled.
 
 use std::borrow::Cow;
 use std::path::Path;
@@ -13,7 +16,8 @@ static FILES: [(&str, &[u8]); 7] = [
     ("inter.woff2", include_bytes!("../dist/inter.woff2")),
 ];
 
-/// The file with this name. With `TIDEGATE_PORTAL_FILES` it is read from that folder, for work on the portal.
+/// Returns the content of the portal's file `name`, or `None` if there is no such file. If `TIDEGATE_PORTAL_FILES` is
+/// set, reads the file from that folder instead, for developing the portal.
 pub fn file(name: &str) -> Option<Cow<'static, [u8]>> {
     let Some(folder) = std::env::var_os(tidegate_os::env_vars::TIDEGATE_PORTAL_FILES) else {
         return FILES.iter().find(|(known, _)| *known == name).map(|(_, content)| Cow::Borrowed(*content));

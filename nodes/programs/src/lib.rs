@@ -1,12 +1,14 @@
 //! Embeds the Python programs that runs use for AutoML, scoring and tables. Their sources are in `python/`.
+//!
+//! `FILES` lists the name and source text of each program. Admission gives these files to the runs that need them.
 
 macro_rules! files {
     ($($name:literal,)*) => { &[$(($name, include_str!(concat!("../python/", $name))),)*] };
 }
 
-/// The name and the text of each file.
+/// The name and the source text of each Python file.
 ///
-/// They stand first in `sys.path`, so their names must not hide a user's modules.
+/// The files come first in `sys.path`, so their names must not shadow a user's modules.
 #[rustfmt::skip]
 pub const FILES: &[(&str, &str)] = files![
     "tidegate_automl.py",

@@ -16,16 +16,16 @@ pub use general_purpose::is_general_purpose;
 const AZURE: &str = include_str!("../catalogue/azure.txt");
 const EC2: &str = include_str!("../catalogue/ec2.txt");
 
-/// Maximum number of similar names in an error.
+/// The maximum number of similar names that an error suggests.
 const MAX_SUGGESTIONS: usize = 3;
 
 /// The VM sizes that pools can use. As in Azure, names of sizes and families are case-insensitive; they are returned
 /// in Azure's spelling.
 #[derive(Clone, Debug)]
 pub struct Catalogue {
-    /// Key: name in lower case.
+    /// The sizes, keyed by name in lower case.
     sizes: BTreeMap<String, CatalogueEntry>,
-    /// Azure's spelling by name in lower case.
+    /// Azure's spelling of each family's name, keyed by the name in lower case.
     families: BTreeMap<String, String>,
     configured: Vec<VmSize>,
 }
@@ -38,7 +38,7 @@ struct CatalogueEntry {
 }
 
 impl Catalogue {
-    /// The included catalogue: Azure's sizes, with prices in USD.
+    /// Returns the built-in catalogue: Azure's sizes, with prices in USD.
     ///
     /// # Panics
     ///
@@ -47,7 +47,7 @@ impl Catalogue {
         Catalogue::from_included(AZURE, "Standard_")
     }
 
-    /// The common sizes of EC2 with their list prices, for plans that are made without an account.
+    /// Returns a catalogue of the common EC2 sizes with their list prices, for plans that are made without an account.
     pub fn ec2() -> Catalogue {
         Catalogue::from_included(EC2, "")
     }
@@ -98,15 +98,15 @@ impl Catalogue {
         }
     }
 
-    /// The price of an hour on a low-priority VM of this size, and the dedicated price, in millionths of a US dollar;
-    /// `None` if one of them is unknown.
+    /// Returns the hourly prices of a low-priority VM and of a dedicated VM of `size`, in millionths of a US dollar, or
+    /// `None` if either is unknown.
     pub fn low_priority_price(&self, size: &str) -> Option<(u64, u64)> {
         let entry = self.sizes.get(&size.to_lowercase())?;
         let dedicated = entry.size.hourly_price_micros;
         Some((entry.low_priority_price_micros?, dedicated)).filter(|_| dedicated > 0)
     }
 
-    /// The GPU model of a size for display, for example `A100-80GB`.
+    /// Returns the GPU model of `size` for display, for example `A100-80GB`.
     pub fn gpu_model(&self, size: &str) -> Option<&str> {
         self.sizes.get(&size.to_lowercase())?.gpu_model.as_deref()
     }
@@ -116,22 +116,22 @@ impl Catalogue {
         self.families.get(&name.to_lowercase()).map(String::as_str)
     }
 
-    /// The sizes that [`Catalogue::with`] has added.
+    /// Returns the sizes that [`Catalogue::with`] has added.
     pub fn configured_sizes(&self) -> &[VmSize] {
         &self.configured
     }
 
-    /// All families, sorted by name.
+    /// Returns the names of all families, in sorted order.
     pub fn families(&self) -> impl Iterator<Item = &str> {
         self.families.values().map(String::as_str)
     }
 
-    /// All sizes, sorted by name.
+    /// Returns all sizes, sorted by name.
     pub fn sizes(&self) -> impl Iterator<Item = &VmSize> {
         self.sizes.values().map(|entry| &entry.size)
     }
 
-    /// The sizes that can be chosen for runs that name none, sorted by name.
+    /// Returns the sizes that can be chosen for runs that name no size, sorted by name.
     pub fn general_purpose_sizes(&self) -> impl Iterator<Item = &VmSize> {
         self.sizes().filter(|size| is_general_purpose(&size.name))
     }

@@ -46,12 +46,13 @@ use boot_error::BootError;
 pub use rate::EvictionRate;
 pub use settings::{LocalKind, LocalSettings};
 
-/// Extra time at shutdown, beyond the grace periods, until all nodes must be gone.
+/// The extra time at shutdown, beyond the grace periods, within which all nodes must be gone.
 const SHUTDOWN_SLACK: Duration = Duration::from_secs(15);
 const SHUTDOWN_POLL: Duration = Duration::from_millis(20);
 
-/// Writes the files that a node's agent needs (its identity and configuration) into the node's folder, readable only by
-/// the owner. May be called again after an interrupted call, and replaces the identity of a node that exists. An error becomes the reason why the node failed.
+/// A callback that writes the files that a node's agent needs (its identity and configuration) into the node's folder,
+/// readable only by the owner. It may be called again after an interrupted call, and replaces the identity of a node
+/// that exists. An error becomes the reason why the node failed.
 pub type PrepareNode = Box<dyn Fn(&NodeOrder, &Path) -> Result<(), Box<dyn std::error::Error>> + Send>;
 
 /// Settings for creating local nodes.
@@ -73,13 +74,13 @@ pub struct LocalConfig {
     pub environment: Vec<String>,
     /// How long an agent may take to leave by itself before it is killed.
     pub leave_grace: Duration,
-    /// How long its keeper may then take to stop the runs.
+    /// How long the keeper may take to stop the runs after the agent was killed.
     pub keeper_grace: Duration,
     /// Free disk space, in bytes, below which no node is created.
     pub disk_reserve: u64,
 }
 
-/// Prefixes of the variables that say where packages for the environments of runs come from.
+/// The prefixes of the environment variables that configure where packages for the environments of runs come from.
 const PACKAGE_VARIABLES: [&str; 13] = [
     "PIP_",
     "UV_",
@@ -97,8 +98,8 @@ const PACKAGE_VARIABLES: [&str; 13] = [
 ];
 
 impl LocalConfig {
-    /// The default settings: `PROGRAM worker run --config FOLDER/NUMBER/worker.toml`, 10 s for the agent to leave, 5 s
-    /// for the keeper, and 64 MiB of disk.
+    /// Creates the default settings: the command `PROGRAM worker run --config FOLDER/NUMBER/worker.toml`, 10 s for the
+    /// agent to leave, 5 s for the keeper, and a disk reserve of 64 MiB.
     pub fn new(folder: impl Into<PathBuf>, program: impl Into<PathBuf>, prepare: PrepareNode) -> LocalConfig {
         let environment = [
             env_vars::PATH,
@@ -153,13 +154,13 @@ impl fmt::Debug for LocalConfig {
 pub struct LocalProvider {
     context: LocalNodeContext,
     nodes: BTreeMap<NodeId, LocalNode>,
-    /// Folders that existed at the start and were not assigned to an order yet.
+    /// The nodes whose folders existed at startup and have not been matched to an order yet.
     unclaimed: BTreeSet<NodeId>,
     /// Number of nodes created for each pool, by workspace and pool name.
     created: BTreeMap<(String, String), u64>,
     /// The planned evictions.
     evictions: EvictionPlan,
-    /// When [`Provider::reconcile`] was last called.
+    /// The time of the last call of [`Provider::reconcile`].
     now: Option<Instant>,
 }
 
@@ -234,7 +235,7 @@ impl LocalProvider {
         })
     }
 
-    /// The folder of one node, which may not exist.
+    /// Returns the path of the folder of `node`, which may not exist.
     pub fn folder(&self, node: NodeId) -> PathBuf {
         self.context.folder_of(node).path().to_owned()
     }
@@ -277,7 +278,7 @@ impl LocalProvider {
         LocalNode::booting(folder, order.clone(), due, must_fail).in_domain(settings.domain(order.node))
     }
 
-    /// Evicts the nodes whose time has come, and those that a user has ordered to be evicted.
+    /// Evicts the nodes whose planned eviction is due, and those whose eviction a user has ordered.
     fn evict(&mut self, now: Instant) {
         let mut evicted = self.evictions.due(now);
         for (id, node) in &self.nodes {

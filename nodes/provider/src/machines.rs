@@ -1,4 +1,4 @@
-//! The provider `static`: the nodes are machines that join by themselves. It makes and removes nothing.
+//! The provider `static`, whose nodes are machines that join by themselves. It creates and removes nothing.
 
 use std::{collections::BTreeSet, time::Instant};
 
@@ -15,22 +15,24 @@ pub struct MachineSettings {
     /// A shell command that each machine runs once, before its first run.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub setup: Option<String>,
-    /// Whether the nodes make the conda environments and packages that jobs name. If absent, the server's file decides.
+    /// Whether the nodes build the conda environments and packages that jobs name. If `None`, the server's
+    /// configuration file decides.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub conda: Option<bool>,
-    /// The same for container images.
+    /// Whether the nodes prepare the container images that jobs name. If `None`, the server's configuration file
+    /// decides.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub containers: Option<bool>,
-    /// What `gpus` counts. Machines read it when they join.
+    /// The kind of accelerator that `gpus` counts. Machines read this setting when they join.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub accelerator: Option<serde_json::Value>,
-    /// What is mounted for each run, by name. Admission reads it.
+    /// The mounts that each run gets, by name. Admission reads this setting.
     #[serde(default, skip_serializing_if = "serde_json::Map::is_empty")]
     pub mounts: serde_json::Map<String, serde_json::Value>,
-    /// Where runs keep their checkpoints. Admission reads it.
+    /// The location in which runs keep their checkpoints. Admission reads this setting.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub checkpoint_store: Option<String>,
-    /// Where batch scripts work in place. `tidegate sbatch` reads it.
+    /// The directories in which batch scripts work in place. `tidegate sbatch` reads this setting.
     #[serde(default, skip_serializing_if = "Vec::is_empty")]
     pub shared_directories: Vec<String>,
 }
@@ -44,7 +46,8 @@ pub enum MachineKind {
 }
 
 impl MachineSettings {
-    /// Reads what a pool stores. A pool that was made for the first machine that joined has stored nothing.
+    /// Parses the settings that a pool stores. Empty input gives the defaults, since a pool that was created for the
+    /// first machine that joined has stored nothing.
     ///
     /// # Errors
     ///
@@ -56,14 +59,15 @@ impl MachineSettings {
         Ok(serde_json::from_slice(json)?)
     }
 
-    /// The settings as JSON, as a pool stores them.
+    /// Serializes the settings to the JSON that a pool stores.
     pub fn to_json(&self) -> Vec<u8> {
         serde_json::to_vec(self).expect("strings can always be written as JSON")
     }
 }
 
-/// Confirms that released machines are gone. What still runs there ends by itself, because the machine's agent is told
-/// to leave, and its runs count as lost before the node is released.
+/// The provider for machines that joined, which only confirms that released machines are gone. Whatever still runs on
+/// such a machine ends by itself, because its agent is ordered to leave, and its runs count as lost before the node is
+/// released.
 #[derive(Debug, Default)]
 pub struct MachineProvider {
     reported: BTreeSet<NodeId>,

@@ -29,11 +29,11 @@ pub trait Provider: Send {
     ///
     /// `wanted` is complete: it contains every node that is ordered, booting, ready or draining. All other nodes are
     /// removed, so the first call must wait until the state has been recovered. `released` are nodes whose removal is
-    /// not confirmed yet: the provider reports `Gone` for each once it no longer exists, or if it never existed.
-    /// `now` never decreases.
+    /// not confirmed yet: the provider reports `Gone` for each once it no longer exists, or if it never existed. `now`
+    /// never decreases.
     ///
-    /// Returns only events that this provider has not reported before. What an earlier leader was told may be lost, so
-    /// each leader makes a new provider, whose first call reports the state of every node.
+    /// Returns only events that this provider has not reported before. Events that were reported to an earlier leader
+    /// may be lost, so each leader creates a new provider, whose first call reports the state of every node.
     fn reconcile(
         &mut self,
         wanted: &[NodeOrder],
@@ -41,16 +41,16 @@ pub trait Provider: Send {
         now: Instant,
     ) -> Vec<(NodeId, ProviderEvent)>;
 
-    /// Gives new certificates to these nodes, which exist: the cluster's CA was renewed. A provider whose nodes ask the
-    /// controllers for them has nothing to do.
+    /// Gives new certificates to these existing nodes, after the cluster's CA was renewed. A provider whose nodes
+    /// request their certificates from the controllers has nothing to do.
     fn renew(&mut self, _nodes: &[NodeOrder]) {}
 
-    /// The latest time for the next call of [`Provider::reconcile`] if the wanted nodes do not change; `None` if there
-    /// is no need for one.
+    /// Returns the latest time for the next call of [`Provider::reconcile`] if the wanted nodes do not change, or
+    /// `None` if no call is needed.
     fn next_wakeup(&self) -> Option<Instant>;
 
-    /// Called when this controller process ends. With `keep_nodes` the nodes keep running for the next controller;
-    /// otherwise this removes all nodes, and blocks until they are gone.
+    /// Shuts the provider down when this controller process ends. With `keep_nodes` the nodes keep running for the next
+    /// controller; otherwise this removes all nodes, and blocks until they are gone.
     ///
     /// # Errors
     ///
@@ -76,7 +76,7 @@ pub enum ProviderError {
     StillThere { nodes: Vec<NodeId> },
 }
 
-/// A pool's provider cannot use its settings.
+/// An error for pool settings that the pool's provider cannot use.
 #[derive(Debug, thiserror::Error)]
 pub enum InvalidSettings {
     #[error("the pool's provider settings are invalid: {0}")]

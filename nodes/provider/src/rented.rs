@@ -6,38 +6,42 @@ use serde::{Deserialize, Serialize};
 
 use crate::InvalidSettings;
 
-/// What a pool of rented VMs stores for its provider. Its account is its region; limits and image are the core's.
+/// The provider settings that a pool of rented VMs stores. The pool's cloud account is its region; its limits and image
+/// are kept by the core.
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
 #[serde(deny_unknown_fields, default)]
 pub struct RentedSettings {
     pub disk_gb: u32,
     pub public_ip: bool,
-    /// Some of the account's zones, in order of preference; all when empty.
+    /// The account's zones that the pool uses, in order of preference. Empty means all zones.
     pub zones: Vec<String>,
     /// A shell script that each VM executes as root before it joins.
     pub setup: Option<String>,
-    /// Seconds after which a VM with runs powers off if it hears no controller.
+    /// The time without contact to a controller, in seconds, after which a VM with runs powers off.
     pub power_off_after_s: u64,
-    /// Whether the nodes make the conda environments and packages that jobs name. If absent, the server's file decides.
+    /// Whether the nodes build the conda environments and packages that jobs name. If `None`, the server's
+    /// configuration file decides.
     pub conda: Option<bool>,
-    /// The same for container images.
+    /// Whether the nodes prepare the container images that jobs name. If `None`, the server's configuration file
+    /// decides.
     pub containers: Option<bool>,
-    /// What `gpus` counts. Machines read it when they join.
+    /// The kind of accelerator that `gpus` counts. Machines read this setting when they join.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub accelerator: Option<serde_json::Value>,
-    /// What is mounted for each run, by name. Admission reads it.
+    /// The mounts that each run gets, by name. Admission reads this setting.
     #[serde(default, skip_serializing_if = "serde_json::Map::is_empty")]
     pub mounts: serde_json::Map<String, serde_json::Value>,
-    /// Where runs keep their checkpoints. Admission reads it.
+    /// The location in which runs keep their checkpoints. Admission reads this setting.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub checkpoint_store: Option<String>,
-    /// Where batch scripts work in place. `tidegate sbatch` reads it.
+    /// The directories in which batch scripts work in place. `tidegate sbatch` reads this setting.
     #[serde(default, skip_serializing_if = "Vec::is_empty")]
     pub shared_directories: Vec<String>,
-    /// The tags of its VMs, beside those of the account.
+    /// The tags of the pool's VMs, in addition to those of the account.
     #[serde(default, skip_serializing_if = "BTreeMap::is_empty")]
     pub tags: BTreeMap<String, String>,
-    /// Whether its VMs are connected by InfiniBand or EFA. If absent they are not, and `pool apply` says if they could be.
+    /// Whether the pool's VMs are connected by InfiniBand or EFA. If `None`, they are not, and `pool apply` reports if
+    /// they could be.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub fast_network: Option<bool>,
 }
@@ -63,7 +67,8 @@ impl Default for RentedSettings {
 }
 
 impl RentedSettings {
-    /// Reads what a pool stores. A pool that was made for runs without one has stored nothing.
+    /// Parses the settings that a pool stores. Empty input gives the defaults, since a pool that was created for runs
+    /// that name no pool has stored nothing.
     ///
     /// # Errors
     ///
@@ -72,12 +77,12 @@ impl RentedSettings {
         Ok(if json.is_empty() { RentedSettings::default() } else { serde_json::from_slice(json)? })
     }
 
-    /// Whether the pool asks for the fast network.
+    /// Returns `true` if the pool requests the fast network (InfiniBand or EFA).
     pub fn has_fast_network(&self) -> bool {
         self.fast_network == Some(true)
     }
 
-    /// The settings as JSON, as a pool stores them.
+    /// Serializes the settings to the JSON that a pool stores.
     pub fn to_json(&self) -> Vec<u8> {
         serde_json::to_vec(self).expect("strings and numbers can always be written as JSON")
     }

@@ -13,7 +13,8 @@ pub enum ProviderSettings {
 }
 
 impl ProviderSettings {
-    /// Those of a pool. A deleted pool has the defaults, since its provider only removes what is left.
+    /// Returns the provider settings of `pool`. A deleted pool has the defaults, since its provider only removes what
+    /// is left.
     ///
     /// # Errors
     ///
@@ -30,7 +31,8 @@ impl ProviderSettings {
         }
     }
 
-    /// Whether nodes make conda environments, and whether container images; `None` leaves it to the server's file.
+    /// Returns whether nodes build conda environments, and whether they prepare container images. `None` leaves the
+    /// choice to the server's configuration file.
     pub fn preparation(&self) -> (Option<bool>, Option<bool>) {
         match self {
             ProviderSettings::Local(LocalSettings { conda, containers, .. })
@@ -39,7 +41,7 @@ impl ProviderSettings {
         }
     }
 
-    /// Where runs keep their checkpoints, unless their job says so.
+    /// Returns the location in which runs keep their checkpoints, unless their job names another.
     pub fn checkpoint_store(&self) -> Option<String> {
         match self {
             ProviderSettings::Local(LocalSettings { checkpoint_store, .. })
@@ -50,7 +52,7 @@ impl ProviderSettings {
         }
     }
 
-    /// What is mounted for each run, by name.
+    /// Returns the mounts that each run gets, by name.
     pub fn mounts(self) -> serde_json::Map<String, serde_json::Value> {
         match self {
             ProviderSettings::Local(LocalSettings { mounts, .. })
@@ -59,7 +61,7 @@ impl ProviderSettings {
         }
     }
 
-    /// What `gpus` counts, if the pool names it.
+    /// Returns the kind of accelerator that `gpus` counts, if the pool names one.
     pub fn accelerator(self) -> Option<serde_json::Value> {
         match self {
             ProviderSettings::Local(_) => None,
@@ -68,7 +70,8 @@ impl ProviderSettings {
         }
     }
 
-    /// The shell command that each node executes before its first run.
+    /// Returns the shell command that each node executes before its first run. Returns `None` for rented VMs, whose
+    /// setup is part of their user data.
     pub fn setup(&self) -> Option<&str> {
         match self {
             // That of a VM is part of its user data.

@@ -21,17 +21,19 @@ use tidegate_scheduler::version;
 use tokio::time::sleep;
 
 const TICK: Duration = Duration::from_secs(1);
-/// The period of the budgets, and the precision of a token's last use.
+/// The period after which the budgets are reset, which is also the precision of a token's time of last use.
 const PERIOD: Duration = Duration::from_mins(10);
-/// The most entries in a period for one user, or for one address of anonymous callers.
+/// The maximum number of entries in a period for one user, or for one address of anonymous callers.
 const MAX_ENTRIES_PER_CALLER: u64 = 20;
-/// The most entries in a period for all users together. Anonymous callers have a second budget of this size.
+/// The maximum number of entries in a period for all users together. Anonymous callers have a second budget of this
+/// size.
 const MAX_ENTRIES_PER_BUDGET: u64 = 100;
 const MAX_TEXT_CHARS: usize = 400;
-/// Keeps an entry of the Raft log small. Further tokens wait for the next report.
+/// The maximum number of tokens in one report, which keeps the Raft log entry small. Further tokens wait for the next
+/// report.
 const MAX_TOKENS_PER_REPORT: usize = 500;
 
-/// What this controller has not reported yet.
+/// The token uses and refused requests that this controller has not reported yet.
 #[derive(Default)]
 pub struct AccessLog(Mutex<UnreportedAccess>);
 
@@ -46,9 +48,10 @@ struct UnreportedAccess {
 #[derive(Default)]
 struct RefusalBudget {
     logged: u64,
-    /// Only callers with an entry in this period, so that many addresses cannot use up memory.
+    /// The counts by caller. Only callers with an entry in this period are included, so that many addresses cannot use
+    /// up memory.
     callers: BTreeMap<String, CallerRefusals>,
-    /// The refusals of callers who came after the budget was used up.
+    /// The number of refusals of callers that first appeared after the budget was used up.
     omitted_of_others: u64,
 }
 
@@ -59,7 +62,7 @@ struct CallerRefusals {
 }
 
 impl RefusalBudget {
-    /// Counts a refusal, and returns whether it gets an entry.
+    /// Counts a refusal for `caller`, and returns `true` if the budget allows a log entry for it.
     fn admits(&mut self, caller: &str, by: &Requester) -> bool {
         let has_capacity = self.logged < MAX_ENTRIES_PER_BUDGET;
         if !has_capacity && !self.callers.contains_key(caller) {
@@ -77,7 +80,8 @@ impl RefusalBudget {
         true
     }
 
-    /// The entries that say how many refusals were omitted.
+    /// Returns the log entries that report how many refusals were omitted: one for each caller, and one labelled
+    /// `others` for the callers that were not tracked.
     fn summaries(self, others: &str) -> Vec<AuditedRefusal> {
         let others = (Requester { user: String::new(), from: others.to_owned() }, self.omitted_of_others);
         let all = self.callers.into_values().map(|counts| (counts.by, counts.omitted)).chain([others]);
@@ -91,7 +95,8 @@ impl RefusalBudget {
 }
 
 impl AccessLog {
-    /// Notes that a token was accepted. `recorded` is its last use according to the state.
+    /// Records that a token was accepted. `recorded` is the token's last use according to the state; if that is less
+    /// than a period ago, nothing is recorded.
     pub fn record_use(&self, user: &str, token: ContentId, recorded: Option<WallMicros>) {
         if recorded
             .is_none_or(|recorded| Duration::from_micros(wall().0.saturating_sub(recorded.0)) >= PERIOD)
@@ -100,7 +105,7 @@ impl AccessLog {
         }
     }
 
-    /// Notes a refused request. `user` is absent unless the request has proved who sent it. `what` must contain no secret.
+    /// Records a refused request. `user` is `None` unless the request was authenticated. `what` must contain no secret.
     pub fn record_refusal(&self, user: Option<&str>, from: &str, workspace: Option<&str>, what: &str) {
         let by = Requester { user: printable(user.unwrap_or_default()), from: printable(from) };
         let mut unreported = locked(&self.0);
@@ -135,7 +140,8 @@ fn printable(text: &str) -> String {
     text.chars().take(MAX_TEXT_CHARS).map(plain).collect()
 }
 
-/// Runs until it is dropped. No period ends while a report waits for a leader, so the budgets also bound what is kept meanwhile.
+/// Sends the access log's reports to the core until the future is dropped. No period ends while a report waits for a
+/// leader, so the budgets also bound what is buffered meanwhile.
 pub(crate) async fn keep_reporting(app: &Services, monitor: &LoopMonitor) {
     let mut reconciliation = Reconciliation::new(monitor, None);
     let mut period_started = Instant::now();

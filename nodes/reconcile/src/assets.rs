@@ -1,4 +1,4 @@
-//! Makes versions of assets from the files of runs and datastores.
+//! Creates versions of assets from the files of runs and datastores.
 
 pub mod data;
 pub mod models;
@@ -13,7 +13,7 @@ pub fn command(asset: AssetKey, change: AssetChange) -> ClientCommand {
     ClientCommand::Asset(Box::new(AssetCommand::new(asset, change)))
 }
 
-/// The version that has the definition, and whether it existed.
+/// Extracts from `outcome` the version that has the submitted definition, and whether that version already existed.
 pub fn to_added_version(outcome: Outcome) -> ReconcileResult<(String, bool)> {
     match outcome {
         Outcome::Asset { version, known } | Outcome::Environment { version, known } => Ok((version, known)),

@@ -1,4 +1,4 @@
-//! Keeps the windows of weekly bookings a year ahead.
+//! Extends weekly bookings, so that their windows always reach a year ahead.
 
 use crate::error::{ReconcileResult, internal};
 use crate::services::Services;
@@ -13,20 +13,21 @@ use tidegate_scheduler::command::ClientCommand;
 use tidegate_scheduler::time::WallMicros;
 use tidegate_spec::{BookingTimes, NamedZone};
 
-/// Windows are added a year before they start, so the pause matters only to how soon a warning goes away.
+/// The pause between rounds. Windows are added a year before they start, so the pause affects only how soon a warning
+/// is cleared.
 const PAUSE: Duration = Duration::from_secs(60);
 
-/// What [`Booking::definition`] holds, as JSON.
+/// The content of [`Booking::definition`], which is stored as JSON.
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
 pub struct BookingDefinition {
-    /// The keys as they were applied.
+    /// The booking's keys as the user applied them.
     pub keys: BookingPut,
     pub time_zone: String,
     pub times: BookingTimes,
 }
 
 impl BookingDefinition {
-    /// Returns the definition of a booking, and its zone.
+    /// Decodes the definition of `booking`, and returns it with its time zone.
     pub fn decode(booking: &Booking) -> ReconcileResult<(BookingDefinition, NamedZone)> {
         let fail = |error: &dyn std::fmt::Display| {
             internal(format!("cannot read booking {}: {error}", booking.name))

@@ -1,4 +1,4 @@
-//! Has the certificates of the port for clients renewed, from time to time and when the cluster's CA changes.
+//! Triggers the renewal of the client port's certificates, periodically and when the cluster's CA changes.
 
 use std::sync::Arc;
 use std::time::Duration;
@@ -6,13 +6,15 @@ use tidegate_controller::{Controller, on_thread};
 use tidegate_transport::tls::ClusterCa;
 use tokio::time::timeout;
 
-/// How often files and addresses are compared, and how soon a certificate is replaced after the clock was set.
+/// The interval at which files and addresses are compared. It also determines how soon a certificate is replaced after
+/// the clock was set.
 const CHECK_EVERY: Duration = Duration::from_secs(15);
 
-/// Replaces the certificates that are due. The owner of the port provides it. It reads files, so it blocks.
+/// A callback that replaces the certificates that are due for renewal. The owner of the port provides it. It reads
+/// files, so it blocks.
 pub type CertificateRenewal = Arc<dyn Fn(&ClusterCa) + Send + Sync>;
 
-/// Returns when the controller stops.
+/// Calls `renew` periodically and whenever the cluster's CA changes. Returns when the controller stops.
 pub(crate) async fn keep_valid(controller: &Controller, renew: &CertificateRenewal) {
     let mut ca = controller.watch_authority();
     loop {

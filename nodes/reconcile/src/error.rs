@@ -1,4 +1,4 @@
-//! Why work on a run or an asset has failed, and whether trying again can help.
+//! The errors of work on a run or an asset, and whether a retry can help.
 
 use std::fmt;
 use thiserror::Error;
@@ -15,27 +15,28 @@ use tidegate_store::{HistoryError, StoreError};
 
 pub type ReconcileResult<T> = Result<T, ReconcileError>;
 
-/// What is wrong, and where. Its text has no passwords, since it becomes part of results and warnings.
+/// An error with its cause and its location in the job or definition. Its message has no passwords, since it becomes
+/// part of results and warnings.
 #[derive(Debug, Error)]
 pub struct ReconcileError {
     pub cause: Box<ReconcileFault>,
-    /// Dotted path of the wrong key in the job or definition.
+    /// The dotted path of the offending key in the job or definition, if there is one.
     pub key: Option<String>,
 }
 
 #[derive(Debug, Error)]
 pub enum ReconcileFault {
-    /// Also the errors of the core, the blob store and run history.
+    /// An error of admission. This also covers the errors of the core, the blob store and run history.
     #[error(transparent)]
     Admission(AdmissionFault),
     #[error("{0}")]
     Invalid(String),
     #[error("{0}")]
     NotFound(String),
-    /// The name is that of a planned step, which is no run yet.
+    /// The name is that of a planned step that has no run yet.
     #[error("{0}")]
     StepNotStarted(String),
-    /// The user has the role only in the workspaces `own`.
+    /// The user has no role in the default workspace, and has the required role only in the workspaces `own`.
     #[error("user {user} has no role in the workspace {DEFAULT_WORKSPACE}")]
     OtherWorkspace { user: String, own: Vec<String> },
     #[error(
@@ -45,7 +46,7 @@ pub enum ReconcileFault {
         format_size(.limit.max_bytes)
     )]
     StorageFull { workspace: String, limit: StorageLimit },
-    /// A datastore cannot be opened, or has refused.
+    /// A datastore cannot be opened, or has refused a request.
     #[error("{0}")]
     Datastore(String),
     /// The path or URI of an artifact breaks MLflow's rules.
@@ -67,7 +68,8 @@ impl ReconcileError {
         ReconcileError { key: Some(key.into()), ..self }
     }
 
-    /// Whether the same work may succeed later, such as after an election or once a disk has room. Any other error is final.
+    /// Returns `true` if the same work may succeed later, such as after an election or once a disk has free space. Any
+    /// other error is final.
     pub fn is_transient(&self) -> bool {
         match &*self.cause {
             ReconcileFault::Admission(fault) => is_transient_fault(fault),
@@ -77,7 +79,7 @@ impl ReconcileError {
         }
     }
 
-    /// Whether the files or the tracked item that were asked for do not exist.
+    /// Returns `true` if the requested files or tracked item do not exist.
     pub fn is_missing(&self) -> bool {
         matches!(
             *self.cause,
@@ -87,7 +89,7 @@ impl ReconcileError {
         )
     }
 
-    /// Whether the change may have been made.
+    /// Returns `true` if the change may have been applied despite the error.
     pub(crate) fn is_uncertain(&self) -> bool {
         matches!(
             *self.cause,
@@ -188,7 +190,7 @@ pub(crate) fn not_found(what: impl Into<String>) -> ReconcileError {
     ReconcileFault::NotFound(what.into()).into()
 }
 
-/// A fault of the server, or of its stored data.
+/// Creates an error for a fault of the server, or of its stored data.
 pub(crate) fn internal(why: impl fmt::Display) -> ReconcileError {
     ReconcileFault::Admission(AdmissionFault::Internal(why.to_string().into())).into()
 }

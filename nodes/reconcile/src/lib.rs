@@ -1,7 +1,16 @@
-//! The reconcilers: loops that move pipelines, sweeps, schedules and deployments towards what the state asks for.
+//! The reconcilers: background loops that move pipelines, sweeps, schedules and deployments towards what the state
+//! specifies.
 //!
-//! They know nothing of HTTP. A loop reads the state and run history, admits jobs, and sends commands to the core. The gateway's
-//! routes call [`runs`] and [`assets`] too, so that work which a user can also ask for is written once.
+//! A loop reads the state and run history, admits jobs, and sends commands to the core, as a client does.
+//! `Reconcilers::start` starts each loop in a supervised actor, which restarts it after a panic. Most loops run only on
+//! the leader; others, such as the routing table of endpoints and the `AccessLog`, run on every controller.
+//! `ReconcilerHealth` reports their failures.
+//!
+//! All loops share one `Services`, which holds the controller and admission. They fail with a `ReconcileError`, which
+//! tells transient failures from final ones.
+//!
+//! The crate knows nothing of HTTP. The gateway's routes call [`runs`] and [`assets`] too, so that work which a user
+//! can also request is implemented once.
 
 mod access_log;
 pub mod assets;

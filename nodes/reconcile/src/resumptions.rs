@@ -1,7 +1,7 @@
-//! Confirms that runs which have yielded or moved went on from their checkpoints.
+//! Confirms that runs which have yielded or moved have resumed from their checkpoints.
 //!
-//! A program may save and never load, so the core counts such stops as preemptions until this loop has seen the steps of
-//! the next attempt.
+//! A program may save and never load, so the core counts such stops as preemptions until this loop has seen the steps
+//! of the next attempt.
 
 use crate::error::ReconcileResult;
 use crate::runs::history;
@@ -18,10 +18,10 @@ use tokio::sync::broadcast::{Receiver, error::RecvError};
 
 const SHORTEST_PAUSE: Duration = Duration::from_secs(1);
 const LONGEST_PAUSE: Duration = Duration::from_mins(5);
-/// A pause is this many times as long as the round before it. That bounds the cost of runs that never confirm anything.
+/// The ratio of a pause to the duration of the round before it. It bounds the cost of runs that never confirm anything.
 const PAUSE_FACTOR: u32 = 50;
 
-/// Runs on the leader, and returns when the controller stops.
+/// Runs the loop that confirms resumed attempts, on the leader. Returns when the controller stops.
 pub(crate) async fn lead(app: &Services, monitor: &LoopMonitor) {
     let mut reconciliation = Reconciliation::new(monitor, None);
     loop {
@@ -47,7 +47,8 @@ async fn wait_for_restart(events: &mut Receiver<Arc<Event>>) -> bool {
     }
 }
 
-/// Confirms the attempts whose steps go on, and returns how many others are left.
+/// Confirms the attempts that have continued the steps of their predecessors, and returns the number of attempts that
+/// remain unconfirmed.
 async fn confirm_all(app: &Services) -> ReconcileResult<usize> {
     let attempts = list_unconfirmed(&app.read(|core| core.state().fork()).await?);
     let count = attempts.len();

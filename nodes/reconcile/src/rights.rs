@@ -1,4 +1,4 @@
-//! On whose behalf work is done, and whether that user has the role for it.
+//! Identifies the user on whose behalf work is done, and checks that the user has the role for it.
 
 use crate::error::{ReconcileFault, ReconcileResult};
 use tidegate_scheduler::Refusal;
@@ -7,7 +7,7 @@ use tidegate_scheduler::ids::Fence;
 use tidegate_scheduler::state::DEFAULT_WORKSPACE;
 use tidegate_scheduler::state::users::Users;
 
-/// Refuses a user who lacks a role in a workspace, or with `None` for the whole cluster.
+/// Returns an error unless `user` has at least `role` in `workspace`, or in the whole cluster if `workspace` is `None`.
 pub fn require_role(
     users: &Users,
     user: &str,
@@ -27,12 +27,13 @@ pub fn require_role(
     Err(Refusal::NotAllowed { user, role, workspace: workspace.map(str::to_owned) }.into())
 }
 
-/// The owner of a run, who acts with the token of this attempt. An address never has this form.
+/// Returns the `Requester` for a run's `owner` who acts with the token of the attempt `fence`. Its `from` has a form
+/// that a network address never has.
 pub fn for_attempt(owner: &str, fence: Fence) -> Requester {
     Requester { user: owner.to_owned(), from: format!("attempt {}", fence.0) }
 }
 
-/// The attempt whose token was used, if one's was.
+/// Returns the attempt whose token `requester` has used, or `None` if the token was not that of an attempt.
 pub fn attempt_of(requester: &Requester) -> Option<Fence> {
     requester.from.strip_prefix("attempt ")?.parse().ok().map(Fence)
 }

@@ -1,4 +1,4 @@
-//! What the loops read of runs. Routes read it in the same way.
+//! Reads the state, history and outputs of runs, for both the loops and the gateway's routes.
 
 pub(crate) mod address;
 pub mod artifacts;

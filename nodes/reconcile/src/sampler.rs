@@ -15,14 +15,15 @@ use tokio::time::sleep;
 
 pub const OF_POOLS: [&str; 4] = ["queued", "running", "nodes", "vcpu"];
 pub const OF_ATTEMPTS: [&str; 4] = ["vcpu", "memory_mib", "gpu_percent", "gpu_memory_mib"];
-/// The most seconds between two samples of a pool, and of an attempt.
+/// The maximum time between two samples of a pool, in seconds. `ATTEMPT_PAUSE` is the same for an attempt.
 pub const POOL_PAUSE: u64 = 60;
 pub const ATTEMPT_PAUSE: u64 = 300;
 
 const TICK: Duration = Duration::from_secs(2);
-/// A pool that changes is sampled after this many seconds.
+/// The time between two samples of a pool that is changing, in seconds.
 const BUSY_POOL_PAUSE: u64 = 10;
-/// With many attempts each is sampled less often, to stay at this many rows a second.
+/// The target for the number of rows written per second. With many attempts, each is sampled less often to stay at this
+/// rate.
 const ROWS_A_SECOND: u64 = 200;
 const KEPT_SECONDS: u64 = 30 * 86_400;
 
@@ -34,7 +35,7 @@ pub fn attempt_series(fence: Fence) -> String {
     format!("attempt/{}", fence.0)
 }
 
-/// Runs until it is dropped.
+/// Takes samples periodically until the future is dropped.
 pub(crate) async fn keep_sampling(app: &Services, monitor: &LoopMonitor) {
     let mut last = LastSamples::default();
     let mut reconciliation = Reconciliation::new(monitor, None);
@@ -44,12 +45,12 @@ pub(crate) async fn keep_sampling(app: &Services, monitor: &LoopMonitor) {
     }
 }
 
-/// When each series had its last sample.
+/// The time of the last sample of each series.
 #[derive(Default)]
 struct LastSamples {
     pools: BTreeMap<String, (u64, SampleValues)>,
     attempts: BTreeMap<Fence, u64>,
-    /// The day on which old samples were removed.
+    /// The day on which old samples were last removed.
     cleared: u64,
 }
 
@@ -84,7 +85,7 @@ fn queues(core: &Core) -> BTreeMap<PoolId, u64> {
 }
 
 impl LastSamples {
-    /// Of each pool, each workspace and the whole cluster.
+    /// Returns the samples that are due for each pool, each workspace and the whole cluster.
     fn sample_pools(
         &mut self,
         state: &State,
@@ -128,7 +129,8 @@ impl LastSamples {
         samples
     }
 
-    /// The pause grows with an attempt's age, so that short and long attempts both have a few hundred samples.
+    /// Returns the samples that are due for running attempts. The interval grows with an attempt's age, so that short
+    /// and long attempts both have a few hundred samples.
     fn sample_attempts(
         &mut self,
         state: &State,

@@ -1,8 +1,8 @@
-//! Submits the runs of schedules while this controller leads.
+//! Submits the runs of schedules while this controller is the leader.
 //!
-//! A time is first claimed in the schedule's labels, at the revision that was read, so a schedule that was changed, paused or
-//! deleted meanwhile submits nothing. Then its run is submitted, and the claim becomes a record. A leader that finds a claim
-//! looks whether the run exists, whose name the time gives.
+//! A due time is first claimed in the schedule's labels, at the revision that was read, so a schedule that was changed,
+//! paused or deleted meanwhile submits nothing. Then its run is submitted, and the claim becomes a record. A leader
+//! that finds a claim checks whether the run exists, whose name follows from the due time.
 
 pub mod stored;
 
@@ -23,18 +23,21 @@ use tidegate_scheduler::job::Job;
 use tidegate_scheduler::{Core, Refusal};
 use tidegate_spec::ScheduleAction;
 
-/// How often the leader looks at its wall clock, which may jump.
+/// The interval at which the leader checks its wall clock, which may jump.
 const LOOK_EVERY: Duration = Duration::from_secs(1);
 const RETRY_SECONDS: i64 = 5;
-/// The next look at a schedule that has to be read again, and at one that has nothing to do until it is changed.
+/// The time of the next check for a schedule that has to be read again immediately. `NEVER` is for a schedule that has
+/// nothing to do until it is changed.
 const AT_ONCE: i64 = 0;
 const NEVER: i64 = i64::MAX;
 
-/// So many times of a schedule are remembered, with so many characters of each reason. Together they fit into a label.
+/// The number of due times that are remembered for a schedule, each with a reason of at most `REASON_LENGTH`
+/// characters. Together they fit into a label.
 const KEPT_TIMES: usize = 10;
 const REASON_LENGTH: usize = 300;
 
-/// A slow admission delays no other schedule. Returns when the controller stops.
+/// Runs the loop that advances all schedules, concurrently so that a slow admission delays no other schedule. Returns
+/// when the controller stops.
 pub(crate) async fn lead(app: &Services, monitor: &LoopMonitor) {
     // For each schedule, the revision that has nothing to do before a time.
     let mut waits: BTreeMap<AssetKey, (u64, i64)> = BTreeMap::new();
@@ -71,7 +74,8 @@ pub(crate) async fn lead(app: &Services, monitor: &LoopMonitor) {
     }
 }
 
-/// A restored cluster submits nothing until it takes over.
+/// Returns the revision of every schedule. The map is empty on a restored cluster, which submits nothing until it takes
+/// over.
 fn revisions(core: &Core) -> BTreeMap<AssetKey, u64> {
     let state = core.state();
     let mut all = BTreeMap::new();
@@ -83,7 +87,8 @@ fn revisions(core: &Core) -> BTreeMap<AssetKey, u64> {
     all
 }
 
-/// Does what is due. Returns when to look again.
+/// Submits or skips the run that is due for the schedule `key`, if any. Returns the time of the next check, in seconds
+/// since 1970.
 async fn advance(app: &Services, key: &AssetKey) -> ReconcileResult<i64> {
     let schedule = StoredSchedule::load(&app.controller, key).await?;
     let Some(schedule) = schedule.filter(|schedule| !schedule.is_paused()) else { return Ok(NEVER) };
@@ -129,7 +134,8 @@ async fn advance(app: &Services, key: &AssetKey) -> ReconcileResult<i64> {
     Ok(AT_ONCE)
 }
 
-/// Returns the name of the run, or `None` if the schedule has changed.
+/// Claims `time` in the schedule and submits its run. Returns the name of the run, or `None` if the schedule has
+/// changed.
 async fn submit(
     app: &Services,
     schedule: &StoredSchedule,
@@ -164,7 +170,8 @@ async fn admit(app: &Services, schedule: &StoredSchedule, due: i64) -> Reconcile
     Ok(admit_request(app, &by, &submissions, request, &String::new).await?.job)
 }
 
-/// Puts a record before those that were read. Returns `false` if the schedule is gone, or has changed before a claim.
+/// Stores `record` in the schedule's label, in front of the records that were read. Returns `false` if the schedule is
+/// gone, or if `record` is a claim and the schedule has changed.
 async fn write(app: &Services, schedule: &StoredSchedule, record: TimeRecord) -> ReconcileResult<bool> {
     let expected = record.is_claim.then_some(ExpectedAsset::Revision(schedule.asset.revision()));
     // The last run stays known, however many times it has blocked.

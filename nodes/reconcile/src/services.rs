@@ -1,4 +1,4 @@
-//! What the loops of one controller work with. The gateway's routes share it.
+//! The services that the loops of one controller use, and share with the gateway's routes.
 
 use crate::access_log::AccessLog;
 use crate::error::{ReconcileResult, internal};
@@ -17,7 +17,7 @@ use tidegate_scheduler::{Core, Outcome};
 use tidegate_spec::OutsideAccess;
 use tidegate_store::SeriesStore;
 
-/// A controller, with what this process keeps beside its state.
+/// A controller, with the services and caches that this process keeps in addition to the replicated state.
 pub struct Services {
     pub controller: Controller,
     pub admission: Admission,
@@ -62,12 +62,12 @@ impl Services {
         Ok(self.controller.read(read).await?)
     }
 
-    /// Has this controller know what the leader knows now.
+    /// Waits until this controller's state includes everything that the leader's state has now.
     pub async fn catch_up(&self) -> ReconcileResult<()> {
         Ok(self.controller.catch_up().await?)
     }
 
-    /// Applies a command to a fork of the state, which refuses what the cluster would refuse now.
+    /// Applies `command` to a fork of the state, as a dry run. Fails if the cluster would refuse the command now.
     pub async fn try_out(&self, caller: &Requester, command: ClientCommand) -> ReconcileResult<Trial> {
         let before = self.read(|core| core.state().fork()).await?;
         let commands =
@@ -80,14 +80,15 @@ impl Services {
     }
 }
 
-/// What a command would do.
+/// The result of a dry run of a command: its outcome, and the state before and after it.
 pub struct Trial {
     pub outcome: Outcome,
     pub before: tidegate_scheduler::State,
     pub after: tidegate_scheduler::State,
 }
 
-/// Runs work that computes or waits for a disk on another thread. Within a request, it counts against the user's share.
+/// Runs `work`, which computes or waits for a disk, on another thread. Within a request, the thread counts against the
+/// user's share.
 pub(crate) async fn run_blocking<T: Send + 'static>(
     work: impl FnOnce() -> ReconcileResult<T> + Send + 'static,
 ) -> ReconcileResult<T> {

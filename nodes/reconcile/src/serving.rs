@@ -1,4 +1,5 @@
-//! Online endpoints. Every controller keeps a table of their instances, and the leader starts and stops those.
+//! Serves online endpoints. Every controller keeps a table of their instances, and the leader starts and stops the
+//! instances.
 
 pub(crate) mod collector;
 pub mod instance;

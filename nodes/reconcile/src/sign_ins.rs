@@ -1,4 +1,4 @@
-//! Renews people's sign-ins at the issuer, and follows their groups.
+//! Renews people's sign-ins at the issuer, and updates their rights when their groups change.
 //!
 //! Only the leader does this, because an issuer may accept each refresh token just once.
 
@@ -19,7 +19,7 @@ use tidegate_scheduler::time::Millis;
 
 const CONCURRENT_RENEWALS: usize = 4;
 const LONGEST_PAUSE: Duration = Duration::from_secs(30);
-/// Stands in the audit log in place of an address.
+/// The text that the audit log shows in place of an address.
 const FROM_ISSUER: &str = "issuer";
 
 struct DueSignIn {
@@ -50,7 +50,7 @@ async fn renew_all(app: &Services, issuer: &Arc<OidcIssuer>) -> ReconcileResult<
     results.into_iter().collect()
 }
 
-/// The sign-ins to renew now, including those that have expired while the issuer or the cluster was down.
+/// Returns the sign-ins to renew now, including those that have expired while the issuer or the cluster was down.
 fn due(app: &Services, issuer: &OidcIssuer) -> Vec<DueSignIn> {
     let now = wall();
     let mut due = Vec::new();

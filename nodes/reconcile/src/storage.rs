@@ -1,7 +1,7 @@
 //! Measures what workspaces store, and refuses new work in those that have reached their limit.
 //!
-//! The leader measures, and puts the total into the state. So every controller gives the same answer, and no submission waits
-//! for a measurement. Work that has begun is never refused, since that would lose its results.
+//! The leader measures, and puts the total into the state. So every controller makes the same decision, and no
+//! submission waits for a measurement. Work that has started is never refused, since that would lose its results.
 
 use crate::error::{ReconcileFault, ReconcileResult};
 use crate::services::{Services, run_blocking};
@@ -15,9 +15,10 @@ use tidegate_store::{MeasuredItem, StorageMeter};
 use tokio::time::sleep;
 
 const SHORTEST_PAUSE: Duration = Duration::from_secs(2);
-/// A pause is this many times as long as the measurement before it, which bounds the CPU time that measuring takes.
+/// The ratio of a pause to the duration of the measurement before it. It bounds the CPU time that measuring takes.
 const PAUSE_FACTOR: u32 = 20;
-/// How often an idle cluster is measured: outputs expire, and copies of blobs arrive, without any log entry.
+/// The interval at which an idle cluster is measured. Outputs expire, and copies of blobs arrive, without any log
+/// entry.
 const IDLE_PAUSE: Duration = Duration::from_mins(5);
 
 /// Lists what a workspace stores. Assets come first, so content that they share with a run counts for them: deleting the
@@ -53,7 +54,8 @@ pub async fn update(app: &Services, workspace: &str) -> ReconcileResult<()> {
     Ok(())
 }
 
-/// Refuses new work in a full workspace. The submission of a `run` that exists is a repeat, and passes.
+/// Returns an error if `workspace` has reached its storage limit. Succeeds if the run named `run` exists, because its
+/// submission is then a repeat.
 pub async fn check_capacity(app: &Services, workspace: &str, run: Option<&str>) -> ReconcileResult<()> {
     let workspace = workspace.to_owned();
     let run = run.map(str::to_owned);
@@ -65,7 +67,7 @@ pub async fn check_capacity(app: &Services, workspace: &str, run: Option<&str>) 
     app.read(refusal).await?.map_or(Ok(()), |fault| Err(fault.into()))
 }
 
-/// Runs on the leader until it is dropped.
+/// Runs the loop that measures workspaces, on the leader, until the future is dropped.
 pub(crate) async fn lead(app: &Services, monitor: &LoopMonitor) {
     let mut reconciliation = Reconciliation::new(monitor, None);
     let mut last = None;

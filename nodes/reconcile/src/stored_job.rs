@@ -16,19 +16,21 @@ pub struct StoredJob {
     owner: String,
 }
 
-/// What happens to the passwords in the URLs of a copied job. Admission rejects a job with a hidden password.
+/// The treatment of the passwords in the URLs of a copied job. Admission rejects a job with a hidden password.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub enum PasswordPolicy {
-    /// For a copy that is shown, or whose command may be changed to print them.
+    /// Hides the passwords. This is for a copy that is displayed, or whose command may be changed to print them.
     Hide,
-    /// For a copy that may be changed, but that its owner must be able to store as it is.
+    /// Hides the passwords from everyone but the owner. This is for a copy that may be changed, but that its owner must
+    /// be able to store as it is.
     HideFromOthers,
-    /// For a copy that runs unchanged, or whose passwords the recipient has supplied.
+    /// Keeps the passwords. This is for a copy that runs unchanged, or whose passwords the recipient has supplied.
     Keep,
 }
 
 impl StoredJob {
-    /// `job` may also be a document that contains jobs, such as the definition of a schedule.
+    /// Wraps `job`, which belongs to `owner`. `job` may also be a document that contains jobs, such as the definition
+    /// of a schedule.
     pub fn new(job: Value, owner: &str) -> Self {
         Self { job, count: None, owner: owner.to_owned() }
     }
@@ -38,7 +40,7 @@ impl StoredJob {
         Self { count, ..self }
     }
 
-    /// Returns the job that `recipient` may submit, with warnings about what it lacks.
+    /// Returns the job that `recipient` may submit, with warnings about what was removed from it.
     pub fn copy_for(self, recipient: &str, passwords: PasswordPolicy) -> JobCopy {
         let Self { mut job, count, owner } = self;
         let hides_passwords = match passwords {

@@ -1,4 +1,4 @@
-//! Takes a job that a user has written through parsing and admission.
+//! Parses and admits a job that a user has written.
 
 use crate::assets::models::inputs::{pin_logged, pin_logged_in_pipeline};
 use crate::error::ReconcileResult;
@@ -8,7 +8,8 @@ use tidegate_admission::{AdmittedJob, JobRequest, Submissions};
 use tidegate_api::SubmitRequest;
 use tidegate_scheduler::access::Requester;
 
-/// Parses a request, pins the inputs that other runs have made, and admits it. `default_name` names a run that has no name.
+/// Parses `request`, pins the inputs that other runs have produced, and admits the job. `default_name` supplies the
+/// name of a run that has none.
 pub async fn admit_request(
     app: &Services,
     caller: &Requester,

@@ -1,4 +1,4 @@
-//! Names the loops, and starts an actor for each.
+//! Lists the loops, and starts a supervised actor for each.
 
 mod actor;
 pub(crate) mod health;
@@ -19,7 +19,7 @@ use std::time::Duration;
 use tidegate_os::restarts::RestartPolicy;
 use tokio::sync::watch;
 
-/// For a whole loop, and for a run or an asset whose reconciliation panics.
+/// The back-off for restarting a whole loop, and for retrying a run or an asset whose reconciliation panics.
 const BACK_OFF: RestartPolicy = RestartPolicy {
     stable_after: Duration::from_secs(60),
     immediate: 0,
@@ -27,7 +27,8 @@ const BACK_OFF: RestartPolicy = RestartPolicy {
     longest_pause: Duration::from_secs(60),
 };
 
-/// A loop keeps nothing that it cannot read again, so it may be dropped and started anew at any time.
+/// The function that runs a loop. A loop keeps nothing that it cannot read again, so it may be dropped and restarted at
+/// any time.
 type LoopBody = for<'a> fn(&'a Services, &'a LoopMonitor) -> LocalBoxFuture<'a, ()>;
 
 const ON_THE_LEADER: [(&str, LoopBody); 8] = [
@@ -41,7 +42,7 @@ const ON_THE_LEADER: [(&str, LoopBody); 8] = [
     ("deployments", |app, monitor| Box::pin(serving::lead::lead(app, monitor))),
 ];
 
-/// Runs on the leader, and only if an OpenID Connect issuer is configured.
+/// The loop that renews sign-ins. It runs on the leader, and only if an OpenID Connect issuer is configured.
 const SIGN_INS: (&str, LoopBody) = ("sign-ins", |app, monitor| Box::pin(sign_ins::lead(app, monitor)));
 
 const ON_EVERY_CONTROLLER: [(&str, LoopBody); 4] = [
@@ -51,17 +52,18 @@ const ON_EVERY_CONTROLLER: [(&str, LoopBody); 4] = [
     ("sampler", |app, monitor| Box::pin(sampler::keep_sampling(app, monitor))),
 ];
 
-/// The reconcilers of one controller. They run until this is stopped or dropped.
+/// A handle to the reconcilers of one controller. They run until the handle is stopped or dropped.
 #[must_use]
 #[derive(Default)]
 pub struct Reconcilers {
-    /// An actor is restarted as long as its address is held.
+    /// The addresses of the actors. An actor is restarted as long as its address is held.
     actors: Vec<Addr<ReconcilerActor>>,
     stop: watch::Sender<()>,
 }
 
 impl Reconcilers {
-    /// Must be called inside an actix system. `renewal` is that of the port for clients, if it has TLS.
+    /// Starts all loops. Must be called inside an actix system. `renewal` renews the certificates of the client port,
+    /// if that port has TLS.
     pub fn start(services: &Arc<Services>, renewal: Option<CertificateRenewal>) -> Reconcilers {
         let mut all = Reconcilers::default();
         for (name, body) in ON_THE_LEADER.into_iter().chain(services.issuer.is_some().then_some(SIGN_INS)) {
@@ -92,7 +94,8 @@ impl Reconcilers {
         self.actors.push(ReconcilerActor::supervise(monitor, Box::new(start), self.stop.subscribe()));
     }
 
-    /// Returns when all loops have ended. Call it before the controller stops, which they would take for a failure.
+    /// Stops all loops, and waits until they have ended. Call this before the controller stops, which the loops would
+    /// treat as a failure.
     pub async fn stop(self) {
         drop(self.actors);
         self.stop.send_replace(());
@@ -100,7 +103,8 @@ impl Reconcilers {
     }
 }
 
-/// Starts a loop each time this controller wins the lead. Returns when the loop does, or the controller stops.
+/// Starts `body` each time this controller becomes the leader, and cancels it when the leadership changes. Returns when
+/// `body` does, or the controller stops.
 async fn while_leading(app: &Services, monitor: &LoopMonitor, body: LoopBody) {
     let mut leadership = app.controller.leadership();
     while leadership.wait_for(|now| now.leading).await.is_ok() {

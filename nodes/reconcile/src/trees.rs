@@ -1,6 +1,6 @@
-//! Runs the steps of pipelines and the trials of sweeps while this controller leads.
+//! Runs the steps of pipelines and the trials of sweeps while this controller is the leader.
 //!
-//! Events only say when to look. What is done follows from the state and from history, so nothing is stored here.
+//! Events only trigger a check. What is done follows from the state and from history, so nothing is stored here.
 
 pub mod explain;
 mod freshness;
@@ -29,7 +29,8 @@ use tidegate_scheduler::{Core, State};
 use tokio::sync::broadcast::{self, error::RecvError};
 use tokio::sync::watch;
 
-/// Keeps one task for each open parent, so a slow one delays no other. Returns when the controller stops.
+/// Runs the loop that advances all open pipelines and sweeps. Each has its own task, so a slow one delays no other.
+/// Returns when the controller stops.
 pub(crate) async fn lead(app: &Services, monitor: &LoopMonitor) {
     let mut events = app.controller.watch_events();
     let mut revisions: BTreeMap<RunId, watch::Sender<Option<u64>>> = BTreeMap::new();

@@ -1,4 +1,4 @@
-//! What a caller may reach, and with which keys and rights.
+//! The hosts and folders that a caller may access, and the secrets and rights with which it does so.
 
 use std::collections::BTreeMap;
 use std::net::{SocketAddr, ToSocketAddrs};
@@ -11,17 +11,18 @@ use tidegate_transport::host_list::{HostList, HostRefusal};
 
 use crate::error::RemoteFault;
 
-/// It has no `Debug`, because of the secrets.
+/// The permissions, secrets and settings with which a caller accesses stores. It does not implement `Debug`, because of
+/// the secrets.
 #[derive(Clone)]
 pub struct RemoteAccess {
     pub allowed: AllowedPlaces,
-    /// Values by name.
+    /// The values of the secrets, by name.
     pub secrets: BTreeMap<String, String>,
-    /// What [`find_rclone`](crate::find_rclone) has found. `None`: it is called when needed.
+    /// The path that [`find_rclone`](crate::find_rclone) has returned. If `None`, that function is called when needed.
     pub rclone: Option<PathBuf>,
-    /// How long a store may be silent.
+    /// How long a store may go without responding.
     pub timeout: Duration,
-    /// With whose rights folders and the files to upload are read. `None`: those of this process.
+    /// The user with whose rights folders and the files to upload are read. `None` means the rights of this process.
     pub user: Option<RunUser>,
 }
 
@@ -33,7 +34,7 @@ impl Default for RemoteAccess {
     }
 }
 
-/// What a transfer has done so far. It is reported about once a second, or more often.
+/// The progress of a transfer so far. It is reported about once a second, or more often.
 #[derive(Debug, Clone, Copy, Default, PartialEq, Eq)]
 pub struct Moved {
     pub bytes: u64,
@@ -48,7 +49,8 @@ impl RemoteAccess {
         HostList::parse(&entries).map_err(|error| RemoteFault::Invalid(error.to_string()))
     }
 
-    /// Lets the calling thread use files as the user.
+    /// Makes the calling thread access files as `user` until the returned guard is dropped. Returns `None` if no user
+    /// is set.
     pub fn act(&self) -> std::io::Result<Option<ActingThread>> {
         let user = self.user.as_ref().map(|rights| FileUser {
             user: rights.user,
@@ -59,7 +61,7 @@ impl RemoteAccess {
     }
 }
 
-/// The addresses of a host that may be dialled; at least one.
+/// Resolves `host`, and returns those of its addresses that may be connected to. Fails if there is none.
 pub fn resolve_allowed(access: &RemoteAccess, host: &str, port: u16) -> Result<Vec<SocketAddr>, RemoteFault> {
     resolve(&access.parse_hosts()?, host, port)
 }

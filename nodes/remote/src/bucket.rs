@@ -1,4 +1,4 @@
-//! Lists and copies in the stores that rclone reaches.
+//! Lists and copies files in the stores that are accessed through rclone.
 
 use std::collections::BTreeMap;
 use std::io::{self, Read, Write};
@@ -13,7 +13,7 @@ use crate::error::RemoteFault;
 use crate::listing::{ListDepth, ListedFile, RemoteListing};
 use crate::rclone::{Rclone, RcloneReport, in_memory, read_lines, unescape_key};
 
-/// How long to wait before each further try of a transfer.
+/// The pauses before the successive retries of a transfer.
 pub(crate) const PAUSES: [Duration; 2] = [Duration::from_secs(1), Duration::from_secs(5)];
 const COPY: [&str; 5] =
     ["--transfers=16", "--stats=1s", "--stats-log-level=NOTICE", "--skip-links", "--fast-list"];
@@ -51,7 +51,8 @@ impl Rclone {
         self.build_command(&[&["lsjson", "--no-mimetype"], how, &["--", path]].concat(), None)
     }
 
-    /// The file at the path itself, if there is one. A key for one prefix may not be allowed to ask that about a folder.
+    /// Returns the entry of the file at the path itself, or `None` if there is none. A denial also gives `None`,
+    /// because a key for one prefix may not be allowed to make this request for a folder.
     fn stat_file(&self, on_moved: OnMoved<'_>) -> Result<Option<RcloneEntry>, RemoteFault> {
         let read = |printed: &mut dyn Read| {
             Ok(serde_json::from_reader::<_, RcloneEntry>(printed.take(1 << 20)).ok())
@@ -92,7 +93,8 @@ impl Rclone {
         report.first_error.map_or_else(|| listing.validate(), |line| Err(self.fault(&line)))
     }
 
-    /// Skips the files that exist: rclone gives a file its final name only once it is complete.
+    /// Downloads the files of `listing` into `to`. Skips the files that exist, since rclone gives a file its final name
+    /// only once it is complete.
     pub(crate) fn download(
         &self,
         listing: &RemoteListing,
@@ -121,7 +123,7 @@ impl Rclone {
         })
     }
 
-    /// Sends one file to the path itself.
+    /// Uploads the file `from` to the store's path itself.
     pub(crate) fn upload_file(&self, from: &Path, on_moved: OnMoved<'_>) -> Result<(), RemoteFault> {
         let from = from.to_string_lossy();
         let args = [&["copyto", "--no-check-dest"], &COPY[..], &["--", &from, &self.target]].concat();
@@ -130,7 +132,8 @@ impl Rclone {
         })
     }
 
-    /// Sends these files of a folder, whatever the store has under their names. Each must be reported as copied.
+    /// Uploads `files` from the folder `from`, overwriting whatever the store has under their names. Fails unless
+    /// rclone reports each file as copied.
     pub(crate) fn upload_files(
         &self,
         from: &Path,
@@ -151,7 +154,8 @@ impl Rclone {
         sent.map_err(|cause| RemoteFault::Unsent { files, cause: Box::new(cause) })
     }
 
-    /// Writes a small file below the path, or beside it, and deletes that file again. Returns its name if it stays.
+    /// Checks write access by writing a small file below the path, or beside it if `is_file` is set, and deleting that
+    /// file again. Returns the file's name if it could not be deleted.
     pub(crate) fn try_writing(&self, is_file: bool) -> Result<Option<String>, RemoteFault> {
         // A bucket would take a folder of the same name, and nothing could read the two.
         match (!is_file).then(|| self.stat_file(&mut |_| ())) {
@@ -197,7 +201,8 @@ impl Rclone {
         )
     }
 
-    /// Tries again after a failure. A try that has completed files does not count.
+    /// Runs `attempt`, and retries it after a failure that is not permanent. A try that has completed files does not
+    /// count against the limit.
     fn with_retries(
         &self,
         on_moved: OnMoved<'_>,

@@ -1,4 +1,4 @@
-//! Why a datastore cannot be used.
+//! The errors of accessing a datastore.
 
 use std::io;
 use std::path::{Path, PathBuf};
@@ -13,7 +13,7 @@ pub struct RemoteError {
     pub fault: RemoteFault,
 }
 
-/// No text has the value of a secret.
+/// The reason why an operation on a store has failed. No message contains the value of a secret.
 #[derive(Debug, thiserror::Error)]
 pub enum RemoteFault {
     #[error("nothing is there; check the path")]
@@ -47,7 +47,7 @@ pub enum RemoteFault {
 }
 
 impl RemoteError {
-    /// Whether another try would fail in the same way.
+    /// Returns `true` if a retry would fail in the same way.
     pub fn is_lasting(&self) -> bool {
         self.fault.is_lasting()
     }
@@ -75,7 +75,7 @@ impl RemoteFault {
     }
 }
 
-/// The first names of a list, and how many more it has.
+/// Formats the first of `names` for a message, followed by the number of the others.
 pub fn some_names(names: &[String]) -> String {
     const SHOWN: usize = 10;
     let shown: Vec<String> =

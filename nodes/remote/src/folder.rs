@@ -1,4 +1,5 @@
-//! Folders of the machine. A path is checked after its links are resolved; links below it are copied and never followed.
+//! Stores that are folders of this machine. A path is checked after its links are resolved; links below it are copied
+//! and never followed.
 
 use std::fs::{self, File, Metadata};
 use std::io::{self, Read, Write};
@@ -13,7 +14,7 @@ use crate::error::RemoteFault;
 use crate::listing::{ListDepth, ListedFile, RemoteListing};
 use crate::web::complete;
 
-/// How much is copied between two reports.
+/// The number of bytes that are copied between two progress reports.
 const CHUNK_BYTES: u64 = 8 << 20;
 
 pub(crate) struct FolderStore {
@@ -27,7 +28,8 @@ impl FolderStore {
         if self.path.is_empty() { self.root.clone() } else { self.root.join(&self.path) }
     }
 
-    /// Opens a path, and checks what was really opened. So a link that changes meanwhile gains nothing.
+    /// Opens `path`, and checks that the file that was really opened is in an allowed folder, so that changing a link
+    /// meanwhile gains nothing. Returns the file and its resolved path.
     fn open_checked(&self, path: &Path, flags: i32) -> Result<(File, PathBuf), RemoteFault> {
         let at = RemoteFault::at(path);
         let acting = self.access.act().map_err(&at)?;
@@ -44,7 +46,7 @@ impl FolderStore {
         if is_allowed { Ok((file, real)) } else { Err(RemoteFault::Folder(real)) }
     }
 
-    /// The file or folder, opened only as a path, and its name without links.
+    /// Opens the store's file or folder with `O_PATH`, and returns it with its path after links are resolved.
     pub(crate) fn resolve(&self) -> Result<(File, PathBuf), RemoteFault> {
         self.open_checked(&self.root, libc::O_PATH)?;
         self.open_checked(&self.place(), libc::O_PATH).map_err(|fault| match fault {
@@ -95,7 +97,8 @@ impl FolderStore {
         Ok(())
     }
 
-    /// Makes a folder below the root, one name after the other. The root is never made: it may be a share that is not mounted.
+    /// Creates the folder `path` below `parent`, one component at a time, and returns its resolved path. The root is
+    /// never created: it may be a share that is not mounted.
     fn make_folder(&self, mut parent: PathBuf, path: &str) -> Result<PathBuf, RemoteFault> {
         for name in path.split('/').filter(|name| !name.is_empty()) {
             parent.push(name);
@@ -109,7 +112,8 @@ impl FolderStore {
         Ok(parent)
     }
 
-    /// Makes the folder at the path, or that of the file at the path, and checks that the user may write there.
+    /// Creates the folder at the path, or its parent if `is_file` is set, checks that the user may write there, and
+    /// returns that folder.
     pub(crate) fn writable(&self, is_file: bool) -> Result<PathBuf, RemoteFault> {
         let path =
             if is_file { self.path.rsplit_once('/').map_or("", |(folder, _)| folder) } else { &self.path };
@@ -178,7 +182,7 @@ fn partial_in(folder: &Path) -> PathBuf {
     folder.join(format!(".tidegate-partial-{:016x}", rand::random::<u64>()))
 }
 
-/// Copies under another name first, so that no reader finds half a file.
+/// Copies `from` to `to`, under a temporary name first, so that no reader finds a partial file.
 fn copy_file(
     from: &File,
     to: &Path,
@@ -209,7 +213,8 @@ fn copy_file(
     Ok(())
 }
 
-/// Lists a file or folder of this machine, parents first. `on_special` gets sockets, devices and names that are no UTF-8.
+/// Lists a file or folder of this machine, parents first. `on_special` is called for sockets, devices and names that
+/// are not UTF-8.
 pub(crate) fn scan(
     root: &Path,
     depth: ListDepth,

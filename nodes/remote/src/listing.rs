@@ -1,4 +1,4 @@
-//! What a file or folder in a store has.
+//! Listings of a file or folder in a store.
 
 use std::collections::{BTreeSet, HashSet};
 use std::fmt::Write;
@@ -8,49 +8,51 @@ use tidegate_wire::Digest;
 
 use crate::error::RemoteFault;
 
-/// The most entries of a listing. A larger folder can still be mounted.
+/// The maximum number of entries in a listing. A larger folder can still be mounted.
 const ENTRIES_MAX: usize = 10_000_000;
 
 #[derive(Debug, Clone, Copy, PartialEq, Eq, Serialize, Deserialize)]
 pub enum ListDepth {
-    /// The entries of the folder itself, which may lack their checksums.
+    /// Only the folder's direct entries, possibly without their checksums.
     One,
-    /// The same with checksums. On S3 they cost a request for each object that was uploaded in parts.
+    /// Only the folder's direct entries, with checksums. On S3 these cost a request for each object that was uploaded
+    /// in parts.
     OneWithHashes,
     All,
-    /// All entries, but the listing fails if there are more than so many.
+    /// All entries, but the listing fails if there are more than this number.
     AllUpTo(usize),
 }
 
 #[derive(Debug, Clone, Default, PartialEq, Eq, Serialize, Deserialize)]
 pub struct RemoteListing {
-    /// The path names one file, which is the only entry.
+    /// Whether the path names one file, which is then the only entry.
     pub is_file: bool,
-    /// Entries were taken out, and a download leaves them out too.
+    /// Whether entries were filtered out, in which case a download leaves them out too.
     pub is_part: bool,
-    /// Sorted by path.
+    /// The entries, sorted by path.
     pub entries: Vec<ListedFile>,
 }
 
 #[derive(Debug, Clone, Default, PartialEq, Eq, Hash, Serialize, Deserialize)]
 pub struct ListedFile {
-    /// Below the listed folder.
+    /// The path relative to the listed folder.
     pub path: String,
-    /// 0 if a web server does not tell.
+    /// The size in bytes, or 0 if a web server does not report it.
     pub size: u64,
-    /// As the store writes it; empty if it is unknown.
+    /// The modification time in the store's own format, or empty if it is unknown.
     pub modified: String,
     pub is_folder: bool,
-    /// The store's checksum or ETag, if it has one.
+    /// The store's checksum or ETag, or empty if it has none.
     pub hash: String,
-    /// The target, if it is a link.
+    /// The target, if the entry is a symbolic link.
     pub link: Option<String>,
-    /// Changes with the content even if size and time stay, but may differ between machines.
+    /// A marker that changes with the content even if size and time stay the same, but that may differ between
+    /// machines.
     pub stamp: String,
 }
 
 impl ListedFile {
-    /// Whether it is a link whose target may not be in the listing.
+    /// Returns `true` if the entry is a link whose target may be outside the listing.
     fn links_outside(&self) -> bool {
         self.link.as_ref().is_some_and(|target| {
             let steps_up = target.split('/').filter(|name| *name == "..").count();
@@ -71,7 +73,7 @@ impl RemoteListing {
         self.files().fold(0, |sum, file| sum.saturating_add(file.size))
     }
 
-    /// Stands for the content, on all machines.
+    /// Returns a digest that identifies the listed content, and is the same on all machines.
     pub fn digest(&self) -> String {
         let mut text = String::new();
         for ListedFile { path, size, modified, hash, link, .. } in self.files() {
@@ -81,8 +83,8 @@ impl RemoteListing {
         Digest::of(text.as_bytes()).to_string()
     }
 
-    /// Stricter than [`digest`](Self::digest): it also changes with a file that keeps its size and time, and with empty
-    /// directories. Fails if the content could change while the listing stays the same.
+    /// Returns a stricter digest than [`digest`](Self::digest): it also changes with a file that keeps its size and
+    /// time, and with empty directories. Fails if the content could change while the listing stays the same.
     pub fn fingerprint(&self) -> Result<String, RemoteFault> {
         let mut text = self.digest();
         for entry in &self.entries {
@@ -98,7 +100,7 @@ impl RemoteListing {
         Ok(Digest::of(text.as_bytes()).to_string())
     }
 
-    /// The paths that were added, removed or changed since an earlier listing.
+    /// Returns the paths that were added, removed or changed since the listing `earlier`.
     pub fn changes_since(&self, earlier: &RemoteListing) -> Vec<String> {
         let now: HashSet<&ListedFile> = self.entries.iter().collect();
         let before: HashSet<&ListedFile> = earlier.entries.iter().collect();
@@ -119,7 +121,7 @@ impl RemoteListing {
         Ok(())
     }
 
-    /// Sorts the entries, and refuses names that no folder can hold.
+    /// Sorts the entries, and fails if a name is one that no folder can hold, or if the listing is empty.
     pub(crate) fn validate(mut self) -> Result<RemoteListing, RemoteFault> {
         self.entries.sort_unstable_by(|one, other| one.path.cmp(&other.path));
         let files: BTreeSet<&str> = self.files().map(|file| file.path.as_str()).collect();
@@ -133,7 +135,8 @@ impl RemoteListing {
     }
 }
 
-/// Whether a relative path stays below its folder. rclone writes the names `.` and `..` with wide dots.
+/// Returns `true` if the relative `path` stays below its folder. Full-width dots are refused too, because rclone writes
+/// the names `.` and `..` with them.
 pub(crate) fn is_plain(path: &str) -> bool {
     path.split('/').all(|name| {
         !matches!(name, "" | "." | ".." | "．" | "．．") && name.len() <= 255 && !name.contains('\0')

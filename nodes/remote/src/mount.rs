@@ -1,5 +1,7 @@
-//! A mount by rclone. What is written goes to a cache first, and rclone's exit code does not say whether it has arrived. Its
-//! records in that cache do.
+//! Mounts a store with rclone.
+//!
+//! Writes go to a local cache first, and rclone's exit code does not show whether they have been uploaded. Its records
+//! in that cache do.
 
 use std::fs;
 use std::io::{ErrorKind, Read, Write};
@@ -18,35 +20,38 @@ use crate::process::OwnedChild;
 use crate::rclone::{Rclone, RcloneLine};
 use crate::settings::REMOTE;
 
-/// rclone lists a download for some seconds after its reader has paused.
+/// The minimum time, in seconds, for which downloads must make no progress before the store counts as unresponsive.
+/// rclone still lists a download for some seconds after its reader has paused.
 const MIN_SILENCE_SECONDS: u64 = 10;
 const MAX_RESPONSE_BYTES: u64 = 1 << 20;
 
-/// What a mount has on this machine. No other mount may use any of it.
+/// The local paths that a mount uses, and the limit of its cache. No other mount may use any of these paths.
 #[derive(Debug, Clone)]
 pub struct MountPlaces {
     pub point: PathBuf,
     pub cache: PathBuf,
-    /// A short path in a closed folder, at which rclone takes new keys.
+    /// The socket of rclone's remote control, through which it receives new keys. The path must be short, and in a
+    /// folder that is closed to other users.
     pub socket: PathBuf,
-    /// What was read or has arrived is dropped from the cache when the disk has less free.
+    /// The free disk space below which files that were only read, or are already uploaded, are evicted from the cache.
     pub keep_free_bytes: u64,
 }
 
-/// Dropping it ends rclone, and may leave a dead mount that the caller detaches.
+/// A running rclone mount. Dropping it terminates rclone, and may leave a dead mount that the caller has to detach.
 pub struct RcloneMount {
     child: OwnedChild,
     rclone: Rclone,
     log: Receiver<RcloneLine>,
     socket: PathBuf,
-    /// The names and bytes of the downloads at the last look.
+    /// The name and transferred bytes of each download at the last check.
     downloads: Vec<(String, u64)>,
     looked_at: Instant,
-    /// For how long any transfer had been in progress at the last look.
+    /// The total time for which any transfer had been in progress at the last check.
     transfer_seconds: f64,
-    /// How many looks have found the same downloads. A clock would also count a pause of the machine.
+    /// The number of consecutive checks, a second apart, that have found the downloads unchanged. A clock would also
+    /// count a pause of the machine.
     silent_seconds: u64,
-    /// Why a program has first got an I/O error that fails its attempt.
+    /// The cause of the first I/O error that a program has got from the mount and that fails its attempt.
     io_error: Option<RemoteFault>,
 }
 
@@ -94,7 +99,7 @@ impl RcloneMount {
         })
     }
 
-    /// The first error since the last call.
+    /// Returns the first error that rclone has logged since the last call, if any.
     pub fn take_error(&mut self) -> Option<RemoteFault> {
         let errors: Vec<RcloneLine> = self.log.try_iter().filter(RcloneLine::is_error).collect();
         if let Some(key) = errors.iter().find_map(RcloneLine::unreadable_key) {
@@ -106,12 +111,13 @@ impl RcloneMount {
         errors.first().map(|line| self.rclone.fault(line))
     }
 
-    /// Why a program has got an I/O error, among the errors that were taken.
+    /// Takes the cause of an I/O error that a program has got from the mount, if `take_error` has found one.
     pub fn take_io_error(&mut self) -> Option<RemoteFault> {
         self.io_error.take()
     }
 
-    /// Fails once a reader has waited as long as three tries of a transfer. rclone itself would try about forty times.
+    /// Checks that downloads make progress, and fails once a reader has waited as long as three tries of a transfer.
+    /// rclone itself would try about forty times.
     ///
     /// # Errors
     ///
@@ -143,17 +149,17 @@ impl RcloneMount {
         if self.silent_seconds < limit { Ok(()) } else { Err(RemoteFault::Silent(limit)) }
     }
 
-    /// How rclone has ended, if it has.
+    /// Returns rclone's exit status, or `None` if it is still running.
     pub fn try_wait(&mut self) -> Option<std::process::ExitStatus> {
         self.child.0.try_wait().ok().flatten()
     }
 
-    /// How many bytes have passed between rclone and the store.
+    /// Returns the number of bytes that were transferred between rclone and the store.
     pub fn bytes(&self) -> u64 {
         self.rclone.proxy.bytes()
     }
 
-    /// Gives the keys of `new` to the running rclone. Only its backend for S3 takes them.
+    /// Passes the keys of `new` to the running rclone. Only its S3 backend accepts new keys.
     pub(crate) fn take_keys(&mut self, new: &Rclone) -> Result<(), RemoteFault> {
         let keys = new
             .options
@@ -171,7 +177,8 @@ impl RcloneMount {
             .map(drop)
     }
 
-    /// Calls the remote control of rclone. An error leaves out the answer, which repeats the request with its keys.
+    /// Sends `request` to `path` of rclone's remote control, and returns the response. An error omits the response,
+    /// which repeats the request with its keys.
     fn call(&self, path: &str, request: &Value) -> Result<Value, RemoteFault> {
         let body = request.to_string();
         let head = format!(
@@ -191,7 +198,8 @@ impl RcloneMount {
     }
 }
 
-/// The files in the cache of a mount that have not arrived, by their paths there, each with whether the cache has all of it.
+/// Lists the files in a mount's `cache` that have not been uploaded. Returns the path of each in the cache, and whether
+/// the cache has the whole file.
 pub fn list_unsent_files(cache: &Path) -> Result<Vec<(String, bool)>, RemoteFault> {
     let records = cache.join("vfsMeta");
     if !records.exists() {
@@ -216,12 +224,13 @@ pub fn list_unsent_files(cache: &Path) -> Result<Vec<(String, bool)>, RemoteFaul
 }
 
 impl Rclone {
-    /// Where the cache of a mount has the mounted path, below its folder for the remote.
+    /// Returns the directory in which a mount's cache keeps the mounted path, relative to the cache's folder for the
+    /// remote.
     pub(crate) fn cached_below(&self) -> &str {
         self.target[REMOTE.len() + 1..].trim_matches('/')
     }
 
-    /// Uploads what a mount that has ended has left in its cache.
+    /// Uploads the files that an ended mount has left in its `cache`.
     pub(crate) fn upload_unsent(&self, cache: &Path, on_moved: OnMoved<'_>) -> Result<(), RemoteFault> {
         let unsent = list_unsent_files(cache)?;
         // The cache has a folder for the remote, whose name rclone extends, and below it the whole path.

@@ -1,6 +1,7 @@
-//! Ends rclone so that it leaves no parts of an upload behind.
+//! Terminates rclone so that it leaves no parts of an upload behind.
 //!
-//! rclone aborts a multipart upload when it gets SIGTERM. It needs this process for that, which is its proxy.
+//! rclone aborts a multipart upload when it gets SIGTERM. This process must still be running then, because it is
+//! rclone's proxy.
 
 use std::io;
 use std::process::{Child, Command};
@@ -17,7 +18,7 @@ const ABORT_TIMEOUT: Duration = Duration::from_secs(5);
 /// The rclone processes that may have an upload in progress.
 static UPLOADERS: Mutex<Vec<Pid>> = Mutex::new(Vec::new());
 
-/// A process that is ended when it is no longer wanted.
+/// A child process that is terminated on drop.
 pub(crate) struct OwnedChild(pub(crate) Child);
 
 impl OwnedChild {
@@ -39,7 +40,8 @@ impl Drop for OwnedChild {
     }
 }
 
-/// Aborts all uploads of this process, and waits until the stores have been told. Call it before the process ends.
+/// Aborts all uploads of this process, and waits until the stores have been notified. Call this before the process
+/// exits.
 pub fn abort_uploads() {
     // The lock stays held, so that no upload is retried meanwhile.
     terminate(&locked(&UPLOADERS));

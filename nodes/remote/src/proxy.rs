@@ -1,7 +1,8 @@
 //! A SOCKS5 proxy on a loopback port, through which rclone makes all its connections.
 //!
-//! It resolves each name itself and dials only addresses that pass. So a redirect, or a name that changes its address, gains
-//! nothing. Other local users gain nothing from it either: they can dial these hosts themselves.
+//! The proxy resolves each name itself and connects only to allowed addresses. So a redirect, or a name that changes
+//! its address, gains nothing. Other local users gain nothing from the proxy either: they can connect to these hosts
+//! themselves.
 
 use std::io::{self, Read, Write};
 use std::net::{IpAddr, Ipv4Addr, Shutdown, SocketAddr, TcpListener, TcpStream};
@@ -54,12 +55,13 @@ impl CheckingProxy {
         Ok(proxy)
     }
 
-    /// How many bytes have passed, in both directions.
+    /// Returns the number of bytes that were relayed, in both directions.
     pub(crate) fn bytes(&self) -> u64 {
         self.shared.bytes.load(Relaxed)
     }
 
-    /// Why the last connection was not made. `only_lasting`: only if its host is refused.
+    /// Takes the reason why the last connection failed, if there is one. With `only_lasting`, takes it only if the host
+    /// was refused.
     pub(crate) fn take_fault(&self, only_lasting: bool) -> Option<RemoteFault> {
         let mut fault = locked(&self.shared.fault);
         fault.take_if(|fault| !only_lasting || fault.is_lasting())
@@ -138,7 +140,8 @@ fn dial(hosts: &HostList, host: &str, port: u16) -> Result<TcpStream, RemoteFaul
     Err(RemoteFault::Failed(format!("cannot connect to {host}:{port}: {last}")))
 }
 
-/// The bytes pass through a pipe, so that the kernel moves their pages and nothing is copied.
+/// Relays bytes from `from` to `to` until the stream ends. They are spliced through a pipe, so that the kernel moves
+/// their pages and nothing is copied.
 fn relay(from: &TcpStream, to: &TcpStream, shared: &ProxyState) -> io::Result<()> {
     to.set_nodelay(true)?;
     let (outlet, inlet) = io::pipe()?;

@@ -1,4 +1,4 @@
-//! Starts rclone, reads its log, and ends it when the store is silent.
+//! Spawns rclone, reads its log, and terminates it when the store does not respond.
 
 use std::collections::BTreeSet;
 use std::fs::{self, File};
@@ -23,13 +23,13 @@ use crate::process::OwnedChild;
 use crate::proxy::CheckingProxy;
 use crate::settings::{self, REMOTE};
 
-/// The oldest release that works. Older ones cannot send all connections through a proxy.
+/// The oldest supported release of rclone. Older ones cannot send all connections through a proxy.
 pub const RCLONE_VERSION: &str = "1.71";
 const TICK: Duration = Duration::from_millis(200);
 const LINE_BYTES: u64 = 1 << 20;
-/// The only variables of this process that rclone gets. Others could bring keys, proxies or options.
+/// The only environment variables that rclone inherits from this process. Others could bring keys, proxies or options.
 const PASSED: [&str; 3] = ["PATH", "SSL_CERT_FILE", "SSL_CERT_DIR"];
-/// rclone has no codes for these: what stores say, in small letters, when they refuse a key.
+/// The phrases, in lower case, with which stores refuse a key. rclone has no error codes for these.
 const DENIALS: [&str; 10] = [
     "statuscode: 403",
     "statuscode: 401",
@@ -45,7 +45,7 @@ const DENIALS: [&str; 10] = [
 const TIMEOUTS: [&str; 2] = ["i/o timeout", "timeout awaiting response"];
 const ABSENCES: [&str; 4] = ["directory not found", "object not found", "nosuchbucket", "containernotfound"];
 
-/// Checks the release of `program`, or else of the rclone in `PATH`.
+/// Returns the path of `program`, or else of the rclone in `PATH`, after checking that its release is recent enough.
 pub fn find_rclone(program: Option<PathBuf>) -> Result<PathBuf, RemoteFault> {
     let refuse = |found: String| RemoteFault::NoRclone { found };
     let program =
@@ -64,20 +64,21 @@ pub fn find_rclone(program: Option<PathBuf>) -> Result<PathBuf, RemoteFault> {
     Ok(program)
 }
 
-/// rclone with the settings of one store.
+/// The rclone program, configured for one store.
 pub(crate) struct Rclone {
     program: PathBuf,
     pub(crate) options: Vec<(&'static str, String)>,
-    /// The flags of every command, and those that only a command that writes gets.
+    /// The flags of every command. Only a command that writes also gets `write_flags`.
     flags: &'static [&'static str],
     pub(crate) write_flags: Vec<String>,
-    /// The path in rclone's words.
+    /// The path in the store, in rclone's syntax.
     pub(crate) target: String,
-    /// The same as a folder. Without a slash rclone asks whether it is a file, which a key for this prefix alone may not ask.
+    /// `target` as a folder, with a trailing slash. Without the slash rclone checks whether the path is a file, which a
+    /// key for this prefix alone may not be allowed to do.
     pub(crate) folder: String,
-    /// The line that pins the key of an SFTP server.
+    /// The `known_hosts` line that pins the key of an SFTP server.
     known_host: Option<String>,
-    /// Names and values.
+    /// The name and value of each secret that the store uses.
     pub(crate) secrets: Vec<(String, String)>,
     pub(crate) proxy: CheckingProxy,
     pub(crate) access: RemoteAccess,
@@ -100,7 +101,7 @@ struct RcloneStats {
     transfers: u64,
 }
 
-/// What a run of rclone has said, also if it failed.
+/// What an execution of rclone has logged, even if it failed: the copied files and the first error.
 #[derive(Debug, Default)]
 pub(crate) struct RcloneReport {
     pub(crate) copied: BTreeSet<String>,
@@ -108,12 +109,13 @@ pub(crate) struct RcloneReport {
 }
 
 impl RcloneLine {
-    /// Whether a mount has given a program `EIO`.
+    /// Returns `true` if the line reports that a mount has returned `EIO` to a program.
     pub(crate) fn is_io_error(&self) -> bool {
         self.msg.starts_with("IO error")
     }
 
-    /// The key of a file that a mount lists but cannot read, because rclone asks the store for its escaped name.
+    /// Returns the key of the file if the line reports one that a mount lists but cannot read, because rclone requests
+    /// its escaped name from the store.
     pub(crate) fn unreadable_key(&self) -> Option<String> {
         let message = self.msg.to_lowercase();
         let is_absent = [" 404", "not found", "not exist"].iter().any(|phrase| message.contains(phrase));
@@ -164,7 +166,7 @@ impl Rclone {
         Ok(rclone)
     }
 
-    /// rclone takes a password only in its own encoding.
+    /// Encodes `password` with `rclone obscure`, since rclone accepts a password only in its own encoding.
     fn obscure(&self, password: &str) -> io::Result<String> {
         let mut command = Command::new(&self.program);
         command.args(["obscure", "-"]).env_clear().stdin(Stdio::piped()).stdout(Stdio::piped());
@@ -173,7 +175,8 @@ impl Rclone {
         Ok(String::from_utf8_lossy(&child.wait_with_output()?.stdout).trim().to_owned())
     }
 
-    /// A command that ends with the thread that starts it. `user`: with whose rights.
+    /// Builds an rclone command with `args`, which runs with the rights of `user` if that is given. The process ends
+    /// with the thread that spawns it.
     pub(crate) fn build_command(&self, args: &[&str], user: Option<RunUser>) -> Result<Command, RemoteFault> {
         let mut command = Command::new(&self.program);
         command.env_clear().envs(PASSED.iter().filter_map(|name| Some((name, std::env::var_os(name)?))));
@@ -206,7 +209,7 @@ impl Rclone {
         Ok(command)
     }
 
-    /// Starts a command. Its log arrives line by line, until it ends.
+    /// Spawns `command`, and returns the child with a receiver that yields its log line by line, until it ends.
     pub(crate) fn spawn(
         &self,
         command: &mut Command,
@@ -227,7 +230,7 @@ impl Rclone {
         Ok((child, lines))
     }
 
-    /// Runs a command to its end. `output` reads what it prints, on another thread.
+    /// Runs `command` to completion. `output` reads its standard output, on another thread.
     pub(crate) fn run<T: Send>(
         &self,
         mut command: Command,
@@ -315,7 +318,7 @@ impl Rclone {
         }
     }
 
-    /// What a line of the log means.
+    /// Converts a line of rclone's log into a fault, with secrets removed from the message.
     pub(crate) fn fault(&self, line: &RcloneLine) -> RemoteFault {
         let mut message = line.msg.split_whitespace().collect::<Vec<_>>().join(" ");
         for (_, value) in self.secrets.iter().filter(|(_, value)| !value.is_empty()) {
@@ -347,8 +350,10 @@ impl Rclone {
     }
 }
 
-/// The key that a name of rclone stands for, if the two differ. rclone shows a control character as its Unicode picture, and
-/// escapes with `‛`. It downloads such a file under another name than it lists, or does not find it at all.
+/// Returns the key in the store that rclone's `name` stands for, or `None` if the two are equal.
+///
+/// rclone shows a control character as its Unicode picture, and escapes with `‛`. It downloads such a file under
+/// another name than it lists, or does not find it at all.
 pub(crate) fn unescape_key(name: &str) -> Option<String> {
     let mut key = String::new();
     let mut chars = name.chars();
@@ -363,7 +368,8 @@ pub(crate) fn unescape_key(name: &str) -> Option<String> {
     (key != name).then_some(key)
 }
 
-/// Lines of a limited length. They end at an error, which the program's status then explains.
+/// Returns an iterator over the lines of `from`, each of a limited length. It ends at a read error, which the program's
+/// exit status then explains.
 pub(crate) fn read_lines(from: impl Read) -> impl Iterator<Item = String> {
     let mut from = BufReader::new(from);
     std::iter::from_fn(move || {
@@ -373,7 +379,7 @@ pub(crate) fn read_lines(from: impl Read) -> impl Iterator<Item = String> {
     })
 }
 
-/// A file without a name, to be read from its start.
+/// Returns an anonymous in-memory file that contains `text`, positioned at its start.
 pub(crate) fn in_memory(text: &str) -> Result<File, RemoteFault> {
     let file = File::from(memfd_create("rclone", MemfdFlags::CLOEXEC).map_err(RemoteFault::failed)?);
     std::os::unix::fs::FileExt::write_all_at(&file, text.as_bytes(), 0).map_err(RemoteFault::failed)?;

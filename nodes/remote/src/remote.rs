@@ -27,7 +27,7 @@ enum StoreDriver {
 }
 
 impl Remote {
-    /// Makes no connection yet.
+    /// Creates a handle to `path`, without making a connection yet.
     pub fn open(path: &RemotePath, access: &RemoteAccess) -> Result<Remote, RemoteError> {
         let path = RemotePath { path: path.path.trim_matches('/').to_owned(), ..path.clone() };
         let driver = match &path.store {
@@ -48,7 +48,7 @@ impl Remote {
             .map(|driver| Remote { address, driver })
     }
 
-    /// The fault with this address.
+    /// Wraps `fault` in an error with the address of this path.
     pub fn error(&self, fault: RemoteFault) -> RemoteError {
         RemoteError { address: self.address.clone(), fault }
     }
@@ -57,12 +57,14 @@ impl Remote {
         Err(self.error(RemoteFault::Invalid(format!("this kind of store cannot be {what}"))))
     }
 
-    /// An empty folder is [`RemoteFault::Missing`] too: a bucket cannot tell it from a mistyped one.
+    /// Lists the file or folder at the path.
+    ///
+    /// An empty folder gives [`RemoteFault::Missing`] too, because a bucket cannot distinguish it from a mistyped one.
     pub fn list(&self, depth: ListDepth) -> Result<RemoteListing, RemoteError> {
         self.list_reporting(depth, &mut |_| ())
     }
 
-    /// The same. `on_moved` is called as long as the store answers.
+    /// Lists the file or folder like `list`, and calls `on_moved` for as long as the store responds.
     pub fn list_reporting(
         &self,
         depth: ListDepth,
@@ -79,7 +81,7 @@ impl Remote {
         listed.map_err(|fault| self.error(fault))
     }
 
-    /// Copies all that was listed into the folder `to`. A file that exists there is not fetched again.
+    /// Copies all entries of `listing` into the folder `to`. A file that exists there is not fetched again.
     pub fn download(
         &self,
         listing: &RemoteListing,
@@ -102,7 +104,8 @@ impl Remote {
         download().map_err(|fault| self.error(fault))
     }
 
-    /// Copies a file to the path, or the content of a folder to below it. Returns notes on what was left out.
+    /// Uploads the file `from` to the path, or the content of the folder `from` to below the path. Returns notes on
+    /// what was left out.
     pub fn upload(&self, from: &Path, on_moved: &mut dyn FnMut(Moved)) -> Result<Vec<String>, RemoteError> {
         let access = match &self.driver {
             StoreDriver::Folder(folder) => &folder.access,
@@ -163,7 +166,7 @@ impl Remote {
         deleted.map_err(|fault| self.error(fault))
     }
 
-    /// Writes the content of a file.
+    /// Writes the content of the file at the path to `to`. Fails if the path is a directory.
     pub fn read(&self, to: &mut (dyn Write + Send)) -> Result<(), RemoteError> {
         let read = match &self.driver {
             _ if !self.list(ListDepth::One)?.is_file => {
@@ -176,7 +179,8 @@ impl Remote {
         read.map_err(|fault| self.error(fault))
     }
 
-    /// Checks that a file or folder can be written at the path. Returns a note if the file of that check stays.
+    /// Checks that a file or folder can be written at the path. Returns a note if the test file could not be deleted
+    /// again.
     pub fn check_writing(&self, is_file: bool) -> Result<Option<String>, RemoteError> {
         let stays = match &self.driver {
             StoreDriver::Folder(folder) => folder.writable(is_file).map(|_| None),
@@ -191,13 +195,14 @@ impl Remote {
         stays.map(|name| name.map(note)).map_err(|fault| self.error(fault))
     }
 
-    /// For a folder of this machine: the checked path, opened, and its name without links.
+    /// Opens the checked path if the store is a folder of this machine, and returns it with its path after links are
+    /// resolved. Returns `None` for other stores.
     pub fn on_this_machine(&self) -> Result<Option<(File, PathBuf)>, RemoteError> {
         let StoreDriver::Folder(folder) = &self.driver else { return Ok(None) };
         folder.resolve().map(Some).map_err(|fault| self.error(fault))
     }
 
-    /// Starts a mount, which is there a moment later. It ends with the calling thread.
+    /// Starts a mount, which becomes available a moment later. It ends with the calling thread.
     pub fn mount(self, places: &MountPlaces, is_writable: bool) -> Result<RcloneMount, RemoteError> {
         match self.driver {
             StoreDriver::Rclone(rclone) => RcloneMount::start(*rclone, places, is_writable)
@@ -206,25 +211,26 @@ impl Remote {
         }
     }
 
-    /// Gives the keys with which this was opened to a mount of the same path.
+    /// Passes the keys with which this `Remote` was opened to `mount`, a running mount of the same path.
     pub fn give_keys(&self, mount: &mut RcloneMount) -> Result<(), RemoteError> {
         let StoreDriver::Rclone(rclone) = &self.driver else { return Ok(()) };
         mount.take_keys(rclone).map_err(|fault| self.error(fault))
     }
 
-    /// What precedes the names of files in the cache of a mount of this path, after the folder for the remote.
+    /// Returns the prefix of the file names in the cache of a mount of this path, after the folder for the remote.
     pub fn cached_below(&self) -> &str {
         if let StoreDriver::Rclone(rclone) = &self.driver { rclone.cached_below() } else { "" }
     }
 
-    /// Uploads what a mount of this path, which has ended, has left in its cache.
+    /// Uploads the files that an ended mount of this path has left in its `cache`.
     pub fn upload_unsent(&self, cache: &Path, on_moved: &mut dyn FnMut(Moved)) -> Result<(), RemoteError> {
         let StoreDriver::Rclone(rclone) = &self.driver else { return Ok(()) };
         rclone.upload_unsent(cache, on_moved).map_err(|fault| self.error(fault))
     }
 }
 
-/// rclone succeeds also if a file is gone by now, or if it has given it another name.
+/// Checks that `entry` was downloaded to `place` with its listed size, or creates it if it is a folder. rclone also
+/// succeeds if a file is gone by now, or if it has given the file another name.
 fn check_arrival(entry: &ListedFile, place: &Path) -> Result<(), RemoteFault> {
     match place.symlink_metadata() {
         _ if entry.is_folder => fs::create_dir_all(place).map_err(RemoteFault::at(place)),
@@ -236,7 +242,8 @@ fn check_arrival(entry: &ListedFile, place: &Path) -> Result<(), RemoteFault> {
     }
 }
 
-/// What a bucket cannot keep.
+/// Returns the paths in `listing` with something that a bucket cannot store, by kind: links, empty directories and
+/// execute bits.
 fn beyond_buckets(from: &Path, listing: &RemoteListing) -> [(&'static str, Vec<String>); 3] {
     let place = |entry: &ListedFile| if listing.is_file { from.to_owned() } else { from.join(&entry.path) };
     let names = |test: &dyn Fn(&ListedFile) -> bool| {

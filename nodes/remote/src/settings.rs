@@ -1,17 +1,18 @@
-//! Translates a store into the settings of rclone. They are variables, since arguments are public and files stay.
+//! Translates a store into the settings of rclone. They are passed as environment variables, since arguments are public
+//! and files are left behind.
 
 use tidegate_spec::{AzureStorage, RemoteStore};
 
 use crate::access::RemoteAccess;
 use crate::error::RemoteFault;
 
-/// The name of the one remote that rclone knows.
+/// The name of the only remote that is configured for rclone.
 pub(crate) const REMOTE: &str = "store";
 
 type Options = Vec<(&'static str, Option<String>)>;
 
-/// The options of a backend, and the path of the store's root in it. No backend looks for keys on the machine or in its cloud,
-/// and none creates a bucket.
+/// Returns the options of rclone's backend for `store`, and the path of the store's root in that backend. No backend
+/// looks for keys on the machine or in its cloud, and none creates a bucket.
 pub(crate) fn of(store: &RemoteStore, access: &RemoteAccess) -> Result<(Options, String), RemoteFault> {
     let secret = |name: &Option<String>| lookup_secret(name, access);
     let some = |some: &str| Some(some.to_owned());
@@ -97,7 +98,8 @@ fn lookup_secret(name: &Option<String>, access: &RemoteAccess) -> Result<Option<
     Ok(value.map(|value| value.trim_end_matches(['\r', '\n']).to_owned()))
 }
 
-/// Google's other kinds of credentials name files, URLs and programs, which rclone would use.
+/// Returns an error unless `key` is the JSON key of a service account. Google's other kinds of credentials name files,
+/// URLs and programs, which rclone would use.
 fn check_service_account(key: &str) -> Result<(), RemoteFault> {
     let key: serde_json::Value = serde_json::from_str(key).unwrap_or_default();
     if key["type"] == "service_account" {

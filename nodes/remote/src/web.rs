@@ -1,4 +1,4 @@
-//! One file on a web server. A download that breaks off continues where it was, if the server allows that.
+//! Reads a single file from a web server. An interrupted download is resumed, if the server allows that.
 
 use std::fs::File;
 use std::io::{ErrorKind, Read, Seek, Write};
@@ -35,7 +35,7 @@ impl WebFile {
         Ok(Self { url: url.to_owned(), agent: access.parse_hosts()?.agent(config), timeout: access.timeout })
     }
 
-    /// A GET, since signed URLs refuse a HEAD.
+    /// Sends a GET request with `headers`. HEAD is never used, since signed URLs refuse it.
     fn get(&self, headers: &[(&str, &str)]) -> Result<Response<Body>, RemoteFault> {
         let request = headers
             .iter()
@@ -60,7 +60,7 @@ impl WebFile {
         })
     }
 
-    /// Asks for one byte.
+    /// Lists the file by requesting only its first byte.
     pub(crate) fn list(&self) -> Result<RemoteListing, RemoteFault> {
         // A server may refuse any range of an empty file.
         let response = match self.get(&[("range", "bytes=0-0")]) {
@@ -178,7 +178,7 @@ impl WebFile {
     }
 }
 
-/// Gives a file its name once it is complete.
+/// Renames the fully downloaded file `partial` to its final name, `to`.
 pub(crate) fn complete(partial: &Path, to: &Path) -> Result<(), RemoteFault> {
     std::fs::rename(partial, to).map_err(RemoteFault::at(to))
 }

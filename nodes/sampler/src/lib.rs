@@ -1,6 +1,12 @@
-//! Chooses the values of a sweep's trials. All is a function of the search space, a seed and the earlier trials.
+//! Chooses the parameter values of a sweep's trials. Every choice is a pure function of the search space, a seed and
+//! the earlier trials.
 //!
-//! Samplers work in the unit cube, with an axis for each parameter. The [`SearchSpace`] turns a place there into values.
+//! A [`SearchSpace`] lists the `Parameter`s, and a point is a JSON object with a value for each. A `Sampler` proposes
+//! the point of each trial by one of the `Sampling` methods: grid, random, Sobol or Bayesian. The Bayesian method also
+//! takes the `TrialOutcome`s so far into account.
+//!
+//! Samplers work in the unit cube, with an axis for each parameter. The search space turns a place in that cube into
+//! values.
 
 mod normal;
 mod parzen;

@@ -2,7 +2,7 @@
 
 use std::f64::consts::TAU;
 
-/// The probability of a value below `x`, within 1e-7 (Abramowitz and Stegun, 26.2.17).
+/// Returns the probability of a value below `x`, within 1e-7 (Abramowitz and Stegun, 26.2.17).
 pub(crate) fn cdf(x: f64) -> f64 {
     let t = 1.0 / (1.0 + 0.231_641_9 * x.abs());
     let coefficients = [1.330_274_429, -1.821_255_978, 1.781_477_937, -0.356_563_782, 0.319_381_530];
@@ -11,7 +11,7 @@ pub(crate) fn cdf(x: f64) -> f64 {
     if x < 0.0 { tail } else { 1.0 - tail }
 }
 
-/// The inverse of [`cdf`], within six standard deviations.
+/// Returns the inverse of [`cdf`] at `probability`, limited to six standard deviations.
 pub(crate) fn quantile(probability: f64) -> f64 {
     let mut low = -6.0;
     let mut high = 6.0;

@@ -7,10 +7,10 @@ use crate::random::SplitMix;
 use crate::space::AxisCell;
 use std::f64::consts::TAU;
 
-/// The part of the trials that count as good, and the most.
+/// The fraction of the trials that count as good. `MAX_GOOD` caps their number.
 const GOOD_PART: f64 = 0.12;
 const MAX_GOOD: usize = 25;
-/// The most of the other trials that are looked at, so that a proposal takes a bounded time.
+/// The maximum number of other trials that are considered, so that a proposal takes a bounded time.
 const MAX_OTHERS: usize = 500;
 
 /// A trial's cell on each axis.
@@ -21,19 +21,21 @@ pub(crate) struct ParzenEstimator {
     others: Mixture,
 }
 
-/// Kernels with weights that add up to one. The first is the uniform one, which keeps all places possible.
+/// A mixture of components, each with a weight and a kernel for each axis. The weights add up to one. The first
+/// component is uniform, which keeps all places possible.
 struct Mixture(Vec<(f64, Vec<Kernel>)>);
 
 #[derive(Clone, Copy)]
 enum Kernel {
     Uniform,
-    /// A normal distribution, cut to the axis, of which `mass` lies on it.
+    /// A normal distribution that is truncated to the axis. `mass` is the share of the distribution that lies on the
+    /// axis.
     Bell {
         centre: f64,
         width: f64,
         mass: f64,
     },
-    /// One value of a choice has this probability, and the rest is uniform.
+    /// A distribution over a choice in which the value `cell` has the probability `share`, and the rest is uniform.
     Peak {
         cell: AxisCell,
         share: f64,
@@ -41,8 +43,10 @@ enum Kernel {
 }
 
 impl ParzenEstimator {
-    /// `ranked` has the trials with a value, the best first. `rest` have none, since they failed or still run: the estimator
-    /// stays away from them, so trials that run together differ.
+    /// Creates an estimator from the trials so far.
+    ///
+    /// `ranked` has the trials with a value, the best first. The trials in `rest` have none, since they failed or are
+    /// still running: the estimator stays away from them, so that concurrent trials differ.
     pub(crate) fn new(axes: &[Option<usize>], ranked: &[AxisCells], rest: &[AxisCells]) -> ParzenEstimator {
         let count = ranked.len() + rest.len();
         let (good, others) =
@@ -56,12 +60,12 @@ impl ParzenEstimator {
         }
     }
 
-    /// A place near a good trial.
+    /// Draws a random place near a good trial.
     pub(crate) fn draw(&self, random: &mut SplitMix) -> Vec<f64> {
         self.good.component_at(random.unit()).iter().map(|kernel| kernel.draw(random)).collect()
     }
 
-    /// How much likelier a point is among the good trials than among the others.
+    /// Returns how much likelier the point with `cells` is among the good trials than among the others.
     pub(crate) fn density_ratio(&self, cells: &AxisCells) -> f64 {
         self.good.density(cells) / self.others.density(cells)
     }
@@ -105,7 +109,7 @@ impl Mixture {
         Mixture(parts.into_iter().map(|(weight, kernels)| (weight / sum, kernels)).collect())
     }
 
-    /// The kernels of the component at which the cumulative weight passes `quantile`.
+    /// Returns the kernels of the component at which the cumulative weight passes `quantile`.
     fn component_at(&self, quantile: f64) -> &[Kernel] {
         let mut left = quantile;
         for (weight, kernels) in &self.0 {
@@ -141,7 +145,7 @@ impl Kernel {
         }
     }
 
-    /// The mean over the cell.
+    /// Returns the kernel's mean density over the given cell.
     fn density(self, (low, high): AxisCell) -> f64 {
         match self {
             Kernel::Uniform => 1.0,

@@ -1,10 +1,10 @@
-//! Seeded random numbers. They are written out here, since a seed must give the same trials in each release.
+//! Seeded random numbers. The generator is implemented here, since a seed must give the same trials in each release.
 
 /// The generator SplitMix64.
 pub(crate) struct SplitMix(u64);
 
 impl SplitMix {
-    /// An independent stream for each `number`.
+    /// Creates a generator from `seed`. Each `number` gives an independent stream.
     pub(crate) fn new(seed: u64, number: u64) -> SplitMix {
         SplitMix(SplitMix(SplitMix(seed).next_u64() ^ number).next_u64())
     }
@@ -16,7 +16,7 @@ impl SplitMix {
         mixed ^ (mixed >> 31)
     }
 
-    /// From 0, and below 1.
+    /// Returns a random number from 0 up to, but not including, 1.
     pub(crate) fn unit(&mut self) -> f64 {
         (self.next_u64() >> 11) as f64 / (1_u64 << 53) as f64
     }

@@ -1,4 +1,4 @@
-//! The four ways to choose the next point. None gives a point twice while it finds another.
+//! The four ways to choose the next point. None of them proposes a point twice while it can find another.
 
 use crate::parzen::ParzenEstimator;
 use crate::random::SplitMix;
@@ -7,14 +7,15 @@ use serde::{Deserialize, Serialize};
 use serde_json::Value;
 use std::collections::HashSet;
 
-/// The Bayesian sampler begins with points of Sobol's sequence, until so many trials have a value.
+/// The number of trials that must have a value before the Bayesian sampler uses their results. Until then it proposes
+/// points of Sobol's sequence.
 const STARTUP: usize = 8;
-/// It proposes the most promising of so many places.
+/// The number of candidate places among which the Bayesian sampler proposes the most promising.
 const CANDIDATES: usize = 24;
-/// After so many points that were tried already, a new one is taken from the grid.
+/// The number of draws that give an already tried point, after which a new point is taken from the grid instead.
 const DRAWS: usize = 64;
 
-/// How a sweep chooses its points.
+/// The method by which a sweep chooses its points.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, Serialize, Deserialize)]
 #[serde(rename_all = "snake_case")]
 pub enum Sampling {
@@ -24,10 +25,10 @@ pub enum Sampling {
     Bayesian,
 }
 
-/// A trial's point and its value, of which less is better. A trial that runs or has failed has none.
+/// A trial's point and its value, where lower is better. A trial that is running or has failed has no value.
 pub type TrialOutcome = (Value, Option<f64>);
 
-/// The sampler of one sweep. It remembers only what it can compute again.
+/// The sampler of one sweep. It caches only what it can compute again.
 #[derive(Clone, Debug)]
 pub struct Sampler {
     space: SearchSpace,
@@ -37,7 +38,7 @@ pub struct Sampler {
     sequence: Vec<Value>,
     seen: HashSet<Value>,
     draws: u64,
-    /// The points of the grid before this one are all seen.
+    /// The number of the first grid point that may be unseen. All points before it are in `seen`.
     unseen: u64,
 }
 
@@ -46,7 +47,7 @@ impl Sampler {
         Sampler { space, sampling, seed, sequence: Vec::new(), seen: HashSet::new(), draws: 0, unseen: 0 }
     }
 
-    /// The point of the trial at a position. Only the Bayesian sampler looks at the other trials.
+    /// Returns the point for the trial at `position`. Only the Bayesian sampler uses the other `trials`.
     pub fn propose(&mut self, position: u32, trials: &[TrialOutcome]) -> Value {
         match self.sampling {
             Sampling::Grid => self.space.point(position.into()),

@@ -4,18 +4,18 @@ use crate::normal;
 use serde::{Deserialize, Serialize};
 use serde_json::{Map, Value, json};
 
-/// Parameters by name. A point is a JSON object with these names.
+/// The parameters of a search, by name. A point is a JSON object with these names.
 #[derive(Clone, Debug, Default, PartialEq, Serialize, Deserialize)]
 pub struct SearchSpace(pub Vec<(String, Parameter)>);
 
-/// The values of one parameter.
+/// The values that one parameter can take.
 #[derive(Clone, Debug, PartialEq, Serialize, Deserialize)]
 #[serde(rename_all = "snake_case")]
 pub enum Parameter {
     Fixed(Value),
     Choice(Vec<Parameter>),
     Number(NumberScale),
-    /// A value of a choice with parameters of its own, which count only when it is chosen.
+    /// An option of a choice that has parameters of its own, which apply only when it is chosen.
     Map(SearchSpace),
 }
 
@@ -23,13 +23,13 @@ pub enum Parameter {
 #[derive(Clone, Copy, Debug, PartialEq, Serialize, Deserialize)]
 pub struct NumberScale {
     pub spread: NumberSpread,
-    /// The spread is that of the value's natural logarithm.
+    /// Whether `spread` describes the value's natural logarithm, and not the value itself.
     pub is_log: bool,
-    /// Values are rounded to multiples of this.
+    /// The step to whose multiples values are rounded, or `None` for no rounding.
     pub q: Option<f64>,
 }
 
-/// Where the numbers of a [`NumberScale`] lie.
+/// The shape and parameters of the distribution of a [`NumberScale`].
 #[derive(Clone, Copy, Debug, PartialEq, Serialize, Deserialize)]
 #[serde(rename_all = "snake_case")]
 pub enum NumberSpread {
@@ -37,11 +37,13 @@ pub enum NumberSpread {
     Normal { mu: f64, sigma: f64 },
 }
 
-/// The part of an axis that gives a value: one place for a real number, and an interval for a rounded one or a choice.
+/// The part of an axis that maps to one value, as its two ends: a single place for a real number, and an interval for a
+/// rounded number or a choice.
 pub(crate) type AxisCell = (f64, f64);
 
 impl NumberScale {
-    /// The least and the greatest value before rounding. A normal distribution ends at six standard deviations.
+    /// Returns the smallest and the largest value before rounding. A normal distribution ends at six standard
+    /// deviations.
     pub fn ends(self) -> (f64, f64) {
         (self.at(0.0), self.at(1.0))
     }
@@ -77,7 +79,8 @@ impl NumberScale {
         json!((4..17).map(|digits| rounded(exact, digits)).find(is_near).unwrap_or(exact))
     }
 
-    /// The first factor of `q` and the number of values, if that is finite.
+    /// Returns the smallest value as a factor of `q`, and the number of values. Returns `None` if there are infinitely
+    /// many.
     fn steps(self) -> Option<(f64, u64)> {
         let q = self.q.filter(|_| matches!(self.spread, NumberSpread::Uniform { .. }))?;
         let [first, last] = [1e-12, 1.0 - 1e-12].map(|place| (self.at(place) / q).round());
@@ -89,7 +92,8 @@ fn rounded(number: f64, digits: usize) -> f64 {
     format!("{number:.*e}", digits - 1).parse().unwrap_or(number)
 }
 
-/// A whole `q` gives 32, never 32.0, and 0.1 gives 0.3, never 0.30000000000000004.
+/// Returns `factor` times `q` as a JSON number without floating-point noise: a whole `q` gives 32, never 32.0, and 0.1
+/// gives 0.3, never 0.30000000000000004.
 fn multiple(factor: f64, q: f64) -> Value {
     // Adding zero turns -0.0 into 0.0.
     let number = factor * q + 0.0;
@@ -97,12 +101,12 @@ fn multiple(factor: f64, q: f64) -> Value {
 }
 
 impl SearchSpace {
-    /// The number of points, or `None` if there are infinitely many.
+    /// Returns the number of points, or `None` if there are infinitely many.
     pub fn size(&self) -> Option<u64> {
         self.0.iter().try_fold(1_u64, |size, (_, parameter)| Some(size.saturating_mul(parameter.size()?)))
     }
 
-    /// A point of the grid. The last parameter changes fastest.
+    /// Returns the point of the grid with the index `number`. The last parameter changes fastest.
     pub fn point(&self, mut number: u64) -> Value {
         let mut values = Vec::new();
         for (name, parameter) in self.0.iter().rev() {
@@ -113,12 +117,13 @@ impl SearchSpace {
         values.into_iter().rev().collect::<Map<_, _>>().into()
     }
 
-    /// For each axis, the number of its values if it is a choice. Those have no order.
+    /// Returns an entry for each axis: the number of its values if it is a choice, whose values have no order, or else
+    /// `None`.
     pub(crate) fn axes(&self) -> Vec<Option<usize>> {
         self.0.iter().flat_map(|(_, parameter)| parameter.axes()).collect()
     }
 
-    /// The point at a place, which has a number for each axis.
+    /// Returns the point at `place`, which yields a coordinate for each axis.
     pub(crate) fn point_at(&self, place: &mut dyn Iterator<Item = f64>) -> Value {
         self.0
             .iter()
@@ -127,7 +132,8 @@ impl SearchSpace {
             .into()
     }
 
-    /// The cell of a point on each axis; `None` for the axes of what was not chosen. Nothing for a point of another space.
+    /// Returns the cell of `point` on each axis, with `None` for the axes of options that were not chosen. Returns
+    /// `None` for a point of another space.
     pub(crate) fn cells(&self, point: &Value) -> Option<Vec<Option<AxisCell>>> {
         point.as_object().filter(|point| point.len() == self.0.len())?;
         let cells = self.0.iter().map(|(name, parameter)| parameter.cells(point.get(name)?));
@@ -136,7 +142,7 @@ impl SearchSpace {
 }
 
 impl Parameter {
-    /// The number of values, or `None` if there are infinitely many.
+    /// Returns the number of values, or `None` if there are infinitely many.
     pub fn size(&self) -> Option<u64> {
         match self {
             Parameter::Fixed(_) => Some(1),

@@ -1,4 +1,4 @@
-//! Where a server of `tidegate up` listens for agents.
+//! Chooses the address at which a server of `tidegate up` listens for agents.
 
 use std::net::{IpAddr, Ipv4Addr, SocketAddr};
 use tidegate_worker::own_address;
@@ -6,8 +6,10 @@ use tidegate_worker::own_address;
 /// A reserved address (RFC 5737), to which nothing is sent. Its route reveals this machine's outward address.
 const ELSEWHERE: SocketAddr = SocketAddr::new(IpAddr::V4(Ipv4Addr::new(192, 0, 2, 1)), 9);
 
-/// The UDP address for agents. Machines elsewhere can join a server that has its clients elsewhere too; the port is then the one
-/// after that for clients. Otherwise all agents are on this machine.
+/// Returns the UDP address for agents, given the address `http` for clients.
+///
+/// If clients on other machines can reach the server, other machines can join it too, and the port is the one after
+/// that for clients. Otherwise all agents are on this machine.
 pub(crate) fn agents_address(http: SocketAddr) -> SocketAddr {
     let own = match http.ip() {
         ip if ip.is_loopback() => None,

@@ -142,7 +142,7 @@ pub struct WorkerSettings {
 }
 
 impl RetentionSettings {
-    /// Refuses outputs that would outlive their run, by whose name they are found.
+    /// Returns an error if outputs would outlive their run, by whose name they are found.
     fn check(&self) -> Result<(), InvalidSetting> {
         let run = self.days.unwrap_or(Limits::default().retention.0 / 86_400_000);
         match self.outputs_days {
@@ -153,7 +153,7 @@ impl RetentionSettings {
 }
 
 impl ServerConfig {
-    /// Reads a file. Relative paths in it start at its directory.
+    /// Loads and checks the configuration file at `path`. Relative paths in it are resolved against its directory.
     pub fn load(path: &Path) -> Result<ServerConfig, ServerError> {
         let (mut config, folder): (ServerConfig, _) = read(path)?;
         config.check().map_err(|cause| ServerError::ConfigSetting { path: path.to_owned(), cause })?;
@@ -161,7 +161,7 @@ impl ServerConfig {
         Ok(config)
     }
 
-    /// Refuses settings that cannot be used.
+    /// Returns an error for the first setting that cannot be used.
     pub(crate) fn check(&self) -> Result<(), InvalidSetting> {
         self.providers.iter().try_for_each(|(name, account)| account.check(name))?;
         self.sign_in.iter().try_for_each(SignInSettings::check)?;
@@ -180,7 +180,8 @@ impl ServerConfig {
         }
     }
 
-    /// Makes paths absolute. A local address is a path of the file's directory if it begins with `./` or `../`.
+    /// Resolves the paths in `preparation` and `mirrors` against `folder`, the file's directory. A mirror's local
+    /// address counts as such a path if it starts with `./` or `../`.
     fn resolve_preparation(&mut self, folder: &Path) {
         for local in self.mirrors.values_mut() {
             if local.starts_with("./") || local.starts_with("../") {
@@ -208,7 +209,7 @@ impl ServerConfig {
         self.resolve_preparation(folder);
     }
 
-    /// How long the outputs of ended runs are stored, if that is shorter than the runs are kept.
+    /// Returns how long the outputs of ended runs are stored, or `None` unless that is shorter than the runs are kept.
     pub fn outputs_retention(&self) -> Option<Millis> {
         self.retention.outputs_days.map(days).filter(|outputs| *outputs < self.limits().retention)
     }
@@ -227,7 +228,7 @@ impl ServerConfig {
         }
     }
 
-    /// Adds the VM size that stands for this machine. One of that name in the file takes precedence.
+    /// Adds the VM size that represents this machine. A size of that name in the file takes precedence.
     pub fn add_this_machine(&mut self, machine: &Machine) {
         if machine.memory_mib == 0 || self.this_machine().is_some() {
             return;
@@ -242,7 +243,7 @@ impl ServerConfig {
         });
     }
 
-    /// The GPUs of this machine, if its VM size is known.
+    /// Returns the number of GPUs of this machine, or 0 if its VM size is not known.
     pub(crate) fn machine_gpus(&self) -> u32 {
         self.this_machine().map_or(0, |size| size.gpus)
     }
@@ -251,12 +252,13 @@ impl ServerConfig {
         self.sizes.iter().find(|size| size.name.eq_ignore_ascii_case(THIS_MACHINE))
     }
 
-    /// The built-in VM sizes and those of the configuration.
+    /// Returns a catalogue with the built-in VM sizes and those of the configuration.
     pub fn catalogue(&self) -> Result<Catalogue, ServerError> {
         Ok(Catalogue::builtin().with(self.extra_sizes()?)?)
     }
 
-    /// The built-in VM sizes and `this-machine`. The cluster shares all others.
+    /// Builds a catalogue with the built-in VM sizes and `this-machine`. All other configured sizes are shared by the
+    /// cluster.
     pub(crate) fn build_own_catalogue(&self) -> Result<Catalogue, ServerError> {
         self.catalogue()?;
         let own = self.this_machine().map(ExtraSize::to_vm_size).transpose()?;
@@ -268,7 +270,7 @@ impl ServerConfig {
     }
 }
 
-/// Reads a TOML file. Also returns its directory.
+/// Reads and parses the TOML file at `path`, and returns its content with its directory.
 pub(crate) fn read<T: DeserializeOwned>(path: &Path) -> Result<(T, PathBuf), ServerError> {
     let unreadable = ServerError::io("read the configuration", path);
     let length = fs::metadata(path).map_err(unreadable)?.len();
@@ -284,7 +286,8 @@ pub(crate) fn read<T: DeserializeOwned>(path: &Path) -> Result<(T, PathBuf), Ser
     Ok((config, folder.parent().unwrap_or(Path::new("/")).to_owned()))
 }
 
-/// The line of an error, if it is that of `outside` below a heading. This key alone belongs to no table.
+/// Returns the line number of `error` if it is about the key `outside` below a table heading. That key alone belongs to
+/// no table.
 fn find_misplaced_key(text: &str, error: &toml::de::Error) -> Option<usize> {
     let line = text.get(..error.span()?.start)?.matches('\n').count();
     let is_in_table = text.lines().take(line).any(|line| line.trim_start().starts_with('['));

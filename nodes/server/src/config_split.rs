@@ -1,4 +1,5 @@
-//! Sorts the keys of a server's file: those that the cluster shares, and those that stay in files but should agree.
+//! Splits the keys of a server's file into those that the cluster shares, and those that stay in each controller's file
+//! but should agree.
 
 use crate::config::ServerConfig;
 use serde::{Deserialize, Serialize};
@@ -23,7 +24,7 @@ impl WebhookSettings {
     }
 }
 
-/// The keys that the file has.
+/// Collects those of `keys` that the file sets, leaving out null and empty values.
 fn collect_given<const N: usize>(keys: [(&str, Value); N]) -> BTreeMap<String, Value> {
     let is_given = |value: &Value| ![Value::Null, json!([]), json!({})].contains(value);
     keys.into_iter()
@@ -33,6 +34,7 @@ fn collect_given<const N: usize>(keys: [(&str, Value); N]) -> BTreeMap<String, V
 }
 
 impl ServerConfig {
+    /// Splits this configuration into the settings that the cluster shares and those that controllers only compare.
     /// `expects_local_nodes` is the default of `workers.local`.
     pub(crate) fn own_file(&self, expects_local_nodes: bool) -> OwnFile {
         let mut shared = collect_given([

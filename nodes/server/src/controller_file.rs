@@ -88,7 +88,8 @@ fn default_http() -> SocketAddr {
 }
 
 impl ControllerFile {
-    /// Takes the remaining settings from the configuration of a server.
+    /// Creates a controller's file with the given directory and addresses. The remaining settings are taken from
+    /// `config`.
     pub fn new(data: PathBuf, listen: SocketAddr, http: SocketAddr, config: ServerConfig) -> ControllerFile {
         let ServerConfig {
             environments,
@@ -132,7 +133,7 @@ impl ControllerFile {
         }
     }
 
-    /// Reads a file. Relative paths in it start at its directory.
+    /// Loads and checks the controller's file at `path`. Relative paths in it are resolved against its directory.
     pub fn load(path: &Path) -> Result<ControllerFile, ServerError> {
         let (mut file, folder): (ControllerFile, _) = read(path)?;
 
@@ -153,12 +154,12 @@ impl ControllerFile {
         Ok(file)
     }
 
-    /// The text that [`ControllerFile::load`] reads.
+    /// Serializes the file to the TOML that [`ControllerFile::load`] reads.
     pub fn to_toml(&self) -> Result<String, ServerError> {
         Ok(toml::to_string(self)?)
     }
 
-    /// The settings that a controller shares with a server started by `tidegate up`.
+    /// Returns the settings that a controller has in common with a server started by `tidegate up`.
     pub fn server(&self) -> ServerConfig {
         ServerConfig {
             environments: self.environments.clone(),

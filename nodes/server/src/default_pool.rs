@@ -14,13 +14,14 @@ use tidegate_scheduler::state::DEFAULT_WORKSPACE;
 use tidegate_scheduler::state::pools::{DEFAULT_POOL, THIS_MACHINE};
 use tidegate_scheduler::time::Millis;
 
-/// Runs without a `compute` go to the pool of this name.
+/// The name of the pool for runs without a `compute`.
 pub const NAME: &str = DEFAULT_POOL;
-/// The most nodes of a pool `default` whose nodes are imitated VMs.
+/// The maximum number of nodes of a pool `default` whose nodes are imitated VMs.
 pub const MAX_INSTANCES: u32 = 4;
 pub const IDLE: Millis = Millis::seconds(120);
 
-/// The size and the most nodes of a new server's pool. A machine whose memory is unknown has no size, and imitates VMs.
+/// Returns the VM size and the maximum number of nodes for a new server's pool. A machine whose memory is unknown has
+/// no size of its own, and imitates VMs.
 pub fn first_nodes(catalogue: &Catalogue) -> Result<(VmSize, u32), ServerError> {
     match catalogue.find(THIS_MACHINE) {
         Ok(size) => Ok((size, 1)),
@@ -28,7 +29,8 @@ pub fn first_nodes(catalogue: &Catalogue) -> Result<(VmSize, u32), ServerError> 
     }
 }
 
-/// Creates the pool `default` if there are no pools, and has the machine's pool follow the machine. Returns a text about them.
+/// Creates the pool `default` if there are no pools, and updates the machine's pool to what the machine has now.
+/// Returns a description of the pools. `notify` receives notices for the operator.
 pub(crate) async fn ensure(controller: &Controller, notify: impl Fn(String)) -> Result<String, ServerError> {
     let (is_new, order) =
         controller.read(|core| (core.state().pools().next().is_none(), core.state().default_order())).await?;
@@ -114,7 +116,7 @@ fn settings(name: &str, size: VmSize, max_instances: u32) -> PoolSettings {
     }
 }
 
-/// Whether the pool `default` still has the imitated VMs that an earlier release gave it.
+/// Returns `true` if the pool `default` still has the imitated VMs and the settings that an earlier release gave it.
 fn is_unchanged(pool: &PoolSettings) -> bool {
     // Settings that a later release adds are not in the stored text.
     let provider = LocalSettings::parse(&pool.provider).map(|settings| settings.to_json());
@@ -124,7 +126,8 @@ fn is_unchanged(pool: &PoolSettings) -> bool {
     SIZES.contains(&pool.size.name.as_str()) && found == settings(NAME, pool.size.clone(), MAX_INSTANCES)
 }
 
-/// The same for a pool as clients see it.
+/// Returns `true` if the pool `default`, as clients see it, still has the imitated VMs and the settings that an earlier
+/// release gave it.
 pub fn is_unchanged_view(pool: &PoolView) -> bool {
     let amounts = (pool.min_instances, pool.max_instances, pool.headroom);
     let names = [&pool.backfill, &pool.preemption, &pool.tier].map(String::as_str);
@@ -163,12 +166,12 @@ async fn describe(controller: &Controller) -> Result<String, ServerError> {
         .join("\n"))
 }
 
-/// The number of CPU cores of this machine.
+/// Returns the number of CPU cores of this machine.
 pub fn cores() -> u32 {
     std::thread::available_parallelism().map_or(1, |cores| u32::try_from(cores.get()).unwrap_or(u32::MAX))
 }
 
-/// The largest common size with no more vCPU than this machine has cores, or else the smallest one.
+/// Returns the largest common size that has at most `cores` vCPUs, or else the smallest one.
 pub fn largest_fitting_size(catalogue: &Catalogue, cores: u32) -> Result<VmSize, ServerError> {
     let sizes: Vec<VmSize> = SIZES.iter().filter_map(|name| catalogue.find(name).ok()).collect();
     let fits = sizes.iter().rev().find(|size| size.capacity.vcpu <= cores).or(sizes.first());

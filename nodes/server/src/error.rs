@@ -1,4 +1,4 @@
-//! Why a server does not start, or ends.
+//! The errors that prevent a server from starting, or that end it.
 
 use std::io;
 use std::path::{Path, PathBuf};
@@ -10,7 +10,7 @@ use tidegate_scheduler::Refusal;
 use tidegate_transport::error::TlsError;
 use tidegate_worker::WorkerError;
 
-/// Why a server does not start, or ends.
+/// An error that prevents a server from starting, or that ends it.
 #[derive(Debug, Error)]
 pub enum ServerError {
     /// The system has refused a handler for SIGINT or SIGTERM.
@@ -99,7 +99,7 @@ pub enum ServerError {
     GatewayFailed(io::Error),
     #[error("cannot start the thread of the server: {0}")]
     Thread(io::Error),
-    /// The controller cannot go on, for the reason that it has reported.
+    /// The controller cannot continue, for the reason that it has reported.
     #[error("{0}")]
     Fatal(String),
     #[error(transparent)]

@@ -39,7 +39,7 @@ impl HttpSettings {
         }
     }
 
-    /// The gateway's settings for a controller with this data directory.
+    /// Returns the gateway's HTTPS settings for a controller with the data directory `data`.
     pub(crate) fn https(&self, data: &Path) -> Result<HttpsConfig, ServerError> {
         let authority = load_stored_authority(data).map_err(ServerError::ClusterCertificates)?;
         Ok(HttpsConfig {

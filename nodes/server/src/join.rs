@@ -8,7 +8,7 @@ use std::os::unix::fs::DirBuilderExt;
 use std::path::{Path, PathBuf};
 use tidegate_controller::{JoinBundle, Membership, membership};
 
-/// The file beside a bundle that holds the clients' token.
+/// Returns the path of the file beside `bundle` that holds the clients' token.
 pub fn token_path(bundle: &Path) -> PathBuf {
     bundle.with_extension("token")
 }
@@ -24,7 +24,8 @@ pub fn join(data: &Path, bundle: Option<&Path>, notify: impl Fn(String)) -> Resu
     }
 }
 
-/// The directory already belongs to a controller. The bundle must be of the same controller, and is removed.
+/// Handles a bundle that was given for a directory that already belongs to a controller. The bundle must be for the
+/// same controller, and is removed.
 fn check_unused_bundle(
     data: &Path,
     known: Membership,
@@ -64,7 +65,7 @@ fn install(data: &Path, path: &Path) -> Result<Membership, ServerError> {
     Ok(Membership { id, founders, cluster, begun: false })
 }
 
-/// Makes `data` the directory of the bundle's controller. `token` is that of the clients.
+/// Initialises `data` as the directory of the bundle's controller. `token` is the clients' token.
 pub fn install_bundle(data: &Path, bundle: &JoinBundle, token: Option<&str>) -> Result<(), ServerError> {
     create_private_folder(data)?;
     // Save the token first: installing the bundle is the last step, which makes the folder valid.
@@ -91,7 +92,8 @@ fn remove_bundle(bundle: &Path) {
     }
 }
 
-/// The clients' token, which is the same for all controllers of a cluster.
+/// Reads the clients' token, which is the same for all controllers of a cluster, from the file `named` or else from the
+/// data directory.
 pub(crate) fn read_client_token(data: &Path, named: Option<&Path>) -> Result<String, ServerError> {
     let path = named.map_or_else(|| data.join(token::FILE), Path::to_owned);
     token::load(&path)?.ok_or(ServerError::NoToken(path))

@@ -1,7 +1,15 @@
 //! A Tidegate server inside another program: a controller with its gateway, which starts local nodes.
 //!
-//! Start with [`Server`]. [`RunningServer`] is the same for programs that have an actix system, and for the controllers of a
-//! cluster. The crate prints nothing and handles no signals; it logs with `tracing`.
+//! Start with [`Server`], which runs a standalone server on its own threads from `StandaloneOptions`, and provides the
+//! URL and the token for clients. [`RunningServer`] is the same for programs that have an actix system, and for the
+//! controllers of a cluster.
+//!
+//! The settings are a `ServerConfig` for a standalone server, or a `ControllerFile` for one controller of a cluster;
+//! both can be loaded from TOML. Starting binds the port for clients, starts the controller on its data directory, and
+//! then starts the gateway and the reconcilers. A standalone server also creates its first pool. Failures are
+//! `ServerError`s.
+//!
+//! The crate prints nothing and handles no signals; it logs with `tracing`.
 
 #![deny(clippy::print_stdout, clippy::print_stderr)]
 

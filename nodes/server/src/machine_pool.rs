@@ -1,23 +1,23 @@
-//! Keeps the pool whose one node offers what the machine has.
+//! Maintains the pool whose one node offers the resources of this machine.
 //!
-//! On a new server that is `default`. In an older data directory it is `this-machine`, for runs that name an amount; `default` stays
-//! for other runs there, and its nodes are not counted against the machine.
+//! On a new server that pool is `default`. In an older data directory it is `this-machine`, for runs that name an
+//! amount; `default` remains for other runs there, and its nodes are not counted against the machine.
 
 use std::fmt::Display;
 use tidegate_scheduler::resources::Resources;
 use tidegate_scheduler::state::pools::THIS_MACHINE;
 
-/// Said when the pool is added to a data directory that had pools.
+/// The notice for when the pool is added to a data directory that already had pools.
 const ADDED: &str = "\
     the pool `this-machine` is new in this data directory: runs that name `cpus`, `memory` or `gpus`, but no `compute`, go \
     there from now on. The pool `default` stays as it is";
 
-/// Said when the machine has changed and the pool cannot follow yet.
+/// The notice for when the machine has changed and the pool cannot be updated yet.
 const CHANGED: &str = "\
     this machine has other cores, memory or GPUs than before; its pool offers the new amounts after a \
     start without runs or nodes in it";
 
-/// The pools of a server at its start.
+/// The pools that a server has at startup.
 pub struct ExistingPools {
     pub machine: Option<ExistingMachinePool>,
     pub default_is_unchanged: bool,
@@ -25,8 +25,11 @@ pub struct ExistingPools {
     pub is_new: bool,
 }
 
-/// Makes the pool offer what the machine has. `delete` and `create` ask the server to do that to the pool. Returns a notice
-/// for the operator, also in case of an error, because the server is useful without this pool.
+/// Creates or replaces the machine's pool so that it has the `offered` resources. `delete` and `create` request those
+/// operations on the pool from the server.
+///
+/// Returns a notice for the operator, if there is one. An error becomes a notice too, because the server is useful
+/// without this pool.
 pub async fn update<E: Display>(
     offered: &Resources,
     existing: ExistingPools,
@@ -50,7 +53,7 @@ pub async fn update<E: Display>(
     }
 }
 
-/// What to do about the pool.
+/// The action to take on the machine's pool.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 enum MachinePoolStep {
     Keep,
@@ -61,17 +64,18 @@ enum MachinePoolStep {
     ReplaceLater,
 }
 
-/// The pool as it is.
+/// The current state of the machine's pool.
 #[derive(Debug, Clone, Copy)]
 pub struct ExistingMachinePool {
     pub capacity: Resources,
-    /// Whether its VM size is `this-machine`. A client of an earlier release may have given the name to another pool, which
-    /// is left as it is.
+    /// Whether the pool's VM size is `this-machine`. A client of an earlier release may have given the name to another
+    /// pool, which is left as it is.
     pub has_machine_size: bool,
     pub is_used: bool,
 }
 
-/// Compares the pool with what the machine offers. No pool is added beside a pool `default` that was changed.
+/// Compares `pool` with what the machine offers, and returns the action to take. No pool is added beside a pool
+/// `default` that was changed.
 fn next_step(
     offered: &Resources,
     pool: Option<ExistingMachinePool>,
@@ -90,13 +94,14 @@ fn next_step(
     }
 }
 
-/// Ignores small changes in memory, as after a kernel update: replacing the pool would prevent retries of its runs.
+/// Returns `true` if the `offered` resources differ from those of the pool. Ignores small changes in memory, as after a
+/// kernel update: replacing the pool would prevent retries of its runs.
 fn differs(offered: &Resources, pool: &Resources) -> bool {
     (offered.vcpu, offered.gpu_milli) != (pool.vcpu, pool.gpu_milli)
         || offered.memory_mib.abs_diff(pool.memory_mib) > pool.memory_mib / 16
 }
 
-/// What a machine offers, such as `8 vCPU, 62.4 GiB, 2 GPUs`.
+/// Formats the resources of a machine, such as `8 vCPU, 62.4 GiB, 2 GPUs`.
 pub fn amounts(vcpu: u32, memory_mib: u64, gpus: f64) -> String {
     let gpus = match gpus as usize {
         _ if gpus <= 0.0 => String::new(),
@@ -106,14 +111,14 @@ pub fn amounts(vcpu: u32, memory_mib: u64, gpus: f64) -> String {
     format!("{vcpu} vCPU, {:.1} GiB{gpus}", memory_mib as f64 / 1024.0)
 }
 
-/// The line about the pool that `tidegate up` prints.
+/// Returns the line that `tidegate up` prints about the pool `this-machine`.
 pub fn describe(capacity: &Resources) -> String {
     let Resources { vcpu, memory_mib, gpu_milli } = *capacity;
     let amounts = amounts(vcpu, memory_mib, f64::from(gpu_milli) / 1000.0);
     format!("this-machine: {amounts}, for runs that name `cpus`, `memory` or `gpus`")
 }
 
-/// The same for a machine that is the pool `default`.
+/// Returns the line that `tidegate up` prints about a machine that is the pool `default`.
 pub fn describe_as_default(capacity: &Resources) -> String {
     let gpus = f64::from(capacity.gpu_milli) / 1000.0;
     format!("default: this machine, with {}", amounts(capacity.vcpu, capacity.memory_mib, gpus))

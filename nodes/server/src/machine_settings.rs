@@ -1,4 +1,4 @@
-//! The settings that machines take over when they join: they have no configuration of their own.
+//! The settings that machines receive when they join, since they have no configuration of their own.
 
 use crate::config::ServerConfig;
 use serde::{Deserialize, Serialize};
@@ -43,7 +43,7 @@ impl MachinePreparation {
         }
     }
 
-    /// Changes the settings of a machine's node, which keeps its programs.
+    /// Applies these settings to the `settings` of a machine's node, which keeps its own programs.
     pub fn apply_to(self, settings: &mut PreparationSettings) {
         let MachinePreparation { conda, containers, limit_mib, shared_folder, outside, mirrors } = self;
         settings.shared_folder = shared_folder;
@@ -55,7 +55,7 @@ impl MachinePreparation {
 }
 
 impl ServerConfig {
-    /// Settings for the agents of machines that join.
+    /// Returns the settings for the agents of machines that join, as JSON.
     pub(crate) fn for_machines(&self) -> serde_json::Value {
         let settings = NodeSettings {
             environments: self.environments.clone(),

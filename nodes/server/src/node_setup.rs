@@ -13,12 +13,13 @@ use tidegate_scheduler::state::pools::THIS_MACHINE;
 use tidegate_transport::tls::CaCert;
 use tidegate_worker::{Machine, MachineGpus, WorkerConfig};
 
-/// Environments are built in this directory, once for all local nodes.
+/// The directory in which environments are built, once for all local nodes.
 const ENVIRONMENTS: &str = "environments";
-/// In this file, all local nodes note the GPUs that runs have.
+/// The file in which all local nodes record the GPUs that runs are using.
 const GPUS_IN_USE: &str = "gpus-in-use";
 
-/// Writes `worker.toml` with the files it refers to. What all local nodes share is in `shared`.
+/// Returns the callback that writes a local node's `worker.toml` and the files that it refers to. The directory
+/// `shared` holds what all local nodes share.
 pub(crate) fn set_up_node(config: ServerConfig, shared: PathBuf, is_own_program: bool) -> SetUpNode {
     let reported = AtomicBool::new(false);
     Arc::new(move |setup: NodeSetup<'_>| {
@@ -41,7 +42,7 @@ fn report_replaced_program() {
     }
 }
 
-/// Replaces the certificates of a node that exists, unless they are from the present CA. The agent notices that.
+/// Replaces the certificates of an existing node, unless they are from the current CA. The agent detects the change.
 fn renew(file: &Path, setup: &NodeSetup<'_>) -> Result<(), ServerError> {
     let worker = WorkerConfig::load(file)?;
     if CaCert::load(&worker.ca).is_ok_and(|known| known == *setup.ca) {

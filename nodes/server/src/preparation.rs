@@ -1,4 +1,4 @@
-//! What the configuration of a server says about environments: which ones nodes make for runs, and from which addresses.
+//! The settings of a server about environments: which ones nodes build for runs, and from which addresses.
 
 use crate::config::{PreparationTable, ServerConfig};
 use std::path::PathBuf;
@@ -7,11 +7,11 @@ use tidegate_os::search_path::{CONDA_PROGRAMS, CONTAINER_PROGRAMS, find_program,
 use tidegate_spec::OutsideAccess;
 use tidegate_worker::PreparationSettings;
 
-/// Programs of which one is needed.
+/// A set of alternative programs, one of which a setting needs.
 struct ProgramChoice<'a> {
     key: &'static str,
     is_on: Option<bool>,
-    /// The path in the configuration.
+    /// The path of the program, if the configuration names one.
     named: Option<&'a PathBuf>,
     programs: &'static [&'static str],
 }
@@ -21,7 +21,7 @@ impl ServerConfig {
         OutsideAccess { allowed: self.outside.unwrap_or(true), mirrors: self.mirrors.clone() }
     }
 
-    /// The settings for local nodes.
+    /// Returns the preparation settings for local nodes.
     pub(crate) fn preparation(&self) -> PreparationSettings {
         let PreparationTable {
             conda,
@@ -42,7 +42,7 @@ impl ServerConfig {
         }
     }
 
-    /// The kinds of tools that local nodes find.
+    /// Returns the kinds of build tools that local nodes find on this machine.
     pub(crate) fn tools(&self) -> Vec<BuildTool> {
         let table = &self.preparation;
         let found = [
@@ -53,7 +53,8 @@ impl ServerConfig {
         found.into_iter().filter_map(|(tool, path)| path.map(|_| tool)).collect()
     }
 
-    /// Lines for a user who starts a server here: what the configuration asks for and this machine lacks.
+    /// Returns notes for a user who starts a server here, about the programs that the configuration needs and that are
+    /// missing from this machine.
     pub fn preparation_notes(&self) -> Vec<String> {
         self.notes_about_programs(|program| match program {
             "uv" => find_uv(self.workers.uv.as_deref()).is_some(),

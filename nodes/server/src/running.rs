@@ -28,20 +28,21 @@ use tokio::task::JoinHandle;
 /// The name of a standalone server's cluster in certificates.
 pub const CLUSTER: &str = "local";
 
-/// How to start a standalone server: a cluster with one controller.
+/// The options for starting a standalone server: a cluster with one controller.
 #[derive(Debug, Clone)]
 pub struct StandaloneOptions {
     /// The directory with the whole state. It is created if it does not exist.
     pub data: PathBuf,
     /// The address for clients; port 0 selects a free one. `config.http.listen` is not read.
     pub http: SocketAddr,
-    /// The program `tidegate`, as a path or a name in `PATH`. Local nodes are processes of it.
+    /// The program `tidegate`, as a path or a name in `PATH`. Local nodes are processes of this program.
     pub program: PathBuf,
     pub config: ServerConfig,
 }
 
 impl StandaloneOptions {
-    /// A free port on loopback, the `tidegate` in `PATH`, and the default configuration.
+    /// Creates options for the directory `data`, with a free port on loopback, the `tidegate` in `PATH`, and the
+    /// default configuration.
     pub fn new(data: impl Into<PathBuf>) -> StandaloneOptions {
         let http = SocketAddr::from((Ipv4Addr::LOCALHOST, 0));
         StandaloneOptions {
@@ -53,18 +54,18 @@ impl StandaloneOptions {
     }
 }
 
-/// How to start one controller of a cluster.
+/// The options for starting one controller of a cluster.
 pub struct MemberOptions {
     pub file: ControllerFile,
     /// The join bundle that initialises an empty data directory.
     pub join: Option<PathBuf>,
-    /// File for a record of all inputs of the core.
+    /// The file in which to record all inputs of the core, if any.
     pub record: Option<PathBuf>,
     /// The program that local nodes execute, and that joining machines download.
     pub program: PathBuf,
 }
 
-/// A controller whose gateway serves.
+/// A running controller, with its gateway and reconcilers.
 pub struct RunningServer {
     pub running: RunningController,
     /// The URL for clients on this machine.
@@ -73,17 +74,17 @@ pub struct RunningServer {
     pub public_url: Option<String>,
     /// The token of the cluster's owner.
     pub token: String,
-    /// Stops the gateway when it is awaited.
+    /// A future that stops the gateway when it is awaited.
     stop_gateway: Pin<Box<dyn Future<Output = ()>>>,
     serving: JoinHandle<io::Result<()>>,
-    /// Closes when the gateway's task ends, also by a panic.
+    /// A channel that closes when the gateway's task ends, including by a panic.
     gateway_alive: watch::Sender<()>,
     reconcilers: Reconcilers,
 }
 
 impl RunningServer {
-    /// Starts a standalone server, and gives it its first pools. Also returns a text about the pools. `notify` gets notices for
-    /// the operator.
+    /// Starts a standalone server, and creates its first pools. Also returns a description of the pools. `notify`
+    /// receives notices for the operator.
     pub async fn standalone(
         options: StandaloneOptions,
         notify: impl Fn(String),
@@ -124,7 +125,7 @@ impl RunningServer {
         }
     }
 
-    /// Starts one controller of a cluster. Also returns which one it is.
+    /// Starts one controller of a cluster. Also returns its `Membership`, which identifies the controller.
     pub async fn member(
         options: &MemberOptions,
         notify: impl Fn(String),
@@ -157,8 +158,8 @@ impl RunningServer {
         Ok((serve(running, socket, gateway_config(config, token, program), url).await?, member))
     }
 
-    /// Starts no more runs, and waits until all nodes are released. `force` stops the active runs; they are queued again at the
-    /// next start. No client can end this drain.
+    /// Stops starting runs, and waits until all nodes are released. `force` stops the active runs; they are queued
+    /// again at the next start. No client can end this drain.
     pub async fn drain(&self, force: bool) {
         self.running.controller.end_with_drain();
         self.running.controller.drain(force).await;
@@ -174,7 +175,8 @@ impl RunningServer {
         }
     }
 
-    /// Answers the last requests, and stops. Nodes that still run belong to the next start on the same directory.
+    /// Finishes the open requests, and stops the server. Nodes that are still running are taken over by the next start
+    /// on the same directory.
     pub async fn stop(self) -> Result<(), ServerError> {
         self.stop_gateway.await;
         self.reconcilers.stop().await;
@@ -234,7 +236,8 @@ fn gateway_config(config: ServerConfig, token: String, program: PathBuf) -> Gate
     }
 }
 
-/// The file that the gateway hands to anyone. By default it is the running program, which may be one that embeds the server.
+/// Returns the program file that the gateway serves to anyone. The gateway's default is the running program, which may
+/// be one that embeds the server, so it is used only if it is `program`.
 fn find_served_program(program: &Path) -> PathBuf {
     if program::current_program().is_ok_and(|own| own == program) {
         GatewayConfig::new("").program
@@ -243,7 +246,8 @@ fn find_served_program(program: &Path) -> PathBuf {
     }
 }
 
-/// Starts to compute the digest that join tokens need. On a busy machine that takes longer than a client waits for an answer.
+/// Spawns a thread that computes the program's digest, which join tokens need. On a busy machine that takes longer than
+/// a client waits for a response.
 fn hash_in_background(program: &Path) {
     let program = find_served_program(program);
     // The thread is detached, so that a server which stops at once does not wait for it.
@@ -293,7 +297,8 @@ async fn serve(
     Ok(RunningServer { running, url, public_url, token, stop_gateway, serving, gateway_alive, reconcilers })
 }
 
-/// Recognises the errors of a data directory that has lost data.
+/// Converts the start error of the controller `id` into a `ServerError`, which is `Damaged` if the data directory has
+/// lost data.
 fn start_error(error: StartError, id: u64) -> ServerError {
     match error {
         StartError::Gap { .. }

@@ -12,14 +12,14 @@ use tokio::sync::oneshot;
 pub struct Server {
     url: String,
     token: String,
-    /// Asks for a drain. If it is dropped instead, the runs are stopped.
+    /// The sender that requests a drain. If it is dropped instead, the runs are stopped.
     drain: Option<oneshot::Sender<()>>,
     thread: Option<JoinHandle<Result<(), ServerError>>>,
 }
 
 impl Server {
-    /// Starts a server with the pools of `tidegate up`, and returns when it takes requests. It saves no context, so the user's
-    /// commands keep their server.
+    /// Starts a server with the pools of `tidegate up`, and returns once it accepts requests. No context is saved, so
+    /// the user's commands keep their server.
     pub fn start(options: StandaloneOptions) -> Result<Server, ServerError> {
         let (started, has_started) = mpsc::channel();
         let (drain, drain_requested) = oneshot::channel();
@@ -51,17 +51,18 @@ impl Server {
         Ok(server)
     }
 
-    /// The URL for clients on this machine.
+    /// Returns the URL for clients on this machine.
     pub fn url(&self) -> &str {
         &self.url
     }
 
-    /// The token of the cluster's owner.
+    /// Returns the token of the cluster's owner.
     pub fn token(&self) -> &str {
         &self.token
     }
 
-    /// Starts no more runs, waits for the active ones, and stops. Returns the error if the server has failed before.
+    /// Stops starting runs, waits for the active ones, and stops the server. Returns the error if the server has failed
+    /// before.
     pub fn stop(mut self) -> Result<(), ServerError> {
         // A server that has failed does not listen any more.
         let _failed = self.drain.take().map(|drain| drain.send(()));

@@ -12,14 +12,14 @@ pub enum StopSignal {
     Terminate,
 }
 
-/// The signals that stop a server.
+/// A listener for the signals that stop a server.
 pub struct Signals {
     interrupt: Signal,
     terminate: Signal,
 }
 
 impl Signals {
-    /// Listens from now on.
+    /// Installs the handlers, so that signals are received from now on.
     ///
     /// # Errors
     /// When the system refuses a handler.

@@ -8,9 +8,9 @@ use std::os::unix::fs::PermissionsExt;
 use std::path::Path;
 use tidegate_os::atomic_file::{self, Durability, PRIVATE};
 
-/// Random letters and digits; each has almost 6 bits.
+/// The length of a new token in random letters and digits, each of which has almost 6 bits.
 const LENGTH: usize = 43;
-/// A shorter token is refused, since it cannot be one of ours.
+/// The minimum length of a token. A shorter one is refused, since Tidegate cannot have created it.
 const MIN_LENGTH: usize = 16;
 
 /// Name of the token's file in a data directory.
@@ -35,7 +35,8 @@ pub fn save(path: &Path, token: &str) -> Result<(), ServerError> {
         .map_err(ServerError::io("write", path))
 }
 
-/// Returns `None` if the file does not exist.
+/// Reads the token from the file at `path`. Returns `None` if the file does not exist, and fails if others can read it
+/// or the token is invalid.
 pub fn load(path: &Path) -> Result<Option<String>, ServerError> {
     match fs::read_to_string(path) {
         Ok(token) => {
@@ -56,7 +57,7 @@ pub fn load(path: &Path) -> Result<Option<String>, ServerError> {
     }
 }
 
-/// A new random token.
+/// Generates a new random token.
 pub fn make() -> String {
     let mut rng = rand::rng();
     let chars = (0..LENGTH).map(|_| char::from(rng.sample(rand::distr::Alphanumeric)));

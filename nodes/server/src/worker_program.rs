@@ -6,7 +6,7 @@ use std::ffi::OsString;
 use std::path::{Path, PathBuf};
 use tidegate_os::search_path;
 
-/// The absolute path of a program, which is searched in `PATH` if it has only a name.
+/// Returns the absolute path of `program`. A bare name is searched in `PATH`.
 pub(crate) fn find_program(program: &Path) -> Result<PathBuf, ServerError> {
     let found = if program.components().count() > 1 {
         std::path::absolute(program).ok()
@@ -16,7 +16,7 @@ pub(crate) fn find_program(program: &Path) -> Result<PathBuf, ServerError> {
     found.filter(|path| path.is_file()).ok_or_else(|| ServerError::NoProgram(program.to_owned()))
 }
 
-/// The program as an agent, started through the configured launcher if there is one.
+/// Returns the program and arguments that start `program` as an agent, through the configured launcher if there is one.
 pub(crate) fn worker_program(program: PathBuf, workers: &WorkerSettings) -> (PathBuf, Vec<OsString>) {
     let worker = ["worker", "run", "--config"].map(OsString::from);
     let Some((launcher, arguments)) = workers.launcher.split_first() else {

@@ -1,8 +1,9 @@
-//! What Azure ML's own environments contain, for nodes that make them from packages.
+//! The packages of Azure ML's own environments, for nodes that build these environments from packages.
 //!
 //! Python and the main packages have the minor versions of the files in `Azure/azureml-assets` on GitHub, below
 //! `assets/training/general/environments` and `assets/responsibleai/environments`. Left out are packages that only
-//! serve requests, and Azure's own clients. Those bring MLflow, which many programs import.
+//! serve requests, and Azure's own clients. Those clients bring MLflow, which many programs import, so it is listed
+//! instead.
 
 use std::sync::LazyLock;
 
@@ -11,15 +12,15 @@ use crate::job::EnvironmentRef;
 /// An environment that Azure ML offers to all workspaces.
 #[derive(Debug, PartialEq, Eq)]
 pub struct AzureEnvironment {
-    /// The name in the registry `azureml`. In a workspace it begins with `AzureML-`.
+    /// The name in the registry `azureml`. In a workspace it has the prefix `AzureML-`.
     pub name: &'static str,
-    /// A version or a range of versions, as `uv` and conda take it.
+    /// The version or range of versions of Python, in a form that `uv` and conda accept.
     pub python: &'static str,
     /// The packages from PyPI.
     pub packages: &'static [&'static str],
 }
 
-/// The environment for tables of data: the version of scikit-learn, and more packages.
+/// Defines an environment for tabular data, with the given version of scikit-learn and further packages.
 macro_rules! sklearn {
     ($name:literal, $python:literal, $sklearn:literal $(, $more:literal)*) => {
         AzureEnvironment {
@@ -33,7 +34,7 @@ macro_rules! sklearn {
     };
 }
 
-/// The Azure Container for PyTorch, with a version of PyTorch.
+/// Defines an Azure Container for PyTorch, with the given version of PyTorch.
 macro_rules! pytorch {
     ($name:literal, $torch:literal) => {
         AzureEnvironment {
@@ -66,7 +67,7 @@ macro_rules! tensorflow {
     };
 }
 
-/// Of each family, the newest comes first.
+/// The known environments. Within each family, the newest comes first.
 const ENVIRONMENTS: &[AzureEnvironment] = &[
     sklearn!("sklearn-1.5", ">=3.10,<3.12", "scikit-learn~=1.5.0", "pandas~=1.5.3"),
     sklearn!("sklearn-1.1", ">=3.8,<3.11", "scikit-learn~=1.1.0", "pandas~=1.3"),
@@ -155,15 +156,17 @@ const ENVIRONMENTS: &[AzureEnvironment] = &[
     },
 ];
 
-/// Azure's own has its closed AutoML runtime. Here the name stands for the packages of AutoML's trials, which load their models.
+/// The environment `automl`. Azure's own contains its closed AutoML runtime; here the name stands for the packages of
+/// AutoML's trials, which load their models.
 pub(crate) static AUTOML: LazyLock<AzureEnvironment> = LazyLock::new(|| AzureEnvironment {
     name: "automl",
     python: ">=3.10",
     packages: Vec::from_iter(include_str!("pipeline/automl/requirements.txt").lines()).leak(),
 });
 
-/// The environment of Azure ML that a job names: by its name in a workspace, such as `azureml:AzureML-sklearn-1.5@latest`, by
-/// its name in the registry `azureml`, or by its image. An unknown version stands for the newest one that is known.
+/// Returns the Azure ML environment that `environment` names, if any: by its name in a workspace, such as
+/// `azureml:AzureML-sklearn-1.5@latest`, by its name in the registry `azureml`, or by its image. An unknown version
+/// resolves to the newest one that is known.
 pub fn azure_environment(environment: &EnvironmentRef) -> Option<&'static AzureEnvironment> {
     let name = azure_name(environment)?.to_ascii_lowercase();
     let name = plain(&name);
@@ -183,12 +186,12 @@ pub fn azure_environment(environment: &EnvironmentRef) -> Option<&'static AzureE
     ENVIRONMENTS.iter().find(is_same).or_else(|| ENVIRONMENTS.iter().find(is_of_family))
 }
 
-/// Environments for PyTorch had names without `acpt` at first.
+/// Strips the prefix `acpt-` from `name`. The environments for PyTorch had names without it at first.
 fn plain(name: &str) -> &str {
     name.strip_prefix("acpt-").unwrap_or(name)
 }
 
-/// The name in the registry, if it is one of Azure ML's own.
+/// Returns the name of `environment` in the registry `azureml`, or `None` if it is not one of Azure ML's own.
 fn azure_name(environment: &EnvironmentRef) -> Option<String> {
     const IN_WORKSPACE: &str = "azureml-";
     match environment {

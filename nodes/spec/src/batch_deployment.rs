@@ -1,4 +1,5 @@
-//! A batch deployment is a job that lacks only its data: a parallel job for a model, or a pipeline.
+//! Batch deployments, which are jobs that are complete except for their data: a parallel job for a model, or a
+//! pipeline.
 
 use std::path::Path;
 
@@ -15,13 +16,13 @@ use crate::reader::source::SourceText;
 use crate::reader::source_map::SourceMap;
 use crate::reader::tree::{YamlNode, parse_yaml};
 
-/// The input of a model's deployment that each invocation gives.
+/// The name of the input of a model's deployment that each invocation supplies.
 const BATCH_INPUT: &str = "data";
 
 const COMMON: &[&str] =
     &["$schema", "type", "name", "endpoint_name", "description", "tags", "properties", "settings"];
 const OF_MODEL: &[&str] = &["model", "code_configuration", "environment", "compute", "resources", "tidegate"];
-/// These stand under `settings`, or in older files at the top.
+/// The scoring keys, which are under `settings`, or at the top level in older files.
 const OF_SCORING: &[&str] = &["environment_variables", "output_action", "output_file_name", "instance_count"];
 const CODE: MapSchema = MapSchema { known: &["code", "scoring_script"], read_only: &[] };
 
@@ -30,11 +31,11 @@ const CODE: MapSchema = MapSchema { known: &["code", "scoring_script"], read_onl
 pub struct BatchDeploymentFile {
     pub name: Option<String>,
     pub endpoint: Option<String>,
-    /// Its `description`, `tags` and `properties`.
+    /// The deployment's `description`, `tags` and `properties`.
     pub labels: Map<String, Value>,
-    /// Its local paths start at the file's folder.
+    /// The deployment's job, whose local paths are relative to the file's folder.
     pub job: PipelineDocument,
-    /// Keys of the job with their keys in the file.
+    /// Pairs of a key in the job and the key in the file that it came from.
     moved: Vec<(String, String)>,
     positions: SourceMap,
 }
@@ -50,7 +51,7 @@ impl BatchDeploymentFile {
         BatchDeploymentFile::read_root(&Field::root(&parse_yaml(&source)?, &source), model, Some(folder))
     }
 
-    /// Reads the same keys from a request. No file is opened.
+    /// Reads a batch deployment from the JSON of a request, which has the same keys as a file. No file is opened.
     ///
     /// # Errors
     /// When a key is wrong.
@@ -101,13 +102,13 @@ impl BatchDeploymentFile {
         Ok(file)
     }
 
-    /// Warns of the values whose text YAML has changed, in the file and in those of its components.
+    /// Returns warnings about the values whose text YAML has changed, in the file and in the files of its components.
     pub fn changed_values(&self) -> Vec<SpecError> {
         let own = self.positions.changed.iter().filter_map(|changed| changed.warning.clone());
         own.chain(self.job.changed_values()).collect()
     }
 
-    /// Gives an error at a key of the job its line in the file.
+    /// Moves `error`, which is at a key of the job, to the corresponding key and line of the file.
     pub fn locate(&self, error: SpecError) -> SpecError {
         let is_placed = error.place().file.as_ref().is_some_and(|file| !file.is_empty());
         let Some(key) = error.place().key.as_ref().filter(|_| !is_placed) else { return error };
@@ -233,7 +234,7 @@ impl PipelineDocument {
         }
     }
 
-    /// The job of a model's deployment with an address in place of its data, so that it can be checked.
+    /// Returns the job of a model's deployment with a placeholder address for its data, so that it can be checked.
     pub fn with_any_data(&self) -> PipelineDocument {
         let mut job = self.clone();
         if let Some(Value::Object(inputs)) = job.json.get_mut("inputs") {
@@ -242,7 +243,7 @@ impl PipelineDocument {
         job
     }
 
-    /// The inputs that an invocation of this deployment can give, with their types.
+    /// Returns the names and types of the inputs that an invocation of this deployment can supply.
     pub fn open_inputs(&self) -> Vec<(&str, &str)> {
         if PipelineDocument::is_parallel(&self.json) {
             return vec![(BATCH_INPUT, "path")];
@@ -251,7 +252,7 @@ impl PipelineDocument {
         declared.map(|(name, port)| (name.as_str(), port["type"].as_str().unwrap_or_default())).collect()
     }
 
-    /// Makes the job of a deployment into that of an invocation.
+    /// Turns the job of a deployment into that of an invocation with `inputs`.
     ///
     /// # Errors
     /// When the deployment has no such input, or lacks its data.

@@ -1,4 +1,4 @@
-//! Booking files, and the windows that follow from their times.
+//! Reads booking files, and computes the windows that follow from their times.
 
 use std::path::Path;
 
@@ -16,9 +16,9 @@ use crate::values::duration::parse_duration;
 use crate::values::local_time::{LocalTimeError, NamedZone, format_clock, parse_date, to_seconds, to_wall};
 
 const WEEK: i64 = 7 * DAY;
-/// How far ahead a weekly booking has windows, and how long a single window may be.
+/// How far ahead a weekly booking has windows, and the maximum length of a single window, in seconds.
 const HORIZON: i64 = 366 * DAY;
-/// How far a start may lie in the past, so that the current minute is accepted.
+/// The number of seconds that a start may lie in the past, so that the current minute is accepted.
 const PAST_TOLERANCE: i64 = 60;
 
 const SCHEMA: MapSchema = MapSchema {
@@ -74,7 +74,7 @@ pub fn read_booking_file(path: &Path) -> Result<(String, Value), SpecError> {
     Ok((name, keys.into()))
 }
 
-/// The keys of a booking that say when it holds, as they were written.
+/// The keys of a booking that specify its times, as they were written.
 #[derive(Debug, Clone, Copy, Default, PartialEq, Eq)]
 pub struct BookingTimeKeys<'a> {
     pub start: &'a str,
@@ -84,7 +84,7 @@ pub struct BookingTimeKeys<'a> {
     pub repeat_until: Option<&'a str>,
 }
 
-/// Why the times of a booking are rejected.
+/// An error in the times of a booking.
 #[derive(Debug, Clone, PartialEq, Eq, thiserror::Error)]
 #[error("{reason}")]
 pub struct BookingTimeError {
@@ -97,7 +97,7 @@ fn reject(key: &'static str, reason: impl ToString) -> BookingTimeError {
     BookingTimeError { key, reason: reason.to_string() }
 }
 
-/// When a booking holds, with relative times resolved. Times are seconds since 1970. This is stored with the booking.
+/// The times of a booking in seconds since 1970, with relative times resolved. They are stored with the booking.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, Serialize, Deserialize)]
 pub struct BookingTimes {
     start: i64,
@@ -105,7 +105,7 @@ pub struct BookingTimes {
     /// Whether later windows end at the same local time as the first. Otherwise they have its length.
     keeps_local_end: bool,
     is_weekly: bool,
-    /// No window starts at or after this local time.
+    /// The local time from which no more windows start, or `None` for no limit.
     local_limit: Option<i64>,
 }
 
@@ -193,7 +193,7 @@ impl BookingTimes {
         notes
     }
 
-    /// Numbers the weeks from that of the first start, and lists those that may have a window now or within the horizon.
+    /// Returns the weeks that may have a window now or within the horizon, numbered from the week of the first start.
     fn list_weeks(&self, zone: &NamedZone, now: WallMicros) -> impl Iterator<Item = i64> {
         let elapsed = (to_seconds(now) - self.start).max(0);
         let weeks =
@@ -202,8 +202,8 @@ impl BookingTimes {
         weeks.filter(move |week| limit.is_none_or(|limit| first + week * WEEK < limit))
     }
 
-    /// Returns the start and the end in one week. As in schedules, a repeated local time means the first one, and a skipped one
-    /// is late by the length of the gap.
+    /// Returns the start and the end of the window in `week`. As in schedules, a repeated local time means its first
+    /// occurrence, and a skipped one is delayed by the length of the gap.
     fn find_window(&self, zone: &NamedZone, week: i64) -> (i64, i64) {
         if week == 0 {
             return (self.start, self.end);

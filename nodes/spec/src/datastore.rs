@@ -1,4 +1,4 @@
-//! Datastores, with the keys of Azure ML's files and our own for other stores.
+//! Parses the definitions of datastores, with the keys of Azure ML's files and Tidegate's own for other stores.
 
 use serde::Deserialize;
 use serde_json::Value;
@@ -10,10 +10,10 @@ use crate::reader::fields::{Field, Fields, MapSchema};
 use crate::reader::source::SourceText;
 use crate::reader::tree::YamlNode;
 
-/// The keys below `credentials` that may stand in a definition as they are.
+/// The keys below `credentials` that a definition may contain in plain text.
 const PUBLIC: [&str; 2] = ["tenant_id", "client_id"];
 
-/// A checked definition.
+/// The validated definition of a datastore.
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub struct DatastoreSpec {
     pub store: RemoteStore,
@@ -80,7 +80,8 @@ impl DatastoreSpec {
         Ok(DatastoreSpec { store: read(&fields)?, prefix: prefix.trim_matches('/').to_owned() })
     }
 
-    /// Replaces the credentials that a file has in plain text, as Azure ML's do. Returns the secrets that must hold them.
+    /// Replaces the plain-text credentials in `definition`, as Azure ML's files have them, with references to secrets.
+    /// Returns the names and values of the secrets that must be stored.
     pub fn move_to_secrets(name: &str, definition: &mut Value) -> Vec<(String, String)> {
         let credentials = definition.get_mut("credentials").and_then(Value::as_object_mut);
         let moved = |(key, value): (&String, &mut Value)| {
@@ -102,7 +103,8 @@ impl StoreCredentials<'_> {
         self.0.as_ref().map_or(Ok(None), |fields| fields.text(key))
     }
 
-    /// The name of the secret that is the whole value.
+    /// Reads the credential `key`, whose whole value must be a reference to a secret, and returns the secret's name.
+    /// Returns `None` if the key is absent.
     fn read_secret(&self, key: &str) -> Result<Option<String>, SpecError> {
         let Some(field) = self.0.as_ref().and_then(|fields| fields.get(key)) else { return Ok(None) };
         let text = field.secret()?;
@@ -116,7 +118,7 @@ impl StoreCredentials<'_> {
         }
     }
 
-    /// Refuses some of these keys without the others.
+    /// Returns an error if only some of `keys` are given.
     fn require_together(&self, keys: &[&str]) -> Result<(), SpecError> {
         match &self.0 {
             Some(fields) if keys.iter().any(|key| fields.get(key).is_some()) => {
@@ -127,7 +129,7 @@ impl StoreCredentials<'_> {
     }
 }
 
-/// A name that goes into an address or an argument.
+/// Reads the required `key` as a name that is safe to use in an address or an argument.
 fn read_name(fields: &Fields<'_>, key: &str) -> Result<String, SpecError> {
     let field = fields.required(key)?;
     let text = field.text()?;

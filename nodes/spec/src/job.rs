@@ -200,14 +200,14 @@ const VARIABLES: KeyType<IndexMap<String, Literal>> = KeyType {
     read: parse_variables,
 };
 
-/// The name in the value of `compute`, which may be a reference or a resource id.
+/// Returns the name in `written`, the value of `compute`, which may be a reference or a resource id.
 pub fn compute_name(written: &str) -> &str {
     let name = written.strip_prefix("azureml:").unwrap_or(written);
     name.rsplit_once('/').map_or(name, |(_, last)| last)
 }
 
 impl CommandJob {
-    /// Reads a command job. Relative paths start at `folder`; a request body has none.
+    /// Reads a command job. Relative paths are resolved against `folder`, which is `None` for a request body.
     pub(crate) fn read(root: &Field<'_>, folder: Option<&Path>) -> Result<CommandJob, SpecError> {
         let fields = root.in_folder(folder).read_declared(CommandJob::KEYS)?;
         fields.read("type", |field| field.parse_choice(&[("command", ())], str::to_owned))?;
@@ -231,7 +231,8 @@ impl CommandJob {
         Ok(job)
     }
 
-    /// The same for a Spark job.
+    /// Reads a Spark job as a command job. Relative paths are resolved against `folder`, which is `None` for a request
+    /// body.
     pub(crate) fn read_spark(root: &Field<'_>, folder: Option<&Path>) -> Result<CommandJob, SpecError> {
         let job = CommandJob::read(&Field::root(&spark::build_command_job(root)?, root.source()), folder)?;
         // A preparation may make the files.
@@ -273,7 +274,8 @@ impl CommandJob {
         if is_spark { CommandJob::read_spark(&root, None) } else { CommandJob::read(&root, None) }
     }
 
-    /// Removes the keys that do not make it another run. What the scheduler needs of them must be taken before.
+    /// Removes the keys that are not stored, because they do not make the job a different run. The values that the
+    /// scheduler needs from them must be taken first.
     pub fn clear_unstored_keys(&mut self) {
         self.clear_unstored();
         self.tidegate.clear_unstored();
@@ -282,7 +284,8 @@ impl CommandJob {
         }
     }
 
-    /// The pool's name: `compute` without `azureml:` or a path before the name. None for `serverless` or without `compute`.
+    /// Returns the pool's name: `compute` without `azureml:` or a path before the name. Returns `None` for `serverless`
+    /// or without `compute`.
     pub fn pool(&self) -> Option<&str> {
         self.compute_name().filter(|name| !name.eq_ignore_ascii_case("serverless"))
     }
@@ -291,7 +294,7 @@ impl CommandJob {
         self.compute.as_deref().map(compute_name)
     }
 
-    /// The run's priority, 0 to 100: `tidegate.priority`, else that of `queue_settings.priority`, else 50.
+    /// Returns the run's priority, 0 to 100: `tidegate.priority`, else that of `queue_settings.priority`, else 50.
     pub fn priority(&self) -> u8 {
         let named = self.queue_settings.as_ref().and_then(|queue| queue.priority);
         self.tidegate.priority.unwrap_or_else(|| named.unwrap_or_default().level())
@@ -317,7 +320,8 @@ impl CommandJob {
         self.resources.as_ref().and_then(|resources| resources.instance_count).unwrap_or(1)
     }
 
-    /// The number of elements of an array, by the request's `count` or by `tidegate.array`.
+    /// Returns the number of elements of an array, from the request's `count` or from `tidegate.array`. Returns `None`
+    /// if neither is given.
     ///
     /// # Errors
     /// When both are given, and differ.
@@ -331,8 +335,8 @@ impl CommandJob {
         }
     }
 
-    /// The tier of a serverless run: one that names no pool, but has `compute: serverless`, a VM size or a job tier. None for
-    /// all other runs; those without a pool go to the default pool.
+    /// Returns the tier of a serverless run: one that names no pool, but has `compute: serverless`, a VM size or a job
+    /// tier. Returns `None` for all other runs; those without a pool go to the default pool.
     pub fn serverless(&self) -> Option<Tier> {
         let tier = self.queue_settings.and_then(|queue| queue.job_tier?.tier());
         let has_request = tier.is_some() || self.instance_type().is_some() || self.compute_name().is_some();
@@ -343,13 +347,14 @@ impl CommandJob {
         self.resources.as_ref()?.instance_type.as_deref()
     }
 
-    /// The expected run time in seconds: `tidegate.expected_time`, else `limits.timeout`.
+    /// Returns the expected run time in seconds: `tidegate.expected_time`, else `limits.timeout`.
     pub fn expected_time(&self) -> Option<u64> {
         let limit = self.limits.and_then(|limits| limits.timeout).filter(|limit| *limit > 0);
         self.tidegate.expected_time.or(limit)
     }
 
-    /// The longest time that the preparation may take in seconds, if there is one and it has a limit.
+    /// Returns the time limit of the preparation in seconds, or `None` if the job has no preparation or it has no
+    /// limit.
     pub fn preparation_limit(&self) -> Option<u64> {
         let timeout = self.limits.and_then(|limits| limits.timeout).unwrap_or(0);
         let limit = self.tidegate.prepare_timeout.unwrap_or(PREPARE_SECONDS.max(timeout));
@@ -371,7 +376,8 @@ impl CommandJob {
         self.tidegate.slurm.as_ref().is_some_and(|slurm| slurm.verbatim)
     }
 
-    /// The same for the script that runs on each node before the command, if there is one.
+    /// Parses the script that runs on each node before the command, and checks its references against the job's inputs
+    /// and outputs. Returns `None` if there is no such script.
     ///
     /// # Errors
     /// As [`CommandJob::template`].
@@ -402,7 +408,7 @@ pub(crate) fn malformed(error: serde_json::Error) -> SpecError {
     SpecError::new(SpecProblem::Malformed { what: error.to_string() }, ErrorLocation::default())
 }
 
-/// The default experiment: the folder's name without extension and spaces.
+/// Returns the default experiment for a job in `folder`: the folder's name without extension and spaces.
 pub(crate) fn default_experiment(folder: &Path) -> Option<String> {
     let folder = std::fs::canonicalize(folder).ok()?;
     let name = folder.file_stem().map(|stem| stem.to_string_lossy().replace(' ', "")).unwrap_or_default();
@@ -448,7 +454,7 @@ fn compute(field: &Field<'_>) -> Result<String, SpecError> {
 }
 
 impl CommandJob {
-    /// The names of the secrets that the environment variables refer to, each once.
+    /// Returns the names of the secrets that the environment variables refer to.
     pub fn secrets(&self) -> BTreeSet<String> {
         let texts = self.environment_variables.values().filter_map(|value| match value {
             Literal::Text(text) => Some(text),

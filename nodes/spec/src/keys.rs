@@ -1,7 +1,8 @@
-//! The keys of jobs as data: what each takes, and what it means for reuse and for a repeated submission.
+//! Describes the keys of jobs as data: which values each accepts, and what it means for reuse and for a repeated
+//! submission.
 //!
-//! A key is declared once, as a field in a `job_keys!` block. The reader, the stored form, the OpenAPI schema and the manual's
-//! tables follow from that, and other crates ask [`JOB_KEYS`] instead of listing names.
+//! A key is declared once, as a field in a `job_keys!` block. The reader, the stored form, the OpenAPI schema and the
+//! manual's tables follow from that, and other crates query [`JOB_KEYS`] instead of listing names.
 
 mod declare;
 mod shape;
@@ -35,7 +36,7 @@ pub enum KeyEffect {
 }
 
 impl KeyEffect {
-    /// Whether such a key is stored with the job, and so tells two runs apart.
+    /// Returns `true` if a key with this effect is stored with the job, and so distinguishes two runs.
     pub const fn is_stored(self) -> bool {
         matches!(self, KeyEffect::Result | KeyEffect::Run)
     }
@@ -153,7 +154,7 @@ impl KeyMap {
 }
 
 impl KeyMap {
-    /// In the order of their declaration.
+    /// Returns the map's keys, in the order of their declaration.
     pub fn keys(&self) -> impl Iterator<Item = &'static JobKey> {
         self.groups.iter().copied().flatten()
     }
@@ -162,18 +163,19 @@ impl KeyMap {
         self.keys().find(|key| key.name == name)
     }
 
-    /// The map at a dotted path that leaves out the names which users choose, such as `tidegate.mounts`.
+    /// Returns the nested map at the dotted `path`, such as `tidegate.mounts`. The path leaves out the names that users
+    /// choose.
     pub fn below(&'static self, path: &str) -> Option<&'static KeyMap> {
         path.split_terminator('.').try_fold(self, |map, name| map.get(name)?.shape.inner_keys())
     }
 
-    /// The names that a user may write.
+    /// Returns the names of the keys that a user may write.
     pub fn names(&self) -> Vec<&'static str> {
         self.keys().filter(|key| !key.is_internal).map(|key| key.name).collect()
     }
 
-    /// The paths of the chosen keys at any depth, such as `tidegate.hold` or `outputs.NAME.mode`. A chosen key stands for all
-    /// keys below it.
+    /// Returns the paths of the keys at any depth for which `is_chosen` holds, such as `tidegate.hold` or
+    /// `outputs.NAME.mode`. The keys below a chosen key are not listed separately.
     pub fn paths(&self, is_chosen: fn(&JobKey) -> bool) -> Vec<String> {
         let mut paths = Vec::new();
         for key in self.keys() {
@@ -190,7 +192,8 @@ impl KeyMap {
         paths
     }
 
-    /// Removes the chosen keys from `map`, at any depth. Unknown keys stay, since they may be those of a later release.
+    /// Removes the keys for which `is_chosen` holds from `map`, at any depth. Unknown keys are kept, since they may be
+    /// those of a later release.
     pub fn remove_from(&self, map: &mut Value, is_chosen: fn(&JobKey) -> bool) {
         if let Value::Object(map) = map {
             self.remove_from_map(map, is_chosen);

@@ -1,16 +1,25 @@
-//! Azure ML's v2 YAML as typed run and pool specifications.
+//! Parses Azure ML's v2 YAML into typed specifications of runs and pools.
 //!
-//! [`read_file`] reads a job, pipeline, component or pool file, [`rest_body`] converts it to the body of Azure ML's REST API, and
-//! [`check_supported`] refuses settings that Tidegate cannot run yet, and [`ignored`] names those without effect. Errors name
-//! the position in the file: see [`SpecError`].
+//! [`read_file`] reads a job, pipeline, component or pool file into a `Document`. A `CommandJob` is what a node
+//! executes; a `PipelineDocument` is a pipeline, sweep or component, which is compiled to a `PipelinePlan` of command
+//! jobs; a `PoolSpec` is a pool. Requests in JSON are read by the same rules as files, and the files of Slurm and Batch
+//! AI are first translated into the same keys (`Converted`). Schedules, bookings, datastores, endpoints and the
+//! capacity planner's scenarios have readers of their own.
+//!
+//! [`rest_body`] converts a document to the body of Azure ML's REST API. [`check_supported`] refuses settings that
+//! Tidegate cannot run yet, and [`ignored`] names those without effect. Errors name the position in the file: see
+//! [`SpecError`].
 //!
 //! Files are read as the Azure ML client reads them: YAML 1.1 (`yes` is a boolean, `017` is octal), and only the keys
 //! of its schema. Tidegate adds `cpus`, `memory` and `gpus` under `resources`, and the map `tidegate`.
 //!
-//! Intended differences from the client: the literal `{value: 1}` keeps its value (the client turns it into `True`),
-//! and these are refused: a fraction where a whole number is required (the client truncates it), counts and times
-//! below their range, duplicate keys, and environment variables whose values are not scalars.
-//! These are accepted: a job without `environment`, an environment without an image, and numbers and booleans where only text can be meant.
+//! These differences from the client are intended:
+//!
+//! - The literal `{value: 1}` keeps its value (the client turns it into `True`).
+//! - These are refused: a fraction where a whole number is required (the client truncates it), counts and times below
+//!   their range, duplicate keys, and environment variables whose values are not scalars.
+//! - These are accepted: a job without `environment`, an environment without an image, and numbers and booleans where
+//!   only text can be meant.
 
 mod addresses;
 mod azure_environments;

@@ -1,7 +1,8 @@
-//! Pipelines, sweeps and components.
+//! Reads pipelines, sweeps and components, and compiles them to plans.
 //!
-//! A file becomes one JSON document, in which the files of components stand inline. A client replaces its local paths, and the
-//! server compiles it to a plan. Errors name a key of that document; only the client, which has the files, can turn it into a line.
+//! A file becomes one JSON document, in which the files of components are inlined. A client replaces its local paths,
+//! and the server compiles it to a plan. Errors name a key of that document; only the client, which has the files, can
+//! turn the key into a line.
 
 mod automl;
 mod body;
@@ -41,25 +42,26 @@ use crate::reader::source_map::SourceMap;
 use crate::reader::tree;
 use crate::values::expand::fill_expression;
 
-/// How deeply pipelines may be nested.
+/// The maximum depth to which pipelines may be nested.
 const NESTING_LIMIT: usize = 8;
 
 /// A pipeline job or a component, with all components that it names by file.
 #[derive(Debug, Clone, PartialEq)]
 pub struct PipelineDocument {
-    /// The keys of the file, which is also the form of the REST API. Local paths start at the folder of the first file.
+    /// The keys of the file, which is also the form of the REST API. Local paths are relative to the folder of the
+    /// first file.
     pub json: Value,
-    /// The positions in each file, after the key at which its content stands.
+    /// For each file, the key at which its content is inlined, and the positions of its keys.
     files: Vec<(String, SourceMap)>,
 }
 
 impl PipelineDocument {
-    /// A document that was not read from a file. Nothing is checked yet.
+    /// Creates a document from JSON, without a file. Nothing is checked yet.
     pub fn from_json(json: Value) -> PipelineDocument {
         PipelineDocument { json, files: Vec::new() }
     }
 
-    /// Whether a job in JSON is a sweep. AutoML is one too.
+    /// Returns `true` if the JSON of `job` is a sweep, which includes AutoML.
     pub fn is_sweep(job: &Value) -> bool {
         match job.get("type").and_then(Value::as_str) {
             Some(kind) => kind.eq_ignore_ascii_case("sweep") || automl::is_automl(job),
@@ -67,12 +69,13 @@ impl PipelineDocument {
         }
     }
 
-    /// Whether a job, a step or a component in JSON is a parallel one.
+    /// Returns `true` if the JSON of a job, a step or a component is a parallel one.
     pub fn is_parallel(job: &Value) -> bool {
         job["type"].as_str().map_or(job["task"].is_object(), |kind| kind.eq_ignore_ascii_case("parallel"))
     }
 
-    /// Whether a job in JSON is such a document: a pipeline, a sweep or a parallel job.
+    /// Returns `true` if the JSON of `job` is a pipeline, a sweep or a parallel job, all of which are read as a
+    /// `PipelineDocument`.
     pub fn is_pipeline(job: &Value) -> bool {
         match job.get("type").and_then(Value::as_str) {
             _ if PipelineDocument::is_sweep(job) || PipelineDocument::is_parallel(job) => true,
@@ -81,7 +84,7 @@ impl PipelineDocument {
         }
     }
 
-    /// Replaces `${{name}}` in the pipeline's own literal inputs.
+    /// Replaces `${{name}}` in the pipeline's own literal inputs with `name`.
     pub fn fill_name(&mut self, name: &str) {
         let Some(Value::Object(inputs)) = self.json.get_mut("inputs") else { return };
         for input in inputs.values_mut() {
@@ -91,7 +94,7 @@ impl PipelineDocument {
         }
     }
 
-    /// An error with the file and line of a key of the document.
+    /// Creates an error at `key` of the document, with the file and line of that key if they are known.
     pub fn error_at(&self, key: &str, problem: SpecProblem) -> SpecError {
         let key = &*automl::find_written_key(&self.json, key);
         let inside = self.files.iter().filter_map(|(at, file)| match at.as_str() {
@@ -104,7 +107,8 @@ impl PipelineDocument {
         }
     }
 
-    /// The same for an error whose key starts at the key `below`. An error that names its file stays as it is.
+    /// Adds the file and line to `error`, whose key is relative to the document's key `below`. An error that already
+    /// names its file is returned unchanged.
     pub fn locate(&self, below: &str, error: SpecError) -> SpecError {
         match error.place() {
             ErrorLocation { file: None, key: Some(key), .. } => {
@@ -115,12 +119,12 @@ impl PipelineDocument {
     }
 }
 
-/// The value of a key. Azure ML takes a key without a value as absent.
+/// Returns the value of `key`, or `None` if it is missing or null. Azure ML treats a key without a value as absent.
 fn present<'a>(fields: &Fields<'a>, key: &str) -> Option<Field<'a>> {
     fields.get(key).filter(|field| field.node.value != tree::Value::Null)
 }
 
-/// The entries of a map that may be absent.
+/// Returns the entries of the map at `key`, or an empty list if the key is absent.
 fn read_entries<'a>(fields: &Fields<'a>, key: &str) -> Result<Vec<(&'a str, Field<'a>)>, SpecError> {
     present(fields, key).map_or(Ok(Vec::new()), |field| field.entries())
 }
@@ -129,7 +133,8 @@ fn not_yet(field: &Field<'_>, what: impl Into<String>, advice: &'static str) -> 
     field.error(SpecProblem::Unsupported { what: what.into(), advice: Some(advice) })
 }
 
-/// Ends the message about an unknown name with the likely one, or else with those that there are.
+/// Returns the end of a message about the unknown `name`: the likely name among `known`, or else a list of the known
+/// names.
 fn instead<'a>(name: &str, known: impl IntoIterator<Item = &'a str>) -> String {
     let known: Vec<&str> = known.into_iter().collect();
     match nearest(name, known.iter().copied()) {

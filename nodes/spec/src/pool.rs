@@ -37,7 +37,7 @@ pub use sharing::{POOL_SETTINGS, pool_setting_like};
 
 /// The VM size of a pool without `size`.
 pub const DEFAULT_SIZE: &str = "STANDARD_DS3_V2";
-/// The most nodes of a pool without `max_instances`.
+/// The maximum number of nodes of a pool without `max_instances`.
 pub const DEFAULT_MAX_INSTANCES: u32 = 4;
 /// Seconds until an idle node is released, for a pool without `idle_time_before_scale_down`.
 pub const DEFAULT_IDLE_TIME: u64 = 120;
@@ -56,10 +56,10 @@ pub struct PoolSpec {
     /// The tier as written; see [`PoolSpec::tier`].
     #[serde(skip_serializing_if = "Option::is_none")]
     pub tier: Option<Tier>,
-    /// The fewest nodes that the pool keeps, as written; see [`PoolSpec::min_instances`].
+    /// The minimum number of nodes that the pool keeps, as written; see [`PoolSpec::min_instances`].
     #[serde(skip_serializing_if = "Option::is_none")]
     pub min_instances: Option<u32>,
-    /// The most nodes that the pool may have, as written; see [`PoolSpec::max_instances`].
+    /// The maximum number of nodes that the pool may have, as written; see [`PoolSpec::max_instances`].
     #[serde(skip_serializing_if = "Option::is_none")]
     pub max_instances: Option<u32>,
     /// Seconds until an idle node is released, as written; see [`PoolSpec::idle_time_before_scale_down`].
@@ -88,13 +88,13 @@ pub struct PoolSpec {
     /// The [`POOL_SETTINGS`] of `tidegate`.
     #[serde(skip)]
     pub(crate) sharing: PoolSharing,
-    /// Only for a pool whose nodes are machines that join.
+    /// The settings of a pool whose nodes are machines that join, or `None` for other pools.
     #[serde(skip)]
     machines: Option<MachinePool>,
-    /// Only for a pool of rented VMs.
+    /// The settings of a pool of rented VMs, or `None` for other pools.
     #[serde(skip)]
     rented: Option<RentedPoolSpec>,
-    /// The keys of a compute instance that a pool lacks, each with the reason.
+    /// The keys of a compute instance that have no effect in a pool, each with the reason.
     #[serde(skip)]
     pub(crate) unused: Vec<(&'static str, &'static str)>,
     /// The positions of the keys, if the pool was read from YAML.
@@ -102,7 +102,7 @@ pub struct PoolSpec {
     pub(crate) source_map: SourceMap,
 }
 
-/// Whether the provider may evict the VMs.
+/// The tier of a pool's VMs, which determines whether the provider may evict them.
 #[derive(Debug, Clone, Copy, Default, PartialEq, Eq, Serialize, Deserialize)]
 #[serde(rename_all = "snake_case")]
 pub enum Tier {
@@ -126,7 +126,7 @@ impl From<Tier> for tidegate_scheduler::resources::Tier {
 pub struct SshSettings {
     #[serde(skip_serializing_if = "Option::is_none")]
     pub admin_username: Option<String>,
-    /// The password must not appear in messages.
+    /// The administrator's password, which must not appear in messages.
     #[serde(skip_serializing_if = "Option::is_none")]
     pub admin_password: Option<String>,
     #[serde(skip_serializing_if = "Option::is_none")]
@@ -252,72 +252,74 @@ impl PoolSpec {
         PoolSpec::read(&Field::root(node, &source))
     }
 
-    /// What is mounted for each run of the pool.
+    /// Returns the mounts that each run of the pool gets, by name.
     pub fn mounts(&self) -> &IndexMap<String, MountRequest> {
         &self.sharing.mounts
     }
 
-    /// The directory in a datastore for the checkpoints of runs that name none.
+    /// Returns the directory in a datastore for the checkpoints of runs that name none.
     pub fn checkpoint_store(&self) -> Option<&str> {
         self.sharing.checkpoint_store.as_deref()
     }
 
-    /// The directories that the nodes share with the machines from which users call `tidegate sbatch`.
+    /// Returns the directories that the nodes share with the machines from which users call `tidegate sbatch`.
     pub fn shared_directories(&self) -> &[String] {
         &self.sharing.shared_directories
     }
 
-    /// The mounts as a pool stores them among the settings of its provider.
+    /// Returns the mounts in the form in which a pool stores them among the settings of its provider.
     pub fn stored_mounts(&self) -> Map<String, Value> {
         self.mounts().iter().map(|(name, mount)| (name.clone(), serde_json::json!(mount))).collect()
     }
 
-    /// The VM size, [`DEFAULT_SIZE`] by default.
+    /// Returns the VM size, which is [`DEFAULT_SIZE`] by default.
     pub fn size(&self) -> &str {
         self.size.as_deref().unwrap_or(DEFAULT_SIZE)
     }
 
-    /// The fewest nodes that the pool keeps, 0 by default.
+    /// Returns the minimum number of nodes that the pool keeps, which is 0 by default.
     pub fn min_instances(&self) -> u32 {
         self.min_instances.unwrap_or_default()
     }
 
-    /// The most nodes that the pool may have, [`DEFAULT_MAX_INSTANCES`] by default.
+    /// Returns the maximum number of nodes that the pool may have, which is [`DEFAULT_MAX_INSTANCES`] by default.
     pub fn max_instances(&self) -> u32 {
         self.max_instances.unwrap_or(DEFAULT_MAX_INSTANCES)
     }
 
-    /// Seconds until an idle node is released, [`DEFAULT_IDLE_TIME`] by default.
+    /// Returns the number of seconds until an idle node is released, which is [`DEFAULT_IDLE_TIME`] by default.
     pub fn idle_time_before_scale_down(&self) -> u64 {
         self.idle_time_before_scale_down.unwrap_or(DEFAULT_IDLE_TIME)
     }
 
-    /// The settings of a pool whose nodes are machines that join; `None` for a pool whose provider makes them.
+    /// Returns the settings of a pool whose nodes are machines that join, or `None` for a pool whose provider creates
+    /// its nodes.
     pub fn machines(&self) -> Option<&MachinePool> {
         self.machines.as_ref()
     }
 
-    /// The settings of a pool of rented VMs; `None` for any other.
+    /// Returns the settings of a pool of rented VMs, or `None` for any other pool.
     pub fn rented(&self) -> Option<&RentedPoolSpec> {
         self.rented.as_ref()
     }
 
-    /// The tier, dedicated by default.
+    /// Returns the tier, which is dedicated by default.
     pub fn tier(&self) -> Tier {
         self.tier.unwrap_or_default()
     }
 
-    /// The team whose quota the pool's VMs use. Without a team they use the workspace's quota.
+    /// Returns the team whose quota the pool's VMs use. `None` means that they use the workspace's quota.
     pub fn team(&self) -> Option<&str> {
         self.sharing.team.as_deref()
     }
 
-    /// The order in which queued runs start.
+    /// Returns the order in which queued runs start.
     pub fn order(&self) -> QueueOrder {
         self.sharing.order
     }
 
-    /// Chooses the order if the file states none. `existing` is that of the pool that the file changes, if there is one.
+    /// Sets the queue order if the file states none. `existing` is the order of the pool that the file changes, if
+    /// there is one; a new pool gets `default`.
     pub fn fill_order(&mut self, existing: Option<QueueOrder>, default: QueueOrder) {
         if !self.tidegate.as_ref().is_some_and(|keys| keys.contains_key("order")) {
             self.sharing.order = match existing {
@@ -329,12 +331,12 @@ impl PoolSpec {
         }
     }
 
-    /// The settings that the core keeps beside the pool's policy.
+    /// Returns the settings that the core keeps in addition to the pool's policy.
     pub fn options(&self) -> &PoolOptions {
         &self.sharing.options
     }
 
-    /// The rules for runs that have none of their own.
+    /// Returns the stall rules for runs that have none of their own.
     pub fn stall_rules(&self) -> StallRules {
         self.sharing.stall_rules
     }
@@ -343,7 +345,8 @@ impl PoolSpec {
         &self.sharing.policy
     }
 
-    /// The provider's settings: the keys of `tidegate` that are not [`POOL_SETTINGS`], and those that name datastores.
+    /// Returns the provider's settings: the keys of `tidegate` that are not [`POOL_SETTINGS`], plus `mounts`,
+    /// `checkpoint_store` and `shared_directories`. Returns `None` if there are none.
     pub fn provider(&self) -> Option<Map<String, Value>> {
         let own = self.tidegate.as_ref()?.iter().filter(|(key, _)| !POOL_SETTINGS.contains(&key.as_str()));
         let mut own: Map<String, Value> = own.map(|(key, value)| (key.clone(), value.clone())).collect();

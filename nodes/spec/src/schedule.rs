@@ -1,4 +1,4 @@
-//! Schedule files: when a job is submitted, and which.
+//! Reads schedule files, which specify a job and the times at which it is submitted.
 
 mod cron;
 mod template;
@@ -39,15 +39,16 @@ const SCHEMA: MapSchema = MapSchema {
 };
 const SETTINGS: MapSchema = MapSchema { known: &["overlap"], read_only: &[] };
 
-/// A schedule as its file has it.
+/// A schedule as read from its file.
 #[derive(Debug)]
 pub struct ScheduleFile {
     pub name: Option<String>,
-    /// Its other keys, as the REST API takes them. `create_job` is among them only if it names a run.
+    /// The schedule's other keys, as the REST API accepts them. `create_job` is among them only if it names a run.
     pub definition: serde_json::Value,
-    /// Else the job with its overrides, and the folder at which its paths start.
+    /// The job with its overrides applied, and the folder to which its paths are relative. `None` if `create_job` names
+    /// a run.
     pub job: Option<(Document, PathBuf)>,
-    /// Overrides that have no effect, or whose text YAML has changed.
+    /// Warnings about overrides that have no effect, or whose text YAML has changed.
     pub warnings: Vec<SpecError>,
 }
 
@@ -95,7 +96,7 @@ impl ScheduleFile {
         Ok(ScheduleFile { name: fields.text("name")?, definition, job, warnings })
     }
 
-    /// The body that Azure ML's client sends for it.
+    /// Returns the request body that Azure ML's client sends for the schedule.
     pub fn rest_body(&self) -> serde_json::Value {
         let keys = &self.definition;
         let job = match &self.job {
@@ -140,7 +141,8 @@ fn rest_trigger(keys: &serde_json::Value) -> serde_json::Value {
     body.into()
 }
 
-/// `None` for `azureml:RUN`, whose job the server has.
+/// Reads the job under `create_job`, and returns it with the folder to which its paths are relative. Returns `None` for
+/// `azureml:RUN`, whose job the server has.
 fn read_job(
     root: &Field<'_>,
     field: &Field<'_>,
@@ -219,7 +221,7 @@ fn overlay(node: &mut YamlNode, over: YamlNode) {
     }
 }
 
-/// Positions in the schedule's file would be wrong in the job's.
+/// Clears all positions in `node`. Positions in the schedule's file would be wrong in the job's.
 fn without_positions(node: YamlNode) -> YamlNode {
     let position = TextPosition::default();
     let value = match node.value {

@@ -40,21 +40,21 @@ const SCHEMA: MapSchema = MapSchema {
 };
 const OWN: MapSchema = MapSchema { known: &["allowed_origins"], read_only: &[] };
 
-/// Percent by the name of a deployment.
+/// The share of traffic in percent, keyed by the name of a deployment.
 pub type TrafficShares = BTreeMap<String, u32>;
 
 /// An online endpoint.
 #[derive(Debug, Clone)]
 pub struct EndpointSpec {
     pub name: Option<String>,
-    /// Whether callers may have a key of the endpoint, beside the token of a user.
+    /// Whether callers may authenticate with a key of the endpoint, and not only with the token of a user.
     pub takes_keys: bool,
-    /// `None` leaves it as it is.
+    /// The traffic shares of the deployments. `None` leaves them unchanged.
     pub traffic: Option<TrafficShares>,
     pub mirror_traffic: Option<TrafficShares>,
     /// The pool of the deployments that name none.
     pub compute: Option<String>,
-    /// The origins of the web pages that may call it, in lower case. `*` stands for all.
+    /// The origins of the web pages that may call the endpoint, in lower case. `*` means all.
     pub allowed_origins: Vec<String>,
     /// All keys, as they were written.
     pub keys: Value,
@@ -62,12 +62,16 @@ pub struct EndpointSpec {
 }
 
 impl EndpointSpec {
+    /// Reads an endpoint from the file at `path`.
+    ///
     /// # Errors
     /// When the file cannot be read or is wrong.
     pub fn from_file(path: &Path) -> Result<EndpointSpec, SpecError> {
         with_file(path, EndpointSpec::read)
     }
 
+    /// Reads an endpoint from JSON with the same keys as a file.
+    ///
     /// # Errors
     /// As for a file.
     pub fn from_json(keys: &Value) -> Result<EndpointSpec, SpecError> {
@@ -103,7 +107,7 @@ fn parse_allowed_origins(own: &Field<'_>) -> Result<Vec<String>, SpecError> {
     origins.list()?.iter().map(parse_origin).collect()
 }
 
-/// An origin as a browser sends it.
+/// Parses an origin, and returns it in the form in which a browser sends it.
 fn parse_origin(field: &Field<'_>) -> Result<String, SpecError> {
     let written = field.text()?.to_ascii_lowercase();
     let is_plain = |part: &str| {
@@ -136,14 +140,15 @@ fn parse_shares(field: &Field<'_>, is_whole: bool) -> Result<TrafficShares, Spec
     }
 }
 
-/// Whether an endpoint or a deployment can have this name: up to 64 letters, digits, `-` and `_`.
+/// Returns `true` if `name` is valid for an endpoint or a deployment: up to 64 letters, digits, `-` and `_`, starting
+/// with a letter or digit.
 pub fn is_serving_name(name: &str) -> bool {
     name.len() <= 64
         && name.starts_with(|first: char| first.is_ascii_alphanumeric())
         && name.chars().all(|c| c.is_ascii_alphanumeric() || "-_".contains(c))
 }
 
-/// The content of a conda file, such as that of an MLflow model.
+/// Parses the `text` of a conda file, such as that of an MLflow model, into JSON. Errors call the file `name`.
 ///
 /// # Errors
 /// When it is no map in YAML.

@@ -1,6 +1,7 @@
 //! Quotes text for the commands that Tidegate composes.
 
-/// One word for the shell. It always has quotes, because the value of an expression may later replace a part of it.
+/// Quotes `text` as one word for the shell. The result always has quotes, because the value of an expression may later
+/// replace a part of it.
 pub fn quoted(text: &str) -> String {
     format!("'{}'", text.replace('\'', r"'\''"))
 }

@@ -22,12 +22,12 @@ pub use store_files::StoredFolder;
 use crate::{Digest, FolderTree, StoreError};
 use entries::ArchiveEntries;
 
-/// The largest zip file, in bytes. Its list of files is kept in memory.
+/// The maximum size of a zip file, in bytes. Its list of files is kept in memory.
 const MAX_ZIP_BYTES: u64 = 1 << 30;
-/// The most bytes after the end of a compressed tar file.
+/// The maximum number of bytes after the end of a compressed tar file.
 const MAX_PADDING_BYTES: u64 = 16 << 20;
 
-/// Where the content of an archive goes.
+/// A destination for the content of an archive.
 pub trait ArchiveStore {
     /// Stores the content of one file. Returns its digest and size.
     ///
@@ -35,7 +35,7 @@ pub trait ArchiveStore {
     /// When the content cannot be read or stored.
     fn put(&mut self, content: &mut dyn Read) -> Result<(Digest, u64), StoreError>;
 
-    /// Keeps an archive while it is read, because some formats are not read from start to end.
+    /// Buffers `archive` and returns a seekable copy, because some formats are not read from start to end.
     ///
     /// # Errors
     /// When the archive cannot be read or kept.
@@ -82,7 +82,7 @@ pub fn read_archive(
     entries.into_tree()
 }
 
-/// Reads on to the checksum, which follows the padding of the tar file.
+/// Reads the rest of the gzip stream to verify its checksum, which follows the padding of the tar file.
 fn check_gzip(mut rest: MultiGzDecoder<impl Read>) -> Result<(), ArchiveError> {
     match io::copy(&mut rest.by_ref().take(MAX_PADDING_BYTES), &mut io::sink()) {
         Ok(MAX_PADDING_BYTES) => {

@@ -5,7 +5,8 @@
 //! content/ab/…  blobs, and pieces of the state, of history and of the list of blobs; each named by its digest
 //! ```
 //!
-//! Files of content never change, and the manifest is replaced last. So the folder holds a whole backup at every moment.
+//! Content files never change, and the manifest is replaced last. So the folder holds a complete backup at every
+//! moment.
 
 mod receive;
 mod send;
@@ -28,14 +29,14 @@ pub(crate) const CONTENT: &str = "content";
 /// The format that this release writes, and the newest that it reads.
 const FORMAT: u32 = 1;
 const MANIFEST_MAX_BYTES: u64 = 64 << 20;
-/// The first byte of a record of the stream. The digest, the length and the bytes follow.
+/// The first byte of a content record in the stream. The digest, the length and the bytes follow.
 const CONTENT_RECORD: u8 = b'C';
 const MANIFEST_RECORD: u8 = b'M';
 
-/// The most digests that a receiver names as present. It gets further content again.
+/// The maximum number of digests that a receiver reports as present. Any further content is sent to it again.
 pub const MAX_PRESENT: usize = 8 << 20;
 
-/// Why a backup cannot be made or used.
+/// An error in making or using a backup.
 #[derive(Debug, thiserror::Error)]
 pub enum BackupError {
     #[error(
@@ -73,16 +74,16 @@ pub enum BackupError {
     Store(#[from] StoreError),
 }
 
-/// What a backup is of.
+/// A description of the cluster and the point in its log from which a backup was made.
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
 pub struct BackupSubject {
     pub cluster: String,
-    /// Fingerprints of the cluster's CA and, during a renewal, of the former one.
+    /// The fingerprints of the cluster's CA and, during a renewal, of the previous one.
     pub authorities: Vec<String>,
     pub created: WallMicros,
-    /// The release of the controller that made it.
+    /// The release of the controller that made the backup.
     pub release: String,
-    /// The last log entry that it holds.
+    /// The index of the last log entry that the backup contains.
     pub entry: u64,
     /// The last entry before the cluster's latest restore, and the first one after it.
     #[serde(default)]
@@ -93,7 +94,7 @@ pub struct BackupSubject {
 }
 
 impl BackupSubject {
-    /// Whether the cluster has gone through the state of which `earlier` is a backup.
+    /// Returns `true` if the cluster's history includes the state of which `earlier` is a backup.
     fn continues(&self, earlier: &BackupSubject) -> bool {
         earlier.entry <= self.skipped.0 || (self.skipped == earlier.skipped && earlier.entry <= self.entry)
     }
@@ -110,7 +111,7 @@ impl std::fmt::Display for BackupSubject {
     }
 }
 
-/// The table of contents of a backup. Each part is a list of pieces.
+/// The table of contents of a backup. Each part is a list of the digests of its chunks.
 #[derive(Clone, Debug, Serialize, Deserialize)]
 pub struct BackupManifest {
     format: u32,
@@ -118,14 +119,15 @@ pub struct BackupManifest {
     pub keys: Vec<Digest>,
     pub state: Vec<Digest>,
     pub history: Vec<Digest>,
-    /// The digests of all blobs.
+    /// The chunks of the list with the digests of all blobs.
     blobs: Vec<Digest>,
-    /// How many blobs no controller had, or could read.
+    /// The number of blobs that no controller had, or could read.
     pub lost: u64,
-    /// How many of them a run or an asset needs, and nobody has acknowledged as lost. The backup is incomplete unless this is 0.
+    /// The number of lost blobs that a run or an asset needs, and that nobody has acknowledged as lost. The backup is
+    /// incomplete unless this is 0.
     #[serde(default)]
     pub needed: u64,
-    /// The first of those.
+    /// The first of the lost blobs that are needed.
     #[serde(default)]
     pub losses: Vec<BackupLoss>,
     /// The blobs that the cluster has lost, and that an earlier backup in the folder had.
@@ -133,11 +135,11 @@ pub struct BackupManifest {
     pub rescued: Vec<Digest>,
 }
 
-/// A blob that a backup lacks although it is needed.
+/// A blob that is missing from a backup although it is needed.
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
 pub struct BackupLoss {
     pub digest: Digest,
-    /// The first runs and assets that need it, as text.
+    /// The first runs and assets that need the blob, as text.
     pub needed_by: Vec<String>,
 }
 
@@ -149,7 +151,7 @@ pub struct StoredBackup {
 }
 
 impl StoredBackup {
-    /// Reads the manifest.
+    /// Opens the backup in `folder` by reading its manifest.
     ///
     /// # Errors
     /// When it is missing, damaged, or of a later release.
@@ -174,7 +176,7 @@ impl StoredBackup {
         Ok(StoredBackup { folder: folder.to_owned(), manifest: manifest.ok_or(BackupError::Format(path))? })
     }
 
-    /// Refuses the backup unless its cluster has one of these CAs.
+    /// Checks that the backup's cluster has a CA with one of these `fingerprints`.
     ///
     /// # Errors
     /// [`BackupError::OtherCluster`].
@@ -188,7 +190,7 @@ impl StoredBackup {
         Err(BackupError::OtherCluster { folder, found: subject.to_string(), wanted })
     }
 
-    /// The blobs in the backup.
+    /// Returns the sorted digests of the blobs in the backup.
     ///
     /// # Errors
     /// As [`read`](Self::read).
@@ -204,7 +206,8 @@ impl StoredBackup {
         Ok(blobs)
     }
 
-    /// A cluster that has lost a folder tree no longer knows which files belong to it, but the backup does.
+    /// Returns the files of the rescued folder tree `digest` that the backup has. A cluster that has lost a folder tree
+    /// no longer knows which files belong to it, but the backup does.
     fn list_rescued_files(&self, digest: &Digest) -> Result<Vec<Digest>, BackupError> {
         let path = place(&self.folder, digest);
         let mut bytes = Vec::new();
@@ -217,7 +220,7 @@ impl StoredBackup {
         Ok(files)
     }
 
-    /// Every file of content, with its size.
+    /// Returns the digest and size of every content file of the backup.
     ///
     /// # Errors
     /// [`BackupError::CutShort`] for the first that is missing.
@@ -234,7 +237,7 @@ impl StoredBackup {
         all.into_iter().map(sized).collect()
     }
 
-    /// Opens a file of content. The caller checks its digest.
+    /// Opens the content file `digest`. The caller must check its digest.
     ///
     /// # Errors
     /// When it is missing or cannot be opened.
@@ -243,7 +246,7 @@ impl StoredBackup {
         File::open(&path).map_err(|error| unreadable(&path, error))
     }
 
-    /// Writes pieces one after another, and checks each.
+    /// Writes `chunks` to `to` one after another, and checks the digest of each.
     ///
     /// # Errors
     /// When one is missing or damaged, or cannot be copied.
@@ -271,7 +274,7 @@ fn unreadable(path: &Path, error: io::Error) -> BackupError {
     }
 }
 
-/// Returns the digest of the copied bytes.
+/// Copies `from` to `to`, and returns the digest of the copied bytes.
 fn copy_hashed(mut from: impl Read, to: &mut impl Write) -> io::Result<Digest> {
     let mut digest = BackgroundDigest::default();
     digest.copy(&mut from, to)?;

@@ -57,10 +57,10 @@ pub struct StoreOptions {
     /// Whether acknowledged blobs survive a power failure. A cache does not need this: it is faster without, and starts
     /// empty if a power failure damages its database.
     pub durable: bool,
-    /// The largest blob in bytes that goes into the database. Larger blobs get a file each.
+    /// The maximum size in bytes of a blob that goes into the database. Larger blobs get a file each.
     pub small_limit: usize,
-    /// Writes are refused if they would leave fewer free bytes than this, so that other users of the disk, such as the log,
-    /// can go on. Use a few megabytes at least, because removing small blobs needs space too.
+    /// The number of bytes that must stay free, so that other users of the disk, such as the log, can continue. Writes
+    /// that would leave less are refused. Use at least a few megabytes, because removing small blobs needs space too.
     pub keep_free: u64,
 }
 
@@ -70,7 +70,7 @@ impl Default for StoreOptions {
     }
 }
 
-/// The most requests that wait for the writer. When the queue is full, callers block.
+/// The maximum number of requests that wait for the writer. When the queue is full, callers block.
 const QUEUE: usize = 4096;
 
 const CHUNK: usize = 256 << 10;
@@ -88,7 +88,7 @@ struct SharedStore {
     parts: OpenParts,
     small: SmallBlobs,
     counters: Arc<Counters>,
-    /// Dropped with the last handle, which ends the writer thread.
+    /// The queue of the writer thread. It is dropped with the last handle, which ends that thread.
     queue: Option<SyncSender<WriteRequest>>,
     writer: Mutex<Option<JoinHandle<()>>>,
     _lock: FolderLock,
@@ -151,7 +151,8 @@ impl BlobStore {
         self.make_space(bytes, None)
     }
 
-    /// The same for the remaining `bytes` of the part `name`, which is not removed.
+    /// Checks that the disk has space for the remaining `bytes` of the part `name`. If not, it first removes the parts
+    /// of other broken transfers.
     ///
     /// # Errors
     /// As [`check_disk_space_for`](Self::check_disk_space_for).
@@ -224,7 +225,7 @@ impl BlobStore {
         Ok((digest, length))
     }
 
-    /// The blob's bytes, checked against its digest; none if it is not stored here.
+    /// Returns the blob's bytes, checked against its digest, or `None` if it is not stored here.
     ///
     /// # Errors
     /// [`StoreError::Damaged`] if the content does not match the digest, or a read error.
@@ -247,7 +248,7 @@ impl BlobStore {
         self.inner.small.visit_intact(digests, visit)
     }
 
-    /// Reads a blob, and returns whether it is here and whole. A damaged blob is quarantined.
+    /// Reads a blob, and returns `true` if it is stored here and intact. A damaged blob is quarantined.
     ///
     /// # Errors
     /// A read error.
@@ -260,12 +261,13 @@ impl BlobStore {
         if matches!(read, Err(StoreError::Damaged { .. })) { Ok(false) } else { read }
     }
 
-    /// The file that has the damaged copy of a blob; `None` if no damage is known, or the blob was stored again.
+    /// Returns the file that has the damaged copy of a blob, or `None` if no damage is known or the blob was stored
+    /// again.
     pub fn quarantined(&self, digest: &Digest) -> Option<PathBuf> {
         self.inner.files.quarantined(digest).or_else(|| self.inner.small.quarantine_path(digest))
     }
 
-    /// The blobs that were found damaged, and have not been stored again.
+    /// Returns the blobs that were found damaged, and have not been stored again.
     ///
     /// # Errors
     /// When their directory cannot be read.
@@ -276,7 +278,8 @@ impl BlobStore {
         Ok(digests)
     }
 
-    /// How long ago a large blob of a cache was hashed; `None` if it was not, or if its file has changed since.
+    /// Returns how long ago a large blob of a cache was hashed, or `None` if it was not, or if its file has changed
+    /// since.
     pub fn checked_ago(&self, digest: &Digest) -> Option<Duration> {
         self.inner.files.time_since_check(digest)
     }
@@ -287,7 +290,7 @@ impl BlobStore {
             .unwrap_or_else(|error| StoreError::io("read", &self.inner.files.place(digest), error))
     }
 
-    /// Opens a blob for reading; none if it is not stored here.
+    /// Opens a blob for reading. Returns `None` if it is not stored here.
     ///
     /// # Errors
     /// [`StoreError::Damaged`] for a damaged small blob, or a read error. [`BlobReader`] checks large blobs.
@@ -305,7 +308,7 @@ impl BlobStore {
         Ok(Some(BlobReader::from_file(file, found, *digest, files.clone())))
     }
 
-    /// The blob's size in bytes; none if it is not stored here.
+    /// Returns the blob's size in bytes, or `None` if it is not stored here.
     ///
     /// # Errors
     /// A read error.
@@ -316,7 +319,7 @@ impl BlobStore {
         }
     }
 
-    /// The `digests` that are not stored here, in the same order.
+    /// Returns the `digests` that are not stored here, in the same order.
     ///
     /// # Errors
     /// A read error.
@@ -330,7 +333,7 @@ impl BlobStore {
         Ok(missing)
     }
 
-    /// The largest blob in bytes that shares commits with others.
+    /// Returns the maximum size in bytes of a blob that goes into the database, and so shares commits with others.
     pub(crate) fn small_limit(&self) -> usize {
         self.inner.options.small_limit
     }
@@ -340,7 +343,7 @@ impl BlobStore {
         self.inner.files.keep_temporarily(from)
     }
 
-    /// The file of a large blob. Small blobs have none.
+    /// Returns the path of a large blob's file, or `None` if there is none, as for small blobs.
     pub(crate) fn file_of(&self, digest: &Digest) -> Option<PathBuf> {
         Some(self.inner.files.place(digest)).filter(|place| place.exists())
     }
@@ -397,7 +400,7 @@ impl BlobStore {
     }
 }
 
-/// The digests of all blobs, and the small blobs with theirs.
+/// The digests of all blobs of a batch, and the digest and bytes of each small one.
 type DigestsAndSmallBlobs = (Vec<Digest>, Vec<(Digest, Vec<u8>)>);
 
 impl fmt::Debug for BlobStore {

@@ -1,20 +1,20 @@
-//! Ends long reads whose result nobody waits for any more.
+//! Cancels long reads whose result nobody waits for any more.
 
 use std::cell::RefCell;
 use std::sync::{Arc, Weak};
 
 thread_local! {
-    /// The interest in what this thread does now, if that work can be cancelled.
+    /// A weak reference to the `CancelOnDrop` of the work that this thread is doing, if that work can be cancelled.
     static INTEREST: RefCell<Option<Weak<()>>> = const { RefCell::new(None) };
 }
 
-/// Held by the task that waits for work on another thread. Dropping it cancels that work.
+/// A guard for the task that waits for work on another thread. Dropping it cancels that work.
 #[derive(Default)]
 pub struct CancelOnDrop(Arc<()>);
 
 impl CancelOnDrop {
-    /// The same work, in which [`is_cancelled`] tells whether this value was dropped. Cancelled work may give an incomplete
-    /// result, which must not be used.
+    /// Wraps `work` so that, while it runs, [`is_cancelled`] returns whether this guard was dropped. Cancelled work may
+    /// give an incomplete result, which must not be used.
     pub fn attach<T, W: FnOnce() -> T>(&self, work: W) -> impl FnOnce() -> T + use<T, W> {
         let interest = Arc::downgrade(&self.0);
         move || {
@@ -24,7 +24,7 @@ impl CancelOnDrop {
     }
 }
 
-/// Restores the thread's state even after a panic, because a pool uses the thread again.
+/// A guard that restores the thread's previous `INTEREST` even after a panic, because a pool uses the thread again.
 struct EarlierInterest(Option<Weak<()>>);
 
 impl Drop for EarlierInterest {
@@ -33,12 +33,12 @@ impl Drop for EarlierInterest {
     }
 }
 
-/// Whether the work of this thread was cancelled.
+/// Returns `true` if the work of this thread was cancelled.
 pub fn is_cancelled() -> bool {
     INTEREST.with_borrow(|interest| interest.as_ref().is_some_and(|interest| interest.strong_count() == 0))
 }
 
-/// Ends a cancelled query between two rows.
+/// Returns SQLite's interrupt error if the work of this thread was cancelled. Queries call this between rows.
 pub(crate) fn check() -> rusqlite::Result<()> {
     if is_cancelled() {
         return Err(rusqlite::Error::SqliteFailure(

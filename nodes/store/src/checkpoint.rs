@@ -1,8 +1,8 @@
-//! What the instances of a run have saved, and what the next attempt resumes from.
+//! Records what the instances of a run have saved, and chooses what the next attempt resumes from.
 //!
-//! Each instance stores a [`CheckpointRecord`] with its last saves, each of which is its whole directory at one instant. A node
-//! cannot know whether the program was between two files then, or whether other instances have stored their parts. So
-//! [`resumable`] chooses among the saves later, with the records of all instances.
+//! Each instance stores a [`CheckpointRecord`] with its last saves, each of which is its whole directory at one
+//! instant. A node cannot know whether the program was between two files then, or whether other instances have stored
+//! their parts. So [`resumable`] chooses among the saves later, with the records of all instances.
 
 mod choice;
 mod layout;

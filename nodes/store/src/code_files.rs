@@ -21,7 +21,7 @@ const PLACEHOLDERS: [&str; 3] = [".gitkeep", ".keep", ".gitignore"];
 pub struct CodeFiles(BTreeMap<String, (u64, u64, i64, i64)>);
 
 impl CodeFiles {
-    /// Notes the files of a tree that was written to `work`. Their times must be in the past.
+    /// Records the files of `tree`, which was written to `work`. Their times must be in the past.
     ///
     /// # Errors
     /// When a file cannot be looked at.
@@ -33,12 +33,12 @@ impl CodeFiles {
         files.map(note).collect::<io::Result<_>>().map(CodeFiles)
     }
 
-    /// Notes one more file that is no result unless it changes.
+    /// Records one more file that does not count as a result unless it changes.
     pub fn add(&mut self, path: &str, found: &Metadata) {
         self.0.insert(path.to_owned(), stamp(found));
     }
 
-    /// Whether the file at this path came with the code and was not written to.
+    /// Returns `true` if the file at `path`, with the metadata `found`, came with the code and was not written to.
     pub fn has_unchanged(&self, path: &str, found: &Metadata) -> bool {
         self.0.get(path) == Some(&stamp(found))
     }

@@ -14,11 +14,11 @@ use std::path::{Path, PathBuf};
 use rustix::fs::{Mode, OFlags};
 use thiserror::Error;
 
-/// Longer records are skipped. They hold graphs or videos.
+/// The maximum size of a record. Longer records, which hold graphs or videos, are skipped.
 const MAX_RECORD_BYTES: u64 = 64 << 20;
-/// [`EventFile::read_on`] returns once it has read this much.
+/// The number of bytes after which [`EventFile::read_on`] returns.
 const READ_BYTES: u64 = 1 << 20;
-/// The length and its checksum.
+/// The size of a record's header, which has the length and its checksum.
 const HEAD_BYTES: usize = 12;
 
 /// One value of a chart.
@@ -26,7 +26,7 @@ const HEAD_BYTES: usize = 12;
 pub struct EventScalar {
     pub tag: String,
     pub step: i64,
-    /// Milliseconds since 1970.
+    /// The wall time of the value, in milliseconds since 1970.
     pub time_ms: i64,
     pub value: f64,
 }
@@ -34,14 +34,14 @@ pub struct EventScalar {
 /// One record of an event file.
 #[derive(Clone, Debug, Default, PartialEq)]
 pub struct EventRecord {
-    /// The number of bytes that it takes in its file.
+    /// The number of bytes that the record takes in its file.
     pub len: u64,
     pub scalars: Vec<EventScalar>,
     /// The whole record, if it has more than scalars: an image, a histogram, a graph.
     pub other: Option<Vec<u8>>,
 }
 
-/// Why an event file cannot be read on.
+/// An error that prevents reading further in an event file.
 #[derive(Debug, Error)]
 pub enum EventFileError {
     #[error("a record is damaged")]
@@ -50,13 +50,13 @@ pub enum EventFileError {
     Io(#[from] io::Error),
 }
 
-/// Whether TensorBoard takes a file of this name for an event file.
+/// Returns `true` if TensorBoard treats a file with this name as an event file.
 pub fn is_event_file(path: &Path) -> bool {
     path.file_name().is_some_and(|name| name.to_string_lossy().contains("tfevents"))
 }
 
-/// The event files in these folders and below, except in hidden folders and behind links. They are sorted by their names, which
-/// begin with the time of their creation.
+/// Returns the event files in `folders` and below, except in hidden folders and behind links. They are sorted by their
+/// names, which start with the time of their creation.
 pub fn find_event_files(mut folders: Vec<PathBuf>) -> Vec<PathBuf> {
     let mut found = Vec::new();
     while let Some(folder) = folders.pop() {
@@ -80,12 +80,13 @@ pub fn find_event_files(mut folders: Vec<PathBuf>) -> Vec<PathBuf> {
 #[derive(Clone, Debug)]
 pub struct EventFile {
     pub path: PathBuf,
-    /// Where its next record begins.
+    /// The offset in bytes at which the next record starts.
     pub offset: u64,
 }
 
 impl EventFile {
-    /// The next records, each with its offset. Empty if no further one is complete, or if the file is gone.
+    /// Reads the next records, and returns each with its offset. The list is empty if no further record is complete, or
+    /// if the file is gone.
     ///
     /// # Errors
     /// The next record cannot be read.
@@ -113,7 +114,7 @@ impl EventFile {
     }
 }
 
-/// Reads one record; `None` if the bytes end before it does.
+/// Reads one record. Returns `None` if the input ends before the record does.
 ///
 /// # Errors
 /// Reading fails, or the bytes are no record.
@@ -141,25 +142,25 @@ pub fn read_record(from: &mut impl Read) -> Result<Option<EventRecord>, EventFil
     Ok(Some(EventRecord { len, scalars, other: has_other.then_some(bytes) }))
 }
 
-/// The record with which each event file begins.
+/// Returns the record with which each event file starts.
 pub fn version_record() -> Vec<u8> {
     record(&message::version_event())
 }
 
 impl EventScalar {
-    /// A record with this value alone.
+    /// Encodes a record that contains only this value.
     pub fn to_record(&self) -> Vec<u8> {
         record(&message::scalar_event(self))
     }
 }
 
-/// A record with this content and the right checksums.
+/// Frames `content` as a record, with its length and checksums.
 pub fn record(content: &[u8]) -> Vec<u8> {
     let length = (content.len() as u64).to_le_bytes();
     [&length, &checksum(&length)[..], content, &checksum(content)].concat()
 }
 
-/// CRC-32C, rotated and shifted as TensorFlow does it.
+/// Computes the CRC-32C of `bytes`, rotated and shifted as TensorFlow does it.
 fn checksum(bytes: &[u8]) -> [u8; 4] {
     static TABLE: [u32; 256] = {
         let mut table = [0; 256];

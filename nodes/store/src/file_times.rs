@@ -10,19 +10,20 @@ use rustix::fs::{AtFlags, Timespec, Timestamps, UTIME_OMIT, statat, utimensat};
 use crate::{Digest, FolderTree, TreeEntry, TreeError, TreeKind, beneath};
 
 const NANOS: i64 = 1_000_000_000;
-/// A checkpoint has no top-level name with this prefix, so this one is free.
+/// The name of the file with the times in a stored checkpoint. A checkpoint has no top-level name with the prefix
+/// `.tidegate-`, so this one is free.
 const IN_CHECKPOINT: &str = ".tidegate-times";
-/// The kernel's clock for file times advances in steps of at most this length.
+/// The maximum length of the steps in which the kernel's clock for file times advances.
 const MAX_TICK_MILLIS: i64 = 10;
-/// How many of the newest entries are worth a wait for the next tick.
+/// The maximum number of the newest entries for which it is worth waiting for the clock's next tick.
 const MAX_WAITS: usize = 100;
 
-/// Nanoseconds since 1970, in the order of the tree's entries.
+/// The modification times of a tree's entries, in nanoseconds since 1970 and in the order of the entries.
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub struct FileTimes(pub(crate) Vec<i64>);
 
 impl FileTimes {
-    /// The most bytes of encoded times.
+    /// The maximum size of the encoded times, in bytes.
     pub const MAX_BYTES: u64 = 4 << 20;
 
     /// Reads the times in the folder from which the tree was made.
@@ -30,8 +31,8 @@ impl FileTimes {
         FileTimes::read_located(tree, folder, &|path| path.into())
     }
 
-    /// Like [`FileTimes::read`], for a tree with entries from several places. `locate` returns where an entry is: in `folder`,
-    /// or at an absolute path.
+    /// Reads the times like [`FileTimes::read`], for a tree with entries from several places. `locate` returns where an
+    /// entry is: in `folder`, or at an absolute path.
     ///
     /// # Errors
     /// As [`FileTimes::read`].
@@ -51,7 +52,8 @@ impl FileTimes {
         tree.entries().iter().map(time).collect::<io::Result<_>>().map(FileTimes)
     }
 
-    /// For a tree without times: the same for all entries, and earlier than that of any file that is written from now on.
+    /// Returns times for a tree that has none: the same for all entries, and earlier than that of any file that is
+    /// written from now on.
     pub fn just_before_now(tree: &FolderTree) -> FileTimes {
         FileTimes(vec![now() - 2 * NANOS; tree.entries().len()])
     }
@@ -82,8 +84,8 @@ impl FileTimes {
         entries.try_for_each(|(entry, time)| set_modified(&root, &entry.path, time))
     }
 
-    /// Like [`apply`](Self::apply), but also gives the change times (`ctime`) the order of the modification times. A change time
-    /// cannot be set, so the newest entries wait for the clock.
+    /// Sets the times like [`apply`](Self::apply), but also gives the change times (`ctime`) the order of the
+    /// modification times. A change time cannot be set, so the newest entries wait for the clock.
     pub fn apply_in_order(&self, tree: &FolderTree, folder: &Path) -> io::Result<()> {
         let root = beneath::open_root(folder)?;
         let paths = tree.entries().iter().map(|entry| entry.path.as_str());
@@ -120,13 +122,15 @@ impl FileTimes {
         self.0.iter().map(clamp).collect()
     }
 
-    /// The tree of a checkpoint as it is stored: with one more file, whose content is the encoded times.
+    /// Returns the tree of a checkpoint as it is stored: `tree` with one more file, whose content is the encoded
+    /// `times`.
     pub fn join_checkpoint(tree: &FolderTree, times: &[u8]) -> Result<FolderTree, TreeError> {
         let kind = TreeKind::File { digest: Digest::of(times), size: times.len() as u64, executable: false };
         FolderTree::new([tree.entries(), &[TreeEntry { path: IN_CHECKPOINT.to_owned(), kind }]].concat())
     }
 
-    /// The files of a stored checkpoint, and the blob with their times. Those of earlier releases have none.
+    /// Splits a stored checkpoint into its files and the digest of the blob with their times. Checkpoints of earlier
+    /// releases have no such blob.
     pub fn split_checkpoint(stored: &FolderTree) -> Result<(FolderTree, Option<Digest>), TreeError> {
         let Some(TreeKind::File { digest, .. }) = stored.get(IN_CHECKPOINT) else {
             return Ok((stored.clone(), None));

@@ -1,4 +1,4 @@
-//! Computes the digests of files while they move: one core reads and writes, and another one hashes.
+//! Computes the digests of files while they are transferred: one thread reads and writes, and another one hashes.
 
 use std::io::{self, Read};
 use std::sync::Mutex;
@@ -11,18 +11,18 @@ use tidegate_wire::bulk::MAX_DATA;
 
 use crate::Digest;
 
-/// From this size on, a file is worth a thread or an extra request.
+/// The size from which a file is worth a thread or an extra request.
 pub const LARGE_FILE_BYTES: u64 = 4 << 20;
-/// Pieces that may wait to be hashed.
+/// The maximum number of chunks that may wait to be hashed.
 const WAITING_CHUNKS: usize = 16;
-/// Most files are small, so pieces begin at this size and grow.
+/// The size of the first chunk. Most files are small, so chunks start at this size and grow.
 const FIRST_CHUNK: usize = 16 << 10;
 
-/// Full pieces that were hashed, and can be filled again. The allocator would give them back to the system, and the page faults
-/// of new ones cost as much as reading.
+/// A pool of full-size chunks that were hashed, and can be filled again. The allocator would give them back to the
+/// system, and the page faults of new ones cost as much as reading.
 static SPARE_CHUNKS: Mutex<Vec<Vec<u8>>> = Mutex::new(Vec::new());
 
-/// Computes a [`Digest`] of bytes that come in pieces.
+/// Computes a [`Digest`] of bytes that arrive in chunks.
 #[derive(Clone)]
 pub struct DigestWriter(Context);
 
@@ -37,12 +37,12 @@ impl DigestWriter {
         Self::default()
     }
 
-    /// Adds the next piece.
+    /// Adds the next chunk of bytes.
     pub fn update(&mut self, bytes: &[u8]) {
         self.0.update(bytes);
     }
 
-    /// The digest of all pieces.
+    /// Returns the digest of all bytes that were added.
     pub fn finish(self) -> Digest {
         Digest::from_bytes(self.0.finish().as_ref().try_into().expect("SHA-256 has 32 bytes"))
     }
@@ -59,7 +59,7 @@ impl io::Write for DigestWriter {
     }
 }
 
-/// The digest and size of all that `from` has.
+/// Reads `from` to its end, and returns the digest and size of its content.
 ///
 /// # Errors
 /// A read error.
@@ -69,17 +69,17 @@ pub fn hash_reader(from: &mut dyn Read) -> io::Result<(Digest, u64)> {
     Ok(digest.finish())
 }
 
-/// Like [`DigestWriter`], but large content is hashed on a thread of its own.
+/// A hasher like [`DigestWriter`] that hashes large content on a thread of its own.
 #[derive(Default)]
 pub(crate) struct BackgroundDigest {
-    /// Out of date while there is a thread.
+    /// The state of the hash, which is out of date while `thread` is running.
     digest: DigestWriter,
     thread: Option<(SyncSender<Vec<u8>>, JoinHandle<DigestWriter>)>,
     length: u64,
 }
 
 impl BackgroundDigest {
-    /// The number of bytes so far.
+    /// Returns the number of bytes that were added so far.
     pub(crate) fn length(&self) -> u64 {
         self.length
     }
@@ -108,7 +108,7 @@ impl BackgroundDigest {
         }
     }
 
-    /// Adds all that `from` has, and writes it to `to`.
+    /// Copies the rest of `from` to `to`, and adds it to the digest.
     pub(crate) fn copy(&mut self, from: &mut dyn Read, to: &mut dyn io::Write) -> io::Result<()> {
         for chunk in ReadChunks::new(from) {
             let chunk = chunk?;
@@ -118,7 +118,7 @@ impl BackgroundDigest {
         Ok(())
     }
 
-    /// Ends the thread. More pieces may follow.
+    /// Waits for the hashing thread to end. More chunks may be added afterwards.
     pub(crate) fn pause(&mut self) {
         if let Some((chunks, thread)) = self.thread.take() {
             drop(chunks);
@@ -126,16 +126,16 @@ impl BackgroundDigest {
         }
     }
 
-    /// The digest and size of all pieces.
+    /// Returns the digest and the total size of all chunks.
     pub(crate) fn finish(mut self) -> (Digest, u64) {
         self.pause();
         (self.digest.finish(), self.length)
     }
 }
 
-/// Cuts a stream into pieces that fit into a message. The bytes before an error are returned first.
+/// An iterator that splits a stream into chunks that fit into a message. The bytes before an error are returned first.
 pub struct ReadChunks<'a> {
-    /// `None` after the end or an error.
+    /// The stream, or `None` after its end or an error.
     from: Option<&'a mut dyn Read>,
     size: usize,
     error: Option<io::Error>,

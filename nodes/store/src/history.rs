@@ -91,17 +91,17 @@ pub enum HistoryError {
 }
 
 impl HistoryError {
-    /// Whether the disk is full. The same write may succeed once there is space.
+    /// Returns `true` if the disk is full. The same write may succeed once there is space.
     pub fn is_disk_full(&self) -> bool {
         matches!(self, HistoryError::Store(StoreError::DiskFull { .. }))
     }
 
-    /// Whether the file of history, or another database, is not as it was written.
+    /// Returns `true` if the file of history, or another database, is corrupt.
     pub fn is_damaged_database(&self) -> bool {
         matches!(self, HistoryError::Store(error) if error.is_damaged_database())
     }
 
-    /// Whether events are missing here; see [`RunHistory::is_behind`].
+    /// Returns `true` if events are missing from this history; see [`RunHistory::is_behind`].
     pub fn is_behind(&self) -> bool {
         matches!(self, HistoryError::Behind { .. })
     }
@@ -117,15 +117,16 @@ struct SharedHistory {
     writer: Mutex<HistoryWriter>,
     readers: ReaderPool,
     blobs: BlobStore,
-    /// Which ended runs need their outputs no longer. Without this rule all do.
+    /// The rule that selects the ended runs whose outputs are no longer needed. Without a rule, all outputs are kept.
     expired: OnceLock<SelectExpired>,
-    /// What refers to blobs besides runs.
+    /// The sources of references to blobs other than runs.
     roots: RwLock<Vec<blob_gc::RootSource>>,
     holdings: Mutex<holdings::Holdings>,
     verdicts: tracking::AwaitedVerdicts,
     /// A copy of [`HistoryWriter::is_behind`] that can be read without waiting for the writer.
     behind: AtomicBool,
-    /// How often the file was replaced. A search of several queries is incomplete if this changes meanwhile.
+    /// The number of times that the file was replaced. A search of several queries is incomplete if this changes
+    /// meanwhile.
     replacements: AtomicU64,
 }
 
@@ -135,7 +136,7 @@ struct HistoryWriter {
     applied: LogPosition,
     /// The log position of the last event given since the process started. May be before `applied`.
     given: LogPosition,
-    /// Events up to this log entry are missing and must be copied from another controller.
+    /// The log entry up to which events are missing and must be copied from another controller, if any are.
     needs: Option<u64>,
     /// The progress of an unfinished copy from another controller.
     copy: Option<CopyCursor>,
@@ -234,7 +235,8 @@ impl RunHistory {
         Ok(())
     }
 
-    /// The newest log entry that has an event in this history, or that was [marked](Self::mark_applied); 0 if there is none.
+    /// Returns the index of the newest log entry that has an event in this history, or that was
+    /// [marked](Self::mark_applied). Returns 0 if there is none.
     pub fn applied_index(&self) -> u64 {
         self.writer().applied.index
     }

@@ -1,13 +1,24 @@
 //! Content-addressed storage of blobs and folder trees, and the history of runs.
 //!
+//! Code, inputs, outputs and logs are all stored as blobs, each named by the digest of its content. A folder enters the
+//! store by a scan, which hashes its files and yields a tree. The files and the encoded tree are then stored as blobs,
+//! and the tree's digest identifies the whole folder. A node or a client reverses this: it decodes the tree and writes
+//! the files to disk, verifying them against their digests.
+//!
+//! History is a SQLite database on each controller. It is written from the scheduler's events in the order of the
+//! replicated log, and serves the queries about runs, attempts and metrics. A controller that has missed events copies
+//! the rows from another controller.
+//!
 //! - [`BlobStore`] stores blobs by their [`Digest`] in a local folder.
-//! - [`FolderTree`] describes a folder. [`scan_folder`] reads it from disk, [`materialize`] writes it to disk, and [`MissingEntries`]
-//!   resumes an interrupted download.
+//! - [`FolderTree`] describes a folder. [`scan_folder`] reads it from disk, [`materialize`] writes it to disk, and
+//!   [`MissingEntries`] resumes an interrupted download.
 //! - [`read_archive`] reads a tar or zip file as a tree.
 //! - [`checkpoint`] describes what a run has saved, and chooses what it resumes from.
 //! - [`event_files`] reads and writes the files of TensorBoard.
 //! - [`RunHistory`] records what happened to runs. It outlasts the log entries that it was written from.
 //! - [`tracking`] is the part of history that holds what runs measured.
+//! - `LogCopies` holds a controller's copies of the logs of running attempts, and `SeriesStore` its samples over time.
+//! - `Scrub` reads history and all blobs to detect damage, and `StoredBackup` is the backup of a cluster in a folder.
 
 mod archive;
 mod backup;

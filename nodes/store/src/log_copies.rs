@@ -1,7 +1,8 @@
 //! A controller's copies of the logs of running attempts.
 //!
-//! Each attempt has a folder `FENCE`, with an empty file `started.MICROS` and the segments `stdout.OFFSET` and `stderr.OFFSET`.
-//! A log past its limit loses segments from its middle. Nothing is synced: the node and the other controllers have the same.
+//! Each attempt has a folder `FENCE`, with an empty file `started.MICROS` and the segments `stdout.OFFSET` and
+//! `stderr.OFFSET`. A log that exceeds its size limit loses segments from its middle. Nothing is synced, because the
+//! node and the other controllers have the same data.
 
 use std::fs::{self, DirBuilder, File, OpenOptions};
 use std::io::{self, Cursor, Read, Write};
@@ -17,19 +18,21 @@ use tidegate_wire::log_copy::{CopiedChunk, hole_text};
 use crate::{BlobStore, StoreError};
 
 const STARTED: &str = "started";
-/// A log at its limit has about so many segments.
+/// The approximate number of segments of a log that has reached its size limit.
 const SEGMENTS: u64 = 8;
-/// The most segments of a log. Each gap begins one, and all are open while the log is stored.
+/// The maximum number of segments of a log. Each gap starts a new segment, and all segments are open while the log is
+/// being stored.
 const MAX_SEGMENTS: usize = 32;
 
-/// The folder of the copies. Its owner must not let two threads use the copy of one attempt at once.
+/// The folder with a controller's copies of the logs of running attempts. The owner must not let two threads use the
+/// copy of one attempt at once.
 #[derive(Debug, Clone)]
 pub struct LogCopies {
     folder: PathBuf,
     blobs: BlobStore,
 }
 
-/// A file of a copy: the number in its name, and its size.
+/// One file of a copied log: the offset in its name, and its size in bytes.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, PartialOrd, Ord)]
 struct Segment {
     offset: u64,
@@ -51,12 +54,14 @@ fn name(stream: LogStream) -> &'static str {
 }
 
 impl LogCopies {
-    /// The folder is made with the first piece. It is on the disk of `blobs`, and leaves as much space free.
+    /// Creates a handle for the copies in `folder`, which is created with the first chunk. The folder must be on the
+    /// disk of `blobs`, and leaves as much space free as that store does.
     pub fn new(folder: PathBuf, blobs: BlobStore) -> Self {
         Self { folder, blobs }
     }
 
-    /// Adds what is new in a piece, and returns the offset at which its log continues.
+    /// Appends the bytes of `chunk` that are not copied yet, and returns the offset at which the log continues. `limit`
+    /// is the maximum size of the copied log in bytes.
     ///
     /// # Errors
     /// [`StoreError::DiskFull`] or another write error.
@@ -66,7 +71,7 @@ impl LogCopies {
         append(&folder, chunk, limit).map_err(|error| StoreError::io("write", &folder, error))
     }
 
-    /// The attempts that have a copy.
+    /// Returns the attempts whose logs have a copy.
     ///
     /// # Errors
     /// A read error.
@@ -76,7 +81,7 @@ impl LogCopies {
         Ok(found.into_iter().map(|(fence, _)| Fence(fence)).collect())
     }
 
-    /// When the attempt's command started; `None` if it has no copy.
+    /// Returns the time at which the attempt's command started, or `None` if the attempt has no copy.
     ///
     /// # Errors
     /// A read error.
@@ -84,7 +89,8 @@ impl LogCopies {
         Ok(self.list_segments(fence, STARTED)?.first().map(|file| WallMicros(file.offset)))
     }
 
-    /// How many bytes the command had written to a log, as far as it is copied.
+    /// Returns the number of bytes that the attempt's command has written to `stream`, as far as the log has been
+    /// copied.
     ///
     /// # Errors
     /// A read error.
@@ -92,7 +98,7 @@ impl LogCopies {
         Ok(self.list_segments(fence, name(stream))?.last().map_or(0, Segment::end))
     }
 
-    /// Stores the copy of a log as a blob, unless it is empty.
+    /// Stores the copy of a log as a blob. Returns `None` if the copy is empty.
     ///
     /// # Errors
     /// A read error, or as [`BlobStore::put_stream`].
@@ -160,7 +166,7 @@ fn append(folder: &Path, chunk: &CopiedChunk, limit: u64) -> io::Result<u64> {
     Ok(last.end())
 }
 
-/// The files `name.NUMBER` of a folder, in the order of their numbers.
+/// Returns the files `name.NUMBER` in `folder`, sorted by their numbers.
 fn list_segments(folder: &Path, name: &str) -> io::Result<Vec<Segment>> {
     let mut all = Vec::new();
     for (offset, entry) in list_numbered(folder, &format!("{name}."))? {
@@ -170,7 +176,8 @@ fn list_segments(folder: &Path, name: &str) -> io::Result<Vec<Segment>> {
     Ok(all)
 }
 
-/// The entries of a folder whose names are `prefix` and a number. A missing folder has none.
+/// Returns the entries of `folder` whose names are `prefix` followed by a number, each with that number. A missing
+/// folder counts as empty.
 fn list_numbered(folder: &Path, prefix: &str) -> io::Result<Vec<(u64, fs::DirEntry)>> {
     let entries = match fs::read_dir(folder) {
         Err(error) if error.kind() == io::ErrorKind::NotFound => return Ok(Vec::new()),

@@ -21,13 +21,13 @@ use crate::{BlobStore, Digest, LARGE_FILE_BYTES, StoreError, hash_reader};
 
 /// A source of blobs.
 pub trait BlobSource: Sync {
-    /// The bytes of a blob, or none if the blob does not exist. The caller checks the digest.
+    /// Opens the blob `digest` for reading, or returns `None` if it does not exist. The caller verifies the digest.
     ///
     /// # Errors
     /// When the blob cannot be read.
     fn read_blob(&self, digest: &Digest) -> Result<Option<Box<dyn Read + '_>>, StoreError>;
 
-    /// The local store, if this is one. Its files may be linked or cloned.
+    /// Returns the source as a local store, whose files may be linked or cloned, or `None` if it is not one.
     fn as_store(&self) -> Option<&BlobStore> {
         None
     }
@@ -45,7 +45,7 @@ impl BlobSource for BlobStore {
     }
 }
 
-/// How files are written, and who may change them.
+/// The way in which the files of a tree are written to disk, and whether they are writable.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub enum FileMode {
     /// Writable copies. For code, which a run may change.
@@ -57,7 +57,7 @@ pub enum FileMode {
     HardLink,
 }
 
-/// Why a tree could not be written completely. The caller must remove the entries that were written before.
+/// An error that left a tree partly written. The caller must remove the entries that were written before the error.
 #[derive(Debug, thiserror::Error)]
 pub enum MaterializeError {
     /// An entry of the tree exists already.
@@ -74,7 +74,7 @@ pub enum MaterializeError {
     Store(#[from] StoreError),
 }
 
-/// A cached file that was hashed this recently, as when it has just arrived, is copied without hashing it again.
+/// The time after hashing for which a cached file is copied without being hashed again, as when it has just arrived.
 const TRUSTED_FOR: Duration = Duration::from_secs(1800);
 
 /// Writes `tree` into the existing folder `dest`, with contents from `source`.
@@ -159,7 +159,8 @@ impl TreeWriter<'_> {
         self.copy(file, File::from(created))
     }
 
-    /// Hard links the store's file. Returns false if there is none of this size or the file system does not allow it.
+    /// Hard links the store's copy of `file` as `name` in `folder`. Returns `false` if the store has no copy of the
+    /// right size, or the file system does not allow the link.
     fn link(&self, folder: &OwnedFd, name: &str, file: &FileEntry<'_>) -> Result<bool, MaterializeError> {
         let Some((store, stored)) = self.find_stored(file) else {
             return Ok(false);
@@ -179,7 +180,7 @@ impl TreeWriter<'_> {
         }
     }
 
-    /// The local store and its file for this content, if it has one of this size.
+    /// Returns the local store and the path of its copy of `file`, if it has a copy of the right size.
     fn find_stored(&self, file: &FileEntry<'_>) -> Option<(&BlobStore, PathBuf)> {
         let store = self.source.as_store()?;
         let stored = store.file_of(file.digest)?;
@@ -211,7 +212,8 @@ impl TreeWriter<'_> {
         check(digest.finish())
     }
 
-    /// Has a local store quarantine its copy, so that the next try fetches the content again.
+    /// Returns the error for the damaged `file`. If the source is a local store, first has it check and quarantine its
+    /// copy, so that a retry fetches the content again.
     fn report_damaged(&self, file: &FileEntry<'_>) -> MaterializeError {
         if let Some(Err(error)) = self.source.as_store().map(|store| store.check(file.digest)) {
             return error.into();

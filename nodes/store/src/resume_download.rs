@@ -22,13 +22,15 @@ use crate::{Digest, LARGE_FILE_BYTES, MaterializeError, StoreError, hash_reader}
 
 /// A source of blobs that can resume an interrupted download.
 pub trait ResumableSource {
-    /// The bytes of a blob from `offset` on, or none if the blob does not exist. The caller checks the digest.
+    /// Opens the blob `digest` for reading from `offset`, or returns `None` if it does not exist. The caller verifies
+    /// the digest.
     ///
     /// # Errors
     /// When the blob cannot be read.
     fn read_from(&self, digest: &Digest, offset: u64) -> Result<Option<Box<dyn Read + '_>>, StoreError>;
 
-    /// Says that a blob has arrived damaged, so that the source can replace its copy before it is read again.
+    /// Reports that the blob `digest` has arrived damaged, so that the source can replace its copy before it is read
+    /// again.
     ///
     /// # Errors
     /// When the source has no good copy.
@@ -45,7 +47,7 @@ pub struct MissingEntries<'a> {
 }
 
 impl<'a> MissingEntries<'a> {
-    /// Compares the folder `dest`, which need not exist, with `tree`. Writes nothing.
+    /// Compares the folder `dest`, which need not exist, with `tree`, and returns the missing entries. Writes nothing.
     ///
     /// # Errors
     /// [`MaterializeError::Exists`] for the first entry that exists with another kind or content.
@@ -62,7 +64,7 @@ impl<'a> MissingEntries<'a> {
         Ok(MissingEntries { dest: dest.to_owned(), entries })
     }
 
-    /// The total size of the missing files.
+    /// Returns the total size of the missing files in bytes.
     pub fn bytes(&self) -> u64 {
         let size = |entry: &&TreeEntry| match entry.kind {
             TreeKind::File { size, .. } => size,
@@ -83,7 +85,7 @@ impl<'a> MissingEntries<'a> {
             .try_for_each(|entry| EntryTarget::of(&self.dest, &root, &entry.path)?.write(&entry.kind, source))
     }
 
-    /// Like [`Self::write`], but fetches and hashes large files on several cores.
+    /// Writes the missing entries like [`Self::write`], but fetches and hashes large files on several cores.
     ///
     /// # Errors
     /// The same as those of [`Self::write`].
@@ -112,7 +114,8 @@ impl<'a> MissingEntries<'a> {
     }
 }
 
-/// Whether an entry exists as the tree describes it.
+/// Returns `true` if `entry` exists in `dest` as the tree describes it, and `false` if it is missing. Fails if
+/// something else is at its path.
 fn is_there(dest: &Path, entry: &TreeEntry) -> Result<bool, MaterializeError> {
     let path = dest.join(&entry.path);
     let io = |error| StoreError::io("look at", &path, error);
@@ -138,7 +141,7 @@ fn is_there(dest: &Path, entry: &TreeEntry) -> Result<bool, MaterializeError> {
     if same { Ok(true) } else { Err(MaterializeError::Exists(path)) }
 }
 
-/// The target of an entry: its folder, opened without following links, and its name.
+/// The destination of a tree entry: its folder, opened without following links, and its name.
 struct EntryTarget<'a> {
     path: PathBuf,
     folder: OwnedFd,
@@ -201,7 +204,8 @@ impl<'a> EntryTarget<'a> {
         self.rename(&part)
     }
 
-    /// Completes the file, in a second try if necessary. Returns whether it then has the expected content.
+    /// Downloads the rest of `content` into `to`, and retries once from the start if the result is damaged. Returns
+    /// whether the file then has the expected content.
     fn fetch(
         &self,
         content: &TreeFile<'_>,
@@ -217,7 +221,7 @@ impl<'a> EntryTarget<'a> {
         self.fetch_rest(content, to, source)
     }
 
-    /// Adds the file's path, since the source knows only its digest.
+    /// Converts an error of the source and adds the file's path, since the source knows only the digest.
     fn source_error(&self, error: StoreError) -> MaterializeError {
         match error {
             StoreError::Source(cause) => self.io("fetch", io::Error::other(cause)),
@@ -225,7 +229,7 @@ impl<'a> EntryTarget<'a> {
         }
     }
 
-    /// Appends the missing bytes. Returns whether the file then has the expected content.
+    /// Appends the missing bytes of `content` to the file `to`. Returns whether the file then has the expected content.
     fn fetch_rest(
         &self,
         content: &TreeFile<'_>,

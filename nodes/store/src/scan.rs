@@ -28,7 +28,7 @@ use crate::tree::{self, FolderTree, TreeEntry, TreeKind};
 use crate::{BlobStore, Digest, beneath, hash_reader};
 use ignore_file::{IgnoreFile, IgnoreVerdict};
 
-/// Which files a scan leaves out.
+/// The rules by which a scan leaves out files.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub enum IgnoreRules {
     /// Follows the folder's `.amlignore` by the rules of the Azure ML client, or else its `.gitignore` by the rules of git.
@@ -41,17 +41,18 @@ pub enum IgnoreRules {
     Nothing,
 }
 
-/// What decides about the files of a code folder, besides the folder's own ignore file.
+/// The settings that select the files of a code folder, besides the folder's own ignore file.
 #[derive(Debug, Clone, Copy, Default)]
 pub struct CodeRules<'a> {
-    /// Without an `.amlignore`, all that git ignores is left out, wherever the rule stands.
+    /// Whether to leave out everything that git ignores, wherever the rule is defined. Applies only if there is no
+    /// `.amlignore`.
     pub as_git: bool,
-    /// The command of the run. Downloads of runs are left out unless it names them.
+    /// The command of the run. Folders downloaded from runs are left out unless the command names them.
     pub command: &'a str,
 }
 
-/// What to do about files that a tree cannot contain: links that leave the folder, sockets, pipes, devices, and files whose
-/// names are not UTF-8.
+/// The handling of files that a tree cannot contain: links that leave the folder, sockets, pipes, devices, and files
+/// whose names are not UTF-8.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub enum UnsupportedFiles {
     /// Replaces links with the files and folders they lead to, and fails for all others. For submitted folders.
@@ -65,24 +66,25 @@ pub enum UnsupportedFiles {
 pub struct ScanOptions {
     pub ignore: IgnoreRules,
     pub unsupported: UnsupportedFiles,
-    /// The largest total size of all files in bytes.
+    /// The maximum total size of all files in bytes.
     pub max_bytes: u64,
 }
 
 impl ScanOptions {
-    /// For the `code` of a run: with ignore files, and the limit of Azure ML, 300 MB.
+    /// The options for the `code` of a run: with ignore files, and Azure ML's limit of 300 MB.
     pub const CODE: Self = Self {
         ignore: IgnoreRules::Code,
         unsupported: UnsupportedFiles::Refuse,
         max_bytes: 300 * 1024 * 1024,
     };
 
-    /// For an input folder: without ignore files.
+    /// Returns the options for an input folder, to which ignore files do not apply.
     pub const fn input(max_bytes: u64) -> Self {
         Self { ignore: IgnoreRules::Nothing, unsupported: UnsupportedFiles::Refuse, max_bytes }
     }
 
-    /// For the output of a run: without ignore files, and without files that a tree cannot contain.
+    /// Returns the options for the output of a run: ignore files do not apply, and files that a tree cannot contain are
+    /// left out.
     pub const fn output(max_bytes: u64) -> Self {
         Self { ignore: IgnoreRules::Nothing, unsupported: UnsupportedFiles::LeaveOut, max_bytes }
     }
@@ -92,11 +94,11 @@ impl ScanOptions {
 #[derive(Debug)]
 pub struct ScannedFolder {
     pub tree: FolderTree,
-    /// Files that a tree cannot contain: path and reason.
+    /// The path of each file that a tree cannot contain, with the reason.
     pub left_out: Vec<(String, &'static str)>,
     /// Files and folders that ignore rules left out.
     pub ignored: Vec<IgnoredPath>,
-    /// What the user should know about how the ignore rules were found.
+    /// Warnings for the user about how the ignore rules were determined.
     pub warnings: Vec<String>,
     /// Files that were reached through links that leave the folder.
     followed: BTreeSet<String>,
@@ -104,7 +106,7 @@ pub struct ScannedFolder {
     root: OwnedFd,
 }
 
-/// Reads all names and contents in `folder`.
+/// Reads the names and hashes the contents of everything in `folder`, and returns the resulting tree.
 ///
 /// Symbolic links inside the folder are kept as links. Absolute ones become relative.
 ///
@@ -114,7 +116,7 @@ pub fn scan_folder(folder: &Path, options: &ScanOptions) -> Result<ScannedFolder
     scan_folder_by(folder, options, CodeRules::default())
 }
 
-/// Like [`scan_folder`], with more rules for a code folder.
+/// Scans `folder` like [`scan_folder`], with the additional rules `code` for a code folder.
 ///
 /// # Errors
 /// As [`scan_folder`].
@@ -126,10 +128,11 @@ pub fn scan_folder_by(
     scan_folder_with(folder, options, code, &|file, limit| hash_reader(&mut file.take(limit)))
 }
 
-/// Reads at most so many bytes of a file, and returns their digest and number.
+/// A function that reads at most the given number of bytes from a file, and returns their digest and count.
 type HashFile<'a> = &'a (dyn Fn(File, u64) -> io::Result<(Digest, u64)> + Sync);
 
-/// Like [`scan_folder_by`], for a caller that does more with a file while it is hashed.
+/// Scans `folder` like [`scan_folder_by`], but hashes each file with `hash`, so that the caller can process the file
+/// while it is read.
 ///
 /// # Errors
 /// As [`scan_folder`].
@@ -181,11 +184,11 @@ pub fn scan_folder_with(
     })
 }
 
-/// What a scan of a code folder would find.
+/// A preview of what a scan of a code folder would include and leave out.
 #[derive(Debug)]
 pub struct CodePreview {
     pub ignored: Vec<IgnoredPath>,
-    /// The size of each file that is not left out.
+    /// The size in bytes of each file that is not left out.
     pub sizes: Vec<u64>,
     /// The warnings of the scan, as in [`ScannedFolder::warnings`].
     pub warnings: Vec<String>,
@@ -212,7 +215,7 @@ fn refuse_home(folder: &Path) -> Result<(), ScanError> {
     Ok(())
 }
 
-/// Removes links that leave the folder, unless they are to be refused.
+/// Moves the links that leave the folder from `entries` to `left_out`. Does nothing if `unsupported` is `Refuse`.
 fn leave_links_out(
     entries: &mut Vec<TreeEntry>,
     left_out: &mut Vec<(String, &'static str)>,
@@ -234,7 +237,7 @@ fn leave_links_out(
 }
 
 impl ScannedFolder {
-    /// Opens a file of the tree on disk. Its content may have changed since the scan.
+    /// Opens the scanned file at `path` on disk. The file's content may have changed since the scan.
     ///
     /// # Errors
     /// When the file can no longer be opened.

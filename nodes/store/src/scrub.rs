@@ -1,6 +1,6 @@
 //! Reads history and all blobs in small steps, so that damage is found while another copy still exists.
 //!
-//! Reading is all that it does. History and the blob store record the damage that a read meets, no matter which task reads.
+//! A scrub only reads. History and the blob store record any damage that a read encounters, no matter which task reads.
 
 use std::collections::VecDeque;
 use std::io::{self, Read};
@@ -8,28 +8,28 @@ use std::io::{self, Read};
 use crate::sqlite::checksums::PAGE_BYTES;
 use crate::{BlobReader, BlobStore, Digest, RunHistory, StoreError};
 
-/// A step reads about this many bytes.
+/// The approximate number of bytes that one step of a scrub reads.
 pub const SCRUB_STEP_BYTES: u64 = 1 << 20;
-/// Opening a blob costs a seek, so it counts as this many bytes.
+/// The number of bytes that opening a blob counts as, because it costs a seek.
 const OPENING_BYTES: u64 = 16 << 10;
 const LISTED_BLOBS: u32 = 1000;
 
-/// One pass over history and the blobs.
+/// One pass that reads history and all blobs to detect damage.
 pub struct Scrub {
     history: RunHistory,
     store: BlobStore,
-    /// The next page of history; `None` once all were read.
+    /// The next database page of history to read; `None` once all pages were read.
     page: Option<u64>,
     listed: VecDeque<Digest>,
     reading: Option<(Digest, BlobReader)>,
     /// The last blob that was read. A later pass can continue after it.
     pub after: Option<Digest>,
-    /// The blobs for which the disk has returned an error. The caller takes them.
+    /// The blobs for which the disk has returned an error. The caller drains this list.
     pub unreadable: Vec<Digest>,
 }
 
 impl Scrub {
-    /// Starts a pass that leaves out the blobs up to `after`.
+    /// Starts a pass that skips the blobs up to and including `after`.
     pub fn new(history: RunHistory, store: BlobStore, after: Option<Digest>) -> Scrub {
         Scrub {
             history,
@@ -42,7 +42,7 @@ impl Scrub {
         }
     }
 
-    /// Reads a little, and returns whether anything is left.
+    /// Reads about `SCRUB_STEP_BYTES`, and returns `true` if anything is left to read.
     ///
     /// # Errors
     /// When the blobs cannot be listed, or history cannot be read for another reason than damage.
@@ -79,7 +79,7 @@ impl Scrub {
         Ok(true)
     }
 
-    /// Returns `false` if no blob is left.
+    /// Opens the next blob for reading, or skips it if it cannot be opened. Returns `false` if no blob is left.
     fn open_next(&mut self) -> Result<bool, StoreError> {
         if self.listed.is_empty() {
             self.listed =

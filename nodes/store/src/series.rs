@@ -1,4 +1,5 @@
-//! Samples over time, in a database of their own. Each controller takes its own; they are not replicated or backed up.
+//! Stores time series of samples in a database of their own. Each controller records its own samples; they are not
+//! replicated or backed up.
 
 use std::path::PathBuf;
 use std::sync::{Mutex, PoisonError};
@@ -22,17 +23,17 @@ const FORMAT: DatabaseFormat = DatabaseFormat {
     checks_pages: false,
 };
 
-/// The values of one sample. Its series says what they mean.
+/// The values of one sample. Their meaning depends on the series.
 pub type SampleValues = [Option<f64>; 4];
 
-/// How the samples of one step become one.
+/// The method by which the samples of one time step are combined into one.
 #[derive(Clone, Copy, Debug)]
 pub enum Thinning {
     Highest,
     Mean,
 }
 
-/// Series of samples by name. Times are seconds since 1970. The file is opened when it is first needed.
+/// A database of named time series. Times are seconds since 1970. The file is opened when it is first needed.
 #[derive(Debug)]
 pub struct SeriesStore {
     path: PathBuf,
@@ -44,7 +45,7 @@ impl SeriesStore {
         SeriesStore { path, db: Mutex::default() }
     }
 
-    /// Adds a sample to each of these series.
+    /// Adds one sample with the time `at` to each series named in `samples`.
     ///
     /// # Errors
     /// When the database cannot be written.
@@ -59,7 +60,7 @@ impl SeriesStore {
         })
     }
 
-    /// Removes all samples before this time.
+    /// Removes all samples before the time `at`.
     ///
     /// # Errors
     /// When the database cannot be written.
@@ -67,7 +68,8 @@ impl SeriesStore {
         self.with(|db| db.execute("DELETE FROM samples WHERE at < ?1", [at]).map(drop))
     }
 
-    /// The samples of a series since a time, in at most `points` steps of equal length, and that length.
+    /// Returns the samples of `series` from the time `since` on, reduced by `thinning` to at most `points` steps of
+    /// equal length. Also returns the length of a step in seconds.
     ///
     /// # Errors
     /// When the database cannot be read.
@@ -97,7 +99,8 @@ impl SeriesStore {
         })
     }
 
-    /// A damaged file is given up, since nothing depends on samples.
+    /// Runs `work` on the database, which is opened first if necessary. A damaged file is deleted, since nothing
+    /// depends on samples.
     fn with<T>(&self, work: impl FnOnce(&mut Connection) -> rusqlite::Result<T>) -> Result<T, StoreError> {
         let mut kept = self.db.lock().unwrap_or_else(PoisonError::into_inner);
         let mut db = kept.take().map_or_else(|| self.open(), Ok)?;

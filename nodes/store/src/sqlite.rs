@@ -1,4 +1,4 @@
-//! Opening, reading and syncing SQLite databases, shared by the blob store and the run history.
+//! Opens, reads and syncs SQLite databases, for both the blob store and the run history.
 
 pub(crate) mod checksums;
 
@@ -16,18 +16,18 @@ use crate::StoreError;
 
 /// The schema and settings of a database.
 pub(crate) struct DatabaseFormat {
-    /// Creates the tables. Must end by setting `user_version` to `version`.
+    /// The SQL script that creates the tables. It must end by setting `user_version` to `version`.
     pub(crate) schema: &'static str,
-    /// The newest format that this release supports.
+    /// The newest schema version that this release supports.
     pub(crate) version: i64,
     /// Upgrade scripts: the first one upgrades from version 1 to 2, and so on. Each must end by setting `user_version`.
     pub(crate) upgrades: &'static [&'static str],
-    /// Indexes and tables that later releases have added. They are created where they are missing, and do not change `version`, because
-    /// older releases can write a database that has them.
+    /// The SQL script for indexes and tables that later releases have added. They are created where they are missing,
+    /// and do not change `version`, because older releases can write a database that has them.
     pub(crate) indexes: &'static str,
     /// The value of SQLite's `synchronous` pragma.
     pub(crate) synchronous: &'static str,
-    /// A commit that leaves more pages than this in the write-ahead log also checkpoints; 0 means never.
+    /// The number of pages in the write-ahead log above which a commit also checkpoints; 0 means never.
     pub(crate) autocheckpoint: u32,
     /// Whether the database may have [`checksums`].
     pub(crate) checks_pages: bool,
@@ -95,8 +95,8 @@ pub(crate) fn checkpoint(db: &Connection, mode: &str) -> rusqlite::Result<()> {
     db.query_row(&format!("PRAGMA wal_checkpoint({mode})"), [], |_| Ok(()))
 }
 
-/// Makes all commits durable. This goes through SQLite, because opening and closing the file directly would release all
-/// locks that SQLite holds on it in this process.
+/// Makes all commits durable. The sync goes through SQLite, because opening and closing the file directly would release
+/// all locks that SQLite holds on it in this process.
 pub(crate) fn sync(db: &Connection, format: &DatabaseFormat) -> rusqlite::Result<()> {
     db.pragma_update(None, "synchronous", "FULL")?;
     // With `FULL` a commit syncs the whole write-ahead log. SQLite syncs only if the commit writes a page; setting
@@ -106,7 +106,7 @@ pub(crate) fn sync(db: &Connection, format: &DatabaseFormat) -> rusqlite::Result
     synced
 }
 
-/// Returns up to `pages` unused pages to the file system.
+/// Releases up to `pages` unused pages to the file system.
 pub(crate) fn release_pages(db: &Connection, pages: u32) -> rusqlite::Result<()> {
     let mut vacuum = db.prepare(&format!("PRAGMA incremental_vacuum({pages})"))?;
     let mut freed = vacuum.query([])?; // one row per page
@@ -128,7 +128,7 @@ pub(crate) fn delete(path: &Path) -> Result<(), StoreError> {
     Ok(())
 }
 
-/// The path of a file that SQLite keeps next to a database, such as `-wal`.
+/// Returns the path of the file with `suffix`, such as `-wal`, that SQLite keeps next to the database at `path`.
 pub(crate) fn side_file(path: &Path, suffix: &str) -> PathBuf {
     let mut file = path.as_os_str().to_owned();
     file.push(suffix);
@@ -147,13 +147,14 @@ pub(crate) struct ReaderPool {
     path: PathBuf,
     idle: Mutex<Vec<Connection>>,
     checks_pages: bool,
-    /// Each query holds this for reading. It is held for writing while the file is replaced.
+    /// A lock that each query holds for reading. It is held for writing while the database file is replaced.
     in_use: RwLock<()>,
     /// The first error that has shown the database to be damaged.
     pub(crate) damage: Mutex<Option<StoreError>>,
 }
 
-/// The most idle connections to keep. If more threads read at the same time, extra connections are opened and closed.
+/// The maximum number of idle connections to keep. If more threads read at the same time, extra connections are opened
+/// and closed.
 const IDLE_READERS: usize = 8;
 
 impl ReaderPool {
@@ -167,12 +168,12 @@ impl ReaderPool {
         }
     }
 
-    /// For a database that may have [`checksums`].
+    /// Makes the pool verify page checksums, for a database that may have [`checksums`].
     pub(crate) fn checking_pages(self) -> Self {
         Self { checks_pages: true, ..self }
     }
 
-    /// Remembers an error if it shows damage, and returns whether it does.
+    /// Records `error` if it is the first to indicate a damaged database. Returns `true` if `error` indicates damage.
     pub(crate) fn note_damage(&self, error: &StoreError) -> bool {
         if error.is_damaged_database() {
             locked(&self.damage).get_or_insert_with(|| {
@@ -183,14 +184,15 @@ impl ReaderPool {
         error.is_damaged_database()
     }
 
-    /// Converts an error of this database, and remembers it if it shows damage.
+    /// Converts a SQLite error of this database to a `StoreError`, and records it if it indicates damage.
     pub(crate) fn wrap_error(&self, error: rusqlite::Error) -> StoreError {
         let error = StoreError::database(&self.path, error);
         self.note_damage(&error);
         error
     }
 
-    /// Waits for the queries in progress, and closes all connections. New queries fail until the result is dropped.
+    /// Waits for the queries in progress, and closes all connections. New queries fail until the returned guard is
+    /// dropped.
     pub(crate) fn exclude_readers(&self) -> RwLockWriteGuard<'_, ()> {
         let excluded = self.in_use.write().unwrap_or_else(PoisonError::into_inner);
         self.close();

@@ -23,7 +23,7 @@ use crate::Digest;
 #[derive(Debug, Clone, PartialEq, Eq, Default, Serialize, Deserialize)]
 #[serde(try_from = "Vec<TreeEntry>", into = "Vec<TreeEntry>")]
 pub struct FolderTree {
-    /// Sorted by path, so each folder comes before its content.
+    /// The entries sorted by path, so each folder comes before its content.
     entries: Vec<TreeEntry>,
 }
 
@@ -46,7 +46,7 @@ pub enum TreeKind {
         digest: Digest,
         /// The size in bytes.
         size: u64,
-        /// Whether its owner may execute it.
+        /// Whether the file's owner may execute it.
         executable: bool,
     },
     /// A symbolic link to a path inside the same tree.
@@ -56,10 +56,10 @@ pub enum TreeKind {
     },
 }
 
-/// The encoding that this release supports.
+/// The version of the tree encoding that this release supports.
 const FORMAT: u8 = 1;
 
-/// The largest encoded tree that can be read, in bytes.
+/// The maximum size in bytes of an encoded tree that can be decoded.
 pub const MAX_TREE_BYTES: usize = 64 << 20;
 
 #[derive(Serialize, Deserialize)]
@@ -79,7 +79,8 @@ impl FolderTree {
         Ok(Self { entries })
     }
 
-    /// The shortest path of a directory that has a file of this name. It ends with `/`, or is empty for the top directory.
+    /// Returns the shortest path of a directory that contains a file called `name`. The path ends with `/`, or is empty
+    /// for the top directory.
     pub fn directory_with(&self, name: &str) -> Option<&str> {
         self.files()
             .filter_map(|(path, ..)| path.strip_suffix(name))
@@ -87,15 +88,15 @@ impl FolderTree {
             .min_by_key(|directory| directory.len())
     }
 
-    /// A file of an MLflow model, if it is smaller than `limit`. Looks only beside the outermost `MLmodel`, because a model
-    /// may contain other models.
+    /// Returns the digest of the file `name` of an MLflow model, if the file exists and is smaller than `limit` bytes.
+    /// Searches only beside the outermost `MLmodel`, because a model may contain other models.
     pub fn model_file(&self, name: &str, limit: u64) -> Option<Digest> {
         let wanted = format!("{}{name}", self.directory_with("MLmodel")?);
         let (_, digest, size) = self.files().find(|(path, ..)| *path == wanted)?;
         (size < limit).then_some(digest)
     }
 
-    /// All entries, sorted by path.
+    /// Returns all entries, sorted by path.
     pub fn entries(&self) -> &[TreeEntry] {
         &self.entries
     }
@@ -105,13 +106,13 @@ impl FolderTree {
         Some(&self.entries[index].kind)
     }
 
-    /// The total size of all files in bytes.
+    /// Returns the total size of all files in bytes.
     pub fn total_bytes(&self) -> u64 {
         // Cannot overflow, because the sum was checked when the tree was made.
         self.files().map(|(_, _, size)| size).sum()
     }
 
-    /// All files: path, digest and size.
+    /// Returns the path, digest and size of each file.
     pub fn files(&self) -> impl Iterator<Item = (&str, Digest, u64)> {
         self.entries.iter().filter_map(|entry| match entry.kind {
             TreeKind::File { digest, size, .. } => Some((entry.path.as_str(), digest, size)),
@@ -119,7 +120,7 @@ impl FolderTree {
         })
     }
 
-    /// The digests of all files, sorted and without duplicates.
+    /// Returns the digests of all files, sorted and without duplicates.
     pub fn contents(&self) -> Vec<Digest> {
         let mut digests: Vec<_> = self.files().map(|(_, digest, _)| digest).collect();
         digests.sort_unstable();
@@ -127,7 +128,7 @@ impl FolderTree {
         digests
     }
 
-    /// The path of the first file with this content.
+    /// Returns the path of the first file whose digest is `content`.
     pub fn path_of(&self, content: Digest) -> Option<&str> {
         self.files().find(|(_, digest, _)| *digest == content).map(|(path, ..)| path)
     }
@@ -138,7 +139,7 @@ impl FolderTree {
             .expect("names, numbers and digests always have an encoding")
     }
 
-    /// The digest of the encoded tree, which identifies the whole folder.
+    /// Returns the digest of the encoded tree, which identifies the whole folder.
     pub fn digest(&self) -> Digest {
         Digest::of(&self.encode())
     }
@@ -173,7 +174,8 @@ impl FolderTree {
     }
 }
 
-/// Compares what is written to it, so a large tree needs no second copy.
+/// A writer that compares its input with the expected bytes, so that checking a large tree's encoding needs no second
+/// copy.
 struct ExpectedBytes<'a>(&'a [u8]);
 
 impl std::io::Write for ExpectedBytes<'_> {

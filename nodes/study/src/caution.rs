@@ -1,4 +1,4 @@
-//! What a reader must know of a replay, because its jobs were recorded elsewhere.
+//! Sets the warm-up of a replay, and writes the caveats that apply because its jobs were recorded elsewhere.
 
 use std::collections::{BTreeMap, BTreeSet};
 use tidegate_planner::cluster::{CostWindow, Misfit, list_replaced_gpus, misfits};
@@ -13,17 +13,18 @@ use tidegate_planner::workload::{Workload, WorkloadJob};
 use tidegate_scheduler::run_quota::QuotaHolder;
 use tidegate_scheduler::time::Millis;
 
-/// Shorter records have no warm-up: too little would be left.
+/// The minimum length of a recording that gets a warm-up. Too little would be left of a shorter one.
 const LONG: Millis = Millis::seconds(2 * 24 * 3600);
-/// The warm-up is this part of a record, up to a week.
+/// The divisor that gives the length of the warm-up from that of a recording. The warm-up lasts at most a week.
 const PART: u64 = 20;
 const LONGEST: Millis = Millis::seconds(7 * 24 * 3600);
-/// There is no warm-up if more of the jobs would come in it, in percent.
+/// The maximum share of jobs, in percent, that may be submitted during the warm-up. Above it, there is no warm-up.
 const MAX_JOBS: usize = 6;
-/// The most models of GPU that one sentence names.
+/// The maximum number of GPU models that one sentence names.
 const MAX_MODELS: usize = 4;
 
-/// Lets the cluster fill up before jobs are judged, unless that hides many jobs, or all of a team or pool.
+/// Sets the warm-up of `scenario`, which lets the cluster fill up before waits are measured. Sets none if the recording
+/// is short, or if the warm-up would hide many jobs, or all jobs of a team or pool.
 pub(crate) fn warm_up(scenario: &mut Scenario, workload: &Workload) {
     let window = CostWindow::of(workload, scenario);
     let until = window.from.after(Millis(window.length().0 / PART).min(LONGEST));
@@ -37,12 +38,12 @@ pub(crate) fn warm_up(scenario: &mut Scenario, workload: &Workload) {
     }
 }
 
-/// The jobs before a moment, and the others.
+/// Splits the jobs of `workload` into those submitted before `at` and the rest.
 fn divide(workload: &Workload, at: Millis) -> (&[WorkloadJob], &[WorkloadJob]) {
     workload.jobs.split_at(workload.jobs.partition_point(|job| job.submitted.0 / 1000 < at.0))
 }
 
-/// How many jobs come within the warm-up, if any do.
+/// Returns a note on how many jobs are submitted during the warm-up, or `None` if none are.
 pub(crate) fn not_judged(scenario: &Scenario, workload: &Workload) -> Option<String> {
     let early = divide(workload, scenario.warm_up).0.len();
     (early > 0).then(|| {
@@ -59,7 +60,7 @@ pub(crate) fn runs(count: usize) -> String {
     if count == 1 { "1 run".to_owned() } else { format!("{} runs", number(count as f64)) }
 }
 
-/// Says so if jobs get other GPUs, fewer CPUs or less memory than they had.
+/// Returns notes on the jobs that get other GPUs, fewer CPUs or less memory in `scenario` than they had when recorded.
 pub(crate) fn other_hardware(scenario: &Scenario, workload: &Workload) -> Vec<String> {
     let replaced = list_replaced_gpus(scenario, &workload.jobs);
     let count = replaced.len();
@@ -81,7 +82,7 @@ pub(crate) fn other_hardware(scenario: &Scenario, workload: &Workload) -> Vec<St
     replaced.into_iter().chain(workload.reading.cuts.clone()).collect()
 }
 
-/// Names the jobs that the limits of a plan reject, and the rules that find no job to apply to.
+/// Returns notes on the jobs that the limits of `case` reject, and on the rules that apply to no job.
 pub(crate) fn describe_rules(case: &Case, workload: &Workload) -> Vec<String> {
     let (scenario, jobs) = (&case.scenario, &workload.jobs);
     let mut rejected: BTreeMap<Misfit, (usize, &str)> = BTreeMap::new();
@@ -119,7 +120,7 @@ pub(crate) fn describe_rules(case: &Case, workload: &Workload) -> Vec<String> {
     notes.into_iter().map(|note| format!("{}: {note}", case.name)).collect()
 }
 
-/// Says so if the runs of a plan could yield or move, but never save.
+/// Returns a note if the pools of `case` let runs yield or move, but no run saves checkpoints.
 pub(crate) fn describe_missing_checkpoints(case: &Case) -> Option<String> {
     let scenario = &case.scenario;
     let is_enabled =
@@ -133,7 +134,8 @@ pub(crate) fn describe_missing_checkpoints(case: &Case) -> Option<String> {
     })
 }
 
-/// People would not have submitted the same jobs if these had waited much longer.
+/// Returns a warning if the simulated waits of `plan` are much longer than the recorded ones, because users would not
+/// have submitted the same jobs then.
 pub(crate) fn longer_waits(workload: &Workload, plan: &PlanPart) -> Option<String> {
     let recorded: Vec<f64> =
         workload.jobs.iter().filter_map(|job| Some(job.waited?.0 as f64 / 1e6)).collect();

@@ -1,4 +1,4 @@
-//! Why a study cannot be made or simulated.
+//! Errors from building or simulating a study.
 
 use crate::sizes::own::SPELLING;
 use std::io;
@@ -13,14 +13,15 @@ use tidegate_planner::workload::generate::GeneratorError;
 use tidegate_provider::UnknownVmSize;
 use tidegate_spec::SpecError;
 
-/// The messages name the options of `tidegate plan`, since these are what a user can change.
+/// An error from building or simulating a study. The messages name the options of `tidegate plan`, since these are what
+/// a user can change.
 #[derive(Debug, thiserror::Error)]
 pub enum PlanError {
     #[error(transparent)]
     Spec(#[from] SpecError),
     #[error(transparent)]
     Client(#[from] ClientError),
-    /// The server's description of a run is not understood.
+    /// The server's JSON description of a run cannot be parsed.
     #[error(transparent)]
     Json(#[from] serde_json::Error),
     #[error("cannot read {}: {error}", .path.display())]
@@ -50,7 +51,7 @@ pub enum PlanError {
     #[error("{}: {error}", .path.display())]
     Policy { path: PathBuf, error: ScenarioError },
 
-    /// `place` is the option or the file that names the size.
+    /// A VM size is unknown. `place` is the option or the file that names the size.
     #[error("{place}: {error}")]
     UnknownSize { place: String, error: UnknownVmSize },
     #[error(
@@ -58,7 +59,7 @@ pub enum PlanError {
          and `--size own:MODEL:GPUS` describes a server of your own"
     )]
     UnknownGpus { option: &'static str, name: String, known: String },
-    /// It has the option or the question that names the server.
+    /// An `own:` server description is invalid. The string is the option or the question that contains it.
     #[error("{0}: {SPELLING}")]
     OwnServer(String),
     #[error("--sizes lists VMs to rent; for servers of your own, write `--size {0}`")]

@@ -1,4 +1,4 @@
-//! A scenario file as what is simulated: sizes come from the catalogue, and traces from their files.
+//! Converts a scenario file into the cases to simulate. Sizes come from the catalogue, and traces from their files.
 
 mod elastic;
 mod evictions;
@@ -29,7 +29,7 @@ use tidegate_spec::{
     PlanUser, PlanWorkload, read_plan,
 };
 
-/// The cases of a scenario file, with what a reader must know.
+/// The content of a scenario file, converted into the cases to simulate.
 pub(crate) struct ReadFile {
     pub(crate) title: Option<String>,
     /// The scenario as written, without its variations.
@@ -60,7 +60,8 @@ pub(crate) fn read_scenario(path: &Path, sizes: &Sizes) -> Result<ReadFile, Plan
     Ok(ReadFile { title, spec: scenario, cases, seeds })
 }
 
-/// The traces of jobs and of evictions that a scenario file or one of its variations names.
+/// Returns the paths of the job traces and eviction traces that the scenario file at `path` or one of its variations
+/// names.
 pub fn list_named_files(path: &Path) -> Result<Vec<PathBuf>, PlanError> {
     let PlanFile { scenario, variations, .. } = read_plan(path)?;
     let folder = path.parent().unwrap_or(path);
@@ -78,7 +79,7 @@ pub fn list_named_files(path: &Path) -> Result<Vec<PathBuf>, PlanError> {
     Ok(files)
 }
 
-/// Reads each trace once, though several variations use it.
+/// A builder of cases that caches traces, so that each is read once even if several variations use it.
 struct TraceCache<'a> {
     folder: PathBuf,
     sizes: &'a Sizes,
@@ -265,7 +266,7 @@ fn generator(drawn: &PlanGenerator) -> Generator {
     }
 }
 
-/// The simulator has other names for some keys.
+/// Replaces the simulator's key names in the `field` and `reason` of an error with those of the scenario file.
 fn translate_key_names(field: &str, reason: &str) -> (String, String) {
     let names = [
         ("max_nodes", "max_instances"),

@@ -1,4 +1,4 @@
-//! A cluster's own history as what is planned for: its runs, and its pools, quotas and prices as they are today.
+//! Builds a workload and a scenario from a cluster's own history: its runs, and its current pools, quotas and prices.
 
 mod boots;
 mod machines;
@@ -29,12 +29,12 @@ use tidegate_scheduler::state::pools::THIS_MACHINE;
 use tidegate_scheduler::time::{Millis, WallMicros};
 use turnaround::Turnaround;
 
-/// Runs that the server lists at once.
+/// The number of runs to request per page.
 const PAGE: usize = 1000;
 /// The boot time that is assumed for a pool without recorded boots.
 const DEFAULT_BOOT: Millis = Millis::seconds(60);
 
-/// What the server knows.
+/// The workload and the scenario that were read from a cluster, with the assumptions made about them.
 pub(crate) struct History {
     pub(crate) workload: Workload,
     pub(crate) scenario: Scenario,
@@ -43,7 +43,8 @@ pub(crate) struct History {
 }
 
 impl History {
-    /// The runs that were submitted in this span up to now, and earlier ones that have not ended.
+    /// Reads the cluster's pools and quotas, the runs that were submitted within the last `span`, and earlier runs that
+    /// have not ended.
     pub(crate) fn read(client: &Client, span: Duration, sizes: &Sizes) -> Result<History, PlanError> {
         let details = fetch_runs(client, span)?;
         if details.is_empty() {
@@ -89,7 +90,7 @@ impl History {
     }
 }
 
-/// Says that the cluster's bookings are left out, if it has any.
+/// Returns a note that the cluster's bookings are not replayed, or `None` if it has none.
 fn describe_bookings(client: &Client) -> Result<Option<String>, PlanError> {
     let bookings = match client.list_bookings() {
         // A server of release 0.3.0 has no bookings.
@@ -100,7 +101,7 @@ fn describe_bookings(client: &Client) -> Result<Option<String>, PlanError> {
     Ok((!bookings.is_empty()).then(|| note.to_owned()))
 }
 
-/// The time since 1970, by the server's clock if it is known.
+/// Returns the current time since 1970, by the server's clock if it is known.
 fn server_now(client: &Client) -> Duration {
     client.server_time().unwrap_or_else(SystemTime::now).duration_since(UNIX_EPOCH).unwrap_or_default()
 }
@@ -109,12 +110,12 @@ fn micros(time: Duration) -> u64 {
     u64::try_from(time.as_micros()).unwrap_or(u64::MAX)
 }
 
-/// A moment of a run in microseconds since 1970, if it has come.
+/// Converts an optional timestamp of a run to microseconds since 1970.
 fn moment(at: &Option<Timestamp>) -> Option<u64> {
     at.as_ref()?.micros()
 }
 
-/// Reads the runs as the trace that a user could have exported.
+/// Builds a workload from the runs' JSON `details`, by parsing them like a trace that a user has exported.
 fn build_workload(details: &[Value], span: Duration, now: Duration) -> Result<Workload, PlanError> {
     let from = WallMicros(micros(now.saturating_sub(span)));
     let until = WallMicros(micros(now));
@@ -134,7 +135,8 @@ fn build_workload(details: &[Value], span: Duration, now: Duration) -> Result<Wo
     Ok(workload)
 }
 
-/// All runs of this span and all that have not ended, with what they need, which lists do not say.
+/// Fetches the details of all runs of the last `span` and of all runs that have not ended. Each run is fetched
+/// separately, because lists omit its resource needs.
 fn fetch_runs(client: &Client, span: Duration) -> Result<Vec<Value>, PlanError> {
     let all = RunSelection { children: true, ..RunSelection::default() };
     let recent = RunSelection { since: Some(format!("{}s", span.as_secs())), ..all.clone() };
@@ -160,7 +162,8 @@ fn fetch_runs(client: &Client, span: Duration) -> Result<Vec<Value>, PlanError> 
     Ok(details)
 }
 
-/// The VM sizes of the pools, each once. Their capacity is what the server says.
+/// Returns the VM sizes of `pools` with their prices, without duplicates. The capacities are those that the server
+/// reports.
 fn collect_priced_sizes(pools: &[PoolView], sizes: &Sizes) -> Vec<PricedSize> {
     let mut priced: Vec<PricedSize> = Vec::new();
     for pool in pools {
@@ -200,7 +203,7 @@ fn tier_named(name: &str) -> Tier {
     if name == "low_priority" { Tier::LowPriority } else { Tier::Dedicated }
 }
 
-/// The nodes of machines that joined have no size with a name of its own.
+/// Returns the name of the pool's VM size, or `node of POOL` for a pool of joined machines, which has no named size.
 fn size_name(pool: &PoolView) -> String {
     if pool.size.is_empty() { format!("node of {}", pool.name) } else { pool.size.clone() }
 }
@@ -255,7 +258,8 @@ fn build_planned_pool(
     })
 }
 
-/// The rate at which nodes were evicted while they had runs.
+/// Estimates the rate at which the nodes of `pool` were evicted while they had runs. Returns `None` if no attempt was
+/// evicted.
 fn evictions(pool: &PoolView, runs: &[RunDetails]) -> Option<Evictions> {
     let attempts = || runs.iter().filter(|run| run.summary.pool == pool.name).flat_map(|run| &run.attempts);
     let is_evicted = |result: &String| requeue_reason::cause(result) == Some(StopCause::Evicted);
@@ -267,7 +271,7 @@ fn evictions(pool: &PoolView, runs: &[RunDetails]) -> Option<Evictions> {
     (evicted > 0).then(|| Evictions::Exponential { mean: Millis((held / evicted).max(1000)) })
 }
 
-/// Runs name their pools without the workspace, so that each name must be there once.
+/// Fails if two `pools` have the same name. Names must be unique, because runs name their pools without the workspace.
 fn check_one_workspace(pools: &[PoolView]) -> Result<(), PlanError> {
     let mut known = BTreeMap::new();
     for pool in pools {
@@ -282,7 +286,8 @@ fn check_one_workspace(pools: &[PoolView]) -> Result<(), PlanError> {
     Ok(())
 }
 
-/// The quotas of regions, workspaces and teams. Where a region and its workspace limit the same vCPU, the lower limit holds.
+/// Converts the quotas of regions, workspaces and teams. Where a region and its workspace limit the same vCPUs, the
+/// lower limit applies.
 fn build_planned_quotas(views: &[QuotaView]) -> Vec<PlannedQuota> {
     let mut quotas: Vec<PlannedQuota> = Vec::new();
     for quota in views.iter().filter_map(build_planned_quota) {
@@ -297,7 +302,8 @@ fn build_planned_quotas(views: &[QuotaView]) -> Vec<PlannedQuota> {
     quotas
 }
 
-/// A quota that limits VMs, which static pools do not have. That of a workspace counts like that of its region.
+/// Converts a quota that limits VMs. Returns `None` for a quota without an allowance or for static pools, which have no
+/// VMs. A workspace's quota is treated like that of its region.
 fn build_planned_quota(quota: &QuotaView) -> Option<PlannedQuota> {
     let allowance = quota.allowance.filter(|_| quota.region != MACHINES_REGION)?;
     let is_team = quota.team.is_some();

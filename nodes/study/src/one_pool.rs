@@ -11,27 +11,29 @@ use tidegate_scheduler::gpu_model::GpuMatch;
 use tidegate_scheduler::resources::Tier;
 use tidegate_scheduler::time::Millis;
 
-/// Each seed submits each job up to this much later, so that no figure hangs on a coincidence.
+/// The maximum delay that each seed adds to each job's submission, so that no result depends on a coincidence.
 const SHAKE: Millis = Millis::seconds(60);
 
-/// What the user has said about the pool.
+/// The user's description of the single pool on which a trace is replayed.
 pub struct OnePool {
-    /// When absent, the questions must find the number.
+    /// The number of nodes. If `None`, the questions must determine it.
     pub nodes: Option<u32>,
-    /// A size, a model of GPU or a server of one's own. When absent, it is the cheapest size that fits, or a question chooses it.
+    /// The node size: a VM size, a GPU model or an `own:` server. If `None`, the cheapest size that fits is used, or a
+    /// question chooses one.
     pub size: Option<String>,
     pub tier: Tier,
-    /// The machines exist already, and cost nothing more.
+    /// Whether the machines exist already, and so cost nothing more.
     pub is_paid: bool,
 }
 
 impl OnePool {
-    /// Whether a question may choose the size.
+    /// Returns `true` if a question may choose the size of the nodes.
     pub(crate) fn is_size_open(&self) -> bool {
         self.size.is_none() && !self.is_paid
     }
 
-    /// The cluster, and what was assumed about it. The jobs are cut to its sizes.
+    /// Builds a scenario with this pool, and returns it with the assumptions that were made. The jobs of `workload` are
+    /// trimmed to fit the scenario's sizes.
     pub(crate) fn build_scenario(
         &self,
         workload: &mut Workload,
@@ -122,7 +124,8 @@ impl OnePool {
         best.map(|size| (*size).clone()).ok_or(PlanError::NoSizeFits)
     }
 
-    /// The best size holds the most jobs, then has the model of the most GPU time, and then costs least.
+    /// Returns a sort key for `size`, where the smallest key is best. The best size fits the most `jobs`, then matches
+    /// the GPU model of the most GPU time, and then costs least.
     fn rank(&self, size: &PricedSize, jobs: &[WorkloadJob]) -> impl Ord + use<> {
         let mut left_out = 0_usize;
         let mut on_chip = 0;

@@ -1,4 +1,4 @@
-//! A pool file as a change of a scenario: what `tidegate pool apply` would do.
+//! Applies a pool file to a scenario, as `tidegate pool apply` would to a cluster.
 
 use crate::error::PlanError;
 use crate::file::tier;
@@ -10,7 +10,8 @@ use tidegate_scheduler::command::QueueOrder;
 use tidegate_scheduler::time::Millis;
 use tidegate_spec::{Document, PoolSpec, read_file};
 
-/// Returns the scenario whose only pool shares its nodes as this file says. The file's name, size and numbers do not count.
+/// Returns a copy of `scenario` whose only pool shares its nodes as the pool `file` specifies. The file's name, size
+/// and node counts are ignored.
 pub(crate) fn with_sharing_of(scenario: &Scenario, file: &Path) -> Result<Scenario, PlanError> {
     let Document::Pool(mut spec) = read_file(file)? else {
         return Err(PlanError::PolicyIsJob(file.to_owned()));
@@ -23,7 +24,7 @@ pub(crate) fn with_sharing_of(scenario: &Scenario, file: &Path) -> Result<Scenar
     Ok(changed)
 }
 
-/// The scenario with the pool of this file.
+/// Returns a copy of `scenario` in which the pool that `file` describes is added or updated.
 pub(crate) fn with_pool_file(scenario: &Scenario, file: &Path, sizes: &Sizes) -> Result<Scenario, PlanError> {
     let Document::Pool(mut spec) = read_file(file)? else {
         return Err(PlanError::PolicyIsJob(file.to_owned()));
@@ -59,7 +60,7 @@ pub(crate) fn with_pool_file(scenario: &Scenario, file: &Path, sizes: &Sizes) ->
     Ok(changed)
 }
 
-/// The region whose quotas limit a new pool.
+/// Returns the region whose quotas limit a new pool.
 fn region(spec: &PoolSpec) -> String {
     match spec.rented() {
         Some(rented) => rented.provider.clone(),
@@ -69,7 +70,7 @@ fn region(spec: &PoolSpec) -> String {
     }
 }
 
-/// What a provider does with the VMs stays as it was.
+/// Returns `pool` with the settings of `spec` applied. The provider's behaviour towards the VMs stays unchanged.
 fn apply_pool_spec(pool: PlannedPool, spec: &PoolSpec) -> PlannedPool {
     let is_paid = pool.is_paid;
     PlannedPool {

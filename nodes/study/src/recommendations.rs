@@ -91,7 +91,7 @@ impl Study {
         Ok(Some(OfferedSize { owned: self.sizes.price_of_owning(&size), ..OfferedSize::new(size) }))
     }
 
-    /// The jobs, if they come from a trace and nobody has chosen the size of their nodes.
+    /// Returns the workload if it comes from a trace and the node size is still open.
     fn trace_without_size(&self) -> Option<&Workload> {
         match (&self.origin, &self.cases[0].jobs.source) {
             (StudyOrigin::Options(pool), StudyWorkload::Trace(trace)) if pool.is_size_open() => {
@@ -101,7 +101,7 @@ impl Study {
         }
     }
 
-    /// The sizes that answers can buy.
+    /// Returns the sizes that answers can buy, with their prices.
     fn list_offers(&self) -> Result<Vec<OfferedSize>, PlanError> {
         let in_use = &self.cases[0].scenario.sizes;
         let spec = if let StudyOrigin::File(spec) = &self.origin { Some(spec.as_ref()) } else { None };
@@ -123,7 +123,8 @@ impl Study {
         }
     }
 
-    /// Nobody has said how many nodes there are, so the first choice takes the place of the pool that stood in for them.
+    /// Replaces the placeholder pool, which is used when no node count was given, with the first choice in `results`.
+    /// Adds the other choices as cases.
     fn replace_placeholder(&mut self, results: &[Answer]) {
         let mut choices: Vec<&Choice> = results.iter().filter_map(|result| result.best.as_ref()).collect();
         if choices.is_empty() {
@@ -144,7 +145,7 @@ impl Study {
     }
 }
 
-/// What the sizes of a choice rest on, where the trace does not tell them.
+/// Returns caveats about the sizes in `choice` that were guessed because `trace` does not record them.
 fn describe_guessed_sizes(choice: &Choice, trace: &Workload, sizes: &Sizes) -> Vec<String> {
     let mut caveats = Vec::new();
     let unknown = trace.jobs.iter().filter(|job| job.whole_node).count();
@@ -175,7 +176,7 @@ fn describe_guessed_sizes(choice: &Choice, trace: &Workload, sizes: &Sizes) -> V
     caveats
 }
 
-/// Says so if no size that may be chosen has as many GPUs as some jobs had on one node.
+/// Returns a note if no size that may be chosen has as many GPUs as some jobs had on one node.
 fn too_few_gpus(trace: &Workload, offers: &[OfferedSize]) -> Option<String> {
     let needed = trace.jobs.iter().map(|job| job.needs.gpu_milli.div_ceil(1000)).max()?;
     let chosen = offers.iter().filter(|offer| offer.can_be_chosen);
@@ -183,7 +184,7 @@ fn too_few_gpus(trace: &Workload, offers: &[OfferedSize]) -> Option<String> {
     (needed > max).then(|| format!("Runs have up to {needed} GPUs on a node, and these sizes at most {max}."))
 }
 
-/// What the commands of a choice cannot know.
+/// Returns notes on what the commands that apply `choice` leave out or assume.
 fn before_applying(choice: &Choice, inquiry: &Inquiry<'_>, sizes: &Sizes) -> Vec<String> {
     let is_new = |name: &str| inquiry.is_new || inquiry.scenario.pools.iter().all(|pool| pool.name != name);
     let rented: Vec<_> =

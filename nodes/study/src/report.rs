@@ -17,14 +17,14 @@ use tidegate_planner::study::{Case, MissingTimeLimits, Simulated, SimulatedBy, s
 use tidegate_planner::workload::Workload;
 use tidegate_scheduler::time::Millis;
 
-/// How much a report has. Each level takes several times as long as the one before.
+/// The level of detail of a report. Each level takes several times as long as the one before.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub enum ReportDepth {
     /// Only the answers to the questions.
     Recommendations,
-    /// Also the figures of each plan, from simulations of the whole workload.
+    /// The answers, and the figures of each plan from simulations of the whole workload.
     Plans,
-    /// Also what one node more or less would change in the first plan.
+    /// The answers, the figures of each plan, and what one node more or less would change in the first plan.
     Steps,
 }
 
@@ -99,8 +99,8 @@ impl Study {
         })
     }
 
-    /// Writes what became of each job in each plan, with the first seed. The jobs of all plans would not fit into memory
-    /// together, so each plan is simulated again.
+    /// Writes the outcome of each job in each plan to `to`, using the first seed. The jobs of all plans would not fit
+    /// into memory together, so each plan is simulated again.
     pub fn write_jobs(&self, mut to: &mut dyn Write, settings: &StudySettings<'_>) -> Result<(), PlanError> {
         let seed = settings.seeds(self.seeds).first;
         let cases: Vec<&Case> = self.cases.iter().filter(|case| case.by == SimulatedBy::Tidegate).collect();
@@ -118,7 +118,8 @@ impl Study {
         Ok(())
     }
 
-    /// What the planner predicts for the recorded runs. Nothing is left to chance, and each run comes when it came.
+    /// Simulates the recorded runs of a cluster, and compares the prediction with what happened. Each run is submitted
+    /// at its recorded time, without a random delay. Returns `None` if the study is not of a cluster.
     fn back_test(&self, workload: &Workload) -> Result<Option<BackTest>, PlanError> {
         let StudyOrigin::Cluster { recorded } = &self.origin else { return Ok(None) };
         let scenario = Scenario { shake: Millis(0), ..self.cases[0].scenario.clone() };
@@ -127,7 +128,8 @@ impl Study {
         Ok(back_test(workload, &outcome).map(|test| BackTest { nodes, ..test }))
     }
 
-    /// What time limits would save, if many jobs of the first plan have none and wait for it.
+    /// Returns a note on what time limits would save, if many jobs of the first plan have no limit and wait because of
+    /// that.
     fn estimate_limit_savings(
         &self,
         workload: &Workload,

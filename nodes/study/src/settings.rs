@@ -1,14 +1,15 @@
-//! How a study is simulated, and who watches it.
+//! The settings for simulating a study, and the reporting of its progress.
 
 use std::ops::ControlFlow;
 use tidegate_planner::scenario::Seeds;
 
-/// Learns how far the simulations are, and may stop them.
+/// An observer that receives the progress of simulations, and may stop them.
 pub trait StudyProgress: Sync {
-    /// `done` is a part from 0 to 1. `Break` ends the simulations, and keeps the results so far.
+    /// Reports progress, where `done` is a fraction from 0 to 1. Returning `Break` stops the simulations and keeps the
+    /// results so far.
     fn report(&self, done: f64) -> ControlFlow<()>;
 
-    /// A batch of simulations has ended. Another one may follow.
+    /// Reports that a batch of simulations has ended. Another batch may follow.
     fn end(&self);
 
     fn is_interrupted(&self) -> bool;
@@ -17,13 +18,13 @@ pub trait StudyProgress: Sync {
 pub struct StudySettings<'a> {
     pub seed_count: Option<u32>,
     pub first_seed: Option<u64>,
-    /// One for each CPU core when absent.
+    /// The number of simulation threads. `None` means one for each CPU core.
     pub threads: Option<usize>,
     pub progress: &'a dyn StudyProgress,
 }
 
 impl StudySettings<'_> {
-    /// The settings override what the scenario says.
+    /// Returns the seeds to simulate: `of_scenario`, overridden by the values that these settings have.
     pub(crate) fn seeds(&self, of_scenario: Seeds) -> Seeds {
         Seeds {
             first: self.first_seed.unwrap_or(of_scenario.first),

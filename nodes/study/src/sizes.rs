@@ -1,4 +1,4 @@
-//! VM sizes with their prices: those of the catalogues of Azure and EC2, unless a file says otherwise.
+//! VM sizes with their prices, which come from the catalogues of Azure and EC2 unless a file overrides them.
 
 mod offers;
 pub(crate) mod own;
@@ -17,23 +17,24 @@ pub struct Sizes {
     azure: Catalogue,
     ec2: Catalogue,
     prices: Vec<(String, PlanPrice)>,
-    /// The sizes, models of GPU and clouds that an answer may choose from. If there are none, it may choose any that suits all programs.
+    /// The sizes, GPU models and clouds that an answer may choose from. If empty, an answer may choose any
+    /// general-purpose size.
     pub(crate) choices: Vec<String>,
 }
 
 impl Sizes {
-    /// `prices` is a file with a map from sizes to prices.
+    /// Loads the built-in catalogues. `prices` is the path of an optional file that maps sizes to prices.
     pub fn new(prices: Option<&Path>) -> Result<Sizes, PlanError> {
         let prices = prices.map(read_prices).transpose()?.unwrap_or_default();
         Ok(Sizes { azure: Catalogue::builtin(), ec2: Catalogue::ec2(), prices, choices: Vec::new() })
     }
 
-    /// Lets answers choose only from these sizes, unless the list is empty.
+    /// Restricts answers to the sizes in `choices`, unless the list is empty.
     pub fn choosing_from(self, choices: Vec<String>) -> Sizes {
         Sizes { choices, ..self }
     }
 
-    /// Refuses a price of the file whose size is neither in the catalogue nor in these cases.
+    /// Fails if the price file names a size that is neither in the catalogue nor in `cases`.
     pub(crate) fn check_prices(&self, cases: &[Case]) -> Result<(), PlanError> {
         // A question may add a server of one's own, which is in no case yet.
         let is_of_server = |(name, price): &&(String, PlanPrice)| {
@@ -48,12 +49,13 @@ impl Sizes {
         Ok(())
     }
 
-    /// The size with the prices that the price file gives it.
+    /// Returns `size` with the prices that the price file gives it.
     pub(crate) fn with_given_price(&self, size: PricedSize) -> PricedSize {
         with_price(size, &self.prices)
     }
 
-    /// A size of the scenario or of the catalogue. The scenario's prices come first, then those of the price file.
+    /// Finds the size `name` in the scenario `spec` or in the catalogue. The scenario's prices take precedence, then
+    /// those of the price file.
     pub(crate) fn find(&self, name: &str, spec: &PlanSpec) -> Result<PricedSize, UnknownVmSize> {
         let own = spec.sizes.iter().find(|size| size.name.eq_ignore_ascii_case(name));
         let size = match own {
@@ -74,12 +76,12 @@ impl Sizes {
         Ok(with_price(self.with_given_price(size), &spec.prices))
     }
 
-    /// A size of the catalogue.
+    /// Finds the size `name` in the catalogue of its cloud.
     pub(crate) fn find_by_name(&self, name: &str) -> Result<PricedSize, UnknownVmSize> {
         self.catalogue_of(name).find(name).map(|size| self.price_size(&size))
     }
 
-    /// All names of EC2 have a dot, and none of Azure has.
+    /// Returns `true` if `name` has the form of an EC2 size. All EC2 names contain a dot, and no Azure name does.
     pub(crate) fn is_of_ec2(name: &str) -> bool {
         name.contains('.')
     }
@@ -92,7 +94,7 @@ impl Sizes {
         self.azure.family(name).or_else(|| self.ec2.family(name))
     }
 
-    /// Refuses prices and quotas of a scenario that concern no VM size, since they would change nothing.
+    /// Fails if a price or quota in `spec` names an unknown VM size or family, since it would have no effect.
     pub(crate) fn check_names(&self, spec: &PlanSpec) -> Result<(), SpecError> {
         let is_own = |name: &str| spec.sizes.iter().any(|size| size.name.eq_ignore_ascii_case(name));
         for (name, _) in spec.prices.iter().filter(|(name, _)| !is_own(name)) {
@@ -110,7 +112,7 @@ impl Sizes {
         Ok(())
     }
 
-    /// The family in the spelling of the catalogue, if it knows the family.
+    /// Returns the VM family `name` as the catalogue spells it, or unchanged if the catalogue does not have it.
     pub(crate) fn family(&self, name: &str) -> String {
         self.known_family(name).unwrap_or(name).to_owned()
     }

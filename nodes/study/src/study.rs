@@ -1,4 +1,4 @@
-//! What is simulated: jobs on one or more sets of pools.
+//! The study: jobs that are simulated on one or more sets of pools.
 
 use crate::error::PlanError;
 use crate::file::{ReadFile, read_scenario};
@@ -19,31 +19,32 @@ use tidegate_planner::study::{Case, Jobs, SimulatedBy, StudyWorkload};
 use tidegate_planner::workload::{TraceOptions, Workload};
 use tidegate_spec::PlanSpec;
 
-/// What is simulated, and what its reader must know.
+/// The cases to simulate, each a workload on a set of pools, with the assumptions that a reader of the report must
+/// know.
 pub struct Study {
     pub(crate) title: String,
-    /// Where the jobs come from, in words.
+    /// A description of where the jobs come from.
     pub(crate) source: String,
     pub(crate) origin: StudyOrigin,
-    /// At least one. The first is what the others are compared with.
+    /// The cases to simulate; never empty. The first is the baseline that the others are compared with.
     pub(crate) cases: Vec<Case>,
     pub(crate) sizes: Sizes,
     pub(crate) seeds: Seeds,
     pub(crate) assumptions: Vec<String>,
 }
 
-/// Where the pools of a study come from.
+/// The source of a study's pools.
 pub(crate) enum StudyOrigin {
     File(Box<PlanSpec>),
     Options(OnePool),
-    /// The jobs ran on these pools, so predictions can be compared with what happened.
+    /// A real cluster. The jobs ran on its pools, so predictions can be compared with what happened.
     Cluster {
         recorded: Option<RecordedNodes>,
     },
 }
 
 impl Study {
-    /// The scenario of a file, with its variations.
+    /// Creates a study from the scenario file at `path`, with its variations.
     pub fn from_file(path: &Path, sizes: Sizes) -> Result<Study, PlanError> {
         let ReadFile { title, spec, cases, seeds } = read_scenario(path, &sizes)?;
         sizes.check_prices(&cases)?;
@@ -59,7 +60,8 @@ impl Study {
         Ok(Study { title, source, origin, cases, sizes, seeds, assumptions })
     }
 
-    /// The jobs of a trace on one pool. What the pool leaves open, the `questions` must be able to choose.
+    /// Creates a study that replays the trace at `path` on one pool. The `questions` must be able to choose whatever
+    /// `pool` leaves open.
     pub fn from_trace(
         path: &Path,
         options: &TraceOptions,
@@ -81,7 +83,7 @@ impl Study {
         Ok(study)
     }
 
-    /// The runs of a cluster on its pools.
+    /// Creates a study that replays a cluster's runs of the last `span` on its current pools.
     pub fn from_cluster(client: &Client, span: Duration, sizes: Sizes) -> Result<Study, PlanError> {
         let History { workload, scenario, mut assumptions, recorded } = History::read(client, span, &sizes)?;
         assumptions.extend(workload.notes.iter().cloned());
@@ -96,7 +98,7 @@ impl Study {
         Ok(study)
     }
 
-    /// Also simulates the first case with the pools that this pool file would leave.
+    /// Adds a case that is the first case with the pool file `file` applied.
     pub fn add_policy(&mut self, file: &Path) -> Result<(), PlanError> {
         let today = &self.cases[0];
         let scenario = match &self.origin {
@@ -129,13 +131,13 @@ impl Study {
         }
     }
 
-    /// Lets a reference policy simulate the first case too.
+    /// Adds a case in which the reference `policy` schedules the first case.
     pub fn compare_with(&mut self, policy: Policy) {
         self.cases.push(Case { by: SimulatedBy::Reference(policy), ..self.cases[0].clone() });
     }
 }
 
-/// Recorded jobs at their recorded load, on a cluster that is empty at first.
+/// Builds a case that replays recorded jobs at their recorded load, on a cluster that is empty at first.
 fn replay(name: String, mut scenario: Scenario, workload: Workload) -> Case {
     caution::warm_up(&mut scenario, &workload);
     let jobs = Jobs { source: StudyWorkload::Trace(workload.into()), load: 100 };

@@ -18,24 +18,24 @@ pub struct Artifacts {
     pub default: Option<Digest>,
     /// The outputs that the job names, each with its tree.
     pub named: Vec<(String, Digest)>,
-    /// The environment of the attempt, as text for people.
+    /// A human-readable description of the attempt's environment.
     pub environment: String,
-    /// The enforced limits, as text for people.
+    /// A human-readable description of the limits that were enforced.
     pub confinement: String,
-    /// The log [`Order`](crate::bulk::LogStream::Order), if the attempt has one. This field and the next are encoded as a
-    /// second value: earlier releases refuse more fields, but do not read on after the first value.
+    /// The log [`Order`](crate::bulk::LogStream::Order), if the attempt has one. This field and `usage` are encoded as
+    /// a second value: earlier releases refuse more fields, but stop reading after the first value.
     #[serde(skip)]
     pub order: Option<StoredLog>,
-    /// Peak and mean, if the command ran long enough to be measured.
+    /// The attempt's peak and mean resource usage, if the command ran long enough to be measured.
     #[serde(skip)]
     pub usage: Option<AttemptUsage>,
-    /// The node's disk was full while the attempt ran. Encoded as a third value.
+    /// Whether the node's disk was full while the attempt ran. Encoded as a third value.
     #[serde(skip)]
     pub disk_was_full: bool,
     /// The inputs that the node has read from datastores. Encoded as a fourth value.
     #[serde(skip)]
     pub inputs: Vec<ObservedInput>,
-    /// The [`StackDump`](crate::stacks::StackDump) of its last stall. Encoded as a fifth value.
+    /// The [`StackDump`](crate::stacks::StackDump) of the attempt's last stall. Encoded as a fifth value.
     #[serde(skip)]
     pub stacks: Option<StoredLog>,
     /// The kinds of `Report::notes`. Encoded as a sixth value.
@@ -43,16 +43,16 @@ pub struct Artifacts {
     pub note_kinds: NoteKinds,
 }
 
-/// What a node has found at the address of an input. A result is reused only while the same is there.
+/// The state in which a node found the files of an input. A result is reused only while those files are unchanged.
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
 pub struct ObservedInput {
     pub name: String,
-    /// Identifies its files before the command. Only a version of a data asset has one.
+    /// A fingerprint of the input's files before the command ran. `None` unless the input is a version of a data asset.
     pub fingerprint: Option<String>,
     pub check: InputCheck,
 }
 
-/// Whether the files of an input stayed the same while the attempt used them.
+/// The result of checking whether the files of an input stayed the same while the attempt used them.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, Serialize, Deserialize)]
 pub enum InputCheck {
     Unchecked,
@@ -60,7 +60,7 @@ pub enum InputCheck {
     Changed,
 }
 
-/// A stored log.
+/// The digest and sizes of a log that is stored as a blob.
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
 pub struct StoredLog {
     pub digest: Digest,
@@ -110,12 +110,12 @@ impl Artifacts {
         Ok(artifacts)
     }
 
-    /// The digests of the logs and of the stack dump.
+    /// Returns the digests of the logs and of the stack dump.
     pub fn log_digests(&self) -> impl Iterator<Item = Digest> + '_ {
         [&self.stdout, &self.stderr, &self.order, &self.stacks].into_iter().flatten().map(|log| log.digest)
     }
 
-    /// The digests of all logs and folders.
+    /// Returns the digests of all logs and output folders.
     pub fn digests(&self) -> impl Iterator<Item = Digest> + '_ {
         self.log_digests().chain(self.default).chain(self.named.iter().map(|(_, digest)| *digest))
     }

@@ -1,26 +1,26 @@
 //! Requests for blobs and logs, on bulk streams between nodes and controllers.
 //!
-//! One stream carries one request and its reply. Bytes are sent in pieces of at most [`MAX_DATA`], so that frames stay small
-//! for large blobs.
+//! One stream carries one request and its reply. Bytes are sent in chunks of at most [`MAX_DATA`], so that frames stay
+//! small for large blobs.
 //!
-//! | request | then sent | answer |
+//! | request | then sent | reply |
 //! |---|---|---|
 //! | `HasBlobs` | | `MissingBlobs` or `Refused` |
 //! | `GetBlob` | | `Found`, then `Data` until `len - offset` bytes are there; or `Missing`, `Damaged` or `Refused` |
 //! | `PutBlob` | [`BlobData`] until `len` bytes are there | `Stored` or `Refused`, the latter at any time |
 //! | `PutPart` | after `Resume`, [`BlobData`] from there on | `Resume`, then `Stored`; that or `Refused` at any time |
 //! | `DropPart` | | `Missing` or `Refused` |
-//! | `CheckBlob` | | `Stored` if the blob is whole, else `Missing`; or `Refused` |
+//! | `CheckBlob` | | `Stored` if the blob is intact, else `Missing`; or `Refused` |
 //! | `LocateStore` | | `Store` or `Refused` |
 //! | `PutSmall` | | `Stored` or `Refused` |
 //! | `ReadLog` | | `Data`…, then `LogEnd`; or `Missing`, or `Refused` |
 //! | `Stacks` | | as for `ReadLog`; the bytes are a [`StackDump`](crate::stacks::StackDump) |
 //! | `GetSecrets` | | `Secrets` or `Refused` |
-//! | `Enter` | as [`enter`](crate::enter) says | as there |
-//! | `Serve` | as [`serve`](crate::serve) says | as there |
-//! | `CopyLogs` | as [`log_copy`](crate::log_copy) says | as there |
-//! | `Samples` | | as [`usage`](crate::usage) says |
-//! | `Api` | as for [`PeerRequest::Http`](crate::peer::PeerRequest::Http) | as there |
+//! | `Enter` | see [`enter`](crate::enter) | see there |
+//! | `Serve` | see [`serve`](crate::serve) | see there |
+//! | `CopyLogs` | see [`log_copy`](crate::log_copy) | see there |
+//! | `Samples` | | see [`usage`](crate::usage) |
+//! | `Api` | as for [`PeerRequest::Http`](crate::peer::PeerRequest::Http) | see there |
 //!
 //! A failure after `Found` is a `Refused` in place of the next `Data`.
 
@@ -31,56 +31,59 @@ use crate::enter::EnterOrder;
 pub use crate::payload::{BlobData, OverLimit};
 use crate::peer::{HttpRequest, check_head};
 
-/// The most bytes in one piece, and in all blobs of one `PutSmall` together.
+/// The maximum number of bytes in one chunk, and in all blobs of one `PutSmall` together.
 pub const MAX_DATA: usize = 256 << 10;
 
-/// The most digests in one `HasBlobs`, and the most blobs in one `PutSmall`.
+/// The maximum number of digests in one `HasBlobs`, and of blobs in one `PutSmall`.
 pub const MAX_DIGESTS: usize = 4096;
 
-/// The most secrets in one `GetSecrets`.
+/// The maximum number of secrets in one `GetSecrets`.
 pub const MAX_SECRETS: usize = 256;
 
-/// A name in `GetSecrets` for the key that the members of the attempt's gang share. No secret of a workspace can have it, so
-/// controllers of 0037fe1 answer that there is no such secret.
+/// The name in `GetSecrets` that requests the key shared by the members of the attempt's gang. No secret of a workspace
+/// can have this name, so controllers of 0037fe1 reply that there is no such secret.
 pub const GANG_KEY: &str = "/gang";
 
-/// In `GetSecrets`, this and the address of a shell's encrypted variables ask for them as a JSON object.
+/// The prefix of a name in `GetSecrets` that requests a shell's encrypted variables as a JSON object. The content
+/// address of the variables follows the prefix.
 pub const SHELL_PREFIX: &str = "/shell/";
-/// The most bytes of that object.
+/// The maximum size in bytes of the JSON object with a shell's variables.
 pub const MAX_SHELL_BYTES: usize = 250_000;
 
-/// From this protocol version of a link on, its controller reads [`BulkRequest::Api`].
+/// The first protocol version of a link in which the controller understands [`BulkRequest::Api`].
 pub const API_PROTOCOL: u32 = 6;
 
-/// From this protocol version of a link on, a controller reads `PutPart`, `DropPart`, `CheckBlob` and `LocateStore`. It then
-/// sends large blobs unchecked, because their receiver reports damage.
+/// The first protocol version of a link in which a controller understands `PutPart`, `DropPart`, `CheckBlob` and
+/// `LocateStore`. From this version on, it sends large blobs without verifying them, because their receiver reports
+/// damage.
 pub const PARTS_PROTOCOL: u32 = 7;
 
 /// A blob that may arrive in several transfers.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, Serialize, Deserialize)]
 pub struct BlobPart {
-    /// Transfers with the same name have the same content, and continue each other.
+    /// The name of the transfer. Transfers with the same name have the same content, and resume each other.
     pub name: Digest,
     /// The size of the whole blob in bytes.
     pub len: u64,
-    /// `None` while the sender is still computing it. The bytes then wait for a transfer that has it.
+    /// The blob's digest, or `None` while the sender is still computing it. The received bytes are then kept until a
+    /// transfer that has the digest.
     pub digest: Option<Digest>,
 }
 
 impl BlobPart {
-    /// The part that is named by its blob.
+    /// Creates a part for a blob with a known `digest`, which is also the part's name.
     pub fn of(digest: Digest, len: u64) -> Self {
         Self { name: digest, len, digest: Some(digest) }
     }
 }
 
-/// Where a controller has its blobs.
+/// The location of a controller's blob store.
 #[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
 pub struct StoreLocation {
     pub folder: String,
-    /// Tells this folder from one with the same path on another machine.
+    /// An identifier that distinguishes this folder from one with the same path on another machine.
     pub identity: Digest,
-    /// The bytes that must stay free on its disk.
+    /// The number of bytes that must stay free on the store's disk.
     pub keep_free: u64,
 }
 
@@ -90,23 +93,23 @@ pub struct StoreLocation {
 pub enum LogStream {
     Stdout,
     Stderr,
-    /// No output, but the order in which the two were printed: a line with the lengths of both logs for each time that
-    /// stdout went on after stderr. Agents of the releases do not know it.
+    /// A record of the order in which stdout and stderr were printed, rather than output. It has a line with the
+    /// lengths of both logs for each time that stdout continued after stderr. Agents of the releases do not support it.
     Order,
 }
 
-/// A request. It is the first message of its stream.
+/// A request on a bulk stream. It is the first message of its stream.
 #[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
 pub enum BulkRequest {
-    /// Asks which of these blobs the receiver lacks.
+    /// Requests the list of those blobs that the receiver does not have.
     HasBlobs {
-        /// At most [`MAX_DIGESTS`].
+        /// The blobs to check, at most [`MAX_DIGESTS`].
         digests: Vec<Digest>,
     },
-    /// Asks for a blob.
+    /// Requests the content of a blob.
     GetBlob {
         digest: Digest,
-        /// The first byte to send. A broken transfer continues where it stopped.
+        /// The offset of the first byte to send, which lets an interrupted transfer resume.
         offset: u64,
     },
     /// Stores a blob. Its bytes follow.
@@ -118,21 +121,21 @@ pub enum BulkRequest {
     },
     /// Stores several small blobs.
     PutSmall { blobs: Vec<BlobData> },
-    /// Asks for the log of an attempt.
+    /// Requests a log of an attempt.
     ReadLog {
         /// The attempt's fencing number.
         fence: u64,
         stream: LogStream,
-        /// The first byte to send.
+        /// The offset of the first byte to send.
         offset: u64,
         /// Whether to send new output as it appears, until the attempt ends.
         follow: bool,
     },
-    /// Asks for the values of secrets that an attempt on the asking node needs.
+    /// Requests the values of secrets that an attempt on the sending node needs.
     GetSecrets {
         /// The attempt's fencing number.
         fence: u64,
-        /// At most [`MAX_SECRETS`].
+        /// The names of the secrets, at most [`MAX_SECRETS`].
         names: Vec<String>,
     },
     /// Starts a command inside a running attempt.
@@ -141,34 +144,34 @@ pub enum BulkRequest {
         fence: u64,
         order: EnterOrder,
     },
-    /// Asks a node for the logs of all its attempts, as they grow.
+    /// Requests from a node the logs of all its attempts, streamed as they grow.
     CopyLogs,
-    /// Asks a node for what it and its attempts use, again and again.
+    /// Requests from a node a stream of samples of its own and its attempts' resource usage.
     Samples,
-    /// Passes on a request that an attempt on the asking node has sent to the REST API.
+    /// Forwards a request that an attempt on the sending node has made to the REST API.
     Api {
-        /// The attempt's fencing number. Its agent has checked the token.
+        /// The attempt's fencing number. The node's agent has checked the attempt's token.
         fence: u64,
         head: HttpRequest,
     },
-    /// Reaches the instance of a deployment that an attempt is.
+    /// Connects to the instance of a deployment that runs as an attempt.
     Serve {
         /// The attempt's fencing number.
         fence: u64,
     },
-    /// Stores a blob like `PutBlob`, but continues where an earlier transfer stopped.
+    /// Stores a blob like `PutBlob`, but resumes where an earlier transfer stopped.
     PutPart(BlobPart),
     /// Removes the bytes of a part that will not be completed.
     DropPart { name: Digest },
-    /// Says that a blob has arrived damaged. The receiver checks its own copy, and quarantines a damaged one.
+    /// Reports that a blob has arrived damaged. The receiver checks its own copy, and quarantines it if it is damaged.
     CheckBlob { digest: Digest },
-    /// Asks where the receiver's blobs are, for a node on the same machine.
+    /// Requests the location of the receiver's blob store, for a node on the same machine.
     LocateStore,
-    /// Asks for the Python stacks of an attempt.
+    /// Requests the Python stacks of an attempt.
     Stacks {
         /// The attempt's fencing number.
         fence: u64,
-        /// Whether to send those of its last stall, rather than read them now.
+        /// Whether to send the stacks of the attempt's last stall, rather than read the current ones.
         of_stall: bool,
     },
 }
@@ -178,13 +181,13 @@ pub enum BulkRequest {
 pub enum BulkReply {
     /// The receiver has the blob. Its bytes follow.
     Found {
-        /// The size of the whole blob in bytes, for every requested offset.
+        /// The size of the whole blob in bytes, regardless of the requested offset.
         len: u64,
     },
     Data(BlobData),
     /// The receiver has no such blob, attempt or log.
     Missing,
-    /// The blobs that the receiver lacks, in the order of the request.
+    /// The blobs that the receiver does not have, in the order of the request.
     MissingBlobs {
         digests: Vec<Digest>,
     },
@@ -200,18 +203,18 @@ pub enum BulkReply {
     Refused {
         reason: BulkRefusal,
     },
-    /// The values in the order of the request; `None` for a secret that does not exist.
+    /// The values of the secrets in the order of the request; `None` for a secret that does not exist.
     Secrets {
         values: Vec<Option<SecretText>>,
     },
-    /// The receiver has this many bytes of the part, and waits for the rest.
+    /// The receiver has the first `offset` bytes of the part, and waits for the rest.
     Resume {
         offset: u64,
     },
     Store(StoreLocation),
     /// The receiver's copy of the blob is damaged, and it has found no other. Only sent to nodes, from [`PARTS_PROTOCOL`] on.
     Damaged {
-        /// Whether all controllers were asked, so that a retry would not help.
+        /// Whether all controllers were queried, so that a retry would not help.
         is_lost: bool,
     },
 }
@@ -227,14 +230,14 @@ impl std::fmt::Debug for SecretText {
     }
 }
 
-/// Why a bulk request was refused, with a text for people.
+/// The reason why a bulk request was refused, with a human-readable message.
 ///
-/// Only the text travels, because older releases expect nothing else. They know a full disk by its words, so the two
-/// conversions here write and read those words.
+/// Only the message is serialised, because older releases expect nothing else. They recognise a full disk by the
+/// wording, so the conversions to and from `String` write and detect that wording.
 #[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize, thiserror::Error)]
 #[serde(from = "String", into = "String")]
 pub enum BulkRefusal {
-    /// A retry can succeed once there is space.
+    /// The receiver's disk is full. A retry can succeed once there is space.
     #[error("{0}")]
     DiskFull(String),
     #[error("{0}")]

@@ -38,7 +38,8 @@ impl ContentAddress {
         text.strip_prefix(TREE_PREFIX)?.parse().ok()
     }
 
-    /// Returns whether a digest that follows `text` is the address of a blob. This serves scans of raw bytes.
+    /// Returns `true` if `text` ends with `blob:`, so that a digest after it is the address of a blob. Used for
+    /// scanning raw bytes.
     pub fn precedes_blob(text: &[u8]) -> bool {
         text.ends_with(BLOB_PREFIX.as_bytes())
     }
@@ -59,7 +60,7 @@ impl Serialize for ContentAddress {
     }
 }
 
-/// The text is not a content address.
+/// The error returned when a string is not a content address.
 #[derive(Debug, Clone, PartialEq, Eq, thiserror::Error)]
 #[error("not a content address: {0:?}; an address is `blob:` or `tree:`, followed by a digest")]
 pub struct InvalidContentAddress(String);

@@ -8,17 +8,17 @@ use serde::{Deserialize, Deserializer, Serialize, Serializer};
 use sha2::{Digest as _, Sha256};
 use tidegate_scheduler::ids::ContentId;
 
-/// The SHA-256 of some bytes. It is their name in every blob store.
+/// The SHA-256 digest of a byte sequence, which is the name of those bytes in every blob store.
 ///
-/// The text form is `sha256-` and 64 lower-case hexadecimal digits. It is safe as a file name, and used in JSON. Compact
-/// formats contain the 32 bytes.
+/// The text form is `sha256-` and 64 lower-case hexadecimal digits. It is safe as a file name, and used in JSON.
+/// Compact formats contain the 32 bytes.
 #[derive(Clone, Copy, PartialEq, Eq, PartialOrd, Ord, Hash)]
 pub struct Digest([u8; 32]);
 
 const PREFIX: &str = "sha256-";
 
 impl Digest {
-    /// The digest of `bytes`.
+    /// Computes the digest of `bytes`.
     pub fn of(bytes: &[u8]) -> Self {
         Self(Sha256::digest(bytes).into())
     }
@@ -31,7 +31,7 @@ impl Digest {
         &self.0
     }
 
-    /// The 64 hexadecimal digits, without the prefix.
+    /// Returns the digest as 64 hexadecimal digits, without the prefix.
     pub fn hex(&self) -> String {
         let mut text = String::with_capacity(64);
         for byte in self.0 {
@@ -42,7 +42,7 @@ impl Digest {
         text
     }
 
-    /// Reads 64 lower-case hexadecimal digits.
+    /// Parses 64 lower-case hexadecimal digits. Returns `None` for any other input.
     pub fn from_hex(hex: &[u8]) -> Option<Self> {
         let nibble = |digit: u8| match digit {
             b'0'..=b'9' => Some(digit - b'0'),
@@ -84,7 +84,7 @@ impl From<Digest> for ContentId {
     }
 }
 
-/// The text is not a digest.
+/// The error returned when a string is not a digest.
 #[derive(Debug, Clone, PartialEq, Eq, thiserror::Error)]
 #[error("not a digest: {0:?}; a digest is `sha256-` and 64 lower-case hexadecimal digits")]
 pub struct NotADigest(String);

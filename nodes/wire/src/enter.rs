@@ -1,30 +1,30 @@
-//! A command that a person starts inside a running attempt.
+//! Messages for a command that a user starts inside a running attempt.
 //!
-//! It has a bulk stream of its own. After [`BulkRequest::Enter`](crate::bulk::BulkRequest::Enter), a controller sends
-//! [`ToCommand`]s. The node sends [`FromCommand`]s: `Started` first and `Ended` last, or `Refused` alone. If the stream
-//! breaks, the node ends the command and everything that it has started.
+//! Each command has a bulk stream of its own. After [`BulkRequest::Enter`](crate::bulk::BulkRequest::Enter), a
+//! controller sends [`ToCommand`]s. The node sends [`FromCommand`]s: `Started` first and `Ended` last, or `Refused`
+//! alone. If the stream breaks, the node ends the command and everything that it has started.
 //!
-//! The node says how much input the command has taken. At most [`INPUT_WINDOW`] bytes may wait there, so a command that
-//! reads nothing holds up neither its signals nor its output.
+//! The node acknowledges the input that the command has consumed. At most [`INPUT_WINDOW`] bytes may be unacknowledged,
+//! so a command that reads nothing blocks neither its signals nor its output.
 
 use serde::{Deserialize, Serialize};
 
 use crate::payload::{BlobData, OverLimit};
 
-/// The most bytes of input that were sent and not taken yet.
+/// The maximum number of bytes of input that were sent but not yet consumed by the command.
 pub const INPUT_WINDOW: usize = 1 << 20;
 
-/// The most bytes in one piece of input or output.
+/// The maximum number of bytes in one chunk of input or output.
 pub const CHUNK_BYTES: usize = 32 << 10;
 
-/// The most bytes in all words of a command together.
+/// The maximum total size in bytes of a command's program and arguments.
 pub const MAX_COMMAND_BYTES: usize = 128 << 10;
 
-/// What to start, and how.
+/// The command to start inside an attempt, and its terminal.
 #[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
 pub struct EnterOrder {
     pub command: EnterCommand,
-    /// The terminal that the command gets; without one it gets pipes.
+    /// The terminal that the command gets. If `None`, the command gets pipes.
     pub terminal: Option<Terminal>,
 }
 
@@ -33,7 +33,8 @@ pub enum EnterCommand {
     Shell,
     /// A program and its arguments.
     Program(Vec<String>),
-    /// The arguments of `tidegate`, which each node has: for what a run may have no program for.
+    /// Runs `tidegate` with these arguments. Every node has that program, so it serves for tasks for which a run may
+    /// have none.
     Tidegate(Vec<String>),
 }
 
@@ -50,10 +51,10 @@ pub struct TerminalSize {
     pub columns: u16,
 }
 
-/// From a controller to the node.
+/// A message from a controller to the node that runs the command.
 #[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
 pub enum ToCommand {
-    /// The next bytes of its standard input, at most [`CHUNK_BYTES`].
+    /// The next bytes of the command's standard input, at most [`CHUNK_BYTES`].
     Input(BlobData),
     EndOfInput,
     Resize(TerminalSize),
@@ -61,23 +62,23 @@ pub enum ToCommand {
     Signal(String),
 }
 
-/// From the node to a controller.
+/// A message from the node that runs the command to a controller.
 #[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
 pub enum FromCommand {
     Started,
-    /// The command has taken this many more bytes of its input.
+    /// The command has consumed this many more bytes of its input.
     Taken(u64),
     Stdout(BlobData),
     Stderr(BlobData),
     Ended {
-        /// As in shells: 128 and the number of the signal, if one has ended the command.
+        /// The exit code. As in shells, it is 128 plus the number of the signal if one has ended the command.
         code: i32,
-        /// Why the command was ended, as text for people.
+        /// A human-readable reason why the command was ended, if there is one.
         note: Option<String>,
     },
     /// Nothing was started.
     Refused {
-        /// The reason, as text for people.
+        /// The reason, in human-readable form.
         reason: String,
     },
 }

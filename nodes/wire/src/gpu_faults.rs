@@ -3,7 +3,7 @@
 use tidegate_scheduler::gpu_record::{GpuHealth, GpuRecord};
 use tidegate_scheduler::message::FromWorker;
 
-/// Describes the first unhealthy GPU as a problem of its node.
+/// Describes the first unhealthy GPU in `records` as a problem of its node. Returns `None` if no GPU is unhealthy.
 pub fn describe_gpu_fault(records: &[GpuRecord]) -> Option<String> {
     records.iter().enumerate().find_map(|(device, record)| match &record.health {
         GpuHealth::Unhealthy(reason) => Some(format!("its GPU {device} is unhealthy: {reason}")),
@@ -11,14 +11,16 @@ pub fn describe_gpu_fault(records: &[GpuRecord]) -> Option<String> {
     })
 }
 
-/// Translates the messages of one node. An agent sends its records before each report of its health.
+/// A translator that folds the GPU records of one node into its health reports. An agent sends its records before each
+/// health report.
 #[derive(Debug, Default)]
 pub struct GpuFaultFallback {
     fault: Option<String>,
 }
 
 impl GpuFaultFallback {
-    /// Returns the message to pass on, if any.
+    /// Returns the message to forward in place of `message`. GPU records yield `None`, and their first fault is added
+    /// to later health reports that have no problem of their own.
     pub fn translate(&mut self, message: FromWorker) -> Option<FromWorker> {
         match message {
             FromWorker::Gpus(records) => {

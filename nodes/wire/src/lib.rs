@@ -1,17 +1,26 @@
 //! The messages that nodes and controllers exchange, and the types that name stored content.
 //!
+//! A node has one control stream to a controller, which carries `ToNode` and `FromNode` messages. They wrap the
+//! scheduler core's own messages, such as the start of an attempt and its report. Larger data uses bulk streams, each
+//! of which begins with one request: a `BulkRequest` between a node and a controller, or a `PeerRequest` between two
+//! controllers. The `check` methods of requests enforce their size limits.
+//!
+//! Stored content is named by its `Digest`, a SHA-256 hash. A `ContentAddress` adds whether that content is a blob or a
+//! folder tree.
+//!
 //! - [`node`]: control messages between a controller and a node.
 //! - [`bulk`]: requests for blobs and logs, one per stream.
-//! - [`enter`]: commands that people start inside running attempts.
+//! - [`enter`]: commands that users start inside running attempts.
 //! - [`serve`]: requests to the instances of deployments.
 //! - [`peer`]: requests of one controller to another.
 //! - [`history`]: the position up to which run history was copied.
 //! - [`artifacts`]: the logs and outputs that an attempt stored.
+//! - `log_copy`: chunks of the logs of running attempts.
 //! - [`note`]: the kinds of the notes in a report.
-//! - [`usage`]: what a node and its attempts use.
-//! - [`stacks`]: where the Python processes of an attempt are.
+//! - [`usage`]: the resource usage of a node and its attempts.
+//! - [`stacks`]: the stack traces of an attempt's Python processes.
 //!
-//! These are plain values. The transport encodes them as MessagePack, so field order and variant names are part
+//! The messages are plain values. The transport encodes them as MessagePack, so field order and variant names are part
 //! of the protocol.
 
 pub mod artifacts;

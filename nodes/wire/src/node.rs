@@ -9,10 +9,11 @@ use tidegate_scheduler::time::Millis;
 /// A message from a controller to a node.
 #[derive(Clone, Debug, PartialEq, Serialize, Deserialize)]
 pub enum ToNode {
-    /// A message of the core.
+    /// A message from the scheduler core.
     Say(ToWorker),
-    /// Where the controllers are, as `ip:port`. Only machines that joined get this: older agents on a controller's own machine
-    /// do not know the message, and read a file. Entries that begin with [`CONTROLLER_URL`] have the URLs for clients.
+    /// The addresses of the controllers, as `ip:port`. Only machines that joined get this message: older agents on a
+    /// controller's own machine do not know it, and read a file. Entries that begin with [`CONTROLLER_URL`] have the
+    /// URLs for clients.
     Controllers { addresses: Vec<String> },
     /// A job specification. It is sent once for each connection, before the first `Start` that names it.
     Body {
@@ -23,19 +24,20 @@ pub enum ToNode {
     },
     /// The setup command of the pool, which each of its nodes executes once. Sent on each connection before anything else.
     SetUp {
-        /// A line for the shell.
+        /// The command line, which a shell runs.
         command: String,
     },
-    /// The cluster's CA was renewed: get new certificates. Only machines that joined get this.
+    /// Instructs the node to get new certificates, because the cluster's CA was renewed. Only machines that joined get
+    /// this message.
     RenewCertificates,
     /// The cluster's configuration for this node. The leader sends it when the agent attaches, and after each change.
     Configure(NodeConfiguration),
-    /// How long a run without an `on_stall` rule must at least make no progress to be stalled; 0 means never. Sent after
-    /// `Configure`.
+    /// The minimum time without progress after which a run without an `on_stall` rule counts as stalled; 0 means never.
+    /// Sent after `Configure`.
     StallAfter(Millis),
 }
 
-/// What takes the place of the same keys in an agent's file.
+/// The cluster's settings for a node, which override the same keys in the agent's configuration file.
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
 pub struct NodeConfiguration {
     /// The table `environments`, as JSON.
@@ -43,67 +45,70 @@ pub struct NodeConfiguration {
     pub conda: bool,
     pub containers: bool,
     pub log_limit_mib: Option<u64>,
-    /// Without `conda`, the node still builds the environments that need only `uv`, if it has that program.
+    /// Whether the node builds the environments that need only `uv` even without `conda`, provided that it has `uv`.
     #[serde(default, skip_serializing_if = "std::ops::Not::not")]
     pub packages: bool,
 }
 
-/// From this protocol version of a link on, its agent reads [`NodeConfiguration::packages`].
+/// The first protocol version of a link in which the agent understands [`NodeConfiguration::packages`].
 pub const PACKAGES_PROTOCOL: u32 = 7;
 
-/// From this protocol version of a link on, its agent reads [`ToNode::Configure`].
+/// The first protocol version of a link in which the agent understands [`ToNode::Configure`].
 pub const CONFIGURE_PROTOCOL: u32 = 6;
 
-/// From this protocol version of a link on, its agent reads `Assignment::settings`, `ToWorker::TimeLimit` and `Valid`.
+/// The first protocol version of a link in which the agent understands `Assignment::settings`, `ToWorker::TimeLimit`
+/// and `ToWorker::Valid`.
 pub const ATTEMPT_SETTINGS_PROTOCOL: u32 = 6;
 
-/// From this protocol version of a link on, its agent reads jobs with data in datastores.
+/// The first protocol version of a link in which the agent understands jobs with data in datastores.
 pub const DATASTORES_PROTOCOL: u32 = 6;
 
-/// From this protocol version on, an agent reads `Assignment::resume`, and keeps checkpoints in datastores.
+/// The first protocol version in which an agent understands `Assignment::resume`, and keeps checkpoints in datastores.
 pub const CHECKPOINTS_PROTOCOL: u32 = 7;
 
-/// From this protocol version of a link on, both ends read the messages about stalls.
+/// The first protocol version of a link in which both ends understand the messages about stalls.
 pub const STALLS_PROTOCOL: u32 = 7;
 
-/// From this protocol version of a link on, both ends read `FromWorker::Gpus`, `Assignment::gpu_policy` and
+/// The first protocol version of a link in which both ends understand `FromWorker::Gpus`, `Assignment::gpu_policy` and
 /// `GpuReading::device`.
 pub const GPU_RECORDS_PROTOCOL: u32 = 8;
 
-/// Precedes a URL in [`ToNode::Controllers`]. Agents of earlier releases would refuse another field, but take this for a comment.
+/// The prefix of a URL in [`ToNode::Controllers`]. Agents of earlier releases would refuse another field, but treat an
+/// entry with this prefix as a comment.
 pub const CONTROLLER_URL: &str = "# url ";
 
 /// A message from a node to a controller.
 #[derive(Clone, Debug, PartialEq, Serialize, Deserialize)]
 pub enum FromNode {
-    /// A message for the core.
+    /// A message for the scheduler core.
     Say(FromWorker),
     /// `FromWorker::Ended` with the small blobs of the attempt's artifacts. The controller makes them durable before the core
     /// gets the report. Larger blobs were sent before, on bulk streams.
     Ended {
         report: Box<Report>,
-        /// The blobs, with at most `INLINE_BYTES` together.
+        /// The blobs, with a total size of at most `INLINE_BYTES`.
         blobs: Vec<serde_bytes::ByteBuf>,
     },
 }
 
-/// The most bytes of blobs in one `Ended`.
+/// The maximum total size in bytes of the blobs in one `Ended`.
 pub const INLINE_BYTES: usize = 256 << 10;
 
-/// The payload of the handshake of a node that a provider made.
+/// The handshake payload of a node that a provider created.
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
 pub struct NodeHello {
     /// The node's number. It must match the node's certificate.
     pub node: u64,
 }
 
-/// The payload of the handshake of a machine that joined. Controllers read both payloads as this type; those of 0037fe1
-/// refuse a payload with more than the number, but no machine joins them.
+/// The handshake payload of a machine that joined. Controllers decode both this payload and `NodeHello` as this type;
+/// those of 0037fe1 refuse a payload with more than the node's number, but no machine joins them.
 #[derive(Clone, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
 pub struct MachineHello {
     /// The node's number. It must match the node's certificate.
     pub node: u64,
-    /// Differs between machines, and between two starts of a machine. Empty for a node that a provider made.
+    /// An identifier that differs between machines, and between two boots of a machine. Empty for a node that a
+    /// provider created.
     #[serde(default)]
     pub boot: String,
     /// The name of the host, for messages.

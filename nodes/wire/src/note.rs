@@ -1,15 +1,16 @@
 //! Notes that an agent adds to the report of an attempt, and their kinds.
 //!
-//! `Report::notes` is a released list of texts, so the kinds travel beside it, in [`Artifacts`](crate::artifacts::Artifacts).
+//! `Report::notes` is a list of texts whose format is released, so the kinds are sent separately, in
+//! [`Artifacts`](crate::artifacts::Artifacts).
 
 use serde::{Deserialize, Serialize};
 
 use crate::Digest;
 
-/// What a note is about. The names of the variants are stored.
+/// The subject of a note. The names of the variants are stored.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, Serialize, Deserialize)]
 pub enum NoteKind {
-    /// It concerns only its own attempt. Notes of all other kinds are also shown for the whole run.
+    /// The note concerns only its own attempt. Notes of all other kinds are also shown for the whole run.
     Detail,
     /// Outputs, logs, metrics or checkpoints are missing, or may be.
     IncompleteResults,
@@ -17,13 +18,14 @@ pub enum NoteKind {
     ChangedInput,
     /// The preparation reached its time limit, so the command never started.
     PreparationTimeout,
-    /// It names the process that failed first in a distributed run. Every instance has the same note.
+    /// The note names the process that failed first in a distributed run. Every instance has the same note.
     FirstFailure,
     /// A process outside Tidegate was using a GPU of the attempt, or the attempt used a GPU that it was not given.
     GpuConflict,
 }
 
-/// The text rule for notes of releases up to 0.3.0, which stored no kinds. The first match applies.
+/// The keywords that determine the kind of a note from releases up to 0.3.0, which stored no kinds. The first match
+/// applies.
 const LEGACY_KEYWORDS: [(&str, NoteKind); 4] = [
     (" failed first, ", NoteKind::FirstFailure),
     ("changed since this version", NoteKind::ChangedInput),
@@ -44,8 +46,8 @@ impl NoteKind {
         self != Self::Detail
     }
 
-    /// Returns strings of which an encoded report contains at least one if it has a note that concerns the whole run.
-    /// They let a search skip the other reports without decoding them.
+    /// Returns search strings for notes that concern the whole run. An encoded report with such a note contains at
+    /// least one of them, so a search can skip the other reports without decoding them.
     pub fn search_patterns() -> impl Iterator<Item = &'static str> {
         let names =
             ["IncompleteResults", "ChangedInput", "PreparationTimeout", "FirstFailure", "GpuConflict"];
@@ -88,7 +90,7 @@ impl NoteKinds {
         note.text
     }
 
-    /// Returns the note with a stored text. The kind is inferred if none was recorded.
+    /// Returns the note for the stored `text`, with its recorded kind. The kind is inferred if none was recorded.
     pub fn restore(&self, text: String) -> Note {
         let hash = hash_text(&text);
         let recorded = self.0.iter().find(|(other, _)| *other == hash);

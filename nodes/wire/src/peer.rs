@@ -1,14 +1,14 @@
-//! Requests of one controller to another, on bulk streams: blobs, run history, snapshots of the state, and what a follower
-//! needs from the leader to answer clients.
+//! Requests of one controller to another, on bulk streams: blobs, run history, snapshots of the state, and what a
+//! follower needs from the leader to serve clients.
 //!
-//! One stream carries one request and its reply. Bytes are sent in [`BlobData`] pieces of at most [`MAX_DATA`]. A piece of
-//! history is encoded whole, and sent as one body whose length is sent before.
+//! One stream carries one request and its reply. Bytes are sent in [`BlobData`] chunks of at most [`MAX_DATA`]. A chunk
+//! of history is encoded whole, and sent as one body that is preceded by its length.
 //!
-//! | request | then sent | answer |
+//! | request | then sent | reply |
 //! |---|---|---|
-//! | `Blobs` | as [`bulk`](crate::bulk) says | a [`BulkReply`](crate::bulk::BulkReply), as there |
+//! | `Blobs` | see [`bulk`](crate::bulk) | a [`BulkReply`](crate::bulk::BulkReply), see there |
 //! | `ListBlobs` | | `Blobs` or `Refused` |
-//! | `History` | | `Piece` and a body, again and again until the last piece; `Behind` or `Refused` in place of a `Piece` |
+//! | `History` | | `Piece` and a body, repeated until the last chunk; `Behind` or `Refused` in place of a `Piece` |
 //! | `Snapshot` | after `SendFrom`, [`BlobData`] until the image's end | `SendFrom`, then `Stored`; or `Refused`, at any time |
 //! | `Command` | | `Replied`, or `Refused` |
 //! | `View` | | `View`, `NotLeading` or `Refused` |
@@ -21,44 +21,45 @@ use crate::Digest;
 use crate::bulk::{BlobData, BulkRequest, MAX_DATA, OverLimit};
 use crate::history::{CopyCursor, MAX_CHUNK_BYTES};
 
-/// The most blobs in one list. Such a list is well below the size of a frame.
+/// The maximum number of blobs in one reply to `ListBlobs`. A list of this length is well below the size of a frame.
 pub const MAX_LISTED: u32 = 4096;
 
-/// The most bytes of the consensus message that comes with a snapshot. It holds the members and no entries.
+/// The maximum size in bytes of the consensus message that comes with a snapshot. The message holds the members and no
+/// entries.
 pub const MAX_SNAPSHOT_MESSAGE: usize = 64 << 10;
 
-/// The largest accepted snapshot in bytes: more than a state can need, and small enough to protect the disk from
-/// a faulty sender.
+/// The maximum size of an accepted snapshot in bytes: more than a state can need, and small enough to protect the disk
+/// from a faulty sender.
 pub const MAX_SNAPSHOT_BYTES: u64 = 64 << 30;
 
-/// The most bytes of what only the leader knows, in one answer. More comes in the next one.
+/// The maximum size in bytes of the leader's view in one reply. The rest is sent in the next reply.
 pub const MAX_VIEW: usize = 900 << 10;
 
-/// The most bytes of a command for the leader. It must fit into one frame.
+/// The maximum size in bytes of a command for the leader. The command must fit into one frame.
 pub const MAX_COMMAND: usize = 1000 << 10;
 
-/// The most headers of a forwarded request or response. Common HTTP servers accept about a hundred.
+/// The maximum number of headers of a forwarded request or response. Common HTTP servers accept about a hundred.
 pub const MAX_HTTP_HEADERS: usize = 128;
 
-/// The most bytes of method, path and all headers together. Common HTTP servers refuse more.
+/// The maximum total size in bytes of the method, path and headers. Common HTTP servers refuse more.
 pub const MAX_HTTP_HEAD: usize = 128 << 10;
 
-/// A request. It is the first message of its stream.
+/// A request from one controller to another. It is the first message of its stream.
 #[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
 pub enum PeerRequest {
     /// A request for blobs, like those of nodes. `ReadLog` is refused. `HasBlobs` also protects the existing blobs from
     /// removal, for as long as if they were stored again.
     Blobs(BulkRequest),
-    /// Asks for a list of blobs.
+    /// Requests a list of the receiver's blobs.
     ListBlobs {
-        /// Lists the blobs whose digests are greater than this one, or all.
+        /// The digest after which the list starts. `None` starts at the first blob.
         after: Option<Digest>,
-        /// The most blobs to list, up to [`MAX_LISTED`].
+        /// The maximum number of blobs to list, up to [`MAX_LISTED`].
         limit: u32,
     },
-    /// Asks for the run history that the sender lacks.
+    /// Requests the rows of run history that the sender is missing.
     History {
-        /// How far the sender's history has come.
+        /// The position up to which the sender has the history.
         cursor: CopyCursor,
     },
     /// Sends a snapshot of the state.
@@ -67,40 +68,40 @@ pub enum PeerRequest {
         message: BlobData,
         /// The size of the snapshot's file in bytes, at most [`MAX_SNAPSHOT_BYTES`].
         len: u64,
-        /// The digest of the snapshot's file. A broken transfer of the same file continues where it stopped.
+        /// The digest of the snapshot's file. An interrupted transfer of the same file resumes where it stopped.
         digest: Digest,
     },
-    /// Forwards a client's request. Its body follows. The receiver does not forward it again. Only for what the sender cannot
-    /// answer itself.
+    /// Forwards a client's request that the sender cannot serve itself. The request's body follows. The receiver does
+    /// not forward the request again.
     Http(HttpRequest),
-    /// Asks the leader to carry out a command.
+    /// Submits a command to the leader for execution.
     Command {
         /// The scheduler's command with its idempotency key, as it is stored; at most [`MAX_COMMAND`].
         command: BlobData,
     },
-    /// Asks the leader how far the log is committed, and for what only the leader knows. Older controllers do not know this
-    /// request.
+    /// Requests the leader's commit position, and the state that only the leader has. Older controllers do not support
+    /// this request.
     View {
-        /// The leader's term in which the sender last asked.
+        /// The leader's term at the time of the sender's previous request.
         term: u64,
-        /// The last change that the sender knows from that term.
+        /// The last change that the sender has received in `term`.
         after: u64,
     },
-    /// Has the leader do something that changes no state. Older controllers do not know this request.
+    /// Requests an action of the leader that changes no state. Older controllers do not support this request.
     Order(LeaderOrder),
 }
 
-/// What a client wants the leader to do, beside changes of the state.
+/// An action that a client requests from the leader, other than a change of the state.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, Serialize, Deserialize)]
 pub enum LeaderOrder {
-    /// Start no more runs, and release each node when it is idle.
+    /// Stops starting runs, and releases each node when it is idle.
     Drain {
-        /// Release nodes at once.
+        /// Whether to release nodes immediately.
         force: bool,
     },
-    /// End a drain.
+    /// Ends a drain.
     Resume,
-    /// Give leadership to this controller.
+    /// Transfers leadership to the controller `to`.
     Transfer { to: u64 },
 }
 
@@ -108,12 +109,12 @@ pub enum LeaderOrder {
 #[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
 pub struct HttpRequest {
     pub method: String,
-    /// Path and query, as the client has sent them.
+    /// The path and query, as the client has sent them.
     pub path_and_query: String,
     pub headers: Vec<HttpHeader>,
 }
 
-/// Name and value of a header.
+/// The name and value of an HTTP header.
 pub type HttpHeader = (String, BlobData);
 
 /// The head of a response to a client.
@@ -132,7 +133,7 @@ pub enum HttpPart {
     End,
     /// The body ends early. The receiver must not treat the received part as complete.
     Broken {
-        /// The reason, as text for people.
+        /// The reason, in human-readable form.
         reason: String,
     },
 }
@@ -146,33 +147,35 @@ pub enum PeerReply {
         /// Whether there can be more blobs after the last one.
         more: bool,
     },
-    /// To `History`: an encoded piece follows as a body.
+    /// A reply to `History`: an encoded chunk follows as a body.
     Piece {
         /// The length in bytes, at most [`MAX_CHUNK_BYTES`].
         len: u64,
     },
-    /// To `History`: the replying controller's history is behind too. The sender must ask another one, or later.
+    /// A reply to `History`: the replying controller's history is behind too. The sender must try another controller,
+    /// or retry later.
     Behind,
-    /// To `Snapshot`: asks for the file from this byte on.
+    /// A reply to `Snapshot` that requests the file from `offset` on.
     SendFrom {
         /// The number of bytes that were received before.
         offset: u64,
     },
-    /// To `Snapshot`: the snapshot is durable.
+    /// A reply to `Snapshot`: the snapshot is durable.
     Stored,
-    /// To `Http`: the head of the response. Its body follows.
+    /// A reply to `Http`: the head of the response. The response's body follows.
     Head(HttpResponse),
-    /// The replying controller does not lead, and has changed nothing.
+    /// The replying controller is not the leader, and has changed nothing.
     NotLeading,
     Refused {
-        /// The reason, as text for people.
+        /// The reason, in human-readable form.
         reason: String,
     },
-    /// To `Command`: the scheduler's reply, as it is stored.
+    /// A reply to `Command`: the scheduler's reply, in its stored encoding.
     Replied(BlobData),
-    /// To `View`: the scheduler's view for followers, as it is stored, and what the leader's process says about itself.
+    /// A reply to `View`: the scheduler's view for followers in its stored encoding, and the status that the leader's
+    /// process reports about itself.
     View { view: BlobData, process: BlobData },
-    /// To `Order`: whether the leader has done it.
+    /// A reply to `Order`: whether the leader has carried out the order.
     Ordered { done: bool },
 }
 

@@ -1,11 +1,11 @@
 //! The Python stacks of an attempt's processes, which its node reads with py-spy.
 //!
-//! They travel and are stored in the format of [`tidegate_scheduler::stored`].
+//! They are sent and stored in the format of [`tidegate_scheduler::stored`].
 
 use serde::{Deserialize, Serialize};
 use tidegate_scheduler::time::WallMicros;
 
-/// The most bytes of one encoded [`StackDump`].
+/// The maximum size in bytes of one encoded [`StackDump`].
 pub const MAX_DUMP_BYTES: usize = 1 << 20;
 
 /// The stacks of one attempt at one moment.
@@ -13,7 +13,7 @@ pub const MAX_DUMP_BYTES: usize = 1 << 20;
 pub struct StackDump {
     pub taken: WallMicros,
     pub processes: Vec<DumpedProcess>,
-    /// What could not be read, as text for people.
+    /// Human-readable descriptions of what could not be read.
     pub problems: Vec<String>,
 }
 
@@ -21,17 +21,18 @@ pub struct StackDump {
 pub struct DumpedProcess {
     pub pid: i32,
     pub parent: i32,
-    /// Read from the process's environment, so a child process may have the rank of its parent.
+    /// The rank of the process. It is read from the process's environment, so a child process may have the rank of its
+    /// parent.
     pub rank: Option<u32>,
     pub local_rank: Option<u32>,
-    /// The main thread comes first.
+    /// The threads of the process, the main thread first.
     pub threads: Vec<DumpedThread>,
 }
 
 #[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
 pub struct DumpedThread {
     pub name: String,
-    /// The innermost call comes first.
+    /// The stack frames of the thread, the innermost call first.
     pub frames: Vec<DumpedFrame>,
 }
 

@@ -1,66 +1,68 @@
-//! What a node and its attempts use: CPU, memory and GPUs.
+//! The CPU, memory and GPU usage of a node and its attempts.
 //!
-//! Each controller asks once on each link, with `BulkRequest::Samples`, so one of an earlier release gets nothing. The node then
-//! sends a [`NodeSample`] on that stream whenever it has a new one. Samples are never written to the log.
+//! Each controller requests samples once on each link, with `BulkRequest::Samples`, so a controller of an earlier
+//! release gets nothing. The node then sends a [`NodeSample`] on that stream whenever it has a new one. Samples are
+//! never written to the log.
 
 use std::{collections::BTreeMap, time::SystemTime};
 
 use serde::{Deserialize, Serialize};
 use tidegate_scheduler::time::WallMicros;
 
-/// The most attempts that a node measures, because a sample must fit into one frame.
+/// The maximum number of attempts that a node measures, because a sample must fit into one frame.
 pub const MAX_ATTEMPTS: usize = 2048;
 
-/// The most GPUs of a node, or of an attempt.
+/// The maximum number of GPUs of a node, or of an attempt.
 pub const MAX_GPUS: usize = 64;
 
 /// The latest readings of a node.
 #[derive(Debug, Clone, Default, PartialEq, Eq, Serialize, Deserialize)]
 pub struct NodeSample {
-    /// Absent until the first reading.
+    /// The CPU and memory usage of the whole machine. `None` until the first reading.
     pub machine: Option<MachineReading>,
-    /// The GPUs that the node offers.
+    /// The readings of the GPUs that the node offers.
     pub gpus: Vec<GpuReading>,
-    /// Why GPUs cannot be read, as text for people.
+    /// A human-readable reason why the GPUs cannot be read, if they cannot.
     pub gpu_problem: Option<String>,
-    /// The attempts whose command has run for a second, by fencing number.
+    /// The usage of each attempt whose command has run for at least a second, by fencing number.
     pub attempts: BTreeMap<u64, AttemptUsage>,
-    /// Absent from agents of earlier releases.
+    /// The node's clock, disk space and certificate expiry. `None` from agents of earlier releases.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub vitals: Option<NodeVitals>,
 }
 
-/// What can keep a node from working. Times are seconds since 1970.
+/// Readings of the conditions that can keep a node from working. Times are seconds since 1970.
 #[derive(Debug, Clone, Default, PartialEq, Eq, Serialize, Deserialize)]
 pub struct NodeVitals {
-    /// The node's clock when it sent the sample. The controller replaces it by how far that is ahead of its own.
+    /// The node's clock when it sent the sample. The controller replaces the value with the number of seconds by which
+    /// that clock is ahead of its own.
     pub clock: i64,
-    /// The free and all bytes of the disk of its folder.
+    /// The free and total bytes of the disk that holds the node's folder.
     pub disk: Option<(u64, u64)>,
     pub certificate_expires: Option<i64>,
-    /// Why the memory of runs is not limited, as text for people.
+    /// A human-readable reason why the memory of runs is not limited, if it is not.
     pub unlimited: Option<String>,
 }
 
-/// A time as [`NodeVitals`] has it.
+/// Converts `time` to seconds since 1970, as used in [`NodeVitals`].
 pub fn unix_seconds(time: SystemTime) -> i64 {
     time.duration_since(SystemTime::UNIX_EPOCH).map_or(0, |since| since.as_secs() as i64)
 }
 
-/// What all processes of a machine use.
+/// The CPU and memory usage of all processes of a machine.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, Serialize, Deserialize)]
 pub struct MachineReading {
-    /// In thousandths of a CPU.
+    /// The CPU usage, in thousandths of a CPU.
     pub cpu_milli: u64,
     pub cpus: u32,
     pub memory_mib: u64,
     pub total_memory_mib: u64,
 }
 
-/// What all processes use of one GPU. Some GPUs do not report all values.
+/// The usage of one GPU by all processes. Some GPUs do not report all values.
 #[derive(Debug, Clone, Default, PartialEq, Eq, Serialize, Deserialize)]
 pub struct GpuReading {
-    /// As `nvidia-smi` counts.
+    /// The GPU's index as `nvidia-smi` numbers it.
     pub index: u32,
     pub load_percent: Option<u64>,
     pub memory_mib: Option<u64>,
@@ -71,7 +73,7 @@ pub struct GpuReading {
 }
 
 impl NodeSample {
-    /// Returns the reading of the GPU with this number within the node.
+    /// Returns the reading of the GPU whose number within the node is `device`.
     pub fn find_gpu(&self, device: usize) -> Option<&GpuReading> {
         // Agents of 0.3.0 send no numbers, so the order of their readings must do.
         let by_position = self.gpus.get(device).filter(|gpu| gpu.device.is_none());
@@ -79,56 +81,58 @@ impl NodeSample {
     }
 }
 
-/// What an attempt has used so far. The last one is stored with its report.
+/// The resources that an attempt has used so far. The final value is stored with the attempt's report.
 #[derive(Debug, Clone, Default, PartialEq, Eq, Serialize, Deserialize)]
 pub struct AttemptUsage {
-    /// In thousandths of a CPU.
+    /// The CPU usage, in thousandths of a CPU.
     pub cpu_milli: Gauge,
     pub memory_mib: Gauge,
     pub gpus: Vec<GpuUsage>,
-    /// Left out of samples for controllers of earlier releases, which cannot decode it.
+    /// The attempt's checkpoint statistics. They are left out of samples for controllers of earlier releases, which
+    /// cannot decode them.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub saves: Option<SaveTimes>,
 }
 
-/// How often and how long an attempt has saved checkpoints, judged by the timestamps of their files.
+/// The number and duration of an attempt's checkpoint saves, estimated from the timestamps of their files.
 #[derive(Debug, Clone, Copy, Default, PartialEq, Eq, Serialize, Deserialize)]
 pub struct SaveTimes {
-    /// When the checkpoint from which the attempt resumed was written; 0 if there was none.
+    /// The time at which the checkpoint that the attempt resumed from was written; 0 if there was none.
     pub resumed_from: WallMicros,
     pub count: u64,
-    /// How long the program has taken to write all its checkpoints.
+    /// The total time that the program has taken to write its checkpoints, in milliseconds.
     pub millis: u64,
 }
 
-/// What an attempt has used of one GPU.
+/// An attempt's usage of one GPU.
 #[derive(Debug, Clone, Default, PartialEq, Eq, Serialize, Deserialize)]
 pub struct GpuUsage {
-    /// As `nvidia-smi` counts.
+    /// The GPU's index as `nvidia-smi` numbers it.
     pub index: u32,
     /// Whether the GPU, or a part of it, is reserved for the attempt.
     pub is_held: bool,
-    /// Whether other runs may use it too. They then add to its load, but not to its memory.
+    /// Whether other runs may use the GPU too. They then add to `load_percent`, but not to `memory_mib`.
     pub is_shared: bool,
     pub load_percent: Gauge,
     pub memory_mib: Gauge,
     pub total_memory_mib: Option<u64>,
 }
 
-/// The readings of one value.
+/// The latest, peak and time-weighted mean readings of one measured value.
 #[derive(Debug, Clone, Copy, Default, PartialEq, Eq, Serialize, Deserialize)]
 pub struct Gauge {
-    /// Absent if the last reading has failed.
+    /// The latest reading. `None` if the last reading has failed.
     pub latest: Option<u64>,
     pub peak: u64,
-    /// Of each reading, the value times its milliseconds.
+    /// The sum over all readings of the value multiplied by its duration in milliseconds.
     sum: u64,
-    /// The time that all readings stand for.
+    /// The total time that the readings cover, in milliseconds.
     pub millis: u64,
 }
 
 impl Gauge {
-    /// Adds a reading that stands for `millis`.
+    /// Adds a reading that covers `millis` milliseconds. A `value` of `None` is a failed reading, which only clears
+    /// `latest`.
     pub fn add(&mut self, value: Option<u64>, millis: u64) {
         self.latest = value;
         let Some(value) = value else { return };
@@ -137,7 +141,7 @@ impl Gauge {
         self.millis = self.millis.saturating_add(millis);
     }
 
-    /// The mean over time; `None` without readings.
+    /// Returns the time-weighted mean, or `None` if there are no readings.
     pub fn mean(&self) -> Option<f64> {
         (self.millis > 0).then(|| self.sum as f64 / self.millis as f64)
     }

@@ -1,5 +1,5 @@
-//! The agent's actors: one owns the attempts, one the links to controllers. They only move values; [`crate::attempts`]
-//! decides what to do.
+//! The agent's actors: one owns the attempts, and one owns the links to the controllers. They only pass values around;
+//! [`crate::attempts`] makes the decisions.
 
 mod agent;
 mod copy_refusals;

@@ -1,4 +1,4 @@
-//! The attempts that the agent knows, and what it does about them: values in, values out.
+//! The agent's state machine for attempts, which takes events and returns actions.
 //!
 //! Nothing here reads a clock or does I/O. The driver reports each event with its time (`on_…`), then carries out the
 //! actions that [`Attempts::take`] returns, in their order.
@@ -8,7 +8,8 @@
 //!    └───────────┴────────────┴── stopped, or failed ──▲
 //! ```
 //!
-//! An attempt stays until the leader has acknowledged its end: each new leader is told of all of them.
+//! An attempt is kept until the leader has acknowledged its end. All attempts that are kept are reported to each new
+//! leader.
 
 use std::{
     collections::{BTreeMap, BTreeSet, VecDeque},
@@ -55,11 +56,11 @@ use crate::enter::EnterRefusal;
 /// Limits and timeouts of the agent.
 #[derive(Debug, Clone, Copy)]
 pub(crate) struct Settings {
-    /// Identifies this node's folder.
+    /// The number that identifies this node's folder.
     pub(crate) incarnation: u64,
-    /// How many attempts are prepared at the same time.
+    /// The maximum number of attempts that are prepared at the same time.
     pub(crate) preparing_max: usize,
-    /// The processors of the machine.
+    /// The number of CPU cores of the machine.
     pub(crate) cores: usize,
     /// After this time without a leader, attempts with `on_disconnect: stop` are stopped.
     pub(crate) lease: Millis,
@@ -78,36 +79,39 @@ pub(crate) struct Attempts {
     /// Attempts that wait to be prepared, oldest first.
     waiting: VecDeque<Fence>,
     preparing: usize,
-    /// The controller that is told of attempts and may give orders.
+    /// The controller that receives reports about attempts and may give orders.
     leader: AgentsLeader,
-    /// When a leader was last heard. Not updated while there is one.
+    /// The time of the last message from a leader. Not updated while a leader is connected.
     last_seen: Millis,
     /// Whether the keeper is connected and has listed its attempts.
     keeper_ready: bool,
     /// The latest lease that a leader has granted, on the clock of `now`.
     lease: Option<Lease>,
-    /// The leader's latest list of valid attempts, with the time of the lease request that it answers.
+    /// The send time of the lease request that the leader last responded to, and the list of valid attempts from that
+    /// response.
     valid: (Millis, Vec<Fence>),
     /// The attempts that the keeper freezes at the end of `lease`.
     freezable: Vec<Fence>,
     keeper_freezes: bool,
     was_frozen: bool,
-    /// When the driver will call `on_lease_check`.
+    /// The time at which the driver will call `on_lease_check`, or `None` if no call is scheduled.
     next_lease_check: Option<Millis>,
-    /// When the provider takes the node away, if it has announced that.
+    /// The time at which the provider evicts the node, or `None` if no eviction has been announced.
     evicted_at: Option<Millis>,
     /// Whether the eviction notice came directly from the cloud, so that the leader may not know of it.
     must_report_eviction: bool,
-    /// While the machine shuts down: by when the runs must have stopped and stored their checkpoints.
+    /// The deadline by which the runs must have stopped and stored their checkpoints. `None` unless the machine is
+    /// shutting down.
     shutdown_at: Option<Millis>,
     leaving: bool,
     /// Attempts whose phase is still to be reported to the leader.
     unreported: BTreeSet<Fence>,
-    /// Ends that go to the leader together with later ones.
+    /// Reports of ended attempts that are held back, to be sent to the leader in a batch with later ones.
     held_ends: Vec<Parcel>,
     /// The setting `workers.stall_after`, once a leader has sent it.
     stall_after: Option<Millis>,
-    /// `None` until the commands were first looked at.
+    /// The current reports of stalled attempts. `None` until the commands have been checked for stalls for the first
+    /// time.
     stalls: Option<Vec<StallReport>>,
     actions: Vec<Action>,
 }
@@ -141,17 +145,18 @@ impl Attempts {
         }
     }
 
-    /// The actions that follow from all events since the last call.
+    /// Removes and returns the actions produced by all events since the last call.
     pub(crate) fn take(&mut self) -> Vec<Action> {
         std::mem::take(&mut self.actions)
     }
 
-    /// The link to the leader, if there is one.
+    /// Returns the link to the leader, or `None` if there is no leader.
     pub(crate) fn leaders_link(&self) -> Option<LinkId> {
         self.leader.current()
     }
 
-    /// The controller on this link leads. It is told of all attempts first, then of each end that is not acknowledged.
+    /// Handles the claim of the controller on `link` to lead in `term`. Unless the claim is stale, sends that
+    /// controller the list of all attempts, then the report of each unacknowledged end.
     fn on_attach(&mut self, link: LinkId, term: u64) {
         match self.leader.on_attach(link, term) {
             LeaderClaim::Stale { highest } => {
@@ -190,7 +195,8 @@ impl Attempts {
         self.request_lease();
     }
 
-    /// A link to a controller has closed. The controller was last heard `silence` ago.
+    /// Handles the closing of a link to a controller. `silence` is the time since the last message from that
+    /// controller.
     pub(crate) fn on_lost(&mut self, now: Moment, link: LinkId, silence: Millis) {
         self.now = now;
         if self.leader.on_lost(link) {
@@ -198,7 +204,7 @@ impl Attempts {
         }
     }
 
-    /// A message from a controller. Only the leader may give orders.
+    /// Handles a message from a controller. Orders from any controller other than the leader are ignored.
     pub(crate) fn on_controller(&mut self, now: Moment, link: LinkId, message: ToWorker) {
         self.now = now;
         if let ToWorker::Attach { term } = message {
@@ -312,8 +318,10 @@ impl Attempts {
         }
     }
 
-    /// The folders of these attempts are deleted: now the keeper may forget the attempts. If it did so earlier, a restarted
-    /// agent would take such an attempt for one that never ran.
+    /// Handles the deletion of the folders of the attempts in `fences`, and lets the keeper forget those attempts.
+    ///
+    /// If the keeper forgot an attempt while its folder still existed, a restarted agent would mistake the attempt for
+    /// one that never ran.
     pub(crate) fn on_removed(&mut self, now: Moment, fences: &[Fence]) {
         self.now = now;
         self.forget(fences.to_vec());
@@ -328,7 +336,7 @@ impl Attempts {
         }
     }
 
-    /// A preparation has succeeded or failed.
+    /// Handles the result of an attempt's preparation.
     pub(crate) fn on_prepared(
         &mut self,
         now: Moment,
@@ -364,7 +372,8 @@ impl Attempts {
         }
     }
 
-    /// An attempt's outputs and logs are stored, and its report is made.
+    /// Handles the finished report of an attempt whose outputs and logs have been stored, and delivers it if there is a
+    /// leader.
     pub(crate) fn on_finished(&mut self, now: Moment, parcel: Parcel, on_disk: bool) {
         self.now = now;
         let fence = parcel.report.fence;
@@ -382,8 +391,8 @@ impl Attempts {
         }
     }
 
-    /// Reports the phases that have changed. [`Action::ReportPhasesSoon`] asks for this a moment later, so that a very
-    /// short run costs one message and not four.
+    /// Reports the phases that have changed. [`Action::ReportPhasesSoon`] schedules this call after a short delay, so
+    /// that a very short run costs one message and not four.
     pub(crate) fn on_report_phases(&mut self, now: Moment) {
         self.now = now;
         self.deliver_held_ends();
@@ -400,14 +409,15 @@ impl Attempts {
         }
     }
 
-    /// The disk is full: the logs and outputs of current attempts may be incomplete.
+    /// Records that the disk is full, so the logs and outputs of the current attempts may be incomplete.
     pub(crate) fn on_disk_full(&mut self) {
         for attempt in self.known.values_mut().filter(|attempt| attempt.stage.uses_disk()) {
             attempt.disk_full = true;
         }
     }
 
-    /// Whether all processes of the attempt have ended; `None` if it is not on this node, or no longer.
+    /// Returns whether all processes of the attempt have ended, or `None` if the attempt is not, or no longer, on this
+    /// node.
     pub(crate) fn is_over(&self, fence: Fence) -> Option<bool> {
         match self.known.get(&fence)?.stage {
             AttemptStage::Removing(_) => None,
@@ -420,7 +430,8 @@ impl Attempts {
         }
     }
 
-    /// The attempts whose logs are not stored yet, each with the start of its command while that runs.
+    /// Returns the attempts whose logs are not stored yet. Each is mapped to the start time of its command, or to
+    /// `None` if the command has ended.
     pub(crate) fn list_printing(&self) -> BTreeMap<Fence, Option<WallMicros>> {
         let printing = |(fence, attempt): (&Fence, &AgentAttempt)| match attempt.stage {
             AttemptStage::Running => Some((*fence, Some(attempt.since))),
@@ -430,13 +441,13 @@ impl Attempts {
         self.known.iter().filter_map(printing).collect()
     }
 
-    /// The tracing span of an attempt. For an unknown attempt, it has only the fence.
+    /// Returns the tracing span of an attempt. For an unknown attempt, returns a new span that records only `fence`.
     pub(crate) fn span(&self, fence: Fence) -> Span {
         let unknown = || tracing::error_span!(parent: None, "attempt", %fence);
         self.known.get(&fence).map_or_else(unknown, |attempt| attempt.span.clone())
     }
 
-    /// The process id of the attempt's command, while it runs.
+    /// Returns the process id of the attempt's running command.
     ///
     /// # Errors
     ///
@@ -452,14 +463,15 @@ impl Attempts {
         }
     }
 
-    /// The number of ended attempts that no controller has acknowledged, including those whose results are still being
-    /// stored.
+    /// Returns the number of ended attempts that no controller has acknowledged, including those whose results are
+    /// still being stored.
     pub(crate) fn count_undelivered(&self) -> usize {
         let stages = self.known.values().map(|attempt| &attempt.stage);
         stages.filter(|stage| matches!(stage, AttemptStage::Finalizing | AttemptStage::Ended(_))).count()
     }
 
-    /// The attempts that only wait for their acknowledgement, each with its report if that is kept in memory.
+    /// Returns the attempts that are only waiting for their acknowledgement, each with its report if that is kept in
+    /// memory.
     pub(crate) fn list_ended(&self) -> impl Iterator<Item = (&Assignment, Option<&Parcel>)> {
         self.known.values().filter_map(|attempt| match &attempt.stage {
             AttemptStage::Ended(ReportLocation::Memory(parcel)) => Some((&*attempt.assignment, Some(parcel))),
@@ -468,12 +480,12 @@ impl Attempts {
         })
     }
 
-    /// Whether a command runs, or is still to run.
+    /// Returns `true` if the command of any attempt is running or has yet to run.
     pub(crate) fn has_live(&self) -> bool {
         self.known.values().any(|attempt| attempt.stage.is_live())
     }
 
-    /// The longest grace period of all live attempts.
+    /// Returns the longest grace period of all live attempts, or zero if there are none.
     pub(crate) fn longest_grace(&self) -> Millis {
         let live = self.known.values().filter(|attempt| attempt.stage.is_live());
         live.map(|attempt| attempt.assignment.grace).max().unwrap_or_default()

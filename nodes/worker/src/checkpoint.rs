@@ -1,4 +1,4 @@
-//! The checkpoint directory of a run: its path, and how its files are stored and come back.
+//! Manages the checkpoint directory of a run: its path, and how its files are stored and restored.
 //!
 //! ```text
 //! before the command   restore    chooses among the saves of all instances, and writes the files
@@ -11,7 +11,7 @@
 //! after a failure      recovery   sends the run back by one checkpoint
 //! ```
 //!
-//! [`tidegate_store::checkpoint`] says which saves are kept, and which one is used.
+//! [`tidegate_store::checkpoint`] defines which saves are kept, and which one is used.
 
 mod datastore;
 mod formats;
@@ -59,7 +59,7 @@ pub(crate) use paths::CheckpointPlace;
 pub(crate) use restore::FetchedCheckpoint;
 pub(crate) use upload::{store_last, store_while_running, take_back};
 
-/// Among the paths of an attempt's inputs, the key of its checkpoint directory. No input has this name.
+/// The key of the checkpoint directory in the map of an attempt's input paths. No input can have this name.
 pub(crate) const CHECKPOINT_PATH: &str = "checkpoint.";
 
 /// Why a checkpoint was not stored or not fetched.
@@ -93,7 +93,7 @@ enum CheckpointError {
     Io(#[from] io::Error),
 }
 
-/// What a node knows about the checkpoints of its attempts.
+/// The checkpoint state of all attempts on a node.
 #[derive(Debug, Default)]
 pub(crate) struct NodeCheckpoints {
     paths: OnceLock<CheckpointPaths>,
@@ -102,15 +102,16 @@ pub(crate) struct NodeCheckpoints {
 
 #[derive(Debug, Default)]
 struct SavingAttempt {
-    /// Locked while a save is made and stored. `None` until it is first needed.
+    /// The attempt's saver, which is locked while a save is made and stored. `None` until it is first needed.
     saver: tokio::sync::Mutex<Option<Box<saver::CheckpointSaver>>>,
     /// The checkpoint that the controllers have acknowledged last.
     kept: watch::Sender<Option<ContentId>>,
     final_digests: FinalDigests,
     activity: Mutex<SaveActivity>,
-    /// How long the command took until it advanced steadily.
+    /// The command's start-up time: the milliseconds until it made steady progress.
     startup_millis: Arc<OnceLock<u64>>,
-    /// A record that the preparation has stored, and that is announced before the attempt's end.
+    /// A checkpoint record that was stored during the preparation, and that is announced to the leader before the
+    /// attempt's end.
     prepared_record: Mutex<Option<ContentId>>,
 }
 
@@ -119,7 +120,7 @@ struct SavingAttempt {
 pub(crate) struct SaveActivity {
     /// When the program last wrote to a checkpoint; 0 if it has not.
     pub(crate) last_write: WallMicros,
-    /// A checkpoint is being uploaded. `last_write` is not updated until that ends.
+    /// Whether a checkpoint is being uploaded. `last_write` is not updated until the upload ends.
     pub(crate) is_sending: bool,
     pub(crate) times: Option<SaveTimes>,
     /// The start-up time that is stored with the run's checkpoint.
@@ -131,14 +132,14 @@ impl NodeCheckpoints {
         locked(&self.attempts).get(&fence).map(|attempt| *locked(&attempt.activity)).unwrap_or_default()
     }
 
-    /// Lets the next save pass the start-up time of a command on to later attempts.
+    /// Records a command's start-up time in milliseconds, so that the next save passes it on to later attempts.
     pub(crate) fn set_startup(&self, fence: Fence, millis: u64) {
         if let Some(attempt) = self.find(fence) {
             attempt.startup_millis.get_or_init(|| millis);
         }
     }
 
-    /// Deletes the empty directories that runs have left, once no further run comes to take them.
+    /// Deletes the empty checkpoint directories that runs have left behind and that no other run has reused in time.
     pub(crate) fn remove_idle_directories(&self) {
         if let Some(paths) = self.paths.get() {
             paths.idle.remove_expired();
@@ -153,7 +154,8 @@ impl NodeCheckpoints {
         locked(&self.attempts).entry(fence).or_default().clone()
     }
 
-    /// What the save after the command's end has hashed. It includes outputs, which the results need again.
+    /// Returns the digests computed by the save after the command's end. They include those of outputs, which are
+    /// needed again to store the results.
     pub(crate) fn final_digests(&self, fence: Fence) -> FinalDigests {
         locked(&self.attempts).get(&fence).map(|attempt| attempt.final_digests.clone()).unwrap_or_default()
     }
@@ -179,12 +181,13 @@ impl Preparer {
     }
 }
 
-/// The attempt's rank in its gang. The elements of an array share no checkpoint, so each has rank 0.
+/// Returns the attempt's rank in its gang. The elements of an array share no checkpoint, so each has rank 0.
 fn rank(assignment: &Assignment) -> u32 {
     if assignment.gang.is_some() { assignment.slot.element } else { 0 }
 }
 
-/// A directory name that is the same for all attempts and instances of a run, and unique across runs and clusters.
+/// Returns a directory name that is the same for all attempts and instances of a run, and unique across runs and
+/// clusters.
 fn stable_name(cluster: &str, assignment: &Assignment) -> String {
     let Assignment { workspace, run, slot, body, .. } = assignment;
     let identity = format!("{cluster} {workspace} {run} {} {}", slot.run.0, slot.element - rank(assignment));

@@ -5,7 +5,7 @@ use std::time::{SystemTime, UNIX_EPOCH};
 use tidegate_os::clock::boot_us;
 use tidegate_scheduler::time::{Millis, Moment, WallMicros};
 
-/// Gives the time since the machine was booted, and the time of day.
+/// The agent's source of the time since boot and of the wall-clock time.
 #[derive(Debug, Clone, Copy)]
 pub(crate) struct AgentClock;
 

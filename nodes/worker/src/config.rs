@@ -17,7 +17,7 @@ mod preparation;
 
 pub use preparation::PreparationSettings;
 
-/// Largest configuration file, in bytes.
+/// The maximum size of a configuration file, in bytes.
 const FILE_MAX_BYTES: u64 = 1 << 20;
 
 /// The configuration of a worker. Paths are absolute, or relative to the file's folder.
@@ -40,7 +40,8 @@ pub struct WorkerConfig {
     /// Whether the machine joined the cluster by itself. If so, its GPUs are checked, and controllers refuse clones of it.
     #[serde(default, skip_serializing_if = "std::ops::Not::not")]
     pub joined: bool,
-    /// The address at which other nodes reach this one, for distributed runs. Default: the one that it shows the leader.
+    /// The address at which other nodes reach this node, for distributed runs. Default: the address from which the node
+    /// connects to the leader.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub address: Option<String>,
     /// The program whose subcommand `keeper` is the keeper. Default: this program itself.
@@ -61,10 +62,11 @@ pub struct WorkerConfig {
     /// The node leaves the cluster after this many seconds without a leader and without a live run.
     #[serde(default = "default_leave_after")]
     pub leave_after: u64,
-    /// MiB kept of a run's standard output and error each, half from the start and half from the end; 0: no limit.
+    /// The MiB kept of each of a run's standard output and standard error, half from the start and half from the end. 0
+    /// means no limit.
     #[serde(default = "default_log_limit")]
     pub log_limit_mib: u64,
-    /// MiB of fetched contents that are kept for later runs.
+    /// The size limit, in MiB, of the cache that keeps fetched contents for later runs.
     #[serde(default = "default_store_limit")]
     pub store_limit_mib: u64,
     /// Where fetched contents are kept. Default: `cache` in the node's folder. No other worker may use it.
@@ -79,8 +81,8 @@ pub struct WorkerConfig {
     /// The program `uv`, which builds environments. Default: the one in `PATH`.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub uv: Option<PathBuf>,
-    /// Environment variables for commands and `uv`, beside `PATH`, `HOME` and the like: `NAME=value`, or `NAME` for one
-    /// that the worker has.
+    /// Environment variables for commands and `uv`, in addition to `PATH`, `HOME` and the like. Each entry is
+    /// `NAME=value`, or just `NAME` to pass on the worker's own value.
     #[serde(default, skip_serializing_if = "Vec::is_empty")]
     pub pass_environment: Vec<String>,
     /// The environments of this node, by the names or images that jobs use for them.
@@ -94,13 +96,13 @@ pub struct WorkerConfig {
     pub health_check: Option<HealthCheckSettings>,
 }
 
-/// What a node offers.
+/// The resources that a node offers to runs.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, Serialize, Deserialize)]
 #[serde(deny_unknown_fields)]
 pub struct Capacity {
     pub vcpu: u32,
     pub memory_mib: u64,
-    /// In thousandths of one GPU.
+    /// The GPUs that the node offers, in thousandths of one GPU.
     #[serde(default)]
     pub gpu_milli: u32,
 }
@@ -110,9 +112,10 @@ pub struct Capacity {
 #[serde(deny_unknown_fields)]
 pub struct MachineGpus {
     pub count: usize,
-    /// The file in which all nodes of the machine note the GPUs that runs have.
+    /// The file in which all nodes of the machine record the GPUs that runs hold.
     pub register: PathBuf,
-    /// Whether runs that name no `gpus` see those that no run has. Otherwise they see none if the node offers any.
+    /// Whether runs that request no `gpus` see the GPUs that no run holds. Otherwise such runs see no GPU, if the node
+    /// offers any.
     pub lend_free: bool,
 }
 
@@ -166,7 +169,7 @@ impl WorkerConfig {
         Ok(config)
     }
 
-    /// The configuration as a text that [`WorkerConfig::load`] can read.
+    /// Serializes the configuration to TOML that [`WorkerConfig::load`] can read.
     ///
     /// # Errors
     ///
@@ -176,7 +179,7 @@ impl WorkerConfig {
             .map_err(|error| WorkerError::Config { path: PathBuf::new(), what: error.to_string() })
     }
 
-    /// A configuration with default settings.
+    /// Creates a configuration with default settings.
     pub fn new(
         node: u64,
         cluster: impl Into<String>,
@@ -213,7 +216,8 @@ impl WorkerConfig {
         }
     }
 
-    /// The variables for commands and `uv`, with their values.
+    /// Returns the names and values of the variables in `pass_environment`, for commands and `uv`. A bare name that is
+    /// not set in the worker's environment is skipped.
     pub(crate) fn resolve_passed_variables(&self) -> Vec<(String, String)> {
         let with_value = |entry: &String| match entry.split_once('=') {
             Some((name, value)) => Some((name.to_owned(), value.to_owned())),

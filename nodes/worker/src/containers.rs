@@ -28,7 +28,7 @@ fn cannot_start(reason: impl ToString) -> End {
     End::CannotStart { reason: reason.to_string() }
 }
 
-/// Digits that tell contents apart in the names of files, images and containers.
+/// Returns a short hexadecimal digest of `content`, for use in the names of files, images and containers.
 fn short_digest(content: &[u8]) -> String {
     data_encoding::HEXLOWER.encode(&tidegate_store::Digest::of(content).as_bytes()[..16])
 }

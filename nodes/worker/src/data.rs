@@ -1,7 +1,8 @@
-//! Inputs, outputs and mounts in datastores.
+//! Stages the inputs, outputs and mounts that are in datastores.
 //!
-//! An attempt that has some gets a process of its own, `tidegate transfer`. It outlives the agent, and it alone touches their
-//! stores and mounts. So a restart of the agent ends no transfer, and a store that hangs holds up no other run.
+//! An attempt that has any of them gets a process of its own, `tidegate transfer`. That process outlives the agent, and
+//! it alone touches the stores and mounts. So a restart of the agent ends no transfer, and a store that hangs holds up
+//! no other run.
 //!
 //! ```text
 //! client ── orders, in a FIFO ──▶ process ── staging ─┬─ cache    downloads, once for the machine

@@ -36,7 +36,7 @@ use tokio::{
 
 use crate::folder::AttemptFolder;
 
-/// Messages that may wait for a slow connection.
+/// The maximum number of messages that are queued for a slow connection.
 const QUEUE: usize = 4;
 /// The exit code of a command that SIGKILL has ended.
 const KILLED: i32 = 137;
@@ -91,7 +91,7 @@ pub(crate) async fn attend(
 
 struct EnteredCommand {
     parent: Child,
-    /// The command ends when this closes.
+    /// The socket to the `parent` process. The command ends when this socket closes.
     socket: UnixStream,
     stdio: CommandStdio,
 }
@@ -132,15 +132,15 @@ impl EnteredCommand {
     }
 }
 
-/// Runs in the new process: gives the socket its number there.
+/// Makes `socket` available as the file descriptor `SOCKET`. Runs in the new process, before `exec`.
 fn pass_socket(socket: i32) -> io::Result<()> {
     // SAFETY: plain system calls on numbers. The second one matters if the socket has that number already.
     let passed = unsafe { libc::dup2(socket, SOCKET) >= 0 && libc::fcntl(SOCKET, libc::F_SETFD, 0) >= 0 };
     if passed { Ok(()) } else { Err(io::Error::last_os_error()) }
 }
 
-/// Passes everything on until the command has ended and its output was sent, or the connection breaks. Then waits until nothing
-/// of the command is left.
+/// Relays input, output and signals until the command has ended and its output was sent, or the connection breaks. Then
+/// waits until no process of the command is left.
 async fn pass(
     socket: &UnixStream,
     stdio: CommandStdio,
@@ -191,7 +191,7 @@ async fn pass(
     passed
 }
 
-/// Takes the messages for a command until the connection ends.
+/// Receives the controller's messages for a command and forwards them, until the connection ends.
 async fn listen(
     mut recv: BulkRecv,
     chunks: mpsc::UnboundedSender<Vec<u8>>,
@@ -234,7 +234,7 @@ async fn listen(
     }
 }
 
-/// Tells what the command prints, and how it ends.
+/// Sends the command's output, and then how the command ended, to `sender`.
 async fn report(
     responses: OwnedReadHalf,
     outputs: Vec<(LogStream, tokio::net::unix::pipe::Receiver)>,

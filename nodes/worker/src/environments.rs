@@ -53,7 +53,8 @@ use recipe::{Described, Recipe};
 pub(crate) struct NodeEnvironments {
     live: watch::Sender<Arc<LiveConfig>>,
     settings: PreparationSettings,
-    /// Where environments are built. All nodes of the machine share it, and an environment is never moved.
+    /// The directory in which environments are built. All nodes of the machine share it, and an environment is never
+    /// moved.
     folder: PathBuf,
     images: Images,
     uv: Option<PathBuf>,
@@ -61,11 +62,11 @@ pub(crate) struct NodeEnvironments {
     passed: Vec<(String, String)>,
     /// Whether runs of this node can see GPUs.
     has_gpus: bool,
-    /// The version of CUDA that the node's driver offers, once that was asked.
+    /// The version of CUDA that the node's driver supports, cached after the first query.
     cuda: OnceCell<String>,
     /// The folder of this node.
     node: PathBuf,
-    /// Whether runs without an image can have an overlay, once that was tried.
+    /// Whether runs without an image can have an overlay, cached after the first test.
     can_overlay: OnceLock<bool>,
     /// The pauses before the retries after a network error.
     pauses: Vec<Duration>,
@@ -89,7 +90,7 @@ impl NodeEnvironments {
         }
     }
 
-    /// The keys that the leader can change, as they are now.
+    /// Returns the current values of the configuration keys that the leader can change.
     pub(crate) fn live(&self) -> Arc<LiveConfig> {
         self.live.borrow().clone()
     }
@@ -98,17 +99,18 @@ impl NodeEnvironments {
         self.live.send_replace(Arc::new(live));
     }
 
-    /// Where the machine keeps what runs share.
+    /// Returns the directory in which the machine keeps what runs share, such as environments.
     pub(crate) fn folder(&self) -> &Path {
         &self.folder
     }
 
-    /// The folder of the environments that were made, if this is one of them.
+    /// Returns the directory in which environments are built, if `chosen` is one of the environments in it.
     pub(crate) fn folder_of(&self, chosen: &ChosenEnvironment) -> Option<&Path> {
         chosen.venv.as_ref().filter(|venv| venv.starts_with(&self.folder)).map(|_| self.folder.as_path())
     }
 
-    /// The environment, if it is known without waiting: one that exists, or the host. `None` if it may have to be made.
+    /// Returns the environment for `wanted` if it can be chosen without waiting: an existing one, or the host's
+    /// programs. Returns `None` if it may have to be built.
     pub(crate) fn available(&self, wanted: &EnvironmentRef) -> Option<Result<ChosenEnvironment, End>> {
         if wanted.is_host() {
             return Some(Ok(ChosenEnvironment::host(None)));
@@ -131,8 +133,8 @@ impl NodeEnvironments {
         }
     }
 
-    /// Finds the environment, or builds it. Dropping the future cancels the build. `again` names a run that asks for a fresh
-    /// build.
+    /// Finds the environment for `wanted`, or builds it. Dropping the future cancels the build. `again` is the name of
+    /// a run that requests a fresh build.
     ///
     /// # Errors
     ///

@@ -7,7 +7,7 @@ use tidegate_transport::error::{EndpointBindError, TlsError};
 
 use crate::keeper_client::KeeperClientError;
 
-/// Why a worker cannot start, or cannot go on.
+/// An error that keeps a worker from starting or continuing.
 #[derive(Debug, thiserror::Error)]
 pub enum WorkerError {
     /// The configuration cannot be used.
@@ -20,7 +20,7 @@ pub enum WorkerError {
     /// The operating system refused something.
     #[error("the worker cannot {what}: {error}")]
     Io {
-        /// Completes the sentence "the worker cannot ...".
+        /// The operation that failed, worded to complete the sentence "the worker cannot ...".
         what: String,
         #[source]
         error: io::Error,

@@ -89,7 +89,8 @@ impl WorkerFolder {
         &self.root
     }
 
-    /// Makes the link to the folder again if it is gone: other programs clean up where it lies.
+    /// Recreates the link with a plain name to this folder if it is gone. Other programs clean up the directory that
+    /// contains the link.
     pub(crate) fn ensure_link(&self) -> io::Result<()> {
         self.link.as_ref().map_or(Ok(()), plain::PlainLink::make)
     }
@@ -102,7 +103,7 @@ impl WorkerFolder {
         self.root.join("spare")
     }
 
-    /// Where checkpoints arrive from datastores.
+    /// Returns the directory into which checkpoints are downloaded from datastores.
     pub(crate) fn restoring(&self) -> PathBuf {
         self.root.join("restoring")
     }
@@ -119,12 +120,13 @@ impl WorkerFolder {
         self.root.join("cache")
     }
 
-    /// Programs that every command finds in its `PATH`.
+    /// Returns the directory of the programs that every command finds in its `PATH`.
     pub(crate) fn programs(&self) -> PathBuf {
         self.root.join("bin")
     }
 
-    /// Lets every command find this program as `tidegate`, wherever it lies and whatever its own name is.
+    /// Links `program` into `bin`, so that every command finds it as `tidegate`, whatever its location and its own
+    /// name.
     pub(crate) fn install_program(&self, program: &Path) -> io::Result<()> {
         let link = self.programs().join("tidegate");
         fs::create_dir_all(self.programs())?;
@@ -136,7 +138,7 @@ impl WorkerFolder {
         self.root.join("envs")
     }
 
-    /// The folder of one attempt.
+    /// Returns the folder of the attempt `fence`.
     pub(crate) fn attempt(&self, fence: Fence) -> AttemptFolder {
         let folder = self.new_attempt(fence, false);
         // A spare folder is never given to another user.
@@ -152,8 +154,8 @@ impl WorkerFolder {
         }
     }
 
-    /// The folder of an attempt that is not prepared yet. `has_other_user` says whether it runs as another user than the
-    /// agent.
+    /// Returns the folder for an attempt that is not prepared yet. `has_other_user` is whether the attempt runs as
+    /// another user than the agent.
     pub(crate) fn new_attempt(&self, fence: Fence, has_other_user: bool) -> AttemptFolder {
         let folder = AttemptFolder::new(self.runs().join(fence.0.to_string()), self.spares.clone());
         if has_other_user { AttemptFolder { files: folder.root.join(OWN), ..folder } } else { folder }
@@ -188,7 +190,8 @@ impl WorkerFolder {
         }
     }
 
-    /// A random number that identifies this folder among all that the node may have had.
+    /// Returns the random number that identifies this folder among all that the node may have had. Generates and stores
+    /// the number if there is none yet.
     pub(crate) fn ensure_incarnation(&self) -> io::Result<u64> {
         let path = self.root.join("incarnation");
         match fs::read_to_string(&path) {
@@ -220,7 +223,7 @@ impl WorkerFolder {
 #[derive(Debug, Clone)]
 pub(crate) struct AttemptFolder {
     root: PathBuf,
-    /// What the run reads and writes: `root`, or a folder in it that belongs to the run's user.
+    /// The folder that the run reads and writes: `root`, or a folder in it that belongs to the run's user.
     files: PathBuf,
     spares: Arc<spare::SpareFolders>,
 }
@@ -234,18 +237,21 @@ impl AttemptFolder {
         &self.root
     }
 
-    /// Whether the run executes as another user.
+    /// Returns `true` if the run executes as another user than the agent.
     fn has_other_user(&self) -> bool {
         self.files != self.root
     }
 
-    /// The folder of everything that the run may read or write. Use it as [`AttemptFolder::act_as_owner`] says.
+    /// Returns the folder of everything that the run may read or write. Access it as described at
+    /// [`AttemptFolder::act_as_owner`].
     pub(crate) fn files(&self) -> &Path {
         &self.files
     }
 
-    /// Lets the calling thread use the files of the run with the rights of the run's user, if that is another one: it may have
-    /// put links there that lead to files of root.
+    /// Switches the calling thread to the file access rights of the run's user until the returned guard is dropped.
+    /// Returns `None` if the run has the agent's user.
+    ///
+    /// This is needed because another user may have put links among the run's files that lead to files of root.
     pub(crate) fn act_as_owner(&self) -> io::Result<Option<ActingThread>> {
         self.has_other_user().then(|| FileUser::from_owner(&self.files)?.act()).transpose()
     }
@@ -262,17 +268,17 @@ impl AttemptFolder {
         self.files.join("checkpoint")
     }
 
-    /// The file by which the command declares its save complete.
+    /// Returns the path of the marker file by which the command declares its save complete.
     pub(crate) fn checkpoint_marker(&self) -> PathBuf {
         self.files.join("checkpoint-complete")
     }
 
-    /// Where the snapshot of a checkpoint is while it is stored.
+    /// Returns the directory that holds the snapshot of a checkpoint while it is being stored.
     pub(crate) fn linked(&self) -> PathBuf {
         self.files.join("checkpoint.linked")
     }
 
-    /// Says what is stored of the checkpoint directory.
+    /// Returns the path of the ledger, which records what is stored of the checkpoint directory.
     pub(crate) fn ledger(&self) -> PathBuf {
         self.root.join("checkpoint.ledger")
     }
@@ -313,7 +319,7 @@ impl AttemptFolder {
         self.root.join("report")
     }
 
-    /// Whether the record or the report of the attempt is still there: they are deleted first.
+    /// Returns `true` if the attempt's record or report still exists. These two files are deleted first.
     pub(crate) fn exists(&self) -> bool {
         self.report().exists() || self.assignment().exists()
     }
@@ -361,7 +367,7 @@ impl AttemptFolder {
         Ok(())
     }
 
-    /// Whether `outputs` or `logs` has no entries.
+    /// Returns `true` if the folder `kept`, which is `outputs` or `logs`, has no entries.
     ///
     /// # Errors
     ///
@@ -372,7 +378,7 @@ impl AttemptFolder {
             || change_detection::lists(&path, &[])?)
     }
 
-    /// Whether the working folder has nothing but `outputs` and `logs`.
+    /// Returns `true` if the working folder contains nothing but `outputs` and `logs`.
     pub(crate) fn has_only_kept(&self) -> bool {
         let work = self.work();
         self.spares.stamps(self).is_some_and(|stamps| stamps.is_unchanged("wd", &work))
@@ -398,7 +404,7 @@ impl AttemptFolder {
     }
 }
 
-/// In an attempt's folder: what belongs to the run's user.
+/// The name of the subfolder of an attempt's folder that belongs to the run's user.
 const OWN: &str = "own";
 
 /// The folders of the working folder that are kept as results.

@@ -44,7 +44,7 @@ use inventory::NodeGpuInventory;
 pub(crate) use probe::{GpuProbe, GpuProbeError};
 pub(crate) use readings::QueriedGpu;
 
-/// Largest part of a register that is read.
+/// The maximum number of bytes that are read from a register file.
 const REGISTER_MAX_BYTES: u64 = 1 << 20;
 
 /// The GPUs that a node offers.
@@ -55,15 +55,15 @@ pub(crate) struct NodeGpus {
     present: usize,
     /// The machine's numbers for the node's GPUs.
     numbers: Vec<usize>,
-    /// Where nodes note the GPUs that runs have.
+    /// The register file in which nodes record the GPUs that runs hold.
     in_use: Option<PathBuf>,
-    /// Whether runs that name no GPUs see those that no run has.
+    /// Whether runs that request no GPUs see those that no run holds.
     lends_free: bool,
     limits: GpuLimits,
     /// The node's folder.
     folder: Option<PathBuf>,
     probe: GpuProbe,
-    /// All clones share it.
+    /// The inventory of the node's GPUs, shared by all clones of this value.
     inventory: Arc<Mutex<NodeGpuInventory>>,
 }
 
@@ -86,7 +86,8 @@ pub(crate) struct GpuLimits {
 }
 
 impl GpuLimits {
-    /// The variables are those that the node passes on, or else those of this process.
+    /// Reads the limits from `config`. Each limiting variable has the value that the node passes on, or else its value
+    /// in this process.
     pub(crate) fn from_config(config: &WorkerConfig) -> Self {
         let passed = config.resolve_passed_variables();
         let passed =
@@ -99,7 +100,7 @@ impl GpuLimits {
         }
     }
 
-    /// The devices within these limits. `listing` is what `nvidia-smi -L` prints, if that works.
+    /// Lists the devices within these limits. `listing` is the output of `nvidia-smi -L`, if that program works.
     fn list(&self, listing: Option<&str>, root: &Path) -> GpuList {
         let all = GpuList::detect_kind(self.accelerator.as_ref(), listing, root);
         let all = all.filter_visible(|name| {
@@ -110,7 +111,7 @@ impl GpuLimits {
 }
 
 impl WorkerConfig {
-    /// Notes which devices of the pool's accelerator the machine has now. Blocks.
+    /// Records in `devices` which devices of the pool's accelerator the machine has now. This function blocks.
     pub fn pin_devices(&mut self) {
         self.devices.clear();
         if self.accelerator.is_some() {
@@ -123,11 +124,11 @@ impl WorkerConfig {
 /// The GPUs that a run sees.
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub(crate) enum VisibleGpus {
-    /// All that the machine has.
+    /// All GPUs of the machine.
     All,
-    /// Those that the run has named, by the machine's numbers.
+    /// The GPUs that the run has requested, by the machine's numbers.
     Own(Vec<usize>),
-    /// Those that no run has named.
+    /// The GPUs that no run has requested, by the machine's numbers.
     Free(Vec<usize>),
 }
 
@@ -168,8 +169,8 @@ impl NodeGpus {
         gpus
     }
 
-    /// The variables that make these GPUs visible to a run. `of_job` looks up the job's own variables, whose device numbers
-    /// select among the visible GPUs. May block.
+    /// Returns the environment variables that make the GPUs in `visible` visible to a run. `of_job` looks up the job's
+    /// own variables, whose device numbers select among the visible GPUs. This function may block.
     pub(crate) fn variables(
         &self,
         visible: VisibleGpus,
@@ -197,8 +198,8 @@ impl NodeGpus {
         all
     }
 
-    /// The GPUs that a run sees. `names_gpus` tells whether its job has the key `gpus`, which may be 0; `attempt` is the
-    /// run's folder, which exists.
+    /// Returns the GPUs that a run sees, and records its `devices` as in use. `names_gpus` is whether the run's job has
+    /// the key `gpus`, which may be 0. `attempt` is the run's folder, which must exist.
     pub(crate) fn visible(&self, devices: Devices, names_gpus: bool, attempt: &Path) -> VisibleGpus {
         self.mark_held(devices);
         let own: Vec<usize> = devices.iter().map(|number| self.on_machine(number)).collect();
@@ -223,12 +224,12 @@ impl NodeGpus {
         }
     }
 
-    /// The machine's number for one of the node's GPUs.
+    /// Returns the machine's number for the node's GPU `number`.
     fn on_machine(&self, number: usize) -> usize {
         self.numbers.get(number).copied().unwrap_or(number)
     }
 
-    /// A warning if the machine has fewer GPUs than the node offers.
+    /// Returns a warning if the machine has fewer GPUs than the node offers.
     pub(crate) fn warning(&self) -> Option<String> {
         let NodeGpus { offered, present, .. } = self;
         (offered > present).then(|| {
@@ -256,8 +257,8 @@ fn claim_in(register: &Path, folder: &Path, wanted: usize, present: usize) -> io
     })
 }
 
-/// Changes a register while no other process does. Each line is the number of a GPU and the folder that has it, and counts
-/// for as long as the folder exists.
+/// Applies `change` to the entries of a register file, under an exclusive lock. Each line has the number of a GPU and
+/// the folder that holds it, and counts for as long as the folder exists.
 fn update<T>(register: &Path, change: impl FnOnce(&mut Vec<(usize, PathBuf)>) -> T) -> io::Result<T> {
     let mut file = open_register(register)?;
     flock(&file, FlockOperation::LockExclusive)?;

@@ -31,7 +31,7 @@ pub(crate) struct HealthChecks {
     disk: DiskCheck,
     pub(crate) gpu: GpuCheck,
     gpu_result: Option<(Instant, Option<String>)>,
-    /// Emptied before the disk counts as full.
+    /// The node's cache of contents, which is emptied before the disk counts as full.
     cache: Cache,
     reserve: Option<ResultsReserve>,
     /// Whether the node stands for a machine of its own. A local node shares its disk and its GPUs.
@@ -71,8 +71,9 @@ impl HealthChecks {
         }
     }
 
-    /// Makes all checks. Returns why no run can start here. `needed_bytes` is the free space for lack of which a preparation
-    /// has just failed.
+    /// Runs all checks. Returns the reason why no run can start on this node, or `None` if the node is healthy.
+    ///
+    /// `needed_bytes` is the free space that a preparation would have needed, if one has just failed for lack of space.
     pub(crate) async fn run(&mut self, needed_bytes: Option<u64>) -> Option<String> {
         let was_full = self.disk.is_full();
         self.disk.note_shortage(needed_bytes);

@@ -1,16 +1,18 @@
-//! Names this machine and its present boot, so that controllers can tell a copy of it from a reboot.
+//! Identifies this machine and its current boot, so that controllers can distinguish a copy of the machine from a
+//! reboot.
 
 use std::fs;
 
 use rustix::system::uname;
 use tidegate_wire::node::MachineHello;
 
-/// What a machine that joined says in each handshake.
+/// Returns the message that a machine that joined sends in each handshake.
 pub(crate) fn hello(node: u64) -> MachineHello {
     MachineHello { node, boot: boot(), host: uname().nodename().to_string_lossy().into_owned() }
 }
 
-/// Identifies this boot by the kernel's boot id and the network namespace, which tells containers on one host apart.
+/// Returns an identifier of this boot, made of the kernel's boot id and the network namespace, which distinguishes
+/// containers on one host.
 pub fn boot() -> String {
     let kernel = fs::read_to_string("/proc/sys/kernel/random/boot_id").unwrap_or_default();
     let network = fs::read_link("/proc/self/ns/net").unwrap_or_default();

@@ -27,27 +27,27 @@ use tokio::{
     time,
 };
 
-/// Messages queued in each direction before the sender has to wait.
+/// The maximum number of messages queued in each direction before the sender has to wait.
 const QUEUE: usize = 1024;
-/// Queued orders are joined into one write until it has this size.
+/// The size in bytes up to which queued orders are joined into one write.
 const BATCH_BYTES: usize = 256 * 1024;
-/// How long a new keeper may take to answer: it may first have to kill the runs of a dead keeper.
+/// The timeout for a new keeper to accept a connection. It may first have to kill the runs of a dead keeper.
 const START: Duration = Duration::from_secs(30);
 /// How often to try to connect to a new keeper.
 const START_POLL: Duration = Duration::from_millis(5);
-/// How long a keeper that listens may take to send its welcome.
+/// The timeout for a listening keeper to send its welcome message.
 const WELCOME: Duration = Duration::from_secs(10);
 
 /// How to start a keeper: a program and its arguments.
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub struct KeeperLaunch {
-    /// An absolute path.
+    /// The absolute path of the program.
     pub program: PathBuf,
     pub arguments: Vec<OsString>,
 }
 
 impl KeeperLaunch {
-    /// `PROGRAM keeper --folder FOLDER --node NODE`.
+    /// Creates the launch command `PROGRAM keeper --folder FOLDER --node NODE`.
     pub fn new(program: &Path, folder: &Path, node: &str) -> Self {
         let arguments: [OsString; 5] =
             ["keeper".into(), "--folder".into(), folder.into(), "--node".into(), node.into()];
@@ -61,12 +61,12 @@ pub enum KeeperClientError {
     /// A system call failed while starting or connecting.
     #[error("cannot {what}: {error}")]
     Io {
-        /// Completes the sentence "cannot ...".
+        /// The operation that failed, worded to complete the sentence "cannot ...".
         what: String,
         #[source]
         error: io::Error,
     },
-    /// The keeper was started, but does not answer.
+    /// The keeper was started, but does not respond on its socket.
     #[error("the keeper does not answer on its socket in {folder}; the last lines of its log {log}: {tail}")]
     Silent {
         folder: PathBuf,
@@ -89,12 +89,12 @@ pub enum KeeperClientError {
     Frame(#[from] FrameError),
 }
 
-/// A connection to the keeper. Dropping it closes the connection; the runs go on.
+/// A connection to the keeper. Dropping the handle closes the connection, and the runs continue.
 #[derive(Debug)]
 pub struct KeeperHandle {
     /// Process id of the keeper.
     pub pid: u32,
-    /// The version of the protocol that both speak.
+    /// The protocol version that both the agent and the keeper use.
     pub version: u32,
     /// Whether the keeper runs as the user of this process.
     pub has_our_user: bool,
@@ -120,7 +120,7 @@ pub enum KeeperSendError {
 }
 
 impl KeeperHandle {
-    /// Connects to the keeper of `folder`. Starts one if none answers, detached, so that it outlives this process.
+    /// Connects to the keeper of `folder`. If none responds, starts one, detached, so that it outlives this process.
     ///
     /// # Errors
     ///
@@ -161,7 +161,7 @@ impl KeeperHandle {
         }
     }
 
-    /// Connects to the keeper of `folder`; `None` if none answers.
+    /// Connects to the keeper of `folder`. Returns `None` if no keeper is listening.
     ///
     /// # Errors
     ///
@@ -216,7 +216,8 @@ impl KeeperHandle {
         self.orders.send(order).await
     }
 
-    /// The next message from the keeper; `None` when the connection has ended. Safe to cancel.
+    /// Receives the next message from the keeper. Returns `None` when the connection has ended. This method is cancel
+    /// safe.
     pub async fn next(&mut self) -> Option<FromKeeper> {
         self.messages.recv().await
     }
@@ -228,7 +229,7 @@ impl KeeperHandle {
 }
 
 impl KeeperSender {
-    /// See [`KeeperHandle::send`].
+    /// Sends an order to the keeper, in the same way as [`KeeperHandle::send`].
     ///
     /// # Errors
     ///
@@ -248,7 +249,8 @@ fn open(folder: &Path) -> Result<KeeperFolder, KeeperClientError> {
     KeeperFolder::open(folder).map_err(io_error(format!("open the directory {}", folder.display())))
 }
 
-/// Whether the error means that there is no keeper: none listens, or it is exiting and has closed its socket.
+/// Returns `true` if `error` means that there is no keeper: none is listening, or it is exiting and has closed its
+/// socket.
 fn means_no_keeper(error: &io::Error) -> bool {
     use ErrorKind::{BrokenPipe, ConnectionRefused, ConnectionReset, NotFound, UnexpectedEof};
     matches!(error.kind(), NotFound | ConnectionRefused | ConnectionReset | BrokenPipe | UnexpectedEof)
@@ -271,7 +273,7 @@ fn start(folder: &KeeperFolder, launch: &KeeperLaunch) -> io::Result<Child> {
     command.spawn()
 }
 
-/// Waits for the keeper in a thread: if it ends before this process, it must be reaped.
+/// Spawns a thread that waits for `keeper`, so that the keeper is reaped if it ends before this process.
 fn reap_in_background(mut keeper: Child) {
     let wait = move || match keeper.wait() {
         Ok(status) => tracing::info!(%status, "the keeper started by this agent has ended"),
@@ -283,7 +285,7 @@ fn reap_in_background(mut keeper: Child) {
     }
 }
 
-/// The last lines of a log, for an error message.
+/// Returns the last lines of the file `log`, joined into one line for an error message.
 fn tail(log: &Path) -> String {
     let text = std::fs::read(log)
         .map_or_else(|error| error.to_string(), |bytes| String::from_utf8_lossy(&bytes).into_owned());

@@ -1,4 +1,15 @@
-//! The agent of a node. Its keeper is [`tidegate_keeper`], and what executes inside runs is [`tidegate_launch`].
+//! The agent of a node: it receives attempts from the leading controller, prepares and starts them, and reports their
+//! results. The processes of runs are owned by the agent's keeper, which is [`tidegate_keeper`], and what executes
+//! inside runs is [`tidegate_launch`].
+//!
+//! A program loads a `WorkerConfig` and passes it to `run`, or to `run_joined` on a machine that joined the cluster.
+//! These functions return an `ExitReason` when the agent ends, or a `WorkerError`. `Machine` detects the CPUs, memory
+//! and GPUs that a host can offer, and `keeper_client` is the agent's side of the keeper's socket.
+//!
+//! The agent keeps a link to every controller, and takes orders only from the leader. For each assignment, it prepares
+//! a folder with the job's environment, code and inputs, and orders the keeper to start the command. While the command
+//! runs, the agent stores its checkpoints, measures its usage and reports its progress. When it has ended, the agent
+//! stores its logs and outputs, and keeps the report until the leader has acknowledged it.
 //!
 //! ```text
 //! controller ◀── QUIC ──▶ agent ◀── unix socket ──▶ keeper ──▶ runs
@@ -19,8 +30,8 @@
 //!                         folder
 //! ```
 //!
-//! The agent may be killed, restarted and upgraded at any moment: the keeper owns the runs, and everything else that matters
-//! is in the node's folder.
+//! The agent may be killed, restarted and upgraded at any moment: the keeper owns the runs, and everything else that
+//! matters is in the node's folder.
 
 mod actors;
 mod attempts;

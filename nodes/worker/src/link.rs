@@ -1,4 +1,4 @@
-//! Transfers between the node and controllers beside messages: blobs, and live logs.
+//! Bulk transfers between the node and controllers, apart from ordinary messages: blobs and live logs.
 
 mod addresses;
 mod cache;

@@ -15,27 +15,28 @@ use tidegate_spec::Accelerator;
 use crate::gpus::{GpuProbe, GpuProbeError, smi_output::parse_listing};
 pub(crate) use gpu_list::{GpuList, KnownGpu, LIMITING, ListedGpu};
 
-/// Largest part of a system file that is read.
+/// The maximum number of bytes that are read from a system file.
 const FILE_MAX_BYTES: u64 = 64 << 10;
 
-/// What a machine offers to runs.
+/// The CPU cores, memory and GPUs that a machine offers to runs.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub struct Machine {
     /// Cores that this process may use.
     pub cores: u32,
-    /// 0 if the system does not tell.
+    /// The memory that this process may use, in MiB. 0 if the system does not report it.
     pub memory_mib: u64,
     /// GPUs that this process may use. A MIG slice counts as one.
     pub gpus: u32,
 }
 
 impl Machine {
-    /// Asks the system. Blocks until `nvidia-smi` has answered, if it is installed.
+    /// Detects the resources of this machine. Blocks until `nvidia-smi` has responded, if it is installed.
     pub fn find() -> Machine {
         Machine::find_with(None).0
     }
 
-    /// As [`Machine::find`], with the model of the GPUs if all are of one. The devices of a pool's accelerator count as GPUs.
+    /// Detects the resources like [`Machine::find`], and also returns the GPU model if all GPUs are of the same one.
+    /// The devices of a pool's `accelerator` count as GPUs.
     pub fn find_with(accelerator: Option<&Accelerator>) -> (Machine, Option<String>) {
         let cores = thread::available_parallelism().map_or(1, |cores| cores.get());
         let listed = nvidia_listing(&GpuProbe::default(), accelerator);
@@ -67,19 +68,22 @@ impl Machine {
         (machine, model)
     }
 
-    /// `NAME=value` for each variable, such as `CUDA_VISIBLE_DEVICES`, that gives this process only some GPUs.
+    /// Returns `NAME=value` for each variable, such as `CUDA_VISIBLE_DEVICES`, that restricts this process to some
+    /// GPUs.
     fn gpu_limits() -> Vec<String> {
         LIMITING.iter().filter_map(|name| Some(format!("{name}={}", std::env::var(name).ok()?))).collect()
     }
 
-    /// Lets a node use only the GPUs that this process may use, by the node's `pass_environment`.
+    /// Restricts a node to the GPUs that this process may use, by replacing the GPU variables in `passed`, the node's
+    /// `pass_environment`.
     pub fn pass_gpu_limits(passed: &mut Vec<String>) {
         passed.retain(|entry| !entry.split('=').next().is_some_and(|name| LIMITING.contains(&name)));
         passed.extend(Machine::gpu_limits());
     }
 }
 
-/// What `nvidia-smi -L` prints, if it works and the pool may want such GPUs. Blocks.
+/// Returns the output of `nvidia-smi -L`, or `None` if the call fails or the pool's `accelerator` is not NVIDIA's. This
+/// function blocks.
 pub(crate) fn nvidia_listing(probe: &GpuProbe, accelerator: Option<&Accelerator>) -> Option<String> {
     if !accelerator.is_none_or(Accelerator::is_nvidia) {
         return None;
@@ -91,7 +95,7 @@ pub(crate) fn nvidia_listing(probe: &GpuProbe, accelerator: Option<&Accelerator>
     listing.ok()
 }
 
-/// The machine's memory, or the limit of a control group around this process if that is less.
+/// Returns the machine's memory in bytes, or the limit of a control group around this process if that is less.
 fn memory_bytes(root: &Path) -> u64 {
     let read = |path: &Path| read_start(&root.join(path)).unwrap_or_default();
     let kib = read(Path::new("proc/meminfo")).lines().find_map(|line| {
@@ -118,14 +122,16 @@ fn memory_bytes(root: &Path) -> u64 {
     min
 }
 
-/// The model in lines such as `GPU 0: NVIDIA A100-SXM4-40GB (UUID: GPU-...)`; `None` if there are several.
+/// Returns the GPU model from lines such as `GPU 0: NVIDIA A100-SXM4-40GB (UUID: GPU-...)`, or `None` unless there is
+/// exactly one model.
 fn gpu_model(text: &str) -> Option<String> {
     let mut models = parse_listing(text).into_iter().filter(|gpu| !gpu.is_lost).map(|gpu| gpu.model);
     let first = models.next()?;
     models.all(|model| model == first).then_some(first)
 }
 
-/// Number of NVIDIA GPUs that have a driver and a device file. In a container, sysfs also shows GPUs that it may not use.
+/// Returns the number of NVIDIA GPUs that have both a driver and a device file. In a container, sysfs also shows GPUs
+/// that the container may not use.
 pub(crate) fn gpu_devices(root: &Path) -> u32 {
     let count = |folder: &str, is_gpu: fn(&str) -> bool| {
         let entries = fs::read_dir(root.join(folder)).into_iter().flatten().flatten();
@@ -135,13 +141,13 @@ pub(crate) fn gpu_devices(root: &Path) -> u32 {
     count("dev", is_gpu_file).min(count("sys/bus/pci/drivers/nvidia", |name| name.contains(':')))
 }
 
-/// Whether a file in `/dev` is that of one GPU.
+/// Returns `true` if `name`, a file name in `/dev`, is that of a single NVIDIA GPU.
 fn is_gpu_file(name: &str) -> bool {
     let number = name.strip_prefix("nvidia");
     number.is_some_and(|rest| !rest.is_empty() && rest.bytes().all(|byte| byte.is_ascii_digit()))
 }
 
-/// The device files of NVIDIA GPUs, in order.
+/// Returns the device files of NVIDIA GPUs, sorted by path.
 pub(crate) fn gpu_files(root: &Path) -> Vec<PathBuf> {
     let entries = fs::read_dir(root.join("dev")).into_iter().flatten().flatten();
     let gpus = entries.filter(|entry| entry.file_name().to_str().is_some_and(is_gpu_file));
@@ -150,7 +156,7 @@ pub(crate) fn gpu_files(root: &Path) -> Vec<PathBuf> {
     files
 }
 
-/// The first part of a file.
+/// Reads up to `FILE_MAX_BYTES` from the start of a file, as text.
 fn read_start(path: &Path) -> io::Result<String> {
     let mut text = String::new();
     File::open(path)?.take(FILE_MAX_BYTES).read_to_string(&mut text)?;

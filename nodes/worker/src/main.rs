@@ -1,7 +1,7 @@
-//! Agent and keeper as a separate program, for tests and measurements. On a node they are `tidegate worker`
-//! and `tidegate keeper`.
+//! A standalone program that runs the agent or the keeper, for tests and measurements. On a real node, they are started
+//! as `tidegate worker` and `tidegate keeper`.
 //!
-//! `tidegate-agent agent CONFIG` or `tidegate-agent keeper --folder FOLDER --node NODE [OPTION]`
+//! The usage is `tidegate-agent agent CONFIG` or `tidegate-agent keeper --folder FOLDER --node NODE [OPTION]`.
 
 use std::{fmt::Display, path::Path, process::ExitCode, time::Duration};
 

@@ -1,4 +1,4 @@
-//! The lock of the system's packages. On a fresh machine, automatic updates often hold it for minutes.
+//! Waits for the lock of the system's package manager. On a fresh machine, automatic updates often hold it for minutes.
 
 use std::{fs, os::unix::fs::MetadataExt, path::Path, thread, time::Duration};
 
@@ -6,10 +6,10 @@ use std::{fs, os::unix::fs::MetadataExt, path::Path, thread, time::Duration};
 const LOCKED_FILES: [&str; 3] =
     ["/var/lib/dpkg/lock-frontend", "/var/lib/dpkg/lock", "/var/lib/apt/lists/lock"];
 const POLL: Duration = Duration::from_secs(1);
-/// After this many polls the setup command starts anyway, and reports the lock itself.
+/// The maximum number of polls, after which the setup command starts anyway, and reports the lock itself.
 const POLLS_MAX: u32 = 1800;
 
-/// Makes `apt` wait too, if another program takes the lock between two commands.
+/// The setting that makes `apt` wait too, if another program takes the lock between two commands.
 pub(crate) const APT_SETTING: &str = "DPkg::Lock::Timeout \"1800\";\n";
 
 /// Waits until no program changes the system's packages. Calls `waiting` once with the name of the first one. Blocks.
@@ -24,7 +24,7 @@ pub(crate) fn wait(waiting: impl FnOnce(&str)) {
     }
 }
 
-/// The program that has locked one of the files.
+/// Returns the name and id of a process that has locked one of `files`, or `None` if none of them is locked.
 fn holder(files: &[&Path]) -> Option<String> {
     let files: Vec<String> =
         files.iter().filter_map(|file| Some(format!(":{}", fs::metadata(file).ok()?.ino()))).collect();

@@ -39,7 +39,7 @@ pub(crate) use disk::DiskShortages;
 use secrets::SecretValues;
 use submitting_shell::SubmittingShell;
 
-/// What all preparations share.
+/// The node's state and services that the preparations of all attempts share.
 #[derive(Debug)]
 pub(crate) struct Preparer {
     pub(crate) node: WorkerFolder,
@@ -53,7 +53,7 @@ pub(crate) struct Preparer {
     pub(crate) checkpoints: NodeCheckpoints,
     pub(crate) remote: LeaderClient,
     pub(crate) api: Arc<RunApi>,
-    /// The worker is root, so its runs can change even read-only files.
+    /// Whether the worker is root, so that its runs can change even read-only files.
     pub(crate) is_root: bool,
 }
 
@@ -83,7 +83,7 @@ pub(crate) struct AttemptInputs {
 }
 
 impl Preparer {
-    /// Everything that an attempt needs, if it is available without waiting.
+    /// Returns everything that an attempt needs, or `None` unless all of it is available without waiting.
     pub(crate) fn available(&self, assignment: &Assignment) -> Option<AttemptInputs> {
         let parsed = self.bodies().get(&assignment.body)?;
         let job = parsed
@@ -139,7 +139,8 @@ impl Preparer {
         Ok(AttemptInputs { parsed, chosen, contents, secrets, shell, gang_key, data, checkpoint })
     }
 
-    /// Makes the folder of an attempt from what was gathered; `None` if the cache has dropped some of it since. Blocks.
+    /// Creates the folder of an attempt from what was `gathered`. Returns `None` if the cache has evicted some of it
+    /// since. This function blocks.
     pub(crate) fn make_folder(
         &self,
         assignment: &Assignment,
@@ -173,7 +174,8 @@ impl Preparer {
         bodies.get(&assignment.body).ok_or_else(missing)
     }
 
-    /// Explains exit codes by which shells say that a program could not be started. Empty if the reason is unknown.
+    /// Returns notes that explain a failed `tidegate.prepare`, or an exit code by which shells report that a program
+    /// could not be started. The list is empty if the reason is unknown.
     pub(crate) fn diagnose_start_failure(&self, finish: &Finish) -> Vec<String> {
         if matches!(finish.ending.end, End::Exited { .. })
             && let Some(note) = self.describe_failed_preparation(finish)
@@ -189,7 +191,8 @@ impl Preparer {
         diagnose_start_failure(&job.spec.command, &folder.work())
     }
 
-    /// Says that a run has ended before its command, because the job's preparation failed.
+    /// Returns a note if the run ended before its command because the job's `tidegate.prepare` failed, and otherwise
+    /// `None`.
     fn describe_failed_preparation(&self, finish: &Finish) -> Option<String> {
         let folder = self.node.attempt(finish.assignment.fence);
         let _acting = folder.act_as_owner().ok()?;
@@ -215,7 +218,7 @@ impl Preparer {
         }
     }
 
-    /// Adds what the launchers of containers and of distributed runs have reported.
+    /// Adds to `finish` what the launchers of containers and of distributed runs have reported.
     pub(crate) fn add_launchers_reports(&self, finish: &mut Finish) {
         let may_have_ranks = || {
             let parsed = self.bodies().get(&finish.assignment.body);
@@ -258,7 +261,7 @@ fn refusal(assignment: &Assignment, failed: GatherFailure) -> PreparationFailure
     PreparationFailure { end: failed.end, record }
 }
 
-/// The record that a later agent needs to finish the attempt.
+/// Builds the record that a later agent needs to finish the attempt.
 fn record(
     assignment: &Assignment,
     outputs: &[crate::job::OutputPlan],

@@ -9,8 +9,8 @@ use tokio::{runtime, task::JoinSet};
 
 use crate::{WorkerConfig, WorkerError, link::AddressFile, run};
 
-/// Connects to all controllers at once. Returns why none can be reached, or nothing as soon as one answers. Blocks; never call
-/// it inside an asynchronous runtime.
+/// Connects to all controllers concurrently. Returns the connection errors if none can be reached, or an empty list as
+/// soon as one responds. Blocks; never call it inside an asynchronous runtime.
 ///
 /// # Errors
 ///

@@ -14,7 +14,7 @@ use crate::{
     keeper_client::{KeeperHandle, KeeperLaunch},
 };
 
-/// How long runs may take to end after they were told to.
+/// How long runs may take to end after they were ordered to stop.
 const STOP_TIMEOUT: Duration = Duration::from_secs(600);
 
 /// Stops the runs of a node, and deletes its files. Blocks; never call it inside an asynchronous runtime.

@@ -44,18 +44,19 @@ use crate::{
     threads::FileThreads,
 };
 
-/// Threads for work on files.
+/// The number of threads for file operations.
 const FILE_THREADS: usize = 4;
-/// Attempts that are prepared at the same time.
+/// The maximum number of attempts that are prepared at the same time.
 const PREPARING_MAX: usize = 8;
-/// How long a controller may be silent before its link is given up.
+/// How long a controller may send nothing before its link is closed.
 const LEASE: Duration = Duration::from_secs(3);
 /// Disk space that the cache leaves free, beyond what a run needs to start.
 const CACHE_LEAVES_BYTES: u64 = 32 << 20;
 
 static VERSION: OnceLock<&str> = OnceLock::new();
 
-/// Sets the version that the agents of this process tell controllers, in place of the crate's. Later calls have no effect.
+/// Sets the version that the agents of this process report to controllers, in place of the crate's. Later calls have no
+/// effect.
 pub fn set_version(version: &'static str) {
     VERSION.get_or_init(|| version);
 }
@@ -70,20 +71,21 @@ pub fn run(config: WorkerConfig) -> Result<ExitReason, WorkerError> {
     run_joined(config, Arc::new(|| {}), None)
 }
 
-/// What the agent of a rented VM must know.
+/// The additional settings for the agent of a rented VM.
 #[derive(Clone)]
 pub struct RentedAgent {
     /// Without a leader for this long, an agent that has no run ends with [`ExitReason::NoController`].
     pub idle_after: Duration,
     /// Without a leader for this long, the agent ends even if it has runs.
     pub busy_after: Duration,
-    /// When the cloud evicts the VM, once it has said so.
+    /// The time at which the cloud evicts the VM. The value is `None` until the cloud has announced an eviction.
     pub eviction: watch::Receiver<Option<Instant>>,
     /// Names of the agent's variables that runs get too.
     pub variables: Vec<String>,
 }
 
-/// As [`run`], for a node of a machine that has joined: `renew` is called when the cluster's CA was renewed.
+/// Runs an agent like [`run`], for a node of a machine that has joined. `renew` is called when the cluster's CA was
+/// renewed, and `vm` has the settings for a rented VM.
 ///
 /// # Errors
 ///
@@ -188,7 +190,8 @@ async fn wait_until_ended(
     }
 }
 
-/// The actor drops its sender without a result only if it panics. That must be an error, so that the agent is restarted.
+/// Waits for the result of the agent's actor. The actor drops its sender without a result only if it panics, which is
+/// returned as an error so that the agent is restarted.
 async fn await_agent_result(
     exited: oneshot::Receiver<Result<ExitReason, WorkerError>>,
 ) -> Result<ExitReason, WorkerError> {
@@ -238,8 +241,8 @@ fn keeper_location(config: &WorkerConfig, program: &Path, node: &WorkerFolder) -
     KeeperLocation { folder: node.root().to_owned(), launch, leaving: Rc::default() }
 }
 
-/// The socket for connections to controllers. It accepts none itself. With `is_check`, controllers do not take a connection for
-/// one of the node's agent.
+/// Binds the socket for connections to controllers, which accepts no connections itself. If `is_check` is `true`,
+/// controllers do not mistake a connection for one of the node's agent.
 pub(crate) fn bind_endpoint(config: &WorkerConfig, is_check: bool) -> Result<Endpoint, WorkerError> {
     let identity = Identity::load(&config.identity)?;
     let ca = CaCert::load(&config.ca)?;

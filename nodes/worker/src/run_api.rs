@@ -1,4 +1,4 @@
-//! How runs reach the API: a loopback port of the agent, which passes their requests on over its links.
+//! Gives runs access to the API through a loopback port of the agent, which forwards their requests over its links.
 //!
 //! ```text
 //! run ── HTTP, token ──▶ port ─┬─ all other requests ─────────────────┬─▶ relay ══ any live link ══▶ gateway
@@ -6,8 +6,8 @@
 //! event files ─────────────────────────────────────────────────▲  └─▶ spool, while no controller answers
 //! ```
 //!
-//! An attempt's token is derived from its fence and a key of the node, so it costs no request, and is of no use on another
-//! machine. Port and key are in the node's folder, and the next agent uses them again.
+//! An attempt's token is derived from its fence and a key of the node, so it costs no request, and is of no use on
+//! another machine. Port and key are in the node's folder, and the next agent uses them again.
 
 mod attempt_log;
 mod event_reader;
@@ -41,7 +41,8 @@ use self::{attempt_log::AttemptCalls, event_reader::EventReader, relay::ApiRelay
 use crate::folder::WorkerFolder;
 use tidegate_os::locked;
 
-/// Above the ports that Linux gives out by itself, so that no other program gets the port while the agent restarts.
+/// The range from which the loopback port is chosen. It lies above the ports that Linux gives out by itself, so that no
+/// other program gets the port while the agent restarts.
 const PORTS: std::ops::Range<u16> = 61_000..65_535;
 /// The file in the node's folder that holds the port and the key.
 const ACCESS_FILE: &str = "api";
@@ -53,19 +54,19 @@ const DROPPED_TRACES: &str = "the run's MLflow traces were dropped, because Tide
 pub(crate) struct RunApi {
     node: WorkerFolder,
     relay: ApiRelay,
-    /// `None` if no port could be opened.
+    /// The port and the key by which runs reach the API. `None` if no port could be opened.
     access: Option<PortAccess>,
     /// The attempts that have sent a request or written an event file.
     logs: Mutex<HashMap<Fence, Arc<AttemptCalls>>>,
     readers: Mutex<HashMap<Fence, Arc<tokio::sync::Mutex<EventReader>>>>,
 }
 
-/// When an attempt has last used the API; 0 if it has not.
+/// The times at which an attempt last used the API. A time is 0 if there was no such call.
 #[derive(Debug, Clone, Copy, Default)]
 pub(crate) struct LastCalls {
-    /// The last metric, including those read from TensorBoard's event files.
+    /// The time of the last metric, including those read from TensorBoard's event files.
     pub(crate) metric: WallMicros,
-    /// The last request that was not for logging, such as a wait for another run.
+    /// The time of the last request that was not for logging, such as a wait for another run.
     pub(crate) request: WallMicros,
 }
 
@@ -110,7 +111,8 @@ impl RunApi {
         api
     }
 
-    /// The folder that containers must see for `PYTHONPATH`.
+    /// Returns the folder with the Python hook, which containers must see for `PYTHONPATH`. Returns `None` if no port
+    /// could be opened.
     pub(crate) fn python_hook(&self) -> Option<PathBuf> {
         self.access.as_ref().map(|access| access.hook.clone())
     }
@@ -123,7 +125,8 @@ impl RunApi {
         locked(&self.logs).contains_key(&fence)
     }
 
-    /// Waits until controllers have all that an ended command has logged. Returns notes on what they have not taken.
+    /// Waits until the controllers have all that an ended command has logged. Returns notes on what they have not
+    /// accepted.
     pub(crate) async fn finish(&self, fence: Fence) -> Vec<Note> {
         let mut notes = self.finish_event_files(fence).await;
         let log = locked(&self.logs).get(&fence).cloned();
@@ -151,7 +154,7 @@ impl RunApi {
         Ok(log)
     }
 
-    /// The attempt that has this token.
+    /// Returns the attempt to which `token` belongs, or `None` if the token is invalid.
     fn authenticate(&self, token: &str) -> Option<Fence> {
         let fence = Fence(token.split('-').nth(1)?.parse().ok()?);
         bool::from(self.access.as_ref()?.token(fence).as_bytes().ct_eq(token.as_bytes())).then_some(fence)

@@ -1,5 +1,7 @@
-//! The setup command of a pool: it runs once on each node, before its first run. `setup.log` in the
-//! node's folder has what it printed, and `setup.done` says that it has succeeded. It ends at its first command that fails.
+//! Runs the setup command of a pool, once on each node and before the node's first run.
+//!
+//! `setup.log` in the node's folder has the command's output, and `setup.done` shows that it has succeeded. The script
+//! ends at its first command that fails.
 
 use std::{
     fs::{self, File, OpenOptions},
@@ -21,13 +23,13 @@ use tidegate_os::{
 
 use crate::{gpus::open_register, package_lock};
 
-/// How much of the log a failure shows.
+/// The number of lines at the end of the log that a failure message includes.
 const LAST_LINES: usize = 5;
 const LAST_CHARACTERS: usize = 500;
-/// How much of the command that failed is shown.
+/// The maximum number of characters of the failed command line that are shown.
 const LINE_CHARACTERS: usize = 200;
 
-/// How far the setup is.
+/// The state of the pool's setup command on this node.
 #[derive(Debug, Default, PartialEq, Eq)]
 pub(crate) enum Setup {
     /// The pool has no command, as far as the node knows.
@@ -35,12 +37,12 @@ pub(crate) enum Setup {
     None,
     Running,
     Done,
-    /// With the reason, and the last lines of the log.
+    /// The command failed. Holds the reason, with the last lines of the log.
     Failed(String),
 }
 
 impl Setup {
-    /// Why no run can start yet.
+    /// Returns the reason why no run can start yet, or `None` if the setup is done or not needed.
     pub(crate) fn problem(&self) -> Option<String> {
         match self {
             Setup::None | Setup::Done => None,
@@ -54,7 +56,7 @@ fn done_file(folder: &Path) -> PathBuf {
     folder.join("setup.done")
 }
 
-/// Whether a setup command has succeeded on this node.
+/// Returns `true` if a setup command has succeeded on the node with this `folder`.
 pub(crate) fn is_done(folder: &Path) -> bool {
     done_file(folder).exists()
 }
@@ -130,7 +132,7 @@ fn shorten_line(line: &str) -> String {
     }
 }
 
-/// Opens a log anew, which only its owner can read: a command may print a password.
+/// Creates or truncates the file `log`, readable only by its owner, because a command may print a password.
 fn open_private(log: &Path) -> io::Result<File> {
     let mut options = OpenOptions::new();
     options.write(true).create(true).truncate(true).mode(0o600).open(log)

@@ -15,7 +15,8 @@ use tidegate_keeper::{procfs, terminate::find_process_family};
 use tidegate_os::clock::boot_us;
 
 const FOLDER: &str = "/dev/shm";
-/// A new file is looked for among the run's mappings this often. Reading them is slow, and most such files belong to others.
+/// How many times a new file is searched for among the run's memory mappings. Reading the mappings is slow, and most
+/// such files belong to other programs.
 const LOOKS: u8 = 4;
 
 /// The segments of one run, by inode.
@@ -23,13 +24,14 @@ const LOOKS: u8 = 4;
 pub(crate) struct RunSegments {
     command: i32,
     started_at: SystemTime,
-    /// How often each file that is there was looked for.
+    /// The number of searches so far for each existing file, by inode.
     looks: BTreeMap<u64, u8>,
     own: BTreeSet<u64>,
 }
 
 impl RunSegments {
-    /// For the run with this command; `None` if that has ended.
+    /// Creates the tracker for the run whose command has the process id `command`. Returns `None` if that process has
+    /// ended.
     pub(crate) fn of(command: u32) -> Option<Self> {
         let process = procfs::process(command.cast_signed())?;
         let age = Duration::from_micros(boot_us().saturating_sub(process.started_boot_us));
@@ -37,7 +39,7 @@ impl RunSegments {
         Some(Self { command: process.pid, started_at: started, looks: BTreeMap::new(), own: BTreeSet::new() })
     }
 
-    /// Looks for new segments while the run goes on. Blocks.
+    /// Scans for new segments of the run while it is running. This function blocks.
     pub(crate) fn look(&mut self) -> io::Result<()> {
         let mut looks = BTreeMap::new();
         let mut wanted = BTreeSet::new();
@@ -84,7 +86,8 @@ impl RunSegments {
     }
 }
 
-/// The inodes of the folder's files that these processes have mapped as shared memory, with rights that begin with `rights`.
+/// Returns the inodes of the files in `/dev/shm` that `processes` have mapped as shared memory, with permissions that
+/// begin with `rights`.
 fn find_mapped_inodes(processes: impl Iterator<Item = i32>, rights: &str) -> io::Result<BTreeSet<u64>> {
     let device = fs::metadata(FOLDER)?.dev();
     let device = format!("{:02x}:{:02x}", major(device), minor(device));

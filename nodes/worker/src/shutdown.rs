@@ -1,7 +1,7 @@
-//! Asks the agents of a machine to stop their runs before it shuts down, and waits for them.
+//! Requests the agents of a machine to stop their runs before the machine shuts down, and waits for them.
 //!
-//! The request is a file in each node's directory, which the agent deletes when it is ready. It counts only while the requesting
-//! process holds its lock, so one that outlasts a boot stops nothing.
+//! The request is a file in each node's directory, which the agent deletes when it is ready. The file counts only while
+//! the requesting process holds its lock, so one that outlasts a boot stops nothing.
 
 use std::{
     collections::BTreeMap,
@@ -23,12 +23,13 @@ pub(crate) const SHUTDOWN_TIMEOUT: Duration = Duration::from_secs(9 * 60);
 const REQUEST: &str = "shutdown";
 const POLL: Duration = Duration::from_millis(50);
 
-/// Has the agents of a worker's or a server's data directory stop their runs as for an eviction, and waits until their results
-/// are stored. Blocks.
+/// Makes the agents in a worker's or a server's data directory stop their runs as for an eviction, and waits until the
+/// results are stored. This function blocks.
 ///
 /// # Errors
 ///
-/// The directory cannot be read, a node cannot be asked, or an agent is not ready in time. The other nodes are stopped all the same.
+/// The directory cannot be read, a node cannot be asked, or an agent is not ready in time. The other nodes are stopped
+/// all the same.
 pub fn prepare_shutdown(data: &Path) -> Result<(), WorkerError> {
     let deadline = Instant::now() + SHUTDOWN_TIMEOUT;
     let mut requests = BTreeMap::new();
@@ -61,7 +62,8 @@ pub fn prepare_shutdown(data: &Path) -> Result<(), WorkerError> {
     })
 }
 
-/// A worker keeps its nodes in the data directory itself, and a server in a directory for each pool under `nodes`.
+/// Returns the node folders in the data directory `data`. A worker keeps its nodes in the data directory itself, and a
+/// server in a directory for each pool under `nodes`.
 fn list_nodes(data: &Path) -> io::Result<Vec<PathBuf>> {
     let mut nodes = list_directories(data)?;
     for pool in list_directories_if_present(&data.join("nodes"))? {
@@ -91,7 +93,7 @@ fn write_request(node: &Path) -> io::Result<File> {
     Ok(file)
 }
 
-/// A request, as an agent has found it.
+/// A shutdown request that an agent has found in its node's folder.
 #[derive(Debug)]
 pub(crate) struct ShutdownRequest {
     file: File,
@@ -104,14 +106,15 @@ impl ShutdownRequest {
         Some(Self { file: File::open(&path).ok()?, path }).filter(Self::is_held)
     }
 
-    /// Whether the requesting process still runs. It waits for all nodes of the machine.
+    /// Returns `true` if the requesting process still holds the request's lock. That process waits for all nodes of the
+    /// machine.
     pub(crate) fn is_held(&self) -> bool {
         let tried = flock(&self.file, FlockOperation::NonBlockingLockShared);
         // A lock that stayed would hold up the next request.
         tried.and_then(|()| flock(&self.file, FlockOperation::Unlock)) == Err(rustix::io::Errno::WOULDBLOCK)
     }
 
-    /// Tells the requesting process that this node is ready.
+    /// Signals to the requesting process that this node is ready, by deleting the request file.
     pub(crate) fn confirm(&self) -> io::Result<()> {
         ignore_absent(fs::remove_file(&self.path))
     }

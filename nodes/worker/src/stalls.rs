@@ -1,6 +1,6 @@
-//! Notices commands that have stopped advancing, or whose GPUs idle. The core decides what follows from that.
+//! Detects commands that have stopped advancing, or whose GPUs idle. The core decides what follows from that.
 //!
-//! The sampler calls this after its own readings, so a command that ends within a second costs nothing here.
+//! The sampler calls this module after its own readings, so a command that ends within a second costs nothing here.
 
 mod files;
 mod pace;
@@ -29,9 +29,10 @@ use files::OutputFileWatch;
 use pace::{CommandPace, PaceReading};
 pub(crate) use purpose::resolve_purpose;
 
-/// A longer gap between two readings means that the agent or the whole machine was paused.
+/// The maximum gap between two readings that counts towards a stall, in milliseconds. A longer gap means that the agent
+/// or the whole machine was paused.
 const LONGEST_GAP_MS: u64 = 30_000;
-/// A GPU is idle below this utilisation.
+/// The utilisation, in per cent, below which a GPU counts as idle.
 const IDLE_LOAD_PERCENT: u64 = 5;
 
 /// A running command, and the times after which it is reported as stalled or idle.
@@ -40,15 +41,16 @@ pub(crate) struct WatchedCommand {
     pub(crate) fence: Fence,
     /// The instance number, if the run is distributed.
     pub(crate) instance: Option<u32>,
-    /// The command may be frozen or waiting for a controller, so this time does not count towards a stall.
+    /// Whether the command may be frozen or waiting for a controller, so that the current time does not count towards a
+    /// stall.
     pub(crate) is_excused: bool,
     pub(crate) stall_after: Option<Millis>,
     pub(crate) idle_after: Option<Millis>,
-    /// A command that only prints any more is stalled.
+    /// Whether output does not count as progress, so that a command that does nothing but print is stalled.
     pub(crate) ignores_output: bool,
 }
 
-/// Watches all commands of a node.
+/// The stall detector for all commands of a node.
 pub(crate) struct StallWatch {
     preparer: Arc<Preparer>,
     commands: BTreeMap<u64, CommandWatch>,
@@ -59,7 +61,7 @@ pub(crate) struct StallWatch {
 
 #[derive(Debug, Default, Serialize, Deserialize)]
 struct CommandWatch {
-    /// The job's `tidegate.prepare` script has ended, or the job has none.
+    /// Whether the job's `tidegate.prepare` script has ended, or the job has none.
     is_prepared: bool,
     pace: CommandPace,
     stdout: ChangeMarker,
@@ -77,7 +79,7 @@ struct CommandWatch {
     /// The pace of the command if its output is disregarded.
     #[serde(default)]
     report_pace: CommandPace,
-    /// The log says that the command only prints.
+    /// Whether it has been logged that the command does nothing but print.
     #[serde(default)]
     is_printing_noted: bool,
 }
@@ -93,14 +95,15 @@ struct IoByteCounts {
 struct ChangeMarker(u64);
 
 impl ChangeMarker {
-    /// Returns whether the value is new. 0 means unknown, as after a restart of the agent, and is ignored.
+    /// Stores `value`, and returns `true` if it differs from the previous one. 0 means unknown, as after a restart of
+    /// the agent, and is ignored.
     fn update(&mut self, value: u64) -> bool {
         value != 0 && std::mem::replace(&mut self.0, value) != value
     }
 }
 
 impl StallWatch {
-    /// Continues with what an earlier agent has saved.
+    /// Creates the stall detector, restoring the state that an earlier agent has saved.
     pub(crate) fn open(preparer: Arc<Preparer>) -> Self {
         let saved =
             fs::read(preparer.node.paces()).and_then(|bytes| stored::read(&bytes).map_err(io::Error::other));
@@ -123,7 +126,8 @@ impl StallWatch {
         )
     }
 
-    /// Returns the stalls of these commands, and forgets all other commands. Adds their checkpoint times to `meter`. Blocks.
+    /// Takes a reading of `commands`, returns their stalls, and forgets all other commands. Adds their checkpoint times
+    /// to `meter`. This function blocks.
     pub(crate) fn read(&mut self, commands: &[WatchedCommand], meter: &mut NodeMeter) -> Vec<StallReport> {
         let gap = std::mem::replace(&mut self.last_reading, Instant::now()).elapsed().as_millis() as u64;
         let mut known = std::mem::take(&mut self.commands);
@@ -242,7 +246,8 @@ impl CommandWatch {
         }
     }
 
-    /// Time in which a GPU cannot be read does not count.
+    /// Updates the idle time of the attempt's GPUs with a reading that covers `millis`. Time in which a GPU cannot be
+    /// read does not count.
     fn add_gpus(&mut self, usage: &AttemptUsage, millis: u64, idle_after: Option<Millis>) {
         let loads = || usage.gpus.iter().filter(|gpu| gpu.is_held).map(|gpu| gpu.load_percent.latest);
         if loads().flatten().any(|load| load >= IDLE_LOAD_PERCENT) {
@@ -260,7 +265,7 @@ fn is_preparing(folder: &AttemptFolder) -> bool {
     matches!(state, Ok(ScriptState::Incomplete { .. }))
 }
 
-/// A number that changes with each write to a file; 0 if it is empty or absent.
+/// Returns a number that changes with each write to `file`, or 0 if the file is empty or absent.
 fn last_write(file: &Path) -> u64 {
     let found = fs::symlink_metadata(file).ok().filter(|found| found.len() > 0);
     found.map_or(0, |found| {
@@ -268,7 +273,8 @@ fn last_write(file: &Path) -> u64 {
     })
 }
 
-/// The bytes that processes and their ended children have read and written. Reads of mapped files are only in `read_bytes`.
+/// Returns the bytes that the processes `pids` and their ended children have read and written. Reads of mapped files
+/// appear only in the kernel's `read_bytes`, so that counter is added too.
 fn read_io_counts(pids: &[i32]) -> IoByteCounts {
     let mut total = IoByteCounts::default();
     for text in pids.iter().filter_map(|pid| procfs::read_text(*pid, "io")) {

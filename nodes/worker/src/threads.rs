@@ -15,8 +15,8 @@ use tracing::Span;
 
 type FileJob = Box<dyn FnOnce() + Send>;
 
-/// As [`tokio::task::spawn_blocking`], but the work stays in the caller's span. It starts at once, and goes on if the
-/// future is dropped.
+/// Runs `work` like [`tokio::task::spawn_blocking`], but inside the caller's tracing span. The work starts at once, and
+/// continues if the future is dropped.
 pub(crate) fn spawn_blocking<T: Send + 'static>(
     work: impl FnOnce() -> T + Send + 'static,
 ) -> impl Future<Output = Result<T, JoinError>> {
@@ -25,7 +25,7 @@ pub(crate) fn spawn_blocking<T: Send + 'static>(
     async move { Ok(task.await?.restore()) }
 }
 
-/// Does work that may hang in a thread of its own. The end of this process does not wait for it.
+/// Runs `work`, which may hang, on a detached thread. The exit of this process does not wait for that thread.
 pub(crate) async fn run_detached<T: Send + 'static>(
     work: impl FnOnce() -> T + Send + 'static,
 ) -> io::Result<T> {
@@ -36,7 +36,8 @@ pub(crate) async fn run_detached<T: Send + 'static>(
     result.await.map_err(|_| io::Error::other("its thread has panicked"))
 }
 
-/// Clones share the same threads. When the last clone is dropped, the threads finish all jobs and end.
+/// A thread pool for the file operations of attempts. Clones share the same threads. When the last clone is dropped,
+/// the threads finish all jobs and end.
 #[derive(Clone)]
 pub(crate) struct FileThreads(Arc<FileThreadsHandle>);
 

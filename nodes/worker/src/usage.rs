@@ -16,7 +16,8 @@ use tidegate_wire::usage::{AttemptUsage, GpuUsage, MAX_ATTEMPTS, MAX_GPUS, NodeS
 use crate::gpus::{GpuProbeError, QueriedGpu};
 use machine_load::MachineLoad;
 
-/// The longest time that one reading counts for in a mean, since the usage while no agent ran is unknown.
+/// The maximum time, in milliseconds, that one reading counts for in a mean, since the usage while no agent ran is
+/// unknown.
 const LONGEST_READING_MS: u64 = 60_000;
 
 /// A command that is measured.
@@ -25,9 +26,9 @@ pub(crate) struct MeasuredCommand {
     pub(crate) fence: u64,
     pub(crate) pid: i32,
     pub(crate) keeper: i32,
-    /// The GPUs that are reserved for it, by the node's numbers.
+    /// The GPUs that are reserved for the command, by the node's numbers.
     pub(crate) gpus: Vec<usize>,
-    /// Whether no other run has a part of them.
+    /// Whether no other run has a share of the GPUs in `gpus`.
     pub(crate) has_whole_gpus: bool,
 }
 
@@ -36,7 +37,7 @@ struct AttemptMeter {
     command: MeasuredCommand,
     counters: RunCounters,
     pids: Vec<i32>,
-    /// The time since its GPUs were read.
+    /// The milliseconds since the attempt's GPUs were last read.
     gpu_millis: u64,
 }
 
@@ -50,7 +51,7 @@ pub(crate) struct NodeMeter {
 }
 
 impl NodeMeter {
-    /// Continues with what an earlier agent has saved in `file`.
+    /// Creates the meter, restoring the usage that an earlier agent has saved in `file`.
     pub(crate) fn open(file: PathBuf) -> NodeMeter {
         let attempts = load(&file).unwrap_or_else(|error| {
             if error.kind() != io::ErrorKind::NotFound {
@@ -67,7 +68,7 @@ impl NodeMeter {
         atomic_file::write(&self.file, stored::write(&self.sample.attempts), PRIVATE, Durability::Unsynced)
     }
 
-    /// Reads the machine and these commands, and forgets all others. Blocks.
+    /// Measures the machine and `commands`, and forgets all other commands. This function blocks.
     pub(crate) fn read(&mut self, commands: Vec<MeasuredCommand>) {
         self.sample.machine = self.machine.read();
         let mut known = std::mem::take(&mut self.attempts);
@@ -93,12 +94,13 @@ impl NodeMeter {
         self.sample.attempts.retain(|fence, _| self.attempts.contains_key(fence));
     }
 
-    /// What an attempt uses, and its processes, as of the last reading.
+    /// Returns the usage and the process ids of the attempt `fence` as of the last reading, or `None` if it is not
+    /// measured.
     pub(crate) fn attempt(&mut self, fence: u64) -> Option<(&mut AttemptUsage, &[i32])> {
         Some((self.sample.attempts.get_mut(&fence)?, &self.attempts.get(&fence)?.pids))
     }
 
-    /// Adds an answer of `nvidia-smi` to the attempts that ran when it was asked.
+    /// Adds a result of `nvidia-smi` to the attempts `fences`, which were running when it was called.
     pub(crate) fn add_gpus(&mut self, result: Result<Vec<QueriedGpu>, GpuProbeError>, fences: &[u64]) {
         let problem = result.as_ref().err().map(|error| format!("GPUs are not measured: {error}"));
         if let Some(problem) = problem.as_ref().filter(|_| problem != self.sample.gpu_problem) {

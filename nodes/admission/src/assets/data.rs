@@ -1,4 +1,4 @@
-//! Datastores and data assets.
+//! Parses and checks the definitions of datastores and data assets.
 
 use super::CheckedDefinition;
 use crate::error::{AdmissionError, AdmissionFault};
@@ -25,7 +25,7 @@ pub fn check_data(definition: &Value) -> Result<CheckedDefinition, AdmissionErro
     CheckedDefinition::new(&data, references)
 }
 
-/// Reads the keys of a data asset. What a server adds to a shown or downloaded file is left out.
+/// Parses the definition of a data asset. The keys that a server adds to a shown or downloaded file are ignored.
 pub fn read_data(definition: &Value) -> Result<DataDefinition, AdmissionError> {
     let wrong = |key: &str, why: String| {
         AdmissionError::new(AdmissionFault::Definition(why), format!("definition{key}"))

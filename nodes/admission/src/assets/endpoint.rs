@@ -17,7 +17,8 @@ fn refuse(key: &str, why: impl Into<String>) -> AdmissionError {
 }
 
 impl Submissions<'_> {
-    /// The job of a deployment's instances, with all its references pinned. `request` has the job of `spec`.
+    /// Admits the job of a deployment's instances, and returns it with all its references pinned. `request` has the job
+    /// of `spec`.
     pub async fn admit_instance(
         &self,
         spec: &DeploymentSpec,
@@ -47,7 +48,8 @@ impl Submissions<'_> {
         self.admit_command(CommandRequest { job, ..request }).await
     }
 
-    /// Azure ML's files always have an `instance_type`. Beside a pool it must be the pool's size, and then adds nothing.
+    /// Removes `instance_type` from a job that names a pool, and fails if it is not that pool's size. Azure ML's files
+    /// always have an `instance_type`, which adds nothing beside a pool.
     async fn drop_size_of_pool(&self, request: &mut CommandRequest) -> Result<(), AdmissionError> {
         let Some(pool) = request.job.pool().map(str::to_owned) else { return Ok(()) };
         let named = request.job.resources.as_mut().and_then(|resources| resources.instance_type.take());
@@ -100,7 +102,8 @@ impl Submissions<'_> {
         Ok(())
     }
 
-    /// `None` for an address outside of the store, and in a dry run before the upload.
+    /// Loads the folder tree at `address`. Returns `None` for an address outside of the store, and in a dry run before
+    /// the upload.
     async fn load_folder(&self, address: Option<&DataPath>) -> Result<Option<FolderTree>, AdmissionError> {
         let Some(digest) = address.and_then(DataPath::tree_digest) else {
             return Ok(None);
@@ -128,7 +131,8 @@ fn build_scoring_command(spec: &DeploymentSpec, settings: &InstanceSettings, job
     line
 }
 
-/// The routes are those of the environment, which may be a registered one.
+/// Returns the settings for the instances of a deployment. The routes are those of the job's environment, which may be
+/// a registered one.
 fn instance_settings(spec: &DeploymentSpec, job: &CommandJob) -> InstanceSettings {
     let routes = job.environment.definition().and_then(|definition| definition.inference_config.as_ref());
     let routes = routes.unwrap_or(&Value::Null);

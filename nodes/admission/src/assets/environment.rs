@@ -1,4 +1,4 @@
-//! Environments that jobs can name.
+//! Checks the definitions of the environments that jobs can name.
 
 use super::CheckedDefinition;
 use crate::error::{AdmissionError, AdmissionFault, PathError};

@@ -10,15 +10,15 @@ use tidegate_scheduler::asset::{LATEST, Labels};
 use tidegate_scheduler::state::assets::{Asset, AssetVersion};
 use tidegate_spec::{DataKind, DataPath, ModelChoice};
 
-/// Begins the key of an alias. It is a label of the version, so that it goes with it.
+/// The prefix of the label key of an alias. An alias is a label of a version, so that it is removed with that version.
 pub const ALIAS: &str = "alias.";
-/// Begins the key of a tag.
+/// The prefix of the label key of a tag.
 pub const TAG: &str = "tag.";
-/// MLflow stores a prompt as a model with this tag.
+/// The tag that marks a model as a prompt, which is how MLflow stores prompts.
 pub const PROMPT: &str = "mlflow.prompt.is_prompt";
 pub const STAGE: &str = "stage";
 pub const DESCRIPTION: &str = "description";
-/// The stages of MLflow. A version without the label is in the first.
+/// The stages of MLflow. A version without the `STAGE` label is in the first stage.
 pub const STAGES: [&str; 4] = ["None", "Staging", "Production", "Archived"];
 
 /// Checks the definition of a model.
@@ -52,7 +52,7 @@ pub fn read(definition: &Value) -> Result<ModelDefinition, AdmissionError> {
     ModelDefinition::deserialize(definition).map_err(|error| wrong("", error.to_string()))
 }
 
-/// The definition of a stored version.
+/// Parses the definition of a stored version of a model.
 pub fn parse_definition(version: &AssetVersion) -> Result<ModelDefinition, AdmissionError> {
     serde_json::from_slice(&version.definition).map_err(AdmissionError::internal)
 }
@@ -61,27 +61,27 @@ fn wrong(key: &str, why: String) -> AdmissionError {
     AdmissionError::new(AdmissionFault::Definition(why), format!("definition{key}"))
 }
 
-/// The labels whose keys begin with `prefix`, without it.
+/// Returns the labels whose keys begin with `prefix`, with that prefix removed.
 pub fn labels_below<'a>(labels: &'a Labels, prefix: &'a str) -> impl Iterator<Item = (&'a str, &'a str)> {
     labels.iter().filter_map(move |(key, value)| Some((key.strip_prefix(prefix)?, value.as_str())))
 }
 
-/// Whether these are the labels of a prompt, or of one of its versions.
+/// Returns `true` if `labels` are those of a prompt, or of one of its versions.
 pub fn is_prompt(labels: &Labels) -> bool {
     labels.get(&format!("{TAG}{PROMPT}")).is_some_and(|value| value.eq_ignore_ascii_case("true"))
 }
 
-/// The stage that a version is in.
+/// Returns the stage that `version` is in.
 pub fn stage(version: &AssetVersion) -> &str {
     version.labels.get(STAGE).map_or(STAGES[0], String::as_str)
 }
 
-/// Versions of models are numbers.
+/// Returns the number of a model's `version`, or 0 if it is not a number. Versions of models are always numbers.
 pub fn number(version: &AssetVersion) -> u64 {
     version.version.parse().unwrap_or(0)
 }
 
-/// The version that a reference means now.
+/// Returns the version of `model` that `choice` currently refers to, or `None` if there is none.
 pub fn choose<'a>(model: &'a Asset, choice: &ModelChoice) -> Option<&'a AssetVersion> {
     let mut all = model.versions().iter();
     match choice {

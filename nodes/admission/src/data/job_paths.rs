@@ -25,7 +25,7 @@ use tidegate_store::{ContentAddress, DATA_PROPERTY, Digest, PUBLISHES_PROPERTY};
 pub(crate) const REMOTE_MODEL: &str =
     "a registered model keeps its files in the cluster's store; remove `path` or `name`";
 
-/// Whether [`pin`] has anything to do. It is cheap, since every job is asked.
+/// Returns `true` if [`pin`] may have anything to do for `job`. This check is cheap, since it runs for every job.
 pub(crate) fn may_have_data(job: &CommandJob) -> bool {
     let needs_place = |input: &DataInput| {
         DataAddress::parse(input.path.as_str()).is_some() || input.mode == Some(InputMode::Direct)
@@ -42,15 +42,16 @@ pub(crate) fn may_have_data(job: &CommandJob) -> bool {
             .any(|key| key.starts_with(DATA_PROPERTY) || key.starts_with(PUBLISHES_PROPERTY))
 }
 
-/// One job that is being pinned.
+/// The state of pinning the data of one job.
 struct DataPinner<'a> {
     admission: &'a Admission,
     places: DataPlaces,
-    /// The job of the run that has this name already. A request that is sent again means the data that it meant then.
+    /// The job of the run that already has the request's name, if any. A repeated request must resolve to the same data
+    /// as the first time.
     earlier: Option<&'a CommandJob>,
-    /// Whether there is such a run. It may also be a pipeline.
+    /// Whether a run with the request's name exists. That run may also be a pipeline.
     is_name_taken: bool,
-    /// The job is a step of a pipeline. It runs later, and earlier steps may write what it reads.
+    /// Whether the job is a step of a pipeline. A step runs later, and earlier steps may write what it reads.
     is_step: bool,
     remote: RemoteData,
     warnings: Vec<String>,
@@ -132,7 +133,7 @@ async fn find_run(
     Ok(admission.controller.read(find).await?)
 }
 
-/// The name and the version in a job's property for this input.
+/// Returns the name and the version of the data asset that the job's property records for `input`, if any.
 fn version_in<'a>(job: &'a CommandJob, input: &str) -> Option<(&'a str, &'a str)> {
     split_version(job.property(&format!("{DATA_PROPERTY}{input}"))?)
 }
@@ -142,7 +143,8 @@ fn split_version(pinned: &str) -> Option<(&str, &str)> {
     pinned.split_once(':').filter(|_| !pinned.contains('/'))
 }
 
-/// Makes the type of an input agree with what was found, unless the job says the opposite.
+/// Marks `input` as a file if `is_file` is `true`. Fails if the type that the job declares for the input contradicts
+/// `is_file`.
 fn set_kind(job: &mut CommandJob, input: &str, is_file: bool) -> Result<(), AdmissionError> {
     match (job.data_input(input).and_then(|data| data.kind), is_file) {
         (Some(DataKind::UriFile), false) => {
@@ -176,7 +178,8 @@ impl DataPinner<'_> {
         });
     }
 
-    /// Gives an input that names a data asset the path of its version.
+    /// Replaces the path of an input that names a data asset with the path of the chosen version, and records that
+    /// version in a property.
     fn pin_version(
         &self,
         job: &mut CommandJob,
@@ -233,7 +236,7 @@ impl DataPinner<'_> {
         Ok(())
     }
 
-    /// The run gets the files as they are now.
+    /// Pins an input from the workspace's own datastore, so that the run gets the files as they are now.
     async fn pin_own_input(
         &mut self,
         job: &mut CommandJob,
@@ -267,7 +270,8 @@ impl DataPinner<'_> {
         Ok(())
     }
 
-    /// The job keeps the warning for its node, since nobody reads the answer to a schedule's submission.
+    /// Adds a warning if `output` at `path` would overwrite versions of data assets. The job also keeps the warning for
+    /// its node, since nobody reads the response to a schedule's submission.
     fn warn_of_overwrites(&mut self, job: &mut CommandJob, output: &str, path: &RemotePath) {
         let property = format!("{}{output}", RemoteData::OVERWRITES_PROPERTY);
         let versions = match self.earlier {
@@ -280,7 +284,7 @@ impl DataPinner<'_> {
         }
     }
 
-    /// Names the versions of data assets that contain this path, or lie below it.
+    /// Describes the versions of data assets that contain `path` or lie below it. Returns `None` if there are none.
     fn versions_at(&self, path: &RemotePath) -> Option<String> {
         let written = PathBuf::from(path.url());
         let mut versions = self.places.remote_versions();
@@ -359,7 +363,8 @@ impl DataPinner<'_> {
     }
 }
 
-/// The agent executes a mount command, so a job can only repeat one of the controller's file.
+/// Replaces the shell line of a mount with the name of the equal command in the controller's configuration, and fails
+/// if there is none. The agent executes a mount command, so a job may only repeat a configured one.
 fn resolve_mount_command(
     admission: &Admission,
     places: &DataPlaces,
@@ -425,7 +430,8 @@ fn mount(
     Ok(RemoteMount { source, is_writable: wanted.mode == MountMode::RwMount })
 }
 
-/// The place for checkpoints at an address. Agents copy to it, so it cannot be a store that is only mounted.
+/// Resolves `address` as the store for checkpoints. Agents copy to that store, so it cannot be one that is only
+/// mounted.
 async fn checkpoint_store(
     admission: &Admission,
     places: &DataPlaces,
@@ -469,7 +475,7 @@ fn check_shared_checkpoints(job: &CommandJob, remote: &RemoteData) -> Result<(),
     Ok(())
 }
 
-/// What a pool adds to the data of its runs.
+/// The mounts and the checkpoint store that a pool adds to its runs.
 #[derive(Clone)]
 pub(crate) struct PoolData {
     pool: String,
@@ -477,10 +483,10 @@ pub(crate) struct PoolData {
     checkpoints: Option<String>,
 }
 
-/// Caches [`PoolData`] by workspace and pool name.
+/// A cache of [`PoolData`], keyed by workspace and pool name.
 pub(crate) type KnownPoolMounts = OnceCache<(String, Option<String>), Option<PoolData>>;
 
-/// The mounts and the checkpoint store of a run's pool, or `None` if the pool has neither.
+/// Returns the mounts and the checkpoint store of a run's pool, or `None` if the pool has neither.
 pub(crate) async fn resolve_pool_data(
     admission: &Admission,
     known: &KnownPoolMounts,
@@ -533,7 +539,8 @@ pub(crate) async fn add_pool_mounts(
 }
 
 impl Admission {
-    /// Refuses now a version that the core would refuse when the run has completed.
+    /// Checks that `version` of the asset `key` could be added, to refuse now what the core would refuse when the run
+    /// has completed.
     pub async fn check_free(&self, key: AssetKey, version: Option<String>) -> Result<(), AdmissionError> {
         let change = AssetChange::Put { version, definition: b"{}".to_vec(), blobs: Vec::new() };
         let state = self.controller.read(|core| core.state().fork()).await?;
@@ -553,7 +560,7 @@ impl Admission {
         Ok(())
     }
 
-    /// Refuses the name of a secret that the workspace does not have.
+    /// Checks that `workspace` has all the secrets in `names`, and refuses the first one that is missing.
     pub async fn check_secrets(
         &self,
         workspace: &str,

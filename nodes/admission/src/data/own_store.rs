@@ -1,5 +1,5 @@
-//! `workspaceblobstore`: one folder tree for each workspace, which the only version of an asset keeps. A change replaces that
-//! version, so a folder appears whole or not at all.
+//! Implements `workspaceblobstore`, a workspace's own datastore. It is one folder tree for each workspace, kept as the
+//! only version of an asset. A change replaces that version, so a folder appears whole or not at all.
 
 use super::places::{DataPlaces, wrong};
 use crate::admission::{Admission, run_blocking};
@@ -40,7 +40,8 @@ impl OwnDatastore {
 }
 
 impl Admission {
-    /// A tree that is not counted against the memory for trees, for work that needs several at once.
+    /// Loads the tree `digest` without counting it against the memory budget for trees, for work that needs several at
+    /// once.
     pub async fn whole_tree(&self, digest: Digest) -> Result<FolderTree, AdmissionError> {
         Ok(self.read_tree(digest).await?.ok_or(AdmissionFault::MissingBlob(digest))?.0)
     }
@@ -59,7 +60,8 @@ impl Admission {
         }
     }
 
-    /// The folder at `path`, or a folder with the file at `path` and `true`. Only the top may be empty.
+    /// Loads what is at `path` in the workspace's own datastore. Returns the folder there and `false`, or a folder with
+    /// only the file there and `true`. Only the top folder may be empty.
     pub async fn load_own_files(
         &self,
         places: &DataPlaces,
@@ -78,7 +80,8 @@ impl Admission {
         })
     }
 
-    /// Changes the files. `change` is called again if another change came first. The files that it adds must be protected.
+    /// Applies `change` to the files of the workspace's own datastore. `change` is called again if another change came
+    /// first. The caller must protect the files that it adds from deletion.
     pub async fn change_own_files(
         &self,
         workspace: &str,
@@ -127,7 +130,8 @@ impl Admission {
         }
     }
 
-    /// The next run whose outputs are to be published, with the log index at which it ended.
+    /// Returns the next run whose outputs are to be published, with the log index at which it ended, or `None` if there
+    /// is none.
     pub async fn next_to_publish(&self, workspace: &str) -> Result<Option<(u64, RunId)>, AdmissionError> {
         let (index, run) = OwnDatastore::of(&self.load_data_places(workspace).await?)?.published;
         let history = self.controller.complete_history().await?;

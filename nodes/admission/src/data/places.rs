@@ -1,4 +1,4 @@
-//! Where an address leads in a workspace.
+//! Resolves the addresses of data within a workspace.
 
 use super::rules::forbidden;
 use crate::admission::Admission;
@@ -16,16 +16,16 @@ use tidegate_spec::{
     AllowedPlaces, DataAddress, DatastoreSpec, OWN_DATASTORE, RemotePath, RemoteStore, nearest,
 };
 
-/// The datastores and data assets of a workspace at one moment, and what it may name.
+/// A snapshot of a workspace's datastores and data assets, and of the hosts and folders that it may name.
 pub struct DataPlaces {
     pub(crate) workspace: String,
     assets: Assets,
     pub allowed: AllowedPlaces,
 }
 
-/// Where files are.
+/// The location that a data address resolves to.
 pub enum DataPlace {
-    /// At this path of the workspace's own datastore.
+    /// The given path in the workspace's own datastore.
     Own(String),
     Remote(Box<RemotePath>),
 }
@@ -50,7 +50,7 @@ impl DataPlaces {
         self.assets.find(&AssetKey::new(&self.workspace, kind, name))
     }
 
-    /// The number and the definition of a version of a data asset.
+    /// Returns the resolved version number and the definition of `version` of the data asset `name`.
     pub fn find_data(&self, name: &str, version: &str) -> Result<(String, DataDefinition), AdmissionError> {
         let Some(found) = self.asset(AssetKind::DATA, name).and_then(|asset| asset.version(version)) else {
             let key = AssetKey::new(&self.workspace, AssetKind::DATA, name);
@@ -62,7 +62,8 @@ impl DataPlaces {
         ))
     }
 
-    /// The versions of data assets whose files are in a datastore or bucket, each as `NAME:VERSION` with the URL of its files.
+    /// Returns the versions of data assets whose files are in a datastore or bucket, each as `NAME:VERSION` with the
+    /// URL of its files.
     pub(crate) fn remote_versions(&self) -> Vec<(String, PathBuf)> {
         let url = |store, path| {
             PathBuf::from(RemotePath { address: String::new(), store, path, listing: None }.url())
@@ -166,7 +167,8 @@ impl DataPlaces {
         })
     }
 
-    /// The store of the datastore that has this bucket and the longest prefix of this path.
+    /// Returns the store, with its credentials, of the datastore that has the bucket of `bare` and the longest prefix
+    /// of `path`. Returns `None` if no datastore matches.
     fn with_credentials(
         &self,
         bare: &RemoteStore,
@@ -214,7 +216,7 @@ impl DataPlaces {
     }
 }
 
-/// No path leads out of its datastore.
+/// Returns `path` if it cannot lead out of its datastore, and an error otherwise.
 fn validate_path(path: String) -> Result<String, AdmissionError> {
     if !path.is_empty()
         && path.split('/').any(|part| ["", ".", ".."].contains(&part) || part.contains(char::is_control))

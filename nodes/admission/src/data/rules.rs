@@ -77,7 +77,7 @@ impl DataRules {
         }
     }
 
-    /// The mount commands that a workspace may name.
+    /// Returns the mount commands that `workspace` may name, by their names.
     pub(crate) fn commands(&self, workspace: &str) -> BTreeMap<&str, RemoteStore> {
         let own =
             self.mount_commands.iter().filter(|(_, command)| covers(command.workspaces.as_ref(), workspace));
@@ -89,8 +89,8 @@ impl DataRules {
     }
 }
 
-/// What of a store cannot pass, with the key and the entry that would allow it. No name is resolved and no link followed
-/// here: each connection is checked again.
+/// Returns the configuration key and the entry that would allow `store`, or `None` if `allowed` permits it. No name is
+/// resolved and no link followed here, so each connection is checked again.
 pub(crate) fn forbidden(allowed: &AllowedPlaces, store: &RemoteStore) -> Option<(&'static str, String)> {
     let of_url = |url: &str| {
         let uri = url.parse::<ureq::http::Uri>().unwrap_or_default();

@@ -8,7 +8,7 @@ use tidegate_scheduler::command::{ClientCommand, Submit};
 use tidegate_scheduler::job::{Job, JobSettings};
 use tidegate_scheduler::{Refusal, State};
 
-/// Tries the steps of one parent on a fork of the state.
+/// A checker that tries the steps of one parent on a fork of the state.
 pub(super) struct StepCheck<'a> {
     state: &'a State,
     parent: &'a Submit,

@@ -1,4 +1,5 @@
-//! What the run of a pipeline shows of its document, and the digest by which a repeated request is recognised.
+//! Summarises a pipeline's document: the keys that its run shows, and the digest by which a repeated request is
+//! recognised.
 
 use crate::error::AdmissionError;
 use serde_json::{Map, Value, json};
@@ -8,7 +9,7 @@ use tidegate_store::Digest;
 
 /// The keys of a pipeline that its run shows, beside those that a command job has too.
 const SHOWN: [&str; 4] = ["inputs", "outputs", "settings", "compute"];
-/// Those of a sweep. Its run shows them unless they are long.
+/// The keys of a sweep that its run shows, unless their values are long.
 const OF_SWEEP: [&str; 13] = [
     "trial",
     "sampling_algorithm",
@@ -72,7 +73,8 @@ fn keys_of_sweep(written: &Map<String, Value>) -> Map<String, Value> {
     keys
 }
 
-/// Leaves out the properties that `submit` records, so that a request which is repeated from another commit counts as the same.
+/// Returns `shown` without the properties that `submit` records, so that a request which is repeated from another
+/// commit counts as the same.
 fn without_commit(shown: &Map<String, Value>) -> Map<String, Value> {
     let mut keys = shown.clone();
     if let Some(Value::Object(mut properties)) = keys.remove("properties") {

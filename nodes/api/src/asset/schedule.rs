@@ -92,7 +92,7 @@ impl ScheduledTime {
     /// The word with which the `reason` of a refused run begins, in the API and as it is stored.
     pub const REFUSED: &str = "refused";
 
-    /// Whether its run was refused, rather than submitted or skipped.
+    /// Returns `true` if the run for this time was refused, rather than submitted or skipped.
     pub fn was_refused(&self) -> bool {
         self.reason.as_ref().is_some_and(|reason| reason.starts_with(Self::REFUSED))
     }

@@ -1,4 +1,4 @@
-//! Types for the capacity of a cluster: all nodes at a glance, who holds them, and what the planner says.
+//! Types for the capacity of a cluster: all nodes at a glance, who holds them, and the capacity planner's results.
 
 use super::NodeState;
 use serde::{Deserialize, Serialize};

@@ -1,4 +1,4 @@
-//! Types for what has happened: changes, events, samples, and what was taken away.
+//! Types for the cluster's history: changes, events, samples and interruptions.
 
 use crate::times::Timestamp;
 use serde::{Deserialize, Serialize};

@@ -1,14 +1,15 @@
-//! What users of Slurm, SkyPilot, Kubernetes and Azure ML are used to typing, and its counterpart here.
+//! Maps what users of Slurm, SkyPilot, Kubernetes and Azure ML are used to typing to its counterpart in `tidegate`.
 
 use tidegate_api::RunState;
 
-/// Words that other tools put before the verbs for runs, or their own names.
+/// The names of other tools, and the words that those tools put before the verbs for runs.
 pub(super) const PREFIXES: [&str; 9] = ["sky", "az", "ml", "job", "jobs", "run", "runs", "scontrol", "task"];
 
 /// Programs that a user is likely to submit even without an argument that shows it.
 pub(super) const LAUNCHERS: [&str; 7] = ["python", "python3", "make", "bash", "sh", "nvidia-smi", "hostname"];
 
-/// Their commands, separated by commas; our command; and its usual arguments. The longest match counts.
+/// The translations of other tools' commands. Each entry has their commands separated by commas, the `tidegate`
+/// command, and its typical arguments. The longest match wins.
 pub(super) const COMMANDS: &[(&str, &str, &str)] = &[
     ("squeue, sacct, queue, qstat, bjobs, history, job, jobs, runs, experiments, sprio", "list", ""),
     ("get jobs, list jobs, list runs, get pods", "list", ""),
@@ -69,7 +70,8 @@ pub(super) const COMMANDS: &[(&str, &str, &str)] = &[
     ("version", "--version", ""),
 ];
 
-/// Their options; our command, or an option that it must have; and the advice.
+/// The advice on other tools' options. Each entry has their options separated by spaces, the `tidegate` command or an
+/// option that the typed command must have, and the advice.
 pub(super) const OPTIONS: &[(&str, &str, &str)] = &[
     (
         "--image --image-id --container-image --docker",
@@ -139,7 +141,7 @@ pub(super) const OPTIONS: &[(&str, &str, &str)] = &[
     ("--yes -y", "output", "leave it out: this command does not ask for confirmation"),
 ];
 
-/// Replaces their names of run states by ours, in each value of `--state`.
+/// Splits the values of `--state` at commas, and replaces other tools' names of run states with Tidegate's.
 pub(crate) fn run_states(typed: &[String]) -> Vec<String> {
     let ours = |state: &str| match state.to_lowercase().as_str() {
         "pending" | "pd" => RunState::Queued.to_string(),

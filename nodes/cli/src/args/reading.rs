@@ -19,7 +19,7 @@ const SYNONYMS: [(&str, &[&str]); 4] = [
     ("apply", &["create", "update"]),
 ];
 
-/// All commands, with the conventions that they share.
+/// Builds the clap definition of all commands, with the conventions that they share: the aliases of verbs, and `--yes`.
 pub(crate) fn program() -> Command {
     Cli::command().mut_subcommands(|noun| {
         let is_free = |alias: &&str| noun.find_subcommand(alias).is_none();
@@ -32,7 +32,8 @@ pub(crate) fn program() -> Command {
     })
 }
 
-/// A script may give `--yes` to every command that deletes, also to those that never ask.
+/// Adds a hidden `--yes` flag to `verb` if it deletes something and has none. A script may pass `--yes` to every
+/// command that deletes, even to those that never prompt.
 fn add_yes_flag(verb: Command) -> Command {
     let deletes = ["delete", "delete-vms", "remove", "revoke", "rm"].contains(&verb.get_name());
     if !deletes || verb.get_arguments().any(|arg| arg.get_id() == "yes") {
@@ -41,7 +42,7 @@ fn add_yes_flag(verb: Command) -> Command {
     verb.arg(Arg::new("yes").short('y').long("yes").action(ArgAction::SetTrue).hide(true))
 }
 
-/// The verbs that work without their noun, each with that noun.
+/// Returns the verbs that work without their noun, each with that noun.
 pub(crate) fn short_forms(program: &Command) -> impl Iterator<Item = (&str, &Command)> {
     let all =
         program.get_subcommands().flat_map(|noun| noun.get_subcommands().map(|verb| (noun.get_name(), verb)));
@@ -64,7 +65,8 @@ pub(crate) struct TypedLine<'a> {
 }
 
 impl<'a> TypedLine<'a> {
-    /// `args` are those after the name of the program.
+    /// Splits `args` into global options, the command's path and the rest. `args` must not include the name of the
+    /// program.
     pub(crate) fn read(program: &'a Command, args: &'a [String]) -> TypedLine<'a> {
         let mut command = program;
         let mut globals = Vec::new();
@@ -88,7 +90,8 @@ impl<'a> TypedLine<'a> {
     }
 }
 
-/// If `arg` begins this option, the number of words that the option takes with its value.
+/// Returns the number of arguments that `option` occupies together with its value, or `None` if `arg` does not start
+/// that option.
 fn count_option_args(option: &Arg, arg: &str) -> Option<usize> {
     let after_long = || arg.strip_prefix("--")?.strip_prefix(option.get_long()?);
     let after_short = || arg.strip_prefix('-')?.strip_prefix(option.get_short()?);
@@ -97,7 +100,8 @@ fn count_option_args(option: &Arg, arg: &str) -> Option<usize> {
     Some(if value.is_empty() { 2 } else { 1 })
 }
 
-/// The index of the command among the arguments of the process. Global options may come before it, each with a value.
+/// Returns the index of the command among the arguments of the process. Global options may come before the command,
+/// each with a value.
 pub(crate) fn command_position(args: &[OsString]) -> usize {
     let mut at = 1;
     while let Some(option) = args.get(at).and_then(|arg| arg.to_str()).filter(|arg| arg.starts_with('-')) {
@@ -129,7 +133,7 @@ pub(crate) fn expand_args(program: &Command, mut args: Vec<OsString>) -> Vec<OsS
     args
 }
 
-/// Reads the arguments of this process. `None` if they asked for the help, which is then printed.
+/// Parses the arguments of this process. Returns `None` if they requested the help, which is then printed.
 pub(crate) fn read() -> Result<Option<Cli>, CliError> {
     let args = escape_questions(SbatchArgs::prepare_args(SlurmToolArgs::prepare_args(std::env::args_os())));
     let mut parser = program();

@@ -79,7 +79,8 @@ fn for_unknown_option(command: &Command, option: &str) -> String {
         .unwrap_or_else(|| format!("`{}` lists the options", help_command(command)))
 }
 
-/// Short words are similar to many others, so the first letter must be right.
+/// Returns the name in `known` of which `arg` is probably a misspelling. Short words are similar to many others, so the
+/// first letter must be right.
 fn misspelt<'a>(arg: &str, known: impl Iterator<Item = &'a str>) -> Option<&'a str> {
     nearest(arg, known.filter(|name| name.chars().next() == arg.chars().next()))
 }
@@ -135,7 +136,8 @@ fn for_skypilot_task(line: &TypedLine<'_>, file: &str) -> Option<String> {
     ))
 }
 
-/// Whether an argument of another tool's command can be passed on to ours.
+/// Returns `true` if `arg`, an argument of another tool's command, means the same to the `tidegate` command and can be
+/// passed on.
 fn means_the_same(arg: &str) -> bool {
     // `-n` counts tasks in Slurm, and is the name here.
     let is_other_short_flag = arg.starts_with('-')
@@ -159,7 +161,8 @@ impl<'a> TypedLine<'a> {
         self.program.clone().try_get_matches_from(["tidegate"].iter().chain(args)).is_ok()
     }
 
-    /// A line to paste into a shell, with the global options that were typed. A token is not repeated.
+    /// Formats `args` as a command line to paste into a shell, with the global options that were typed. A token is
+    /// replaced with a placeholder.
     fn format_command(&self, args: &[&str]) -> String {
         let is_plain = |c: char| c.is_alphanumeric() || "-_./:=,+@%".contains(c);
         let mut line = "tidegate".to_owned();
@@ -177,7 +180,8 @@ impl<'a> TypedLine<'a> {
         line
     }
 
-    /// The words with `--` before the command that they submit, if that is all they lack.
+    /// Returns the arguments of `submit` or `sweep` with `--` inserted before the submitted command, or `None` unless a
+    /// missing `--` is their only fault.
     fn with_separator(&self, command: &[&'a str], rest: &[&'a str]) -> Option<Vec<&'a str>> {
         if !matches!(command.first(), Some(&("submit" | "sweep"))) || rest.contains(&"--") {
             return None;
@@ -192,12 +196,14 @@ impl<'a> TypedLine<'a> {
         Some(first + usize::from(is_batch_script(Path::new(rest[first])))).filter(is_positional).map(split_at)
     }
 
-    /// Our command with the arguments that were typed, if it accepts them.
+    /// Returns the command line for `command` with the typed arguments `rest`, or `None` if the command does not accept
+    /// them.
     fn with_arguments(&self, command: &[&'a str], rest: &[&'a str]) -> Option<String> {
         let args = self.with_separator(command, rest).unwrap_or_else(|| [command, rest].concat());
         self.accepts(&args).then(|| self.format_command(&args))
     }
 
+    /// Returns the `tidegate submit` line for a typed line that looks like a submission, such as
     /// `tidegate run python3 train.py`, `tidegate run --gpus 1 -- make` or `tidegate train.py`.
     fn as_submission(&self) -> Option<String> {
         let first = *self.rest.first().filter(|_| matches!(self.path[..], [] | ["run"]))?;
@@ -217,7 +223,8 @@ impl<'a> TypedLine<'a> {
             .or_else(|| self.translate(args, 1))
     }
 
-    /// `jobs logs NAME`, `scontrol hold NAME` or `sky launch`.
+    /// Returns the `tidegate` line for `args` that begin with one of the `PREFIXES`, such as `jobs logs NAME`,
+    /// `scontrol hold NAME` or `sky launch`.
     fn without_prefix(&self, args: &[&'a str]) -> Option<String> {
         let [prefix, verb, rest @ ..] = args else { return None };
         if !PREFIXES.contains(prefix) {
@@ -234,7 +241,8 @@ impl<'a> TypedLine<'a> {
             .or_else(without_arguments)
     }
 
-    /// Our counterpart of another tool's command, which consists of the first `length` words.
+    /// Returns the `tidegate` counterpart of another tool's command, which consists of the first `length` of `args`.
+    /// Returns `None` if that command is unknown.
     fn translate(&self, args: &[&'a str], length: usize) -> Option<String> {
         let (typed, rest) = args.split_at_checked(length)?;
         let typed = typed.join(" ");
@@ -248,7 +256,8 @@ impl<'a> TypedLine<'a> {
         }))
     }
 
-    /// A noun in the plural, or after its verb: `pools`, `list pools`, `delete pool small`.
+    /// Returns the correct command line for `args` that have a noun in the plural, or after its verb: `pools`,
+    /// `list pools`, `delete pool small`.
     fn reorder(&self, args: &[&'a str]) -> Option<String> {
         let noun = |arg: &str| {
             let mut names =

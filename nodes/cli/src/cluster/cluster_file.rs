@@ -15,7 +15,7 @@ use tidegate_server::CLUSTER;
 use tidegate_transport::tls::CaCert;
 
 const FILE: &str = "cluster.toml";
-/// The controllers connect to each other on this machine only.
+/// The address at which the controllers connect to each other, which is on this machine only.
 const LOOPBACK: IpAddr = IpAddr::V4(Ipv4Addr::LOCALHOST);
 const FILE_MAX_BYTES: u64 = 1 << 20;
 
@@ -29,7 +29,7 @@ pub(super) struct ClusterFile {
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
 #[serde(deny_unknown_fields)]
 pub(super) struct ControllerSlot {
-    /// Counts from 1. The controller's folder is named `c` and this number.
+    /// The slot's number, counted from 1. The controller's folder is named `c` followed by this number.
     pub(super) number: u32,
     /// The Raft id of the current controller.
     pub(super) id: u64,
@@ -40,7 +40,7 @@ pub(super) struct ControllerSlot {
     /// Idempotency key of the pending request for a replacement.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub(super) replacing: Option<String>,
-    /// The controller was removed from the cluster, and the slot stays empty.
+    /// Whether the controller was removed from the cluster, so that the slot stays empty.
     #[serde(default, skip_serializing_if = "is_false")]
     pub(super) removed: bool,
 }
@@ -54,7 +54,7 @@ impl ControllerSlot {
         folder.join(format!("c{}", self.number))
     }
 
-    /// The join bundle that initialises the data folder.
+    /// Returns the path of the join bundle that initialises the slot's data folder.
     pub(super) fn bundle(&self, folder: &Path) -> PathBuf {
         folder.join(format!("c{}.join", self.number))
     }
@@ -63,19 +63,20 @@ impl ControllerSlot {
         folder.join(format!("c{}.log", self.number))
     }
 
-    /// The URL for clients on this machine.
+    /// Returns the controller's URL for clients on this machine.
     pub(super) fn url(&self, https_on_loopback: bool) -> String {
         local_url(self.http, https_on_loopback)
     }
 
-    /// The idempotency key for requesting a replacement. It stays the same until the replacement has joined.
+    /// Returns the idempotency key for requesting a replacement, generating it on first use. The key stays the same
+    /// until the replacement has joined.
     pub(super) fn key(&mut self) -> String {
         self.replacing.get_or_insert_with(new_key).clone()
     }
 }
 
 impl ClusterFile {
-    /// Returns `None` if the folder has no such file.
+    /// Loads `cluster.toml` from `folder`. Returns `None` if the folder has no such file.
     pub(crate) fn load(folder: &Path) -> anyhow::Result<Option<ClusterFile>> {
         let path = folder.join(FILE);
         let doing = || format!("cannot read {}", path.display());
@@ -122,7 +123,7 @@ impl ClusterFile {
         Ok(cluster_file)
     }
 
-    /// The certificate of the cluster's CA, from any controller's data or bundle.
+    /// Loads the certificate of the cluster's CA from any controller's data or bundle.
     pub(super) fn load_authority(&self, folder: &Path) -> anyhow::Result<CaCert> {
         for slot in self.active_slots() {
             if let Some(authority) = load_stored_authority(&slot.data(folder))? {
@@ -136,7 +137,7 @@ impl ClusterFile {
         Err(anyhow!("no controller in {} has the cluster's certificates", folder.display()))
     }
 
-    /// The slots whose controllers were not removed.
+    /// Returns the slots whose controllers were not removed.
     pub(super) fn active_slots(&self) -> impl Iterator<Item = &ControllerSlot> {
         self.seats.iter().filter(|slot| !slot.removed)
     }

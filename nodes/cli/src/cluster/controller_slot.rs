@@ -81,8 +81,10 @@ fn report_exit(number: u32, how: &str, pause: Duration, last_line: Option<&str>)
     note(format_args!("c{number} {how} and {when}{last_line}"));
 }
 
-/// Whether the controller has said that it was removed. One of an earlier release does not: then the cluster is asked, and
-/// without an answer the controller counts as listed.
+/// Returns `true` if the controller of `slot` was removed from the cluster.
+///
+/// A controller records its removal in its data folder. One of an earlier release does not, so the cluster is queried
+/// too. Without a response, the controller counts as still listed.
 async fn was_removed(supervisor: &Supervisor, slot: &ControllerSlot) -> bool {
     if slot.data(supervisor.path()).join(REMOVED).exists() {
         return true;

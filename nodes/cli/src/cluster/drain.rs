@@ -8,7 +8,7 @@ use tidegate_api::Drain;
 
 const POLL_PAUSE: Duration = Duration::from_millis(200);
 
-/// Stops the runs as the signal and the options say.
+/// Stops the cluster's runs according to `signal` and `options`.
 pub(super) async fn drain(
     supervisor: &Supervisor,
     signal: StopSignal,
@@ -46,7 +46,7 @@ async fn start_drain(supervisor: &Supervisor, force: bool) -> Result<Option<u64>
     started.await.map(|view| Some(view.nodes))
 }
 
-/// The number of nodes left, or `None` if the current leader is not draining.
+/// Returns the number of nodes left, or `None` if the current leader is not draining.
 async fn count_remaining_nodes(supervisor: &Supervisor) -> Result<Option<u64>, CliError> {
     let status = call_blocking(supervisor.client(), |client| client.status()).await?;
     let nodes = &status.nodes;

@@ -11,7 +11,8 @@ use tidegate_scheduler::state::pools::THIS_MACHINE;
 use tidegate_server::default_pool;
 use tidegate_server::machine_pool::{self, ExistingMachinePool, ExistingPools};
 
-/// Creates the pool `default` if there are no pools, and has the machine's pool follow the machine. Returns a text about them.
+/// Creates the pool `default` if there are no pools, and updates the machine's pool to match the machine. Returns a
+/// description of the pools.
 pub(super) async fn ensure(supervisor: &Supervisor) -> Result<String, CliError> {
     let catalogue = supervisor.config.catalogue()?;
     let mut pools = pools(supervisor).await?;

@@ -18,11 +18,11 @@ use tokio::time::timeout;
 
 /// How long a controller may take to stop before it is killed. Its nodes continue either way.
 const STOP_TIMEOUT: Duration = Duration::from_secs(20);
-/// A larger log is renamed when its controller starts again.
+/// The size in bytes above which a log is renamed when its controller starts again.
 const LOG_MAX_BYTES: u64 = 16 << 20;
 /// How much of the end of a log is searched for the last error.
 const TAIL_BYTES: u64 = 4096;
-/// An error is searched in this many last lines, since it may be followed by advice.
+/// The number of lines at the end of a log that are searched for an error, since the error may be followed by advice.
 const MAX_ERROR_LINES: usize = 3;
 
 /// Starts the controller of a slot. The controller stops by itself when this process ends, since that closes
@@ -57,8 +57,8 @@ pub(super) fn start(supervisor: &Supervisor, slot: &ControllerSlot, program: &Pa
     command.spawn().with_context(|| format!("cannot start controller c{}", slot.number))
 }
 
-/// The program for the next start. This is the installed program, which may be newer than this process. If that one
-/// has failed twice in quick succession, it is the program of this process.
+/// Returns the program for a controller's next start. That is the installed program, which may be newer than this
+/// process. If the installed one has failed twice in quick succession, it is the program of this process.
 pub(super) fn choose_program(number: u32, quick_exits: u32) -> anyhow::Result<PathBuf> {
     let installed = program::find_installed_program()
         .context("cannot find the `tidegate` program to start a controller")?;
@@ -87,7 +87,7 @@ pub(super) async fn wait_for_exit(child: &mut Child) -> anyhow::Result<ExitStatu
     status
 }
 
-/// Asks a controller to stop and waits for its end.
+/// Sends SIGTERM to a controller and waits for its end. Kills it after `STOP_TIMEOUT`.
 pub(super) async fn stop(mut child: Child, number: u32) -> anyhow::Result<()> {
     // A process without an id has already ended.
     if let Some(pid) = child.id().and_then(|id| Pid::from_raw(id.cast_signed())) {
@@ -111,7 +111,7 @@ fn open_log(path: &Path) -> anyhow::Result<File> {
     open().with_context(|| format!("cannot open {}", path.display()))
 }
 
-/// The last error in a log, or else its last line.
+/// Returns the last error in the log at `path`, or else its last line.
 pub(super) fn last_log_line(path: &Path) -> String {
     let read = || {
         let mut file = File::open(path)?;

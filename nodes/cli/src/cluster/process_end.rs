@@ -7,7 +7,7 @@ use std::process::ExitStatus;
 pub(super) enum ProcessEnd {
     /// Exit code 0 without a request of the supervisor: stopped by a user, or removed from the cluster.
     Exited,
-    /// The data folder must not be used again.
+    /// The controller's data folder is damaged, and must not be used again.
     Damaged,
     /// Any other exit, with the exit code or signal as text.
     Failed(String),

@@ -55,7 +55,8 @@ impl Supervisor {
         })
     }
 
-    /// Asks each controller once, without retries.
+    /// Returns a client that tries each controller once, without retries. The client is updated first if the cluster's
+    /// CA was renewed.
     pub(super) fn client(&self) -> Client {
         let client = self.client.borrow().clone();
         if self.fingerprint.get().is_none() {
@@ -84,7 +85,7 @@ impl Supervisor {
         found.ok_or_else(|| anyhow!("there is no controller c{number} in this data directory"))
     }
 
-    /// The slots whose controllers were not removed.
+    /// Returns the slots whose controllers were not removed.
     pub(super) fn active_slots(&self) -> Vec<ControllerSlot> {
         self.cluster_file.borrow().active_slots().cloned().collect()
     }
@@ -105,7 +106,7 @@ impl Supervisor {
         Ok(slot)
     }
 
-    /// The configuration of a slot's controller. All controllers share the folder of nodes and the token.
+    /// Returns the configuration of a slot's controller. All controllers share the folder of nodes and the token.
     pub(super) fn file(&self, slot: &ControllerSlot) -> ControllerFile {
         let mut file =
             ControllerFile::new(slot.data(&self.folder), slot.listen, slot.http, self.config.clone());
@@ -143,7 +144,8 @@ impl Supervisor {
         self.exits.borrow_mut().insert(number, (exits, last_line));
     }
 
-    /// If so many controllers fail at their start that no leader can be elected: the last lines of their logs.
+    /// Returns the last log lines of the controllers that have exited at least `exits` times in quick succession, if
+    /// they are so many that no leader can be elected. Returns `None` otherwise.
     pub(super) fn describe_failing_starts(&self, exits: u32) -> Option<String> {
         let recorded = self.exits.borrow();
         let failing: Vec<String> = recorded
@@ -154,7 +156,7 @@ impl Supervisor {
         (failing.len() * 2 >= self.active_slots().len()).then(|| failing.join("\n"))
     }
 
-    /// Tells all tasks to stop.
+    /// Signals all tasks of the supervisor to stop.
     pub(super) fn stop(&self) {
         self.stopping.send_replace(true);
     }

@@ -96,7 +96,7 @@ impl ApplyArgs {
     }
 }
 
-/// Asks the server what each item would do.
+/// Sends a dry run of each item to the server, and returns what each would do.
 fn check(
     items: &[ApplyItem],
     is_dry_run: bool,
@@ -118,7 +118,8 @@ fn check(
     fail_on(errors, changes, global).map(|()| previews)
 }
 
-/// Reports all errors at once. The last one decides the exit code. `changes` says what was changed so far.
+/// Reports all `errors` at once, and returns the last one, which decides the exit code. `changes` describes what was
+/// changed so far.
 fn fail_on(mut errors: Vec<CliError>, changes: &str, global: &GlobalOptions) -> Result<(), CliError> {
     let Some(last) = errors.pop() else { return Ok(()) };
     note(format_args!("{changes}, because not all files can be applied"));

@@ -21,7 +21,8 @@ use kind::KindCommands;
 use tidegate_scheduler::asset::AssetKind;
 use tidegate_spec::FileKind;
 
-/// In the order of the core's table. A kind that needs nothing special is an empty `impl` in this file.
+/// The commands of all kinds of assets, in the order of the core's table. A kind that needs nothing special is an empty
+/// `impl` in this file.
 const KINDS: &[&dyn KindCommands] = &tidegate_scheduler::every_asset_kind!();
 
 pub(crate) fn commands_of(kind: AssetKind) -> &'static dyn KindCommands {
@@ -32,7 +33,7 @@ pub(crate) fn kind_named(name: &str) -> Option<&'static dyn KindCommands> {
     KINDS.iter().copied().find(|commands| commands.kind().name == name)
 }
 
-/// The kind of asset that a file defines, if it defines one.
+/// Returns the commands for the kind of asset that a file defines, or `None` if it defines no asset.
 pub(crate) fn kind_of_file(file: &FileKind) -> Option<&'static dyn KindCommands> {
     match file {
         FileKind::Other(name) => kind_named(name),

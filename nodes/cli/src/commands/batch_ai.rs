@@ -1,4 +1,4 @@
-//! Stores the secrets and datastores that a file of Batch AI has within it.
+//! Stores the secrets and datastores that are embedded in a Batch AI file.
 
 use crate::error::CliError;
 use crate::output::note;
@@ -8,8 +8,11 @@ use tidegate_client::Client;
 use tidegate_scheduler::asset::AssetKind;
 use tidegate_spec::{BatchAiNeeds, DatastoreSpec};
 
-/// The server cannot check the file before this. Nothing that exists is replaced, but the secrets of this file.
-/// Other files bring the assets that are `coming`. Returns whether anything was stored.
+/// Stores the secrets and datastores that are embedded in the Batch AI `file`, without which the server cannot check
+/// it. Returns whether anything was stored.
+///
+/// Nothing that exists is replaced, except the secrets of this file. The assets in `coming` are skipped, because other
+/// files provide them.
 pub(super) fn store_needs(
     file: &Path,
     coming: &[(AssetKind, &str)],

@@ -12,7 +12,8 @@ pub(crate) mod size;
 
 use clap::builder::{StringValueParser, TypedValueParser};
 
-/// Reads `--tier`. The REST API calls spot VMs `low_priority`, as Azure ML does.
+/// Returns the parser for `--tier`, which maps `spot` to `low_priority`, the name that the REST API uses as Azure ML
+/// does.
 fn tier_parser() -> impl TypedValueParser<Value = String> {
     StringValueParser::new()
         .map(|tier| if tier.eq_ignore_ascii_case("spot") { "low_priority".to_owned() } else { tier })

@@ -1,4 +1,4 @@
-//! `tidegate checkpoint` declares a run's save complete, from within its command.
+//! `tidegate checkpoint` is called by a run's command to declare that a checkpoint has been completely saved.
 
 use crate::error::CliError;
 use crate::output::{OutputFormat, note};
@@ -8,7 +8,8 @@ use std::path::PathBuf;
 use std::time::{Duration, Instant};
 use tidegate_os::env_vars::TIDEGATE_CHECKPOINT_MARKER;
 
-/// The node takes no snapshot while it uploads the previous one, or while its agent restarts. That must not hold up the training.
+/// The maximum time to wait for the node to take its snapshot. The node takes no snapshot while it uploads the previous
+/// one or while its agent restarts, and neither must stall the training.
 const MAX_WAIT: Duration = Duration::from_secs(60);
 const POLL_INTERVAL: Duration = Duration::from_millis(20);
 

@@ -22,7 +22,7 @@ impl CompletionsArgs {
     }
 }
 
-/// Adds the names of runs to a script, which the shell asks the server for.
+/// Extends a completion script so that it also completes the names of runs, which the shell fetches from the server.
 fn with_run_names(shell: Shell, script: &str) -> String {
     const COMMANDS: &str = "show logs exec cancel retry hold release set explain download wait keep delete metrics compare trials best open";
     const NAMES: &str = "tidegate run list --quiet --limit 200 2>/dev/null --name";

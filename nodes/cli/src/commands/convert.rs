@@ -1,4 +1,4 @@
-//! `tidegate convert` prints a file of another system as our own YAML.
+//! `tidegate convert` converts a file of another system to Tidegate's YAML, and prints the result.
 
 use super::assets::kind_of_file;
 use crate::error::CliError;
@@ -15,7 +15,8 @@ pub(crate) struct ConvertArgs {
 }
 
 impl ConvertArgs {
-    /// What would be refused or have no effect, as far as that needs no server.
+    /// Returns the settings in the file that would be rejected or have no effect, as far as that can be determined
+    /// without a server.
     fn collect_findings(&self, converted: Option<&Converted>) -> Result<Vec<SpecError>, SpecError> {
         match detect_file_kind(&self.file)?.as_ref().and_then(kind_of_file) {
             Some(kind) => kind.collect_findings(&self.file, converted),
@@ -51,7 +52,7 @@ impl ConvertArgs {
     }
 }
 
-/// The findings in the file of a job, a component or a pool.
+/// Checks the file of a job, a component or a pool, and returns the findings and warnings.
 pub(super) fn check_document(
     file: &Path,
     converted: Option<&Converted>,
@@ -64,7 +65,8 @@ pub(super) fn check_document(
     Ok([document.findings(), document.warnings()].concat())
 }
 
-/// Prints the warnings about a file of another system, and refuses it with all that is not supported.
+/// Prints the warnings from converting a file of another system. If the file uses unsupported features, returns an
+/// error that lists all of them.
 pub(super) fn report_notes(converted: Option<Converted>) -> Result<(), CliError> {
     let notes = converted.into_iter().flat_map(|converted| converted.notes);
     let (refused, warnings): (Vec<_>, Vec<_>) = notes.partition(SpecError::is_unsupported);

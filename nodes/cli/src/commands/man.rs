@@ -27,7 +27,7 @@ impl ManArgs {
     }
 }
 
-/// Writes the pages of a command and of all commands below it that the help lists.
+/// Writes the man pages of `command` and, recursively, of all its subcommands that the help lists.
 fn write(command: &Command, folder: &Path) -> anyhow::Result<()> {
     let path = folder.join(format!("{}.1", page::name(command)));
     fs::write(&path, page::render_page(command)?)

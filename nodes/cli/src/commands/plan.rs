@@ -1,4 +1,5 @@
-//! `tidegate plan` simulates a workload in virtual time, and says what it would need, wait and cost.
+//! `tidegate plan` simulates a workload in virtual time, and reports the capacity that it would need, how long it would
+//! wait, and what it would cost.
 
 pub(crate) mod for_server;
 mod nodes;
@@ -99,7 +100,8 @@ impl PlanArgs {
         if report.is_complete { Ok(()) } else { Err(CliError::Interrupted) }
     }
 
-    /// Simulations take long, so only those are made whose results are shown.
+    /// Returns how detailed the report must be for the given options and `questions`. Simulations are slow, so only
+    /// those whose results are shown are run.
     fn depth(&self, questions: &[Question]) -> ReportDepth {
         if self.reports.are_wanted() {
             ReportDepth::Steps
@@ -115,7 +117,7 @@ impl PlanArgs {
         self.policy.is_some() || !self.compare_with.is_empty()
     }
 
-    /// How much of the cluster's history is simulated.
+    /// Returns the length of the cluster's history to simulate, or `None` if the history is not used.
     fn span(&self) -> Option<Duration> {
         self.from_cluster.or(self.against)
     }

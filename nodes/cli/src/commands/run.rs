@@ -98,7 +98,7 @@ pub(crate) enum RunCommand {
 }
 
 impl RunCommand {
-    /// The names of runs among the arguments, and what the command does with them.
+    /// Returns the run names among the command's arguments, and whether the command reads or changes those runs.
     fn names_mut(&mut self) -> (&mut [String], NameUse) {
         match self {
             RunCommand::Cp(_) => (&mut [], NameUse::Read),

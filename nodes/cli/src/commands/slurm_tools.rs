@@ -62,7 +62,8 @@ enum SlurmTool {
 }
 
 impl SlurmToolArgs {
-    /// Prepares the arguments of this process, if a link with the name of a tool has started it.
+    /// Rewrites the process's arguments to `tidegate as-slurm -- TOOL ...` if the program was started through a link
+    /// with the name of a Slurm tool. Otherwise returns them unchanged.
     pub(crate) fn prepare_args(args: impl Iterator<Item = OsString>) -> impl Iterator<Item = OsString> {
         let mut args: Vec<OsString> = args.collect();
         let is_called = |name: &str| args.first().is_some_and(|program| Path::new(program).ends_with(name));

@@ -44,7 +44,8 @@ impl SpecArgs {
     }
 }
 
-/// A kind that only `spec` lacks must not look like one that Tidegate lacks.
+/// Converts a `SpecError` to a `CliError`. If the file is of a kind that `apply` accepts but `spec` does not print, the
+/// error says so, so that the kind does not appear to be unsupported by Tidegate.
 fn not_printed(error: SpecError) -> CliError {
     let Some(kind) = error.kind_to_apply() else { return error.into() };
     let what =

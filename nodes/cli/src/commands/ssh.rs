@@ -1,5 +1,5 @@
-//! `tidegate ssh-config` lets `ssh` and all programs that use it into runs, by a configuration whose connections
-//! `tidegate ssh-proxy` makes.
+//! `tidegate ssh-config` writes a configuration that lets `ssh`, and all programs that use it, connect to runs.
+//! `tidegate ssh-proxy` makes those connections.
 
 mod real_host;
 
@@ -67,12 +67,12 @@ impl SshConfigArgs {
     }
 }
 
-/// Quotes a word for a line of `ssh_config`.
+/// Quotes an argument for a line of `ssh_config`, if it contains a space or `#`.
 fn in_ssh(arg: &str) -> String {
     if arg.contains([' ', '#']) { format!("\"{arg}\"") } else { arg.to_owned() }
 }
 
-/// Refuses a word that `ssh_config` cannot quote: a line break would begin another setting.
+/// Rejects a value with a control character, which `ssh_config` cannot quote: a line break would begin another setting.
 fn check_config_value(arg: &str) -> Result<(), CliError> {
     match one_line(arg) {
         shown if shown == arg => Ok(()),

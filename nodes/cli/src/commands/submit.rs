@@ -64,7 +64,8 @@ use tidegate_spec::{
 
 const NO_JOB: &str = "give a job file, a command after `--`, or the name of an earlier run with --like";
 
-/// Sweeps share `--time` but not this alias, because their `--timeout` limits the whole sweep.
+/// Adds the alias `--timeout` to the `--time` argument, and returns any other argument unchanged. Sweeps share `--time`
+/// but not this alias, because their `--timeout` limits the whole sweep.
 fn with_timeout(arg: clap::Arg) -> clap::Arg {
     if arg.get_id() == "time" { arg.alias("timeout") } else { arg }
 }
@@ -265,7 +266,8 @@ impl SubmitArgs {
         self.finish(format, &client, &response, &job)
     }
 
-    /// Adapts the environment of `--environment` to the nodes, or refuses it. A dry run gets the reason instead.
+    /// Adapts the environment given with `--environment` to the job's nodes, and fails if they cannot build it. In a
+    /// dry run, returns the reason instead of failing.
     fn fit_environment(
         &self,
         client: &Client,
@@ -302,7 +304,7 @@ impl SubmitArgs {
         })
     }
 
-    /// The job of a run, and the number of its elements if it is an array.
+    /// Fetches the job of the run `name`, and its number of elements if the run is an array.
     fn fetch_run_job(&self, name: &str, client: &Client) -> Result<(SourceJob, Option<u32>), CliError> {
         let mut name = name.to_owned();
         resolve_name(client, &mut name, NameUse::Read)?;
@@ -319,7 +321,7 @@ impl SubmitArgs {
         Ok((job, count))
     }
 
-    /// Applies the options to the job.
+    /// Applies the command-line options to `job`, and checks the result for unsupported keys.
     fn with_options(&self, mut job: CommandJob) -> Result<CheckedJob, CliError> {
         if let Some(named) = &self.environment {
             job.environment = environment::parse_environment(named)?;
@@ -510,7 +512,8 @@ struct CheckedJob {
     without_effect: Vec<SpecError>,
 }
 
-/// A child may be submitted at a port of its parent's node, which has no portal.
+/// Prints the address of the run's page in the portal, if the output format is a table. Skips child runs, because a
+/// child may be submitted at a port of its parent's node, which has no portal.
 fn note_page(format: OutputFormat, client: &Client, name: &str, job: &CommandJob) {
     if format == OutputFormat::Table && job.parent_job_name.is_none() {
         note(format_args!("in the portal: {}", crate::commands::access::ui::page(client, Some(name))));

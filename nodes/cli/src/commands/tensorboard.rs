@@ -63,7 +63,7 @@ impl TensorBoardArgs {
         shown
     }
 
-    /// Writes the metrics that runs have now, and starts threads that write the rest.
+    /// Writes the metrics that the runs have logged so far, and spawns threads that write later ones.
     fn follow(&self, client: &Client, folder: &Path) -> Result<(), CliError> {
         let mut writers = Vec::new();
         for name in &self.runs {
@@ -112,7 +112,7 @@ let mut terminate = signal(SignalKind::terminate())?;
     }
 }
 
-/// Calls `update` until it returns `true`. Tells of each failure that follows a success.
+/// Calls `update` periodically until it returns `true`. Prints only the first error of each series of failures.
 fn repeat(what: &str, mut update: impl FnMut() -> Result<bool, CliError>) {
     let mut is_failing = false;
     loop {
@@ -127,7 +127,8 @@ fn repeat(what: &str, mut update: impl FnMut() -> Result<bool, CliError>) {
     }
 }
 
-/// Adds records to the event file of what TensorBoard shows as the run `name`. No name leads out of `folder`.
+/// Appends `records` to the event file of the TensorBoard run `name`. The path cannot escape `folder`, whatever `name`
+/// is.
 fn append(folder: &Path, name: &Path, records: &[u8]) -> io::Result<()> {
     let parts = name.components().filter(|part| matches!(part, Component::Normal(_)));
     let mut place = PathBuf::from(folder);

@@ -1,4 +1,4 @@
-//! `tidegate top` shows what runs and nodes use, again and again.
+//! `tidegate top` shows the resource usage of runs and nodes, and refreshes it periodically.
 
 use crate::array_index::fetch_indices;
 use crate::commands::run::list::all_pages;
@@ -101,7 +101,8 @@ impl TopArgs {
 }
 
 impl TopScreen {
-    /// Both tables, within so many rows of a terminal. Runs get two thirds if not all fits.
+    /// Formats the tables of nodes and runs to fit in `rows` terminal rows. If not everything fits, runs get two thirds
+    /// of the rows.
     fn text(&self, rows: usize) -> String {
         // Two headings, two lines about the rest, an empty line, and the line of the cursor.
         let rows = rows.saturating_sub(6).max(2);

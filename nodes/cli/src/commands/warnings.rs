@@ -32,7 +32,7 @@ impl ClusterNames {
         })
     }
 
-    /// Warnings about a quota that was just set.
+    /// Returns the warnings about a quota that was just set.
     pub(crate) fn about_quota(&self, set: &QuotaPut, now: &QuotaView) -> Vec<String> {
         let mut warnings = Vec::new();
         let workspace = set.workspace.as_deref();
@@ -60,7 +60,7 @@ impl ClusterNames {
         warnings
     }
 
-    /// Warns if the nominal quotas of all accounts on a level exceed the limit of the level above.
+    /// Returns a warning if the nominal quotas of all accounts on a level exceed the limit of the level above.
     fn overcommitment(&self, now: &QuotaView) -> Option<String> {
         now.workspace.as_ref()?;
         let in_same_tree = |quota: &&QuotaView| {
@@ -89,7 +89,7 @@ impl ClusterNames {
         })
     }
 
-    /// Warnings about a pool that was just created or changed.
+    /// Returns the warnings about a pool that was just created or changed.
     pub(crate) fn about_pool(&self, pool: &PoolView) -> Vec<String> {
         let is_there = |name: &str| {
             self.pools.iter().any(|known| known.workspace == pool.workspace && known.name == *name)
@@ -113,7 +113,8 @@ impl ClusterNames {
         warnings
     }
 
-    /// Warns if a run's team has quota that does not count the run, because the run's pool is not the team's.
+    /// Returns a warning if `team` has a quota that does not count `run`, because the run's pool does not belong to the
+    /// team.
     pub(crate) fn about_team_quota(&self, team: &str, run: &RunSummary) -> Option<String> {
         let is_teams = |workspace: Option<&str>, of: &Option<String>| {
             workspace == Some(&*run.workspace) && of.as_deref() == Some(team)
@@ -134,7 +135,7 @@ impl ClusterNames {
         ))
     }
 
-    /// Warns about an unknown team in a submitted run, if there are teams at all.
+    /// Returns a warning if the `team` of a submitted run is unknown, unless there are no teams at all.
     pub(crate) fn about_team(&self, team: &str) -> Option<String> {
         let of_pools = self.pools.iter().filter_map(|pool| pool.team.as_deref());
         let teams: BTreeSet<&str> =
@@ -154,7 +155,7 @@ pub(crate) fn is_known_team(client: &Client, team: &str) -> bool {
             .is_ok_and(|page| page.items.iter().any(|quota| quota.team.as_deref() == Some(team)))
 }
 
-/// Up to five different names.
+/// Formats up to five distinct names as a sorted, comma-separated list.
 fn format_names<'a>(names: impl Iterator<Item = &'a str>) -> String {
     let names: BTreeSet<&str> = names.collect();
     let some: Vec<&str> = names.iter().copied().take(5).collect();

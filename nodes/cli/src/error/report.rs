@@ -1,4 +1,4 @@
-//! The error of a command as JSON, from which the Python package makes its exceptions.
+//! Writes the error of a command as JSON, from which the Python package builds its exceptions.
 
 use super::CliError;
 use crate::output::note;
@@ -8,7 +8,7 @@ use std::io::{ErrorKind, Write};
 use tidegate_os::env_vars;
 use tidegate_spec::{SpecError, SpecProblem};
 
-/// Writes the report, if the caller has made a file for it.
+/// Writes `error` as JSON to the file named by `TIDEGATE_ERROR_FILE`, if the calling program has created that file.
 pub(crate) fn write(error: &CliError) {
     let Some(path) = std::env::var_os(env_vars::TIDEGATE_ERROR_FILE) else { return };
     let findings: Vec<Value> = match error {
@@ -29,7 +29,8 @@ pub(crate) fn write(error: &CliError) {
     }
 }
 
-/// Advice on how to write a file is of no use to a caller who has written none, so `needs` takes its place.
+/// Converts `error` to a JSON finding. Advice on how to write a file is useless to a caller that wrote none, so the
+/// `needs` field replaces it.
 fn to_finding(error: &SpecError) -> Value {
     let (what, needs) = match error.problem() {
         SpecProblem::NeedsData { what } => (what.clone(), Some("data")),

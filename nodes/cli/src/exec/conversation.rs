@@ -1,4 +1,4 @@
-//! What this program and the server say to each other about a command, until it has ended.
+//! Exchanges the messages about a command inside a run with the server, until the command ends.
 
 use super::LocalSignals;
 use super::streams::CHUNK_BYTES;
@@ -14,9 +14,9 @@ use tokio::signal::unix::{Signal, SignalKind, signal};
 use tokio::sync::{Notify, mpsc};
 use tokio::time::{interval, timeout};
 
-/// The server ends the command of a client that is silent for much longer.
+/// The interval between heartbeats. The server terminates the command of a client that is silent for much longer.
 const HEARTBEAT_INTERVAL: Duration = Duration::from_secs(5);
-/// The server says something at least every few seconds.
+/// The timeout for the next message from the server, which sends one at least every few seconds.
 const MAX_SILENCE: Duration = Duration::from_secs(30);
 
 pub(super) struct Conversation<'a> {
@@ -25,7 +25,7 @@ pub(super) struct Conversation<'a> {
     stderr: mpsc::Sender<Vec<u8>>,
     reports_end: bool,
     was_started: Cell<bool>,
-    /// How many bytes of input the server still takes.
+    /// The number of bytes of input that the server can still accept.
     capacity: Cell<u64>,
     has_capacity: Notify,
 }
@@ -98,7 +98,7 @@ impl Conversation<'_> {
         }
     }
 
-    /// Returns the exit code with the last event.
+    /// Handles an event from the server. Returns the command's exit code if this is the last event.
     fn on_event(&self, event: ExecEvent) -> Result<Option<i32>, CliError> {
         match event {
             ExecEvent::Started { input_window } => {
@@ -167,7 +167,8 @@ async fn send_input(
     }
 }
 
-/// The signals that do something else than usual. Those of a terminal are keys for the command.
+/// The signals whose default action is overridden while a command executes. Those that a terminal generates are
+/// keystrokes for the command.
 struct ExecSignals {
     interrupt: Option<Signal>,
     resize: Option<Signal>,

@@ -26,7 +26,8 @@ impl PartOptions {
         Ok(EnteredRun { name, element })
     }
 
-    /// The part as people name it: the index of an element, or the number of an instance.
+    /// Returns the selected part as users refer to it: the index of an element, or the number of an instance. Returns
+    /// `None` if no option selects one.
     pub(crate) fn index(&self, client: &Client, name: &str) -> Result<Option<u32>, CliError> {
         Ok(if self.rank.is_some() { self.of(client, name)?.element } else { self.element })
     }

@@ -1,4 +1,4 @@
-//! Threads for standard input and outputs, which can block: the connection must go on meanwhile.
+//! Threads for blocking I/O on the standard streams, so that the connection keeps running meanwhile.
 
 use crate::error::CliError;
 use crate::output;
@@ -6,12 +6,13 @@ use std::io::{ErrorKind, Read, Write};
 use std::thread::{self, JoinHandle};
 use tokio::sync::mpsc;
 
-/// The size of one message of input, which is below the limits of the gateway and the agent.
+/// The maximum size of one input message, which is below the limits of the gateway and the agent.
 pub(super) const CHUNK_BYTES: usize = 32 << 10;
-/// Pieces that wait on the way through this process.
+/// The capacity of each channel between an I/O thread and the connection, in chunks.
 const WAITING: usize = 4;
 
-/// Reads the input in pieces up to its end. The thread ends with this process: nothing can wake it while it reads.
+/// Spawns a thread that reads `from` in chunks until its end, and returns the receiver of the chunks. A blocked read
+/// cannot be interrupted, so the thread may live until the process exits.
 pub(super) fn reader(mut from: Box<dyn Read + Send>) -> mpsc::Receiver<Vec<u8>> {
     let (chunks, read) = mpsc::channel(WAITING);
     thread::spawn(move || {
@@ -27,7 +28,8 @@ pub(super) fn reader(mut from: Box<dyn Read + Send>) -> mpsc::Receiver<Vec<u8>> 
     read
 }
 
-/// Writes each piece at once. Once the sender is dropped, the thread ends with the first error.
+/// Spawns a thread that writes each chunk to `to` immediately. The thread ends when the sender is dropped or a write
+/// fails, and returns the first error.
 pub(super) fn spawn_writer(
     mut to: Box<dyn Write + Send>,
 ) -> (mpsc::Sender<Vec<u8>>, JoinHandle<Result<(), CliError>>) {

@@ -1,10 +1,11 @@
-//! The terminal of this process, while a command elsewhere uses it.
+//! Controls the terminal of this process while a remote command uses it.
 
 use rustix::termios::{OptionalActions, Termios, tcgetattr, tcgetwinsize, tcsetattr};
 use std::io;
 use tidegate_api::TerminalSize;
 
-/// Passes on every key as it is typed, also Ctrl-C, until this is dropped.
+/// A guard that keeps the terminal in raw mode until it is dropped, so that every key, including Ctrl-C, is passed on
+/// as it is typed.
 pub(crate) struct RawTerminal(Termios);
 
 impl RawTerminal {

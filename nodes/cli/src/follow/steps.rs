@@ -1,4 +1,4 @@
-//! Reports on the steps of a pipeline as they go, and prints their logs.
+//! Reports the progress of a pipeline's steps, and prints their logs.
 
 use crate::error::CliError;
 use crate::output::note;
@@ -10,27 +10,30 @@ use std::time::Duration;
 use tidegate_api::{ChildView, RunState, RunStatus};
 use tidegate_client::Client;
 
-/// The pause between two looks at the steps. Each step adds a millisecond.
+/// The base interval between polls of the steps. Each step adds a millisecond.
 const PAUSE: Duration = Duration::from_millis(250);
-/// At most this many logs are followed at once. The others are printed when there is room, or when their steps end.
+/// The maximum number of logs that are followed at once. The others are printed when a slot is free, or when their
+/// steps end.
 const FOLLOWED: usize = 32;
 
-/// Prints the log of a step, with a label, and follows it until the step ends.
+/// A callback that prints the log of a step with a label, and follows it until the step ends.
 pub(crate) type StepLogPrinter<'a> = &'a (dyn Fn(&ChildView, &str) -> Result<(), CliError> + Sync);
 
-/// `false` if the request fails. The caller's next request then reports the unknown run or the silent server.
+/// Returns `true` if the run `name` is a pipeline or a sweep. Returns `false` if the request fails, in which case the
+/// caller's next request reports the unknown run or the unresponsive server.
 pub(crate) fn is_pipeline(client: &Client, name: &str) -> bool {
     client.clone().notifying(drop).run_status(name).is_ok_and(|status| status.is_pipeline)
 }
 
-/// What a parent and its children are called. `None` for a run that has a command of its own.
+/// Returns the nouns for the run `name` and its children, such as `("pipeline", "steps")`. Returns `None` for a run
+/// that has a command of its own.
 pub(crate) fn kind_and_parts(client: &Client, name: &str) -> Option<(&'static str, &'static str)> {
     is_pipeline(client, name).then(|| {
         if super::trials::is_sweep(client, name) { ("sweep", "trials") } else { ("pipeline", "steps") }
     })
 }
 
-/// The steps that have begun, each with the name of its run. Empty for a run that is no pipeline.
+/// Returns the name and the run name of each step that has started. The list is empty if the run is not a pipeline.
 pub(crate) fn list_started(client: &Client, name: &str) -> Result<Vec<(String, String)>, CliError> {
     let tree = if is_pipeline(client, name) { client.run_tree(name)? } else { Vec::new() };
     Ok(tree
@@ -40,19 +43,20 @@ pub(crate) fn list_started(client: &Client, name: &str) -> Result<Vec<(String, S
         .collect())
 }
 
-/// What a child is called: a step of the run itself by its name in the file, any other by that of its run.
+/// Returns the name to display for `child`: its step name in the file if it is a direct step, and otherwise the name of
+/// its run.
 pub(crate) fn label(child: &ChildView) -> &str {
     let (first, second) =
         if child.depth == 1 { (&child.step, &child.name) } else { (&child.name, &child.step) };
     first.as_ref().or(second.as_ref()).map_or("", String::as_str)
 }
 
-/// Says at which attempt a child has completed, unless that was its first.
+/// Returns text such as `at attempt 2` for a child that completed, or `None` if it needed only one attempt.
 pub(crate) fn late_attempt(child: &ChildView) -> Option<String> {
     child.completed_at_attempt.map(|attempt| format!("at attempt {attempt}"))
 }
 
-/// Waits until a pipeline has ended, and says when each step starts and ends.
+/// Waits until a pipeline has ended, and prints a note when each step starts and ends.
 pub(crate) fn wait(
     client: &Client,
     name: &str,
@@ -81,7 +85,8 @@ pub(crate) fn wait(
     })
 }
 
-/// The stream of a submission has only the logs of the steps that ran.
+/// Prints how to get the logs of reused steps, if there are any. The stream of a submission contains only the logs of
+/// the steps that ran.
 pub(crate) fn note_reused_logs(client: &Client, name: &str) -> Result<(), CliError> {
     if client.run_tree(name)?.iter().any(|step| step.reused_from.is_some()) {
         let workspace = client.workspace_option();
@@ -93,13 +98,14 @@ pub(crate) fn note_reused_logs(client: &Client, name: &str) -> Result<(), CliErr
 struct FollowedSteps<'scope, 'env> {
     logs: Option<StepLogPrinter<'env>>,
     scope: &'scope Scope<'scope, 'env>,
-    /// By run: the state that was reported last.
+    /// The last reported state of each run, keyed by run name.
     states: HashMap<String, RunState>,
     following: HashMap<String, ScopedJoinHandle<'scope, Result<(), CliError>>>,
 }
 
 impl FollowedSteps<'_, '_> {
-    /// A step comes after those that it needs, so their logs are complete before its own begins.
+    /// Reports the state changes of the steps in `tree`, and prints their logs. A step comes after the steps that it
+    /// depends on, so their logs are complete before its own starts.
     fn report(&mut self, client: &Client, tree: &[ChildView]) -> Result<(), CliError> {
         for child in tree {
             let (Some(run), Some(state)) = (&child.name, child.state) else { continue };
@@ -137,7 +143,8 @@ impl FollowedSteps<'_, '_> {
     }
 }
 
-/// With a client, a failure names the command that prints its log.
+/// Describes how `child` ended. If `client` is given, the description of a failure includes the command that prints the
+/// log.
 fn describe_ending(child: &ChildView, state: RunState, client: Option<&Client>) -> String {
     if let Some(run) = &child.reused_from {
         return format!("reused from run {run}");

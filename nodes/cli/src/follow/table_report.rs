@@ -1,19 +1,21 @@
-//! Finds what AutoML has made of its table. Only the nodes read the data, so each trial reports that in its log before it trains.
+//! Finds AutoML's report on how it interpreted its table. Only the nodes read the data, so each trial writes the report
+//! to its log before it trains.
 
 use tidegate_api::{SweepView, TrialState};
 use tidegate_client::{Client, ClientError, LogAttempts, RunLogReader, RunOutputStream};
 
-/// `tidegate_automl_report.py` begins the report with this line, and ends it with an empty one.
+/// The first line of the report, as `tidegate_automl_report.py` writes it. The report ends with an empty line.
 const HEADING: &str = "AutoML has read the table:\n";
-/// At most this much of a log is searched.
+/// The maximum number of bytes of a log that are searched.
 const LOG_BYTES: usize = 1 << 20;
 
-/// The run of an AutoML job is a sweep that has kept the keys of its task.
+/// Returns `true` if `sweep` is the run of an AutoML job, which is a sweep that has kept the keys of its task.
 pub(super) fn is_expected(client: &Client, sweep: &str) -> bool {
     client.run(sweep, None).is_ok_and(|run| run.job.get("target_column_name").is_some())
 }
 
-/// The report of the best trial that has started, if that has come so far. All trials report the same.
+/// Returns the report from the log of the best trial that has started, or `None` if that trial has not written it yet.
+/// All trials write the same report.
 pub(super) fn find(client: &Client, sweep: &SweepView) -> Option<String> {
     let started = sweep.items.iter().filter(|trial| trial.state != TrialState::Queued);
     let trial = started.min_by_key(|trial| trial.state == TrialState::Failed)?;

@@ -15,24 +15,26 @@ use tidegate_api::{RunDetails, RunStatus, SweepView, TrialState, TrialView, Tria
 use tidegate_client::{Client, ClientError, LogAttempts, RunOutputStream};
 use tidegate_spec::{PipelineDocument, TRIAL_LIMIT, short_number};
 
-/// The pause between two looks at the trials.
+/// The interval between polls of the trials.
 const PAUSE: Duration = Duration::from_millis(500);
-/// The rows of a table that is printed once.
+/// The number of rows in a table of trials that is printed only once.
 pub(crate) const ROWS: usize = 20;
-/// At most this much is shown of the errors of the first trial that fails.
+/// The maximum number of lines of standard error that are shown for the first trial that fails.
 const LAST_LINES: usize = 10;
 
-/// `false` if the request fails. The caller's next request then reports the unknown run or the silent server.
+/// Returns `true` if the run `name` is a sweep. Returns `false` if the request fails, in which case the caller's next
+/// request reports the unknown run or the unresponsive server.
 pub(crate) fn is_sweep(client: &Client, name: &str) -> bool {
     client.clone().notifying(drop).run(name, None).is_ok_and(|run| PipelineDocument::is_sweep(&run.job))
 }
 
-/// A sweep with its best trials.
+/// Fetches the sweep `name` with its `rows` best trials.
 pub(crate) fn best(client: &Client, name: &str, rows: usize) -> Result<SweepView, ClientError> {
     client.trials(name, &TrialsQuery { limit: Some(rows), ..TrialsQuery::default() })
 }
 
-/// The name of the run itself, or for a sweep that of its best trial so far. `None` if the sweep has none.
+/// Returns the name of `run`, or of its best trial so far if it is a sweep. Returns `None` if the sweep has no best
+/// trial.
 pub(crate) fn resolve_to_one_run(client: &Client, run: &RunDetails) -> Result<Option<String>, ClientError> {
     let name = &run.summary.name;
     if !PipelineDocument::is_sweep(&run.job) {
@@ -46,7 +48,8 @@ pub(crate) fn in_state(client: &Client, name: &str, state: TrialState, rows: usi
     client.trials(name, &query).map(|sweep| sweep.items).unwrap_or_default()
 }
 
-/// Waits until a sweep has ended. A terminal shows its table meanwhile; a log gets a line when more trials have ended.
+/// Waits until a sweep has ended. On a terminal, shows a live table meanwhile. Otherwise prints a line whenever more
+/// trials have ended.
 pub(crate) fn wait(client: &Client, name: &str) -> Result<RunStatus, CliError> {
     // The waiting thread is not joined, so that an error in printing ends the command.
     let (sender, ended) = mpsc::channel();
@@ -109,7 +112,8 @@ pub(crate) fn wait(client: &Client, name: &str) -> Result<RunStatus, CliError> {
     }
 }
 
-/// Trials often fail for one reason, which the first of them shows.
+/// Prints the result and the last error lines of one failed trial of `sweep`. Trials often fail for the same reason, so
+/// the first failure is enough.
 fn report_failure(client: &Client, sweep: &str) -> Result<(), CliError> {
     let Some(trial) = in_state(client, sweep, TrialState::Failed, 1).pop() else { return Ok(()) };
     let name = &trial.name;
@@ -134,7 +138,7 @@ fn count_ended_trials(sweep: &SweepView) -> u32 {
     counts.completed + counts.stopped + counts.failed + counts.canceled
 }
 
-/// Such as `12 of 40 trials ended (3 stopped), 4 running; best loss 0.031 in trial 7`.
+/// Summarises `sweep` in one line, such as `12 of 40 trials ended (3 stopped), 4 running; best loss 0.031 in trial 7`.
 fn summary(sweep: &SweepView) -> String {
     let some = |parts: &[(u32, &str)]| {
         Vec::from_iter(
@@ -171,7 +175,8 @@ fn summary(sweep: &SweepView) -> String {
     parts.into_iter().flatten().collect()
 }
 
-/// Completed trials come first, so the best value would seem to get worse when the first one completes.
+/// Describes the leading trial if it is still running and has a better value than the best one. Completed trials take
+/// precedence, so without this the best value would seem to get worse when the first trial completes.
 fn describe_unfinished_leader(sweep: &SweepView) -> Option<String> {
     let best = sweep.best.as_ref()?.value?;
     let leader = sweep.items.first().filter(|trial| trial.state == TrialState::Running)?;
@@ -180,12 +185,12 @@ fn describe_unfinished_leader(sweep: &SweepView) -> Option<String> {
     is_better.then(|| format!(", but trial {} still runs with {}", leader.number, short_number(value)))
 }
 
-/// A value of a parameter as its command gets it.
+/// Formats a parameter value exactly as the trial's command receives it.
 pub(crate) fn exact(value: &Value) -> String {
     value.as_str().map_or_else(|| value.to_string(), str::to_owned)
 }
 
-/// The trials of the page, and then the sweep's summary and notes.
+/// Formats the trials of `sweep` as a table, followed by the sweep's summary and notes.
 pub(crate) fn table(sweep: &SweepView) -> String {
     let rows: Vec<Vec<Option<String>>> = sweep.items.iter().map(|trial| row(sweep, trial)).collect();
     let named = |names: &[&str]| Vec::from_iter(names.iter().map(|name| (*name).to_owned()));

@@ -13,7 +13,8 @@ const FILES: [&str; 4] = [
     include_str!("cluster.txt"),
 ];
 
-/// The names of the common options, and the rest of the page.
+/// Returns the help page of the command `name`, split into the names of its common options and the remaining text.
+/// Returns `None` if the command has no page.
 fn page(name: &str) -> Option<(Option<&'static str>, &'static str)> {
     let heading = format!("== {name}\n");
     let (_, rest) = FILES.iter().find_map(|file| file.split_once(&heading))?;
@@ -24,7 +25,7 @@ fn page(name: &str) -> Option<(Option<&'static str>, &'static str)> {
     })
 }
 
-/// Gives a command, and those below it, their pages. Notes that the command computes itself come last, and
+/// Attaches the help pages to `command` and its subcommands. Notes that a command computes itself come last, and
 /// examples that it computes are shown only if it has no page.
 pub(super) fn attach(mut command: Command, name: &str) -> Command {
     if let Some((_, text)) = page(name) {
@@ -38,7 +39,8 @@ pub(super) fn attach(mut command: Command, name: &str) -> Command {
     })
 }
 
-/// The long names, separated by spaces. `None` if all options are common.
+/// Returns the space-separated long names of the options that `--help` describes for `command`, or `None` if it
+/// describes all of them.
 pub(super) fn common_options(command: &Command) -> Option<&'static str> {
     // A short form has the page of its long form.
     page(full_name(command)).or_else(|| page(&full_name(command).replacen(' ', " run ", 1)))?.0

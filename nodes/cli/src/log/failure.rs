@@ -15,11 +15,13 @@ use tidegate_worker::HOST_PROGRAMS;
 const QUOTE: &str = "  | ";
 const LINES: usize = 10;
 const LINE_WIDTH: usize = 500;
-/// A progress bar can make a single line as long as the whole log.
+/// The maximum number of bytes that are kept of a log, because a progress bar can make a single line as long as the
+/// whole log.
 const KEPT_BYTES: usize = 64 << 10;
 
-/// The lines, and the command that prints the rest. Without an `element`, they are those of the first element, step or trial
-/// that has failed. `None` if nothing has failed, or nothing was printed.
+/// Returns the quoted last lines of a failed run, and the command that prints the whole log. Without an `element`, the
+/// lines are those of the first element, step or trial that failed. Returns `None` if nothing failed or nothing was
+/// printed.
 pub(crate) fn last_lines(client: &Client, run: &RunDetails, element: Option<u32>) -> Option<String> {
     if run.summary.state != RunState::Failed {
         return None;
@@ -31,7 +33,7 @@ pub(crate) fn last_lines(client: &Client, run: &RunDetails, element: Option<u32>
     })
 }
 
-/// Prints the last lines with `quotes_log`, and what may cure the failure.
+/// Prints possible remedies for the failure of `run`, preceded by the last lines of its log if `quotes_log` is set.
 pub(crate) fn note_cause(client: &Client, run: &RunDetails, quotes_log: bool) {
     let Some(lines) = last_lines(client, run, None) else { return };
     if quotes_log {
@@ -64,7 +66,7 @@ pub(crate) fn suggest_remedies(run: &RunDetails, last_lines: &str) -> Vec<String
     remedies
 }
 
-/// The file in the current directory that most likely lists the project's packages.
+/// Returns the file in the current directory that most likely lists the project's packages, if any.
 pub(crate) fn find_package_list() -> Option<&'static str> {
     let files = [
         "uv.lock",
@@ -77,7 +79,7 @@ pub(crate) fn find_package_list() -> Option<&'static str> {
     files.into_iter().find(|file| Path::new(file).is_file())
 }
 
-/// Warns if `venv` was to install the packages of a run that has ended, and its node could not do that.
+/// Warns if the packages of an ended run were to be installed with `venv`, and its node could not do that.
 pub(crate) fn warn_about_packages(client: &Client, name: &str) {
     let show = format!("tidegate run show {name}{}", client.workspace_option());
     match client.clone().without_retries().run(name, None) {
@@ -95,7 +97,7 @@ fn is_on_host(run: &RunDetails) -> bool {
     run.attempts.last().is_some_and(|attempt| attempt.environment.as_deref() == Some(HOST_PROGRAMS))
 }
 
-/// Whether the run's node was allowed to install its packages with `venv` and pip.
+/// Returns `true` if the run's node was allowed to install its packages with `venv` and pip.
 pub(crate) fn allows_venv(run: &RunDetails) -> bool {
     CommandJob::from_json(&run.job).is_ok_and(|job| job.environment.allows_venv())
 }
@@ -146,7 +148,7 @@ fn find_failed_child(client: &Client, parent: &RunDetails) -> Result<Option<Stri
         .and_then(|step| step.name))
 }
 
-/// Each line as a terminal would leave it, behind a bar.
+/// Prefixes each line of `text` with a bar, keeping only what a terminal would still show after carriage returns.
 fn quote_lines(text: &str) -> String {
     let shown = text.trim_end().lines().filter_map(|line| line.trim_end().rsplit('\r').next());
     shown.map(|line| format!("{QUOTE}{}\n", cut(&tidegate_api::remove_colours(line), LINE_WIDTH))).collect()

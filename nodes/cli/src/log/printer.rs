@@ -1,4 +1,5 @@
-//! Prints one output stream of a run. A pipe gets its bytes as they are; a terminal gets earlier lines as it would show them.
+//! Prints one output stream of a run. A pipe gets the bytes unchanged. A terminal gets existing output without the text
+//! that carriage returns have overwritten.
 
 use super::rank_filter::RankFilter;
 use super::{LogTarget, tail_start};
@@ -7,15 +8,15 @@ use crate::output;
 use std::io::{self, IsTerminal};
 use tidegate_client::{Client, LogAttempts, RunLogReader, RunOutputStream};
 
-/// How many bytes are read before those ahead of the last lines are dropped.
+/// The number of bytes that are buffered before everything ahead of the requested last lines is dropped.
 const TAIL_BUFFER: usize = 16 << 20;
-/// A longer labelled line is printed in parts.
+/// The maximum number of bytes that are buffered of a labelled line. A longer line is printed in parts.
 const LINE_BUFFER: usize = 64 << 10;
 
 pub(super) struct LogPrinter<'a> {
     log: RunLogReader<'a>,
     lines: PrintedLines<'a>,
-    /// Whether what is there at first is printed for a terminal. A run that was just submitted has nothing yet.
+    /// Whether existing output is formatted for a terminal. A run that was just submitted has no existing output.
     is_at_terminal: bool,
     has_printed_present: bool,
 }
@@ -26,11 +27,11 @@ struct PrintedLines<'a> {
     stream: RunOutputStream,
     only: Option<RankFilter>,
     is_within_line: bool,
-    /// The beginning of a labelled line. It waits for its end, since other logs may be printed meanwhile.
+    /// The start of a labelled line. It is buffered until the line ends, because other logs may be printed meanwhile.
     partial_line: Vec<u8>,
 }
 
-/// The end of a log, and the offset of its first byte.
+/// The last part of a log, and the offset of that part's first byte.
 struct LogEnd {
     offset: u64,
     bytes: Vec<u8>,
@@ -56,7 +57,7 @@ impl<'a> LogPrinter<'a> {
         }
     }
 
-    /// Prints what is there and was not printed yet; with `follow` also what comes later.
+    /// Prints the existing output that has not been printed yet, and with `follow` also later output.
     pub(super) fn print(mut self, follow: bool) -> Result<(), CliError> {
         let LogTarget { tail, rank, label, .. } = self.lines.target;
         // The server does not know which of the last lines are those of a rank. And only the length of the whole log tells where
@@ -83,7 +84,8 @@ impl<'a> LogPrinter<'a> {
         }
     }
 
-    /// Reads what is there, and keeps the lines that are wanted. With `requested`, the server sends only that many.
+    /// Reads the existing output, and keeps the wanted lines. If `requested` is set, the server sends only that many
+    /// last lines.
     fn read_present(&mut self, follow: bool, requested: Option<usize>) -> Result<LogEnd, CliError> {
         let mut end = LogEnd { offset: 0, bytes: Vec::new() };
         let mut max = TAIL_BUFFER;
@@ -153,7 +155,8 @@ impl PrintedLines<'_> {
     }
 }
 
-/// Prints what stdout and stderr have so far in the order of printing, if both go to a terminal and the order is known.
+/// Prints the existing output of stdout and stderr in the order in which the run printed it. Does nothing unless both
+/// go to a terminal and the order is known.
 pub(super) fn print_in_order(mut both: [&mut LogPrinter<'_>; 2], follow: bool) -> Result<(), CliError> {
     // The order counts the bytes of all ranks.
     if !both.iter().all(|one| one.is_at_terminal && one.lines.target.rank.is_none()) {
@@ -177,7 +180,8 @@ pub(super) fn print_in_order(mut both: [&mut LogPrinter<'_>; 2], follow: bool) -
     Ok(())
 }
 
-/// Leaves out what a carriage return has overwritten, such as the earlier states of a progress bar.
+/// Returns `bytes` without the text that carriage returns have overwritten, such as the earlier states of a progress
+/// bar.
 fn as_shown(bytes: &[u8]) -> Vec<u8> {
     let is_return = |byte: &u8| matches!(byte, b'\r' | b'\n');
     let mut shown = Vec::new();

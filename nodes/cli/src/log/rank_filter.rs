@@ -2,19 +2,19 @@
 
 use tidegate_launch::ranks::line_label;
 
-/// Passes the lines of one rank, without the rank.
+/// A filter that passes the lines of one rank, and strips their rank prefix.
 #[derive(Debug)]
 pub(super) struct RankFilter {
     label: Vec<u8>,
     line: LinePart,
-    /// The last byte was a carriage return. It ended the line, unless a newline follows.
+    /// Whether the last byte was a carriage return, which ends the line unless a newline follows.
     returned: bool,
 }
 
-/// What is known about the present line.
+/// What is known about the current line.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 enum LinePart {
-    /// It has begun with this many bytes of the label.
+    /// The line so far matches this many bytes of the label.
     Label(usize),
     Wanted,
     Other,
@@ -25,7 +25,7 @@ impl RankFilter {
         Self { label: line_label(rank).into_bytes(), line: LinePart::Label(0), returned: false }
     }
 
-    /// Takes the next piece of the log.
+    /// Consumes the next chunk of the log, and returns the bytes that belong to the rank.
     pub(super) fn pass(&mut self, chunk: &[u8]) -> Vec<u8> {
         let mut wanted = Vec::new();
         for byte in chunk {

@@ -9,7 +9,7 @@ use tidegate_scheduler::forecast::Blocker;
 use tidegate_scheduler::time::Millis;
 use tidegate_transport::tls::Fingerprint;
 
-/// Printed for programs when a server has started.
+/// The machine-readable output that is printed when a server has started.
 #[derive(Serialize)]
 struct ServerAnnouncement<'a> {
     /// The first URL in `servers`.
@@ -57,7 +57,7 @@ pub(crate) fn announce_up(
     }
 }
 
-/// Tells how other machines use a server that they can reach.
+/// Prints the login command for other machines that can reach the server.
 pub(crate) fn login(url: &str, fingerprint: Fingerprint, token: &Path) {
     note(format_args!(
         "on other machines: tidegate login {url} --fingerprint {fingerprint}\nThe token for it is in {}",
@@ -65,7 +65,7 @@ pub(crate) fn login(url: &str, fingerprint: Fingerprint, token: &Path) {
     ));
 }
 
-/// How long ended runs are kept, and their outputs if that is shorter.
+/// The retention period of ended runs, and that of their outputs if it is shorter.
 #[derive(Clone, Copy)]
 pub(crate) struct RetentionPeriods {
     pub(crate) runs: Millis,

@@ -11,10 +11,10 @@ use tidegate_controller::Membership;
 use tidegate_server::{ControllerFile, MemberOptions, RunningServer, token};
 use tokio::sync::oneshot;
 
-/// By this file in its data folder, a controller tells its supervisor that it was removed.
+/// The name of the file that a controller creates in its data folder to notify its supervisor that it was removed.
 pub(crate) const REMOVED: &str = "removed";
 
-/// Printed for programs when a controller has started.
+/// The machine-readable output that is printed when a controller has started.
 #[derive(Serialize)]
 struct ControllerAnnouncement<'a> {
     server: &'a str,
@@ -24,8 +24,8 @@ struct ControllerAnnouncement<'a> {
     cluster: &'a str,
 }
 
-/// Runs a controller until a signal stops it or it is removed from the cluster. Its nodes continue.
-/// A `supervised` one also stops when standard input ends, which happens when the supervisor ends.
+/// Runs a controller until a signal stops it or it is removed from the cluster. Its nodes keep running. If `supervised`
+/// is set, the controller also stops at the end of standard input, which is closed when the supervisor exits.
 pub(crate) async fn run_controller(
     options: MemberOptions,
     supervised: bool,

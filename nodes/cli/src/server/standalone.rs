@@ -35,7 +35,7 @@ pub(crate) async fn run_standalone(
     ended.and(server.stop().await.map_err(CliError::from))
 }
 
-/// Makes the server known to other commands and to the user.
+/// Saves the server's context for other commands if `saves_context` is set, and prints that the server is up.
 async fn announce(
     server: &RunningServer,
     pools: &str,
@@ -71,7 +71,7 @@ async fn announce(
     Ok(())
 }
 
-/// Serves until a signal arrives, and then stops the runs as the signal and the options say.
+/// Serves until a signal arrives, and then stops the runs according to the signal and `options`.
 async fn serve_until_stopped(
     server: &RunningServer,
     signals: &mut Signals,

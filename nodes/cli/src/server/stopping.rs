@@ -35,8 +35,9 @@ impl StopOptions {
     }
 }
 
-/// Stops the runs as the signal and the options say. During the drain, another signal stops them, and a third one
-/// ends the wait for that. `drain` waits until all nodes are released, and stops their runs if its argument is true.
+/// Drains, stops or leaves the runs, according to `signal` and `options`. During a drain, a second signal stops the
+/// runs, and a third one ends the wait for them to stop. `drain` waits until all nodes are released, and stops their
+/// runs if its argument is `true`.
 pub(crate) async fn stop_runs(
     signal: StopSignal,
     options: &StopOptions,
@@ -84,7 +85,7 @@ fn announce_drain(active: u64, timeout: Option<Duration>) {
     }
 }
 
-/// Never ends without a timeout.
+/// Sleeps for `timeout`, or forever if it is `None`.
 async fn sleep(timeout: Option<Duration>) {
     match timeout {
         Some(timeout) => tokio::time::sleep(timeout).await,

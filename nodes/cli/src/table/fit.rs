@@ -4,7 +4,8 @@ use super::{GAP, MIN_CELL};
 use tidegate_scheduler::sorting::CompactSort;
 use unicode_width::UnicodeWidthStr;
 
-/// Columns whose cells people copy into commands, as they do with the first column of each table.
+/// The columns that are never truncated, because users copy their cells into commands. The same holds for the first
+/// column of each table.
 const NAMES: &[&str] = &[
     "NAME",
     "RUN",
@@ -27,7 +28,7 @@ const NAMES: &[&str] = &[
 ];
 /// Columns that are left out last.
 const ESSENTIALS: &[&str] = &["STATE", "RESULT", "AGE", "WAITS FOR", "DISPLAY NAME", "COMMAND"];
-/// This much of a command is enough to tell runs apart.
+/// The minimum width of the `COMMAND` column, which is enough to distinguish runs.
 const MIN_COMMAND: usize = 18;
 /// Columns that are left out before others, the last one first. The others are left out from the right.
 const DETAILS: &[&str] =
@@ -49,7 +50,8 @@ impl<'a> TableColumn<'a> {
     }
 }
 
-/// The width of each column; `None` for one that is left out.
+/// Returns the width of each column for a terminal that is `terminal` cells wide. A column that is left out gets
+/// `None`.
 pub(super) fn widths(columns: &[TableColumn<'_>], terminal: usize) -> Vec<Option<usize>> {
     let mut widths = vec![None; columns.len()];
     let Some(first) = columns.first() else { return widths };

@@ -10,7 +10,7 @@ use tidegate_api::{
     UserTokenCreate, UserTokenView, UserView, WorkspaceLimits, WorkspaceView,
 };
 
-/// Which changes are listed. The fields are the query parameters of `GET /audit`.
+/// A filter for listing audit entries. The fields are the query parameters of `GET /audit`.
 #[derive(Debug, Clone)]
 pub struct AuditSelection {
     pub action: Option<String>,
@@ -28,7 +28,7 @@ impl Client {
         self.get("/whoami", &[])
     }
 
-    /// A code with which a browser signs in at the server that has answered.
+    /// Creates a code with which a browser can sign in at the server that handled this request.
     pub fn sign_in_code(&self, body: SessionCreate) -> Result<SignInCode, ClientError> {
         self.post("/sessions:code", &[], &body)
     }
@@ -45,7 +45,7 @@ impl Client {
         self.post("/sign-in:finish", &[], body)
     }
 
-    /// Revokes this client's token if that is a sign-in at the issuer.
+    /// Revokes this client's token if it came from a sign-in at the OpenID Connect issuer.
     pub fn end_sign_in(&self) -> Result<(), ClientError> {
         self.command("/sign-in:end")
     }
@@ -149,7 +149,7 @@ impl Client {
         self.delete(&format!("/teams/{}", segment(name)), &[])
     }
 
-    /// As [`Client::usage`], with the GPU-hours of each model.
+    /// Returns usage like [`Client::usage`], with the GPU-hours of each GPU model.
     pub fn usage_by_model(
         &self,
         month: Option<String>,

@@ -11,22 +11,22 @@ use tidegate_api::{
 use tidegate_scheduler::asset::AssetKind;
 
 impl Client {
-    /// All versions in the workspace, without their definitions.
+    /// Lists all versions of the workspace's assets of `kind`, without their definitions.
     pub fn assets(&self, kind: AssetKind) -> Result<Page<AssetView>, ClientError> {
         self.get(&format!("/{}", kind.plural), &[])
     }
 
-    /// The version may be `latest`.
+    /// Returns one version of an asset. `version` may be `latest`.
     pub fn asset(&self, kind: AssetKind, name: &str, version: &str) -> Result<AssetView, ClientError> {
         self.get(&format!("{}/versions/{}", path(kind, name), segment(version)), &[])
     }
 
-    /// Adds a version, unless it exists with this definition.
+    /// Adds a version of an asset, unless the version already exists with the same definition.
     pub fn put_asset(&self, kind: AssetKind, name: &str, body: &AssetPut) -> Result<AssetView, ClientError> {
         self.put(&path(kind, name), &[], body)
     }
 
-    /// What [`Client::put_asset`] would do.
+    /// Returns what [`Client::put_asset`] would do, without changing anything.
     pub fn dry_run_asset(
         &self,
         kind: AssetKind,
@@ -36,7 +36,7 @@ impl Client {
         self.post(&format!("{}/dry-run", path(kind, name)), &[], body)
     }
 
-    /// Changes the labels of a version, which may be named by an alias.
+    /// Changes the labels of a model version. `version` may be an alias.
     pub fn set_model(
         &self,
         name: &str,
@@ -50,7 +50,7 @@ impl Client {
         self.get(&format!("{}/status", path(AssetKind::WEBHOOK, name)), &[])
     }
 
-    /// Asks the server to send a test message, and waits for the result.
+    /// Makes the server send a test message to the webhook `name`, and waits for the result.
     pub fn test_webhook(&self, name: &str) -> Result<WebhookTest, ClientError> {
         self.post_with_wait(&format!("{}/test", path(AssetKind::WEBHOOK, name)), Duration::from_secs(45))
     }

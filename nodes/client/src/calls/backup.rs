@@ -16,7 +16,8 @@ const PREPARE_TIMEOUT: Duration = Duration::from_secs(900);
 const SILENCE_TIMEOUT: Duration = Duration::from_secs(120);
 
 impl Client {
-    /// The stream of a backup, for a [`BackupReceiver`](tidegate_store::BackupReceiver) that has `present`.
+    /// Starts a backup and returns its stream, to be read by a [`BackupReceiver`](tidegate_store::BackupReceiver).
+    /// `present` describes what the receiver already has.
     pub fn backup(&self, present: &[u8]) -> Result<impl Read + use<>, ClientError> {
         let body =
             RequestBody::bytes(present.len() as u64, move || Ok(Box::new(present) as Box<dyn Read + '_>));

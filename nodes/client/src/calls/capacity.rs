@@ -9,7 +9,7 @@ use tidegate_api::{
     QuotaPut, QuotaView, RunQuotaPut, RunQuotaView, SizeView, TopItem,
 };
 
-/// Which nodes are listed. The fields are the query parameters of `GET /nodes`.
+/// A filter for listing nodes. The fields are the query parameters of `GET /nodes`.
 #[derive(Debug, Clone, Default)]
 pub struct NodeSelection {
     pub pool: Option<String>,
@@ -32,7 +32,7 @@ impl Client {
         self.put(&format!("/pools/{}", segment(name)), &[], body)
     }
 
-    /// What [`Client::apply_pool`] would do.
+    /// Returns what [`Client::apply_pool`] would do, without changing anything.
     pub fn dry_run_pool(&self, name: &str, body: &Value) -> Result<PutPreview, ClientError> {
         self.post(&format!("/pools/{}/dry-run", segment(name)), &[], body)
     }
@@ -53,7 +53,7 @@ impl Client {
         self.post(&format!("/nodes/{}/drain", segment(name)), &[], body)
     }
 
-    /// As [`Client::drain_node`], with a deadline for the node's runs if the body has one.
+    /// Drains a node like [`Client::drain_node`], with a deadline for the node's runs if `body` has one.
     pub fn drain_node_within(&self, name: &str, body: &NodeDrain) -> Result<NodeView, ClientError> {
         self.post(&format!("/nodes/{}/drain", segment(name)), &[], body)
     }
@@ -100,7 +100,7 @@ impl Client {
         self.put("/quotas", &[], body)
     }
 
-    /// Lists the quotas on what runs hold.
+    /// Lists the quotas on the resources that runs hold.
     pub fn run_quotas(&self) -> Result<Page<RunQuotaView>, ClientError> {
         self.get("/run-quotas", &[])
     }
@@ -109,12 +109,12 @@ impl Client {
         self.put("/run-quotas", &[], body)
     }
 
-    /// Lists who holds what in each pool, or in one.
+    /// Lists who holds which resources in `pool`, or in every pool if it is `None`.
     pub fn shares(&self, pool: Option<String>) -> Result<Page<PoolShareView>, ClientError> {
         self.get("/shares", &present([("pool", pool)]))
     }
 
-    /// With `force`, the runs of the pool are cancelled.
+    /// Deletes a pool. With `force`, the pool's runs are cancelled.
     pub fn delete_pool(&self, name: &str, force: bool) -> Result<(), ClientError> {
         self.delete(&format!("/pools/{}", segment(name)), &[("force", force.to_string())])
     }
@@ -128,7 +128,7 @@ impl Client {
         )
     }
 
-    /// The elements of runs that are on nodes, with what they use.
+    /// Lists the elements of runs that are currently on nodes, with their resource usage.
     pub fn top(
         &self,
         run: Option<String>,

@@ -15,7 +15,7 @@ impl Client {
         self.get("/status", &[])
     }
 
-    /// The configuration that all controllers share.
+    /// Returns the configuration that all controllers share.
     pub fn config(&self) -> Result<ConfigView, ClientError> {
         self.get("/config", &[])
     }
@@ -24,12 +24,12 @@ impl Client {
         self.put("/config", &[], change)
     }
 
-    /// What one controller observes.
+    /// Returns the vitals observed by the controller that handles the request.
     pub fn vitals(&self) -> Result<VitalsView, ClientError> {
         self.get("/vitals", &[])
     }
 
-    /// Starts no more runs in the whole cluster.
+    /// Drains the whole cluster, so that no more runs start.
     pub fn drain(&self, body: &Drain) -> Result<DrainView, ClientError> {
         self.post("/drain", &[], body)
     }
@@ -46,7 +46,7 @@ impl Client {
         self.post("/authority/renew", &[], &json!({}))
     }
 
-    /// From now on the former CA is not accepted.
+    /// Ends a renewal of the CA. The previous CA is no longer accepted afterwards.
     pub fn end_ca_renewal(&self) -> Result<AuthorityView, ClientError> {
         self.post("/authority/end-renewal", &[], &json!({}))
     }
@@ -71,8 +71,8 @@ impl Client {
         self.post("/certificates", &[], body)
     }
 
-    /// Returns the join bundle of a new controller, whose type the controller's crate has. A call that is repeated with its
-    /// `key` adds no second controller: see [`new_key`](crate::new_key).
+    /// Adds a controller and returns its join bundle. The bundle's type `B` is defined in the controller's crate.
+    /// Repeating the call with the same `key` does not add a second controller: see [`new_key`](crate::new_key).
     pub fn add_controller<B: DeserializeOwned>(&self, key: &str, invite: &Invite) -> Result<B, ClientError> {
         self.post_as(key, "/controllers", invite)
     }
@@ -91,12 +91,13 @@ impl Client {
         self.command_with("/leave", &[("boot", boot)], request)
     }
 
-    /// As [`Client::leave`], once the machine's runs have stopped. Until then it is drained, and refused as `machine-busy`.
+    /// Ends a machine's membership like [`Client::leave`], once its runs have stopped. Until then, the call drains the
+    /// machine and is refused with `machine-busy`.
     pub fn drain_and_leave(&self, boot: String, request: &RenewRequest) -> Result<(), ClientError> {
         self.command_with("/leave", &[("boot", boot), ("drain", "true".to_owned())], request)
     }
 
-    /// Says that a machine that was removed has stopped its runs.
+    /// Reports that a removed machine has stopped its runs.
     pub fn machine_stopped(&self, boot: String, request: &RenewRequest) -> Result<(), ClientError> {
         self.command_with("/leave", &[("boot", boot), ("stopped", "true".to_owned())], request)
     }

@@ -7,7 +7,8 @@ use std::io::Read;
 use std::time::Duration;
 use tidegate_api::{DataCopied, DataCopy, DataLineage, DataListing};
 
-/// The server answers when a datastore has listed or taken all files. It gives up on a silent one itself.
+/// The time allowed for a response, which comes only when the datastore has listed or received all files. The server
+/// has its own timeout for an unresponsive datastore.
 const STORE_WAIT: Duration = Duration::from_secs(6 * 3600);
 
 impl Client {
@@ -15,14 +16,15 @@ impl Client {
         self.get(&format!("/data/{}/versions/{}/runs", segment(name), segment(version)), &[])
     }
 
-    /// The first `limit` files and folders at an address.
+    /// Lists the first `limit` files and folders at the address `path`.
     pub fn data_files(&self, path: &str, recursive: bool, limit: usize) -> Result<DataListing, ClientError> {
         let query =
             [("path", path.to_owned()), ("recursive", recursive.to_string()), ("limit", limit.to_string())];
         self.get_with_wait("/data-files", &query, STORE_WAIT)
     }
 
-    /// The content of the file at a path below an address. Reading fails if the datastore breaks off.
+    /// Opens the file at the relative path `below` under the address `path`. Reading fails if the datastore aborts the
+    /// transfer.
     pub fn data_file(&self, path: &str, below: &str) -> Result<impl Read + use<>, ClientError> {
         Ok(self
             .get_stream("/data-files/content", &[("path", path.to_owned()), ("below", below.to_owned())])?

@@ -31,18 +31,18 @@ impl Client {
         self.delete(&format!("/endpoints/{}", segment(name)), &[])
     }
 
-    /// The name is `ENDPOINT.NAME`.
+    /// Deletes a deployment. `name` has the form `ENDPOINT.NAME`.
     pub fn delete_deployment(&self, name: &str) -> Result<(), ClientError> {
         self.delete(&format!("/deployments/{}", segment(name)), &[])
     }
 
-    /// Applies the former version of the deployment `ENDPOINT.NAME` again.
+    /// Reapplies the previous version of a deployment. `name` has the form `ENDPOINT.NAME`.
     pub fn roll_back_deployment(&self, name: &str) -> Result<EndpointStatus, ClientError> {
         self.post(&format!("/deployments/{}/rollback", segment(name)), &[], &serde_json::json!({}))
     }
 
-    /// Sends a request with the user's token to the server in use, and returns the status and the body as it arrives. It is never
-    /// repeated, since a model may have computed it.
+    /// Sends a scoring request for `endpoint` to the current server, with the user's token. Returns the status code and
+    /// a streaming reader of the body. The request is never retried, because a model may already have processed it.
     pub fn invoke(
         &self,
         endpoint: &EndpointStatus,

@@ -17,17 +17,17 @@ impl Client {
         self.get("/providers", &[])
     }
 
-    /// Tries an account, and creates nothing.
+    /// Tests the provider account `name` without creating anything, and returns the findings.
     pub fn check_provider(&self, name: &str) -> Result<Page<ProviderFinding>, ClientError> {
         self.get_with_wait(&format!("/providers/{}/check", segment(name)), &[], CLOUD_TIMEOUT)
     }
 
-    /// The console of a node's VM that did not join.
+    /// Returns the console output of the VM of a `node` that did not join.
     pub fn boot_log(&self, node: &str) -> Result<BootLogView, ClientError> {
         self.get(&format!("/boot-logs/{}", segment(node)), &[])
     }
 
-    /// The sizes of an account, with the prices of a tier.
+    /// Lists the VM sizes of the provider account `name`, with their prices for `tier`.
     pub fn provider_sizes(
         &self,
         name: &str,
@@ -55,7 +55,7 @@ impl Client {
         self.post(&format!("/providers/{}/delete-vms", segment(name)), &[], which)
     }
 
-    /// `by` and `period` are the query parameters of `GET /costs`.
+    /// Returns a cost report. `by` and `period` are the query parameters of `GET /costs`.
     pub fn costs(&self, by: &str, period: Option<String>, limit: usize) -> Result<CostReport, ClientError> {
         self.get(
             "/costs",

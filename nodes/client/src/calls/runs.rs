@@ -12,24 +12,24 @@ use tidegate_api::{
 };
 use tidegate_spec::{JOB_KEYS, PipelineDocument};
 
-/// Which runs are listed. The fields are the query parameters of `GET /runs`.
+/// A filter for listing runs. The fields are the query parameters of `GET /runs`.
 #[derive(Debug, Clone, Default)]
 pub struct RunSelection {
-    /// Any of these states; all if empty.
+    /// The states of which a run must have one. Empty matches all states.
     pub states: Vec<String>,
-    /// A span such as `2d`, or a date.
+    /// The start of the listed period: a duration such as `2d`, or a date.
     pub since: Option<String>,
     pub experiment: Option<String>,
     pub pool: Option<String>,
-    /// A part of the name or display name.
+    /// Text that the name or the display name must contain.
     pub text: Option<String>,
-    /// `KEY` or `KEY=VALUE`.
+    /// A tag that the run must have, as `KEY` or `KEY=VALUE`.
     pub tag: Option<String>,
     pub owner: Option<String>,
     pub mine: bool,
-    /// Also asks for the commands of the runs, and why they wait.
+    /// Whether to also return each run's command and the reason why it waits.
     pub details: bool,
-    /// Also lists steps and other children.
+    /// Whether to also list steps and other child runs.
     pub children: bool,
 }
 
@@ -55,7 +55,7 @@ fn of_element(element: Option<u32>) -> Vec<(&'static str, String)> {
     present([("element", element.map(|element| element.to_string()))])
 }
 
-/// The job of a run, with the settings that the server stores apart from it.
+/// Rebuilds the job of `run` from its details, including the settings that the server stores separately.
 fn copy_from_details(run: RunDetails) -> JobCopy {
     let RunDetails { mut job, settings, summary, gang, .. } = run;
     if let Some(address) = settings.code_times {
@@ -82,12 +82,13 @@ impl Client {
         self.post("/job-numbers", &[("count", count.to_string())], &json!({}))
     }
 
-    /// What a submission would do.
+    /// Returns what submitting `body` would do, without submitting it.
     pub fn dry_run(&self, body: &SubmitRequest) -> Result<Preview, ClientError> {
         self.post_job("/runs:dry-run", body)
     }
 
-    /// Servers of earlier releases refuse the keys that clients add unasked. They get the job without those.
+    /// Posts a job to `path`. Servers of earlier releases refuse the keys that clients add automatically, so after such
+    /// a refusal the job is sent again without them.
     fn post_job<T: DeserializeOwned>(&self, path: &str, body: &SubmitRequest) -> Result<T, ClientError> {
         let is_added = |refused: &str| {
             let added = JOB_KEYS.paths(|key| key.is_added_by_clients);
@@ -106,12 +107,12 @@ impl Client {
         }
     }
 
-    /// The details of a run as the server has sent them, with the keys of later releases.
+    /// Returns the details of a run as the raw JSON of the server, including any keys of later releases.
     pub fn run_json(&self, name: &str) -> Result<Value, ClientError> {
         self.get(&format!("/runs/{}", segment(name)), &[])
     }
 
-    /// The job of a run, in the form in which it can be submitted again.
+    /// Returns the job of a run in a form that can be submitted again.
     pub fn job_copy(&self, name: &str) -> Result<JobCopy, ClientError> {
         match self.get(&format!("/runs/{}/job", segment(name)), &[]) {
             // Servers of earlier releases lack the route, but a command job can be rebuilt from the run's details.
@@ -129,12 +130,13 @@ impl Client {
         }
     }
 
-    /// Why a run waits.
+    /// Returns an explanation of why a run waits.
     pub fn explain_run(&self, name: &str) -> Result<Explanation, ClientError> {
         self.get(&format!("/runs/{}/explain", segment(name)), &[])
     }
 
-    /// Why a run waits, without the estimate and the suggestions, for which the server simulates the cluster.
+    /// Returns why a run waits, without the estimate and the suggestions, for which the server would have to simulate
+    /// the cluster.
     pub fn wait_reasons(&self, name: &str) -> Result<Explanation, ClientError> {
         match self.get(&format!("/runs/{}/explain", segment(name)), &[("reasons_only", "true".to_owned())]) {
             // Servers of earlier releases refuse the parameter.
@@ -143,7 +145,7 @@ impl Client {
         }
     }
 
-    /// All runs and steps below a run, each before its children.
+    /// Returns all runs and steps below the run `name`, each before its children.
     pub fn run_tree(&self, name: &str) -> Result<Vec<ChildView>, ClientError> {
         let mut all = Vec::new();
         let mut cursor = None;
@@ -158,7 +160,7 @@ impl Client {
         }
     }
 
-    /// A sweep, with one page of its trials.
+    /// Returns a sweep with one page of its trials.
     pub fn trials(&self, name: &str, query: &TrialsQuery) -> Result<SweepView, ClientError> {
         let query = present([
             ("order", query.order.map(|order| format!("{order:?}").to_lowercase())),
@@ -189,7 +191,7 @@ impl Client {
         self.delete(&format!("/runs/{}", segment(name)), &[])
     }
 
-    /// Runs, newest first. `cursor` is the `next_cursor` of the page before.
+    /// Lists one page of runs, newest first. `cursor` is the `next_cursor` of the previous page.
     pub fn runs(
         &self,
         which: &RunSelection,
@@ -222,7 +224,7 @@ impl Client {
         }
     }
 
-    /// The details of a run, with the attempts of one element; 0 if absent.
+    /// Returns the details of a run, with the attempts of `element`, or of element 0 if it is `None`.
     pub fn run(&self, name: &str, element: Option<u32>) -> Result<RunDetails, ClientError> {
         self.get(&format!("/runs/{}", segment(name)), &of_element(element))
     }
@@ -242,7 +244,7 @@ impl Client {
         self.get(&format!("/runs/{}/elements", segment(name)), &query)
     }
 
-    /// A page of the elements in any state.
+    /// Lists one page of a run's elements, in any state.
     pub fn all_elements(&self, name: &str, cursor: Option<String>) -> Result<Page<ElementView>, ClientError> {
         let query = present([("limit", Some("1000".to_owned())), ("cursor", cursor)]);
         self.get(&format!("/runs/{}/elements", segment(name)), &query)
@@ -252,12 +254,13 @@ impl Client {
         self.outputs_of_attempt(name, element, None)
     }
 
-    /// The outputs of an array, each with a directory for every element that has ended.
+    /// Lists the outputs of an array. Each output has a directory for every element that has ended.
     pub fn outputs_of_all_elements(&self, name: &str) -> Result<OutputList, ClientError> {
         self.get(&format!("/runs/{}/outputs", segment(name)), &[("all_elements", "true".to_owned())])
     }
 
-    /// Servers of earlier releases ignore `attempt`; the answer names the attempt only if they do not.
+    /// Lists the outputs of one attempt. Servers of earlier releases ignore `attempt`, and the response names the
+    /// attempt only if it was not ignored.
     pub fn outputs_of_attempt(
         &self,
         name: &str,
@@ -279,7 +282,7 @@ impl Client {
         self.retry_run_from(name, element, None)
     }
 
-    /// The same, from the checkpoint `latest`, `previous` or `none`.
+    /// Retries like `retry_run`, resuming from `checkpoint`, which is `latest`, `previous` or `none`.
     pub fn retry_run_from(
         &self,
         name: &str,

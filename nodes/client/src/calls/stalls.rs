@@ -6,11 +6,12 @@ use crate::request::{present, segment};
 use std::time::Duration;
 use tidegate_api::{GoodputReport, RunGoodput, RunStacks};
 
-/// Extra time for an answer, since the server may wait for a node that hangs, or read much of its history.
+/// The extra time allowed for a response, because the server may wait for a node that hangs, or read much of its
+/// history.
 const SERVER_WAIT: Duration = Duration::from_secs(60);
 
 impl Client {
-    /// The Python stacks of a run: as they are now, or as they were when an attempt stalled.
+    /// Returns the Python stacks of a run: the current ones, or those recorded when `attempt` stalled.
     pub fn run_stacks(
         &self,
         name: &str,
@@ -22,12 +23,12 @@ impl Client {
         self.get_with_wait(&format!("/runs/{}/stacks", segment(name)), &query, SERVER_WAIT)
     }
 
-    /// How the time of a run was spent.
+    /// Returns a breakdown of how the time of a run was spent.
     pub fn run_goodput(&self, name: &str) -> Result<RunGoodput, ClientError> {
         self.get_with_wait(&format!("/runs/{}/goodput", segment(name)), &[], SERVER_WAIT)
     }
 
-    /// The goodput of each pool and team.
+    /// Returns the goodput of each pool and team.
     pub fn goodput(&self, month: Option<String>, user: Option<String>) -> Result<GoodputReport, ClientError> {
         self.get_with_wait("/goodput", &present([("month", month), ("user", user)]), SERVER_WAIT)
     }

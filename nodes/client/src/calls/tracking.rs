@@ -7,20 +7,22 @@ use tidegate_api::{
     MetricHistories, MetricPoint, MoveTrackedRun, OutputView, Page, TrackedRun, TrackedRunKeys,
 };
 
-/// Which tracked runs are listed. The fields are the query parameters of `GET /tracked-runs`.
+/// A filter for listing tracked runs. The fields are the query parameters of `GET /tracked-runs`.
 #[derive(Debug, Clone, Default)]
 pub struct TrackedSelection {
     pub experiment: Option<String>,
-    /// The job's own run, those of its elements, and those that it has started. A sweep stands for its trials.
+    /// A job whose tracked runs are listed: its own, those of its elements, and those that it started. For a sweep, its
+    /// trials are listed.
     pub job: Option<String>,
     /// A condition such as `params.lr < 0.1`.
     pub filter: Option<String>,
-    /// Keys such as `metrics.loss DESC, params.lr`.
+    /// The sort keys, such as `metrics.loss DESC, params.lr`.
     pub order_by: Option<String>,
 }
 
 impl Client {
-    /// Jobs, their elements, and runs that were logged from elsewhere. `cursor` is the `next_cursor` of the page before.
+    /// Lists one page of tracked runs: jobs, their elements, and runs that were logged from elsewhere. `cursor` is the
+    /// `next_cursor` of the previous page.
     pub fn tracked_runs(
         &self,
         which: &TrackedSelection,
@@ -30,8 +32,8 @@ impl Client {
         self.search_tracked_runs(which, None, limit, cursor)
     }
 
-    /// Like [`Client::tracked_runs`], but the name of each run or of its job must contain `text`. Servers of earlier releases
-    /// refuse a text.
+    /// Lists tracked runs like [`Client::tracked_runs`], but only those whose name or job name contains `text`. Servers
+    /// of earlier releases refuse a request with `text`.
     pub fn search_tracked_runs(
         &self,
         which: &TrackedSelection,
@@ -60,7 +62,7 @@ impl Client {
         }
     }
 
-    /// How many tracked runs match. `None` for the runs of one job, and if the server is too old to count.
+    /// Counts the matching tracked runs. Returns `None` if `which` selects a job, or if the server is too old to count.
     pub fn count_tracked_runs(
         &self,
         which: &TrackedSelection,
@@ -77,13 +79,14 @@ impl Client {
         }
     }
 
-    /// Exactly these runs, in this order. `NAME[3]` is an element of an array.
+    /// Returns the tracked runs with exactly these `names`, in the same order. `NAME[3]` names an element of an array.
     pub fn tracked_runs_named(&self, names: &[&str]) -> Result<Vec<TrackedRun>, ClientError> {
         let page: Page<TrackedRun> = self.unescaped().get("/tracked-runs", &[("runs", names.join(","))])?;
         Ok(page.items)
     }
 
-    /// The points of a metric by step: all, or `max_points` of them that include its minima and maxima.
+    /// Returns the points of the metric `key`, ordered by step. With `max_points`, returns at most that many, including
+    /// the minima and maxima.
     pub fn metric_points(
         &self,
         run: &str,
@@ -96,7 +99,7 @@ impl Client {
         )
     }
 
-    /// All points of a metric by step, with those that a later attempt has replaced.
+    /// Returns all points of the metric `key`, ordered by step, including those that a later attempt has replaced.
     pub fn points_of_all_attempts(&self, run: &str, key: &str) -> Result<Vec<MetricPoint>, ClientError> {
         self.fetch_points(run, &[("key", key.to_owned()), ("replaced", true.to_string())])
     }
@@ -106,19 +109,20 @@ impl Client {
         Ok(found.metrics.into_values().flatten().collect())
     }
 
-    /// The folders of a run's artifacts and logged models. Their blobs can be read after a call `for_download`.
+    /// Returns the folders of a run's artifacts and logged models. Their blobs can be read after a call with
+    /// `for_download` set.
     pub fn artifact_folders(&self, run: &str, for_download: bool) -> Result<Vec<OutputView>, ClientError> {
         let path = format!("/tracked-runs/{}/artifacts", segment(run));
         Ok(self.get::<Page<OutputView>>(&path, &[("download", for_download.to_string())])?.items)
     }
 
-    /// Moves a run to an experiment, which is made if it does not exist.
+    /// Moves a tracked run to `experiment`, which is created if it does not exist.
     pub fn move_tracked_run(&self, run: &str, experiment: &str) -> Result<(), ClientError> {
         let body = MoveTrackedRun { experiment: experiment.to_owned() };
         self.command_with(&format!("/tracked-runs/{}/move", segment(run)), &[], &body)
     }
 
-    /// Deletes the metrics, parameters, tags and artifacts of a run for good.
+    /// Permanently deletes the metrics, parameters, tags and artifacts of a tracked run.
     pub fn delete_tracked_run(&self, run: &str) -> Result<(), ClientError> {
         self.delete(&format!("/tracked-runs/{}", segment(run)), &[])
     }

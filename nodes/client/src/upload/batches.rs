@@ -14,13 +14,16 @@ use tidegate_store::{ContentAddress, Digest, FolderTree, TreeEntry, TreeKind};
 
 /// The largest file that goes into a batch, in bytes. The server stores files up to this size in shared commits.
 const SMALL_BYTES: u64 = 64 << 10;
-/// The most files and bytes in a batch.
+/// The maximum number of files in a batch. `BATCH_BYTES` limits their total size.
 const BATCH_FILES: usize = 8192;
 const BATCH_BYTES: u64 = 16 << 20;
 
-/// Uploads the small contents among `missing` in batches. Returns those that have to be uploaded one by one: large ones, all
-/// if the server is of a release without folder uploads, and batches with a file that has changed since it was scanned, so
-/// that the error names the file.
+/// Uploads the small contents among `missing` in batches, and returns the digests that must be uploaded individually.
+/// These are:
+///
+/// - Large contents.
+/// - All contents, if the server's release has no folder uploads.
+/// - The contents of a batch in which a file has changed since it was scanned, so that the error can name the file.
 pub(super) fn send_small<'a>(
     client: &Client,
     contents: &BTreeMap<Digest, (u64, UploadSource)>,

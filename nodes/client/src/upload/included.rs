@@ -9,17 +9,18 @@ use tidegate_store::{
     FolderTree, IgnoreRules, IgnoredPath, ScanError, ScanOptions, TreeEntry, TreeKind, scan_folder,
 };
 
-/// A file or directory that becomes part of the code, whatever the ignore rules say.
+/// A file or directory that becomes part of the code regardless of the ignore rules.
 #[derive(Debug, Clone)]
 pub struct IncludedPath {
-    /// Its path in the code, without `.` or `..`.
+    /// The path within the code, without `.` or `..`.
     pub name: String,
-    /// The absolute path from which it is read.
+    /// The absolute path from which the content is read.
     pub source: PathBuf,
 }
 
 impl IncludedPath {
-    /// Returns where a path of the code is read from, if it is this one or lies below it.
+    /// Returns the local path from which `path` of the code is read, or `None` if `path` is neither `self.name` nor
+    /// below it.
     pub fn locate(&self, path: &str) -> Option<PathBuf> {
         let rest = Path::new(path).strip_prefix(&self.name).ok()?;
         Some(self.source.components().chain(rest.components()).collect())
@@ -27,8 +28,8 @@ impl IncludedPath {
 }
 
 impl Upload {
-    /// Returns the tree of the code with this path in it. Credentials inside an included directory still stay behind, and are
-    /// added to `ignored`.
+    /// Returns the tree `code` with `included` added. Credentials inside an included directory are still left out, and
+    /// are added to `ignored`.
     pub(super) fn add_included(
         &mut self,
         code: &FolderTree,

@@ -8,7 +8,8 @@ use std::path::Path;
 use tidegate_spec::{CommandJob, DataPath, PipelineDocument, PipelinePart, SpecError, SpecProblem};
 use tidegate_store::{FolderTree, TreeEntry, TreeKind};
 
-/// [`gather_files_as`] for a pipeline or a component. Its local paths start at `folder`.
+/// Gathers the files of a pipeline or a component, as [`gather_files_as`] does for a command job. Local paths are
+/// relative to `folder`.
 pub fn gather_pipeline(
     document: &mut PipelineDocument,
     folder: &Path,
@@ -88,7 +89,7 @@ impl Upload {
         Ok(())
     }
 
-    /// Returns the entries of the job's local code.
+    /// Adds the files of `job` to this upload, and returns the tree entries of its local code.
     fn add_job(
         &mut self,
         job: &mut CommandJob,

@@ -1,4 +1,4 @@
-//! Uploads blobs with a request each, several at once. A large one continues where a broken upload stopped.
+//! Uploads blobs with one request each, several at once. A large blob resumes where an interrupted upload stopped.
 
 use super::UploadSource;
 use crate::client::Client;
@@ -16,7 +16,7 @@ use tidegate_api::{BlobUpload, format_size};
 use tidegate_os::parallel::map_files;
 use tidegate_store::{Digest, LARGE_FILE_BYTES};
 
-/// Calls `progress` on the calling thread, with the bytes of all blobs that are sent so far.
+/// Uploads `blobs` in parallel. Calls `progress` on the calling thread with the total number of bytes sent so far.
 pub(super) fn send_all(
     client: &Client,
     blobs: &[(&Digest, &(u64, UploadSource))],
@@ -58,15 +58,15 @@ struct SingleUpload<'a> {
     path: String,
     length: u64,
     source: &'a UploadSource,
-    /// Gets each change of `position`.
+    /// The channel to which each change of `position` is sent, in bytes.
     moved: &'a mpsc::Sender<i64>,
     position: Cell<u64>,
-    /// Where the last try began.
+    /// The offset at which the last try started.
     offset: Cell<u64>,
 }
 
 impl SingleUpload<'_> {
-    /// Tries again for as long as the upload advances, or a server may be restarting.
+    /// Uploads the blob, retrying for as long as the upload makes progress or a server may be restarting.
     fn send(&self) -> Result<(), ClientError> {
         let mut furthest = 0;
         let mut failing_since = None;
@@ -127,7 +127,8 @@ impl SingleUpload<'_> {
         Ok(OpenedBody { bytes: Box::new(CountingReader { bytes, count }), offset: resumed })
     }
 
-    /// `None` if the blob is small, or the server is of a release that cannot resume.
+    /// Fetches the offset from which the upload can resume. Returns `None` if the blob is small, or the server's
+    /// release cannot resume uploads.
     fn fetch_offset(&self) -> Result<Option<u64>, ClientError> {
         if self.length < LARGE_FILE_BYTES {
             return Ok(None);

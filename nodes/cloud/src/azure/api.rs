@@ -1,4 +1,4 @@
-//! Requests to Azure Resource Manager, and what their errors mean.
+//! Sends requests to Azure Resource Manager, and classifies their errors.
 
 use crate::cloud::{CloudDryRun, CloudResult, refused, uncertain};
 use crate::credentials::{self, Expiring};
@@ -10,16 +10,16 @@ use std::time::{Duration, Instant};
 use tidegate_scheduler::rental::{CallFailure, FailureKind};
 use tidegate_scheduler::time::Millis;
 
-/// Versions of the APIs. From this one of `COMPUTE` on, a VM's request can tag its network card and address.
+/// The version of the compute API. From this version on, the request for a VM can tag its network card and address.
 pub(super) const COMPUTE: &str = "2025-04-01";
 pub(super) const DISKS: &str = "2024-03-02";
 pub(super) const NETWORK: &str = "2024-05-01";
 const DEPLOYMENTS: &str = "2021-04-01";
 
-/// How often the result of a validation is asked for.
+/// The maximum number of times that the result of a validation is polled.
 const VALIDATION_POLLS: usize = 12;
 
-/// After this time an operation counts as unanswered, and the listing decides.
+/// The timeout of an asynchronous operation. After it, the outcome counts as uncertain and the next listing decides.
 const OPERATION: Duration = Duration::from_secs(600);
 
 pub(super) struct ArmApi {
@@ -29,7 +29,7 @@ pub(super) struct ArmApi {
     token: Expiring<String>,
 }
 
-/// A `CloudError`, or the `error` of an operation.
+/// Converts a `CloudError`, or the `error` of an operation, to a `CallFailure`.
 fn failure(status: u16, error: &Value, wait: Millis) -> CallFailure {
     let code = text(&error["code"]);
     let message = text(&error["message"]);
@@ -144,7 +144,8 @@ impl ArmApi {
         }
     }
 
-    /// Only Resource Manager gets the token, whichever address an answer names.
+    /// Sends an authenticated request. Fails if `url` is outside Resource Manager, so that the token goes nowhere else,
+    /// whichever address a response names.
     pub(super) fn send(&self, method: &str, url: &str, body: &str) -> CloudResult<CloudResponse> {
         // Its links name the default port.
         if !url.replacen(":443/", "/", 1).starts_with(&format!("{}/", self.base)) {
@@ -173,7 +174,8 @@ impl ArmApi {
         check_response(self.send(method, &self.url(path, version), body)?)
     }
 
-    /// Reads an address that needs no token.
+    /// Sends a GET request without the token to `url`, which must use HTTPS unless the account's endpoint is on
+    /// loopback too.
     pub(super) fn fetch(&self, url: &str) -> CloudResult<CloudResponse> {
         if !(url.starts_with("https://") || is_loopback(url) && is_loopback(&self.base)) {
             return Err(refused("Azure names no address with HTTPS"));
@@ -181,7 +183,7 @@ impl ArmApi {
         check_response(self.http.send("GET", url, &[], "")?)
     }
 
-    /// The items of all pages.
+    /// Fetches all pages of the listing at `path`, and returns their items.
     pub(super) fn all(&self, path: &str, version: &str) -> CloudResult<Vec<Value>> {
         let mut all = Vec::new();
         let mut url = self.url(path, version);
@@ -198,7 +200,8 @@ impl ArmApi {
         Err(uncertain(format!("{path} has more than {MAX_PAGES} pages")))
     }
 
-    /// Azure has no dry run of a request. It does validate a template with the same resources, against its policies too.
+    /// Validates a template with `resources`, which also checks them against Azure's policies. This substitutes for a
+    /// dry run of the request, which Azure does not have.
     pub(super) fn validate(&self, name: &str, resources: &[Value]) -> CloudResult<CloudDryRun> {
         let template = json!({
             "$schema": "https://schema.management.azure.com/schemas/2019-04-01/deploymentTemplate.json#",
@@ -225,7 +228,8 @@ impl ArmApi {
         Ok(CloudDryRun::Skipped("Azure has not finished its validation".into()))
     }
 
-    /// An answer of 201 means "accepted". Only the operation tells whether there was a host.
+    /// Polls the asynchronous operation of the `accepted` response until it ends. Status 201 only means "accepted", and
+    /// only the operation shows whether a host was found.
     pub(super) fn await_operation(&self, accepted: &CloudResponse) -> CloudResult<()> {
         let Some(url) = accepted.header("Azure-AsyncOperation") else { return Ok(()) };
         let started_at = Instant::now();

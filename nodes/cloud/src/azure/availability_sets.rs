@@ -23,13 +23,15 @@ pub(super) const ACTIONS: [&str; 3] = [
 
 #[derive(Default)]
 pub(super) struct AvailabilitySets {
-    /// Keeps a set from being deleted between its creation and the request for its first VM.
+    /// A lock that keeps a set from being deleted between its creation and the request for its first VM.
     changing: Mutex<()>,
-    /// Whether the account has had sets. Every listing then includes them, so that a set goes right after its last VM.
+    /// Whether the account has ever had sets. Every listing then includes them, so that a set is deleted right after
+    /// its last VM.
     is_used: AtomicBool,
 }
 
-/// The hash keeps pools apart whose names differ only in what Azure does not allow.
+/// Returns the name of the availability set for the order's pool. A hash distinguishes pools whose names differ only in
+/// characters that Azure does not allow.
 fn build_name(order: &VmOrder) -> String {
     let hash = digest(&SHA256, format!("{}/{}", order.owner, order.pool).as_bytes());
     let plain = order.pool.chars().map(|c| if c.is_ascii_alphanumeric() { c } else { '-' });
@@ -95,7 +97,8 @@ impl AvailabilitySets {
         Ok(empty)
     }
 
-    /// Returns whether the leftover is gone, which it also is if the set has a VM again.
+    /// Deletes the set `id` if it has no VMs. Returns `true` on success, because the leftover is also gone if the set
+    /// has a VM again.
     pub(super) fn delete_if_empty(&self, api: &ArmApi, id: &str) -> CloudResult<bool> {
         let _changing = locked(&self.changing);
         let url = api.url(&api.in_group(id), COMPUTE);

@@ -11,7 +11,8 @@ use serde_json::Value;
 use tidegate_scheduler::command::CloudLimit;
 use tidegate_scheduler::resources::Tier;
 
-/// Canonical's Ubuntu, or for GPUs Microsoft's.
+/// Returns the URN of the default image for `driver`: Canonical's Ubuntu, or Microsoft's for GPUs. Fails if there is
+/// none.
 pub(super) fn default_image(driver: ImageDriver, is_arm: bool) -> CloudResult<&'static str> {
     match driver {
         ImageDriver::NoGpu if is_arm => Ok("Canonical:ubuntu-24_04-lts:server-arm64:latest"),
@@ -25,7 +26,7 @@ pub(super) fn default_image(driver: ImageDriver, is_arm: bool) -> CloudResult<&'
     }
 }
 
-/// The driver of an image of the marketplace, if it is known.
+/// Returns the GPU driver of a marketplace image, if it is known.
 fn find_driver(publisher: &str, offer: &str, sku: &str) -> Option<ImageDriver> {
     match (publisher.to_lowercase().as_str(), offer, sku) {
         ("canonical" | "debian", ..) => Some(ImageDriver::NoGpu),
@@ -40,7 +41,7 @@ fn in_region(api: &ArmApi, path: &str) -> String {
     format!("{}/providers/Microsoft.Compute/locations/{}/{path}", api.subscription(), api.settings.region())
 }
 
-/// From the Retail Prices API, which needs no login.
+/// Fills in the prices of `sizes` from the Retail Prices API, which needs no login.
 pub(super) fn fetch_prices(api: &ArmApi, sizes: &mut [SizeOffer]) -> CloudResult<()> {
     let settings = &api.settings;
     let filter = format!(
@@ -76,7 +77,8 @@ pub(super) fn fetch_prices(api: &ArmApi, sizes: &mut [SizeOffer]) -> CloudResult
     Err(uncertain(format!("it has more than {MAX_PAGES} pages")))
 }
 
-/// The id becomes the path of a request with the account's credentials, so it must not name anything else.
+/// Returns `true` if `id` is the resource id of an image. The id becomes the path of a request with the account's
+/// credentials, so it must not name anything else.
 fn is_image_id(id: &str) -> bool {
     let id = id.to_lowercase();
     let parts: Vec<&str> = id.trim_end_matches('/').split('/').skip(1).collect();
@@ -134,7 +136,7 @@ pub(super) fn resolve_image(api: &ArmApi, named: &str, driver: ImageDriver) -> C
     })
 }
 
-/// `UsageOperations.list`. Low-priority VMs have one quota for all families.
+/// Fetches the vCPU limits with `UsageOperations.list`. Low-priority VMs have one quota for all families.
 pub(super) fn fetch_limits(api: &ArmApi) -> CloudResult<Vec<CloudLimit>> {
     let limit = |usage: &Value| {
         let (family, tier) = match text(&usage["name"]["value"]) {

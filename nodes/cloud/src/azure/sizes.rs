@@ -12,11 +12,11 @@ use tidegate_scheduler::rental::FailureKind;
 use tidegate_scheduler::resources::{Resources, VmSize};
 
 const SKUS: &str = "2021-07-01";
-/// VMs execute the controller's own program, so they have its kind of processor.
+/// Whether VMs must have Arm CPUs. They execute the controller's own program, so they need its architecture.
 pub(super) const IS_ARM: bool = cfg!(target_arch = "aarch64");
 const ARCHITECTURE: &str = if IS_ARM { "Arm64" } else { "x64" };
 
-/// The sizes that the subscription lists, or those of the built-in catalogue if it lists none.
+/// Returns the sizes that the subscription lists, or those of the built-in catalogue if it lists none.
 pub(super) fn all(api: &ArmApi) -> CloudResult<Vec<SizeOffer>> {
     match fetch_skus(api) {
         Ok(skus) if !skus.is_empty() => Ok(skus.iter().filter_map(parse_offer).collect()),
@@ -29,7 +29,7 @@ pub(super) fn all(api: &ArmApi) -> CloudResult<Vec<SizeOffer>> {
     }
 }
 
-/// The VM sizes of `ResourceSkusOperations.list`.
+/// Fetches the region's VM sizes with `ResourceSkusOperations.list`.
 pub(super) fn fetch_skus(api: &ArmApi) -> CloudResult<Vec<Value>> {
     let filter = form(&[("$filter", format!("location eq '{}'", api.settings.region()))]).replace('+', "%20");
     let path = format!("{}/providers/Microsoft.Compute/skus", api.subscription());
@@ -68,7 +68,7 @@ fn parse_offer(sku: &Value) -> Option<SizeOffer> {
     Some(offer)
 }
 
-/// Adds what follows from the name of a size.
+/// Builds the offer for `size`, with the properties that can be derived from its name.
 pub(super) fn offer(size: VmSize) -> SizeOffer {
     let has_gpus = size.capacity.gpu_milli > 0;
     let driver = if has_gpus { driver(&size.name) } else { ImageDriver::NoGpu };
@@ -83,18 +83,20 @@ pub(super) fn offer(size: VmSize) -> SizeOffer {
     }
 }
 
-/// Azure marks such a size with an `r` after the number of its vCPUs, as in `Standard_ND96isr_H100_v5`.
+/// Returns `true` if `size` has InfiniBand, which Azure marks with an `r` after the number of vCPUs, as in
+/// `Standard_ND96isr_H100_v5`.
 fn has_infiniband(size: &str) -> bool {
     let series = size.split('_').nth(1).unwrap_or_default();
     series.starts_with(['H', 'N']) && series.contains('r')
 }
 
-/// The one spelling of a family. Azure's lists of sizes and of quotas differ in case.
+/// Returns the canonical spelling of a family name. Azure's lists of sizes and of quotas differ in case.
 pub(super) fn family(name: &str) -> String {
     AZURE_SIZES.family(name).map_or_else(|| name.to_lowercase(), str::to_owned)
 }
 
-/// Azure does not list the model, but newer sizes have it in their names, as in `Standard_NC40ads_H100_v5`.
+/// Returns the GPU model of `size`, if it is known. Azure does not list the model, but newer sizes have it in their
+/// names, as in `Standard_NC40ads_H100_v5`.
 fn gpu_model(size: &str) -> Option<&str> {
     let is_model = |part: &&str| {
         part.starts_with(|c: char| c.is_ascii_uppercase()) && part.contains(|c: char| c.is_ascii_digit())
@@ -102,7 +104,7 @@ fn gpu_model(size: &str) -> Option<&str> {
     AZURE_SIZES.gpu_model(size).or_else(|| size.split('_').skip(2).find(is_model))
 }
 
-/// The driver for a size that has GPUs.
+/// Returns the driver that the GPUs of `size` need.
 pub(super) fn driver(size: &str) -> ImageDriver {
     match gpu_model(size).and_then(|model| model.split('-').next()) {
         // Confidential VMs have images of their own.

@@ -1,7 +1,7 @@
-//! Signed requests to AWS, and what their errors mean.
+//! Sends signed requests to AWS, and classifies their errors.
 //!
-//! Every request is a `POST /` with the same few headers, so Signature Version 4 takes a page. `aws-sigv4` would bring the
-//! runtime of the AWS SDK. The tests compare each signature with botocore's.
+//! Every request is a `POST /` with the same few headers, so Signature Version 4 takes only a page of code. `aws-sigv4`
+//! would pull in the runtime of the AWS SDK. The tests compare each signature with botocore's.
 
 use super::Parameters;
 use crate::cloud::{CloudResult, refused, uncertain};
@@ -16,10 +16,10 @@ use tidegate_scheduler::rental::{CallFailure, FailureKind};
 use tidegate_scheduler::time::Millis;
 use time::OffsetDateTime;
 
-/// Deeper elements are not read. Those of EC2 have about ten levels.
+/// The maximum nesting depth of XML elements that are parsed. EC2's responses have about ten levels.
 const MAX_DEPTH: usize = 32;
 
-/// An element of an answer of EC2.
+/// An XML element of an EC2 response.
 #[derive(Clone, Debug, Default)]
 pub(super) struct XmlNode {
     name: String,
@@ -45,7 +45,8 @@ impl XmlNode {
             .try_fold(self, |node, name| node.children.iter().find(|child| child.name == name))
     }
 
-    /// The text at a path such as `placement/availabilityZone`; empty if there is none.
+    /// Returns the text of the element at a `path` such as `placement/availabilityZone`, or an empty string if there is
+    /// none.
     pub(super) fn text(&self, path: &str) -> &str {
         self.find(path).map_or("", |node| &node.text)
     }
@@ -68,7 +69,7 @@ pub(super) struct AwsApi {
     keys: Expiring<AwsKeys>,
 }
 
-/// One service in one region.
+/// An AWS service in one region.
 pub(super) struct AwsService<'a> {
     pub(super) name: &'a str,
     pub(super) region: &'a str,
@@ -176,12 +177,13 @@ impl AwsApi {
         Ok(response)
     }
 
-    /// One call of EC2's query protocol.
+    /// Calls `action` with EC2's query protocol, and returns the parsed response.
     pub(super) fn ec2(&self, action: &str, parameters: &Parameters) -> CloudResult<XmlNode> {
         self.ec2_accepting(action, parameters, |_| false)
     }
 
-    /// The same, where an error with one of the accepted codes counts as an empty answer.
+    /// Calls `action` like `ec2`, but treats an error as an empty response if `is_accepted` returns `true` for its
+    /// code.
     pub(super) fn ec2_accepting(
         &self,
         action: &str,
@@ -214,7 +216,7 @@ impl AwsApi {
         Err(failure(action, response.status, code, error.text("Errors/Error/Message")))
     }
 
-    /// The items of all pages.
+    /// Fetches all pages of `action`, and returns the items of their element `set`.
     pub(super) fn all(
         &self,
         action: &str,
@@ -235,7 +237,8 @@ impl AwsApi {
         Err(uncertain(format!("{action} has more than {MAX_PAGES} pages")))
     }
 
-    /// The same for a service with the JSON protocol.
+    /// Fetches all pages of `target` from a service with the JSON protocol, and returns the items of their field
+    /// `list`.
     pub(super) fn all_json(
         &self,
         service: &AwsService<'_>,

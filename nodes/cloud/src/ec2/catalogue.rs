@@ -29,11 +29,11 @@ const FAMILIES: [(&str, &[&str], &str, &str); 11] = [
 ];
 
 const P_SPOT_QUOTA: &str = "L-7212CCBC";
-/// Spot VMs of the P5 series have a quota of their own in the accounts that list it.
+/// The name of the P5 series, whose spot VMs have a separate quota in the accounts that list one.
 const P5: &str = "p5";
 const P5_SPOT_QUOTA: &str = "L-C4BD4855";
 
-/// The driver for a size that has GPUs.
+/// Returns the driver that the GPUs of `size` need.
 pub(super) fn driver(size: &str) -> ImageDriver {
     match size.split('.').next() {
         Some("p3" | "p3dn") => ImageDriver::Volta,
@@ -43,7 +43,7 @@ pub(super) fn driver(size: &str) -> ImageDriver {
     }
 }
 
-/// Adds what follows from the name of a size, such as the family of its quota.
+/// Builds the offer for `size`, with the properties that can be derived from its name, such as its quota family.
 pub(super) fn offer(size: VmSize) -> SizeOffer {
     let series = size.name.split(|c: char| !c.is_ascii_alphabetic()).next().unwrap_or_default();
     let family =
@@ -57,7 +57,8 @@ pub(super) fn offer(size: VmSize) -> SizeOffer {
     }
 }
 
-/// The name with the memory, which tells the two kinds of A100 apart.
+/// Returns the model of `gpu` as its name and memory size, which distinguishes the two kinds of A100. Returns `None` if
+/// it has no name.
 fn gpu_model(gpu: &XmlNode) -> Option<String> {
     let name = Some(gpu.text("name")).filter(|name| !name.is_empty())?;
     // EC2 gives the memory of some models in binary units, and that of others in decimal ones.

@@ -1,4 +1,4 @@
-//! The network interfaces of an instance, and what EFA needs of them and of their security groups.
+//! Configures the network interfaces of an instance, and checks what EFA needs of them and of their security groups.
 
 use super::api::{AwsApi, XmlNode};
 use super::{Parameters, filters, parameters};
@@ -94,7 +94,8 @@ pub(super) fn build_interfaces(api: &AwsApi, order: &VmOrder) -> CloudResult<Par
     Ok(all)
 }
 
-/// Checks that the VMs of a zone may exchange EFA traffic. It has no IP addresses, so only rules that name a group match it.
+/// Checks that the VMs of `zone` may exchange EFA traffic. That traffic has no IP addresses, so only rules that name a
+/// security group match it.
 pub(super) fn probe_security_groups(api: &AwsApi, zone: &str) -> CloudResult<String> {
     let named = &api.settings.security_groups;
     let wanted = if named.is_empty() {

@@ -1,4 +1,4 @@
-//! Requests for the objects of one namespace, and what their failures mean.
+//! Sends requests for the objects of one namespace, and classifies their failures.
 
 use super::kubeconfig::ClusterLogin;
 use crate::cloud::CloudResult;
@@ -10,8 +10,8 @@ use std::sync::Arc;
 use tidegate_scheduler::rental::{CallFailure, FailureKind};
 use tidegate_scheduler::time::Millis;
 
-/// Returns the kubelet's message if it has evicted a Pod for exceeding a storage limit of its own. Only the text tells that
-/// from a machine whose disk others have filled.
+/// Returns the kubelet's message if it evicted a Pod for exceeding the Pod's own storage limit. Only the message text
+/// distinguishes that from an eviction because other Pods filled the machine's disk.
 pub(super) fn find_storage_overuse(status: &Value) -> Option<&str> {
     const PHRASES: [&str; 3] = [
         "Usage of EmptyDir volume",
@@ -33,26 +33,26 @@ impl KubernetesApi {
         KubernetesApi { settings, login: Expiring::for_credentials() }
     }
 
-    /// `None` if there is no such object.
+    /// Fetches the object at `path`, or returns `None` if it does not exist.
     pub(super) fn get(&self, path: &str) -> CloudResult<Option<Value>> {
         self.call("GET", path, "", "NotFound")?.map(|response| response.json()).transpose()
     }
 
-    /// A page of a list of Secrets. `None` if the Role does not allow that.
+    /// Fetches one page of a list of Secrets. Returns `None` if the Role does not allow listing them.
     pub(super) fn list_secrets(&self, query: &str) -> CloudResult<Option<Value>> {
         self.call("GET", &format!("secrets?{query}"), "", "Forbidden")?
             .map(|response| response.json())
             .transpose()
     }
 
-    /// An object that exists already counts as created.
+    /// Creates `object`. Succeeds if the object already exists.
     pub(super) fn create(&self, kind: &str, object: &Value, is_dry_run: bool) -> CloudResult<()> {
         // By default the server drops a mistyped key.
         let path = format!("{kind}?fieldValidation=Strict{}", if is_dry_run { "&dryRun=All" } else { "" });
         self.call("POST", &path, &object.to_string(), "AlreadyExists").map(drop)
     }
 
-    /// Returns whether the object was gone before.
+    /// Deletes the object at `path`, and returns `true` if it was already gone.
     pub(super) fn delete(&self, path: &str) -> CloudResult<bool> {
         Ok(self.call("DELETE", path, "", "NotFound")?.is_none())
     }
@@ -62,7 +62,8 @@ impl KubernetesApi {
         Ok(self.call("GET", &path, "", "NotFound")?.map(|response| response.text).unwrap_or_default())
     }
 
-    /// `None` if the server refuses with the `expected` reason.
+    /// Sends a request, retrying once after status 401. Returns `None` if the server refuses it with the reason
+    /// `expected`.
     fn call(
         &self,
         method: &str,

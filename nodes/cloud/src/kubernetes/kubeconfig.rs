@@ -14,7 +14,8 @@ use tidegate_transport::tls::web::WebClient;
 
 const SERVICE_ACCOUNT: &str = "/var/run/secrets/kubernetes.io/serviceaccount";
 const TIMEOUT: Duration = Duration::from_secs(30);
-/// To ignore one of these keys would mean another server or another user than kubectl's.
+/// The unsupported kubeconfig keys, each with advice. They are refused, because ignoring one would select another
+/// server or user than kubectl does.
 const UNSUPPORTED: [(&str, &str); 6] = [
     ("insecure-skip-tls-verify", "give `certificate-authority`"),
     ("tls-server-name", "give a `server` that its certificate names"),
@@ -74,7 +75,8 @@ impl ClusterLogin {
         ClusterLogin::new(entry("cluster", text(&context["cluster"]))?, user, path.parent().unwrap_or(path))
     }
 
-    /// Relative paths start at `folder`.
+    /// Creates a login from the `cluster` and `user` entries of a kubeconfig. Relative paths are resolved against
+    /// `folder`.
     fn new(cluster: &Value, user: &Value, folder: &Path) -> CloudResult<ClusterLogin> {
         let is_set = |value: &Value| !(value.is_null() || *value == false || *value == "");
         if let Some((key, advice)) =
@@ -118,7 +120,7 @@ impl ClusterLogin {
     }
 }
 
-/// The `ExecCredential` that a plugin prints, as those of EKS, AKS and GKE do.
+/// Runs a credential plugin, such as those of EKS, AKS and GKE, and returns the `ExecCredential` that it prints.
 fn run_plugin(exec: &Value, cluster: Value, folder: &Path) -> CloudResult<Value> {
     let program = text(&exec["command"]);
     let mut command = Command::new(if program.contains('/') { folder.join(program) } else { program.into() });

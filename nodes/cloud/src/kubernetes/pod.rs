@@ -1,4 +1,4 @@
-//! Makes a node's Pod from the operator's template, and reads a Pod as a VM.
+//! Builds a node's Pod from the operator's template, and interprets a Pod as a VM.
 
 use super::UNSCHEDULED;
 use super::api::find_storage_overuse;
@@ -116,7 +116,8 @@ fn metadata(order: &VmOrder) -> Value {
     json!({"name": name(order), "labels": labels, "annotations": annotations})
 }
 
-/// The user data holds a join token, and many may read Pods.
+/// Builds the Secret with the order's user data. The user data is kept out of the Pod because it holds a join token,
+/// and many users may read Pods.
 pub(super) fn secret(order: &VmOrder) -> Value {
     json!({"apiVersion": "v1", "kind": "Secret", "metadata": metadata(order), "immutable": true, "stringData": {"boot": order.user_data}})
 }
@@ -127,7 +128,8 @@ pub(super) fn secret_as_leftover(secret: &Value) -> Option<TaggedVm> {
     TaggedVm::of(&id, VmState::Leftover, |label| metadata["labels"][label].as_str())
 }
 
-/// The template is read for each Pod, so a change needs no restart.
+/// Builds the Pod manifest for `order` from the template. The template is read for each Pod, so a change needs no
+/// restart.
 pub(super) fn build_manifest(settings: &AccountSettings, order: &VmOrder) -> CloudResult<Value> {
     let path = settings.template.as_deref().unwrap_or(Path::new(""));
     let template =
@@ -210,7 +212,8 @@ fn build_container(size: &PodSize, order: &VmOrder, grace: u64) -> CloudResult<V
     }))
 }
 
-/// Adds to maps and lists. A value that the template has otherwise is refused, never replaced.
+/// Merges `own` into `template`, adding to maps and lists. Fails if the template has a different value for a field,
+/// instead of replacing it.
 fn merge(template: &mut Value, own: Value, path: &str) -> CloudResult<()> {
     match (template, own) {
         (Value::Object(known), Value::Object(own)) => {
@@ -244,7 +247,7 @@ fn containers(pod: &Value) -> impl Iterator<Item = &Value> {
     ["initContainerStatuses", "containerStatuses"].into_iter().flat_map(|key| items(&pod["status"][key]))
 }
 
-/// What the kubelet says of a Pod and of its containers that do not run, in lines.
+/// Returns the kubelet's reasons and messages for `pod` and for its containers that are not running, one per line.
 pub(super) fn troubles(pod: &Value) -> String {
     let states = containers(pod).flat_map(|container| {
         ["waiting", "terminated"].map(|state| (text(&container["name"]), &container["state"][state]))

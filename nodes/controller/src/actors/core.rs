@@ -1,4 +1,4 @@
-//! The actor that owns the core: it gives the core its inputs and carries out the effects.
+//! The actor that owns the core. It passes inputs to the core and carries out the resulting effects.
 
 use crate::clock::Clock;
 use crate::effects::Effects;
@@ -24,12 +24,12 @@ pub(crate) struct CoreActor {
     clock: Clock,
     effects: Effects,
     timer: Option<(Millis, SpawnHandle)>,
-    /// Replied to once no node is left.
+    /// The callers that wait for a drain. They are notified once no node is left.
     drains: Vec<oneshot::Sender<()>>,
-    /// Links that are neither admitted nor refused until a restored cluster takes over.
+    /// Node links that are neither admitted nor refused until a restored cluster takes over.
     held: BTreeMap<NodeId, (NodeLink, oneshot::Sender<bool>)>,
     recorder: Option<Recorder>,
-    /// The longest step, effects included, since this was last asked for.
+    /// The duration of the longest step, including its effects, since this value was last read.
     longest_step: Duration,
     _guard: PanicGuard,
 }
@@ -201,7 +201,7 @@ impl CoreActor {
     }
 }
 
-/// Replies to a waiter. The waiter may be gone, which does no harm.
+/// Notifies `waiter`. The receiver may have been dropped, which does no harm.
 fn notify(waiter: oneshot::Sender<()>) {
     let _gone = waiter.send(());
 }

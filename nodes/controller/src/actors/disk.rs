@@ -1,4 +1,4 @@
-//! The actor that owns the durable log, on its own thread. Writes that wait together share one sync.
+//! The actor that owns the durable log, on its own thread. Writes that are queued at the same time share one sync.
 
 use crate::disk::DurableLog;
 use crate::handles::Handles;
@@ -21,7 +21,7 @@ pub(crate) struct DiskActor {
     handles: Arc<Handles>,
     /// Writes that share the next sync.
     waiting: Vec<Persist>,
-    /// The last reported reason why new runs are refused.
+    /// The last reported reason why new runs are refused, or `None` if they are accepted.
     pressure: Option<String>,
     /// The folder of the log.
     folder: PathBuf,

@@ -1,4 +1,4 @@
-//! The actor that writes run history, on its own thread. Events that wait together share one transaction.
+//! The actor that writes run history, on its own thread. Events that are queued at the same time share one transaction.
 
 use super::pending_events::PendingEvents;
 use crate::blobs::replaced_checkpoints::{self, ReleasedFiles};
@@ -22,15 +22,17 @@ const SWEEP_EVERY: Duration = Duration::from_secs(3600);
 /// still being sent.
 const SWEEP_AFTER: Duration = Duration::from_secs(24 * 3600);
 
-/// How long events wait before they are written; readers have them written at once. The pause keeps history's syncs off the
-/// disk while the log syncs the placement that follows a submission, and lets short runs share a transaction.
+/// The time for which events are buffered before they are written, unless a reader needs them at once. The delay keeps
+/// history's syncs off the disk while the log syncs the placement that follows a submission, and lets short runs share
+/// a transaction.
 const WRITE_AFTER: Duration = Duration::from_millis(100);
-/// So many waiting events are written without a pause.
+/// The number of buffered events at which they are written without delay.
 const WRITE_AT: usize = 2048;
-/// The most events that wait while earlier ones are copied, or while the disk is full. Later events are dropped, and then
-/// copied from another controller or read from the log at the next start.
+/// The maximum number of events that are buffered while earlier ones are copied, or while the disk is full. Later
+/// events are dropped, and then copied from another controller or read from the log at the next start.
 const MAX_WAITING: usize = 200_000;
-/// How often a write is retried when the disk is full, and how soon damage is acted on.
+/// The interval at which a write is retried when the disk is full, and at which history is checked for damage to
+/// repair.
 const RETRY_EVERY: Duration = Duration::from_millis(500);
 
 pub(crate) struct HistoryActor {
@@ -38,18 +40,18 @@ pub(crate) struct HistoryActor {
     fatal: FatalSignal,
     blobs: ReplicatedBlobs,
     damage: Arc<DamageList>,
-    /// Whether this is the only controller, as far as its data folder says.
+    /// Whether this is the only controller, according to its data folder.
     alone: bool,
     pending: PendingEvents,
     /// Whether the disk is full. Events wait until it has space, and new runs are refused meanwhile.
     disk_full: bool,
-    /// Whether the other controllers are being asked for a history that can replace this damaged one.
+    /// Whether the other controllers are being queried for a history that can replace the damaged local one.
     seeking_source: bool,
-    /// Whether the file is to have checksums.
+    /// Whether the history file should have checksums.
     has_checksums: bool,
     /// The copy of missing history from another controller, while it is in progress.
     copy: Option<SpawnHandle>,
-    /// Leads to the task that frees checkpoints, once the actor has started.
+    /// The channel to the task that frees replaced checkpoints, or `None` until the actor has started.
     replaced: Option<UnboundedSender<ReleasedFiles>>,
 }
 
@@ -101,7 +103,8 @@ impl HistoryActor {
         }
     }
 
-    /// Replaces a damaged file once another controller has a good one. Until then most of it is still better than nothing.
+    /// Replaces a damaged history file once another controller is found to have a good one. Until then the damaged file
+    /// is kept, since most of it is still better than nothing.
     fn repair(&mut self, ctx: &mut Context<HistoryActor>) {
         if self.history.damage().is_none() || std::mem::replace(&mut self.seeking_source, true) {
             return;
@@ -115,7 +118,8 @@ impl HistoryActor {
         }));
     }
 
-    /// Starts anew with an empty file, and copies what the old one had, and at least the events up to `needs`.
+    /// Replaces the history with an empty file, and copies from another controller the events that the old file had,
+    /// and at least those up to the index `needs`.
     fn replace(&mut self, needs: u64, ctx: &mut Context<HistoryActor>) {
         if let Some(copy) = self.copy.take() {
             ctx.cancel_future(copy);
@@ -140,7 +144,7 @@ impl HistoryActor {
         }
     }
 
-    /// Whether events have to wait for disk space or for a repair.
+    /// Returns `true` if events cannot be written until there is disk space or history is repaired.
     fn is_blocked(&self) -> bool {
         self.disk_full || (self.history.damage().is_some() && !self.has_no_peers())
     }
@@ -173,12 +177,13 @@ impl HistoryActor {
         }
     }
 
-    /// Whether there is no other controller to copy from.
+    /// Returns `true` if there is no other controller to copy from.
     fn has_no_peers(&self) -> bool {
         self.alone && self.blobs.peers().ids().is_empty()
     }
 
-    /// Writes the waiting events, and then copies those that were dropped.
+    /// Writes the buffered events, and then copies the dropped ones from another controller. Without another
+    /// controller, dropped events are a fatal error that requires a restart.
     fn retry(&mut self, ctx: &mut Context<HistoryActor>) {
         self.write();
         let Some(index) = self.pending.take_dropped() else { return };
@@ -193,7 +198,7 @@ impl HistoryActor {
         }
     }
 
-    /// Adds an event, or drops it if too many wait.
+    /// Buffers `event`, or drops it if writes are blocked and `MAX_WAITING` events are already buffered.
     fn add(&mut self, event: Arc<Event>) {
         let limit = if self.is_blocked() { MAX_WAITING } else { usize::MAX };
         if self.pending.add(event, limit) {

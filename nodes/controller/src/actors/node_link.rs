@@ -1,4 +1,5 @@
-//! The actor of one node's link: it passes messages between the core and the node, and serves the node's blob requests.
+//! The actor for one node's link. It passes messages between the core and the node, and serves the node's blob
+//! requests.
 
 use crate::blobs::requests;
 use crate::blobs::run_results;
@@ -25,9 +26,10 @@ use tidegate_wire::node::{
 };
 use tokio::sync::oneshot;
 
-/// The most job specifications that a link remembers as sent. Beyond, it forgets all and sends them again.
+/// The maximum number of job specifications that a link remembers as sent. Beyond that, the link forgets all of them
+/// and sends them again.
 const MAX_REMEMBERED: usize = 4096;
-/// The most messages that are taken off the link at once.
+/// The maximum number of messages that are received from the link at once.
 const MAX_BATCH: usize = 512;
 
 pub(crate) struct NodeLinkActor {
@@ -35,14 +37,15 @@ pub(crate) struct NodeLinkActor {
     number: u64,
     link: Link,
     handles: Arc<Handles>,
-    /// Until the core has admitted the node, nothing is read from the link. See `CoreMessage::NodeConnected`.
+    /// Receives whether the core admits the node. Nothing is read from the link until it has. See
+    /// `CoreMessage::NodeConnected`.
     admitted: Option<oneshot::Receiver<bool>>,
-    /// The job specifications that the node has.
+    /// The job specifications that have already been sent to the node.
     sent: HashSet<ContentId>,
 }
 
 impl NodeLinkActor {
-    /// `number` tells this link from earlier ones of the same node.
+    /// Creates the actor for a link to `node`. `number` distinguishes this link from earlier links of the same node.
     pub(crate) fn new(
         node: NodeId,
         number: u64,
@@ -169,7 +172,10 @@ impl Handler<SendToNode> for NodeLinkActor {
 }
 
 impl NodeLinkActor {
-    /// Ends an attempt whose datastores the agent does not know. It would call the job invalid, and no other node would get it.
+    /// Fails the attempt that `message` starts if its job `spec` uses datastore features that the agent is too old to
+    /// support. Returns `true` if it did so.
+    ///
+    /// The agent would otherwise report the job as invalid, and no other node would get it.
     fn fail_if_unsupported(&self, message: &ToWorker, spec: &[u8]) -> bool {
         let ToWorker::Start(assignment) = message else { return false };
         if self.link.protocol() >= CHECKPOINTS_PROTOCOL {
@@ -209,8 +215,8 @@ impl NodeLinkActor {
         self.send(&ToNode::Body { id, body: bytes.to_vec() }, ctx);
     }
 
-    /// Reads a job specification from the blob store, after history has stored it there. Later messages wait in the
-    /// mailbox, so their order does not change.
+    /// Reads job specification `id` from the blob store, after history has stored it there, and sends it to the node
+    /// before `message`. Later messages wait in the mailbox meanwhile, so their order does not change.
     fn fetch_spec(&mut self, id: ContentId, message: ToWorker, ctx: &mut Context<NodeLinkActor>) {
         let handles = self.handles.clone();
         let fetch = async move {
@@ -248,7 +254,8 @@ impl NodeLinkActor {
     }
 }
 
-/// An unsent message is not lost: the core derives it again when the node attaches.
+/// Logs a failure to send a message to a node. The message is not lost: the core derives it again when the node
+/// attaches.
 fn log_unsent(result: Result<(), LinkSendError>) {
     if let Err(error) = result {
         tracing::debug!(%error, "a message to a node was not sent");

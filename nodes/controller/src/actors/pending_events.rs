@@ -1,4 +1,5 @@
-//! The events that wait to be written to run history. Their number is bounded, because the disk can be full for long.
+//! The buffer of events that wait to be written to run history. It is bounded, because the disk can be full for a long
+//! time.
 
 use std::sync::Arc;
 use tidegate_scheduler::event::Event;
@@ -7,7 +8,7 @@ use tidegate_scheduler::event::Event;
 #[derive(Default)]
 pub(crate) struct PendingEvents {
     events: Vec<Arc<Event>>,
-    /// The last log entry whose events were dropped because too many waited.
+    /// The index of the last log entry whose events were dropped because the buffer was full, if any.
     dropped_up_to: Option<u64>,
 }
 
@@ -34,23 +35,25 @@ impl PendingEvents {
         self.events.len()
     }
 
-    /// Whether no event waits and none was dropped.
+    /// Returns `true` if no event is waiting and none was dropped.
     pub(crate) fn is_settled(&self) -> bool {
         self.events.is_empty() && self.dropped_up_to.is_none()
     }
 
-    /// Removes all waiting events, because they were written.
+    /// Removes all waiting events, after they have been written.
     pub(crate) fn clear(&mut self) {
         self.events.clear();
     }
 
-    /// Removes the events of entries up to `upto`, because they are copied from another controller.
+    /// Removes the events of the entries up to index `upto`, which are being copied from another controller instead.
     pub(crate) fn forget(&mut self, upto: u64) {
         self.events.retain(|event| event.index > upto);
     }
 
-    /// The last log entry whose events were dropped, once no event waits. From then on events are added again, and the
-    /// caller must get the dropped ones elsewhere.
+    /// Takes the index of the last log entry whose events were dropped. Returns `None` if none were dropped, or while
+    /// events are still waiting.
+    ///
+    /// After this returns an index, new events are accepted again, and the caller must get the dropped ones elsewhere.
     pub(crate) fn take_dropped(&mut self) -> Option<u64> {
         self.dropped_up_to.take_if(|_| self.events.is_empty())
     }

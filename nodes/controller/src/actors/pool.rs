@@ -1,4 +1,5 @@
-//! One actor for each pool. It passes the wanted nodes to the pool's provider, and the provider's events to the core.
+//! The actors that drive the pools' providers, one for each pool. Each passes the desired nodes to its provider, and
+//! the provider's events to the core.
 
 use crate::core_handle::CoreHandle;
 use crate::providers::Providers;
@@ -12,7 +13,7 @@ use tidegate_scheduler::ids::{NodeId, PoolId};
 use tidegate_scheduler::state::nodes::NodePhase;
 use tidegate_scheduler::{Input, ProviderEvent, State};
 
-/// The shortest pause between two calls of a provider.
+/// The minimum interval between two calls of a provider.
 const MIN_PAUSE: Duration = Duration::from_millis(5);
 
 struct PoolActor {
@@ -46,13 +47,13 @@ impl Actor for PoolActor {
     type Context = Context<PoolActor>;
 }
 
-/// The nodes that a pool should have, and those that its provider must end.
+/// A message with the nodes that a pool should have, and those that its provider must shut down.
 #[derive(Message)]
 #[rtype(result = "()")]
 struct DesiredNodes {
     wanted: Vec<NodeOrder>,
     released: Vec<NodeId>,
-    /// The wanted nodes whose certificates are from the cluster's former CA.
+    /// The wanted nodes whose certificates were issued by the cluster's previous CA.
     outdated: Vec<NodeOrder>,
 }
 
@@ -67,7 +68,7 @@ impl Handler<DesiredNodes> for PoolActor {
     }
 }
 
-/// Stops driving the provider. Its nodes keep running.
+/// A message that makes the actor stop driving its provider. The provider's nodes keep running.
 #[derive(Message)]
 #[rtype(result = "Result<(), ProviderError>")]
 struct DetachProvider;
@@ -94,7 +95,7 @@ pub(crate) struct Pools {
     arbiter: ArbiterHandle,
     providers: Providers,
     core: CoreHandle,
-    /// Only the leader drives providers.
+    /// Whether this controller is the leader. Only the leader drives providers.
     leads: bool,
 }
 
@@ -110,7 +111,7 @@ impl Pools {
         self.changed.extend(self.providers.find_leftover_pools());
     }
 
-    /// Whether this controller leads.
+    /// Returns `true` if this controller is the leader.
     pub(crate) fn leads(&self) -> bool {
         self.leads
     }
@@ -127,7 +128,7 @@ impl Pools {
         self.actors.clear();
     }
 
-    /// Tells the providers of the marked pools which nodes are wanted now.
+    /// Sends the currently desired nodes to the provider of each pool that is marked as changed.
     pub(crate) fn settle(&mut self, state: &State) {
         if !self.leads || state.is_standby() {
             return self.changed.clear();
@@ -172,7 +173,7 @@ impl Pools {
         }
     }
 
-    /// Stops driving all providers without ending their nodes.
+    /// Stops driving all providers without shutting down their nodes.
     pub(crate) fn detach_nodes(&self) -> impl Future<Output = ()> + use<> {
         let actors: Vec<_> = self.actors.values().cloned().collect();
         async move {
@@ -189,7 +190,7 @@ impl Pools {
     }
 }
 
-/// The nodes of a pool as the state has them.
+/// Collects the wanted, released and outdated nodes of `pool` from `state`.
 fn collect_desired_nodes(state: &State, pool: PoolId) -> DesiredNodes {
     let mut desired = DesiredNodes { wanted: Vec::new(), released: Vec::new(), outdated: Vec::new() };
     let Some(settings) = state.pool(pool).map(|pool| Arc::new(pool.settings.clone())) else { return desired };
@@ -216,7 +217,8 @@ fn collect_desired_nodes(state: &State, pool: PoolId) -> DesiredNodes {
     desired
 }
 
-/// Reports all nodes of a pool as failed or gone, because its provider could not be made.
+/// Reports a pool's wanted nodes as failed and its released nodes as gone, because the pool's provider could not be
+/// created.
 fn report_failed(desired: &DesiredNodes, reason: &str, core: &CoreHandle) {
     for order in &desired.wanted {
         let event = ProviderEvent::Failed { reason: reason.to_owned() };

@@ -8,8 +8,8 @@ use std::sync::Arc;
 use tidegate_scheduler::consensus::SnapshotPoint;
 use tidegate_scheduler::{Input, State};
 
-/// Saves a fork of the state, after run history up to the fork is durable. A restart from the snapshot does not replay the
-/// events before it, so history must have them.
+/// Spawns a task that saves `state`, a fork, as a snapshot once run history up to `point` is durable. A restart from
+/// the snapshot does not replay the events before it, so history must have them.
 pub(crate) fn save(point: SnapshotPoint, state: State, handles: &Arc<Handles>) {
     let handles = handles.clone();
     let index = point.index;

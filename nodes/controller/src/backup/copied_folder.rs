@@ -1,6 +1,8 @@
-//! Notices that the only controller starts from a copy of its folder, and lets it go on above all numbers of the original.
+//! Detects that the only controller of a cluster starts from a copy of its data folder, and makes it continue with IDs
+//! above all those of the original.
 //!
-//! Each start writes the file `started`, and notes when its inode changed. No program can give that time to a copy.
+//! Each start writes the file `started`, and records the change time of its inode. No program can give that time to a
+//! copy.
 
 use crate::clock;
 use crate::disk::{DataFolder, DurableLog, SnapshotStore};
@@ -25,8 +27,10 @@ const STAMP_TIME: &str = "started.time";
 /// Stored instead of the time during an update, so that a crash there is not mistaken for a copy.
 const PENDING: &str = "pending";
 
-/// Skips the numbers that the original may have used, if this is a copy of the folder of the only controller. One of several
-/// controllers learns them from the others, and must stay below a leader that has followed it.
+/// Skips the terms and IDs that the original may have used, if `folder` is a copy of the folder of the only controller.
+///
+/// A controller that is one of several skips nothing: it learns those numbers from the others, and must stay below any
+/// leader that has succeeded it.
 pub(crate) fn skip_ids_if_copied(
     folder: &DataFolder,
     member: &Membership,
@@ -65,7 +69,8 @@ fn stamp_time(folder: &DataFolder) -> io::Result<String> {
     fs::metadata(folder.store().join(STAMP)).map(|file| format!("{}.{}", file.ctime(), file.ctime_nsec()))
 }
 
-/// The content is new each time, so that `rsync` does not skip the file.
+/// Rewrites the stamp file and records its change time. The content is new each time, so that `rsync` does not skip the
+/// file.
 fn stamp(folder: &DataFolder) -> io::Result<()> {
     let write =
         |name, text: &str| atomic_file::write(&folder.store().join(name), text, PRIVATE, Durability::Synced);
@@ -74,7 +79,8 @@ fn stamp(folder: &DataFolder) -> io::Result<()> {
     write(STAMP_TIME, &stamp_time(folder)?)
 }
 
-/// Applies all entries, also those that are not known to be committed: they may have been acknowledged. Returns their events.
+/// Applies all `entries` to `state`, and returns their events. Entries that are not known to be committed are applied
+/// too, because they may have been acknowledged.
 pub(super) fn replay(state: &mut State, entries: &[LogEntry]) -> Result<Vec<Event>, StartError> {
     let mut events = Vec::new();
     for LogEntry { index, kind, data, .. } in entries {
@@ -96,7 +102,8 @@ fn check_version(state: &State) -> Result<(), StartError> {
     }
 }
 
-/// Stores a snapshot of the state at its new position. History must have all events of the state.
+/// Advances `state` past the terms and IDs that may have been used, and stores a snapshot of it at the new position.
+/// `history` must have all events of the state.
 pub(super) fn skip_used_numbers(
     folder: &DataFolder,
     history: &RunHistory,

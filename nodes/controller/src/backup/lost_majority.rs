@@ -1,4 +1,4 @@
-//! Says what to do when a controller starts and finds no majority.
+//! Advises the operator when a controller starts and finds no majority.
 
 use crate::controller::Controller;
 use std::path::PathBuf;
@@ -6,10 +6,10 @@ use std::time::Duration;
 use thiserror::Error;
 use tidegate_scheduler::Core;
 
-/// Several elections fit into this time.
+/// The time for which a starting controller waits for a leader. Several elections fit into it.
 const ELECTION_TIMEOUT: Duration = Duration::from_secs(5);
 
-/// A controller of several has found no leader since its start.
+/// The error returned when a controller that is one of several has found no leader since its start.
 #[derive(Debug, Error)]
 #[error(
     "{folder} is the directory of one controller of several, and no leader is elected without a majority of them. Start the others \
@@ -22,7 +22,8 @@ pub struct LostMajority {
 }
 
 impl Controller {
-    /// Waits for the first leader, for as long as an election may take. The only controller always becomes one.
+    /// Waits for the first leader, and returns an error if none is elected within `ELECTION_TIMEOUT`. Never fails for
+    /// the only controller of a cluster, which always becomes leader.
     pub async fn expect_leader(&self) -> Result<(), LostMajority> {
         if tokio::time::timeout(ELECTION_TIMEOUT, self.wait_until_settled()).await.is_ok() {
             return Ok(());
@@ -39,7 +40,7 @@ impl Controller {
     }
 }
 
-/// Logs the advice. The controller goes on waiting for the others.
+/// Logs a warning with advice if no leader is elected in time. The controller keeps waiting for the others.
 pub(crate) async fn warn(controller: Controller) {
     if let Err(lost) = controller.expect_leader().await {
         tracing::warn!("{lost}");

@@ -1,4 +1,5 @@
-//! Makes the data folder of a cluster with one new controller, from a backup or from the folder of a surviving controller.
+//! Creates the data folder of a cluster with one new controller, from a backup or from the folder of a surviving
+//! controller.
 
 use super::copied_folder::{begin_log, replay, skip_used_numbers};
 use super::{ClusterKeys, subject};
@@ -19,12 +20,12 @@ use tidegate_store::{
 };
 use tidegate_transport::tls::ClusterCa;
 
-/// Blobs up to this size are stored together, with one sync.
+/// The size in bytes up to which blobs are stored in batches, with one sync for each batch.
 const SMALL_BYTES: u64 = 64 << 10;
 const BATCH: usize = 256;
 const HISTORY: &str = "history.db";
 
-/// Why no cluster was made.
+/// An error that prevents a cluster from being restored.
 #[derive(Debug, Error)]
 pub enum RestoreError {
     #[error(transparent)]
@@ -51,20 +52,20 @@ fn failed(error: impl Into<StartError>) -> RestoreError {
 /// A cluster that was read, and can be written into a new data folder.
 pub struct RestorableCluster {
     pub subject: BackupSubject,
-    /// The clients' token, if a backup has it.
+    /// The clients' token, or `None` if the cluster was not read from a backup.
     pub token: Option<String>,
     /// The digest and size of each blob to copy.
     pub blobs: Vec<(Digest, u64)>,
     ca: ClusterCa,
     state: State,
-    /// The last known term; 0 for a backup.
+    /// The last known Raft term, or 0 for a backup.
     term: u64,
     origin: RestoreOrigin,
 }
 
 enum RestoreOrigin {
     Backup(Box<StoredBackup>),
-    /// The folder stays locked. `events` are those of the log after its snapshot.
+    /// The folder of a surviving controller, which stays locked. `events` are those of the log after its snapshot.
     Survivor {
         _folder: DataFolder,
         store: BlobStore,
@@ -93,7 +94,7 @@ impl RestorableCluster {
         Ok(RestorableCluster { subject, token: Some(token), blobs, ca, state, term: 0, origin })
     }
 
-    /// Reads the data folder of a controller that is stopped. It stays a member of its cluster.
+    /// Reads the data folder of a stopped controller. That controller stays a member of its cluster.
     pub fn from_folder(path: &Path) -> Result<RestorableCluster, RestoreError> {
         let member = membership::read(path).map_err(failed)?.filter(|member| member.begun);
         let Some((member, ca)) = member.zip(authority(path)?) else {
@@ -116,7 +117,7 @@ impl RestorableCluster {
         Ok(RestorableCluster { subject, token: None, blobs, ca, state, term, origin })
     }
 
-    /// Refuses a folder that is in use for something.
+    /// Checks that the target folder `data` belongs to no other cluster and is empty, apart from a configuration file.
     fn check_target(&self, data: &Path) -> Result<(), RestoreError> {
         if let Some(other) = authority(data)?
             && !other.trusted().iter().any(|ca| self.ca.trusted().contains(ca))
@@ -136,7 +137,8 @@ impl RestorableCluster {
         Ok(())
     }
 
-    /// Writes the new data folder. `copied` is told the size of each blob. Returns how many blobs that runs name are missing.
+    /// Writes the new data folder at `data`. `copied` is called with the size of each copied blob. Returns the number
+    /// of blobs that runs refer to but that are missing.
     pub fn write(self, data: &Path, takes_over: bool, copied: &dyn Fn(u64)) -> Result<usize, RestoreError> {
         self.check_target(data)?;
         let folder = DataFolder::open(data).map_err(failed)?;
@@ -204,7 +206,8 @@ impl RestorableCluster {
         Ok(())
     }
 
-    /// Stores a large blob, and returns the bytes of a small one.
+    /// Copies a large blob directly into `to`. For a small blob, returns its bytes instead, so that the caller can
+    /// store it in a batch.
     fn copy_blob(&self, digest: &Digest, size: u64, to: &BlobStore) -> Result<Option<Vec<u8>>, RestoreError> {
         let reader: Box<dyn Read> = match &self.origin {
             RestoreOrigin::Backup(backup) if size <= SMALL_BYTES => {
@@ -225,7 +228,7 @@ impl RestorableCluster {
     }
 }
 
-/// Whether a blob of a surviving folder does not match its digest.
+/// Returns `true` if `error` means that a blob of a surviving folder does not match its digest.
 fn is_damaged_blob(error: &RestoreError) -> bool {
     let RestoreError::Folder(error) = error else { return false };
     match &**error {

@@ -1,4 +1,4 @@
-//! Keeps the content that assets refer to, such as the folder from which an image is built.
+//! Protects the blobs that assets refer to from removal, such as the folder from which an image is built.
 
 use crate::core_handle::CoreHandle;
 use crate::messages::CoreMessage;
@@ -8,7 +8,8 @@ use tidegate_scheduler::asset::{AssetKind, KeptBlob};
 use tidegate_scheduler::state::assets::AssetVersion;
 use tidegate_store::{BlobRoot, RunHistory};
 
-/// Keeps the blobs of each version of an asset for as long as it exists.
+/// Registers the blobs of each asset version as roots with `history`, so that they are kept for as long as the version
+/// exists.
 pub(crate) fn keep_asset_blobs(history: &RunHistory, core: &CoreHandle) {
     let core = core.clone();
     let read_roots = move || {
@@ -25,10 +26,10 @@ pub(crate) fn keep_asset_blobs(history: &RunHistory, core: &CoreHandle) {
     history.add_blob_roots("the assets", Box::new(read_roots));
 }
 
-/// The blobs that a version keeps.
+/// Returns the blob roots that an asset `version` keeps.
 ///
-/// The definition of an environment counts too, because those of machine version 2 have no list of blobs. That of a model
-/// names the data that it was trained on, which it must not keep.
+/// The definition of an environment counts too, because environments of machine version 2 have no list of blobs. The
+/// definition of a model does not: it names the data that the model was trained on, which must not be kept.
 fn roots_of_version(kind: AssetKind, version: &AssetVersion) -> impl Iterator<Item = BlobRoot> {
     let listed = version.blobs.iter().map(|blob| match *blob {
         KeptBlob::File(content) => BlobRoot::File(content.into()),

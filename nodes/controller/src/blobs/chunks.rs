@@ -1,4 +1,4 @@
-//! Carries the pieces of a large blob between a stream and a thread that reads or writes the store.
+//! Moves the chunks of a large blob between a stream and a thread that reads or writes the store.
 
 use crate::transfer_error::TransferError;
 use std::io::{self, Seek, SeekFrom};
@@ -9,17 +9,18 @@ use tokio::sync::mpsc;
 
 /// The largest blob that a node or another controller may send, in bytes.
 const MAX_BLOB_BYTES: u64 = 1 << 40;
-/// Pieces that may wait for the disk or the network.
+/// The maximum number of chunks that may be queued for the disk or the network.
 const WAITING: usize = 4;
 
-/// The request whose pieces arrive. Each wraps them in its own way.
+/// The kind of request whose chunks are being received. Each kind wraps its chunks differently.
 #[derive(Clone, Copy)]
 pub(crate) enum ChunkSource {
     Put,
     Get,
 }
 
-/// Reads a blob from `offset` on, for a receiver that speaks this `protocol`. Stops early when the result is dropped.
+/// Reads a blob from `offset` on in a blocking task, for a peer that speaks `protocol`, and returns a channel of its
+/// chunks. Reading stops early if the channel is dropped.
 pub(crate) fn read(
     mut reader: BlobReader,
     offset: u64,
@@ -36,7 +37,8 @@ pub(crate) fn read(
     arriving
 }
 
-/// Stores a part from `offset` on. If the stream breaks, the store keeps what has arrived.
+/// Receives the chunks of `part` from `offset` on, and stores them. If the stream breaks, the store keeps what has
+/// arrived.
 pub(crate) async fn store(
     blobs: BlobStore,
     part: BlobPart,

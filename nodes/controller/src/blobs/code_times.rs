@@ -1,4 +1,5 @@
-//! Keeps the file times of code, which the settings of runs name and their specifications do not.
+//! Protects the stored file times of code from removal. The settings of runs refer to them, but their specifications do
+//! not.
 
 use crate::core_handle::CoreHandle;
 use crate::messages::CoreMessage;

@@ -1,11 +1,11 @@
-//! A cache of the job specifications that were submitted lately. A run that starts right after its submission is served from
-//! here, before the specification is in the blob store.
+//! A cache of recently submitted job specifications. A run that starts right after its submission is served from here,
+//! before the specification is in the blob store.
 
 use std::collections::{HashMap, VecDeque};
 use std::sync::{Arc, Mutex, PoisonError};
 use tidegate_scheduler::ids::ContentId;
 
-/// The most bytes of specifications in the cache.
+/// The maximum total size of the cached specifications, in bytes.
 const MAX_BYTES: usize = 8 << 20;
 
 /// A bounded cache of job specifications. Clones share it.

@@ -1,4 +1,4 @@
-//! The copies of logs, with a lock for each group of attempts: storing a long log holds up few others.
+//! Wraps the copies of logs with one lock for each group of attempts, so that storing a long log blocks few others.
 
 use std::sync::{Mutex, PoisonError};
 use tidegate_scheduler::ids::Fence;

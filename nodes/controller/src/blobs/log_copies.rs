@@ -1,4 +1,4 @@
-//! Copies the logs of running attempts from their nodes, and stores the copy of an attempt whose own log does not come.
+//! Copies the logs of running attempts from their nodes, and stores the copy if an attempt's own log never arrives.
 
 use crate::blobs::locked_copies::LockedCopies;
 use crate::controller::Controller;
@@ -19,7 +19,7 @@ use tidegate_wire::log_copy::{ChunksAccepted, CopiedChunk, LOG_MAY_BE_TRUNCATED,
 
 /// How often the copies of ended attempts are stored or removed.
 const INTERVAL: Duration = Duration::from_secs(1);
-/// The pause after that has failed.
+/// The delay after a failure to store or remove copies.
 const RETRY_AFTER: Duration = Duration::from_secs(10);
 
 async fn run_blocking<T: Send + 'static>(
@@ -30,7 +30,7 @@ async fn run_blocking<T: Send + 'static>(
     transfer_error::run_blocking(move || work(&handles)).await
 }
 
-/// Asks a node for pieces of its logs, and takes them until the link closes.
+/// Requests chunks of logs from `node`, and receives them until the link closes.
 pub(crate) async fn receive(node: NodeId, link: Link, handles: Arc<Handles>) {
     // An agent of an earlier release drops the request.
     if let Err(error) = receive_chunks(node, &link, &handles).await {
@@ -58,7 +58,8 @@ async fn receive_chunks(node: NodeId, link: &Link, handles: &Arc<Handles>) -> Re
     }
 }
 
-/// Takes a piece if its attempt is or was on this node, and has no stored logs yet.
+/// Appends `chunk` to the copy if its attempt is or was on `node` and has no stored logs yet. Returns `None` if the
+/// chunk is not accepted.
 fn take(
     copies: &LockedCopies,
     history: &RunHistory,
@@ -109,7 +110,9 @@ async fn settle_once(handles: &Arc<Handles>) -> Result<(), TransferError> {
     result
 }
 
-/// A copy stays until history names logs that are at least as long, so that any later leader can store it.
+/// Stores the copied logs of the attempt `fence` if it has ended and `stores` is set, or removes the copy if it is no
+/// longer needed. A copy is kept until history refers to logs that are at least as long, so that any later leader can
+/// store it.
 async fn settle_attempt(handles: &Arc<Handles>, fence: Fence, stores: bool) -> Result<(), TransferError> {
     let salvaged = run_blocking(handles, move |handles| {
         handles.log_copies.with(fence, |copies| match handles.history.attempt(fence)? {
@@ -133,7 +136,8 @@ async fn settle_attempt(handles: &Arc<Handles>, fence: Fence, stores: bool) -> R
     Ok(())
 }
 
-/// Whether the copy has more than history. A machine that has lost its power can report less than it had sent.
+/// Returns `true` if the copy of `attempt`'s logs has more than history has. A machine that has lost power can report
+/// less than it had sent.
 fn has_more_than_history(copies: &LogCopies, attempt: &AttemptRow) -> Result<bool, HistoryError> {
     let Some(report) = &attempt.report else { return Ok(copies.started_at(attempt.fence)?.is_some()) };
     let Ok(Artifacts { stdout, stderr, .. }) = Artifacts::decode(&report.artifacts) else { return Ok(false) };
@@ -145,7 +149,8 @@ fn has_more_than_history(copies: &LogCopies, attempt: &AttemptRow) -> Result<boo
     Ok(false)
 }
 
-/// Stores the copy on this controller, and makes a report that has only its logs and its start time.
+/// Stores the copied logs of the attempt `fence` on this controller, and builds a report that has only those logs and
+/// the start time. Returns `None` if there is no copy.
 fn build_report(copies: &LogCopies, fence: Fence) -> Result<Option<Report>, HistoryError> {
     let Some(started) = copies.started_at(fence)? else { return Ok(None) };
     let stdout = copies.store(fence, LogStream::Stdout)?;
@@ -163,8 +168,9 @@ fn build_report(copies: &LogCopies, fence: Fence) -> Result<Option<Report>, Hist
 }
 
 impl Controller {
-    /// This controller's copy of an attempt's logs, as a report that names them in its store, and has the start time. `None` if
-    /// there is no copy: the attempt was too short, or history has its logs.
+    /// Stores this controller's copy of the logs of the attempt `fence`, and returns a report that refers to them and
+    /// has the start time. Returns `None` if there is no copy, because the attempt was too short or history already has
+    /// its logs.
     pub async fn load_copied_logs(&self, fence: Fence) -> Result<Option<Report>, TransferError> {
         run_blocking(&self.0.handles, move |handles| {
             handles.log_copies.with(fence, |copies| build_report(copies, fence))

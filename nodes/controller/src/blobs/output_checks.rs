@@ -1,4 +1,5 @@
-//! Fails an attempt whose outputs cannot be published, before the core learns that it has succeeded. A reconciler decides that.
+//! Fails an attempt whose outputs cannot be published, before the core learns that it has succeeded. A reconciler
+//! decides whether they can be published.
 
 use crate::controller::Controller;
 use crate::handles::Handles;
@@ -12,17 +13,19 @@ use tidegate_wire::Digest;
 use tidegate_wire::artifacts::Artifacts;
 use tokio::sync::{Mutex, mpsc, oneshot};
 
-/// `EX_IOERR`, as for files that have not arrived in a datastore.
+/// The exit code of an attempt whose outputs cannot be published: `EX_IOERR`, as for files that have not arrived in a
+/// datastore.
 const UNPUBLISHED: i32 = 74;
 
-/// An attempt that has succeeded, of a job that publishes outputs.
+/// A request to check the outputs of a successful attempt whose job publishes outputs.
 #[derive(Debug)]
 pub struct OutputCheck {
     pub run: RunId,
     pub job: Arc<[u8]>,
-    /// The stored outputs, each with its tree.
+    /// The names of the stored outputs, each with the digest of its folder tree.
     pub named: Vec<(String, Digest)>,
-    /// Takes a reason for each output that cannot be published. If it is dropped, the node sends its report again.
+    /// The channel for the result, with one reason for each output that cannot be published. If it is dropped, the node
+    /// sends its report again.
     pub reasons: oneshot::Sender<Vec<String>>,
 }
 
@@ -39,13 +42,13 @@ impl Default for OutputChecks {
 }
 
 impl Controller {
-    /// Waits for the next check. Its attempt does not end before the answer.
+    /// Waits for the next output check. The check's attempt does not end until the result has been sent.
     pub async fn next_output_check(&self) -> Option<OutputCheck> {
         self.0.handles.output_checks.receiver.lock().await.recv().await
     }
 }
 
-/// Returns the report, marked as failed if an output cannot be published. `None` if the check itself fails.
+/// Returns `report`, marked as failed if an output cannot be published. Returns `None` if the check itself fails.
 pub(super) async fn check_report(mut report: Box<Report>, handles: &Handles) -> Option<Box<Report>> {
     let Artifacts { named, stderr, .. } = Artifacts::decode(&report.artifacts).ok()?;
     // An output in a datastore is not stored, but has a line in the standard error. So most short runs cost the core nothing here.

@@ -1,5 +1,5 @@
-//! Frees the files of replaced checkpoints at once. The sweep would leave them for a day, in which a training writes terabytes.
-//! On a disk that is short of space, the results of deleted runs are freed in the same way.
+//! Frees the files of replaced checkpoints at once. The periodic sweep would leave them for a day, in which a training
+//! run writes terabytes. On a disk that is short of space, the results of deleted runs are freed in the same way.
 
 use crate::replicate::blobs::ReplicatedBlobs;
 use std::collections::{BTreeMap, HashSet};
@@ -9,14 +9,15 @@ use tidegate_scheduler::event::{Event, What};
 use tidegate_store::{Digest, HistoryError, RunHistory};
 use tokio::sync::mpsc::UnboundedReceiver;
 
-/// How often files are looked at again that a client wanted.
+/// The interval at which files are checked again if they could not be freed because a client had requested them.
 const REPEAT_AFTER: Duration = Duration::from_secs(60);
-/// A round reads what all runs refer to. The pause after it is so many times as long, so a large history is read less often.
+/// The length of the pause after a round of freeing, as a multiple of the round's duration. A round reads the
+/// references of all runs, so a large history is read less often.
 const PAUSE_FACTOR: u32 = 10;
 
 /// Files that may no longer be needed.
 pub(crate) enum ReleasedFiles {
-    /// Those of a checkpoint that are not in the one that has taken its place.
+    /// The files of the checkpoint `old` that are not in the checkpoint `new`, which has replaced it.
     Replaced {
         old: Digest,
         new: Digest,
@@ -24,7 +25,7 @@ pub(crate) enum ReleasedFiles {
     OfDeletedRuns(HashSet<Digest>),
 }
 
-/// The files that these events replace or delete. Call it before they are written.
+/// Returns the files that `events` replace or delete. Must be called before the events are written to `history`.
 pub(crate) fn find_replaced(
     events: &[Arc<Event>],
     history: &RunHistory,
@@ -51,7 +52,8 @@ pub(crate) fn find_replaced(
     Ok(replaced)
 }
 
-/// Frees what arrives, until its sender is gone. What a restart forgets is left to the sweep.
+/// Frees the files that arrive on the channel `arriving`, until its sender is dropped. Files that are still pending at
+/// a restart are left to the periodic sweep.
 pub(crate) async fn free(
     mut arriving: UnboundedReceiver<ReleasedFiles>,
     history: RunHistory,

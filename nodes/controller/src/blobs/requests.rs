@@ -1,4 +1,5 @@
-//! Answers requests on bulk streams: for blobs, from nodes and other controllers, and for secrets and the API, from nodes.
+//! Serves requests on bulk streams: for blobs, from nodes and other controllers, and for secrets and the API, from
+//! nodes.
 
 use crate::blobs::chunks::{self, ChunkSource};
 use crate::handles::Handles;
@@ -15,7 +16,8 @@ use tidegate_wire::Digest;
 use tidegate_wire::bulk::BulkRefusal;
 use tidegate_wire::bulk::{BlobData, BulkReply, BulkRequest, MAX_DIGESTS, PARTS_PROTOCOL};
 
-/// Answers a node's requests until the link closes. A node that is no longer a member may transfer nothing.
+/// Serves the bulk requests of `node` until the link closes. If `may_transfer` is `false`, because the node is no
+/// longer a member, all requests are refused.
 pub(crate) async fn serve_node(node: NodeId, link: Link, may_transfer: bool, handles: Arc<Handles>) {
     if may_transfer {
         actix_rt::spawn(log_copies::receive(node, link.clone(), handles.clone()));
@@ -50,7 +52,7 @@ async fn refuse_released(mut stream: BulkStream) -> Result<(), BulkError> {
     stream.send.wait_delivered().await
 }
 
-/// Answers one request of a node. A blob that the node puts is acknowledged once a majority of the controllers has it; a
+/// Serves one request of `node`. A blob that the node puts is acknowledged once a majority of the controllers has it. A
 /// blob that the node gets is first fetched from another controller if it is missing here.
 async fn handle_node_request(
     node: NodeId,
@@ -115,7 +117,8 @@ async fn handle_node_request(
     handle_locally(request, stream, protocol, blobs.local().clone()).await
 }
 
-/// Fetches a blob that is missing or damaged here. Returns the node's reply if the local store is not to answer it.
+/// Fetches the blob `digest` from another controller if it is missing or damaged here. Returns the failure to send to
+/// the node, or `None` if the request should be served from the local store.
 async fn fetch_for_node(digest: Digest, protocol: u32, handles: &Handles) -> Option<BulkReply> {
     let blobs = &handles.blobs;
     let local = blobs.local().clone();
@@ -162,7 +165,7 @@ async fn take_and_spread(
     stream.send.wait_delivered().await
 }
 
-/// Answers one request from this controller's own store only. All requests of other controllers are answered like this.
+/// Serves one request from this controller's own store only. All requests of other controllers are served in this way.
 pub(crate) async fn handle_locally(
     request: BulkRequest,
     mut stream: BulkStream,
@@ -245,7 +248,8 @@ async fn send_blob(
     send.wait_delivered().await
 }
 
-/// Receives a part. A sender that `resumes` waits to hear where; older releases send all of it at once.
+/// Receives and stores `part`. If `resumes` is set, the sender is first sent the offset from which to continue; older
+/// releases send the whole part at once.
 async fn take_part(
     part: BlobPart,
     resumes: bool,
@@ -263,7 +267,8 @@ async fn take_part(
     chunks::store(blobs, part, offset, &mut stream.recv, ChunkSource::Put).await
 }
 
-/// `None` if the blob is stored without a transfer.
+/// Returns the offset from which `part` must still be transferred, or `None` if the blob is stored without a transfer.
+/// Fails if the rest does not fit on the disk.
 fn find_first_missing_byte(blobs: &BlobStore, part: &BlobPart) -> Result<Option<u64>, StoreError> {
     let is_held = |digest| blobs.hold(&[digest]).is_ok_and(|missing| missing.is_empty());
     if blobs.adopt(part)? || part.digest.is_some_and(is_held) {

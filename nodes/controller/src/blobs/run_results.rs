@@ -16,11 +16,11 @@ use tidegate_transport::link::Link;
 use tidegate_wire::Digest;
 use tidegate_wire::artifacts::Artifacts;
 
-/// The pause before results are stored again after the disk was full.
+/// The delay before storing results is retried after the disk was full.
 const RETRY_AFTER: Duration = Duration::from_secs(2);
 
-/// Stores the blobs that came with the report, checks that all blobs it names are there, and then gives the report
-/// to the core.
+/// Stores the `blobs` that came with `report`, checks that all blobs to which the report refers exist, and then passes
+/// the report to the core.
 pub(crate) fn store(
     node: NodeId,
     report: Box<Report>,
@@ -49,7 +49,8 @@ pub(crate) fn store(
     });
 }
 
-/// Tries again while the disk is full. The link stays open meanwhile, because the node's other runs need it.
+/// Stores the results of an attempt, retrying while the disk is full. The link stays open meanwhile, because the node's
+/// other runs need it.
 async fn store_with_retries(
     node: NodeId,
     report: &Report,
@@ -98,7 +99,7 @@ async fn store_once(
     store.spread(&digests).await.map_err(TransferError::from)
 }
 
-/// Protects these blobs from removal. Fails if one is missing on all controllers.
+/// Protects the blobs with these `digests` from removal. Fails if one is missing on all controllers.
 async fn hold(store: &ReplicatedBlobs, digests: &[Digest]) -> Result<(), TransferError> {
     let missing = store.hold(digests.to_vec()).await?;
     match missing.first() {
@@ -107,7 +108,7 @@ async fn hold(store: &ReplicatedBlobs, digests: &[Digest]) -> Result<(), Transfe
     }
 }
 
-/// The blobs in the attempt's output folders.
+/// Returns the digests of the blobs in the output folders of `artifacts`.
 async fn list_folder_blobs(blobs: BlobStore, artifacts: Artifacts) -> Result<Vec<Digest>, TransferError> {
     let read = move || {
         let mut contents = BTreeSet::new();

@@ -1,7 +1,7 @@
-//! Receipts, which say who has uploaded a blob.
+//! Receipts, which record who has uploaded a blob.
 //!
-//! A receipt is a small blob itself, so it reaches a majority and expires like the upload that it stands for. Its bytes are
-//! derived from the cluster's key: no user can make one, or tell its digest.
+//! A receipt is a small blob itself, so it is replicated to a majority and expires like the upload that it stands for.
+//! Its bytes are derived from the cluster's key, so no user can forge one or compute its digest.
 
 use crate::controller::Controller;
 use crate::replicate::blobs::run_blocking;
@@ -11,7 +11,7 @@ use tidegate_store::Digest;
 use tidegate_wire::bulk::{BulkReply, BulkRequest, MAX_DIGESTS};
 use tidegate_wire::peer::PeerRequest;
 
-/// Makes the receipts of one user or workspace.
+/// A user or workspace that uploads blobs, with the key from which its receipts are derived.
 #[derive(Clone)]
 pub struct Uploader {
     key: String,
@@ -22,26 +22,28 @@ impl Uploader {
         Digest::of(&[self.key.as_bytes(), digest.as_bytes()].concat()).as_bytes().to_vec()
     }
 
-    /// The digests of the receipts for `wanted`, and those of `wanted` in the same order.
+    /// Returns the digests of the receipts for `wanted`, and the digests of `wanted` in the same order.
     fn receipts(&self, wanted: &HashSet<Digest>) -> (Vec<Digest>, Vec<Digest>) {
         wanted.iter().map(|digest| (Digest::of(&self.receipt(digest)), *digest)).unzip()
     }
 }
 
 impl Controller {
-    /// The uploader with this name, such as `workspace vision`.
+    /// Returns the uploader called `name`, such as `workspace vision`.
     pub fn uploader(&self, name: &str) -> Uploader {
         Uploader { key: self.authority().gang_key(format!("uploads of {name}").as_bytes()).to_text() }
     }
 
-    /// Notes who has uploaded these blobs, and returns once a majority knows.
+    /// Stores receipts that `uploader` has uploaded the blobs `digests`, and returns once a majority of the controllers
+    /// has them.
     pub async fn note_uploads(&self, uploader: Uploader, digests: Vec<Digest>) -> Result<(), BlobError> {
         let receipts =
             run_blocking(move || Ok(digests.iter().map(|digest| uploader.receipt(digest)).collect()));
         self.blobs().put_many(receipts.await?).await.map(drop)
     }
 
-    /// Those of `wanted` for which this controller has no receipt of these uploaders. The receipts found are kept anew.
+    /// Returns the digests in `wanted` for which this controller has no receipt from any of `uploaders`. The receipts
+    /// that are found have their retention renewed.
     pub async fn not_uploaded_here(
         &self,
         uploaders: Vec<Uploader>,
@@ -63,7 +65,7 @@ impl Controller {
         .await
     }
 
-    /// Those of `wanted` for which no other connected controller has a receipt of these uploaders.
+    /// Returns the digests in `wanted` for which no other connected controller has a receipt from any of `uploaders`.
     ///
     /// # Errors
     /// [`BlobError::NotCopied`] if some are left, and a controller has not answered.

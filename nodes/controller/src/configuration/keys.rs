@@ -1,4 +1,4 @@
-//! The keys of the shared configuration, with their defaults and the values that they take.
+//! The keys of the shared configuration, with their defaults and the validation of their values.
 
 use serde::Deserialize;
 use serde_json::{Map, Value, json};
@@ -12,7 +12,7 @@ use tidegate_scheduler::state::pools::THIS_MACHINE;
 
 pub(super) const OUTPUTS_DAYS: &str = "retention.outputs_days";
 pub(super) const AUDIT_DAYS: &str = "retention.audit_days";
-/// Only the server sets this key, and it is not shown.
+/// The key that names the blob of acknowledged losses. Only the server sets it, and it is hidden from users.
 pub(crate) const ACKNOWLEDGED_LOSSES: &str = "losses.acknowledged";
 pub(super) const USAGE_NOTES: &str = "workers.usage_notes_after";
 pub(super) const STALL_AFTER: &str = "workers.stall_after";
@@ -23,7 +23,7 @@ pub(super) const CONTAINERS: &str = "preparation.containers";
 pub(super) const ENVIRONMENTS: &str = "environments.";
 pub(super) const SIZES: &str = "sizes.";
 
-/// All keys but those of the two tables.
+/// All keys except those under the prefixes `environments.` and `sizes.`.
 pub(super) const SINGLE: [&str; 11] = [
     LOG_LIMIT,
     CONDA,
@@ -38,11 +38,12 @@ pub(super) const SINGLE: [&str; 11] = [
     USAGE_NOTES,
 ];
 
-/// Lowering the value takes effect only after the old leases expire, so a huge typo could not be undone for years.
+/// The maximum of the `LOST_AFTER` key, in seconds. Lowering the value takes effect only after the old leases expire,
+/// so without a maximum a huge typo could not be undone for years.
 const LOST_AFTER_MAX: u64 = 86_400;
 const NUMBER_MAX: u64 = 1 << 40;
 
-/// Why a key cannot be changed so.
+/// The reason why a change to a configuration key is rejected.
 #[derive(Debug, Error)]
 pub enum InvalidConfig {
     #[error(
@@ -66,7 +67,7 @@ fn invalid(key: &str, why: impl ToString) -> InvalidConfig {
     InvalidConfig::Value { key: key.to_owned(), why: why.to_string() }
 }
 
-/// `null` for a key without a default of its own.
+/// Returns the default value of `key`, or `null` if the key has no default of its own.
 pub(super) fn default(key: &str) -> Value {
     let limits = Limits::default();
     match key {
@@ -82,19 +83,19 @@ pub(super) fn default(key: &str) -> Value {
     }
 }
 
-/// A value of the state, which [`write`] has made.
+/// Parses a value that [`write`] has serialised for the state.
 pub(super) fn read(json: &str) -> Value {
     serde_json::from_str(json).unwrap_or_else(|_| json.into())
 }
 
-/// Equal values have the same text.
+/// Serialises `value` as JSON with sorted object keys, so that equal values have the same text.
 pub(super) fn write(value: &Value) -> String {
     let mut value = value.clone();
     value.sort_all_objects();
     value.to_string()
 }
 
-/// The entries whose keys begin with `prefix`, by the rest of their keys.
+/// Returns the entries of `values` whose keys begin with `prefix`, with the prefix stripped.
 pub(super) fn table(values: &BTreeMap<String, Value>, prefix: &str) -> Map<String, Value> {
     values
         .iter()
@@ -127,7 +128,8 @@ pub(super) fn with_size(catalogue: Catalogue, name: &str, value: &Value) -> Resu
     catalogue.with(vec![size]).map_err(|error| invalid(&key, error))
 }
 
-/// A size as files give it, with all keys.
+/// Validates the definition of a VM size, and returns it with the optional fields filled in, as it is when read from a
+/// file.
 fn validate_size(key: &str, name: &str, value: &Value) -> Result<Value, InvalidConfig> {
     if name.eq_ignore_ascii_case(THIS_MACHINE) || !value.is_object() {
         let why = "write { family = \"own\", vcpu = 8, memory_mib = 32768 }; `this-machine` stays in the server's file";

@@ -1,4 +1,4 @@
-//! Tells the cluster with which file this controller has started, and logs what became of its keys.
+//! Reports this controller's configuration file to the cluster at startup, and logs the effect on the shared keys.
 
 use super::{keys, view};
 use crate::controller::Controller;
@@ -11,17 +11,17 @@ use tidegate_scheduler::{Core, Refusal, State, version};
 use tidegate_store::Digest;
 use tidegate_transport::host_list::HostList;
 
-/// How often a controller looks whether the cluster can take its file.
+/// The interval at which a controller checks whether the cluster can accept its file.
 const LOOK_EVERY: Duration = Duration::from_millis(100);
 
-/// What a controller's file says beyond its own addresses and programs.
+/// The settings in a controller's file other than its own addresses and programs.
 #[derive(Clone, Default)]
 pub struct OwnFile {
-    /// The keys of the shared configuration that it has.
+    /// The keys of the shared configuration that the file sets.
     pub shared: BTreeMap<String, Value>,
     /// Defaults of shared keys that depend on how the controller was started.
     pub defaults: BTreeMap<String, Value>,
-    /// Keys that stay in files, and that should be the same in all.
+    /// Keys that are not shared through the cluster, but should have the same value in every controller's file.
     pub compared: BTreeMap<String, Value>,
     /// The hosts that webhooks may call.
     pub webhook_hosts: HostList,
@@ -37,7 +37,8 @@ impl OwnFile {
     }
 }
 
-/// Returns once the cluster knows the file, or the controller stops.
+/// Reports this controller's file to the cluster, retrying until the cluster has it. Returns `None` if the controller
+/// stops first.
 pub(crate) async fn adopt(controller: &Controller) -> Option<()> {
     let own = ControllerId(controller.membership().id);
     let file = controller.0.handles.settings.file.to_report();

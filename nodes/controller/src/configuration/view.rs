@@ -1,4 +1,4 @@
-//! Shows the configuration with the origin of each value, and the files that disagree.
+//! Builds the view of the configuration: each value with its origin, and the controllers' files that disagree.
 
 use super::{ClusterSettings, keys};
 use serde_json::Value;
@@ -9,7 +9,7 @@ use tidegate_scheduler::command::ConfigFile;
 use tidegate_scheduler::state::configuration::{Configuration, RETENTION_DAYS};
 use tidegate_scheduler::{Limits, State};
 
-/// All keys with the values of `settings`.
+/// Returns a view of all configuration keys, with their values in `settings` and the origin of each.
 pub fn config_view(settings: &ClusterSettings, state: &State) -> ConfigView {
     let shared = state.configuration();
     let mut all: BTreeSet<&str> = settings.values.keys().map(String::as_str).chain(keys::SINGLE).collect();
@@ -42,7 +42,8 @@ pub fn config_view(settings: &ClusterSettings, state: &State) -> ConfigView {
     }
 }
 
-/// Pools that were created before local nodes were forbidden go on working, which the owner may not expect.
+/// Returns a warning if local nodes are forbidden but pools with local nodes still exist. Pools created before the ban
+/// keep working, which the owner may not expect.
 fn find_remaining_local_pools(settings: &ClusterSettings, state: &State) -> Option<ConfigDifference> {
     let pools: Vec<String> = state
         .pools()
@@ -71,13 +72,14 @@ fn value_of(shared: &Configuration, key: &str) -> Value {
     shared.values().get(key).map_or_else(|| keys::default(key), |value| keys::read(&value.json))
 }
 
-/// The cluster's value, for people.
+/// Formats the cluster's value of `key` for display, with passwords hidden.
 pub(super) fn format_value(shared: &Configuration, key: &str) -> String {
     let value = without_passwords(value_of(shared, key));
     if value.is_null() { "none".to_owned() } else { value.to_string() }
 }
 
-/// A file that lacks a shared key does not disagree: that of a controller that joined has none.
+/// Returns the differences between the controllers' files and the cluster's configuration. A file that omits a shared
+/// key does not count as different, because the file of a controller that joined has no shared keys.
 pub(super) fn differences(state: &State) -> Vec<ConfigDifference> {
     let shared = state.configuration();
     let files: Vec<(u64, &ConfigFile)> =

@@ -1,6 +1,8 @@
-//! The lost files that an operator has acknowledged, so that backups and `tidegate doctor` no longer fail for them.
+//! The lost files that an operator has acknowledged, so that backups and `tidegate doctor` no longer fail because of
+//! them.
 //!
-//! A failed disk can lose very many, so their digests are in a blob. The shared configuration names that blob.
+//! A failed disk can lose a great many files, so their digests are stored in a blob, to which the shared configuration
+//! refers.
 
 use super::repair::repair;
 use crate::configuration::{ACKNOWLEDGED_LOSSES, LiveSettings};
@@ -13,7 +15,7 @@ use thiserror::Error;
 use tidegate_scheduler::command::{ClientCommand, ConfigCommand};
 use tidegate_store::{BlobRoot, Digest, RunHistory, StoreError};
 
-/// Why a loss cannot be acknowledged.
+/// The reason why a loss cannot be acknowledged.
 #[derive(Debug, Error)]
 pub enum AcknowledgeError {
     #[error(
@@ -31,7 +33,8 @@ pub(crate) fn keep_acknowledged_losses(history: &RunHistory, settings: Arc<LiveS
     history.add_blob_roots("the acknowledged losses", Box::new(read_roots));
 }
 
-/// While the list itself is damaged or missing here, no loss counts as acknowledged. It blocks.
+/// Loads the digests of the acknowledged losses. Returns an empty set while the list itself is damaged or missing on
+/// this controller. Blocks on disk I/O.
 pub(crate) fn load(handles: &Handles) -> Result<BTreeSet<Digest>, StoreError> {
     let Some(list) = handles.settings.now().acknowledged_losses() else { return Ok(BTreeSet::new()) };
     let bytes = match handles.blobs.local().get(&list) {
@@ -42,7 +45,8 @@ pub(crate) fn load(handles: &Handles) -> Result<BTreeSet<Digest>, StoreError> {
 }
 
 impl Controller {
-    /// Returns the command that acknowledges these losses, or all present ones, and the number of files that it covers.
+    /// Returns the command that acknowledges the loss of `digests`, or all current losses if `digests` is `None`, and
+    /// the number of files that the command covers.
     pub async fn prepare_acknowledgement(
         &self,
         digests: Option<Vec<Digest>>,

@@ -1,4 +1,5 @@
-//! Fetches the files that are damaged or missing here from other controllers, and lists those that remain.
+//! Fetches the files that are damaged or missing on this controller from other controllers, and lists those that cannot
+//! be fetched.
 
 use super::{ContentReaders, MissingFile, MissingFiles};
 use crate::handles::Handles;
@@ -10,15 +11,16 @@ use tidegate_os::locked;
 use tidegate_store::{BlobUser, Digest, HistoryError};
 use tokio::time::timeout;
 
-/// The pause after the start, in which the other controllers connect.
+/// The delay before the first repair, which gives the other controllers time to connect.
 const FIRST_PAUSE: Duration = Duration::from_secs(10);
 const PAUSE: Duration = Duration::from_secs(3600);
-/// The pause while a controller that may have a needed file cannot be asked.
+/// The delay between repairs while a controller that may have a needed file is unreachable.
 const RETRY_PAUSE: Duration = Duration::from_secs(60);
-/// More than the longest chain of blobs: a job names a definition, which names a folder, which names files.
+/// The maximum number of fetch rounds in one repair. It exceeds the longest chain of blobs: a job refers to a
+/// definition, which refers to a folder, which refers to files.
 const MAX_NESTING: usize = 8;
 
-/// Repairs from time to time, and whenever that is requested.
+/// Runs a repair periodically, and whenever one is requested.
 pub(crate) async fn run(handles: Arc<Handles>) {
     let mut pause = FIRST_PAUSE;
     loop {
@@ -34,7 +36,7 @@ pub(crate) async fn run(handles: Arc<Handles>) {
     }
 }
 
-/// Fetches what can be fetched, and returns the new list.
+/// Fetches as many damaged or missing files as possible, and returns the new list of those that remain.
 pub(crate) async fn repair(handles: &Handles) -> Result<Arc<MissingFiles>, TransferError> {
     let _repairing = handles.damage.repairing.lock().await;
     // For each file that was not fetched, whether it is lost.
@@ -71,7 +73,8 @@ pub(crate) async fn repair(handles: &Handles) -> Result<Arc<MissingFiles>, Trans
     Ok(files)
 }
 
-/// The blobs that are referred to and not stored here, and those whose copy here is bad.
+/// Returns the blobs that are referred to but not stored on this controller, and those whose local copy is damaged or
+/// unreadable.
 async fn find_wanted(handles: &Handles) -> Result<BTreeSet<Digest>, TransferError> {
     let history = handles.history.clone();
     let store = handles.blobs.local().clone();
@@ -91,7 +94,7 @@ async fn find_wanted(handles: &Handles) -> Result<BTreeSet<Digest>, TransferErro
     Ok(wanted)
 }
 
-/// The first runs and assets that need each of these blobs.
+/// Returns, for each of `digests`, the first few runs and assets that need the blob.
 pub(crate) async fn find_users(
     handles: &Handles,
     digests: Vec<Digest>,

@@ -1,4 +1,4 @@
-//! Runs a [`Scrub`] every week, slowly enough that nobody notices it.
+//! Runs a [`Scrub`] every week, throttled so that it does not noticeably affect other work.
 
 use crate::clock::wall;
 use crate::handles::Handles;
@@ -12,23 +12,23 @@ use tidegate_os::locked;
 use tidegate_store::{Digest, SCRUB_STEP_BYTES, Scrub};
 use tokio::time::{Instant, sleep};
 
-/// A controller that has just started has more urgent work.
+/// The delay before the first check whether a scrub is due. A controller that has just started has more urgent work.
 const FIRST_PAUSE: Duration = Duration::from_secs(60);
 const CHECK_EVERY: Duration = Duration::from_secs(3600);
 /// The time from the end of a pass to the start of the next one, in seconds.
 const PERIOD_SECONDS: u64 = 7 * 86_400;
 const MAX_BYTES_PER_SECOND: u64 = 8 << 20;
-/// A pause is at least this many times as long as the step before it, so a busy disk is read more slowly.
+/// The minimum ratio of a pause to the duration of the preceding step, so that a busy disk is read more slowly.
 const PAUSE_FACTOR: u32 = 9;
-/// The position is stored after so many steps, so that restarts cannot keep a pass from ending.
+/// The number of steps after which the position is saved, so that restarts cannot keep a pass from finishing.
 const SAVE_EVERY: u64 = 512;
 
-/// How far the scrub has come. It is kept in a file.
+/// The progress of the scrub, which is persisted in a file.
 #[derive(Clone, Default, Serialize, Deserialize)]
 pub(super) struct ScrubStatus {
-    /// When the last pass ended, in seconds since 1970.
+    /// The time at which the last pass ended, in seconds since the Unix epoch. `None` if no pass has finished.
     pub(super) finished: Option<i64>,
-    /// The last blob of an unfinished pass.
+    /// The last blob checked by an unfinished pass, after which the pass resumes.
     after: Option<Digest>,
     #[serde(skip)]
     pub(super) error: Option<String>,

@@ -1,4 +1,4 @@
-//! Accepts connections of nodes and of other controllers, and reads what other controllers send.
+//! Accepts connections from nodes and other controllers, and reads the messages that other controllers send.
 
 use crate::actors::node_link::NodeLinkActor;
 use crate::handles::Handles;
@@ -19,7 +19,7 @@ use tidegate_transport::tls::PeerRole;
 use tidegate_wire::node::MachineHello;
 use tokio::sync::oneshot;
 
-/// The most messages that are taken off a link at once.
+/// The maximum number of messages read from a link at once.
 const MAX_BATCH: usize = 512;
 
 /// Accepts connections until the endpoint closes.
@@ -58,7 +58,8 @@ fn accept_node(link: Link, number: u64, handles: &Arc<Handles>) {
     handles.core.send(CoreMessage::NodeConnected { node, link, admit });
 }
 
-/// The handshake of a node, if its certificate names the same node.
+/// Parses the handshake of a node. Returns `None` if it is malformed, or if the link's certificate is not that of the
+/// same node.
 fn parse_hello(link: &Link) -> Option<MachineHello> {
     let hello: MachineHello = rmp_serde::from_slice(&link.hello().payload).ok()?;
     let peer = link.peer();
@@ -80,7 +81,8 @@ fn accept_controller(link: Link, handles: &Arc<Handles>) {
     serve_controller(id, link, handles);
 }
 
-/// Reads the messages and answers the requests of another controller. Both sides of a link do so, whichever has dialled.
+/// Spawns the tasks that read the messages and serve the requests of controller `id`. Both ends of a link do this,
+/// regardless of which one dialled.
 fn serve_controller(id: ControllerId, link: Link, handles: &Arc<Handles>) {
     actix_rt::spawn(read_consensus(id, link.clone(), handles.clone()));
     actix_rt::spawn(read_cards(id, link.clone(), handles.clone()));

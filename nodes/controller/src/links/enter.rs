@@ -8,7 +8,7 @@ use tidegate_transport::error::BulkError;
 use tidegate_wire::bulk::{BulkRequest, OverLimit};
 use tidegate_wire::enter::EnterOrder;
 
-/// Why a command cannot be started on a node.
+/// The reason why a command cannot be started on a node.
 #[derive(Debug, Error)]
 pub enum NotEntered {
     #[error(transparent)]
@@ -22,15 +22,16 @@ pub enum NotEntered {
 }
 
 impl Controller {
-    /// Opens a stream for the messages of [`tidegate_wire::serve`]. Works on every controller, and needs no leader.
+    /// Opens a stream to the attempt `fence` on `node`, for the messages of [`tidegate_wire::serve`]. Works on every
+    /// controller, and needs no leader.
     pub async fn reach_instance(&self, node: NodeId, fence: Fence) -> Result<BulkStream, NotEntered> {
         let link = self.0.handles.node_links.link(node).ok_or(NotEntered::NotConnected(node))?;
         let request = BulkRequest::Serve { fence: fence.0 };
         link.open_bulk(&request).await.map_err(|error| NotEntered::Broken(node, error))
     }
 
-    /// Orders a command inside an attempt. The stream then carries the messages of [`tidegate_wire::enter`]. Works on every
-    /// controller, whether it leads or not.
+    /// Requests that `node` start a command inside the attempt `fence`. The returned stream carries the messages of
+    /// [`tidegate_wire::enter`]. Works on every controller, leader or not.
     pub async fn enter(
         &self,
         node: NodeId,

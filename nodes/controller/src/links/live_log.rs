@@ -6,7 +6,7 @@ use tidegate_transport::bulk::BulkStream;
 use tidegate_transport::link::Link;
 use tidegate_wire::bulk::{BlobData, BulkReply, BulkRequest, LogStream};
 
-/// Why a live log cannot be read.
+/// The reason why a live log cannot be read.
 #[derive(Debug, Error)]
 pub enum LogUnavailable {
     #[error("node {0} is not connected now; try again in a moment")]
@@ -50,14 +50,14 @@ impl LiveLog {
         LiveLog::request(link, &BulkRequest::ReadLog { fence: fence.0, stream, offset, follow }).await
     }
 
-    /// Sends any request whose answer arrives as a stream of log pieces.
+    /// Sends `request`, which can be any request whose response is a stream of log chunks.
     pub(super) async fn request(link: &Link, request: &BulkRequest) -> Result<LiveLog, LogUnavailable> {
         let stream = link.open_bulk(request).await;
         let stream = stream.map_err(|error| LogUnavailable::Failed(error.to_string()))?;
         Ok(LiveLog { stream, ended: false })
     }
 
-    /// The next piece, or `None` after `LogChunk::End`.
+    /// Returns the next chunk, or `None` after `LogChunk::End` or an error.
     pub async fn next(&mut self) -> Option<Result<LogChunk, LogUnavailable>> {
         if self.ended {
             return None;

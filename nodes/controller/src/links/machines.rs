@@ -1,5 +1,5 @@
-//! What is special about links of machines that joined: those of removed machines and of copies are refused, and the others
-//! begin with the setup command of the pool.
+//! Handles the links of machines that joined with a token. Links from removed machines and from copies of a machine are
+//! refused; all others start by receiving the pool's setup command.
 
 use crate::messages::NodeLink;
 use tidegate_provider::ProviderSettings;
@@ -9,15 +9,15 @@ use tidegate_transport::close::CloseCode;
 use tidegate_transport::link::MessageClass;
 use tidegate_wire::node::{MachineHello, ToNode};
 
-/// Why a node's link is closed. The agent logs the reason.
+/// The reason for closing a node's link, which the agent logs.
 #[derive(Debug, PartialEq, Eq)]
 pub(crate) struct LinkRefusal {
     pub(crate) code: CloseCode,
     pub(crate) reason: String,
 }
 
-/// Refuses a machine that is no longer a member. Other nodes that are gone are let in, so that the leader can tell them to
-/// leave, but [`may_transfer`] keeps them from everything else.
+/// Returns an error if the node belongs to a machine that is no longer a member. Other removed nodes are admitted, so
+/// that the leader can order them to leave, but [`may_transfer`] denies them everything else.
 pub(crate) fn refuse_removed(
     state: &State,
     node: NodeId,
@@ -34,13 +34,15 @@ pub(crate) fn refuse_removed(
     Err(LinkRefusal { code: CloseCode::Removed, reason })
 }
 
-/// Whether requests of a node for blobs and secrets are answered. A node that is unknown here may have joined a moment ago.
+/// Returns `true` if the requests of `node` for blobs and secrets are served. That includes a node unknown to `state`,
+/// because it may have joined a moment ago.
 pub(crate) fn may_transfer(state: &State, node: NodeId) -> bool {
     !state.has_been(node)
 }
 
-/// Refuses a machine with the same keys as one that is connected now. A machine that was started anew is no copy: its
-/// earlier link closes within seconds, and its agent dials until then.
+/// Returns an error if `new` comes from a copy of the machine connected through `present`, that is, with the same keys
+/// but another boot id. A rebooted machine is refused only briefly: its earlier link closes within seconds, and its
+/// agent keeps dialling until then.
 pub(crate) fn refuse_copy(node: NodeId, present: &NodeLink, new: &NodeLink) -> Result<(), LinkRefusal> {
     let Some(second) = &new.machine else { return Ok(()) };
     let Some(first) = other_boot(present, &second.boot) else { return Ok(()) };
@@ -52,7 +54,7 @@ pub(crate) fn refuse_copy(node: NodeId, present: &NodeLink, new: &NodeLink) -> R
     Err(LinkRefusal { code: CloseCode::Copy, reason })
 }
 
-/// Where a machine is connected from, if its link is open and is not of this boot.
+/// Returns where the machine on `link` is connected from, if the link is open and its boot id differs from `boot`.
 pub(crate) fn other_boot(link: &NodeLink, boot: &str) -> Option<String> {
     let hello = link.machine.as_ref()?;
     (hello.boot != boot && link.link.close_reason().is_none()).then(|| place(hello, link))
@@ -63,7 +65,7 @@ fn place(hello: &MachineHello, link: &NodeLink) -> String {
     format!("{host} ({})", link.link.remote_addr().ip())
 }
 
-/// Names the setup command of the node's pool, if there is one, before the leader asks for the node's attempts.
+/// Sends the node its pool's setup command, if there is one. Called before the leader requests the node's attempts.
 pub(crate) fn send_setup(state: &State, node: NodeId, link: &NodeLink) {
     let Some(pool) = state.node(node).map(|node| node.pool) else {
         return;

@@ -18,7 +18,7 @@ use tidegate_transport::error::{EndpointBindError, TlsError};
 use tidegate_transport::tls::{ClusterCa, Identity, PeerRole};
 use tokio::sync::oneshot;
 
-/// Why the port could not be opened.
+/// The reason why the port could not be opened.
 #[derive(Debug, Error)]
 pub enum NetworkError {
     #[error("the cluster's certificates cannot be used: {0}")]
@@ -83,7 +83,7 @@ impl ControllersFile {
         &self.path
     }
 
-    /// Replaces the file atomically, since nodes may be reading it.
+    /// Writes `addresses` to the file, replacing it atomically because nodes may be reading it.
     pub(crate) fn write(&self, addresses: &[(u64, String)]) -> Result<(), NetworkError> {
         let text: String = addresses.iter().map(|(_, address)| format!("{address}\n")).collect();
         if std::fs::read_to_string(&self.path).is_ok_and(|known| known == text) {
@@ -99,7 +99,7 @@ impl ControllersFile {
     }
 }
 
-/// The CA of the cluster to which the controller with this data folder belongs. `None` before its first start.
+/// Loads the cluster's CA from the data folder `data`. Returns `None` before the controller's first start.
 pub fn load_stored_authority(data: &Path) -> Result<Option<ClusterCa>, TlsError> {
     load_authority(&data.join(TLS_FOLDER))
 }
@@ -119,7 +119,7 @@ fn load_or_create_authority(folder: &Path, cluster: &str) -> Result<ClusterCa, N
     Ok(ca)
 }
 
-/// The configured port, or for port 0 the one of the last start.
+/// Returns the port of `listen` or, if that is 0, the port of `known`, the address used at the last start.
 fn port(listen: SocketAddr, known: Option<SocketAddr>) -> u16 {
     match listen.port() {
         0 => known.map_or(0, |address| address.port()),

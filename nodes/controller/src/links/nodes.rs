@@ -1,4 +1,4 @@
-//! The links of the nodes that are connected now.
+//! The links of the currently connected nodes.
 
 use crate::links::machines::{LinkRefusal, may_transfer, refuse_copy, refuse_removed};
 use crate::messages::{NodeLink, SendToNode};
@@ -15,12 +15,13 @@ use tidegate_wire::usage::NodeSample;
 #[derive(Clone, Default)]
 pub(crate) struct NodeLinks {
     connected: Arc<DashMap<NodeId, NodeLink>>,
-    /// The boot with which each node of a revoked machine was connected, while the node has runs.
+    /// The boot id with which each node of a revoked machine was connected. An entry is kept while the node has runs.
     revoked_boots: Arc<DashMap<NodeId, String>>,
 }
 
 impl NodeLinks {
-    /// Adds a node's link. An earlier link of the same node is closed. A copy of a connected machine is refused.
+    /// Adds a node's link, and closes any earlier link of the same node. Returns an error if the link comes from a copy
+    /// of a connected machine.
     pub(crate) fn put(&self, node: NodeId, link: NodeLink) -> Result<(), LinkRefusal> {
         let earlier = self.connected.get(&node).map(|earlier| earlier.clone());
         if let Some(earlier) = earlier {
@@ -31,7 +32,7 @@ impl NodeLinks {
         Ok(())
     }
 
-    /// Closes the links of those of these nodes that were removed from the cluster.
+    /// Closes the links of those `nodes` that were removed from the cluster.
     pub(crate) fn close_removed(&self, state: &State, nodes: impl IntoIterator<Item = NodeId>) {
         self.revoked_boots.retain(|node, _| state.node(*node).is_some());
         for node in nodes {
@@ -52,17 +53,18 @@ impl NodeLinks {
         }
     }
 
-    /// Whether a node was connected with this boot when it was revoked. A copy of its machine has another one.
+    /// Returns `true` if `node` was connected with the boot id `boot` when it was revoked. A copy of its machine has a
+    /// different boot id.
     pub(crate) fn was_revoked_in(&self, node: NodeId, boot: &str) -> bool {
         self.revoked_boots.get(&node).is_some_and(|known| *known == boot)
     }
 
-    /// The nodes that are connected.
+    /// Returns the ids of the connected nodes.
     pub(crate) fn nodes(&self) -> Vec<NodeId> {
         self.connected.iter().map(|link| *link.key()).collect()
     }
 
-    /// Removes a link. Returns `false` if a later link has replaced it.
+    /// Removes the link of `node` that has the serial `number`. Returns `false` if a later link has replaced it.
     pub(crate) fn remove(&self, node: NodeId, number: u64) -> bool {
         self.connected.remove_if(&node, |_, link| link.number == number).is_some()
     }

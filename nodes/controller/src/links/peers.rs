@@ -1,5 +1,5 @@
-//! The links to the other controllers. This controller dials each of them, and each of them dials this one. Either link
-//! serves both directions, so a controller that comes back is connected as soon as one side has dialled.
+//! The links to the other controllers. Every controller dials every other one. Either link carries traffic in both
+//! directions, so a controller that comes back is connected as soon as one side has dialled.
 
 use crate::links::refusal_log::RefusalLog;
 use crate::trust::certificate_names::controller_name;
@@ -20,16 +20,17 @@ use tidegate_transport::link::{Link, MessageClass};
 use tidegate_transport::tls::PeerRole;
 use tokio::sync::watch;
 
-/// The longest pause between two attempts to dial a controller.
+/// The maximum delay between two attempts to dial a controller.
 const MAX_PAUSE: Duration = Duration::from_millis(250);
 
 /// Receives events of the links that this controller has dialled.
 pub(crate) trait PeerEvents: Send + Sync {
-    /// A link is up. Messages and requests that arrive on it must be handled.
+    /// Called when a link to `peer` is established. The implementation must handle the messages and requests that
+    /// arrive on `link`.
     fn connected(&self, peer: ControllerId, link: &Link);
-    /// A link has closed.
+    /// Called when the link to `peer` has closed.
     fn disconnected(&self, peer: u64);
-    /// Another controller has closed the link because this controller was removed from the cluster.
+    /// Called when another controller has closed the link because this controller was removed from the cluster.
     fn removed(&self);
 }
 
@@ -46,7 +47,8 @@ struct PeerTable {
     /// The newest link from each controller that has dialled this one.
     incoming: DashMap<u64, Link>,
     refusals: RefusalLog,
-    /// Dropped when the controller stops, because it refers to these peers in turn.
+    /// The receiver of link events. It is dropped when the controller stops, to break the reference cycle with this
+    /// table.
     events: Mutex<Option<Arc<dyn PeerEvents>>>,
 }
 
@@ -82,29 +84,30 @@ impl Peers {
         *self.0.events.lock().unwrap_or_else(PoisonError::into_inner) = Some(events);
     }
 
-    /// Drops all links. No more are dialled.
+    /// Drops all links, and stops dialling.
     pub(crate) fn close(&self) {
         self.0.events.lock().unwrap_or_else(PoisonError::into_inner).take();
         self.0.peers.clear();
         self.0.incoming.clear();
     }
 
-    /// The log of refused connections.
+    /// Returns the log of refused connections.
     pub(crate) fn refusals(&self) -> &RefusalLog {
         &self.0.refusals
     }
 
-    /// The number of this controller.
+    /// Returns the id of this controller.
     pub(crate) fn own(&self) -> ControllerId {
         ControllerId(self.0.own)
     }
 
-    /// What this controller tells the others about itself.
+    /// Returns the information about this controller that is sent to the other controllers.
     pub(crate) fn member_info(&self) -> ControllerCard {
         self.0.member_info.borrow().clone()
     }
 
-    /// Tells all others that this controller has stored a renewed CA. Returns the updated member info.
+    /// Notifies all other controllers that this controller has stored the renewed CA `authority`. Returns the updated
+    /// member info.
     pub(crate) fn set_authority(&self, authority: ContentId) -> ControllerCard {
         self.0.member_info.send_modify(|member_info| member_info.authority = Some(authority));
         let member_info = self.member_info();
@@ -117,8 +120,9 @@ impl Peers {
         member_info
     }
 
-    /// Sets the addresses of all controllers. New controllers are dialled, and links to removed ones are closed. The link
-    /// of a controller that is neither listed nor removed stays: it has dialled before its address was known here.
+    /// Sets the addresses of all controllers. Dials new controllers, and closes the links to those for which `has_left`
+    /// returns `true`. The link of a controller that is neither listed nor removed stays open: that controller dialled
+    /// before its address was known here.
     pub(crate) fn set(&self, controllers: &[(u64, String)], has_left: impl Fn(u64) -> bool) {
         let close =
             |link: &Link| link.close(CloseCode::Removed, "this controller was removed from the cluster");
@@ -167,7 +171,7 @@ impl Peers {
         self.0.peers.insert(id, Peer { address, link, dialing: abort });
     }
 
-    /// The numbers of the other controllers, in order.
+    /// Returns the ids of the other controllers, in ascending order.
     pub(crate) fn ids(&self) -> Vec<u64> {
         let mut ids: Vec<u64> = self.0.peers.iter().map(|peer| *peer.key()).collect();
         ids.sort_unstable();
@@ -192,7 +196,7 @@ impl Peers {
         self.0.incoming.insert(from, link);
     }
 
-    /// A link to another controller, if one is up.
+    /// Returns an open link to controller `to`, or `None` if there is none.
     pub(crate) fn link(&self, to: u64) -> Option<Link> {
         let dialled = self.0.peers.get(&to).and_then(|peer| peer.link.borrow().clone());
         let is_up = |link: &Link| link.close_reason().is_none();

@@ -1,14 +1,14 @@
-//! Logs refused connections. A refused peer dials again at once and must not fill the log, so each reason is logged once for
-//! each peer, and then at most once a minute with the number of refusals since.
+//! Logs refused connections, with rate limiting. A refused peer redials immediately and must not flood the log, so each
+//! reason is logged once for each peer, and then at most once a minute with the number of refusals since.
 
 use std::collections::HashMap;
 use std::fmt::Display;
 use std::sync::{Arc, Mutex, PoisonError};
 use std::time::{Duration, Instant};
 
-/// The shortest pause between two lines about the same peer and reason.
+/// The minimum interval between two log lines about the same peer and reason.
 const PAUSE: Duration = Duration::from_secs(60);
-/// The most pairs of peer and reason that are counted. All others are counted together.
+/// The maximum number of (peer, reason) pairs that are counted separately. All further pairs share one counter.
 const MAX_PAIRS: usize = 1024;
 
 /// The refusals that were logged, by peer and reason. Clones share them.
@@ -21,7 +21,7 @@ struct LoggedRefusal {
 }
 
 impl RefusalLog {
-    /// Logs that a peer cannot join, unless the same was logged within the last minute.
+    /// Logs that `peer` cannot join, unless the same peer and `reason` were logged within the last minute.
     pub(crate) fn report(&self, peer: impl Display, reason: impl Display) {
         let peer = peer.to_string();
         let reason = reason.to_string();
@@ -32,7 +32,8 @@ impl RefusalLog {
         }
     }
 
-    /// Counts a refusal. Returns the number of refusals since the last log line, if another line is due.
+    /// Counts a refusal. Returns the number of refusals since the last log line if another line is due, and `None`
+    /// otherwise.
     fn count(&self, peer: &str, reason: &str, now: Instant) -> Option<u64> {
         let mut logged = self.0.lock().unwrap_or_else(PoisonError::into_inner);
         let mut key = (peer.to_owned(), reason.to_owned());

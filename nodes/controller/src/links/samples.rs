@@ -1,4 +1,5 @@
-//! Keeps the latest sample of each connected node, in memory only. Nodes send them to every controller, leading or not.
+//! Keeps the latest usage sample of each connected node, in memory only. Nodes send samples to every controller, leader
+//! or not.
 
 use crate::controller::Controller;
 use crate::links::nodes::NodeLinks;
@@ -10,7 +11,7 @@ use tidegate_transport::link::Link;
 use tidegate_wire::bulk::BulkRequest;
 use tidegate_wire::usage::{NodeSample, unix_seconds};
 
-/// Asks a node for its samples, and takes them until the link closes.
+/// Requests usage samples from `node`, and stores them in `links` until the link closes.
 pub(crate) async fn receive(node: NodeId, link: Link, links: NodeLinks) {
     // An agent of an earlier release drops the request.
     if let Err(error) = take(node, &link, &links).await {
@@ -31,12 +32,13 @@ async fn take(node: NodeId, link: &Link, links: &NodeLinks) -> Result<(), BulkEr
 }
 
 impl Controller {
-    /// What a node uses now. `None` if it is not connected to this controller, or its agent is of an earlier release.
+    /// Returns the latest usage sample of `node`, or `None` if the node is not connected to this controller or its
+    /// agent is from an earlier release.
     pub fn node_sample(&self, node: NodeId) -> Option<Arc<NodeSample>> {
         self.0.handles.node_links.get(node)?.sample
     }
 
-    /// The version of a node's agent, while it is connected to this controller.
+    /// Returns the version of the agent of `node`, or `None` if the node is not connected to this controller.
     pub fn agent_version(&self, node: NodeId) -> Option<String> {
         Some(self.0.handles.node_links.link(node)?.hello().build.chars().take(64).collect())
     }

@@ -14,7 +14,7 @@ use tidegate_wire::stacks::{MAX_DUMP_BYTES, StackDump};
 
 const RESPONSE_TIMEOUT: Duration = Duration::from_secs(30);
 
-/// Why the stacks of an attempt cannot be shown.
+/// The reason why the stacks of an attempt cannot be shown.
 #[derive(Debug, Error)]
 pub enum StacksUnavailable {
     #[error("its node does not answer")]
@@ -42,7 +42,8 @@ impl From<LogUnavailable> for StacksUnavailable {
 }
 
 impl Controller {
-    /// The stacks of an attempt that is on its node: as they are now, or as they were at its last stall.
+    /// Fetches the stacks of an attempt from its node: those captured at the attempt's last stall if `of_stall` is set,
+    /// and otherwise the current ones.
     pub async fn fetch_node_stacks(
         &self,
         node: NodeId,
@@ -57,7 +58,7 @@ impl Controller {
         tokio::time::timeout(RESPONSE_TIMEOUT, fetching).await.unwrap_or(Err(StacksUnavailable::NoResponse))
     }
 
-    /// The stacks that an attempt has stored with its logs.
+    /// Loads the stacks that were stored with an attempt's logs.
     pub async fn load_stored_stacks(&self, stacks: &StoredLog) -> Result<StackDump, StacksUnavailable> {
         if stacks.kept > MAX_DUMP_BYTES as u64 {
             return Err(StacksUnavailable::TooLarge);

@@ -1,6 +1,7 @@
-//! Work that the reconcilers have begun and not finished. After a minute it is a blockage, which users see as a warning.
+//! Tracks work that the reconcilers have started but not finished. After a minute such work counts as a blockage, which
+//! users see as a warning.
 //!
-//! Blockages are kept in memory, since a log that cannot be written is one of their causes.
+//! Blockages are kept in memory, since an unwritable log is one of their causes.
 
 use crate::controller::Controller;
 use std::collections::{BTreeMap, BTreeSet};
@@ -19,12 +20,12 @@ pub struct PendingWork(Arc<Mutex<PendingTable>>);
 
 #[derive(Default)]
 struct PendingTable {
-    /// By the time at which the work began, and a serial number.
+    /// The unfinished work, keyed by its start time and a serial number.
     entries: BTreeMap<(Instant, u64), BlockageView>,
     serial: u64,
 }
 
-/// Work is unfinished until this is dropped.
+/// A guard that marks a piece of work as unfinished until the guard is dropped.
 pub struct PendingEntry {
     work: PendingWork,
     since: Instant,
@@ -42,7 +43,8 @@ impl PendingWork {
         PendingEntry { work: self.clone(), since, serial }
     }
 
-    /// The oldest first.
+    /// Returns the work that has been unfinished for at least a minute, oldest first, with one entry for each
+    /// reconciler and subject.
     pub fn blockages(&self) -> Vec<BlockageView> {
         let table = locked(&self.0);
         // The elements of an array are checked one by one, but their run needs only one warning.
@@ -83,7 +85,8 @@ impl Controller {
         &self.0.handles.process.pending
     }
 
-    /// Why the leader makes no progress on a run or an asset. A follower knows that as of its last question.
+    /// Returns warnings that explain why the leader is making no progress on `subject`, a run or an asset. On a
+    /// follower, they are as of its last query to the leader.
     pub fn blockage_warnings(&self, subject: &BlockageSubject) -> Vec<String> {
         let warnings = |blockages: &[BlockageView]| -> Vec<String> {
             let own = blockages.iter().filter(|blockage| blockage.subject.as_ref() == Some(subject));

@@ -1,4 +1,4 @@
-//! Keeps the consoles of VMs that did not join, since the cloud deletes them with the VMs.
+//! Stores the console logs of VMs that failed to join, since the cloud deletes the logs along with the VMs.
 
 use super::on_thread;
 use crate::controller::Controller;
@@ -10,10 +10,10 @@ use tidegate_os::atomic_file::{self, Durability, PRIVATE};
 use tidegate_scheduler::ids::NodeId;
 
 const KEPT_LOGS: usize = 100;
-/// Of a longer console only the end is kept.
+/// The maximum size of a stored console log. Only the end of a longer log is kept.
 const MAX_BYTES: usize = 4 << 20;
 
-/// Stores a console, and returns what users are told of it.
+/// Stores the console log of a node's VM, and returns an excerpt to show to users.
 pub(super) fn keep(directory: &Path, node: NodeId, console: &str) -> String {
     let excerpt = boot_log_excerpt(console);
     if excerpt.is_empty() {
@@ -45,7 +45,8 @@ impl Controller {
         self.folder().join("store/boot-logs")
     }
 
-    /// The console of a node's VM, if it failed to join while this controller was the leader.
+    /// Returns the console log of a node's VM, or `None` unless the VM failed to join while this controller was the
+    /// leader.
     pub async fn boot_log(&self, node: NodeId) -> io::Result<Option<String>> {
         let file = self.boot_logs().join(node.0.to_string());
         match on_thread(move || fs::read(file)).await {

@@ -1,4 +1,4 @@
-//! Makes the request for a node's VM, with its user data.
+//! Builds the request for a node's VM, including its user data.
 
 use super::on_thread;
 use crate::controller::Controller;
@@ -43,7 +43,7 @@ pub(super) async fn order(
 }
 
 impl Controller {
-    /// The URLs of all controllers.
+    /// Returns the URLs of all controllers.
     pub async fn list_urls(&self) -> Result<Vec<String>, crate::Stopping> {
         let listed = |core: &Core| {
             core.state().controllers().map(|(_, controller)| controller.card.http.clone()).collect()

@@ -1,4 +1,5 @@
-//! Keeps an account's sizes and prices fresh on every controller. The leader passes prices and quota on to the state.
+//! Periodically refreshes an account's VM sizes and prices on every controller. The leader also stores the prices and
+//! the quota in the state.
 
 use super::{on_thread, send};
 use crate::controller::Controller;
@@ -10,7 +11,7 @@ use tidegate_scheduler::State;
 use tidegate_scheduler::command::RentalCommand;
 use tidegate_scheduler::rental::CallFailure;
 
-/// The price list is read in every twelfth round, which is every hour.
+/// The number of refresh rounds between two reads of the price list. Twelve rounds take an hour.
 const PRICE_ROUNDS: u64 = 12;
 
 pub(super) async fn keep_fresh(controller: Controller, name: String, account: Arc<CloudAccount>) {
@@ -45,7 +46,8 @@ pub(super) async fn keep_fresh(controller: Controller, name: String, account: Ar
     }
 }
 
-/// A price that is no longer known stays.
+/// Returns the commands that update the prices of the account's pools to the current offers. A pool whose price is no
+/// longer known keeps its old price.
 fn compute_price_changes(
     state: &State,
     name: &str,

@@ -21,10 +21,10 @@ use tidegate_wire::peer::PeerRequest;
 use tokio::sync::watch;
 use tokio::task::JoinSet;
 
-/// The longest time without progress while a majority gets a blob.
+/// The timeout for replicating a blob to a majority, measured from the last progress.
 const TIMEOUT: Duration = Duration::from_secs(10);
 
-/// This controller's part of the cluster's blobs. Clones share it.
+/// This controller's replica of the cluster's blobs. Clones share the replica.
 #[derive(Clone)]
 pub struct ReplicatedBlobs {
     local: BlobStore,
@@ -66,38 +66,41 @@ impl ReplicatedBlobs {
         &self.peers
     }
 
-    /// Whether this controller has a link to every other member.
+    /// Returns `true` if this controller has a link to every other member.
     pub(crate) fn reaches_all(&self) -> bool {
         let members: Vec<u64> = self.roster.borrow().members().collect();
         members.into_iter().all(|id| id == self.own || self.peers.link(id).is_some())
     }
 
-    /// The store of this controller alone.
+    /// Returns this controller's local store, whose operations are not replicated.
     pub fn local(&self) -> &BlobStore {
         &self.local
     }
 
-    /// What the results of runs wait for, and why, if they cannot be stored now.
+    /// Returns the condition that results of runs are waiting for, with the underlying error, or `None` if results can
+    /// currently be stored.
     pub fn shortage(&self) -> Option<String> {
         let now = Instant::now();
         let full = self.results.reason(now).map(|reason| format!("there is enough disk space: {reason}"));
         full.or_else(|| self.failures.reason(now).map(|reason| format!("the store can be written: {reason}")))
     }
 
-    /// Refuses a client's upload before it is sent, if this disk has no space for it.
+    /// Returns an error if this controller's disk has no space for `bytes` more bytes, so that a client's upload can be
+    /// refused before it is sent.
     pub async fn check_space_for(&self, bytes: u64) -> Result<(), BlobError> {
         let local = self.local.clone();
         let checked = run_blocking(move || local.check_disk_space_for(bytes)).await;
         checked.inspect_err(|error| self.uploads.add(&error.to_string(), bytes, Instant::now()))
     }
 
-    /// The file with the damaged copy of a blob; see [`BlobStore::quarantined`].
+    /// Returns the path of the damaged copy of a blob, if there is one; see [`BlobStore::quarantined`].
     pub async fn find_quarantined(&self, digest: Digest) -> Result<Option<PathBuf>, BlobError> {
         let local = self.local.clone();
         run_blocking(move || Ok(local.quarantined(&digest))).await
     }
 
-    /// Notes that results of a run were refused. `bytes` is 0 if the disks of other controllers are full.
+    /// Records that results of a run could not be stored because of `error`. `bytes` is their size, or 0 if the full
+    /// disks are those of other controllers.
     pub(crate) fn not_stored(&self, error: &TransferError, bytes: u64) {
         if error.is_disk_full() {
             self.results.add(&error.to_string(), bytes, Instant::now());
@@ -106,7 +109,8 @@ impl ReplicatedBlobs {
         }
     }
 
-    /// The reason why this controller should give leadership away: it refused a blob that another one may have space for.
+    /// Returns the reason why this controller should give up leadership, if it has refused a blob for which another
+    /// controller may have space.
     pub(crate) fn should_yield(&self, leads: bool) -> Option<String> {
         if self.roster.borrow().voters.len() < 2 {
             return None;
@@ -117,7 +121,7 @@ impl ReplicatedBlobs {
         self.local.check_disk_space_for(needed).err().map(|error| error.to_string())
     }
 
-    /// Notes that blobs were removed, so that they are spread again if they come back.
+    /// Records that the blobs `digests` were removed, so that they are replicated again if they are stored again.
     pub(crate) fn forget(&self, digests: &[Digest]) {
         self.majorities.forget(digests);
     }
@@ -167,7 +171,7 @@ impl ReplicatedBlobs {
         Ok(())
     }
 
-    /// Like `fetch`, but a blob whose only copy is damaged is an error.
+    /// Fetches a blob like `fetch`, but returns an error if the only copy of the blob is damaged.
     async fn fetch_to_read(&self, digest: Digest) -> Result<bool, BlobError> {
         if self.fetch(digest).await? {
             return Ok(true);
@@ -204,7 +208,8 @@ impl ReplicatedBlobs {
         run_blocking(move || read(&local, &digest)).await
     }
 
-    /// Protects blobs from removal, and fetches missing ones. Returns those that no controller has.
+    /// Protects the blobs `digests` from removal, and fetches those missing locally. Returns the digests that no
+    /// controller has.
     pub async fn hold(&self, digests: Vec<Digest>) -> Result<Vec<Digest>, BlobError> {
         let local = self.local.clone();
         let requested = digests.clone();
@@ -218,7 +223,7 @@ impl ReplicatedBlobs {
         Ok(nowhere)
     }
 
-    /// Sends blobs of this store to the other voters, and returns once a majority has them.
+    /// Sends the local blobs `digests` to the other voters, and returns once a majority has them.
     pub async fn spread(&self, digests: &[Digest]) -> Result<(), BlobError> {
         let Roster { voters, leaving, .. } = self.roster.borrow().clone();
         let needed = voters.len() / 2 + 1;
@@ -333,7 +338,7 @@ impl ReplicatedBlobs {
     }
 }
 
-/// Sends the blobs that the other controller lacks, and returns once it has synced them.
+/// Sends those of `digests` that the controller on `link` is missing, and returns once that controller has synced them.
 pub(super) async fn push(
     link: &Link,
     store: &BlobStore,
@@ -364,7 +369,8 @@ pub(super) async fn push(
     Ok(())
 }
 
-/// Takes the blobs from the front of the list that fit into one message, and reads them. None if the first one is too large.
+/// Removes as many blobs from the front of `digests` as fit into one message, and returns their contents. The result is
+/// empty if the first blob is too large.
 fn take_small(store: &BlobStore, digests: &mut VecDeque<Digest>) -> Result<Vec<BlobData>, StoreError> {
     let mut small = Vec::new();
     let mut left = MAX_DATA as u64;

@@ -1,4 +1,5 @@
-//! The addresses of the controllers: from the state, and before that from the bundle with which this controller joined.
+//! Tracks the addresses of the controllers. They come from the state or, until the state has them, from the bundle with
+//! which this controller joined.
 
 use crate::links::network::ControllersFile;
 use crate::links::nodes::NodeLinks;
@@ -10,19 +11,20 @@ use std::path::PathBuf;
 use tidegate_scheduler::State;
 use tidegate_scheduler::ids::ControllerId;
 
-/// The known addresses, and the two files that hold them.
+/// The known addresses of the controllers, and the two files that store them.
 pub(crate) struct ControllerAddresses {
     own: (u64, String),
     data: PathBuf,
     controllers: ControllersFile,
-    /// Machines that joined have no access to the file.
+    /// The links to the nodes, for sending the addresses to machines that joined, which have no access to the file.
     nodes: NodeLinks,
     known: BTreeMap<u64, String>,
     written: Vec<(u64, String)>,
 }
 
 impl ControllerAddresses {
-    /// `seeds` are the addresses that this controller knew when it stopped or was invited.
+    /// Creates the table of addresses. `seeds` are the addresses that this controller knew when it last stopped or was
+    /// invited.
     pub(crate) fn new(
         own: (u64, String),
         seeds: Vec<(u64, String)>,
@@ -35,7 +37,8 @@ impl ControllerAddresses {
         ControllerAddresses { own, data, controllers, nodes, known, written: Vec::new() }
     }
 
-    /// Takes the addresses from the state, and updates the links, the file for nodes and the file for the next start.
+    /// Reads the controllers' addresses from `state`, and updates the links, the file for nodes and the file for the
+    /// next start.
     pub(crate) fn follow(&mut self, state: &State, peers: &Peers, leads: bool) {
         let is_listed = state.controller(ControllerId(self.own.0)).is_some();
         for (id, controller) in state.controllers() {

@@ -1,5 +1,5 @@
-//! Forwards HTTP requests of clients to another controller, and answers forwarded ones. Heads and bodies are sent on
-//! a bulk stream.
+//! Forwards clients' HTTP requests to another controller, and serves forwarded requests. Heads and bodies are sent on a
+//! bulk stream.
 
 use crate::links::peers::Peers;
 use futures_util::future::BoxFuture;
@@ -22,7 +22,7 @@ pub enum ForwardError {
     /// The link broke, or the other controller ended the request early.
     #[error("the connection to the other controller broke: {0}")]
     Broken(String),
-    /// The other controller does not lead. It has changed nothing.
+    /// The other controller is not the leader, and has changed nothing.
     #[error("the other controller does not lead")]
     NotLeading,
     #[error("the other controller refuses the request: {0}")]
@@ -35,13 +35,13 @@ impl From<BulkError> for ForwardError {
     }
 }
 
-/// The most requests that are forwarded at the same time. A link has more streams than that, because snapshots, blobs and
-/// history need some too.
+/// The maximum number of requests forwarded concurrently. A link allows more streams than this, because snapshots,
+/// blobs and history need streams too.
 const MAX_FORWARDED: usize = 1024;
-/// How long a request waits while the limit is reached.
+/// The maximum time that a request waits for a slot while `MAX_FORWARDED` requests are being forwarded.
 const MAX_WAIT: Duration = Duration::from_secs(5);
 
-/// Sends a body in pieces.
+/// Sends an HTTP body in chunks.
 pub struct BodySender(BulkSend);
 
 impl BodySender {
@@ -59,7 +59,7 @@ impl BodySender {
         Ok(())
     }
 
-    /// Ends the body early. The receiver gets the reason as an error.
+    /// Aborts the body. The receiver gets `reason` as an error.
     pub async fn break_off(mut self, reason: String) -> Result<(), ForwardError> {
         self.0.send_message(&HttpPart::Broken { reason }).await?;
         self.0.finish()?;
@@ -67,16 +67,17 @@ impl BodySender {
     }
 }
 
-/// Receives a body in pieces.
+/// Receives an HTTP body in chunks.
 pub struct BodyReceiver {
     recv: BulkRecv,
     ended: bool,
-    /// Held by the response to a request that this controller has forwarded: the request counts until its response ends.
+    /// The permit of a request that this controller has forwarded, held so that the request counts against the limit
+    /// until its response ends. `None` for the body of an incoming request.
     _permit: Option<OwnedSemaphorePermit>,
 }
 
 impl BodyReceiver {
-    /// The next bytes, or `None` at the end of a complete body.
+    /// Returns the next chunk, or `None` once the body has ended. An incomplete body yields an error first.
     pub async fn next(&mut self) -> Option<Result<Vec<u8>, ForwardError>> {
         if self.ended {
             return None;
@@ -106,17 +107,17 @@ pub struct OutgoingRequest {
 }
 
 impl OutgoingRequest {
-    /// Splits the request into its body and its response, which can be used at the same time.
+    /// Splits the request into the sender of its body and its pending response, which can be used concurrently.
     pub fn split(self) -> (BodySender, PendingResponse) {
         (self.body, PendingResponse(self.recv, self.permit))
     }
 }
 
-/// The response of the other controller.
+/// The response to a forwarded request, before its head has arrived.
 pub struct PendingResponse(BulkRecv, OwnedSemaphorePermit);
 
 impl PendingResponse {
-    /// Waits for the head of the response. The body follows.
+    /// Waits for the head of the response, and returns it with the receiver for the body.
     pub async fn receive_head(mut self) -> Result<(HttpResponse, BodyReceiver), ForwardError> {
         let reply: PeerReply = self.0.message().await?;
         reply.check().map_err(|over| ForwardError::Broken(over.to_string()))?;
@@ -131,11 +132,11 @@ impl PendingResponse {
     }
 }
 
-/// Who has passed a request on.
+/// The member of the cluster that forwarded a request.
 #[derive(Clone, Copy, Debug)]
 pub enum RequestOrigin {
     Controller(ControllerId),
-    /// The agent of `node`, which says that the request has the token of this attempt.
+    /// The agent of `node`, which asserts that the request carries the token of the attempt `fence`.
     Attempt {
         node: NodeId,
         fence: Fence,
@@ -154,18 +155,18 @@ pub struct ForwardedRequest {
 pub struct ResponseSender(BulkSend);
 
 impl ResponseSender {
-    /// Returns once the other controller has stopped waiting for the response.
+    /// Returns a future that completes once the forwarding side has stopped waiting for the response.
     pub fn left(&self) -> impl Future<Output = ()> + Send + 'static {
         self.0.stopped()
     }
 
-    /// Sends the head of the response. The body follows.
+    /// Sends the head of the response, and returns the sender for the body.
     pub async fn send_head(mut self, head: HttpResponse) -> Result<BodySender, ForwardError> {
         self.0.send_message(&PeerReply::Head(head)).await?;
         Ok(BodySender(self.0))
     }
 
-    /// Replies that this controller does not lead and has changed nothing.
+    /// Replies that this controller is not the leader and has changed nothing.
     pub async fn not_leading(mut self) -> Result<(), ForwardError> {
         self.0.send_message(&PeerReply::NotLeading).await?;
         self.0.wait_delivered().await?;
@@ -179,7 +180,7 @@ impl ResponseSender {
     }
 }
 
-/// The gateway's function that answers forwarded requests.
+/// The gateway's function that serves forwarded requests.
 pub type ForwardHandler = Arc<dyn Fn(ForwardedRequest) -> BoxFuture<'static, ()> + Send + Sync>;
 
 /// Forwards requests to other controllers, and passes the requests that they forward to the handler.
@@ -199,7 +200,8 @@ impl Forwarder {
         drop(self.handler.set(handler));
     }
 
-    /// Starts to forward a request. The caller sends the body.
+    /// Starts forwarding a request to controller `to`. The caller sends the body through the returned
+    /// `OutgoingRequest`.
     pub(crate) async fn forward(
         &self,
         to: ControllerId,
@@ -216,7 +218,7 @@ impl Forwarder {
         Ok(OutgoingRequest { body: BodySender(send), recv, permit })
     }
 
-    /// Answers a request that another controller or a node has forwarded.
+    /// Serves a request that another controller or a node has forwarded.
     pub(crate) async fn respond(
         &self,
         from: RequestOrigin,

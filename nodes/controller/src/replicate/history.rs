@@ -1,4 +1,4 @@
-//! Copies run history between controllers, piece by piece. A controller needs that after a snapshot skipped log entries.
+//! Copies run history between controllers in chunks. A controller needs this after a snapshot has skipped log entries.
 
 use crate::links::peers::Peers;
 use crate::transfer_error::{TransferError, run_blocking};
@@ -11,12 +11,13 @@ use tidegate_wire::peer::{PeerReply, PeerRequest};
 use tokio::io::AsyncReadExt;
 use tokio::time::timeout;
 
-/// The pause after all controllers were asked in vain.
+/// The delay before retrying when no controller could supply the missing history.
 const RETRY_AFTER: Duration = Duration::from_millis(200);
-/// How long a controller may take to say whether its history can be copied.
+/// The timeout for another controller to report whether its history can be copied.
 const SOURCE_TIMEOUT: Duration = Duration::from_secs(10);
 
-/// Whether a connected controller could replace this history, because its own is intact and as far.
+/// Returns `true` if a connected controller has an intact history that reaches at least as far as `history`, and could
+/// therefore replace it.
 pub(crate) async fn has_source(history: RunHistory, peers: Peers) -> bool {
     let cursor = history.copy_cursor();
     for link in peers.ids().into_iter().filter_map(|peer| peers.link(peer)) {
@@ -27,7 +28,7 @@ pub(crate) async fn has_source(history: RunHistory, peers: Peers) -> bool {
     false
 }
 
-/// Copies history until none is missing, from each controller that can give a part.
+/// Copies the missing part of `history` from any controllers that can supply some of it, until nothing is missing.
 pub(crate) async fn copy(history: RunHistory, peers: Peers) {
     while history.is_behind() {
         for peer in peers.ids() {
@@ -74,7 +75,8 @@ async fn import(mut stream: BulkStream, history: &RunHistory) -> Result<(), Tran
     }
 }
 
-/// Sends the history that another controller lacks. This history has all events up to the log entry `complete`.
+/// Sends another controller the history that it is missing, starting at `cursor`. `history` must contain all events up
+/// to the log entry `complete`.
 pub(super) async fn send(
     mut cursor: CopyCursor,
     complete: u64,
@@ -101,7 +103,8 @@ pub(super) async fn send(
     }
 }
 
-/// Whether another controller's history is complete up to `cursor`. One that is not refuses to continue a copy from there.
+/// Returns `true` if the history of the controller on `link` is complete up to `cursor`. This is tested by requesting a
+/// copy from `cursor`, which a controller with incomplete history refuses.
 pub(super) async fn reaches(link: &Link, cursor: CopyCursor) -> Result<bool, TransferError> {
     let mut stream = link.open_bulk(&PeerRequest::History { cursor }).await?;
     let reply: PeerReply = stream.recv.message().await?;

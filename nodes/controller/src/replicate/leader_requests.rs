@@ -1,4 +1,4 @@
-//! Has the leader carry out what a client wants, whichever controller the client asked.
+//! Routes clients' commands and orders to the leader, regardless of which controller received them.
 
 use crate::controller::Controller;
 use crate::core_handle::CoreHandle;
@@ -23,14 +23,17 @@ const VERSION_POLL: Duration = Duration::from_millis(10);
 type CommandReply = Result<Outcome, Refusal>;
 
 impl Controller {
-    /// Executes a client's command on the leader, whichever controller that is. When this returns `Ok`, the change is durable on a
-    /// majority of the controllers, and in this controller's state. While the leader changes, the command is sent again: its key
-    /// makes sure that it is executed once. Without a `key` it gets one of its own.
+    /// Executes a client's command on the leader, whichever controller that is. When this returns `Ok`, the change is
+    /// durable on a majority of the controllers, and applied to this controller's state.
+    ///
+    /// If the leader changes, the command is sent again, and `key` ensures that it is executed only once. If `key` is
+    /// `None`, a random key is generated.
     pub async fn execute_on_leader(&self, key: Option<RequestKey>, command: ClientCommand) -> CommandReply {
         self.execute_on_leader_with(Some(key.unwrap_or_else(|| RequestKey(rand::random()))), command).await
     }
 
-    /// As [`Controller::execute_on_leader`]. A command without a key may be executed twice, and leaves nothing in the state.
+    /// Executes a command like [`Controller::execute_on_leader`], but generates no key. A command without a key may be
+    /// executed twice, and leaves no record of the request in the state.
     pub(crate) async fn execute_on_leader_with(
         &self,
         key: Option<RequestKey>,
@@ -43,8 +46,10 @@ impl Controller {
         self.try_on_leader(key, &command).await
     }
 
-    /// A new cluster begins at the first machine version, and raises it once all founders have reported theirs. Waits for that
-    /// unless a controller is known to be older, and returns whether the newest version is in force.
+    /// Waits until the newest machine version is in force, and returns `true` if it is. Returns `false` after a
+    /// timeout, or as soon as a controller is known to be older.
+    ///
+    /// A new cluster starts at the first machine version, and raises it once all founders have reported theirs.
     pub(crate) async fn wait_for_newest_version(&self) -> bool {
         let decided = |core: &Core| {
             let mut others = core.state().controllers().filter(|(id, _)| *id != core.id());
@@ -85,7 +90,8 @@ impl Controller {
         Ok(outcome)
     }
 
-    /// A leader of the last release cannot refuse such a command itself: it would skip the fields that it does not know.
+    /// Returns `true` if `command` needs the newest machine version and the cluster has not reached it yet. A leader of
+    /// the previous release cannot refuse such a command itself, because it would ignore the unknown fields.
     async fn is_too_new(&self, command: &ClientCommand) -> bool {
         let is_mixed = async || self.read(|core| core.state().version() < NEWEST).await.unwrap_or(false);
         // This follower may merely lag, so it catches up before it refuses.
@@ -95,7 +101,8 @@ impl Controller {
             && is_mixed().await
     }
 
-    /// Has the leader do something that changes no state. Returns `false` if it cannot do so now.
+    /// Has the leader carry out `order`, which does not change the replicated state. Returns `false` if the leader
+    /// cannot do so now.
     pub async fn order(&self, order: LeaderOrder) -> Result<bool, Refusal> {
         let read = |reply: PeerReply| match reply {
             PeerReply::Ordered { done } => Ok(done),
@@ -105,8 +112,8 @@ impl Controller {
         self.on_leader(|| PeerRequest::Order(order), here, read).await
     }
 
-    /// Calls `here` if this controller leads, and otherwise sends the request to the leader. Does so again while the leader
-    /// changes.
+    /// Calls `here` if this controller is the leader. Otherwise sends `request` to the leader, and converts the reply
+    /// with `read`. Retries while leadership changes.
     async fn on_leader<T>(
         &self,
         request: impl Fn() -> PeerRequest,
@@ -152,7 +159,8 @@ impl Controller {
     }
 }
 
-/// Executes a command for another controller. It is not sent on: if this controller does not lead, the reply says so.
+/// Executes a command forwarded by another controller. The command is not forwarded again: if this controller is not
+/// the leader, the reply reports that.
 pub(super) async fn execute(command: &BlobData, core: &CoreHandle) -> Result<PeerReply, TransferError> {
     let (key, command) = forwarded::decode_command(&command.0)?;
     let reply = core.request(|reply| CoreMessage::Command { key, command, reply }).await;
@@ -160,7 +168,7 @@ pub(super) async fn execute(command: &BlobData, core: &CoreHandle) -> Result<Pee
     Ok(PeerReply::Replied(BlobData(forwarded::encode_reply(&reply))))
 }
 
-/// Carries out an order if this controller leads. Returns whether that was possible.
+/// Carries out `order`, and returns whether it succeeded. Returns `None` if this controller is not the leader.
 pub(super) async fn carry_out(order: LeaderOrder, handles: &Handles) -> Option<bool> {
     if !handles.leadership.borrow().leading {
         return None;

@@ -1,4 +1,5 @@
-//! Lets a follower answer clients: it asks the leader how far the log is committed, and for what only the leader knows.
+//! Lets a follower serve clients, by querying the leader for the commit index and for the information that only the
+//! leader has.
 
 use crate::controller::Controller;
 use crate::core_handle::Stopping;
@@ -20,37 +21,37 @@ use tidegate_wire::bulk::BlobData;
 use tidegate_wire::peer::{PeerReply, PeerRequest};
 use tokio::time::{Instant, sleep, timeout};
 
-/// How long a read waits for entries that the leader has and this controller does not.
+/// The maximum time that a read waits for log entries that the leader has and this controller does not.
 const LAG_TIMEOUT: Duration = Duration::from_secs(1);
-/// How often a follower asks for the phases of runs while clients watch runs.
+/// The interval at which a follower polls the leader for the phases of runs while clients are watching runs.
 const PHASE_INTERVAL: Duration = Duration::from_millis(100);
 
-/// Why this controller cannot answer clients now.
+/// The reason why this controller cannot currently serve clients.
 #[derive(Debug, Error)]
 pub enum NotCaughtUp {
     #[error(transparent)]
     Stopping(#[from] Stopping),
     #[error("no leader has confirmed the latest log entry")]
     NoLeader,
-    /// This controller is far behind the leader, or cannot read its answer.
+    /// This controller is far behind the leader, or cannot decode the leader's response.
     #[error("only the leader can answer now, controller {0}")]
     OnlyLeader(ControllerId),
 }
 
-/// How the leader has taken a question.
+/// The outcome of a query for the leader's view.
 enum ViewQueryOutcome {
     Completely,
-    /// There are more changes than fit into one answer.
+    /// There are more changes than fit into one response.
     InPart,
-    /// There was no answer, or the other controller does not lead.
+    /// There was no response, or the other controller is not the leader.
     Not,
-    /// This controller lacks too many entries to use the answer soon, or cannot read it.
+    /// This controller is missing too many entries to use the response soon, or cannot decode the response.
     Lagging,
 }
 
 impl Controller {
-    /// Returns once this controller can answer a client as the leader would: its state holds everything that was committed
-    /// before the call, and it knows what only the leader knew then.
+    /// Waits until this controller can respond to a client as the leader would: its state includes everything that was
+    /// committed before the call, and it has the information that only the leader had at that time.
     pub async fn catch_up(&self) -> Result<(), NotCaughtUp> {
         let mut watch = LeaderWatch::new(self);
         loop {
@@ -79,7 +80,7 @@ impl Controller {
         }
     }
 
-    /// Asks the leader, unless a question that began after this call was answered meanwhile.
+    /// Queries `leader` for its view, unless a query that started after this call has completed in the meantime.
     async fn fetch_view(&self, leader: ControllerId) -> Result<ViewQueryOutcome, Stopping> {
         let questions = &self.0.questions;
         let started_before = questions.started.load(Ordering::SeqCst);
@@ -148,8 +149,8 @@ impl Controller {
         Ok(if has_more { ViewQueryOutcome::InPart } else { ViewQueryOutcome::Completely })
     }
 
-    /// Keeps asking the leader for the phases of runs, so that [`Controller::watch_phases`] reports them on a follower too. Runs
-    /// until it is dropped; of several calls at the same time, one asks.
+    /// Polls the leader for the phases of runs, so that [`Controller::watch_phases`] reports them on a follower too.
+    /// Runs until the future is dropped. Of several concurrent calls, only one polls.
     pub async fn follow_phases(&self) -> Infallible {
         let _phases_guard = self.0.questions.phases.lock().await;
         while !self.leadership().borrow().leading {
@@ -160,7 +161,8 @@ impl Controller {
         pending().await
     }
 
-    /// What the leader's process says about itself, as of the last question; this controller's own view if it leads.
+    /// Returns the status of the leader's process as of the last query, or this controller's own status if it is the
+    /// leader.
     pub fn leader_process(&self) -> ProcessView {
         if self.leadership().borrow().leading {
             self.0.handles.process_view()
@@ -170,7 +172,8 @@ impl Controller {
     }
 }
 
-/// Answers a follower, once a round of the followers has confirmed that this controller leads.
+/// Responds to a follower's query for the leader's view, once a round of messages to the followers has confirmed that
+/// this controller is still the leader.
 pub(super) async fn handle_view_request(
     term: u64,
     after: u64,

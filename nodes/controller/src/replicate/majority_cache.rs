@@ -1,14 +1,14 @@
-//! Remembers the blobs that a majority of the controllers has, so that each submission of the same code need not
-//! ask them again.
+//! Caches which blobs a majority of the controllers has, so that repeated submissions of the same code need not query
+//! the controllers again.
 
 use std::collections::HashMap;
 use std::sync::{Arc, Mutex, PoisonError};
 use std::time::{Duration, Instant};
 use tidegate_store::Digest;
 
-/// How long an entry is valid. Blobs without a run are kept far longer.
+/// The lifetime of a cache entry. Blobs that no run refers to are kept far longer than this.
 const VALID: Duration = Duration::from_secs(3600);
-/// The most entries. Beyond, all are removed.
+/// The maximum number of entries. The cache is cleared when it would exceed this.
 const MAX_ENTRIES: usize = 1 << 16;
 
 /// The blobs that a majority has. Clones share the cache.
@@ -22,7 +22,7 @@ struct CachedMajority {
 }
 
 impl MajorityCache {
-    /// The blobs that are not known to be on a majority of these voters.
+    /// Returns those of `digests` that are not known to be stored on a majority of `voters`.
     pub(crate) fn unknown(&self, voters: &[u64], digests: &[Digest], now: Instant) -> Vec<Digest> {
         let cached = self.0.lock().unwrap_or_else(PoisonError::into_inner);
         let is_fresh = |seen: &Instant| now.duration_since(*seen) < VALID;
@@ -38,7 +38,7 @@ impl MajorityCache {
         }
     }
 
-    /// Adds blobs that a majority of these voters has.
+    /// Records that a majority of `voters` has the blobs `digests`.
     pub(crate) fn add(&self, voters: Vec<u64>, digests: &[Digest], now: Instant) {
         let mut cached = self.0.lock().unwrap_or_else(PoisonError::into_inner);
         // Entries do not hold for another set of voters.

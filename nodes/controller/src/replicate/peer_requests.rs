@@ -1,4 +1,4 @@
-//! Answers the requests of other controllers on bulk streams.
+//! Serves the requests of other controllers on bulk streams.
 
 use super::forward::RequestOrigin;
 use super::{history, leader_requests, leader_view, snapshots};
@@ -15,7 +15,7 @@ use tidegate_transport::error::BulkError;
 use tidegate_transport::link::Link;
 use tidegate_wire::peer::{ListedBlob, MAX_LISTED, PeerReply, PeerRequest};
 
-/// Answers until the link closes.
+/// Serves the requests of controller `id` until `link` closes.
 pub(crate) async fn serve(id: ControllerId, link: Link, handles: Arc<Handles>) {
     loop {
         match link.accept_bulk::<PeerRequest>().await {
@@ -83,7 +83,7 @@ async fn handle_request(
     stream.send.wait_delivered().await
 }
 
-/// Sends an answer when it is known, unless the other controller has stopped waiting for it.
+/// Awaits `response` and sends it on `stream`, unless the other controller stops waiting first.
 async fn reply(
     stream: &mut BulkStream,
     response: impl Future<Output = Result<PeerReply, TransferError>>,
@@ -94,7 +94,7 @@ async fn reply(
     }
 }
 
-/// The last log entry up to which history has all events.
+/// Returns the index of the last log entry up to which history has all events.
 async fn complete_up_to(handles: &Handles) -> Result<u64, TransferError> {
     // Otherwise controllers that are all damaged would give up their files for each other's.
     if let Some(damage) = handles.history.damage() {

@@ -1,5 +1,5 @@
-//! The leader finds out what each controller lacks of the cluster's blobs and history, copies the blobs, and reports to the
-//! core. It uses only requests that every release answers.
+//! The leader's scan, which determines the blobs and history that each controller is missing, copies the blobs, and
+//! reports to the core. It uses only requests that every release supports.
 
 use super::blobs::push;
 use super::history;
@@ -19,19 +19,20 @@ use tidegate_transport::link::Link;
 use tidegate_wire::peer::{MAX_LISTED, PeerReply, PeerRequest};
 use tokio::time::{Instant, sleep};
 
-/// How often the leader looks which controllers are connected.
+/// The interval at which the leader checks which controllers are connected.
 const POLL: Duration = Duration::from_millis(100);
-/// The pause before a survey that no change of members waits for. A new leader has more urgent work.
+/// The delay before a scan on which no membership change is waiting. A new leader has more urgent work.
 const CALM_AFTER: Duration = Duration::from_secs(10);
-/// The pause after a survey that left nothing to copy.
+/// The delay after a scan that left nothing to copy.
 const REPEAT_AFTER: Duration = Duration::from_secs(3600);
-/// The first and the longest pause after a survey that left something. It doubles each time.
+/// The initial delay after a scan that left something to copy. It doubles with each retry, up to `LONGEST_RETRY`.
 const FIRST_RETRY: Duration = Duration::from_millis(100);
 const LONGEST_RETRY: Duration = Duration::from_secs(15);
-/// Blobs that are copied between two reports.
+/// The number of blobs copied between two reports to the core.
 const BATCH: usize = 256;
 
-/// Surveys while this controller leads others. Begins again whenever the members or the connected controllers change.
+/// Runs scans while this controller is the leader of a cluster with other members. Restarts whenever the members or the
+/// connected controllers change.
 pub(crate) async fn run(handles: Arc<Handles>) {
     let mut rosters = handles.roster.subscribe();
     // Also true for the first survey after a change: it finds the blobs that arrived during the change.
@@ -84,7 +85,7 @@ async fn repeat(handles: &Handles, roster: &Roster, is_changing: &mut bool) {
     }
 }
 
-/// Makes one survey, and reports each step of it to the core.
+/// Performs one scan, and reports each step to the core.
 struct Surveyor<'a> {
     handles: &'a Handles,
     roster: &'a Roster,
@@ -111,10 +112,11 @@ impl<'a> Surveyor<'a> {
         self.update(id, |missing| missing.error = Some(reason.to_string()));
     }
 
-    /// Returns whether every connected member has everything now.
+    /// Runs the scan, and returns `true` if no connected member is missing anything afterwards.
     ///
-    /// A change of members concerns `all` blobs, because no run names an upload or a result that is under way. At other times
-    /// only those count that are referred to: controllers would otherwise give each other back what they have removed.
+    /// `all` includes every blob. A membership change needs this, because no run refers yet to an upload or a result
+    /// that is in progress. Otherwise only referenced blobs count, or controllers would restore blobs to each other
+    /// that they have removed.
     async fn scan(&self, all: bool) -> Result<bool, TransferError> {
         let own = self.handles.peers.own().0;
         let history = &self.handles.history;
@@ -202,7 +204,7 @@ impl<'a> Surveyor<'a> {
     }
 }
 
-/// All blobs of another controller.
+/// Returns the digests of all blobs stored on the controller at the other end of `link`.
 async fn list(link: &Link) -> Result<HashSet<Digest>, TransferError> {
     let mut all = HashSet::new();
     let mut after = None;

@@ -1,34 +1,35 @@
-//! Remembers blobs that were refused for lack of disk space. The cluster's status shows the reason, and a controller with
-//! more space may have to lead.
+//! Tracks blobs that were refused for lack of disk space. The cluster's status shows the reason, and leadership may
+//! have to move to a controller with more space.
 
 use std::sync::{Arc, Mutex, PoisonError};
 use std::time::{Duration, Instant};
 
-/// How long a refusal is reported. Nodes retry within seconds, so a lasting shortage is renewed in time.
+/// The time for which a refusal is reported. Nodes retry within seconds, so a lasting shortage is recorded again before
+/// it expires.
 const REPORTED_FOR: Duration = Duration::from_secs(15);
-/// How long a leader tries to give leadership away. If it still leads then, no other controller has more space, and it
-/// accepts new runs again.
+/// The time for which a leader tries to give up leadership. If it is still the leader afterwards, no other controller
+/// has more space, and it accepts new runs again.
 const YIELD_FOR: Duration = Duration::from_secs(20);
-/// The pause before a leader tries that again. A controller that gave leadership away does not lead within this time if
-/// another one can.
+/// The delay before a leader tries again to give up leadership. A controller that gave up leadership does not lead
+/// within this time if another controller can.
 const YIELD_AGAIN_AFTER: Duration = Duration::from_secs(600);
 
-/// The latest refusals. Clones share them.
+/// A record of the latest refusals to store a blob. Clones share the record.
 #[derive(Clone, Default)]
 pub(crate) struct Shortage(Arc<Mutex<Option<ShortageRecord>>>);
 
 #[derive(Clone)]
 struct ShortageRecord {
-    /// The first reason. Later ones differ only in the number of free bytes.
+    /// The reason of the first refusal. Later reasons differ only in the number of free bytes.
     reason: String,
     /// The size of the largest blob that did not fit on this controller's disk, in bytes.
     needed: u64,
-    /// The latest refusal. Refusals belong together if less than [`YIELD_AGAIN_AFTER`] lies between them.
+    /// The time of the latest refusal. Refusals less than [`YIELD_AGAIN_AFTER`] apart belong to the same shortage.
     last: Instant,
     yields: Option<YieldPeriod>,
 }
 
-/// The time in which this controller leads without space.
+/// A period during which this controller is the leader although its disk is out of space.
 #[derive(Clone, Copy)]
 struct YieldPeriod {
     started: Instant,
@@ -36,7 +37,8 @@ struct YieldPeriod {
 }
 
 impl Shortage {
-    /// Notes a refusal. `needed` is 0 if the disks of other controllers are full.
+    /// Records a refusal. `needed` is the size of the blob in bytes, or 0 if the full disks are those of other
+    /// controllers.
     pub(crate) fn add(&self, reason: &str, needed: u64, now: Instant) {
         let mut known = self.0.lock().unwrap_or_else(PoisonError::into_inner);
         let before = known.take().filter(|before| now.duration_since(before.last) < YIELD_AGAIN_AFTER);
@@ -52,12 +54,13 @@ impl Shortage {
         });
     }
 
-    /// The reason of a current shortage.
+    /// Returns the reason for the current shortage, or `None` if there was no recent refusal.
     pub(crate) fn reason(&self, now: Instant) -> Option<String> {
         self.known().filter(|known| now.duration_since(known.last) < REPORTED_FOR).map(|known| known.reason)
     }
 
-    /// The bytes of disk space that another controller must have to lead in place of this one. To be asked every few seconds.
+    /// Returns the free disk space, in bytes, that another controller needs in order to lead instead of this one, or
+    /// `None` if leadership should not move. Must be called every few seconds.
     pub(crate) fn space_needed_elsewhere(&self, leads: bool, now: Instant) -> Option<u64> {
         let mut known = self.0.lock().unwrap_or_else(PoisonError::into_inner);
         let known = known.as_mut().filter(|known| known.needed > 0)?;

@@ -1,5 +1,5 @@
-//! Sends a saved snapshot to a controller that is too far behind, and receives one. The file is sent as it is on disk, with
-//! its checksum. A broken transfer continues where it stopped.
+//! Sends a saved snapshot to a controller that is too far behind, and receives such snapshots. The file is sent as it
+//! is on disk, with its checksum. An interrupted transfer resumes where it stopped.
 
 use crate::disk::SnapshotStore;
 use crate::handles::Handles;
@@ -16,7 +16,8 @@ use tidegate_wire::bulk::{BlobData, MAX_DATA};
 use tidegate_wire::peer::{PeerReply, PeerRequest};
 use tokio::sync::mpsc;
 
-/// Sends the snapshot that `message` names, and tells the core whether it was delivered.
+/// Spawns a task that sends the snapshot named in `message` to controller `to`, and reports to the core whether it was
+/// delivered.
 pub(crate) fn send(to: u64, message: PeerMessage, handles: &Arc<Handles>) {
     let handles = handles.clone();
     let link = handles.peers.link(to);
@@ -78,7 +79,8 @@ fn read_chunks(mut file: File, offset: u64, chunks: &mpsc::Sender<Vec<u8>>) -> s
     }
 }
 
-/// Receives a snapshot. It is on disk and checked before the core gets it.
+/// Receives a snapshot from controller `from`. The snapshot is written to disk and verified before it is passed to the
+/// core.
 pub(super) async fn receive(
     from: u64,
     message: &BlobData,

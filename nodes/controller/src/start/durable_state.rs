@@ -1,4 +1,4 @@
-//! Loads what the last process of this controller left on disk.
+//! Loads the state that this controller's previous process left on disk.
 
 use crate::config::ControllerConfig;
 use crate::disk::{DataFolder, DurableLog, LogOptions, SnapshotStore};
@@ -8,17 +8,17 @@ use tidegate_scheduler::State;
 use tidegate_scheduler::consensus::Restored;
 use tidegate_store::{BlobStore, RunHistory};
 
-/// The log, the snapshots and the state that they give.
+/// The log, the snapshots and the state restored from them.
 pub(crate) struct DurableState {
     pub(crate) log: DurableLog,
     pub(crate) snapshots: SnapshotStore,
     pub(crate) state: State,
     pub(crate) restored: Restored,
-    /// Repairs and refused files, as text for the operator.
+    /// Messages for the operator about files that were repaired or rejected.
     pub(crate) notices: Vec<String>,
 }
 
-/// Reads which controller the folder belongs to. A new folder founds a cluster of one controller.
+/// Reads which controller `folder` belongs to. For a new folder, founds a cluster of one controller.
 pub(crate) fn load_membership(
     folder: &DataFolder,
     config: &ControllerConfig,
@@ -31,7 +31,7 @@ pub(crate) fn load_membership(
     Ok(founder)
 }
 
-/// Whether the log has any file. A log that was begun always has one.
+/// Returns `true` if the folder contains a log file. A log that has been created always has at least one.
 fn has_log(folder: &DataFolder) -> bool {
     let entries = std::fs::read_dir(folder.log()).into_iter().flatten().flatten();
     entries.into_iter().any(|entry| entry.path().extension().is_some_and(|kind| kind == "raftlog"))
@@ -73,8 +73,8 @@ pub(crate) fn load(
     Ok(DurableState { log, snapshots, state, restored, notices })
 }
 
-/// Opens run history. The log cannot give it the events up to the snapshot at entry `snapshot` again: if it lacks them,
-/// another controller must have them, or the operator must have given them up.
+/// Opens run history. The events up to the snapshot at entry `snapshot` cannot be replayed from the log, so if history
+/// is missing them, another controller must have them, or the operator must have accepted their loss.
 pub(crate) fn open_history(
     folder: &DataFolder,
     blobs: &BlobStore,

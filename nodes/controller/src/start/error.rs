@@ -9,7 +9,7 @@ use tidegate_scheduler::consensus::ConsensusError;
 use tidegate_scheduler::state::snapshot::ImageError;
 use tidegate_store::{HistoryError, StoreError};
 
-/// Why a controller did not start.
+/// The reason why a controller did not start.
 #[derive(Debug, Error)]
 pub enum StartError {
     #[error(transparent)]
@@ -34,7 +34,7 @@ pub enum StartError {
          directory from a backup"
     )]
     LogLost { id: u64 },
-    /// Run history ends before the snapshot, and there is no other controller.
+    /// Run history ends before the snapshot, and there is no other controller to copy the rest from.
     #[error(
         "{} was deleted, emptied or replaced by an older file: it lacks earlier runs, the log no longer has them, and \
          there is no other controller to copy them from. Put the file back, or restore the whole data directory from a \
@@ -43,18 +43,18 @@ pub enum StartError {
         consent.display()
     )]
     HistoryLost { path: PathBuf, consent: PathBuf },
-    /// Run history cannot be opened, and there is no other controller.
+    /// Run history cannot be opened, and there is no other controller to copy it from.
     #[error(
         "{0}. There is no other controller to copy it from. Restore the data directory from a backup, or move the file \
          away and start again, which rebuilds it if the log still has all runs"
     )]
     HistoryDamaged(HistoryError),
-    /// The file by which the operator gives up lost history cannot be removed.
+    /// The file with which the operator accepts the loss of history cannot be removed.
     #[error("cannot remove {}: {source}", path.display())]
     Consent { path: PathBuf, source: std::io::Error },
     #[error("entry {index} of the log cannot be read: {source}; a newer release may have written it")]
     Entry { index: u64, source: tidegate_scheduler::stored::Unreadable },
-    /// Raft refuses the restored state.
+    /// Raft rejects the restored state.
     #[error(transparent)]
     Consensus(#[from] ConsensusError),
     #[error(transparent)]
@@ -63,10 +63,10 @@ pub enum StartError {
     History(#[from] HistoryError),
     #[error(transparent)]
     Membership(#[from] MembershipError),
-    /// The file for the record of inputs cannot be created.
+    /// The file for recording the core's inputs cannot be created.
     #[error("cannot create the file {} for recorded inputs: {source}", path.display())]
     Record { path: PathBuf, source: std::io::Error },
-    /// The controller failed before it could answer.
+    /// The controller failed before it could serve requests.
     #[error("the controller stopped during its start: {0}")]
     Failed(String),
     #[error(transparent)]

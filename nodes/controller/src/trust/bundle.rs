@@ -1,5 +1,5 @@
-//! Join bundles. A bundle holds what a controller needs to join a cluster: its number, its certificate, the key of the
-//! cluster's CA, and the addresses of the other controllers. It is installed into an empty data folder.
+//! Join bundles. A bundle holds what a controller needs to join a cluster: its id, its certificate, the key of the
+//! cluster's CA, and the addresses of the other controllers. A bundle is installed into an empty data folder.
 
 use crate::membership::{self, Membership, MembershipError};
 use crate::trust::certificate_names::controller_name;
@@ -14,11 +14,11 @@ use tidegate_scheduler::consensus::FIRST_GROUP;
 use tidegate_transport::error::TlsError;
 use tidegate_transport::tls::{ClusterCa, Identity, PeerRole};
 
-/// The validity of a controller's certificate. It is renewed after half of the time.
+/// The validity period of a controller's certificate. The certificate is renewed halfway through.
 pub(crate) const VALID: Duration = Duration::from_secs(365 * 24 * 3600);
 const MAX_BYTES: u64 = 1 << 20;
 
-/// Why a bundle cannot be made, read or installed.
+/// The reason why a bundle cannot be created, read or installed.
 #[derive(Debug, Error)]
 pub enum BundleError {
     #[error("the cluster's certificates cannot be used: {0}")]
@@ -39,19 +39,21 @@ pub enum BundleError {
     Membership(#[from] MembershipError),
 }
 
-/// The data with which a controller joins a cluster. It is secret: it holds the keys of the controller and of the cluster.
+/// The data with which a controller joins a cluster. A bundle is secret, because it holds the private keys of the
+/// controller and of the cluster's CA.
 #[derive(Clone, PartialEq, Eq, Serialize, Deserialize)]
 #[serde(deny_unknown_fields)]
 pub struct JoinBundle {
     pub cluster: String,
-    /// The number of the Raft group.
+    /// The id of the Raft group.
     pub group: u64,
     pub id: u64,
-    /// The voters when the cluster was founded.
+    /// The ids of the voters at the time the cluster was founded.
     pub founders: Vec<u64>,
-    /// The number and `ip:port` of each controller.
+    /// The id and `ip:port` of each controller.
     pub peers: Vec<(u64, String)>,
-    /// The CA's certificate in PEM. While it is renewed, the proof and the former one follow.
+    /// The CA's certificate, in PEM. While the CA is being renewed, it is followed by the proof of succession and the
+    /// previous CA's certificate.
     pub ca: String,
     /// The CA's key, in PEM.
     pub ca_key: String,
@@ -65,7 +67,7 @@ impl std::fmt::Debug for JoinBundle {
     }
 }
 
-/// Founds a cluster, and returns one bundle for each of its controllers. They get the numbers 1 to n in the
+/// Founds a cluster, and returns one bundle for each of its controllers. The controllers get the ids 1 to n in the
 /// order of `addresses`.
 pub fn create_cluster(cluster: &str, addresses: &[String]) -> Result<Vec<JoinBundle>, BundleError> {
     let ca = ClusterCa::create(cluster)?;
@@ -75,7 +77,7 @@ pub fn create_cluster(cluster: &str, addresses: &[String]) -> Result<Vec<JoinBun
 }
 
 impl JoinBundle {
-    /// Makes a bundle with a new certificate.
+    /// Creates a bundle for controller `id`, with a new certificate issued by `ca`.
     pub(crate) fn make(
         ca: &ClusterCa,
         id: u64,
@@ -107,8 +109,8 @@ impl JoinBundle {
         toml::from_str(&text).map_err(|error| unreadable(error.message().to_owned()))
     }
 
-    /// Makes `data` the data folder of this controller. The membership file is written last, so a second call can complete
-    /// an installation that a crash has interrupted.
+    /// Installs the bundle into `data`, which becomes the data folder of the bundle's controller. The membership file
+    /// is written last, so a second call can complete an installation that a crash has interrupted.
     pub fn install(&self, data: &Path) -> Result<(), BundleError> {
         if let Some(of) = membership::read(data)? {
             return Err(BundleError::Taken { path: data.to_owned(), of });

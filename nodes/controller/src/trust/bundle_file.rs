@@ -7,7 +7,8 @@ use std::io::{ErrorKind, Write};
 use std::os::unix::fs::OpenOptionsExt;
 use std::path::{Path, PathBuf};
 
-/// A new file that only its owner can read. It is removed if it is dropped before a bundle was written.
+/// A new file for a join bundle, readable only by its owner. The file is removed if this value is dropped before a
+/// bundle has been written.
 #[derive(Debug)]
 pub struct BundleFile {
     path: PathBuf,
@@ -16,7 +17,7 @@ pub struct BundleFile {
 }
 
 impl BundleFile {
-    /// Creates the file. An existing file is an error and is not changed.
+    /// Creates the file at `path`. Fails if the file already exists, and leaves it unchanged.
     pub fn make(path: &Path) -> Result<BundleFile, BundleError> {
         let made = OpenOptions::new().write(true).create_new(true).mode(0o600).open(path);
         let made = made.map_err(|error| match error.kind() {
@@ -38,7 +39,8 @@ impl BundleFile {
 }
 
 impl JoinBundle {
-    /// Writes the bundle to a new file that only its owner can read. An existing file is an error and is not changed.
+    /// Writes the bundle to a new file that only its owner can read. Fails if the file already exists, and leaves it
+    /// unchanged.
     pub fn save(&self, path: &Path) -> Result<(), BundleError> {
         BundleFile::make(path)?.write(self)
     }

@@ -1,11 +1,11 @@
-//! The cluster's CA with its key, as this controller has it now.
+//! This controller's current copy of the cluster's CA, including the private key.
 
 use std::sync::Arc;
 use tidegate_scheduler::ids::ContentId;
 use tidegate_transport::tls::ClusterCa;
 use tokio::sync::watch;
 
-/// The CA, which can be replaced while the controller runs. Clones share it.
+/// The cluster's CA, which can be replaced while the controller runs. Clones share the CA.
 #[derive(Clone)]
 pub(crate) struct HeldAuthority(Arc<watch::Sender<Arc<ClusterCa>>>);
 
@@ -18,7 +18,7 @@ impl HeldAuthority {
         self.0.borrow().clone()
     }
 
-    /// The CA, and each one that replaces it.
+    /// Returns a receiver that holds the current CA and is notified when the CA is replaced.
     pub(crate) fn watch(&self) -> watch::Receiver<Arc<ClusterCa>> {
         self.0.subscribe()
     }
@@ -28,7 +28,7 @@ impl HeldAuthority {
     }
 }
 
-/// The name of a CA in the state.
+/// Returns the id by which the state refers to `authority`, which is its fingerprint.
 pub(crate) fn id_of(authority: &ClusterCa) -> ContentId {
     ContentId(authority.fingerprint().0)
 }

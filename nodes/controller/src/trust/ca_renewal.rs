@@ -1,7 +1,7 @@
-//! Follows the renewal of the cluster's CA that the controllers have agreed on, and begins one.
+//! Starts a renewal of the cluster's CA, and applies a renewal that the controllers have agreed on.
 //!
-//! Each controller reads the new CA with the key of the former one, stores it, and uses it from then on. Then it tells
-//! the others. The leader gives new certificates to the nodes that still have old ones.
+//! Each controller decrypts the new CA with the previous CA's key, stores it, and uses it from then on. It then
+//! notifies the other controllers. The leader issues new certificates to the nodes that still have old ones.
 
 use crate::controller::Controller;
 use crate::core_handle::Stopping;
@@ -26,11 +26,11 @@ use tidegate_transport::tls::{ClusterCa, SealingKey};
 use tidegate_wire::node::ToNode;
 use tokio::time::timeout;
 
-/// How often certificates are checked, and how soon a step is repeated that has failed. The machine's clock can be set at any
-/// time, and no node can join with an expired certificate.
+/// The interval at which certificates are checked and a failed step is retried. It is short because the machine's clock
+/// can be changed at any time, and no node can join while the certificate is expired.
 const CHECK_EVERY: Duration = Duration::from_secs(5);
 
-/// Why the renewal of the CA has not begun.
+/// The reason why a renewal of the CA could not be started or ended.
 #[derive(Debug, Error)]
 pub enum RenewalError {
     #[error(transparent)]
@@ -44,7 +44,7 @@ pub enum RenewalError {
 }
 
 impl Controller {
-    /// Begins to replace the CA's key, unless that is in progress.
+    /// Starts replacing the CA's key, unless a renewal is already in progress.
     pub async fn renew_authority(&self, requester: Option<Requester>) -> Result<(), RenewalError> {
         let present = self.authority();
         let found = self.read(|core| {
@@ -78,7 +78,7 @@ impl Controller {
         }
     }
 
-    /// Ends the renewal in progress, if there is one: the former CA is not trusted any more.
+    /// Ends the renewal in progress, if there is one, so that the previous CA is no longer trusted.
     pub async fn end_renewal(&self, requester: Option<Requester>) -> Result<(), RenewalError> {
         let renewal = self.read(|core| core.state().authority().renewal().map(|renewal| renewal.new.id));
         if let Some(id) = renewal.await? {
@@ -89,9 +89,10 @@ impl Controller {
     }
 }
 
-/// Keeps the controller's own certificate valid, and its CA the one that the controllers have agreed on.
+/// Keeps the controller's own certificate valid, and switches the controller to the CA that the controllers have agreed
+/// on.
 pub(crate) struct CertificateKeeper {
-    /// The folder with the CA.
+    /// The folder in which the CA is stored.
     pub(crate) folder: PathBuf,
     pub(crate) certificate: Certificate,
     pub(crate) endpoint: Endpoint,
@@ -99,7 +100,8 @@ pub(crate) struct CertificateKeeper {
 }
 
 impl CertificateKeeper {
-    /// Runs as long as the controller.
+    /// Checks the CA and the certificate periodically and whenever the agreed CA changes, for as long as the controller
+    /// runs.
     pub(crate) async fn run(mut self) {
         let mut agreed = self.handles.agreed_authority.subscribe();
         loop {
@@ -142,7 +144,7 @@ impl CertificateKeeper {
     }
 }
 
-/// The CA that a controller must use in place of the one that it has; `None` if that is the right one.
+/// Returns the CA that the controller must use instead of `held`, or `None` if `held` is already the right one.
 fn next(agreed: &Authority, held: &ClusterCa) -> Result<Option<ClusterCa>, TlsError> {
     let id = id_of(held);
     match (agreed.renewal(), agreed.present()) {
@@ -154,8 +156,9 @@ fn next(agreed: &Authority, held: &ClusterCa) -> Result<Option<ClusterCa>, TlsEr
     }
 }
 
-/// The input that tells the core which CA has issued a node's certificate; `None` if no renewal is in progress. A machine
-/// with an old certificate is asked to get a new one.
+/// Returns the input that reports to the core which CA issued the certificate of `node`, or `None` if no renewal is in
+/// progress or the node is not connected. If the node is a machine with an old certificate, also requests that it get a
+/// new one.
 pub(crate) fn build_certified_input(node: NodeId, state: &State, handles: &Handles) -> Option<Input> {
     state.authority().renewal()?;
     let authority = handles.node_links.link(node)?.authority();
@@ -163,8 +166,8 @@ pub(crate) fn build_certified_input(node: NodeId, state: &State, handles: &Handl
     Some(Input::WorkerCertified { node, authority: tidegate_scheduler::ids::ContentId(authority.0) })
 }
 
-/// Asks the agents of those machines whose certificates are from the former CA to get new ones. Nodes on a controller's
-/// own machine get them as files.
+/// Sends a renewal request to those `nodes` that are machines with certificates from the previous CA. Nodes on a
+/// controller's own machine receive their new certificates as files instead.
 pub(crate) fn request_renewal(
     held: &HeldAuthority,
     state: &State,

@@ -1,4 +1,4 @@
-//! The controller's own certificate. It stays the same over restarts, and is renewed while the controller runs.
+//! The controller's own certificate, which is kept across restarts and renewed while the controller runs.
 
 use crate::trust::bundle::VALID;
 use crate::trust::certificate_names::controller_name;
@@ -8,8 +8,8 @@ use tidegate_transport::endpoint::Endpoint;
 use tidegate_transport::error::TlsError;
 use tidegate_transport::tls::{ClusterCa, Identity, PeerRole};
 
-/// A certificate is valid from this long before its creation. If it expires later than [`VALID`] plus this from now, it is
-/// not valid yet.
+/// The time by which the start of a certificate's validity precedes its creation. A certificate that expires later than
+/// [`VALID`] plus this from now is not valid yet.
 const BACKDATED_BY: Duration = Duration::from_secs(24 * 3600);
 
 pub(crate) const FILE: &str = "controller.pem";
@@ -21,8 +21,9 @@ pub(crate) struct Certificate {
 }
 
 impl Certificate {
-    /// Loads the certificate of the last start, unless it must be renewed. QUIC reset tokens are derived from the
-    /// certificate, so the nodes of a killed controller notice at once after its restart that their connections are gone.
+    /// Loads the certificate of the last start, or issues a new one if it is missing or must be renewed. QUIC reset
+    /// tokens are derived from the certificate, so when a killed controller restarts with the same one, its nodes
+    /// notice immediately that their connections are gone.
     pub(crate) fn open(folder: &Path, authority: &ClusterCa, id: u64) -> Result<Certificate, TlsError> {
         let path = folder.join(FILE);
         if path.exists() {
@@ -46,7 +47,8 @@ impl Certificate {
         is_due(self.identity.not_after(), now)
     }
 
-    /// Uses a new certificate of this CA from now on, and accepts those that the CA trusts.
+    /// Issues a new certificate from `authority`, and makes `endpoint` present it and accept the certificates that
+    /// `authority` trusts.
     pub(crate) fn renew(&mut self, authority: &ClusterCa, endpoint: &Endpoint) -> Result<(), TlsError> {
         let identity = issue(authority, self.id)?;
         endpoint.set_authorities(&identity, &authority.trusted())?;
@@ -64,7 +66,8 @@ fn issue(ca: &ClusterCa, id: u64) -> Result<Identity, TlsError> {
     ca.issue(PeerRole::Controller, &controller_name(id), VALID)
 }
 
-/// Whether more than half of the validity has passed, or the certificate was made while the clock was wrong.
+/// Returns `true` if a certificate that expires at `not_after` must be renewed, because more than half of its validity
+/// has passed or it was issued while the clock was wrong.
 fn is_due(not_after: SystemTime, now: SystemTime) -> bool {
     not_after <= now + VALID / 2 || not_after > now + VALID + BACKDATED_BY
 }

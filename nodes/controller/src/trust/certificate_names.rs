@@ -2,17 +2,17 @@
 
 use tidegate_scheduler::ids::{ControllerId, NodeId};
 
-/// The name of a node.
+/// Returns the name in the certificate of `node`.
 pub(crate) fn node_name(node: NodeId) -> String {
     node.to_string()
 }
 
-/// The name of a controller.
+/// Returns the name in the certificate of controller `id`.
 pub(crate) fn controller_name(id: u64) -> String {
     format!("c{id}")
 }
 
-/// The controller that has this name.
+/// Parses a certificate name as a controller's id. Returns `None` if `name` is not that of a controller.
 pub(crate) fn controller_of(name: &str) -> Option<ControllerId> {
     name.strip_prefix('c')?.parse().ok().map(ControllerId)
 }

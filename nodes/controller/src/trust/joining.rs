@@ -1,4 +1,4 @@
-//! Machines that join with a token: their certificates, and where they find the controllers.
+//! Handles machines that join with a token: issues their certificates, and sends them the controllers' addresses.
 
 use crate::controller::Controller;
 use crate::core_handle::Stopping;
@@ -19,15 +19,16 @@ use tidegate_transport::link::MessageClass;
 use tidegate_transport::tls::{CaCert, PeerRole, request_key};
 use tidegate_wire::node::{CONTROLLER_URL, ToNode};
 
-/// The validity of a machine's certificate. The machine renews it when a third is left.
+/// The validity period of a machine's certificate. The machine renews the certificate when a third of the period is
+/// left.
 const VALID: Duration = Duration::from_secs(30 * 24 * 3600);
 
-/// Why a machine gets no certificates.
+/// The reason why a machine's request to join, renew its certificates or leave has failed.
 #[derive(Debug, Error)]
 pub enum MachineError {
     #[error(transparent)]
     Refused(#[from] Refusal),
-    /// The request for certificates is damaged, or not signed with its own key.
+    /// The certificate request is malformed, or not signed with the key that it contains.
     #[error("{0}")]
     Request(#[from] TlsError),
     /// The machine was revoked, or has never joined.
@@ -36,7 +37,7 @@ pub enum MachineError {
          `tidegate token create --for worker` on a controller"
     )]
     Unknown,
-    /// A copy of a connected machine wants to leave.
+    /// The request to leave comes from a copy of a connected machine.
     #[error(
         "{node} is connected from {place}, and this machine is a copy of that one: leaving would remove the original. Stop \
          `tidegate worker run` here and delete its data directory, or make the copy a machine of its own with `tidegate worker \
@@ -44,14 +45,15 @@ pub enum MachineError {
          try again in some seconds"
     )]
     Copy { node: NodeId, place: String },
-    /// A machine that wants to leave has runs, which were asked to stop.
+    /// The machine that requests to leave still has runs, which have been signalled to stop.
     #[error("the runs of this machine are stopping; ask again")]
     Busy,
     #[error(transparent)]
     Stopping(#[from] Stopping),
 }
 
-/// The nodes of a machine with new certificates, and what their agents need.
+/// The response to a machine that joins or renews: its nodes with their new certificates, and the settings that their
+/// agents need.
 #[derive(Debug)]
 pub struct JoinedMachine {
     /// The name of the cluster.
@@ -60,17 +62,18 @@ pub struct JoinedMachine {
     pub authority: String,
     pub workspace: String,
     pub pool: String,
-    /// What each node offers.
+    /// The resources that each node offers.
     pub offers: Resources,
     /// Each node with its certificate in PEM.
     pub nodes: Vec<(NodeId, String)>,
     /// `ip:port` of each controller.
     pub controllers: Vec<String>,
-    /// How long a silent node keeps its runs.
+    /// The time for which a node that sends no messages keeps its runs.
     pub lost_after: Millis,
 }
 
-/// Digest of the key that has signed a machine's request for certificates, by which the cluster knows the machine.
+/// Returns the digest of the key that signed a machine's certificate request. The cluster identifies the machine by
+/// this digest.
 ///
 /// # Errors
 /// The request is invalid.
@@ -79,13 +82,13 @@ pub fn machine_key(request: &str) -> Result<ContentId, MachineError> {
 }
 
 impl Controller {
-    /// SHA-256 of the certificate of the cluster's CA.
+    /// Returns the SHA-256 digest of the certificate of the cluster's CA.
     pub fn authority_fingerprint(&self) -> [u8; 32] {
         self.authority().fingerprint().0
     }
 
-    /// Lets a machine join, and makes certificates for the key that has signed `request`. A machine that joins again gets the
-    /// same nodes.
+    /// Adds a machine to the cluster, and issues certificates for the key that signed `request`. A machine that joins
+    /// again gets the same nodes.
     pub async fn join_machine(
         &self,
         key: RequestKey,
@@ -95,7 +98,8 @@ impl Controller {
         self.join(key, ClientCommand::JoinMachine(Box::new(joining)), request).await
     }
 
-    /// The same for a rented VM, whose node [`Controller::find_rented_node`] has found.
+    /// Lets a rented VM join as `node`, and issues certificates for the key that signed `request`. `node` is the result
+    /// of [`Controller::find_rented_node`].
     pub async fn join_vm(
         &self,
         key: RequestKey,
@@ -126,7 +130,8 @@ impl Controller {
         self.certify(nodes, request).await
     }
 
-    /// Makes new certificates for a machine that is a member. Its old ones may have expired.
+    /// Issues new certificates for the member machine that signed `request`. The machine's old certificates may have
+    /// expired.
     pub async fn renew_machine(&self, request: &str) -> Result<JoinedMachine, MachineError> {
         let key = machine_key(request)?;
         self.refuse_in_standby().await?;
@@ -134,9 +139,11 @@ impl Controller {
         self.certify(nodes, request).await
     }
 
-    /// Ends the membership of the machine that has signed `request`. Refused if the machine is connected with another
-    /// `boot`, because a copy has the same key. Earlier releases do not name their boot. With `drains`, a
-    /// connected machine stays a member until its runs have stopped: afterwards their last checkpoints would be refused.
+    /// Ends the membership of the machine that signed `request`.
+    ///
+    /// Fails if the machine is connected with a boot id other than `boot`, because a copy of a machine has the same
+    /// key. `boot` is `None` for earlier releases, which do not send it. If `drains` is set, a connected machine stays
+    /// a member until its runs have stopped, because their last checkpoints would be refused afterwards.
     pub async fn leave_machine(
         &self,
         key: RequestKey,
@@ -173,7 +180,8 @@ impl Controller {
         Err(MachineError::Busy)
     }
 
-    /// The revoked machine that has signed `request` has stopped its runs. That counts only if it was the connected one.
+    /// Records that the revoked machine that signed `request` has stopped its runs. Has no effect unless the machine
+    /// was connected with the boot id `boot` when it was revoked.
     pub async fn record_machine_stopped(&self, request: &str, boot: &str) -> Result<(), MachineError> {
         self.refuse_in_standby().await?;
         let key = machine_key(request)?;
@@ -192,7 +200,8 @@ impl Controller {
         Ok(())
     }
 
-    /// Any answer would change the machine: it would turn to this controller, or leave if it has joined since the backup.
+    /// Returns an error if the cluster is in standby. Any other response would affect the machine: it would switch to
+    /// this controller or, if it joined after the backup, leave the cluster.
     async fn refuse_in_standby(&self) -> Result<(), MachineError> {
         if self.read(|core| core.state().is_standby()).await? {
             return Err(Refusal::Unavailable(Blocker::Standby.to_string()).into());
@@ -215,7 +224,7 @@ impl Controller {
     }
 }
 
-/// What the machine of a node needs, without its certificates.
+/// Returns the settings that the machine of `node` needs, without its certificates.
 fn describe(core: &Core, node: NodeId, ca: &CaCert) -> Option<JoinedMachine> {
     let state = core.state();
     let pool = state.pool(state.node(node)?.pool)?;
@@ -231,13 +240,14 @@ fn describe(core: &Core, node: NodeId, ca: &CaCert) -> Option<JoinedMachine> {
     })
 }
 
-/// `ip:port` of each controller, for agents.
+/// Returns the `ip:port` of each controller, for agents to connect to.
 fn addresses(state: &State) -> Vec<String> {
     let cards = state.controllers().map(|(_, controller)| &controller.card);
     cards.filter(|card| !card.address.is_empty()).map(|card| card.address.clone()).collect()
 }
 
-/// Tells a machine's agent where the controllers are. Agents on a controller's own machine read that in a file.
+/// Sends the controllers' addresses to the agent of `node`, if it is a connected machine. Agents on a controller's own
+/// machine read the addresses from a file instead.
 pub(crate) fn notify_node(node: NodeId, state: &State, links: &NodeLinks) {
     if state.machines().node(node).is_none() {
         return;
@@ -252,7 +262,7 @@ pub(crate) fn notify_node(node: NodeId, state: &State, links: &NodeLinks) {
     }
 }
 
-/// As [`notify_node`], for all machines that are connected.
+/// Calls [`notify_node`] for all connected machines.
 pub(crate) fn notify_all(state: &State, links: &NodeLinks) {
     state.machines().nodes().for_each(|(node, _)| notify_node(node, state, links));
 }

@@ -1,4 +1,5 @@
-//! Encrypts the issuer's refresh tokens with the key of all secrets, which outlasts a renewal of the CA.
+//! Encrypts the OIDC issuer's refresh tokens with the key that encrypts all secrets, which survives a renewal of the
+//! CA.
 
 use super::secrets::{SecretError, open};
 use crate::controller::Controller;
@@ -6,7 +7,8 @@ use tidegate_scheduler::ids::ContentId;
 use tidegate_scheduler::state::DEFAULT_WORKSPACE;
 use tidegate_wire::bulk::SecretText;
 
-/// Binds an encrypted token to its sign-in, so that it cannot be decrypted for another one.
+/// Returns the encryption context that binds a token to `sign_in`, so that the token cannot be decrypted for another
+/// sign-in.
 fn context(sign_in: &ContentId) -> Vec<u8> {
     [b"/sign-in ", &sign_in.0[..]].concat()
 }

@@ -1,4 +1,4 @@
-//! Encrypts secrets before the core gets them, and decrypts those that an attempt needs for its node.
+//! Encrypts secrets before they reach the core, and decrypts those that an attempt needs when its node requests them.
 
 use crate::controller::Controller;
 use crate::core_handle::Stopping;
@@ -14,7 +14,7 @@ use tidegate_transport::error::SealError;
 use tidegate_transport::tls::SealingKey;
 use tidegate_wire::bulk::{BulkRefusal, BulkReply, GANG_KEY, MAX_SECRETS, SHELL_PREFIX, SecretText};
 
-/// Why a secret was not stored or read.
+/// The reason why a secret could not be stored or read.
 #[derive(Debug, Error)]
 pub enum SecretError {
     #[error(transparent)]
@@ -25,13 +25,14 @@ pub enum SecretError {
     Stopping(#[from] Stopping),
 }
 
-/// The name that a value is encrypted with, so that the value of one secret cannot be passed off as that of another.
+/// Returns the encryption context of a secret, which prevents the value of one secret from being passed off as that of
+/// another.
 fn context(workspace: &str, name: &str) -> Vec<u8> {
     format!("{workspace}/{name}").into_bytes()
 }
 
 impl Controller {
-    /// Encrypts a secret and stores it. With the same `key` it is stored only once.
+    /// Encrypts a secret and stores it. Repeating the call with the same `key` stores it only once.
     pub async fn set_secret(
         &self,
         key: RequestKey,
@@ -57,7 +58,8 @@ impl Controller {
         if is_unchanged { Ok(()) } else { Err(refusal.into()) }
     }
 
-    /// The key of all secrets, and its encrypted form. If the state has none, this is a new one for a command to store.
+    /// Returns the key that encrypts all secrets, and its wrapped form. If the state has no key yet, generates a new
+    /// one, which the caller must store with a command.
     pub(crate) async fn load_sealing_key(&self) -> Result<(SealingKey, Vec<u8>), SecretError> {
         // Read before the state, which then has the key for this CA.
         let ca = self.authority();
@@ -74,7 +76,8 @@ impl Controller {
         Ok((new, wrapped))
     }
 
-    /// The value of a secret, for a request that the controller makes for a run of its workspace. `None` if there is no such secret.
+    /// Returns the decrypted value of a secret, for a request that the controller makes on behalf of a run in
+    /// `workspace`. Returns `None` if there is no such secret.
     pub async fn read_secret(&self, workspace: &str, name: &str) -> Result<Option<SecretText>, SecretError> {
         // Read before the state, which then has the key for this CA.
         let ca = self.authority();
@@ -94,7 +97,7 @@ pub(super) fn open(key: &SealingKey, context: &[u8], value: &[u8]) -> Result<Sec
     String::from_utf8(key.open(context, value)?).map(SecretText).map_err(|_| SealError::Unreadable)
 }
 
-/// Answers a node that needs secrets for one of its attempts.
+/// Responds to a node's request for the secrets `names` of its attempt `fence`.
 pub(crate) async fn handle_request(
     node: NodeId,
     fence: Fence,
@@ -139,16 +142,17 @@ pub(crate) async fn handle_request(
     }
 }
 
-/// Encrypted secrets of one workspace, in the order in which they were asked for.
+/// Encrypted secrets of one workspace, in the order in which they were requested.
 struct Sealed {
     workspace: String,
     key: Option<Vec<u8>>,
     values: Vec<Option<Vec<u8>>>,
-    /// Names this start of the attempt's gang, if it is in one.
+    /// An identifier of the current start of the attempt's gang, or `None` if the attempt is not in a gang.
     gang: Option<String>,
 }
 
-/// Reads what an attempt may see: the secrets of its run's workspace, and only for the node that executes it.
+/// Reads the encrypted secrets `names` from the workspace of the run of the attempt `fence`. Returns `None` unless
+/// `node` is executing that attempt.
 fn read_sealed(
     core: &Core,
     node: NodeId,

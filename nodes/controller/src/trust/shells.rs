@@ -1,6 +1,7 @@
 //! Encrypts the variables of the shell that submits a batch script, and decrypts them for the runs of the same user.
 //!
-//! They are a blob and not a part of the state, since each submission may bring others. A job names the blob, which keeps it.
+//! The variables are stored as a blob and not in the state, since they may differ for each submission. The job refers
+//! to the blob, which keeps the blob from being removed.
 
 use super::ca::id_of;
 use super::secrets::{SecretError, open};
@@ -21,7 +22,7 @@ use tidegate_transport::error::SealError;
 use tidegate_transport::tls::SealingKey;
 use tidegate_wire::bulk::{MAX_SHELL_BYTES, SecretText};
 
-/// The name of the secret that brings the key into the state.
+/// The name prefix of the temporary secret that is set in order to store the encryption key in the state.
 const FIRST_SECRET: &str = "tidegate-first-key";
 
 #[derive(Debug, Error)]
@@ -38,14 +39,15 @@ pub(super) enum UnreadShell {
     Key(#[from] SealError),
 }
 
-/// Everyone who reads a job sees the address. With this context it is of no use to others, nor to a later user of the same name.
+/// Returns the encryption context for a user's shell variables. Anyone who can read a job sees the blob's address, so
+/// the context makes the blob useless to other users, including a later user of the same name.
 fn context(users: &Users, workspace: &str, user: &str) -> Vec<u8> {
     let created = users.account(user).filter(|_| user != SERVER_USER).map_or(0, |known| known.created.0);
     format!("/shell {workspace} {user} {created}").into_bytes()
 }
 
 impl Controller {
-    /// Encrypts the variables of a user's shell, with the key of all secrets.
+    /// Encrypts the variables of a user's shell with the key that encrypts all secrets.
     pub async fn seal_shell(
         &self,
         workspace: &str,
@@ -56,7 +58,8 @@ impl Controller {
         Ok(key.seal(&context(&self.users(), workspace, user), variables.as_bytes())?)
     }
 
-    /// The key that encrypts secrets. It is first stored in the state if necessary, so that every controller can decrypt.
+    /// Returns the key that encrypts secrets. If the state has no key yet, stores one first, so that every controller
+    /// can decrypt.
     pub(super) async fn ensure_sealing_key(&self, workspace: &str) -> Result<SealingKey, SecretError> {
         if self.read(|core| core.state().secrets().key().is_none()).await? {
             self.store_first_key(workspace).await?;
@@ -64,7 +67,8 @@ impl Controller {
         Ok(self.load_sealing_key().await?.0)
     }
 
-    /// The state gets its key with the first secret, and keeps it when that secret is deleted.
+    /// Stores a new encryption key in the state by setting a temporary secret. The state receives its key with the
+    /// first secret, and keeps the key when that secret is deleted.
     async fn store_first_key(&self, workspace: &str) -> Result<(), SecretError> {
         let (_, key) = self.load_sealing_key().await?;
         let name = format!("{FIRST_SECRET}-{:08x}", rand::random::<u32>());
@@ -89,7 +93,8 @@ impl Controller {
     }
 }
 
-/// The variables at an address. `None` if they are gone, or if the attempt's owner has not stored them in its workspace.
+/// Returns the decrypted shell variables in the blob at `address`. Returns `None` if the blob is gone, or was not
+/// stored by the attempt's owner in the attempt's workspace.
 pub(super) async fn open_for(
     node: NodeId,
     fence: Fence,

@@ -1,4 +1,5 @@
-//! The join tokens of rented VMs. They are derived and not stored, so every leader puts the same one into a VM's request.
+//! The join tokens of rented VMs. They are derived rather than stored, so every leader puts the same token into a VM's
+//! request.
 
 use crate::controller::Controller;
 use crate::trust::secrets::SecretError;
@@ -6,11 +7,11 @@ use subtle::ConstantTimeEq;
 use tidegate_scheduler::ids::NodeId;
 use tidegate_store::Digest;
 
-/// A secret begins with the number of its node.
+/// The length of the prefix of a token's secret that holds the node's id, in bytes.
 const NODE_BYTES: usize = 8;
 
 impl Controller {
-    /// The secret of a node's token; `None` if the node is not rented.
+    /// Derives the secret of the join token for `node`. Returns `None` if the node is not a rented VM.
     pub(crate) async fn derive_vm_secret(&self, node: NodeId) -> Result<Option<[u8; 32]>, SecretError> {
         let requested = self.read(move |core| Some(core.state().rentals().vm(node)?.requested)).await?;
         let Some(requested) = requested else { return Ok(None) };
@@ -22,7 +23,8 @@ impl Controller {
         Ok(Some(secret))
     }
 
-    /// The rented node whose secret this is, if there is one. The core decides whether it may still be used.
+    /// Returns the rented node whose join token has the given `secret`, or `None` if there is none. The core decides
+    /// whether the token may still be used.
     pub async fn find_rented_node(&self, secret: &[u8; 32]) -> Result<Option<NodeId>, SecretError> {
         let node = NodeId(secret.first_chunk::<NODE_BYTES>().copied().map_or(0, u64::from_be_bytes));
         Ok(self.derive_vm_secret(node).await?.filter(|derived| derived.ct_eq(secret).into()).map(|_| node))

@@ -1,4 +1,4 @@
-//! The body of a webhook's message in each format, and its signature by the rules of Standard Webhooks.
+//! Builds the body of a webhook message in each format, and signs it as specified by Standard Webhooks.
 
 use data_encoding::BASE64;
 use ring::hmac;
@@ -36,7 +36,7 @@ pub(super) fn body(format: WebhookFormat, workspace: &str, message: &WebhookMess
     }
 }
 
-/// One line for people.
+/// Returns a one-line, human-readable description of `event`.
 fn sentence(workspace: &str, event: &WebhookEvent) -> String {
     let of = |key: &str| event.data.get(key).map_or("", String::as_str);
     let with = |before: &str, key: &str| {
@@ -59,7 +59,8 @@ fn sentence(workspace: &str, event: &WebhookEvent) -> String {
     format!("Tidegate, workspace {workspace}: {what}{}", with(": ", "reason")).replace(char::is_control, " ")
 }
 
-/// What follows `whsec_` is base64; any other text is the key itself. `None` if that gives no key.
+/// Parses a signing key. Text after the prefix `whsec_` is decoded as base64; any other text is used as the key itself.
+/// Returns `None` if the key is empty or the base64 is invalid.
 pub(super) fn parse_signing_key(text: &str) -> Option<hmac::Key> {
     let bytes = match text.strip_prefix("whsec_") {
         Some(encoded) => BASE64.decode(encoded.trim().as_bytes()).ok()?,

@@ -1,4 +1,5 @@
-//! Posts one message. No error has any part of the URL or of the answer's body, because either can hold a secret.
+//! Posts one webhook message. Errors never include any part of the URL or of the response body, because either can
+//! contain a secret.
 
 use super::message;
 use crate::trust::secrets::SecretError;
@@ -35,7 +36,7 @@ pub(super) enum DeliveryError {
     NoResponse(String),
 }
 
-/// A webhook with the values of its secrets.
+/// A webhook with its secrets resolved, ready for posting.
 pub(super) struct WebhookTarget {
     agent: ureq::Agent,
     workspace: String,
@@ -71,7 +72,7 @@ impl WebhookTarget {
         })
     }
 
-    /// Blocks until the receiver has answered.
+    /// Posts `message` with the webhook id `id`, and blocks until the receiver has responded.
     pub(super) fn post(&self, id: &str, message: &WebhookMessage) -> Result<(), DeliveryError> {
         let body = message::body(self.format, &self.workspace, message).to_string();
         let seconds = crate::wall().0 / 1_000_000;

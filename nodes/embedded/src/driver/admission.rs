@@ -8,7 +8,7 @@ use tidegate_scheduler::ids::DEFAULT_WORKSPACE;
 use tidegate_scheduler::plan::admission::choose_pool;
 
 impl EmbeddedDriver {
-    /// Gives new work its pool, and refuses it if it could never start there.
+    /// Assigns a pool to the new work in `command`, and refuses the work if it could never start there.
     pub(super) fn admit(&self, command: &mut ClientCommand) -> Result<(), Refusal> {
         let ClientCommand::SubmitJob(job) = command else { return Ok(()) };
         let state = self.core.state();
@@ -19,7 +19,7 @@ impl EmbeddedDriver {
         Ok(())
     }
 
-    /// Removes the quota, and retires the pools, that the builder before has named and this one does not.
+    /// Removes the quota, and retires the pools, that the previous builder named and that are not in `names`.
     pub(super) fn declare(&mut self, names: BuilderNames) {
         for key in &self.ledger.declared.quotas - &names.quotas {
             self.order(ClientCommand::SetQuota { key, allowance: None });

@@ -22,7 +22,8 @@ struct RunningCall {
     stop: watch::Sender<bool>,
     out_of_time: Millis,
     grace: Millis,
-    /// Once it is asked to stop: what is reported unless it succeeds, and when it is dropped.
+    /// The end that is reported unless the call succeeds, and the time at which the call is dropped. `None` until the
+    /// call is signalled to stop.
     stopping: Option<(End, Millis)>,
 }
 
@@ -32,9 +33,9 @@ pub(super) struct OwnCalls {
     pub(super) returned: Vec<Result<(Id, CallReturn), JoinError>>,
     pub(super) fences: HashMap<Id, Fence>,
     running: BTreeMap<Fence, RunningCall>,
-    /// The number of the request with each report that the log does not have yet.
+    /// The number of the request that carries each report which is not in the log yet.
     reported: BTreeMap<Fence, u64>,
-    /// Retries in arrays, and when their pause ends.
+    /// The retries of array elements that are pausing, each with the time at which its pause ends.
     pausing: BTreeMap<Fence, Millis>,
     /// Parked work that this process cannot read either.
     unreadable: BTreeSet<RunId>,

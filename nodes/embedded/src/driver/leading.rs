@@ -1,4 +1,4 @@
-//! Handles the messages of replicas, this one included. The leader puts them into the log, and gives leases.
+//! Handles the messages of all replicas, including the local one. The leader puts them into the log, and grants leases.
 
 use super::calls::is_array;
 use super::{EmbeddedDriver, wall};
@@ -14,16 +14,18 @@ use tidegate_scheduler::{Input, Outcome, Refusal};
 
 #[derive(Default)]
 pub(super) struct LeaderDuties {
-    /// For each command in the core: the replica that waits for the answer, and its number for the request.
+    /// For each command in the core, the replica that waits for the response, and that replica's number for the
+    /// request.
     pub(super) askers: BTreeMap<ClientToken, (u64, u64)>,
-    /// When each replica was heard last in this term.
+    /// The time of the last message from each replica in this term.
     last_seen: BTreeMap<u64, Millis>,
-    /// What the calls of each replica waited for then.
+    /// The runs that the calls of each replica were waiting for, as of that replica's last message.
     waits: BTreeMap<u64, Vec<(Fence, RunId)>>,
 }
 
 impl LeaderDuties {
-    /// A new leader trusts every replica for the full time.
+    /// Forgets what is known of the replicas from the previous term, because a new leader trusts every replica for a
+    /// full lease.
     pub(super) fn forget_term(&mut self) {
         self.last_seen.clear();
         self.waits.clear();
@@ -107,7 +109,8 @@ impl EmbeddedDriver {
         self.log_report(node, report);
     }
 
-    /// For how long the work is held before its retry. A hold would stop a whole array, so its calls pause in their places.
+    /// Returns how long the work of a failed attempt is held before its retry, or `None` if it is not held. Arrays are
+    /// not held, because that would stop all their calls, so those pause in their places instead.
     fn pause_after(&self, report: &Report) -> Option<Millis> {
         let state = self.core.state();
         let attempt = state.attempt(report.fence).filter(|attempt| attempt.stopping.is_none())?;
@@ -132,7 +135,8 @@ impl EmbeddedDriver {
         }
     }
 
-    /// Proposes a command without waiting for the answer. Callers are triggered again until the log shows its effect.
+    /// Proposes a command without waiting for the response. Callers are triggered again until the log shows the
+    /// command's effect.
     pub(super) fn order(&mut self, command: ClientCommand) {
         let token = ClientToken(self.requests.next_number());
         self.step(Input::Client { token, key: None, command });

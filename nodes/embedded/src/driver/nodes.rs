@@ -1,4 +1,4 @@
-//! Gets the nodes that the core asks for, from their source or at once, and gives them back.
+//! Provisions the nodes that the core requests, from their source or at once, and releases them.
 
 use super::EmbeddedDriver;
 use crate::error::{SchedulerError, error_text};
@@ -15,9 +15,9 @@ use tokio::task::JoinSet;
 
 #[derive(Default)]
 pub(crate) struct SourcedNodes {
-    /// By the pool's name in lower case, as the core compares it.
+    /// The node source of each pool, keyed by the pool's name in lower case, as the core compares it.
     pub(crate) sources: BTreeMap<String, Arc<dyn AnySource>>,
-    /// The one task of each node. It ends when its set is dropped.
+    /// The single task of each node, which ends when its `JoinSet` is dropped.
     pub(super) tasks: BTreeMap<NodeId, JoinSet<()>>,
 }
 
@@ -25,7 +25,7 @@ pub(crate) struct SourcedNodes {
 enum NodeOrigin {
     Program,
     Source(Arc<dyn AnySource>),
-    /// The pool was stored with a source, which this program lacks.
+    /// The pool was stored with a source, which this program does not provide.
     Missing,
 }
 
@@ -71,7 +71,10 @@ impl EmbeddedDriver {
         }
     }
 
-    /// The core sets a node aside on which calls fail. A share of the program cannot be their cause, and the limit would shrink.
+    /// Resumes `node` if the core has set it aside and it is only a share of this program.
+    ///
+    /// The core sets aside a node on which calls fail. A share of the program cannot be the cause of those failures,
+    /// and setting it aside would lower the limit.
     pub(super) fn keep_in_use(&mut self, node: NodeId) {
         if self.core.state().set_aside_until(node).is_some()
             && matches!(self.origin(node), Some((_, NodeOrigin::Program)))
@@ -112,7 +115,8 @@ impl EmbeddedDriver {
         }
     }
 
-    /// Without a folder no later start knows the machines, so they are deleted at the end.
+    /// Stops the nodes' tasks, and deletes the machines from node sources if the scheduler has no folder. Without a
+    /// folder, no later start would know those machines.
     pub(super) async fn delete_unremembered_nodes(mut self) -> Result<(), SchedulerError> {
         for (_, mut task) in std::mem::take(&mut self.nodes.tasks) {
             task.shutdown().await;

@@ -1,4 +1,4 @@
-//! What this replica waits for: answers of the leader, confirmed reads, and the ends of work.
+//! Tracks what this replica waits for: responses of the leader, confirmed reads, and the ends of work.
 
 use super::{EmbeddedDriver, FIRST_VERSION, TICK};
 use crate::error::SchedulerError;
@@ -16,18 +16,20 @@ use tokio::task::Id;
 
 /// How long a request waits for a majority. A scheduler without peers waits for its disk, however slow that is.
 const TIMEOUT: Millis = Millis::seconds(30);
-/// A request or its answer is lost with a link, so it is sent again after this time.
+/// The interval at which a request is sent again, because a request or its response is lost if a link breaks.
 const REPEAT_AFTER: Millis = Millis::seconds(2);
-/// The failures in a row after which those that wait are told that a pool gets no node.
+/// The number of consecutive provisioning failures after which waiters get the error that a pool gets no node.
 const FAILED_NODES: u32 = 3;
 
-/// Gets the driver once it has all that was committed before the call, or an error.
+/// A callback that is called with the driver once that has applied all that was committed before the call, or with an
+/// error.
 pub(crate) type DriverRead = Box<dyn FnOnce(Result<&mut EmbeddedDriver, SchedulerError>) + Send>;
 
-/// Someone who waits for the results of work. If that is a function of this scheduler, its fence serves to detect deadlocks.
+/// A caller that waits for the results of work. If the caller is a function of this scheduler, its fence serves to
+/// detect deadlocks.
 type Waiter = (Responder<Vec<ElementResult>>, Option<Fence>);
 
-/// A message that is repeated until it is answered or withdrawn.
+/// A message to the leader that is repeated until it gets a response or is withdrawn.
 struct LeaderRequest {
     message: ReplicaMessage,
     repeat_at: Millis,
@@ -35,10 +37,12 @@ struct LeaderRequest {
 }
 
 pub(super) struct OpenRequests {
-    /// Starts at a random value, so that a late answer to an earlier process matches no request.
+    /// The number of the last request. It starts at a random value, so that a late response to an earlier process
+    /// matches no request.
     last_number: u64,
     to_leader: BTreeMap<u64, LeaderRequest>,
-    /// The commands for the builder's pools and quota. All other commands wait for them.
+    /// The request numbers of the commands for the builder's pools and quota. All other commands wait for those
+    /// commands.
     setup: BTreeSet<u64>,
     /// The leader and the term to which requests were sent last.
     route: Option<(u64, u64)>,
@@ -84,7 +88,7 @@ impl OpenRequests {
 }
 
 impl EmbeddedDriver {
-    /// The replica that takes requests now.
+    /// Returns the replica that accepts requests now, or `None` if no leader is ready.
     pub(super) fn leader(&self) -> Option<u64> {
         let leader =
             self.core.leader().filter(|leader| *leader != self.core.id() || self.core.is_leading())?;
@@ -157,7 +161,8 @@ impl EmbeddedDriver {
         }
     }
 
-    /// Sends everything to a new leader, and otherwise what is due. Gives up what has waited too long.
+    /// Sends all open requests to a new leader, and otherwise those that are due. Fails the requests and reads that
+    /// have timed out.
     pub(super) fn send_requests(&mut self, is_due: bool) {
         let now = self.now;
         let route = self.leader().map(|leader| (leader, self.core.term()));
@@ -252,7 +257,8 @@ impl EmbeddedDriver {
         }
     }
 
-    /// Why the work cannot start, if limit or quota have shrunk since its submission.
+    /// Returns the reason why `run` can never start, if the limit or the quota have shrunk since its submission.
+    /// Returns `None` otherwise.
     pub(crate) fn never_starts(&self, run: RunId) -> Option<LackOfRoom> {
         let state = self.core.state();
         let run = state.run(run).filter(|run| run.startable() > 0)?;
@@ -271,7 +277,8 @@ impl EmbeddedDriver {
         Some(SchedulerError::NoNode { id: id.clone(), pool: pool.settings.name.clone(), reason })
     }
 
-    /// Finds what no event announces: waits that were given up, pools without nodes, and ends inside a snapshot.
+    /// Checks all waiters for what no event announces: waits that were abandoned, pools without nodes, and work that
+    /// ended inside a snapshot.
     pub(super) fn check_waiters(&mut self) {
         self.requests.waiters.retain(|_, (_, responders)| {
             responders.retain(|(responder, _)| !responder.is_closed());

@@ -1,4 +1,4 @@
-//! The kinds of proof that callers have, and whether one is still valid.
+//! The kinds of credential that callers present, and the check that a credential is still valid.
 
 use crate::app::App;
 use crate::problem::{ApiResult, unauthorized};
@@ -12,7 +12,8 @@ use tidegate_store::Digest;
 /// The credential that a request has presented.
 #[derive(Clone)]
 pub(crate) enum CallerCredential {
-    /// The header `Authorization`, with a user's token or a session's key. Tickets and signatures become such keys.
+    /// The `Authorization` header, with a user's token or a session key, or `None` if it is absent. Tickets and
+    /// signatures are converted to session keys.
     Bearer(Option<String>),
     /// The token of a run, which the agent of this node has checked.
     Attempt { node: NodeId, fence: Fence },
@@ -26,7 +27,8 @@ impl CallerCredential {
         CallerCredential::Bearer(authorization.map(str::to_owned))
     }
 
-    /// The user that the credential stands for, if it is still valid. For a run or an endpoint, that is the owner.
+    /// Returns the user that the credential stands for, which for a run or an endpoint is its owner. Fails if the
+    /// credential is no longer valid.
     pub(crate) async fn resolve_user(&self, app: &App) -> ApiResult<String> {
         match self {
             CallerCredential::Bearer(authorization) => {
@@ -49,7 +51,8 @@ impl CallerCredential {
     }
 }
 
-/// The owner and the workspace of a run, while this attempt of it is on this node.
+/// Returns the owner and the workspace of the run of the attempt `fence`. Fails unless that attempt is currently on
+/// `node`.
 pub(crate) async fn find_attempt_owner(app: &App, node: NodeId, fence: Fence) -> ApiResult<(String, String)> {
     let find = move |core: &Core| {
         let state = core.state();

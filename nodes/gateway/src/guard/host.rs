@@ -61,7 +61,7 @@ impl AllowedHosts {
         bare.parse::<IpAddr>().is_ok_and(|ip| self.secure || ip.is_loopback() || ip == self.listen.ip())
     }
 
-    /// Whether the request comes from a page that this server delivered.
+    /// Returns `true` if `origin` is a page that this server delivered at `host`.
     fn is_same_origin(&self, origin: &str, host: &str) -> bool {
         // Without TLS, a proxy on this machine may offer HTTPS.
         let plain = origin.strip_prefix("http://").filter(|_| !self.secure);
@@ -70,7 +70,7 @@ impl AllowedHosts {
     }
 }
 
-/// The host name without the port.
+/// Returns `host` without its port.
 fn strip_port(host: &str) -> &str {
     match host.rfind(']') {
         Some(end) => &host[..=end],

@@ -1,4 +1,4 @@
-//! The right with which a request was admitted. Requests that last check it again, and end when it is lost.
+//! The permission with which a request was admitted. Long-running requests recheck it, and end when it is revoked.
 
 use super::CallerCredential;
 use super::rights::{self, RouteNeed};
@@ -22,20 +22,23 @@ use tidegate_admission::shares::WAIT_TIMEOUT;
 use tidegate_scheduler::access::principal;
 use tokio::time::{Instant, sleep};
 
-/// A right that is lost is noticed after this time.
+/// The interval at which a long-running request rechecks its permission.
 pub(crate) const RECHECK_INTERVAL: Duration = Duration::from_secs(1);
 
-/// A body with fewer bytes is sent before a lost right could be noticed.
+/// The size in bytes below which a response body is not watched, because it is sent before a revocation could be
+/// noticed.
 const SENT_AT_ONCE: u64 = 1 << 20;
 
-/// A request with a longer body waits when it is over the rate, because sending it again is expensive, and an agent cannot do so.
+/// The body size in bytes above which a request that exceeds the rate limit waits instead of failing. Sending it again
+/// is expensive, and an agent cannot do so.
 const LARGE_UPLOAD: usize = 1 << 20;
 const RATE_PAUSE: Duration = Duration::from_millis(10);
 
 #[derive(Clone)]
 pub(crate) struct Permit {
     app: web::Data<App>,
-    /// Checked again each time, because it can be revoked or expire while its user keeps the role.
+    /// The request's credential. It is rechecked each time, because it can be revoked or expire while its user keeps
+    /// the role.
     credential: CallerCredential,
     need: RouteNeed,
     workspace: Option<String>,
@@ -51,8 +54,11 @@ impl Permit {
         Permit { app, credential, need, workspace }
     }
 
-    /// Answers a request of `user`: counts it against the user's rate, and ends its body, its work and its response when the
-    /// right is lost. A change that has arrived is completed and answered, also if it replaces the token that it came with.
+    /// Serves a request of `user` with `respond`. Counts the request against the user's rate limit, and aborts its
+    /// body, its work and its response if the permission is revoked.
+    ///
+    /// A change that has fully arrived is completed and gets its response, even if it replaces the token that it came
+    /// with.
     pub(crate) async fn pass(
         &self,
         user: Option<&str>,
@@ -94,7 +100,8 @@ impl Permit {
         }
     }
 
-    /// Returns the user if the credential is valid now; `None` if the request needs none.
+    /// Returns the user if the credential is still valid, and fails otherwise. Returns `None` if the route needs no
+    /// credential.
     pub(crate) async fn check_token(&self) -> Result<Option<String>, ApiError> {
         if self.need == RouteNeed::Open {
             return Ok(None);
@@ -102,7 +109,8 @@ impl Permit {
         self.credential.resolve_user(&self.app).await.map(Some)
     }
 
-    /// Like [`check_token`](Self::check_token), but also refuses a caller who lacks the role.
+    /// Checks the credential like [`check_token`](Self::check_token), and also fails if the caller does not have the
+    /// required role.
     pub(crate) async fn check(&self) -> Result<Option<String>, ApiError> {
         let Some(user) = self.check_token().await? else { return Ok(None) };
         if let CallerCredential::Bearer(authorization) = &self.credential {
@@ -112,7 +120,7 @@ impl Permit {
         Ok(Some(user))
     }
 
-    /// Waits until the right is lost, and returns why.
+    /// Waits until the permission is revoked, and returns the reason.
     pub(crate) async fn wait_for_revocation(self) -> ApiError {
         loop {
             sleep(RECHECK_INTERVAL).await;
@@ -122,7 +130,7 @@ impl Permit {
         }
     }
 
-    /// The same request body, which ends with an error when the right is lost.
+    /// Wraps the request `body` so that it ends with an error if the permission is revoked.
     fn watch_body(self, body: Payload) -> Payload {
         match body {
             Payload::None => body,
@@ -132,8 +140,8 @@ impl Permit {
         }
     }
 
-    /// The same response, which breaks off when the right is lost. Events end with the reason; any other client is told when
-    /// it asks again.
+    /// Wraps `response` so that it is aborted if the permission is revoked. An event stream ends with the reason, and
+    /// other clients get the reason with their next request.
     fn watch_response(self, response: HttpResponse) -> HttpResponse {
         let size = response.body().size();
         // A WebSocket watches its right itself, and says why it ends.

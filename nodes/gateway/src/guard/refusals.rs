@@ -1,4 +1,4 @@
-//! Adds the requests that were answered with 401 or 403 to the audit log, whichever check has refused them.
+//! Adds the requests that got status 401 or 403 to the audit log, whichever check refused them.
 
 use super::{RouteNeed, address_text, check_right};
 use crate::app::App;
@@ -15,7 +15,8 @@ use actix_web::{Error, HttpResponse, web};
 use std::net::IpAddr;
 use tidegate_scheduler::state::DEFAULT_WORKSPACE;
 
-/// Must be the outermost middleware, so that it also sees the refusals of the guard.
+/// Calls the next service, and audits its response if that is a refusal. This must be the outermost middleware, so that
+/// it also sees the refusals of the guard.
 pub(crate) async fn audit(
     request: ServiceRequest,
     next: Next<BoxBody>,
@@ -57,7 +58,7 @@ pub(crate) fn note(app: &App, request: &RequestHead, peer: Option<IpAddr>, respo
     app.access_log.record_refusal(caller.map(Caller::user), &from, workspace.as_deref(), &what);
 }
 
-/// The workspace whose audit log lists the refusal; `None` if only the cluster's log does.
+/// Returns the workspace whose audit log should list the refusal, or `None` if only the cluster's log should.
 fn find_workspace(app: &App, request: &RequestHead, need: RouteNeed, caller: &Caller) -> Option<String> {
     if let Some(rest) = request.path().strip_prefix("/api/v1/workspaces/") {
         return rest.split('/').next().map(|name| format!("{name:.200}"));

@@ -7,9 +7,11 @@ use governor::{DefaultDirectRateLimiter, Quota, RateLimiter};
 use std::num::NonZeroU32;
 use std::sync::Arc;
 
-/// The limits of users that have one, by name and kind of caller. Each controller counts for itself.
+/// The rate limiters of users that have a limit, keyed by user name and kind of caller. Each controller counts
+/// separately.
 ///
-/// The kinds are counted apart, so that a user can still cancel a run or revoke a key that sends too much.
+/// The kinds are counted separately, so that a user can still cancel a run or revoke a key that sends too many
+/// requests.
 #[derive(Default)]
 pub(crate) struct RequestRates(DashMap<(String, &'static str), RateCounter>);
 

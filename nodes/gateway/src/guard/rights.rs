@@ -1,5 +1,5 @@
-//! What a route needs of its user. It is checked before the body is read or anything is looked up. The core checks each
-//! change again, by what it changes.
+//! The permissions that routes require. They are checked before the body is read or anything is looked up. The core
+//! checks each change again, based on what it changes.
 
 use crate::problem::ApiError;
 use std::fmt;
@@ -9,10 +9,10 @@ use tidegate_scheduler::action::{Hint, UserAction};
 use tidegate_scheduler::state::DEFAULT_WORKSPACE;
 use tidegate_scheduler::state::users::Users;
 
-/// What a route needs.
+/// The permission that a route requires of its caller.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub(crate) enum RouteNeed {
-    /// Not even a token.
+    /// No credential at all.
     Open,
     /// A valid token, but no role.
     User,
@@ -20,7 +20,7 @@ pub(crate) enum RouteNeed {
     Anywhere(AccessRole),
     /// This role in the workspace of the request.
     InWorkspace(AccessRole),
-    /// This role in the workspace of the request; for the whole cluster if it names none.
+    /// This role in the workspace of the request, or for the whole cluster if the request names no workspace.
     InWorkspaces(AccessRole),
     /// This role for the whole cluster.
     InCluster(AccessRole),
@@ -52,7 +52,7 @@ impl fmt::Display for RouteNeed {
     }
 }
 
-/// Refuses a user who lacks what the route needs. `workspace` is the one that the request names.
+/// Fails if `user` does not have the permission `need`. `workspace` is the one that the request names.
 pub(crate) fn check(
     need: RouteNeed,
     user: &str,
@@ -83,7 +83,8 @@ pub(crate) fn check(
     Err(fault.into())
 }
 
-/// The error for a person who signs in at an issuer. It does not suggest `user grant`, because only groups give them roles.
+/// Returns the error for a missing role of a person who signs in at an issuer. The error does not suggest `user grant`,
+/// because such people get roles only from their groups.
 fn missing_group(need: RouteNeed, user: &str, role: AccessRole, workspace: Option<&str>) -> ApiError {
     let place = match workspace {
         Some(name) => format!("in workspace {name:.300}"),
@@ -96,7 +97,7 @@ fn missing_group(need: RouteNeed, user: &str, role: AccessRole, workspace: Optio
     ))
 }
 
-/// The user has named no workspace, and has the role only in `own`.
+/// Returns the error for a user who named no workspace and has the required role only in the workspaces `own`.
 pub(crate) fn other_workspace(user: &str, own: &[String]) -> ApiError {
     let options: Vec<String> = own.iter().map(|name| format!("`--workspace {name}`")).collect();
     let detail = format!("user {user} has no role in the workspace {DEFAULT_WORKSPACE}");
@@ -107,8 +108,9 @@ pub(crate) fn other_workspace(user: &str, own: &[String]) -> ApiError {
     ApiError::new(403, "not-allowed", "The user lacks the role", detail).with_hint(hint)
 }
 
-/// The workspace that a list covers if the request names none and the user may not see all of them: `default`, or the user's
-/// only one.
+/// Returns the workspace that a list covers if the request names none and `user` may not see all workspaces: the user's
+/// only workspace, or else `default`. Returns `None` if the list need not be narrowed, or the user has the role
+/// nowhere.
 pub(crate) fn own_workspace<'a>(need: RouteNeed, user: &str, users: &'a Users) -> Option<&'a str> {
     let RouteNeed::InWorkspaces(role) = need else { return None };
     let (user, ceiling) = principal::split(user);

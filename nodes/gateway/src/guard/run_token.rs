@@ -60,7 +60,8 @@ pub(crate) fn refusal() -> ApiError {
     )
 }
 
-/// Refuses the token of a run, unless `named` is below that run. With `is_parent`, it may also be the run itself.
+/// Fails if `caller` uses the token of a run and `named` is not a descendant of that run. With `is_parent`, `named` may
+/// also be the run itself.
 pub(crate) async fn check_below(
     app: &App,
     caller: &Caller,

@@ -1,7 +1,8 @@
 //! Session keys, sign-in codes and download tickets of the portal.
 //!
-//! Keys and tickets are sealed with a key that follows from the cluster's CA, so every controller can check them and nothing is
-//! stored. Each contains the digest of the token that created it, so it has that token's role and ends with that token.
+//! Keys and tickets are sealed with a key derived from the cluster's CA, so every controller can check them and nothing
+//! is stored. Each contains the digest of the token that created it, so it has that token's role and becomes invalid
+//! with that token.
 
 use crate::problem::{ApiError, internal, unauthorized};
 use actix_web::http::header::HeaderValue;
@@ -18,17 +19,18 @@ use tokio::sync::watch;
 
 pub(crate) const SESSION_LIFETIME: Duration = Duration::from_hours(12);
 pub(crate) const TICKET_LIFETIME: Duration = Duration::from_mins(1);
-/// Long enough to open an SSH tunnel.
+/// The lifetime of a sign-in code, long enough to open an SSH tunnel.
 const CODE_LIFETIME: Duration = Duration::from_mins(5);
-/// The most unused sign-in codes per user. Beyond that, a new code replaces the oldest.
+/// The maximum number of unused sign-in codes per user. Beyond that, a new code replaces the oldest.
 const CODES_OF_USER: usize = 20;
 const KEY_PREFIX: &str = "tgs.";
-/// Azure ML's SDK reads its token as a JWT. A key may be the signature of one with this header; the claims are ignored.
+/// The header of a JWT whose signature part is a session key, and whose claims are ignored. This form exists because
+/// Azure ML's SDK parses its token as a JWT.
 const JWT_HEADER: &str = "eyJhbGciOiJIUzI1NiJ9.";
 const AS_KEY: &[u8] = b"key";
 const AS_TICKET: &[u8] = b"ticket";
 
-/// What a key or a ticket allows.
+/// The access that a session key or a ticket grants.
 #[derive(Clone, Serialize, Deserialize)]
 pub(crate) struct SessionGrant {
     pub(crate) user: String,
@@ -47,7 +49,7 @@ impl SessionGrant {
 
 pub(crate) struct Sessions {
     ca: watch::Receiver<Arc<ClusterCa>>,
-    /// The codes of this controller that were not used yet, by their digests.
+    /// This controller's unused sign-in codes, keyed by their digests.
     codes: DashMap<Digest, SessionGrant>,
 }
 
@@ -60,12 +62,13 @@ impl Sessions {
         Ok(format!("{KEY_PREFIX}{}", self.seal(AS_KEY, grant)?))
     }
 
-    /// A key as the value of the header `Authorization`.
+    /// Returns a session key for `grant` as the value of an `Authorization` header.
     pub(crate) fn bearer(&self, grant: &SessionGrant) -> Result<HeaderValue, ApiError> {
         HeaderValue::try_from(format!("Bearer {}", self.key(grant)?)).map_err(internal)
     }
 
-    /// The session whose key is in the header `Authorization`; `None` if that has no such key.
+    /// Returns the grant of the session key in the `Authorization` header, or `None` if the header has no session key.
+    /// Fails if the key is invalid or has expired.
     pub(crate) fn of(&self, authorization: Option<&str>) -> Result<Option<SessionGrant>, ApiError> {
         let bearer = authorization.and_then(|header| header.split_once(' '));
         let bearer = bearer.filter(|(scheme, _)| scheme.eq_ignore_ascii_case("bearer"));
@@ -80,7 +83,7 @@ impl Sessions {
         grant.map(Some).ok_or_else(ended)
     }
 
-    /// A ticket for one path with its query.
+    /// Creates a ticket for `target`, which is one path with its query.
     pub(crate) fn ticket(&self, grant: &SessionGrant, target: &str) -> Result<String, ApiError> {
         self.seal(AS_TICKET, &(grant, target))
     }
@@ -94,7 +97,7 @@ impl Sessions {
         })
     }
 
-    /// A new code, and when it expires.
+    /// Creates a single-use sign-in code for `grant`, and returns it with its expiry time.
     pub(crate) fn code(&self, grant: SessionGrant) -> (String, WallMicros) {
         self.codes.retain(|_, known| known.expires > wall());
         let own = self.codes.iter().filter(|known| known.user == grant.user);

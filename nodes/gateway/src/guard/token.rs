@@ -11,7 +11,7 @@ use tidegate_scheduler::state::users::Users;
 use tidegate_scheduler::time::WallMicros;
 use tidegate_store::Digest;
 
-/// Digest of the token in the server's data folder, whose user owns the cluster until the token is revoked.
+/// The digest of the token in the server's data folder. The token's user owns the cluster until the token is revoked.
 pub(crate) struct ServerToken(Digest);
 
 /// The principal that a valid token stands for.
@@ -23,8 +23,8 @@ pub(crate) struct TokenHolder {
     pub(super) last_used: Option<WallMicros>,
 }
 
-/// The digest of the token in the header `Authorization`. Only digests are compared, so the response time reveals nothing about
-/// a token.
+/// Returns the digest of the bearer token in the `Authorization` header. Only digests are compared, so the response
+/// time reveals nothing about a token.
 pub(super) fn parse_authorization(authorization: Option<&str>) -> Result<Digest, ApiError> {
     let Some(header) = authorization else {
         return Err(unauthorized(
@@ -48,7 +48,7 @@ impl ServerToken {
         self.0.into()
     }
 
-    /// The user who has the token with this digest, if that is valid.
+    /// Returns the holder of the token with the digest `given`. Fails if the token is not valid.
     pub(super) fn find_holder(&self, given: Digest, users: &Users) -> Result<TokenHolder, ApiError> {
         if bool::from(given.as_bytes().ct_eq(self.0.as_bytes())) {
             return if users.is_revoked(&self.id()) {

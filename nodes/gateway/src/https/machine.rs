@@ -3,15 +3,16 @@
 use nix::ifaddrs::{InterfaceAddress, getifaddrs};
 use std::net::{IpAddr, Ipv4Addr, Ipv6Addr, SocketAddr};
 
-/// The host name, if the machine has a usable one.
+/// Returns the machine's host name, or `None` if it has no usable one.
 pub(crate) fn host_name() -> Option<String> {
     let is_plain = |c: char| c.is_ascii_alphanumeric() || matches!(c, '-' | '.' | '_');
     let name = nix::unistd::gethostname().ok()?.into_string().ok()?;
     (!name.is_empty() && name.chars().all(is_plain)).then_some(name)
 }
 
-/// An address of the server for clients on other machines, if `listen` covers all addresses. `known` is one at which others
-/// reach this machine already; otherwise it is the first of its interfaces.
+/// Returns the server's address for clients on other machines. This is `listen`, unless its IP address is unspecified.
+/// In that case it uses `known`, an address at which others already reach this machine, or else the address of the
+/// first interface.
 pub(crate) fn address_for_others(listen: SocketAddr, known: Option<IpAddr>) -> SocketAddr {
     if !listen.ip().is_unspecified() {
         return listen;
@@ -21,7 +22,7 @@ pub(crate) fn address_for_others(listen: SocketAddr, known: Option<IpAddr>) -> S
     SocketAddr::new(ip.unwrap_or(listen.ip()), listen.port())
 }
 
-/// All names and addresses for the certificate of a server that listens on `listen`.
+/// Returns all names and addresses for the certificate of a server that listens on `listen`.
 pub(super) fn names(listen: SocketAddr, configured: &[String]) -> Vec<String> {
     let fixed = [IpAddr::V4(Ipv4Addr::LOCALHOST), IpAddr::V6(Ipv6Addr::LOCALHOST), listen.ip()];
     let addresses = fixed.into_iter().chain(addresses()).filter(|ip| !ip.is_unspecified());
@@ -32,7 +33,7 @@ pub(super) fn names(listen: SocketAddr, configured: &[String]) -> Vec<String> {
     all
 }
 
-/// The addresses of all interfaces, without those that only this machine or its link can use.
+/// Returns the addresses of all network interfaces, except loopback and link-local ones.
 pub fn addresses() -> Vec<IpAddr> {
     let Ok(interfaces) = getifaddrs() else { return Vec::new() };
     let is_local = |ip: &IpAddr| match ip {

@@ -1,4 +1,4 @@
-//! Answers clients that speak plain HTTP at the HTTPS port.
+//! Responds with an error to clients that speak plain HTTP at the HTTPS port.
 
 use crate::problem::ApiError;
 use std::io;
@@ -7,7 +7,7 @@ use tokio::io::{AsyncReadExt, AsyncWriteExt};
 use tokio::net::TcpStream;
 use tokio::time::timeout;
 
-/// How long the client may take to read the answer and close the connection.
+/// How long the client may take to read the response and close the connection.
 const TIMEOUT: Duration = Duration::from_secs(2);
 
 pub(super) async fn refuse(mut stream: TcpStream) {

@@ -16,7 +16,8 @@ pub(crate) struct PortCertificates {
     listen: SocketAddr,
     /// The certificate that the cluster has issued, and the names in it.
     issued: Option<(WebIdentity, Vec<String>)>,
-    /// When the files of the configured certificate were changed, as of the last time they were read.
+    /// The modification times of the configured certificate and key files when they were last read. `None` if they have
+    /// not been read.
     read: Option<[SystemTime; 2]>,
 }
 
@@ -37,7 +38,7 @@ impl PortCertificates {
         self.acceptor.clone()
     }
 
-    /// Replaces the certificates if that is due.
+    /// Replaces the certificates if that is due. Errors are logged, and the current certificates then stay in use.
     pub(crate) fn renew(&mut self, ca: &ClusterCa) {
         if let Err(error) = self.issue(ca) {
             tracing::error!(%error, "the certificate for HTTPS cannot be renewed; the present one stays in use");
@@ -71,7 +72,8 @@ impl PortCertificates {
     }
 }
 
-/// When the file was changed last. If it is missing, reading it reports that.
+/// Returns the modification time of the file at `path`, or the Unix epoch if it is unknown. A missing file is reported
+/// later, when it is read.
 fn changed(path: &Path) -> SystemTime {
     fs::metadata(path).and_then(|metadata| metadata.modified()).unwrap_or(SystemTime::UNIX_EPOCH)
 }

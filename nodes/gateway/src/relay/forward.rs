@@ -1,4 +1,4 @@
-//! Forwards whole requests to another controller, for what this one cannot answer itself.
+//! Forwards whole requests that this controller cannot serve itself to another controller.
 
 use super::local_routes::ControllerReply;
 use super::request_head::{RELAY, RequestHead, read_headers};
@@ -112,7 +112,8 @@ async fn build_reply(
     })
 }
 
-/// Reads a reply that is meant for this controller and not for its client.
+/// Reads the problem document in `body`, which is meant for this controller and not for its client, and decides where
+/// to retry.
 async fn read_problem(from: ControllerId, mut body: BodyReceiver) -> ControllerReply {
     let mut text = Vec::new();
     while let Some(chunk) = body.next().await {

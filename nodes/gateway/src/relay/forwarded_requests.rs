@@ -1,5 +1,5 @@
-//! Answers requests that other controllers and nodes have forwarded, on a separate thread. Those of controllers are never
-//! forwarded again.
+//! Serves requests that other controllers and nodes have forwarded, on a separate thread. Requests from controllers are
+//! never forwarded again.
 
 use super::local_routes::{ControllerReply, LocalRoutes};
 use super::request_head::{RELAY, RequestHead, end_to_end};
@@ -27,11 +27,12 @@ use tidegate_wire::peer as peer_wire;
 use tokio::sync::mpsc;
 use tracing::Instrument;
 
-/// The thread that answers forwarded requests.
+/// A handle to the thread that serves forwarded requests.
 pub(crate) struct ForwardedRequests(Arbiter);
 
 impl ForwardedRequests {
-    /// Starts to answer. `local_address` is the address on which this gateway listens.
+    /// Spawns the thread, and registers it with the controller to receive forwarded requests. `local_address` is the
+    /// address on which this gateway listens.
     pub(crate) fn start(app: web::Data<App>, local_address: SocketAddr) -> ForwardedRequests {
         let (sender, receiver) = mpsc::unbounded_channel::<ForwardedRequest>();
         app.controller.on_forwarded(Arc::new(move |forwarded| {

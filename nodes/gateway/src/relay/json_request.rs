@@ -1,7 +1,8 @@
-//! Receives the JSON of a request within its user's shares, and chooses the thread on which the handler works.
+//! Receives the JSON body of a request within its user's shares of the memory budgets, and chooses the thread on which
+//! the handler runs.
 //!
-//! Few threads serve all connections. While one of them parsed and checked a large body, the requests of all other users there
-//! would wait. So such a request gets a thread of its own.
+//! A few threads serve all connections. While one of them parsed and checked a large body, the requests of all other
+//! users on that thread would wait. So a request with a large body gets its own thread.
 
 use super::local_routes::{LocalRoutes, RouteCall};
 use crate::config::BodyLimits;
@@ -21,21 +22,22 @@ use tokio::sync::oneshot;
 use tokio::task::LocalSet;
 use tracing::{Instrument, Span};
 
-/// A body up to this size is parsed without a budget, so that a metric never waits behind a large request of its user.
+/// The size in bytes up to which a body is parsed without a budget, so that a metric never waits behind a large request
+/// of the same user.
 const TINY_BODY: usize = 2 << 10;
-/// A request with a longer body gets a thread of its own.
+/// The body size in bytes above which a request gets its own thread.
 const LARGE_BODY: usize = 32 << 10;
 
-/// What the JSON of a route counts against.
+/// The size limit and the memory budgets that apply to the JSON body of a route.
 pub(super) struct JsonRules {
     limit: usize,
     arriving: &'static SharedBudget,
-    /// `None` if the handler parses piece by piece, and takes that memory itself.
+    /// The budget for the parsed body. `None` if the handler parses incrementally, and reserves that memory itself.
     parsed: Option<&'static SharedBudget>,
 }
 
 impl JsonRules {
-    /// `None` for a route whose body is a file, or is not read.
+    /// Returns the rules for `route`, or `None` if its body is a file or is not read.
     pub(super) fn of(route: &Route, limits: BodyLimits) -> Option<JsonRules> {
         let default =
             JsonRules { limit: limits.json, arriving: &budgets::BODIES, parsed: Some(&budgets::PARSED) };
@@ -59,7 +61,8 @@ impl JsonRules {
     }
 }
 
-/// Every request takes its shares in the same order, so that requests do not wait for each other in a circle.
+/// Receives the JSON body under `rules`, and calls the route's handler. Every request takes its shares of the budgets
+/// in the same order, so that requests cannot deadlock.
 pub(super) async fn handle_request(
     routes: &LocalRoutes,
     call: RouteCall,
@@ -115,7 +118,8 @@ impl DetachedResponse {
     }
 }
 
-/// The handler is dropped with this future, as it would be on this thread. It keeps its shares until then.
+/// Runs the route's handler on a separate thread. Dropping this future cancels the handler, as it would on the current
+/// thread. The handler holds `shares` until it is dropped.
 async fn on_own_thread(
     routes: &LocalRoutes,
     call: RouteCall,

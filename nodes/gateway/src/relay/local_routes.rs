@@ -34,17 +34,17 @@ const READ_TIMEOUT: Duration = Duration::from_secs(10);
 
 /// Reply of a controller to a request.
 pub(crate) enum ControllerReply {
-    /// The response for the client.
+    /// The response to send to the client.
     Response(HttpResponse),
-    /// No leader has carried out the request. The next one must be asked.
+    /// No leader has executed the request, so it must be retried on the next one.
     TryNextLeader(ApiError),
-    /// The controller lacks run history or content. Another controller may be able to answer.
+    /// The controller is missing run history or content. Another controller may be able to serve the request.
     TryOthers(ApiError),
 }
 
 type Serve = dyn Fn(Request) -> LocalBoxFuture<'static, Result<ServiceResponse<BoxBody>, Error>>;
 
-/// The services of the routes that were used, by method and path template.
+/// A cache of the services of the routes that were used, keyed by method and path template.
 type RouteServices = HashMap<(&'static Method, &'static str), Rc<Serve>>;
 
 /// This controller's routes. Clones share them, within one thread.
@@ -52,11 +52,11 @@ type RouteServices = HashMap<(&'static Method, &'static str), Rc<Serve>>;
 pub(crate) struct LocalRoutes {
     pub(super) app: web::Data<App>,
     services: Rc<RefCell<RouteServices>>,
-    /// This thread serves a single request.
+    /// Whether the current thread serves only a single request.
     pub(super) has_own_thread: bool,
 }
 
-/// A request whose right to its route was checked.
+/// A request whose permission to call its route has been checked.
 pub(super) struct RouteCall {
     pub(super) route: &'static Route,
     pub(super) request: RequestHead,
@@ -74,8 +74,8 @@ impl LocalRoutes {
         LocalRoutes { has_own_thread: true, ..LocalRoutes::new(app) }
     }
 
-    /// Answers a forwarded request if this controller is the leader, or if `as_follower` is set. A read includes all changes that
-    /// any controller acknowledged before it.
+    /// Serves a forwarded request if this controller is the leader, or if `as_follower` is set. A read includes all
+    /// changes that any controller acknowledged before it.
     pub(crate) async fn try_respond(
         &self,
         request: &RequestHead,
@@ -102,7 +102,7 @@ impl LocalRoutes {
         self.reply(request, body).await
     }
 
-    /// Answers with what this controller knows.
+    /// Serves a request from this controller's own data, and reports whether it must be retried on another controller.
     pub(crate) async fn reply(&self, request: &RequestHead, body: Payload) -> ControllerReply {
         let response = self.respond(request, body).await;
         let problem = response.error().and_then(|error| error.as_error::<ApiError>());
@@ -119,7 +119,7 @@ impl LocalRoutes {
         }
     }
 
-    /// Refuses a user who lacks what the route needs.
+    /// Checks that the caller has the permission that `route` requires, and returns the authorised call.
     fn check_right(&self, route: &'static Route, request: &RequestHead) -> Result<RouteCall, ApiError> {
         let user = request.caller.as_ref().map(|caller| caller.user().to_owned());
         let scope = RequestScope { user, run_workspace: None, only_reads: route.only_reads() };
@@ -143,7 +143,7 @@ impl LocalRoutes {
         Ok(call)
     }
 
-    /// Answers without checking leadership.
+    /// Routes a request, checks its permission and calls its handler, without checking leadership.
     pub(crate) async fn respond(&self, request: &RequestHead, body: Payload) -> HttpResponse {
         let Some(route) = table::find(&request.method, request.path()) else {
             return respond_unmatched(&request.method, request.path());
@@ -194,7 +194,8 @@ impl LocalRoutes {
         Ok(if route.method == request.method { response } else { without_stream(response) })
     }
 
-    /// Each route has a service of its own, so no spelling of a path can lead to another handler than the one that was checked.
+    /// Returns the service for `route`, building it on first use. Each route has its own service, so that no spelling
+    /// of a path can reach a handler other than the one whose permission was checked.
     async fn get_or_build_service(&self, route: &'static Route) -> Result<Rc<Serve>, ApiError> {
         let key = (&route.method, route.template.as_str());
         if let Some(known) = self.services.borrow().get(&key) {
@@ -206,8 +207,8 @@ impl LocalRoutes {
     }
 }
 
-/// Prepares the response of a GET route for a HEAD request. The HTTP server leaves bodies out itself, but it would read a
-/// stream to its end, and a log that is followed ends with its run.
+/// Prepares the response of a GET route for a HEAD request, by replacing a streaming body with an empty one. The HTTP
+/// server omits bodies itself, but it would read a stream to its end, and a followed log ends only with its run.
 fn without_stream(response: HttpResponse) -> HttpResponse {
     match response.body().size() {
         BodySize::Stream => {

@@ -1,4 +1,4 @@
-//! The head of a request (method, path and headers), and its conversion for the way to another controller.
+//! The head of a request (method, path and headers), and its conversion for forwarding to another controller.
 
 use crate::caller::Caller;
 use crate::guard::{RouteNeed, own_workspace};
@@ -20,9 +20,10 @@ use tidegate_wire::peer::{self as peer_wire, HttpHeader};
 
 /// Header for messages between controllers. It is never accepted from a client or sent to one.
 pub(crate) const RELAY: HeaderName = HeaderName::from_static("tidegate-relay");
-/// Header that names the user to the controller that answers. It is never accepted from a client.
+/// The header that identifies the user to the controller that serves a forwarded request. It is never accepted from a
+/// client.
 const CALLER: HeaderName = HeaderName::from_static("tidegate-caller");
-/// Value of the header in a request: answer even though you are not the leader.
+/// The value of the `RELAY` header that makes a controller serve the request even if it is not the leader.
 const AS_FOLLOWER: &str = "as-you-are";
 /// Headers that concern a single connection and are not forwarded.
 const HOP_BY_HOP: [HeaderName; 9] = [
@@ -44,16 +45,16 @@ const HANDLED_HEADERS: [HeaderName; 3] = [header::HOST, header::ORIGIN, header::
 pub(crate) struct RequestHead {
     pub(crate) method: Method,
     pub(crate) headers: HeaderMap,
-    /// Holds the path in the one spelling that routes are chosen by.
+    /// The URL, with the path in the canonical spelling by which routes are chosen.
     url: Url,
-    /// `None` for paths that need no token.
+    /// The authenticated caller. `None` for paths that need no token.
     pub(crate) caller: Option<Caller>,
-    /// The client's address, if it has called this controller.
+    /// The client's address, if the client called this controller directly.
     peer: Option<SocketAddr>,
 }
 
 impl RequestHead {
-    /// Takes the head from a client's request.
+    /// Copies the head of a client's `request`, without the headers that only controllers may set.
     pub(crate) fn of(request: &HttpRequest) -> RequestHead {
         let head = request.head();
         let mut headers = head.headers.clone();
@@ -69,7 +70,7 @@ impl RequestHead {
         }
     }
 
-    /// The head of a request that a route makes for its caller.
+    /// Creates the head of an internal request that a route makes on behalf of `caller`.
     pub(crate) fn new_internal(
         method: Method,
         target: &str,
@@ -80,8 +81,8 @@ impl RequestHead {
         Ok(RequestHead { method, url: Url::new(uri), headers, caller: Some(caller), peer: None })
     }
 
-    /// Reads a head that another controller has forwarded, and whether to answer without being the leader. `local_address`
-    /// becomes the `Host` header.
+    /// Parses a head that another controller has forwarded. Also returns whether the request must be served even if
+    /// this controller is not the leader. `local_address` becomes the `Host` header.
     pub(crate) fn from_peer(
         head: peer_wire::HttpRequest,
         local_address: SocketAddr,
@@ -114,7 +115,8 @@ impl RequestHead {
         peer_wire::HttpRequest { method: self.method.to_string(), path_and_query: target, headers }
     }
 
-    /// Builds a request for this controller's routes. Names the workspace if the client named none.
+    /// Builds a request for this controller's routes. If `workspace` is given, because the client named none, it is
+    /// added to the query.
     pub(crate) fn to_local(&self, body: Payload, workspace: Option<&str>) -> Result<Request, ApiError> {
         let mut request = Request::with_payload(body);
         let head = request.head_mut();
@@ -135,12 +137,13 @@ impl RequestHead {
         Ok(request)
     }
 
-    /// The path without escapes, except those of `%`, `/` and `+`.
+    /// Returns the percent-decoded path. The escapes of `%`, `/` and `+` are kept.
     pub(crate) fn path(&self) -> &str {
         self.url.path()
     }
 
-    /// What the caller needs for a route. For a run, the roles of its owner in other workspaces do not count.
+    /// Returns the permission that the caller needs for `route`. For a run's token, the owner's roles in other
+    /// workspaces do not count.
     pub(crate) fn need(&self, route: &Route) -> RouteNeed {
         match (route.need, self.caller.as_ref().and_then(Caller::attempt)) {
             (RouteNeed::Anywhere(role), Some(_)) => RouteNeed::InWorkspace(role),
@@ -148,17 +151,18 @@ impl RequestHead {
         }
     }
 
-    /// Whether the work can be stopped when its caller has left.
+    /// Returns `true` if the request only reads, so that its work can be cancelled when the caller disconnects.
     pub(crate) fn only_reads(&self) -> bool {
         table::find(&self.method, self.path()).is_none_or(Route::only_reads)
     }
 
-    /// Against whose shares the request counts.
+    /// Returns the holder against whose shares of the budgets the request counts.
     pub(crate) fn holder(&self) -> ShareHolder {
         self.caller.as_ref().map_or(ShareHolder::Anonymous, Caller::holder)
     }
 
-    /// The workspace that the request names. If it names none, the one to which a list is limited for this user, and `true`.
+    /// Returns the workspace of the request, and whether it was implied. If the request names none, the workspace to
+    /// which this user's lists are limited is implied, if there is one.
     pub(crate) fn resolve_workspace(
         &self,
         need: RouteNeed,
@@ -175,7 +179,7 @@ impl RequestHead {
         Ok((named.or(own.map(str::to_owned)), own.is_some()))
     }
 
-    /// The query without its `?`. Empty if there is none.
+    /// Returns the query without its `?`, or an empty string if there is none.
     pub(crate) fn query(&self) -> &str {
         self.url.uri().query().unwrap_or_default()
     }
@@ -192,7 +196,7 @@ pub(crate) fn end_to_end(headers: &HeaderMap) -> Vec<HttpHeader> {
     forwarded.map(|(name, value)| (name.to_string(), BlobData(value.as_bytes().to_vec()))).collect()
 }
 
-/// Reads headers from another controller. `None` if one is invalid.
+/// Parses headers from another controller, dropping hop-by-hop ones. Returns `None` if one is invalid.
 pub(crate) fn read_headers(given: Vec<HttpHeader>) -> Option<HeaderMap> {
     let mut headers = HeaderMap::with_capacity(given.len() + 1);
     for (name, BlobData(value)) in given {

@@ -1,7 +1,7 @@
-//! Answers requests that runs have sent to the port of their agent.
+//! Serves requests that runs have sent to the port of their agent.
 //!
-//! The agent has checked the run's token, and its link proves which node it is. The request counts only while that attempt is on
-//! that node. It is then a request of the run's owner in the run's workspace.
+//! The agent has checked the run's token, and the agent's link proves which node it is. The request is valid only while
+//! that attempt is on that node. It is then treated as a request of the run's owner in the run's workspace.
 
 use super::forwarded_requests::{payload, send};
 use super::handle_guarded;

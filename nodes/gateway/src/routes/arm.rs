@@ -1,6 +1,8 @@
-//! What the routes of Azure Resource Manager (ARM) share: their place in the table, and the form of their errors.
+//! The code that the routes of Azure Resource Manager (ARM) share: their entries in the route table, and the format of
+//! their errors.
 //!
-//! A handler translates. It changes the cluster through the routes of `/api/v1`, so roles, limits and audit are theirs.
+//! An ARM handler only translates. It changes the cluster through the routes of `/api/v1`, so their roles, limits and
+//! auditing apply.
 
 mod call;
 
@@ -15,7 +17,8 @@ use actix_web::{FromRequest, Handler, HttpResponse, Responder, web};
 use serde_json::{Value, json};
 use tidegate_api::Problem;
 
-/// A route with its whole path. The role is checked in the workspace that follows `/providers/NAME/workspaces/`.
+/// Creates an ARM route for the full path `template`. The role is checked in the workspace that follows
+/// `/providers/NAME/workspaces/`.
 pub(crate) fn route<F, Args>(method: Method, template: &str, need: RouteNeed, handler: F) -> Route
 where
     F: Handler<Args> + Send + Sync,
@@ -26,7 +29,8 @@ where
     Route::foreign(Dialect::Azure, method, template.to_owned(), need, false, handler)
 }
 
-/// The path from the subscription's id on. Azure ML's other services put their name and version before ARM's path.
+/// Returns the part of `path` that starts with the subscription id, or `None` if it is not an ARM path. Azure ML's
+/// other services put their name and version before ARM's path.
 fn below_subscriptions(path: &str) -> Option<&str> {
     let (before, rest) = path.split_once("/subscriptions/")?;
     let is_service =
@@ -38,18 +42,18 @@ pub(crate) fn is_path(path: &str) -> bool {
     below_subscriptions(path).is_some() || path.starts_with("/providers/")
 }
 
-/// The workspace that a path of ARM names. Subscription and resource group may be anything.
+/// Returns the workspace that an ARM path names, if any. The subscription and the resource group may be anything.
 pub(crate) fn workspace(path: &str) -> Option<&str> {
     let mut segments = below_subscriptions(path)?.split('/');
     segments.nth(5).filter(|kind| *kind == "workspaces").and(segments.next())
 }
 
-/// Answers with 200 and JSON.
+/// Responds with status 200 and `value` as JSON.
 pub(crate) fn ok(value: Value) -> ApiResult {
     Ok(HttpResponse::Ok().json(value))
 }
 
-/// `None` in place of the error 404.
+/// Converts a 404 error to `Ok(None)`, and a success to `Ok(Some(_))`.
 pub(crate) fn optional<T>(found: ApiResult<T>) -> ApiResult<Option<T>> {
     match found {
         Err(problem) if problem.status == 404 => Ok(None),
@@ -57,12 +61,13 @@ pub(crate) fn optional<T>(found: ApiResult<T>) -> ApiResult<Option<T>> {
     }
 }
 
-/// Azure has this, and Tidegate does not. Clients would take 404 for a missing object, and repeat a request after 501.
+/// Returns a 400 error for a feature that Azure has and Tidegate does not. Clients would take 404 for a missing object,
+/// and would retry after 501.
 pub(crate) fn unsupported(detail: impl Into<String>) -> ApiError {
     ApiError::new(400, "not-supported", "Tidegate has no counterpart", detail)
 }
 
-/// The error for a path of ARM without a route.
+/// Returns the error for an ARM path that has no route.
 pub(crate) fn no_route(method: &Method, path: &str) -> ApiError {
     let operation = path.split_once("/providers/").map_or(path, |(_, rest)| rest);
     unsupported(format!("Tidegate has no counterpart of Azure's operation {method} {operation:.300}"))
@@ -80,7 +85,7 @@ pub(crate) fn in_azure_form(response: HttpResponse) -> HttpResponse {
     })
 }
 
-/// A problem whose word begins with a capital has Azure's code already.
+/// Returns Azure's error code for `problem`. A problem code that starts with a capital letter is already Azure's.
 fn code(problem: &Problem) -> &str {
     match (problem.status, problem.word()) {
         (_, keyword) if keyword.starts_with(char::is_uppercase) => keyword,

@@ -71,7 +71,8 @@ async fn show(
     Ok(HttpResponse::Ok().json(found.or_else(|problem| built_in.ok_or(problem))?))
 }
 
-/// A user who has seen a run complete finds the versions that its outputs become.
+/// Waits until the outputs of completed runs in `workspace` are published, if assets of `kind` can be run outputs. A
+/// user who has seen a run complete then finds the versions that its outputs become.
 pub(super) async fn await_outputs(app: &App, kind: AssetKind, workspace: &str) -> ApiResult<()> {
     if kind.properties().is_run_output && app.controller.check_history().is_ok() {
         app.admission.await_published(workspace).await?;
@@ -169,7 +170,7 @@ async fn admit(
     Ok((command(call.asset.clone(), change), prepared))
 }
 
-/// The command that sets the labels of a `PUT`, unless there is nothing to change.
+/// Returns the command that sets the labels of a `PUT`, or `None` if there is nothing to change.
 async fn label_command(
     call: AssetCall<'_>,
     version: &str,
@@ -210,7 +211,7 @@ async fn delete_earlier(app: &App, key: &AssetKey, asset: &Asset, kept: Option<&
     Ok(())
 }
 
-/// A version by its name, by an alias, or as `latest`.
+/// Looks up the asset `key` and its `version`, which may be a version name, an alias or `latest`.
 pub(super) fn locate<'a>(
     assets: &'a Assets,
     key: &AssetKey,
@@ -263,7 +264,7 @@ fn view(
     view
 }
 
-/// The definition without the passwords in its URLs.
+/// Returns the definition of `version` with the passwords in its URLs hidden.
 pub(super) fn redact_definition(version: &AssetVersion) -> ApiResult<Value> {
     let mut definition = serde_json::from_slice(&version.definition).map_err(internal)?;
     tidegate_spec::hide_passwords_in(&mut definition);

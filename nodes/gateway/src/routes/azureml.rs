@@ -28,9 +28,9 @@ use tidegate_scheduler::access::AccessRole;
 use tidegate_spec::{RestKind, write_rest};
 
 const PROVIDER: &str = "Microsoft.MachineLearningServices";
-/// The location of every workspace. The SDK gives it to new computes.
+/// The location that is reported for every workspace. The SDK assigns it to new computes.
 const LOCATION: &str = "local";
-/// The label of an asset, or the tag of a run, that lists leave out.
+/// The key of the asset label, or run tag, that marks an item as archived, so that lists leave it out.
 const ARCHIVED: &str = "azureml.archived";
 
 pub(super) fn routes() -> impl Iterator<Item = Route> {
@@ -52,7 +52,7 @@ pub(super) fn routes() -> impl Iterator<Item = Route> {
     .flatten()
 }
 
-/// A route that needs a role in a workspace. `~` stands for the workspace's path.
+/// Creates a route that needs `role` in a workspace. In `path`, `~` stands for the workspace's path.
 fn route<F, Args>(method: Method, path: &str, role: AccessRole, handler: F) -> Route
 where
     F: Handler<Args> + Send + Sync,
@@ -69,17 +69,18 @@ fn workspace_id(subscription: &str, group: &str, workspace: &str) -> String {
     )
 }
 
-/// The id of the request's workspace.
+/// Returns the ARM id of the request's workspace.
 fn scope(call: &ArmCall) -> String {
     workspace_id(call.part("subscription"), call.part("group"), &call.workspace)
 }
 
-/// The path below `/api/v1` of what the request names.
+/// Returns the path below `/api/v1` of the object that the request names, in the collection `plural`.
 fn named(call: &ArmCall, plural: &str) -> String {
     format!("/{plural}/{}", escape(call.part("name")))
 }
 
-/// A resource with its id, name and type. `path` lies below the workspace, such as `data/iris/versions/1`.
+/// Adds the ARM id, name and type to the resource `body`. `path` is relative to the workspace, such as
+/// `data/iris/versions/1`.
 fn resource(call: &ArmCall, path: &str, mut body: Value) -> Value {
     let kinds: Vec<&str> = path.split('/').step_by(2).collect();
     body["id"] = format!("{}/{path}", scope(call)).into();
@@ -88,7 +89,7 @@ fn resource(call: &ArmCall, path: &str, mut body: Value) -> Value {
     body
 }
 
-/// The resource for the keys of one of our files, with further properties.
+/// Builds an ARM resource from `keys`, the contents of a Tidegate file, and adds `properties` to it.
 fn build_resource(call: &ArmCall, path: &str, kind: RestKind, keys: &Value, properties: Value) -> Value {
     let mut body = write_rest(kind, keys, &scope(call));
     body["properties"]["provisioningState"] = "Succeeded".into();
@@ -101,19 +102,20 @@ fn extend(object: &mut Value, more: Value) {
     more.into_iter().for_each(|(key, value)| object[key] = value);
 }
 
-/// Takes a key out of an object.
+/// Removes `key` from `object`, and returns its value, or null if it was absent.
 fn remove(object: &mut Value, key: &str) -> Value {
     object.as_object_mut().and_then(|keys| keys.shift_remove(key)).unwrap_or_default()
 }
 
-/// Adds who has created a resource, and when.
+/// Adds the `systemData` of a resource to `body`: who created it, and when.
 fn add_system_data(mut body: Value, user: Option<&str>, at: Option<&Timestamp>) -> Value {
     body["systemData"] =
         json!({"createdAt": at, "createdBy": user, "createdByType": "User", "lastModifiedAt": at});
     body
 }
 
-/// Whether a list has an item, by its `listViewType`.
+/// Returns `true` if the request's `listViewType` includes an item that is or is not archived, as `is_archived`
+/// indicates.
 fn is_listed(call: &ArmCall, is_archived: bool) -> bool {
     match call.query("listViewType") {
         Some("All") => true,
@@ -122,13 +124,15 @@ fn is_listed(call: &ArmCall, is_archived: bool) -> bool {
     }
 }
 
-/// The definition of an asset of which the server keeps one version, and when that was added.
+/// Fetches the definition of an asset of which the server keeps only one version, and the time at which that version
+/// was added.
 async fn fetch_latest(call: &ArmCall, plural: &str, name: &str) -> ApiResult<(Value, Option<Timestamp>)> {
     let view: AssetView = call.get(&format!("/{plural}/{}/versions/latest", escape(name))).await?;
     Ok((view.definition.unwrap_or_default(), view.added_at))
 }
 
-/// Replaces such an asset. Azure's bodies have no place for some of its keys, so those stay as they are.
+/// Replaces the definition of an asset of which the server keeps only one version. Keys that Azure's bodies cannot
+/// express keep their stored values.
 async fn apply(call: &ArmCall, plural: &str, name: &str, mut keys: Value) -> ApiResult<()> {
     let known = arm::optional(fetch_latest(call, plural, name).await)?.unwrap_or_default().0;
     for key in ["tidegate", "resources", "compute", "queue_settings"] {
@@ -152,7 +156,7 @@ async fn list_names(call: &ArmCall, plural: &str) -> ApiResult<Vec<String>> {
     Ok(all.items.into_iter().filter(|view| view.latest).map(|view| view.name).collect())
 }
 
-/// Answers with the views of these names, without those that were deleted meanwhile.
+/// Responds with the `view` of each of `names`, skipping those that were deleted meanwhile.
 async fn respond_with_list(
     call: &ArmCall,
     names: Vec<String>,
@@ -165,7 +169,7 @@ async fn respond_with_list(
     call.respond_with_page(items, None)
 }
 
-/// The value of a tag. The SDK sends numbers as they are.
+/// Converts the value of a tag to a string. The SDK sends numbers as JSON numbers.
 fn text(value: &Value) -> String {
     value.as_str().map_or_else(|| value.to_string(), str::to_owned)
 }

@@ -1,4 +1,5 @@
-//! The REST API of Azure Batch AI, version 2018-05-01. Each operation is complete when it is answered, so clients poll nothing.
+//! The REST API of Azure Batch AI, version 2018-05-01. Each operation is complete when its response is sent, so clients
+//! need not poll.
 
 mod clusters;
 mod file_servers;
@@ -96,7 +97,8 @@ async fn list_operations(call: ArmCall) -> ApiResult {
     )
 }
 
-/// A name in the request's path. It needs no escapes.
+/// Returns the name in the path segment `part`. Fails unless it is a valid name for Batch AI, so the result needs no
+/// escaping.
 fn name<'a>(call: &'a ArmCall, part: &str) -> ApiResult<&'a str> {
     let name = call.part(part);
     let is_plain = name.chars().all(|c| c.is_ascii_alphanumeric() || "-_".contains(c));
@@ -108,7 +110,7 @@ fn name<'a>(call: &'a ArmCall, part: &str) -> ApiResult<&'a str> {
     )))
 }
 
-/// The id of what is at a path such as `clusters/gpu` in the request's workspace.
+/// Returns the ARM id of the resource at a `path` such as `clusters/gpu` in the request's workspace.
 fn id(call: &ArmCall, path: &str) -> String {
     let subscription = call.part("subscription");
     let group = call.part("group");
@@ -118,7 +120,7 @@ fn id(call: &ArmCall, path: &str) -> String {
     )
 }
 
-/// A resource with the properties that were given, and those that are known now.
+/// Builds the resource `id` from the properties that the client has `given`, overlaid with the current ones in `now`.
 fn resource(id: &str, mut given: Value, now: Value) -> Value {
     given["provisioningState"] = "succeeded".into();
     given["provisioningStateTransitionTime"] = given["creationTime"].clone();
@@ -128,7 +130,7 @@ fn resource(id: &str, mut given: Value, now: Value) -> Value {
     json!({"id": id, "name": id.rsplit('/').next(), "type": kind, "properties": given})
 }
 
-/// Replaces the keys that `changes` has.
+/// Copies each top-level key of `changes` into `target`, replacing existing values.
 fn merge(target: &mut Value, changes: &Value) {
     changes.as_object().into_iter().flatten().for_each(|(key, value)| target[key] = value.clone());
 }
@@ -140,7 +142,7 @@ fn parse_number(call: &ArmCall, key: &str, default: usize, max: usize) -> ApiRes
         .ok_or_else(|| bad_request(format!("`{key}` is a number from 1 to {max}")))
 }
 
-/// The part of a whole list that the request asks for, and the cursor of the next one.
+/// Returns the page of `all` that the request selects, and the cursor of the next page.
 fn cut<T>(call: &ArmCall, all: Vec<T>) -> ApiResult<(Vec<T>, Option<String>)> {
     let skipped = super::parameters::parse_cursor(call.cursor())?.unwrap_or(0) as usize;
     let limit = parse_number(call, "maxresults", 1000, 1000)?;
@@ -152,12 +154,12 @@ fn page(call: &ArmCall, all: Vec<Value>) -> ApiResult {
     cut(call, all).and_then(|(items, next)| call.respond_with_page(items, next))
 }
 
-/// `kind` is written as in Azure's codes, such as `FileServer`.
+/// Returns a 404 error for the resource `name`. `kind` is spelt as in Azure's error codes, such as `FileServer`.
 fn missing(kind: &str, name: &str) -> ApiError {
     ApiError::new(404, &format!("{kind}NotFound"), "Not found", format!("{kind} {name} does not exist"))
 }
 
-/// Clients repeat the request after this error.
+/// Returns a 503 error because `what` is still being stopped. Clients retry the request after this error.
 fn not_yet(what: &str) -> ApiError {
     ApiError::new(
         503,

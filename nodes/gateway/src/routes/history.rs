@@ -1,4 +1,4 @@
-//! Routes for what has happened: changes as they come, events, samples, and what was taken away.
+//! Routes for the cluster's history: live changes, events, samples, and interruptions.
 
 pub(crate) mod changes;
 pub(crate) mod events;

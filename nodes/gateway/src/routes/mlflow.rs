@@ -1,7 +1,7 @@
-//! MLflow's REST API, so that its clients work unchanged. The tracking URI is the server's, with `/mlflow/WORKSPACE` for
-//! another workspace than `default`.
+//! MLflow's REST API, so that its clients work unchanged. The tracking URI is the server's URL, followed by
+//! `/mlflow/WORKSPACE` for a workspace other than `default`.
 //!
-//! Handlers check a request as MLflow does and translate it. History decides whether a change is made.
+//! Handlers validate a request as MLflow does, and translate it. History decides whether a change is made.
 
 pub(crate) mod artifacts;
 pub(crate) mod call;
@@ -23,12 +23,13 @@ use actix_web::http::{Method, Uri};
 use actix_web::{FromRequest, Handler, Responder, web};
 use tidegate_scheduler::access::AccessRole;
 
-/// The most bytes of JSON in a request: a full batch of parameters, with every character escaped.
+/// The maximum size of a request's JSON body, in bytes. It allows a full batch of parameters with every character
+/// escaped.
 pub(crate) const MAX_BODY: usize = 8 << 20;
 
 pub(crate) const GRAPHQL: &str = "/graphql";
 
-/// The release of MLflow whose API this is.
+/// The MLflow release whose API this module implements.
 const VERSION: &str = "3.19.0";
 
 pub(super) fn routes() -> impl Iterator<Item = Route> {
@@ -52,7 +53,8 @@ pub(super) fn routes() -> impl Iterator<Item = Route> {
     .flatten()
 }
 
-/// A route below `/api/2.0/mlflow/`, unless the path begins with `/`. It needs this role in the request's workspace.
+/// Creates a route that needs `role` in the request's workspace. `path` is relative to `/api/2.0/mlflow/` unless it
+/// starts with `/`.
 pub(crate) fn route<F, Args>(method: Method, path: &str, role: AccessRole, handler: F) -> Route
 where
     F: Handler<Args> + Send + Sync,
@@ -65,20 +67,22 @@ where
     Route::foreign(Dialect::Mlflow, method, template, RouteNeed::InWorkspace(role), takes_json, handler)
 }
 
-/// Whether the fields of a request are in its body. Otherwise they are in its query, and the body is a file.
+/// Returns `true` if the fields of a request are in its JSON body. Otherwise they are in its query, and any body is a
+/// file.
 fn has_json(method: &Method, path: &str) -> bool {
     ![Method::GET, Method::PUT].contains(method) && !path.ends_with("/upload-artifact")
 }
 
-/// Whether a path, as a client has sent it, belongs to MLflow's API.
+/// Returns `true` if `path`, as a client has sent it, belongs to MLflow's API.
 pub(crate) fn is_path(path: &str) -> bool {
     let folders = ["/api/2.0/", "/api/3.0/", "/ajax-api/", "/mlflow/", "/model-versions/"];
     folders.iter().any(|folder| path.starts_with(folder))
         || ["/get-artifact", GRAPHQL, "/health", "/version"].contains(&path)
 }
 
-/// The one spelling of a request by which its route and role are chosen. MLflow's clients cannot add a query parameter, so they
-/// name the workspace in the path; its web page says `ajax-api`.
+/// Returns the canonical spelling of `uri`, by which its route and role are chosen. Moves the workspace from the path
+/// to the query, because MLflow's clients cannot add a query parameter, and replaces the prefix `ajax-api` that its web
+/// page uses.
 pub(crate) fn canonical(uri: &Uri) -> Uri {
     // A URI that ends with a slash, joined with a path.
     let whole = uri.path().strip_prefix('/').filter(|rest| is_path(rest)).unwrap_or(uri.path());

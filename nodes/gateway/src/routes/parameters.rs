@@ -43,7 +43,7 @@ pub(crate) struct UploadQuery {
 }
 
 impl UploadQuery {
-    /// The workspace, if the user may add content to it.
+    /// Returns the workspace of the query, if any. Fails unless `caller` may add content to it.
     pub(crate) fn check_workspace(&self, app: &App, caller: &Caller) -> Result<Option<&str>, ApiError> {
         let workspace = self.workspace.as_deref();
         if let Some(workspace) = workspace {
@@ -53,7 +53,7 @@ impl UploadQuery {
     }
 }
 
-/// Parses a time, or a span before now.
+/// Parses `text` as a point in time, or as a duration before now. `parameter` names it in the error.
 pub(crate) fn parse_time(parameter: &str, text: &str) -> Result<WallMicros, ApiError> {
     let ago = |seconds: u64| Timestamp::ago(seconds.saturating_mul(1000)).and_then(|then| then.micros());
     let found = match tidegate_spec::parse_duration(text) {

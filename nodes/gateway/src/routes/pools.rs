@@ -149,7 +149,7 @@ pub(crate) async fn dry_run(
     Ok(HttpResponse::Ok().json(PutPreview { effect, version: None }))
 }
 
-/// The command that gives a pool these settings, if the user may send it.
+/// Builds the command that applies `spec` to a pool. Fails if `caller` may not make that change.
 async fn build_command(
     app: &App,
     caller: &Caller,
@@ -196,7 +196,7 @@ async fn build_command(
     Ok(command)
 }
 
-/// Returns the file with the order that the pool gets.
+/// Returns `spec` with its queue order filled in, from the existing pool or from the cluster's default.
 async fn with_order(app: &App, workspace: &str, spec: &PoolSpec) -> ApiResult<PoolSpec> {
     let state = app.read(|core| core.state().fork()).await?;
     let known = state.workspace(workspace).and_then(|workspace| state.find_pool(workspace, &spec.name));
@@ -267,7 +267,7 @@ pub(crate) async fn resume(
     respond_with_pool(&app, workspace, pool).await
 }
 
-/// The name that history has for the pool of a filter, which may be an alias.
+/// Resolves the `pool` of a filter, which may be an alias, to the name that history has for it.
 pub(crate) async fn resolve_pool_name(app: &App, pool: Option<String>) -> ApiResult<Option<String>> {
     let Some(name) = pool else { return Ok(None) };
     app.read(move |core| {
@@ -334,8 +334,8 @@ fn settings(spec: &PoolSpec, workspace: String, size: VmSize, provider: Vec<u8>)
     }
 }
 
-/// An existing pool keeps the capacity that its VM size had at first. The catalogue of a later release may
-/// have other numbers.
+/// Returns `settings` with the capacity that the existing pool's VM size had originally. The catalogue of a later
+/// release may have different numbers.
 fn with_original_capacity(state: &State, mut settings: PoolSettings) -> PoolSettings {
     let known =
         state.workspace(&settings.workspace).and_then(|workspace| state.find_pool(workspace, &settings.name));
@@ -351,7 +351,8 @@ fn with_original_capacity(state: &State, mut settings: PoolSettings) -> PoolSett
     settings
 }
 
-/// Adds the accounts to an error about a pool of local nodes, whose file may lack its `provider`.
+/// Adds the names of the provider accounts to an error about a pool of local nodes, whose file may have omitted its
+/// `provider` by mistake.
 fn with_accounts(app: &App, mut error: ApiError) -> ApiError {
     let names: Vec<&str> = app.controller.accounts().keys().map(String::as_str).collect();
     if !names.is_empty() {
@@ -382,7 +383,7 @@ fn settings_error(error: &InvalidSettings, keys: &[String]) -> ApiError {
     ApiError::new(422, "bad-pool", "The pool is invalid", detail).at(key_path)
 }
 
-/// Has the provider check its part of the settings.
+/// Validates the provider's part of a pool's settings with the local provider, and returns it serialized.
 fn check_provider_settings(app: &App, given: Option<Map<String, Value>>) -> Result<Vec<u8>, ApiError> {
     let names: Vec<String> = given.iter().flat_map(|keys| keys.keys().cloned()).collect();
     let bytes = given.map_or_else(Vec::new, |mut keys| {
@@ -392,7 +393,7 @@ fn check_provider_settings(app: &App, given: Option<Map<String, Value>>) -> Resu
     app.controller.provider_settings(&bytes).map_err(|error| settings_error(&error, &names))
 }
 
-/// The name of an enum's value, as in job and pool files.
+/// Returns the name of the enum variant `choice`, as job and pool files spell it.
 fn variant_name(choice: &impl serde::Serialize) -> String {
     serde_json::to_value(choice).ok().and_then(|value| value.as_str().map(str::to_owned)).unwrap_or_default()
 }

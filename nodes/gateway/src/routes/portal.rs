@@ -1,4 +1,5 @@
-//! What browsers need: the portal's files, sessions, downloads, and headers that keep users' content from running as a page.
+//! Support for browsers: the portal's files, sessions, downloads, and headers that keep users' content from running as
+//! a page.
 
 pub(crate) mod files;
 pub(crate) mod plan;
@@ -14,10 +15,11 @@ use actix_web::middleware::Next;
 use actix_web::{Error, HttpResponse, ResponseError, web};
 use flate2::Compression;
 
-/// Shorter answers fit into one packet anyway.
+/// The minimum size in bytes of a response that is compressed. Shorter responses fit into one packet anyway.
 const COMPRESSED_FROM: u64 = 1400;
 
-/// Answers requests for pages, lets tickets in, and marks all other answers as data.
+/// Serves the portal's pages, authenticates requests with tickets, and marks all other responses as data. This is a
+/// middleware.
 pub(crate) async fn for_browsers<B: MessageBody + 'static>(
     mut request: ServiceRequest,
     next: Next<B>,
@@ -39,7 +41,8 @@ pub(crate) async fn for_browsers<B: MessageBody + 'static>(
     Ok(ServiceResponse::new(request, response))
 }
 
-/// Outputs, logs and names come from users. Whatever they hold, no browser may run it, least of all under the portal's origin.
+/// Adds headers that keep a browser from running the response as a page. Outputs, logs and names come from users, so
+/// they must never run, especially not under the portal's origin.
 fn mark_as_data(headers: &mut HeaderMap, is_download: bool) {
     let policy = "sandbox; default-src 'none'; frame-ancestors 'none'";
     headers.insert(header::CONTENT_SECURITY_POLICY, HeaderValue::from_static(policy));
@@ -57,7 +60,7 @@ fn has_type(headers: &HeaderMap, wanted: &str) -> bool {
     headers.get(header::CONTENT_TYPE).is_some_and(|value| value == wanted)
 }
 
-/// Compresses JSON that is complete. Streams stay as they are, so that each event arrives at once.
+/// Compresses a complete JSON response with gzip. Streams are left unchanged, so that each event arrives immediately.
 async fn compress_response(response: HttpResponse) -> Result<HttpResponse, ApiError> {
     let is_long = matches!(response.body().size(), BodySize::Sized(COMPRESSED_FROM..));
     // The server of a model may have compressed its answer itself.

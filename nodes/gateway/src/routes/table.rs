@@ -1,4 +1,4 @@
-//! The router: chooses the route of a request, which holds the role that it needs together with its handler.
+//! The router, which finds the `Route` of a request. A route holds the role that it needs together with its handler.
 
 mod path_pattern;
 
@@ -16,10 +16,10 @@ use utoipa::openapi::path::{Operation, ParameterIn, PathItem};
 use utoipa_actix_web::AppExt;
 use utoipa_actix_web::service_config::ServiceConfig;
 
-/// Clients add this parameter to every request, also where it has no effect.
+/// The query parameter that every route accepts, because clients add it to every request, even where it has no effect.
 const ALWAYS_ACCEPTED: &str = "workspace";
 
-/// Makes the table from lines of the form `NEED => [HANDLER, ...]`, and the routes that follow `..`.
+/// Builds the route table from lines of the form `NEED => [HANDLER, ...]`, and from the routes that follow `..`.
 macro_rules! routes {
     ($($need:expr => [$($handler:expr),* $(,)?]),*; ..$more:expr) => {{
         let listed = [$($(Route::new($need, Box::new(|config| _ = config.service($handler))),)*)*];
@@ -28,7 +28,7 @@ macro_rules! routes {
 }
 pub(super) use routes;
 
-/// Whose API a route belongs to.
+/// The API that a route belongs to.
 #[derive(Clone, Copy, PartialEq, Eq)]
 pub(crate) enum Dialect {
     Own,
@@ -36,21 +36,22 @@ pub(crate) enum Dialect {
     Azure,
 }
 
-/// One method of one path.
+/// An HTTP method and a path template, with the handler and the permission that it needs.
 pub(crate) struct Route {
     pub(crate) method: Method,
-    /// The path, with names in braces.
+    /// The path, with parameter names in braces.
     pub(crate) template: String,
     pattern: PathPattern,
     pub(crate) need: RouteNeed,
     pub(crate) takes_json: bool,
     pub(crate) dialect: Dialect,
-    /// `None` for a route of another's API, which ignores unknown ones.
+    /// The names of the accepted query parameters. `None` for a route of a foreign API, which ignores unknown
+    /// parameters.
     query_parameters: Option<Vec<String>>,
     register: Box<Register>,
 }
 
-/// Adds a handler to a service, and its description to the service's document.
+/// A function that adds a handler to a service, and the handler's description to the service's OpenAPI document.
 type Register = dyn Fn(&mut ServiceConfig<'_>) + Send + Sync;
 
 impl Route {
@@ -75,7 +76,7 @@ impl Route {
         }
     }
 
-    /// A route of another's API. Its maker describes it, so the OpenAPI document does not.
+    /// Creates a route of a foreign API. The OpenAPI document leaves it out, because that API's vendor documents it.
     pub(super) fn foreign(
         dialect: Dialect,
         method: Method,
@@ -102,14 +103,14 @@ impl Route {
         self.dialect == Dialect::Mlflow
     }
 
-    /// Whether the route changes nothing, as searches and dry runs that are sent by POST do.
+    /// Returns `true` if the route changes nothing. That includes searches and dry runs that are sent with POST.
     pub(crate) fn only_reads(&self) -> bool {
         !idempotency_key::is_change(&self.method)
             || self.need.role() == Some(AccessRole::Reader)
             || self.template.ends_with("dry-run")
     }
 
-    /// Adds the handler, and no other, to a service.
+    /// Adds this route's handler, and no other, to a service.
     pub(crate) fn register(&self, config: &mut web::ServiceConfig) {
         (self.register)(&mut ServiceConfig::new(config));
     }
@@ -141,7 +142,7 @@ impl Route {
     }
 }
 
-/// Every route. Unit tests cannot reach them, since their program would compile the handlers a second time.
+/// Returns every route. Panics in unit tests, whose binary would otherwise compile the handlers a second time.
 pub(crate) fn all() -> &'static [Route] {
     if cfg!(test) {
         unreachable!("a test that needs the routes belongs in tests/http");
@@ -150,7 +151,7 @@ pub(crate) fn all() -> &'static [Route] {
     ROUTES.get_or_init(super::by_role)
 }
 
-/// The route that answers a request. Every path that supports GET supports HEAD too.
+/// Returns the route for `method` and `path`, if any. Every path that supports GET supports HEAD too.
 pub(crate) fn find(method: &Method, path: &str) -> Option<&'static Route> {
     let segments: Vec<&str> = path.split('/').collect();
     let with = |method: &Method| {
@@ -159,18 +160,18 @@ pub(crate) fn find(method: &Method, path: &str) -> Option<&'static Route> {
     with(method).or_else(|| (*method == Method::HEAD).then(|| with(&Method::GET)).flatten())
 }
 
-/// Whether a path is answered without a token.
+/// Returns `true` if `path` is served without a token.
 pub(crate) fn is_open(path: &str) -> bool {
     let segments: Vec<&str> = path.split('/').collect();
     all().iter().any(|route| route.need == RouteNeed::Open && route.pattern.matches(&segments))
 }
 
-/// The OpenAPI document of one handler.
+/// Builds the OpenAPI document of the single handler that `register` adds.
 fn document(register: &Register) -> OpenApi {
     actix_web::App::new().into_utoipa_app().configure(register).split_for_parts().1
 }
 
-/// The operation in the document of one handler.
+/// Returns the method and the operation in `item`, which must be from the document of a single handler.
 fn find_operation(item: &mut PathItem) -> (Method, &mut Operation) {
     let all = [
         (Method::GET, &mut item.get),

@@ -1,4 +1,4 @@
-//! Answers requests that match no route.
+//! Responds to requests that match no route.
 
 use super::{arm, table};
 use crate::problem::{ApiError, not_found};

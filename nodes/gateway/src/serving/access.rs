@@ -13,20 +13,20 @@ use tidegate_store::Digest;
 
 const WRONG_KEY: &str = "the key is wrong, or was revoked";
 
-/// What the path of a request names.
+/// The workspace, endpoint and remaining path that the path of a request names.
 pub(super) struct ServedAddress<'a> {
     pub(super) table: &'a RoutingTable,
     pub(super) workspace: &'a str,
-    /// `None` at the address that all endpoints of the workspace share.
+    /// The endpoint that the path names. `None` at the address that all endpoints of the workspace share.
     pub(super) named: Option<&'a RoutedEndpoint>,
     /// The path at the model's server, without its first slash.
     pub(super) path: &'a str,
 }
 
-/// The checked right of a request.
+/// The checked permission of a request, with the endpoints that it may use.
 pub(super) struct EndpointAccess<'a> {
     pub(super) permit: Permit,
-    /// The user against whose rate it counts.
+    /// The user against whose rate limit the request counts.
     pub(super) user: Option<String>,
     pub(super) endpoints: Vec<&'a RoutedEndpoint>,
 }
@@ -78,7 +78,8 @@ impl<'a> ServedAddress<'a> {
         }
     }
 
-    /// A user's token, or a ticket for the named endpoint.
+    /// Converts `given`, a user's token or a ticket for the named endpoint, to a credential. Also checks the request's
+    /// host and origin.
     fn authenticate_user(
         &self,
         app: &App,

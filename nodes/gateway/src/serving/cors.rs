@@ -6,15 +6,16 @@ use actix_web::http::header::{self, HeaderMap, HeaderValue};
 use actix_web::{HttpRequest, HttpResponse, ResponseError};
 use tidegate_reconcile::serving::table::RoutedEndpoint;
 
-/// How long a browser may remember the answer to a preflight.
+/// How long a browser may cache the response to a preflight request.
 const REMEMBERED_SECONDS: u32 = 600;
 
-/// A browser sends a preflight without the key, so it must neither reach nor wake an instance.
+/// Returns `true` if `request` is a CORS preflight. A browser sends one without the key, so it must neither reach nor
+/// wake an instance.
 pub(super) fn is_preflight(request: &HttpRequest) -> bool {
     request.method() == "OPTIONS" && request.headers().contains_key(header::ACCESS_CONTROL_REQUEST_METHOD)
 }
 
-/// The request's origin, if one of the endpoints allows it.
+/// Returns the request's origin if one of `endpoints` allows it.
 fn find_allowed_origin(request: &HttpRequest, endpoints: &[&RoutedEndpoint]) -> Option<HeaderValue> {
     let origin = request.headers().get(header::ORIGIN)?;
     let mut allowed = endpoints.iter().flat_map(|endpoint| &endpoint.stored.spec.allowed_origins);
@@ -45,7 +46,8 @@ pub(super) fn handle_preflight(request: &HttpRequest, endpoints: &[&RoutedEndpoi
     response.finish()
 }
 
-/// Lets an allowed page read an answer or an error. A list of origins overrides what the model's server says.
+/// Adds the CORS headers that let an allowed page read a response or an error. If `endpoints` list allowed origins,
+/// these headers replace those of the model's server.
 pub(super) fn add_headers(request: &HttpRequest, endpoints: &[&RoutedEndpoint], headers: &mut HeaderMap) {
     if endpoints.iter().all(|endpoint| endpoint.stored.spec.allowed_origins.is_empty()) {
         return;

@@ -1,4 +1,4 @@
-//! One request to a deployment: its place in the queue, the search for a slot, and the answer.
+//! Handles one request to a deployment: queues it, finds a free slot on an instance, and receives the response.
 
 use super::samples::RequestSample;
 use crate::app::App;
@@ -27,18 +27,18 @@ use tidegate_wire::serve::{FromInstance, ToInstance};
 use tokio::sync::{mpsc, oneshot};
 use tokio::time::{Instant, sleep, timeout};
 
-/// How often a waiting request looks for another instance.
+/// The interval at which a waiting request checks for another instance.
 const POLL_INTERVAL: Duration = Duration::from_millis(15);
-/// An instance that has refused is left alone for this time.
+/// The time for which an instance is not tried again after it has refused a request.
 const AFTER_REFUSAL: Duration = Duration::from_millis(100);
-/// How long an instance that seems free may take to give out its slot.
+/// How long an instance that appears to be free may take to grant a slot.
 const RESERVE_TIMEOUT: Duration = Duration::from_secs(5);
-/// A larger body is sent only when it has a slot.
+/// The maximum size of a body that is offered to an instance without reserving a slot first.
 const OFFERED_BYTES: usize = 64 << 10;
-/// As in nginx: the caller left before the answer was complete.
+/// The status that is recorded if the caller disconnected before the response was complete, as in nginx.
 const CALLER_LEFT: u16 = 499;
 
-/// A request that was let in. It is counted when it is dropped.
+/// An admitted request to a deployment. It is recorded in the metrics when it is dropped.
 pub(super) struct Exchange {
     app: web::Data<App>,
     pub(super) deployment: Arc<RoutedDeployment>,
@@ -51,11 +51,12 @@ pub(super) struct Exchange {
     response_status: u16,
     slot: Option<(BulkStream, InstanceRequestGuard)>,
     sample: Option<RequestSample>,
-    /// Tell the mirrored copies of this request that it has ended, and whether its caller had left.
+    /// The senders that notify the mirrored copies of this request that it has ended, and whether its caller had
+    /// disconnected.
     copies: Vec<oneshot::Sender<bool>>,
 }
 
-/// Counts among this controller's requests at an instance.
+/// A guard that counts as one of this controller's open requests at an instance until it is dropped.
 struct InstanceRequestGuard(Arc<WatchedInstance>);
 
 impl InstanceRequestGuard {
@@ -101,7 +102,7 @@ impl Drop for Exchange {
 }
 
 impl Exchange {
-    /// Takes a place in the queue, before the body is read.
+    /// Enters the deployment's queue, before the request's body is read.
     pub(super) fn enter(app: web::Data<App>, deployment: Arc<RoutedDeployment>) -> ApiResult<Exchange> {
         let limits = deployment.stored.serving().spec.limits;
         let capacity = limits.queue + limits.concurrency * deployment.ready().count() as u32;
@@ -132,10 +133,11 @@ impl Exchange {
         Ok(new)
     }
 
-    /// Sends a copy of this request to another deployment, whose metrics show how it went.
+    /// Sends a copy of this request to another deployment, whose metrics record the outcome.
     ///
-    /// Nobody reads the copy's response, so an endless one would hold its slot for ever. The copy ends when the caller leaves.
-    /// After a complete response it gets the time that its deployment allows, because a mirror may well be the slower one.
+    /// No caller reads the copy's response, so an endless one would hold its slot for ever. The copy is therefore
+    /// cancelled when the caller disconnects. After a complete response, the copy still gets the time that its
+    /// deployment allows, because the mirror may be the slower one.
     pub(super) fn mirror(&mut self, mut copy: Exchange, head: HttpRequest, body: Bytes) {
         let (notify, original_ended) = oneshot::channel();
         self.copies.push(notify);
@@ -180,7 +182,7 @@ impl Exchange {
         )
     }
 
-    /// Sends the request to one instance, once, and returns the head of its answer.
+    /// Sends the request to one instance, exactly once, and returns the head of its response.
     pub(super) async fn send(&mut self, head: HttpRequest, body: &[u8]) -> ApiResult<HttpResponse> {
         let first = match self.offer(&head, body).await? {
             FromInstance::Declined => self.send_in_turn(head, body).await?,
@@ -194,7 +196,8 @@ impl Exchange {
         Ok(response)
     }
 
-    /// Sends a small request at once to an instance that seems free. Returns the first message of the answer.
+    /// Sends a small request immediately to an instance that appears to be free. Returns the first message of the
+    /// response, or `FromInstance::Declined` if the request was not taken.
     async fn offer(&mut self, head: &HttpRequest, body: &[u8]) -> ApiResult<FromInstance> {
         let free = self.deployment.ready().filter(|link| !link.is_silent());
         let best = free.min_by_key(|link| (link.pressure(), rand::random::<u16>()));
@@ -219,7 +222,7 @@ impl Exchange {
         Ok(first)
     }
 
-    /// Waits for a slot, and then sends the request. Returns the first message of the answer.
+    /// Waits for a slot, and then sends the request. Returns the first message of the response.
     async fn send_in_turn(&mut self, head: HttpRequest, body: &[u8]) -> ApiResult<FromInstance> {
         let slot = self.reserve().await?;
         let stream = self.take_slot(slot, &head, body);
@@ -244,7 +247,7 @@ impl Exchange {
         &mut self.slot.insert(slot).0
     }
 
-    /// The next piece of the answer's body; `None` at its end.
+    /// Receives the next chunk of the response body. Returns `None` at its end.
     pub(super) async fn next_chunk(&mut self) -> ApiResult<Option<Bytes>> {
         let FromInstance::Data(BlobData(chunk)) = self.next().await? else {
             self.counted_status = self.response_status;
@@ -313,7 +316,8 @@ impl Exchange {
         }
     }
 
-    /// Asks the instance with the least to do. If that has no slot at once, a second one is asked too, and any that becomes free.
+    /// Reserves a slot on the least busy instance. If that has no slot immediately, a reservation is also requested
+    /// from a second instance, and from any that becomes free.
     async fn reserve(&mut self) -> ApiResult<(BulkStream, InstanceRequestGuard)> {
         let app = self.app.clone();
         let started_at = Instant::now();
@@ -374,7 +378,7 @@ impl Exchange {
         }
     }
 
-    /// Refuses a request for which no instance will come in time, and otherwise asks the leader for one.
+    /// Fails the request if no instance will become ready in time, and otherwise requests one from the leader.
     fn wait_for_start(&mut self, now: &RoutedDeployment, since: Instant) -> ApiResult<()> {
         let stored = &now.stored;
         let limit = self.limits.start_wait_ms;

@@ -1,4 +1,4 @@
-//! Which headers pass between a caller and a model's server, and which ones the proxy adds or rewrites.
+//! Decides which headers pass between a caller and a model's server, and which ones the proxy adds or rewrites.
 
 use super::proxy::KEY_PREFIX;
 use crate::app::App;
@@ -8,7 +8,7 @@ use tidegate_wire::bulk::BlobData;
 use tidegate_wire::peer;
 use tidegate_wire::serve::path_at_host;
 
-/// Headers of one connection, and those that belong to this server's origin.
+/// The headers that are not forwarded: hop-by-hop ones, and those that belong to this server's origin.
 const NOT_PASSED: [&str; 13] = [
     "connection",
     "keep-alive",
@@ -25,17 +25,18 @@ const NOT_PASSED: [&str; 13] = [
     "set-cookie",
 ];
 
-/// Anthropic's clients and those of Azure OpenAI send their keys in these.
+/// The headers in which the clients of Anthropic and of Azure OpenAI send their keys.
 const KEY_HEADERS: [&str; 2] = ["x-api-key", "api-key"];
 const PROTOCOLS: &str = "sec-websocket-protocol";
-/// A web page cannot set the headers of a WebSocket, so OpenAI's client offers its key as a subprotocol.
+/// The prefix of the WebSocket subprotocol in which OpenAI's client sends its key, because a web page cannot set the
+/// headers of a WebSocket.
 const KEY_PROTOCOL: &str = "openai-insecure-api-key.";
 
 pub(super) fn text<'a>(request: &'a HttpRequest, name: &str) -> Option<&'a str> {
     Some(request.headers().get(name)?.to_str().ok()?.trim()).filter(|value| !value.is_empty())
 }
 
-/// The items of a header that is a list.
+/// Returns the comma-separated items of the header `name`.
 fn items<'a>(request: &'a HttpRequest, name: &'static str) -> impl Iterator<Item = &'a str> {
     let lines = request.headers().get_all(name).filter_map(|line| line.to_str().ok());
     lines.flat_map(|line| line.split(',')).map(str::trim)
@@ -45,7 +46,7 @@ pub(super) fn is_websocket(request: &HttpRequest) -> bool {
     items(request, "upgrade").any(|protocol| protocol.eq_ignore_ascii_case("websocket"))
 }
 
-/// The key or token with which a request asks to be let in.
+/// Returns the key or token with which `request` authenticates, if any.
 pub(super) fn extract_secret(request: &HttpRequest) -> Option<&str> {
     let authorization = text(request, "authorization").and_then(|value| value.split_once(' '));
     let bearer = authorization.filter(|(scheme, _)| scheme.eq_ignore_ascii_case("bearer"));
@@ -55,7 +56,8 @@ pub(super) fn extract_secret(request: &HttpRequest) -> Option<&str> {
         .or_else(|| items(request, PROTOCOLS).find_map(|protocol| protocol.strip_prefix(KEY_PROTOCOL)))
 }
 
-/// The head of a request for `path` at the server, whose root callers know as `prefix`.
+/// Builds the head of the request for `path` at the model's server. `prefix` is the path under which callers know that
+/// server's root.
 pub(super) fn for_server(app: &App, request: &HttpRequest, prefix: &str, path: &str) -> peer::HttpRequest {
     let peer = request.peer_addr().map(|peer| peer.ip().to_canonical().to_string());
     let callers: Vec<&str> = items(request, "x-forwarded-for").chain(peer.as_deref()).collect();
@@ -97,7 +99,7 @@ pub(super) fn for_server(app: &App, request: &HttpRequest, prefix: &str, path: &
     }
 }
 
-/// The head of the server's answer as the caller gets it.
+/// Converts the `head` of the model server's response to the one that the caller receives.
 pub(super) fn for_caller(
     request: &HttpRequest,
     prefix: &str,
@@ -118,7 +120,8 @@ pub(super) fn for_caller(
     response
 }
 
-/// Keeps a redirect within the server below the endpoint. The result has no host, so it also holds behind another proxy.
+/// Rewrites a redirect `location` within the model's server so that it stays below the endpoint's `prefix`. The result
+/// has no host, so it also works behind another proxy.
 fn below_prefix(location: &[u8], host: Option<&str>, prefix: &str) -> Vec<u8> {
     let path = host.and_then(|host| path_at_host(location, host)).unwrap_or_else(|| location.to_vec());
     let is_below = matches!(path.strip_prefix(prefix.as_bytes()), Some([] | [b'/' | b'?' | b'#', ..]));

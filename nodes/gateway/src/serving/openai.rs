@@ -1,4 +1,4 @@
-//! Answers `/serve/WORKSPACE/v1/...`, where OpenAI's clients see endpoints as models and choose one by `model`.
+//! Serves `/serve/WORKSPACE/v1/...`, where OpenAI's clients see endpoints as models and choose one by `model`.
 
 use super::access::ServedAddress;
 use super::headers::text;
@@ -11,11 +11,12 @@ use serde::Deserialize;
 use serde_json::{Value, json};
 use tidegate_reconcile::serving::table::RoutedEndpoint;
 
-/// Stands in a path in place of an endpoint's name. An endpoint that has this name comes first.
+/// The path segment that selects this API in place of an endpoint's name. An endpoint that has this name takes
+/// precedence.
 pub(super) const ROOT: &str = "v1";
-/// A larger body is searched on another thread, so that it holds up no stream.
+/// The body size in bytes above which the search for the model runs on another thread, so that it blocks no stream.
 const SMALL_BODY: u64 = 256 << 10;
-/// An error names so many of the models that there are.
+/// The maximum number of available models that an error names.
 const NAMED_MODELS: usize = 20;
 
 #[derive(Deserialize)]
@@ -23,6 +24,7 @@ struct WantedModel {
     model: String,
 }
 
+/// Serves a request of OpenAI's API: lists the models, or forwards the request to the endpoint that it names.
 /// `endpoints` are those that the caller may use.
 pub(super) async fn handle_request(
     call: &mut AdmittedCall<'_>,
@@ -61,7 +63,8 @@ fn as_model(endpoint: &RoutedEndpoint) -> Value {
     json!({"id": stored.key.name, "object": "model", "created": created, "owned_by": stored.key.workspace})
 }
 
-/// An endpoint that the caller may not use looks like one that does not exist.
+/// Returns the endpoint `name` among `endpoints`. An endpoint that the caller may not use gives the same error as one
+/// that does not exist.
 fn find<'a>(endpoints: &[&'a RoutedEndpoint], name: &str) -> ApiResult<&'a RoutedEndpoint> {
     endpoints.iter().copied().find(|endpoint| endpoint.stored.key.name == name).ok_or_else(|| {
         let why = format!("there is no model `{name:.100}` for this key; {}", choices(endpoints));
@@ -78,7 +81,8 @@ fn choices(endpoints: &[&RoutedEndpoint]) -> String {
     }
 }
 
-/// A WebSocket names its model in the query, and an upload of audio or images in a form.
+/// Returns the model that the request names, if any. A WebSocket names it in the query, an upload of audio or images in
+/// a form, and other requests in their JSON body.
 async fn read_requested_model(call: &mut AdmittedCall<'_>, limit: u64) -> ApiResult<Option<String>> {
     if let Ok(query) = web::Query::<WantedModel>::from_query(call.request.query_string()) {
         return Ok(Some(query.into_inner().model));
@@ -95,7 +99,7 @@ async fn read_requested_model(call: &mut AdmittedCall<'_>, limit: u64) -> ApiRes
     if is_small { search() } else { run_blocking(search).await }
 }
 
-/// Gives Tidegate's own errors the form in which OpenAI's clients look for the message.
+/// Rewrites Tidegate's own errors in the format in which OpenAI's clients look for the message.
 pub(super) fn reword_error(response: HttpResponse) -> HttpResponse {
     rewrite(response, |_, problem| {
         let kind = match problem.status {

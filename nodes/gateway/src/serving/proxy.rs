@@ -1,4 +1,5 @@
-//! Answers `/serve/WORKSPACE/ENDPOINT/...`: checks the key, chooses the deployment, and passes request and answer on.
+//! Serves `/serve/WORKSPACE/ENDPOINT/...`: checks the key, chooses the deployment, and forwards the request and the
+//! response.
 
 use super::access::{EndpointAccess, ServedAddress};
 use super::exchange::Exchange;
@@ -21,11 +22,11 @@ use tidegate_reconcile::serving::stored::StoredEndpoint;
 use tidegate_reconcile::serving::table::{RoutedDeployment, RoutedEndpoint, RoutingTable};
 use tidegate_scheduler::asset::{AssetKey, AssetKind};
 
-/// The beginning of the paths of all endpoints, and of all their keys.
+/// The prefix of the paths of all endpoints.
 pub(crate) const SERVED_PATH: &str = "/serve/";
 pub(crate) const KEY_PREFIX: &str = "tgk_";
 
-/// A request whose caller was let in.
+/// A request whose caller has been authenticated.
 pub(super) struct AdmittedCall<'a> {
     app: &'a web::Data<App>,
     permit: &'a Permit,
@@ -153,7 +154,7 @@ impl AdmittedCall<'_> {
         }
     }
 
-    /// The whole body, if it has at most `limit` bytes.
+    /// Reads the whole body, or returns it if it was read before. Fails if it has more than `limit` bytes.
     pub(super) async fn read_body(&mut self, limit: u64) -> ApiResult<Bytes> {
         let too_long = || too_large(format!("a body may have up to {limit} bytes (`tidegate.max_body`)"));
         if let Some(body) = &self.body {
@@ -176,7 +177,7 @@ impl AdmittedCall<'_> {
 
 type Chosen = Arc<RoutedDeployment>;
 
-/// The deployment that answers, and those that get a copy.
+/// Chooses the deployment that serves `request`, and those that get a mirrored copy.
 fn route(
     table: &RoutingTable,
     endpoint: &StoredEndpoint,

@@ -1,4 +1,4 @@
-//! Gives the caller the body of an answer: whole, as a stream, or as the two directions of a WebSocket.
+//! Sends the body of a response to the caller: buffered, as a stream, or as the two directions of a WebSocket.
 
 use super::exchange::Exchange;
 use super::headers::is_websocket;
@@ -15,9 +15,9 @@ use std::time::Duration;
 use tidegate_wire::peer;
 use tokio::sync::mpsc;
 
-/// An answer of a known length up to this is sent in one piece.
+/// The maximum size of a response of known length that is buffered and sent in one chunk.
 const MAX_BUFFERED_BYTES: u64 = 1 << 20;
-/// Pieces of a WebSocket that may wait for a slow caller.
+/// The maximum number of WebSocket chunks that are buffered for a slow caller.
 const WAITING_CHUNKS: usize = 4;
 
 pub(super) async fn with_body(
@@ -60,7 +60,8 @@ async fn read_body(exchange: &mut Exchange) -> ApiResult<BytesMut> {
     Ok(whole)
 }
 
-/// Completes the handshake of a WebSocket, which lasts no longer than the caller's right.
+/// Completes the handshake of a WebSocket, and spawns a task that tunnels it until it closes or the caller's permission
+/// is revoked.
 pub(super) fn tunnel(
     mut response: HttpResponseBuilder,
     exchange: Exchange,

@@ -1,4 +1,4 @@
-//! Samples requests and their answers for the collector.
+//! Samples requests and their responses for the data collector.
 
 use serde_json::{Map, Value, json};
 use std::time::Duration;
@@ -7,10 +7,10 @@ use tidegate_reconcile::serving::stored::StoredDeployment;
 use tidegate_scheduler::asset::{AssetKey, AssetKind};
 use tidegate_wire::peer::HttpRequest;
 
-/// The most bytes of a body that are kept.
+/// The maximum size of a body that is kept in a sample.
 const BODY_BYTES: usize = 1 << 20;
 
-/// A request that was sampled, while it is answered.
+/// A sampled request whose response is still in progress.
 pub(super) struct RequestSample {
     data: AssetKey,
     record: Value,
@@ -20,7 +20,7 @@ pub(super) struct RequestSample {
 }
 
 impl RequestSample {
-    /// `None` for a request that is not sampled.
+    /// Decides at random whether to sample a request. Returns `None` if it is not sampled.
     pub(super) fn draw(of: &StoredDeployment, head: &HttpRequest, body: &[u8]) -> Option<RequestSample> {
         let spec = of
             .serving()
@@ -54,7 +54,7 @@ impl RequestSample {
         }
     }
 
-    /// Returns `false` if there is no room.
+    /// Completes the sample and adds it to `buffers`. Returns `false` if they are full.
     pub(super) fn keep(self, buffers: &SampleBuffers, status: u16, latency: Duration) -> bool {
         let RequestSample { data, mut record, response, every, folder_depth } = self;
         record["status"] = status.into();
@@ -66,7 +66,8 @@ impl RequestSample {
     }
 }
 
-/// JSON stays JSON, and other text is a string.
+/// Stores `body` in `record` under `key`: JSON as JSON, and other text as a string. Binary data is stored as
+/// `KEY_base64`, and a body over `BODY_BYTES` is omitted.
 fn add_body(record: &mut Value, key: &str, body: &[u8]) {
     match str::from_utf8(body) {
         _ if body.len() > BODY_BYTES => record[format!("{key}_omitted")] = "over 1 MiB".into(),

@@ -31,7 +31,7 @@ fn read_numbers(file: &Path) -> io::Result<(u32, u32)> {
     Ok((major(metadata.rdev()), minor(metadata.rdev())))
 }
 
-/// Creates a v1 cgroup that denies these files, and moves the calling thread into it.
+/// Creates a v1 cgroup that denies the device `files`, and moves the calling thread into it.
 pub(super) fn deny_in_v1(folder: &Path, files: &[PathBuf]) -> io::Result<()> {
     fs::create_dir_all(folder).map_err(|error| {
         io::Error::new(error.kind(), format!("cannot make {}: {error}", folder.display()))
@@ -57,7 +57,8 @@ struct BpfInstruction {
     value: u32,
 }
 
-/// Builds a program that returns 0 for these character devices, and 1 for any other device.
+/// Builds a BPF program that returns 0 (deny) for the character devices with the major and minor numbers in `devices`,
+/// and 1 for any other device.
 fn build_program(devices: &[(u32, u32)]) -> Vec<BpfInstruction> {
     let instruction = |code, target: u8, source: u8, offset, value| {
         let registers =
@@ -98,7 +99,8 @@ struct BpfAttachRequest {
     flags: u32,
 }
 
-/// Denies these files in the v2 cgroup that is open as `cgroup`, until it is removed. Programs of its parents still apply.
+/// Denies the device `files` in the v2 cgroup that is open as `cgroup`, until the cgroup is removed. The BPF programs
+/// of its parents still apply.
 pub(super) fn deny_in_v2(cgroup: BorrowedFd<'_>, files: &[PathBuf]) -> io::Result<()> {
     let devices = files.iter().map(|file| read_numbers(file)).collect::<io::Result<Vec<_>>>()?;
     let instructions = build_program(&devices);
@@ -120,6 +122,8 @@ pub(super) fn deny_in_v2(cgroup: BorrowedFd<'_>, files: &[PathBuf]) -> io::Resul
     unsafe { call_bpf(BPF_PROG_ATTACH, &attach) }.map(drop)
 }
 
+/// Makes the `bpf` system call with `command` and `request`, and returns its result.
+///
 /// # Safety
 ///
 /// `request` is the first part of the `bpf_attr` of this command, and its pointers are valid.

@@ -1,7 +1,7 @@
 //! Freezes the processes of a v1 cgroup.
 //!
-//! Such a cgroup also holds a thread of the keeper, which must go on. So the processes move into a cgroup of another hierarchy,
-//! and only when they are to be frozen: ordinary runs pay nothing.
+//! A v1 cgroup also holds a thread of the keeper, which must keep running. So the processes are moved into a cgroup of
+//! another hierarchy. That happens only when they are to be frozen, so ordinary runs pay nothing.
 
 use std::{
     fs, io,
@@ -20,10 +20,11 @@ struct FreezerSwitch {
 }
 
 const UNIFIED: FreezerSwitch = FreezerSwitch { file: "cgroup.freeze", frozen: "1", thawed: "0" };
-/// Its processes cannot even die until they are thawed, so it is the second choice.
+/// The switch of the v1 freezer. It is the second choice, because its frozen processes cannot even die until they are
+/// thawed.
 const LEGACY: FreezerSwitch = FreezerSwitch { file: "freezer.state", frozen: "FROZEN", thawed: "THAWED" };
 
-/// A cgroup that can be frozen. Its folder exists from the first use on.
+/// A cgroup that can be frozen. Its folder is created on first use.
 #[derive(Debug)]
 pub(super) struct Freezer {
     folder: PathBuf,
@@ -32,7 +33,7 @@ pub(super) struct Freezer {
 }
 
 impl Freezer {
-    /// The freezers that this process may use, the better one first.
+    /// Returns the freezers that this process may use, the preferred one first.
     pub(super) fn all(mounts: &Mounts, name: &str) -> impl Iterator<Item = Self> {
         let places = [(mounts.unified(), UNIFIED), (mounts.v1("freezer"), LEGACY)];
         places.into_iter().filter_map(move |(parent, switch)| {
@@ -52,8 +53,8 @@ impl Freezer {
         &self.folder
     }
 
-    /// Freezes the processes that the file `procs` lists, and repeats that for new children. This ends, since a frozen
-    /// process cannot fork.
+    /// Freezes the processes that the file `procs` lists, and repeats that for new children. The loop terminates
+    /// because a frozen process cannot fork.
     pub(super) fn freeze(&self, procs: &Path) -> io::Result<()> {
         fs::create_dir_all(&self.folder)?;
         self.is_frozen.store(true, Ordering::Relaxed);

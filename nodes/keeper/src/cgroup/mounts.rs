@@ -24,19 +24,19 @@ impl Mounts {
         Self::of("self")
     }
 
-    /// The hierarchies, with the cgroups of another process.
+    /// Reads the hierarchies, with the cgroups of `process`, which is a directory name in `/proc`.
     pub(super) fn of(process: &str) -> io::Result<Self> {
         let mounts = fs::read_to_string("/proc/self/mountinfo")?;
         let groups = fs::read_to_string(format!("/proc/{process}/cgroup"))?;
         Ok(Self::parse(&mounts, &groups))
     }
 
-    /// The cgroup of the process in each hierarchy.
+    /// Returns the folder of the process's cgroup in each hierarchy.
     pub(super) fn folders(&self) -> impl Iterator<Item = &Path> {
         self.hierarchies.iter().map(|one| one.current.as_path())
     }
 
-    /// This process's cgroup in the v1 hierarchy of a controller.
+    /// Returns the process's cgroup in the v1 hierarchy of `controller`, if that is mounted.
     pub(super) fn v1(&self, controller: &str) -> Option<&Path> {
         let has = |hierarchy: &&Hierarchy| {
             let controllers = hierarchy.controllers.as_ref();
@@ -45,7 +45,7 @@ impl Mounts {
         Some(&self.hierarchies.iter().find(has)?.current)
     }
 
-    /// This process's cgroup in the unified hierarchy.
+    /// Returns the process's cgroup in the unified hierarchy, if that is mounted.
     pub(super) fn unified(&self) -> Option<&Path> {
         Some(&self.hierarchies.iter().find(|one| one.controllers.is_none())?.current)
     }

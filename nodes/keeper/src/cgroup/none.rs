@@ -3,11 +3,11 @@
 
 use super::Confinement;
 
-/// Stands for a slot's cgroup where there is none.
+/// The placeholder for a slot's cgroup when cgroups are not used.
 #[derive(Debug)]
 pub(in super::super) struct Cgroup;
 
-/// Says that no limit is enforced, and why.
+/// Returns a `Confinement` that reports that no limit is enforced, with `notes` as the reasons.
 pub(super) fn confinement(mut notes: Vec<String>) -> Confinement {
     if notes.is_empty() {
         notes.push("this machine has no cgroup controllers for memory, cpu and pids".to_owned());

@@ -5,7 +5,8 @@ use std::{fs::File, io, os::unix::fs::FileExt, path::PathBuf};
 
 #[derive(Debug)]
 pub(super) struct OomKills {
-    /// Kept open because it is read at the end of every run. `None` without a memory controller.
+    /// The file with the kernel's counter, kept open because it is read at the end of every run. `None` without a
+    /// memory controller.
     file: Option<File>,
     seen: AtomicU64,
 }

@@ -21,7 +21,7 @@ use super::{
 
 /// One period of the CPU limit, in microseconds: the kernel's default.
 const CPU_PERIOD_US: u64 = 100_000;
-/// The smallest quota the kernel takes.
+/// The smallest CPU quota that the kernel accepts, in microseconds.
 const CPU_QUOTA_MIN_US: u64 = 1_000;
 
 /// The parents of our cgroups, one for each controller that we may use.
@@ -29,7 +29,8 @@ const CPU_QUOTA_MIN_US: u64 = 1_000;
 pub(in super::super) struct CgroupRoot {
     folders: ControllerFolders,
     freezer: Option<Freezer>,
-    /// The parent in the hierarchy of the devices controller. It is only made for the first run that is denied a device.
+    /// The parent in the hierarchy of the devices controller. It is created only for the first run that is denied a
+    /// device.
     devices: Option<PathBuf>,
 }
 
@@ -50,7 +51,7 @@ pub(in super::super) struct Cgroup {
     devices: Option<PathBuf>,
     /// The limits in force.
     limits: Mutex<CgroupLimits>,
-    /// `pids.max` is 0 since the processes inside were killed, whatever `limits` says.
+    /// Whether `pids.max` has been 0 since the processes inside were killed, regardless of `limits`.
     sealed: AtomicBool,
     /// `pids.current`, kept open because it is read at the end of every run.
     count: Option<File>,
@@ -69,7 +70,8 @@ impl ControllerFolders {
 }
 
 impl CgroupRoot {
-    /// Makes the root in each hierarchy where that is permitted; `notes` gets the reason for each other one.
+    /// Creates the root in each hierarchy where that is permitted, and adds the reason for each other one to `notes`.
+    /// Returns `None` if no hierarchy can be used.
     pub(super) fn make(mounts: &Mounts, name: &str, notes: &mut Vec<String>) -> Option<(Self, Confinement)> {
         let mut make = |controller: &str, needs: &str| {
             let current = mounts.v1(controller)?;
@@ -140,7 +142,8 @@ impl CgroupRoot {
     }
 }
 
-/// Makes an empty root, and checks that it has the file `needs`, without which the limit cannot be enforced.
+/// Creates an empty root cgroup, and checks that it has the writable file `needs`, without which the limit cannot be
+/// enforced.
 fn prepare_root(folder: &Path, needs: &str) -> io::Result<PathBuf> {
     let explain =
         |error: io::Error| io::Error::new(error.kind(), format!("cannot make {}: {error}", folder.display()));

@@ -19,7 +19,7 @@ pub(super) const CONTROLLERS: [&str; 3] = ["memory", "cpu", "pids"];
 
 /// One period of the CPU limit, in microseconds.
 const CPU_PERIOD_US: u64 = 100_000;
-/// The smallest quota the kernel takes.
+/// The smallest CPU quota that the kernel accepts, in microseconds.
 const CPU_QUOTA_MIN_US: u64 = 1_000;
 
 /// The parent of our cgroups.
@@ -41,14 +41,16 @@ pub(in super::super) struct Cgroup {
     events: File,
     enforced: Confinement,
     limits: Mutex<CgroupLimits>,
-    /// The cgroup is frozen. After a kill it stays so until the next run.
+    /// Whether the cgroup is frozen. After a kill it stays frozen until the next run.
     frozen: AtomicBool,
     oom_kills: OomKills,
 }
 
-/// Where the root may be made: in our own cgroup or beside it, if a controller that we use is available there. (If our
-/// cgroup lies within a delegated one, the controllers stop at the delegated one.) Beside a cgroup with limits of its own,
-/// such as `MemoryMax=` of a systemd unit, runs would escape those limits.
+/// Returns the cgroups in which the root may be created, each with the controllers that it offers.
+///
+/// The candidates are the keeper's own cgroup `home` and its parent, if they offer one of `CONTROLLERS`. (If `home`
+/// lies within a delegated cgroup, the controllers stop at the delegated one.) The parent is left out if `home` has
+/// limits of its own, such as `MemoryMax=` of a systemd unit, because runs would escape those limits.
 pub(super) fn parents(home: &Path) -> Vec<(PathBuf, Vec<&'static str>)> {
     let offered = |parent: &Path| {
         let offered = fs::read_to_string(parent.join("cgroup.controllers")).ok()?;
@@ -61,13 +63,13 @@ pub(super) fn parents(home: &Path) -> Vec<(PathBuf, Vec<&'static str>)> {
     [Some(home), beside].into_iter().flatten().filter_map(offered).collect()
 }
 
-/// Whether a cgroup has a limit on memory or CPU time.
+/// Returns `true` if the cgroup `group` has a limit on memory or CPU time.
 fn is_limited(group: &Path) -> bool {
     let has = |file: &str| fs::read_to_string(group.join(file)).is_ok_and(|limit| !limit.starts_with("max"));
     ["memory.max", "memory.high", "cpu.max"].into_iter().any(has)
 }
 
-/// The keeper may not create its cgroups anywhere. Holds the error for each parent that was tried.
+/// The error if the keeper may not create its cgroups anywhere. It holds the error for each parent that was tried.
 #[derive(Debug, thiserror::Error)]
 #[error(
     "cannot use cgroup v2: {}. Start Tidegate by one of its own systemd units or as root, and set MemoryMax= and \
@@ -77,7 +79,7 @@ fn is_limited(group: &Path) -> bool {
 pub(super) struct NoUsableParent(Vec<io::Error>);
 
 impl CgroupRoot {
-    /// Makes the root in the first of `parents` where that is permitted. `home` is the cgroup that the keeper is in.
+    /// Creates the root in the first of `parents` where that is permitted. `home` is the cgroup that the keeper is in.
     pub(super) fn make(
         home: &Path,
         parents: &[(PathBuf, Vec<&'static str>)],
@@ -113,8 +115,8 @@ impl CgroupRoot {
         }
     }
 
-    /// Enables the controllers. A cgroup that has processes cannot have limited cgroups below it. If the keeper itself is in
-    /// the way, it moves into a leaf.
+    /// Enables the controllers in `parent` and in the root. A cgroup that has processes cannot have limited cgroups
+    /// below it, so the keeper moves into a leaf if it is itself in `parent`.
     fn enable(&self, parent: &Path) -> io::Result<()> {
         let control = parent.join("cgroup.subtree_control");
         match set(&control, self.switch('+')) {
@@ -129,14 +131,15 @@ impl CgroupRoot {
         set(&self.folder.join("cgroup.subtree_control"), self.switch('+'))
     }
 
-    /// Our controllers, each with the sign that enables (`+`) or disables (`-`) it.
+    /// Returns the text for `cgroup.subtree_control` that enables (`+`) or disables (`-`) the enforced controllers,
+    /// according to `sign`.
     fn switch(&self, sign: char) -> String {
         let flags = [self.enforced.memory, self.enforced.cpu, self.enforced.pids];
         let ours = CONTROLLERS.into_iter().zip(flags).filter(|(_, enforced)| *enforced);
         ours.map(|(name, _)| format!("{sign}{name}")).collect::<Vec<_>>().join(" ")
     }
 
-    /// Moves the keeper back to the cgroup that it came from, so that ours can be removed.
+    /// Moves the keeper back to the cgroup that it came from, so that the root can be removed.
     pub(super) fn move_keeper_back(&self) -> io::Result<()> {
         let leaf = self.folder.join("keeper");
         if !leaf.exists() {
@@ -240,9 +243,11 @@ impl Cgroup {
         Ok(text[..len].split(|&byte| byte == b'\n').any(|line| line == b"populated 1"))
     }
 
-    /// Does not use `cgroup.kill`: afterwards the kernel (6.18, and stable ones before) also kills every process that
-    /// `clone3` creates in the cgroup, and this one is used again. A frozen cgroup cannot fork, and its processes can
-    /// still be killed. The next run thaws it.
+    /// Freezes the cgroup and kills its processes. A frozen cgroup cannot fork, but its processes can still be killed.
+    /// The next run thaws it.
+    ///
+    /// This does not use `cgroup.kill`, because afterwards the kernel (6.18, and stable ones before) also kills every
+    /// process that `clone3` creates in the cgroup, and the cgroup is reused.
     pub(super) fn kill(&self) -> io::Result<()> {
         self.set_frozen(true)?;
         super::kill_members(&self.folder.join("cgroup.procs")).map(drop)

@@ -1,5 +1,5 @@
-//! A file with the process ids of the frozen commands, for `tidegate worker status`. That command cannot ask the keeper, which
-//! serves one agent at a time.
+//! A file with the process ids of the frozen commands, for `tidegate worker status`. That command cannot query the
+//! keeper, which serves one agent at a time.
 
 use std::{
     fs, io,
@@ -12,10 +12,10 @@ use tidegate_os::clock::boot_us;
 
 const FILE: &str = "keeper.frozen";
 
-/// Keeps the file up to date.
+/// The writer of the file that lists the frozen commands.
 pub(crate) struct FrozenList {
     path: PathBuf,
-    /// `None` while the file may be that of a dead keeper.
+    /// The process ids that were last written. `None` while the file may be that of a dead keeper.
     written: Option<Vec<i32>>,
 }
 
@@ -39,7 +39,7 @@ impl FrozenList {
     }
 }
 
-/// For each frozen run of the node with this folder, how long it has been frozen.
+/// Returns how long each frozen run has been frozen, on the node whose folder is `folder`.
 pub fn read_frozen_runs(folder: &Path) -> io::Result<Vec<Duration>> {
     let file = match fs::File::open(folder.join(FILE)) {
         Err(error) if error.kind() == io::ErrorKind::NotFound => return Ok(Vec::new()),

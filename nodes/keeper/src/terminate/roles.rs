@@ -7,26 +7,28 @@ use rustix::process::Pid;
 
 use crate::procfs::{self, ProcessImage, ProcfsProcess};
 
-/// The forks of a shell are commands of their own, and a shell handles SIGTERM for any `trap`.
+/// The names of shells. Shells are a special case: their forks are commands of their own, and they handle SIGTERM for
+/// any `trap`.
 const SHELLS: [&str; 10] = ["sh", "ash", "bash", "dash", "ksh", "mksh", "zsh", "csh", "tcsh", "fish"];
-/// A launcher has this long after its programs to end by itself, with their exit code.
+/// The time that a launcher is given after its programs have ended to exit by itself, with their exit code.
 const LAUNCHER_DELAY: Duration = Duration::from_secs(3);
 
 /// How a process is treated when its run is stopped.
 #[derive(Clone, Copy, PartialEq, Eq)]
 enum StopRole {
-    /// It handles SIGTERM, so it may save its work.
+    /// A process that handles SIGTERM, and so may save its work.
     Saver,
-    /// A part of the program above it, which would die of the signal.
+    /// A process that is part of its parent program, and would die of the signal.
     Worker,
     /// A worker of PyTorch's data loader. Its program raises an error if it dies, or anything that it reads from.
     Loader,
-    /// It would pass the signal on. `torchrun` sends it to whole process groups, and so to the workers of its ranks.
+    /// A process that would forward the signal. `torchrun` sends it to whole process groups, and so to the workers of
+    /// its ranks.
     Launcher,
-    /// It ends by itself after its program. A `tee` must pass on the last lines. A `timeout` would send a second signal, and
-    /// shorten the grace period to its `--kill-after`.
+    /// A process that ends by itself after its program. A `tee` must forward the last lines. A `timeout` would send a
+    /// second signal, and shorten the grace period to its `--kill-after`.
     Follower,
-    /// The supervisor of an instance. It stops the model's server itself, once the open requests are answered.
+    /// The supervisor of an instance. It stops the model's server itself, once the open requests have completed.
     Supervisor,
     Other,
 }
@@ -52,14 +54,17 @@ impl StopRole {
     }
 }
 
-/// A loader handles SIGTERM, but only to die of it. Older releases of PyTorch give it no name, so it is known by its set of
-/// handlers. Programs that report their crashes handle SIGILL too.
+/// Returns `true` if the process is a worker of PyTorch's data loader.
+///
+/// A loader handles SIGTERM, but only to die of it. Older releases of PyTorch give it no name, so it is recognised by
+/// its set of signal handlers. Programs that report their crashes handle SIGILL too.
 fn is_loader(image: &ProcessImage) -> bool {
     let has_its_handlers = [SIGBUS, SIGFPE, SIGSEGV, SIGTERM].into_iter().all(|signal| image.handles(signal));
     image.name == "pt_data_worker" || is_worker(image) && has_its_handlers && !image.handles(SIGILL)
 }
 
-/// Python's `multiprocessing` starts workers by a fork, by a new interpreter, or by a fork server.
+/// Returns `true` if the process looks like a worker of another program. Python's `multiprocessing` starts workers by a
+/// fork, by a new interpreter, or by a fork server.
 fn is_worker(image: &ProcessImage) -> bool {
     let starts = ["from multiprocessing.spawn import", "from multiprocessing.forkserver import"];
     image.is_fork
@@ -67,7 +72,8 @@ fn is_worker(image: &ProcessImage) -> bool {
         || image.arguments.iter().any(|argument| starts.iter().any(|start| argument.contains(start)))
 }
 
-/// `pt_elastic` is the name that `torchrun` takes, also within `accelerate launch`.
+/// Returns `true` if the process is a launcher such as `torchrun`, `accelerate launch` or `uv`. `pt_elastic` is the
+/// name that `torchrun` gives itself, also within `accelerate launch`.
 fn is_launcher(image: &ProcessImage) -> bool {
     ["pt_elastic", "torchrun", "uv"].contains(&image.name.as_str())
         || matches!(
@@ -85,7 +91,7 @@ pub(super) struct DeferredStop {
     pub(super) delay: Duration,
 }
 
-/// When the processes of a run get SIGTERM. Those in neither list need none.
+/// The order in which the processes of a run get SIGTERM. Processes in neither list need no signal.
 #[derive(Default)]
 pub(super) struct StopOrder {
     pub(super) at_once: Vec<Pid>,
@@ -125,7 +131,8 @@ fn plan_deferred_stop(process: ProcfsProcess, role: StopRole, roles: &StopRoles)
     (!after.is_empty()).then_some(DeferredStop { process, after, delay: LAUNCHER_DELAY })
 }
 
-/// The supervisor above `process`; or the program that may save, if `process` is one of its workers or was started by one.
+/// Returns the program that needs `process` to stay alive: its ancestor that is a supervisor, or else the program that
+/// may save its work, if `process` is one of that program's workers or was started by one.
 fn find_served_program(process: ProcfsProcess, roles: &StopRoles) -> Option<ProcfsProcess> {
     let upwards = iter::successors(roles.get(&process.pid), |(below, _)| roles.get(&below.parent));
     let ancestry: Vec<_> = upwards.take(roles.len()).collect();

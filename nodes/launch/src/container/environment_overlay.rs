@@ -1,5 +1,5 @@
-//! Lays a writable layer on a run's Python or conda environment, at its own path. What the run installs or deletes there is its
-//! own, whichever program does it.
+//! Mounts a writable layer over a run's Python or conda environment, at the environment's own path. What the run
+//! installs or deletes there is private to the run, whichever program does it.
 
 use std::{
     fs, io,
@@ -19,7 +19,8 @@ use super::{
     plan::{CheckpointMount, ContainerPlan},
 };
 
-/// Whether runs without an image can have an overlay. Tries one in a new folder `scratch`, which the caller deletes.
+/// Returns `true` if runs without an image can have an overlay. Tests this by mounting one in the new folder `scratch`,
+/// which the caller deletes.
 ///
 /// This needs root. Other users would need a user namespace, in which `sudo`, `fusermount` and `ssh` stop working.
 pub fn can_overlay(scratch: &Path) -> bool {
@@ -63,7 +64,8 @@ fn link_checkpoint(CheckpointMount { directory, path }: &CheckpointMount) -> io:
     symlink(directory, path)
 }
 
-/// The environment with its layer, for a container.
+/// Mounts a writable layer over the plan's environment, and opens the result for attaching in a container. Returns
+/// `None` if the plan has no environment.
 pub(super) fn open_host_part(plan: &ContainerPlan) -> io::Result<Option<HostPart>> {
     plan.environment
         .as_ref()
@@ -76,7 +78,8 @@ fn unshare_mounts() -> io::Result<()> {
     layers::make_namespaces(MountPropagationFlags::DOWNSTREAM)
 }
 
-/// Returns the folder with the environment and its layer. The run's user owns the environment, so no ids are swapped.
+/// Mounts a writable layer over `environment`, and returns the merged folder. The run's user owns the environment, so
+/// no ids are swapped.
 fn lay(plan: &ContainerPlan, environment: &Path) -> io::Result<PathBuf> {
     let root = environment.to_owned();
     let changes = plan.changes.join("environment");

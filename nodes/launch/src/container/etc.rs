@@ -1,4 +1,5 @@
-//! The files of a container's `/etc` that come from the host: who the run's user is, and how names of hosts are found.
+//! Writes the files of a container's `/etc` that come from the host: the entries for the run's user, and the settings
+//! for resolving host names.
 
 use std::{
     env, fs, io,
@@ -12,7 +13,7 @@ use tidegate_os::{env_vars, unix_user::RunUser};
 
 const FROM_HOST: [&str; 2] = ["/etc/resolv.conf", "/etc/hosts"];
 
-/// What is read on the host, and written in the container.
+/// The data for `/etc` that is read on the host and written in the container.
 pub(super) struct EtcFiles {
     user: (u32, u32),
     name: String,
@@ -21,7 +22,7 @@ pub(super) struct EtcFiles {
 }
 
 impl EtcFiles {
-    /// Reads the host's entries for this user, or for the user of this process.
+    /// Reads the host's entries for `user`, or for the user of this process if it is `None`.
     pub(super) fn of(user: Option<&RunUser>) -> io::Result<Self> {
         let (user, mut groups) = match user {
             Some(user) => ((user.user, user.group), user.groups.clone()),
@@ -46,7 +47,7 @@ impl EtcFiles {
         })
     }
 
-    /// Writes the files, and makes the home folder.
+    /// Writes the files, and creates the home folder.
     pub(super) fn write(&self) -> io::Result<()> {
         fs::create_dir_all("/etc")?;
         for (path, content) in &self.host_files {
@@ -75,12 +76,13 @@ impl EtcFiles {
     }
 }
 
-/// Whether a file such as `/etc/passwd` has a line with this number.
+/// Returns `true` if `text`, the content of a file such as `/etc/passwd`, has an entry with `id`.
 fn has_id(text: &str, id: u32) -> bool {
     text.lines().any(|line| line.split(':').nth(2).is_some_and(|found| found.parse() == Ok(id)))
 }
 
-/// Reads a file that the image may lack. Its lines end with a line break.
+/// Reads a file of the image, and adds a final newline if it has none. Returns an empty string if the file does not
+/// exist.
 fn read(path: &str) -> io::Result<String> {
     match fs::read(path) {
         Ok(bytes) => {
@@ -92,7 +94,7 @@ fn read(path: &str) -> io::Result<String> {
     }
 }
 
-/// Deletes a file and writes it anew, since it may be a link whose target the container lacks.
+/// Deletes a file and writes it anew, since it may be a link whose target does not exist in the container.
 pub(super) fn replace(path: &Path, content: &[u8]) -> io::Result<()> {
     match fs::remove_file(path) {
         Err(error) if error.kind() != io::ErrorKind::NotFound => return Err(error),
@@ -102,7 +104,8 @@ pub(super) fn replace(path: &Path, content: &[u8]) -> io::Result<()> {
     fs::set_permissions(path, fs::Permissions::from_mode(0o644))
 }
 
-/// Where the system cannot translate the owners of files, the image's home still belongs to the image's user.
+/// Creates the folder `home`, and makes the run's user its owner if it is new or part of the image. Where the system
+/// cannot translate the owners of files, the image's home would otherwise still belong to the image's user.
 fn make_home(home: &Path, (user, group): (u32, u32)) -> io::Result<()> {
     let is_new = !home.is_dir();
     fs::create_dir_all(home)?;
@@ -120,7 +123,7 @@ fn make_home(home: &Path, (user, group): (u32, u32)) -> io::Result<()> {
     }
 }
 
-/// Makes the folders for temporary files that the image lacks. Call it before other folders are made in them.
+/// Creates `/tmp` and `/var/tmp` if the image does not have them. Call this before other folders are created in them.
 pub(super) fn make_temporary_folders() -> io::Result<()> {
     for folder in ["/tmp", "/var/tmp"].map(Path::new) {
         if !folder.is_dir() {

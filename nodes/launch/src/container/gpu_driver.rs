@@ -1,4 +1,5 @@
-//! The part of the NVIDIA driver that programs load. It must fit the host's kernel, so no image has it.
+//! Provides containers with the user-space part of the NVIDIA driver. It must match the host's kernel, so no image
+//! contains it.
 
 use std::{
     ffi::OsStr,
@@ -11,9 +12,9 @@ use serde::{Deserialize, Serialize};
 
 use super::{host_part::HostPart, loader_cache};
 
-/// One of them exists on machines whose GPUs work. The second is that of WSL.
+/// The device files of which one exists on a machine whose GPUs work. The second is that of WSL.
 const DEVICES: [&str; 2] = ["/dev/nvidiactl", "/dev/dxg"];
-/// Has the driver of Windows, whose libraries expect each other at these paths.
+/// The folder in which WSL has the Windows driver, whose libraries expect each other at these paths.
 const WSL: &str = "/usr/lib/wsl";
 const LIBRARIES: [&str; 9] = [
     "libcuda.so",
@@ -26,7 +27,7 @@ const LIBRARIES: [&str; 9] = [
     "libGLESv1_CM_nvidia.so",
     "libGLESv2_nvidia.so",
 ];
-/// Programs, and the files by which EGL, Vulkan, OpenCL and OptiX find the driver.
+/// The driver's programs, and the files by which EGL, Vulkan, OpenCL and OptiX find the driver.
 const OTHER_FILES: [&str; 7] = [
     "/usr/bin/nvidia-smi",
     "/usr/bin/nvidia-debugdump",
@@ -36,20 +37,20 @@ const OTHER_FILES: [&str; 7] = [
     "/etc/OpenCL/vendors/nvidia.icd",
     "/usr/share/nvidia/nvoptix.bin",
 ];
-/// Where NVIDIA's images have a `libcuda` with which their CUDA works on an older driver.
+/// The folder in which NVIDIA's images have a `libcuda` that lets their CUDA work on an older driver.
 const COMPAT: &str = "/usr/local/cuda/compat";
-/// GPUs with such a name refuse that library.
+/// Parts of the names of GPU models that reject the library in `COMPAT`.
 const DESKTOP_MODELS: [&str; 4] = ["GeForce", "TITAN", "Quadro", "RTX"];
 
-/// What a container gets of the driver.
+/// The parts of the GPU driver that a container gets.
 #[derive(Debug, Clone, Default, PartialEq, Eq, Serialize, Deserialize)]
 #[serde(default)]
 pub struct GpuDriver {
-    /// Files and folders of the host, each with its place in the container.
+    /// Files and folders of the host, each with its path in the container.
     pub files: Vec<(PathBuf, PathBuf)>,
-    /// The target of each link, and its place.
+    /// The symbolic links to create, each as its target and its path.
     pub links: Vec<(PathBuf, PathBuf)>,
-    /// The folders of the container that have its libraries.
+    /// The folders of the container that hold the driver's libraries.
     pub folders: Vec<PathBuf>,
     /// Whether a newer `libcuda` of the image takes the place of the host's.
     pub allows_compat: bool,
@@ -64,7 +65,8 @@ pub(super) struct OpenedDriver {
 }
 
 impl GpuDriver {
-    /// The driver's files on this machine, at places where the programs of an image find them.
+    /// Finds the driver's files on this machine, and assigns them paths at which the programs of `image` find them. The
+    /// result is empty if the machine has no GPU device.
     pub(super) fn find(image: &Path) -> io::Result<Self> {
         if !DEVICES.iter().any(|device| Path::new(device).exists()) {
             return Ok(Self::default());
@@ -88,7 +90,7 @@ impl GpuDriver {
         Ok(Self { files, links: Vec::new(), folders: vec![target.to_owned()], allows_compat: true })
     }
 
-    /// The host's `libcuda`, if it is among the files.
+    /// Returns the path of the host's `libcuda`, if it is among the files.
     pub fn cuda_library(&self) -> Option<&Path> {
         let is_cuda = |file: &&Path| {
             file.file_name().is_some_and(|name| name.to_string_lossy().starts_with("libcuda.so"))
@@ -136,7 +138,7 @@ impl OpenedDriver {
     }
 }
 
-/// The first number of a file such as `libcuda.so.550.54.15`.
+/// Returns the first version number in a file name such as `libcuda.so.550.54.15`.
 fn major_version(library: &Path) -> Option<u32> {
     library.file_name()?.to_str()?.strip_prefix("libcuda.so.")?.split_once('.')?.0.parse().ok()
 }
@@ -147,13 +149,14 @@ fn has_desktop_gpu() -> bool {
     described.any(|text| DESKTOP_MODELS.iter().any(|model| text.contains(model)))
 }
 
-/// The folder in which the image's loader looks without being told to.
+/// Returns the folder that the image's dynamic loader searches by default: the first of `places` that exists in
+/// `image`, or else `/usr/lib`.
 fn library_folder<'a>(image: &Path, places: &[&'a Path]) -> &'a Path {
     let exists = |place: &&&Path| image.join(place.strip_prefix("/").unwrap_or(place)).is_dir();
     places.iter().find(exists).copied().unwrap_or(Path::new("/usr/lib"))
 }
 
-/// The libraries of the first folder that has the driver.
+/// Returns the driver's libraries in the first of `places` that has `libcuda.so.1`.
 fn find_driver_libraries(places: &[&Path]) -> io::Result<Vec<PathBuf>> {
     let Some(folder) = places.iter().find(|folder| folder.join("libcuda.so.1").exists()) else {
         return Ok(Vec::new());

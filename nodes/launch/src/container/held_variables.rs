@@ -1,5 +1,6 @@
-//! Keeps a run's variables for the C library away from the launcher, which may be root: `LD_PRELOAD` would execute the run's code
-//! with those rights. They get their names back when the command starts.
+//! Hides a run's environment variables for the C library from the launcher, which may be root: `LD_PRELOAD` would
+//! execute the run's code with those rights. The variables are renamed, and get their names back when the command
+//! starts.
 
 use std::process::Command;
 
@@ -24,7 +25,7 @@ const OF_LIBRARIES: [&str; 14] = [
     "TZDIR",
 ];
 
-/// Renames those variables for a command that the launcher starts.
+/// Renames the variables that match `OF_LIBRARIES`, so that they do not affect the launcher that starts the command.
 pub fn hold_variables(variables: &mut CommandVariables) {
     let held = |name: &str| {
         let is_held = OF_LIBRARIES.iter().any(|beginning| name.starts_with(beginning));
@@ -33,7 +34,7 @@ pub fn hold_variables(variables: &mut CommandVariables) {
     *variables = variables.iter().map(|(name, value)| (held(name), value)).collect();
 }
 
-/// Gives a command the variables that were held for it.
+/// Restores the original names of the held variables in the environment of `command`.
 pub(super) fn release(command: &mut Command) -> &mut Command {
     for (held, value) in std::env::vars_os() {
         if let Some(name) = held.to_str().and_then(|held| held.strip_prefix(TIDEGATE_HELD_)) {

@@ -15,7 +15,7 @@ use rustix::{
 #[derive(Debug)]
 pub(super) struct HostPart {
     mount: OwnedFd,
-    /// Where it will be in the container.
+    /// The path at which the file or folder will appear in the container.
     place: PathBuf,
     is_folder: bool,
 }
@@ -28,8 +28,8 @@ impl HostPart {
         Ok(Self { mount, place: place.to_owned(), is_folder })
     }
 
-    /// Protects it against changes, on Linux 5.12 and later. That prevents mistakes: a run with the same rights could change the
-    /// host's files if it had no container.
+    /// Makes the mount read-only, on Linux 5.12 and later. That only prevents mistakes: a run with the same rights
+    /// could change the host's files if it had no container.
     pub(super) fn read_only(self) -> io::Result<Self> {
         match change_mount(self.mount.as_fd(), libc::MOUNT_ATTR_RDONLY, None) {
             Err(error) if error.raw_os_error() != Some(libc::ENOSYS) => Err(error),
@@ -51,7 +51,7 @@ impl HostPart {
     }
 }
 
-/// An empty file, to attach another one to.
+/// Ensures that there is a regular file at `place` to serve as a mount point, creating an empty one if necessary.
 fn make_file(place: &Path) -> io::Result<()> {
     fs::create_dir_all(place.parent().unwrap_or(Path::new("/")))?;
     if fs::symlink_metadata(place).is_ok_and(|found| !found.is_file()) {
@@ -60,7 +60,7 @@ fn make_file(place: &Path) -> io::Result<()> {
     fs::OpenOptions::new().append(true).create(true).open(place).map(drop)
 }
 
-/// Opens what is mounted at a path as a mount of its own, which is attached nowhere yet.
+/// Clones what is mounted at `path` into a new, detached mount.
 pub(super) fn open_mount(path: &Path, more: OpenTreeFlags) -> io::Result<OwnedFd> {
     let flags = OpenTreeFlags::OPEN_TREE_CLONE | OpenTreeFlags::OPEN_TREE_CLOEXEC | more;
     Ok(open_tree(CWD, path, flags)?)
@@ -71,7 +71,8 @@ pub(super) fn attach_mount(mount: &OwnedFd, place: &Path) -> io::Result<()> {
     Ok(move_mount(mount, "", CWD, place, flags)?)
 }
 
-/// Sets attributes of a mount that is attached nowhere. `ids`: the user namespace by which it translates the owners of files.
+/// Sets `attributes` on a detached mount. `ids` is the user namespace by which the mount translates the owners of
+/// files.
 pub(super) fn change_mount(
     mount: BorrowedFd<'_>,
     attributes: u64,

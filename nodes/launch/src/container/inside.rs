@@ -1,4 +1,4 @@
-//! Lets people into the container of a run.
+//! Enters the container of a running run, for the commands that people start in it.
 
 use std::{
     ffi::CString,
@@ -19,25 +19,26 @@ use rustix::{
 
 use super::own_program;
 
-/// How long a launcher may take to enter its container.
+/// The maximum time to wait for a launcher to enter its container.
 const ENTER_TIMEOUT: Duration = Duration::from_secs(20);
 const POLL: Duration = Duration::from_millis(5);
 
 /// The container of a running process.
 #[derive(Debug)]
 pub(crate) struct Container {
-    /// Its user namespace; `None` if it shares the host's.
+    /// The container's user namespace, or `None` if it shares the host's.
     users: Option<OwnedFd>,
     mounts: OwnedFd,
     root: OwnedFd,
     /// The working folder.
     work: CString,
     shell: Option<&'static str>,
-    /// Without an image it has the files of the host, with an overlay on the run's environment.
+    /// Whether the container has an image. Without one it has the files of the host, with an overlay on the run's
+    /// environment.
     pub(crate) has_image: bool,
 }
 
-/// The shell of a system whose files are in `root`.
+/// Returns the path of bash, or else of sh, in the file system at `root`. Returns `None` if it has neither.
 pub fn shell_in(root: &Path) -> Option<&'static str> {
     // Links are not followed: from here, an absolute one would lead to the host's files.
     let exists = |shell: &&str| fs::symlink_metadata(root.join(shell.trim_start_matches('/'))).is_ok();
@@ -45,8 +46,8 @@ pub fn shell_in(root: &Path) -> Option<&'static str> {
 }
 
 impl Container {
-    /// The container of a run's command; `None` if it runs on the host. Waits while the launcher makes it: until then the process has
-    /// the rights of the keeper.
+    /// Opens the container of the process `command`, or returns `None` if it runs on the host. Waits while the launcher
+    /// creates the container, because until then the process has the rights of the keeper.
     pub(crate) fn of(command: i32, work: &Path) -> io::Result<Option<Self>> {
         let started = Instant::now();
         while is_entering(command) {
@@ -80,7 +81,7 @@ impl Container {
         }))
     }
 
-    /// The shell of people who enter it.
+    /// Returns the shell for people who enter the container.
     pub(crate) fn shell(&self) -> &'static str {
         self.shell.unwrap_or("/bin/sh")
     }
@@ -98,7 +99,7 @@ impl Container {
     }
 }
 
-/// Whether the process is a launcher that has not become the command of its run yet.
+/// Returns `true` if `process` is a launcher that has not executed the command of its run yet.
 fn is_entering(process: i32) -> bool {
     let line = fs::read(format!("/proc/{process}/cmdline")).unwrap_or_default();
     let mut args = line.split(|byte| *byte == 0);

@@ -26,11 +26,11 @@ pub const NOT_STARTED: i32 = 126;
 pub(super) struct RefusedStep {
     step: &'static str,
     error: io::Error,
-    /// What to do, if that is known.
+    /// Advice on how to fix the error, if any is known.
     advice: Option<String>,
 }
 
-/// Makes an error tell which step failed.
+/// Returns a closure that wraps an error in a `RefusedStep` for `step`.
 pub(super) fn step_context<E: Into<io::Error>>(step: &'static str) -> impl FnOnce(E) -> RefusedStep {
     move |error| {
         let error = error.into();
@@ -60,7 +60,7 @@ pub fn run_contained(plan: &Path) -> io::Result<i32> {
     Ok(NOT_STARTED)
 }
 
-/// Returns only if the program cannot be started.
+/// Executes `args` in place of this process. Returns only if the program cannot be started.
 fn execute(args: &[String]) -> RefusedStep {
     let (program, arguments) = args.split_first().map_or(("", [].as_slice()), |(one, rest)| (one, rest));
     step_context("start its shell")(
@@ -68,7 +68,7 @@ fn execute(args: &[String]) -> RefusedStep {
     )
 }
 
-/// Makes the container, and moves this process into it.
+/// Creates the container, and moves this process into it.
 fn enter(plan: &ContainerPlan) -> Result<(), RefusedStep> {
     let death = parent_process_death_signal().map_err(step_context("read its own settings"))?;
     let identity = EtcFiles::of(plan.user.as_ref()).map_err(step_context("find out the run's user"))?;
@@ -109,7 +109,7 @@ fn enter(plan: &ContainerPlan) -> Result<(), RefusedStep> {
     std::env::set_current_dir(&plan.work).map_err(step_context("enter the working directory"))
 }
 
-/// The folders of the host that the command sees.
+/// Opens the folders of the host that the command sees.
 fn open_host_parts(plan: &ContainerPlan) -> io::Result<Vec<HostPart>> {
     let mut parts = Vec::new();
     for folder in ["/sys", "/dev"].map(Path::new).into_iter().chain([plan.files.as_path()]) {

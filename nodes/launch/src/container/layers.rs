@@ -1,4 +1,4 @@
-//! The file system of a container: the image's files, with a layer on them for what the run changes.
+//! Builds the file system of a container: the image's files, with a writable layer on top for what the run changes.
 
 use std::{
     ffi::CString,
@@ -23,7 +23,8 @@ use super::{
     swapped_ids,
 };
 
-/// Settings by which systems refuse user namespaces, the value that refuses them, and what to do.
+/// The kernel settings that can forbid user namespaces, each with the value that forbids them and the command that
+/// allows them.
 const SWITCHES: [(&str, &str, &str); 3] = [
     ("kernel/unprivileged_userns_clone", "0", "sysctl kernel.unprivileged_userns_clone=1"),
     (
@@ -34,7 +35,8 @@ const SWITCHES: [(&str, &str, &str); 3] = [
     ("user/max_user_namespaces", "0", "sysctl user.max_user_namespaces=10000"),
 ];
 
-/// What to do about an error of a process that is not root, if the system's settings are its reason.
+/// Returns advice on how to fix `error`, if this process is not root and the cause is a kernel setting that forbids
+/// user namespaces.
 pub(super) fn advice(error: &io::Error) -> Option<String> {
     if is_root() || !matches!(error.raw_os_error(), Some(libc::EPERM | libc::EACCES | libc::ENOSPC)) {
         return None;
@@ -67,7 +69,7 @@ pub(super) fn make_namespaces(propagation: MountPropagationFlags) -> io::Result<
     Ok(mount_change("/", MountPropagationFlags::REC | propagation)?)
 }
 
-/// Lays a writable layer on the image, and returns the folder with both.
+/// Mounts a writable layer over the image, and returns the merged folder.
 pub(super) fn make_root(plan: &ContainerPlan) -> io::Result<PathBuf> {
     let user = plan.user.as_ref().map(|user| (user.user, user.group));
     // Without it, the run's user cannot change what belongs to the image's user, which is mostly root.
@@ -132,7 +134,7 @@ fn mount_overlay() -> io::Result<()> {
     Ok(mounted?)
 }
 
-/// Makes a folder, on which something is mounted, the root of this process.
+/// Makes `root`, which must be a mount point, the root of this process.
 pub(super) fn change_root(root: &Path) -> io::Result<()> {
     std::env::set_current_dir(root)?;
     match pivot_root(".", ".") {
@@ -145,14 +147,14 @@ pub(super) fn change_root(root: &Path) -> io::Result<()> {
     std::env::set_current_dir("/")
 }
 
-/// Gives the container shared memory of its own, with a limit.
+/// Mounts a private `/dev/shm` of size `bytes` in the container.
 pub(super) fn limit_shared_memory(bytes: u64) -> io::Result<()> {
     let options = CString::new(format!("mode=1777,size={bytes}"))?;
     let flags = MountFlags::NOSUID | MountFlags::NODEV;
     Ok(mount("shm", "/dev/shm", "tmpfs", flags, options.as_c_str())?)
 }
 
-/// Whether this process may make mounts without a user namespace.
+/// Returns `true` if this process is root, and so may mount without a user namespace.
 fn is_root() -> bool {
     geteuid().is_root()
 }

@@ -1,4 +1,5 @@
-//! Puts the NVIDIA driver into the cache of an image's loader. Triton and others look for it there, by `ldconfig -p`.
+//! Adds the NVIDIA driver to the cache of an image's dynamic loader. Triton and others look for the driver there, with
+//! `ldconfig -p`.
 
 use std::{
     fs, io,
@@ -8,22 +9,24 @@ use std::{
 
 use super::{host_part::HostPart, own_program::PROGRAM_FOLDER};
 
-/// The host's own program, which is linked statically. That of the image must not run with the rights of the launcher.
+/// The possible paths of the host's `ldconfig`, which is linked statically. The image's `ldconfig` must not run with
+/// the rights of the launcher.
 const LDCONFIG: [&str; 3] = ["/sbin/ldconfig.real", "/sbin/ldconfig", "/usr/sbin/ldconfig"];
-/// Keeps the folders in the cache when the run executes `ldconfig` itself, as `apt install` does.
+/// The configuration file that keeps the driver's folders in the cache when the run executes `ldconfig` itself, as
+/// `apt install` does.
 const SETTINGS: &str = "/etc/ld.so.conf.d/00-tidegate-nvidia.conf";
 
 fn program() -> PathBuf {
     Path::new(PROGRAM_FOLDER).join("ldconfig")
 }
 
-/// The host's `ldconfig`, if it has one.
+/// Opens the host's `ldconfig` for mounting in the container. Returns `None` if the host has none.
 pub(super) fn open_host_part() -> io::Result<Option<HostPart>> {
     let found = LDCONFIG.iter().map(Path::new).find(|file| file.is_file());
     found.map(|file| HostPart::open(file, &program())?.read_only()).transpose()
 }
 
-/// Renews the cache from inside the container. Libraries in `folders` come first, in this order.
+/// Rebuilds the loader's cache from inside the container. Libraries in `folders` come first, in this order.
 pub(super) fn renew(folders: &[PathBuf]) -> io::Result<()> {
     fs::create_dir_all("/etc/ld.so.conf.d")?;
     let lines: String = folders.iter().map(|folder| format!("{}\n", folder.display())).collect();

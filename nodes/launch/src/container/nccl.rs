@@ -5,7 +5,7 @@ use std::{fs, io, path::Path};
 use super::{etc, host_part::HostPart};
 use crate::nccl_settings::{MACHINE_FILE, NcclSettings};
 
-/// The machine's settings, and the files that they name.
+/// The machine's NCCL settings, and the files that they name.
 pub(super) struct HostNccl {
     settings: NcclSettings,
     files: Vec<HostPart>,
@@ -18,8 +18,8 @@ impl HostNccl {
         Ok(HostNccl { files: files.collect::<io::Result<_>>()?, settings })
     }
 
-    /// Installs them in the container that this process has entered. The image's own settings follow, so they still apply
-    /// where the machine has none.
+    /// Installs the settings and their files in the container that this process has entered. The image's own settings
+    /// are appended, so they still apply where the machine has none.
     pub(super) fn install(self) -> io::Result<()> {
         if self.settings.0.is_empty() {
             return Ok(());

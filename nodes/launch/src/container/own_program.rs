@@ -12,13 +12,13 @@ use tidegate_os::program::IN_CONTAINER;
 
 use super::host_part::HostPart;
 
-/// Comes last on the `PATH` of commands.
+/// The folder in a container that holds this program and its libraries. It comes last on the `PATH` of commands.
 pub const PROGRAM_FOLDER: &str = "/run/tidegate-run";
 const PROGRAM: &str = "program";
-/// The program that loads it, which knows where the libraries are.
+/// The file name of the dynamic loader, which starts the program with the path of its libraries.
 const LOADER: &str = "loader";
 
-/// This program and its libraries.
+/// Opens this program and its libraries for mounting in the container.
 pub(super) fn open_host_parts() -> io::Result<Vec<HostPart>> {
     let folder = Path::new(PROGRAM_FOLDER);
     let mut parts = vec![HostPart::open(&std::env::current_exe()?, &folder.join(PROGRAM))?];
@@ -30,7 +30,7 @@ pub(super) fn open_host_parts() -> io::Result<Vec<HostPart>> {
     Ok(parts)
 }
 
-/// Writes the script that starts it.
+/// Writes the script that starts this program in the container.
 pub(super) fn write_start_script() -> io::Result<()> {
     let start = if Path::new(PROGRAM_FOLDER).join(LOADER).exists() {
         format!("{PROGRAM_FOLDER}/{LOADER} --library-path {PROGRAM_FOLDER} {PROGRAM_FOLDER}/{PROGRAM}")
@@ -41,7 +41,7 @@ pub(super) fn write_start_script() -> io::Result<()> {
     fs::set_permissions(IN_CONTAINER, fs::Permissions::from_mode(0o755))
 }
 
-/// The files of the libraries that this process has loaded, by the names under which it looked for them.
+/// Returns the paths of the shared libraries that this process has loaded, under the names by which it looked them up.
 fn libraries() -> Vec<PathBuf> {
     let mut found: Vec<PathBuf> = Vec::new();
     // SAFETY: `note` gets the pointer to `found`, which lives through the call and is used by nothing else meanwhile.

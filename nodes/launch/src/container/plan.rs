@@ -1,4 +1,5 @@
-//! The files by which the agent tells the launcher of a container what to do, and is told why that was not possible.
+//! Defines the files through which the agent passes a plan to the launcher of a container, and the launcher reports a
+//! failure.
 
 use std::{
     fs::{self, File},
@@ -16,18 +17,19 @@ use tidegate_os::{
 
 use super::GpuDriver;
 
-/// In the folder of the run's own files.
+/// The name of the file with the launcher's failure, in the folder of the run's own files.
 const FAILURE: &str = "container.failure";
 
 /// What a container is made of, and what runs in it. The agent and the launcher may be of different releases: new fields need a
 /// default.
 #[derive(Debug, Clone, Default, PartialEq, Eq, Serialize, Deserialize)]
 pub struct ContainerPlan {
-    /// The image's name, for messages. Empty: the command sees the files of the host, and only `environment` has a layer.
+    /// The image's name, for messages. If empty, the command sees the files of the host, and only `environment` has a
+    /// layer.
     pub image: String,
-    /// The image's files, which nothing changes.
+    /// The folder with the image's files, which are never modified.
     pub root: PathBuf,
-    /// A new folder for what the run changes there.
+    /// A new folder for the run's changes to the image's files.
     pub changes: PathBuf,
     /// The folder of the run's own files. The command sees it at the same path.
     pub files: PathBuf,
@@ -45,13 +47,13 @@ pub struct ContainerPlan {
     pub user: Option<RunUser>,
     /// Program and arguments.
     pub command: Vec<String>,
-    /// The size of `/dev/shm`. `None`: that of the machine.
+    /// The size of `/dev/shm`, or `None` to use the machine's.
     #[serde(default)]
     pub shared_memory_bytes: Option<u64>,
-    /// The ids of the image's user and its group, whose files belong to `user` in the container. `None`: those of root.
+    /// The ids of the image's user and its group, whose files belong to `user` in the container. `None` means root.
     #[serde(default)]
     pub image_user: Option<(u32, u32)>,
-    /// The NVIDIA driver, if the node's CDI file describes it. `None`: the launcher looks for its files.
+    /// The NVIDIA driver, if the node's CDI file describes it. If `None`, the launcher searches for the driver's files.
     #[serde(default)]
     pub driver: Option<GpuDriver>,
     /// The host's short path to the run's temporary folder. The command finds the folder at that path.
@@ -61,18 +63,18 @@ pub struct ContainerPlan {
     pub checkpoint: Option<CheckpointMount>,
 }
 
-/// Shows an attempt's own checkpoint directory at the path that all attempts of its run use.
+/// A mount that shows an attempt's own checkpoint directory at the path that all attempts of its run use.
 #[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
 pub struct CheckpointMount {
     pub directory: PathBuf,
     pub path: PathBuf,
 }
 
-/// The places of a container's files in an attempt's folder.
+/// The locations of a container's files in an attempt's folder.
 pub struct ContainerFiles<'a> {
-    /// Where only the agent writes.
+    /// The folder in which only the agent writes.
     pub agent: &'a Path,
-    /// The run's own files.
+    /// The folder of the run's own files.
     pub run: &'a Path,
 }
 
@@ -97,7 +99,7 @@ impl ContainerFiles<'_> {
         Ok(path)
     }
 
-    /// Why the command could not be started, if the launcher has said so.
+    /// Returns the reason why the command could not be started, if the launcher has written one.
     pub fn failure(&self) -> Option<String> {
         let bytes = tidegate_keeper::folder::read_run_file(&self.run.join(FAILURE)).ok()?;
         Some(String::from_utf8_lossy(&bytes).into_owned())
@@ -110,7 +112,8 @@ impl ContainerPlan {
     }
 }
 
-/// Says why a command could not be started. `files` is the folder of the run's own files, which may have no path by now.
+/// Writes the reason why a command could not be started. `files` is the open folder of the run's own files, which may
+/// no longer be reachable by a path.
 pub(super) fn write_failure(files: impl AsFd, reason: &str) -> io::Result<()> {
     let flags = OFlags::WRONLY | OFlags::CREATE | OFlags::EXCL | OFlags::NOFOLLOW | OFlags::CLOEXEC;
     File::from(openat(files, FAILURE, flags, Mode::from_raw_mode(0o600))?).write_all(reason.as_bytes())

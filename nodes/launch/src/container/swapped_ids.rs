@@ -8,8 +8,8 @@ use std::{
 
 use rustix::thread::{UnshareFlags, unshare_unsafe};
 
-/// A user namespace in which two users have changed places, and so have their groups. Only root can make it, in a process with one
-/// thread.
+/// Creates a user namespace in which the image's user and the run's user are swapped, and so are their groups. Only
+/// root can do this, in a single-threaded process.
 pub(super) fn create_namespace(of_image: (u32, u32), (user, group): (u32, u32)) -> io::Result<OwnedFd> {
     let (mut own, mut theirs) = UnixStream::pair()?;
     // SAFETY: this process has one thread, so the child can do what it likes.
@@ -41,7 +41,8 @@ pub(super) fn create_namespace(of_image: (u32, u32), (user, group): (u32, u32)) 
     }
 }
 
-/// The table of ids for the system: each line has the first id inside, the first one outside, and their number.
+/// Formats an id map for the kernel that swaps `one` and `other`. Each line has the first id inside, the first id
+/// outside, and the number of ids.
 fn format_id_map(one: u32, other: u32) -> String {
     let low = one.min(other);
     let high = one.max(other);

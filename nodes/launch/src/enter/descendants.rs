@@ -8,7 +8,7 @@ use std::{
 use rustix::process::{Pid, Signal, WaitOptions, kill_process, wait};
 use tidegate_keeper::procfs;
 
-/// How long killed processes may take to die.
+/// The maximum time to wait for killed processes to die.
 const KILL_TIMEOUT: Duration = Duration::from_secs(5);
 const POLL: Duration = Duration::from_millis(10);
 
@@ -64,8 +64,8 @@ pub(super) fn end_all(grace: Duration) {
     }
 }
 
-/// Sends a signal to a process, which may have ended since. It cannot be another one: only its parent reaps it, and a process
-/// whose parent is dead is reaped here.
+/// Sends `signal` to the process `pid`, which may have ended already. The id cannot have been reused: only a process's
+/// parent reaps it, and a process whose parent is dead is reaped here.
 fn signal(pid: i32, signal: Signal) {
     if let Some(pid) = Pid::from_raw(pid) {
         let _ended = kill_process(pid, signal);

@@ -1,4 +1,4 @@
-//! The parent of an entered command: one process for each.
+//! Implements the parent process of an entered command. Each command has its own parent.
 
 use std::{
     fs::OpenOptions,
@@ -25,11 +25,11 @@ use super::{
     surroundings::{Surroundings, SurroundingsError},
 };
 
-/// How long a command and its processes have after SIGHUP.
+/// The time between SIGHUP and SIGKILL for a command and its processes.
 const GRACE: Duration = Duration::from_secs(2);
-/// How often processes that have ended are reaped, if nothing else happens.
+/// The interval at which ended processes are reaped, if nothing else happens.
 const CALM: Timespec = Timespec { tv_sec: 10, tv_nsec: 0 };
-/// The same where the system cannot signal the end of a process.
+/// The interval that replaces `CALM` where the system cannot notify of the end of a process.
 const POLL: Timespec = Timespec { tv_sec: 0, tv_nsec: 50_000_000 };
 
 /// Enters the surroundings of a running attempt, and starts a command there: both as the agent orders over the socket that is
@@ -74,7 +74,8 @@ fn name(entry: &EnterRequest) -> &str {
     }
 }
 
-/// Reports the end of the command. Returns when the attempt is over (true) or the agent has closed the socket.
+/// Watches `command`, and reports its end to the agent. Returns `true` when the attempt is over, or `false` when the
+/// agent has closed the socket.
 fn watch(agent: &mut Agent, surroundings: &Surroundings, command: i32) -> io::Result<bool> {
     let command = Pid::from_raw(command).ok_or(ErrorKind::InvalidData)?;
     let open = |pid| pidfd_open(pid, PidfdFlags::empty()).ok();
@@ -109,7 +110,8 @@ fn watch(agent: &mut Agent, surroundings: &Surroundings, command: i32) -> io::Re
     }
 }
 
-/// From now on only the command holds its pipes or terminal, so that the agent notices their end.
+/// Redirects this process's standard streams to `/dev/null`. Then only the command holds its pipes or terminal, so the
+/// agent notices when they close.
 fn close_stdio() -> io::Result<()> {
     let null = OpenOptions::new().read(true).write(true).open("/dev/null")?;
     rustix::stdio::dup2_stdin(&null)?;
@@ -152,7 +154,7 @@ impl Agent {
         }
     }
 
-    /// Reads once. Returns false if the agent has closed the socket.
+    /// Reads from the socket once. Returns `false` if the agent has closed it.
     fn read(&mut self) -> io::Result<bool> {
         let mut bytes = [0; 16 << 10];
         match self.socket.read(&mut bytes) {
@@ -167,7 +169,7 @@ impl Agent {
         }
     }
 
-    /// Waits for the next message; `None` if the agent has closed the socket.
+    /// Waits for the next message. Returns `None` if the agent has closed the socket.
     fn next(&mut self) -> io::Result<Option<ToParent>> {
         loop {
             if let Some(message) = self.decoder.next().map_err(io::Error::other)? {
@@ -179,7 +181,7 @@ impl Agent {
         }
     }
 
-    /// Reads what has arrived.
+    /// Reads from the socket once, and returns the signals that have arrived, or `Closed`.
     fn next_arrived(&mut self) -> io::Result<Arrived> {
         if !self.read()? {
             return Ok(Arrived::Closed);

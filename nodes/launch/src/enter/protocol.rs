@@ -1,20 +1,20 @@
-//! What the agent and the parent of an entered command say to each other, over a socket.
+//! The messages that the agent and the parent of an entered command exchange over a socket.
 
 use std::{os::fd::RawFd, path::PathBuf};
 
 use serde::{Deserialize, Serialize};
 use tidegate_wire::enter::EnterCommand;
 
-/// The descriptor that the socket has in the parent.
+/// The file descriptor of the socket in the parent.
 pub const SOCKET: RawFd = 3;
 
-/// The largest message: an order with the longest command.
+/// The maximum size of a message, which fits an order with the longest command.
 pub const FRAME_MAX_BYTES: usize = 1 << 20;
 
-/// From the agent to the parent.
+/// A message from the agent to the parent.
 #[derive(Debug, Serialize, Deserialize)]
 pub enum ToParent {
-    /// Must be the first message.
+    /// Enters an attempt and starts a command there. Must be the first message.
     Enter(EnterRequest),
     /// A signal for the command's process group, by its name without `SIG`.
     Signal(String),
@@ -35,7 +35,7 @@ pub struct EnterRequest {
     pub terminal: Option<String>,
 }
 
-/// From the parent to the agent.
+/// A message from the parent to the agent.
 #[derive(Debug, Serialize, Deserialize)]
 pub enum FromParent {
     /// Nothing was started, for this reason.

@@ -12,27 +12,28 @@ use std::{
 use serde::{Deserialize, Serialize};
 use tidegate_os::{env_vars, search_path::find_program};
 
-/// Neither program says in a stable form that it listens, so its port is tried.
+/// The interval for probing the service's port. Neither Jupyter nor TensorBoard reports in a stable format that it is
+/// listening.
 const PROBE_INTERVAL: Duration = Duration::from_millis(50);
-/// How many of its last lines explain why a program has ended.
+/// The number of final output lines that are shown to explain why a program has ended.
 const LAST_LINES: usize = 20;
 
-/// What a person opens in a run.
+/// A web service that a person opens in a run.
 #[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
 pub enum WebService {
     Jupyter,
     TensorBoard {
         log_dir: String,
     },
-    /// The run's own command listens there.
+    /// A port on which the run's own command listens.
     Port(u16),
 }
 
-/// Where a service listens in the run.
+/// The address at which a service listens in the run.
 #[derive(Debug, Serialize, Deserialize)]
 pub struct ServiceAddress {
     pub port: u16,
-    /// The path of its first page, with its token if it has one.
+    /// The URL path of the service's first page, with its token if it has one.
     pub path: String,
 }
 
@@ -118,7 +119,7 @@ fn connect_to(port: u16) -> Result<TcpStream, ServiceError> {
     TcpStream::connect(("localhost", port)).map_err(|source| ServiceError::NotListening { port, source })
 }
 
-/// Passes standard input to the port, and its answers to standard output until it closes the connection.
+/// Copies standard input to `port`, and the responses to standard output, until the other side closes the connection.
 ///
 /// # Errors
 /// If nothing listens there.

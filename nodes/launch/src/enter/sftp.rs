@@ -9,16 +9,16 @@ use std::io::{self, BufRead, BufReader, Read, Write};
 use super::ssh::format::{Message, SshValues, wrong};
 use files::{Files, Reply};
 
-/// OpenSSH takes no longer messages either.
+/// The maximum size of a message, which is also OpenSSH's limit.
 const MAX_BYTES: u32 = 256 << 10;
 const INIT: u8 = 1;
 const VERSION: u8 = 2;
 const OUR_VERSION: u32 = 3;
 const STATUS: u8 = 101;
-/// What this server has beyond version 3.
+/// The extensions to version 3 that this server supports.
 const EXTENSIONS: [&str; 3] = ["posix-rename@openssh.com", "hardlink@openssh.com", "fsync@openssh.com"];
 
-/// Answers requests until standard input ends.
+/// Serves SFTP requests until standard input ends.
 ///
 /// # Errors
 ///

@@ -1,4 +1,4 @@
-//! Signals by the names that people and SSH clients use.
+//! Sends signals by the names that people and SSH clients use.
 
 use std::io;
 

@@ -1,8 +1,9 @@
-//! An SSH server on standard input and output, which runs inside an attempt as an entered command. `ssh`, `scp`, `rsync` and
-//! editors on a person's machine reach it by `tidegate ssh-proxy`.
+//! An SSH server on standard input and output, which runs inside an attempt as an entered command. `ssh`, `scp`,
+//! `rsync` and editors on a person's machine reach it through `tidegate ssh-proxy`.
 //!
-//! Its encryption protects nothing: the way is authenticated and encrypted already. It is here because clients speak no other
-//! language. So the server has few methods, a new key each time, and lets everybody in.
+//! Its encryption protects nothing, because the connection is already authenticated and encrypted. It exists because
+//! these clients support no other protocol. So the server has few algorithms, generates a new key each time, and
+//! accepts every login.
 
 mod channel_ends;
 mod channels;
@@ -29,7 +30,7 @@ use std::os::fd::AsFd;
 use transport::Transport;
 
 const READ_BYTES: usize = 64 << 10;
-/// Channels wait while more than this is to be written.
+/// The number of unwritten bytes above which channels have to wait.
 const MAX_UNWRITTEN: usize = 128 << 10;
 const QUEUE: usize = 16;
 
@@ -89,7 +90,7 @@ async fn serve_on(mut from: Receiver, mut to: Sender) -> io::Result<()> {
     }
 }
 
-/// Handles the messages that have arrived whole.
+/// Handles all messages that have arrived completely.
 fn take(transport: &mut Transport, channels: &mut Channels) -> io::Result<()> {
     while let Some(message) = transport.next()? {
         channels.handle(&message, &mut transport.outgoing)?;

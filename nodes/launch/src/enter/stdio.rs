@@ -23,15 +23,16 @@ use tokio::{
     time::sleep,
 };
 
-/// How long output is awaited after the end of a command, if processes that it left behind could still print some.
+/// The time to wait for more output after a command has ended, since processes that it left behind could still print
+/// some.
 const LAST_OUTPUT: Duration = Duration::from_millis(200);
-/// What a terminal takes as the end of input (Ctrl-D).
+/// The character that a terminal treats as the end of input (Ctrl-D).
 const END_OF_TEXT: &[u8] = &[4];
 
-/// This side of a command's standard input and outputs.
+/// This process's ends of a command's standard input and outputs.
 pub struct CommandStdio {
     pub input: CommandInput,
-    /// With a terminal, there is only one.
+    /// The command's output streams. With a terminal, there is only one.
     pub outputs: Vec<(LogStream, Receiver)>,
     /// The terminal's master side, for resizing it.
     pub terminal: Option<OwnedFd>,
@@ -42,10 +43,10 @@ pub struct CommandInput {
     is_terminal: bool,
 }
 
-/// The ends for the command: standard input, output and error.
+/// The command's ends of its standard input, output and error.
 pub type CommandEnds = [OwnedFd; 3];
 
-/// Makes a terminal of this size, or pipes.
+/// Creates a terminal of the given size, or pipes if `terminal` is `None`.
 pub fn make(terminal: Option<TerminalSize>) -> io::Result<(CommandStdio, CommandEnds)> {
     match terminal {
         Some(size) => make_terminal(size),
@@ -85,8 +86,8 @@ pub fn resize(terminal: impl AsFd, size: TerminalSize) -> io::Result<()> {
 }
 
 impl CommandInput {
-    /// Writes the pieces to the command, and reports the length of each once the command has room for it. If the command reads
-    /// no more, they are dropped. Afterwards the input has ended.
+    /// Writes `chunks` to the command's input, and calls `taken` with the length of each once it is written. If the
+    /// command no longer reads, the chunks are dropped. When `chunks` closes, the input is ended.
     pub async fn copy(
         mut self,
         mut chunks: mpsc::UnboundedReceiver<Vec<u8>>,
@@ -106,8 +107,8 @@ impl CommandInput {
     }
 }
 
-/// Passes on what a command prints until no more can come. `ended` tells that the command has ended: processes that it left
-/// behind may keep its output open. `pass` returns false if nobody wants the output any more.
+/// Passes a command's output to `pass` until no more can come. `ended` signals that the command has ended, which is
+/// needed because processes that it left behind may keep its output open. `pass` returns `false` to stop the copying.
 pub async fn copy_output(
     mut from: Receiver,
     mut ended: watch::Receiver<bool>,

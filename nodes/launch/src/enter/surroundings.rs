@@ -1,5 +1,5 @@
-//! The surroundings of a running attempt: its limits, user, environment variables, working folder and container, as its command
-//! has them. Its cgroups include the one that denies it other GPUs.
+//! Enters the surroundings of a running attempt: its limits, user, environment variables, working folder and container,
+//! as its command has them. The attempt's cgroups include the one that denies it other GPUs.
 
 use std::{
     ffi::OsString,
@@ -20,7 +20,7 @@ use tidegate_wire::enter::EnterCommand;
 use super::protocol::EnterRequest;
 use crate::container::Container;
 
-/// Why a command cannot be started beside that of a run.
+/// The reason why a command cannot be started alongside the command of a run.
 #[derive(Debug, thiserror::Error)]
 pub(super) enum SurroundingsError {
     #[error("the run has just ended")]
@@ -68,14 +68,14 @@ impl Surroundings {
         if entered.is_running() { Ok(entered) } else { Err(SurroundingsError::Ended) }
     }
 
-    /// Whether the attempt's command still runs.
+    /// Returns `true` if the attempt's command is still running.
     pub(super) fn is_running(&self) -> bool {
         let same = |now: &ProcfsProcess| now.started_boot_us == self.command.started_boot_us && !now.zombie;
         procfs::process(self.command.pid).as_ref().is_some_and(same)
     }
 
-    /// Starts a command here, in a session of its own, with the standard input and outputs of this process. `terminal` is the
-    /// value of `TERM` if they are a terminal.
+    /// Spawns `command` in these surroundings, in a session of its own, with the standard input and outputs of this
+    /// process. `terminal` is the value of `TERM` if they are a terminal.
     pub(super) fn start(&self, command: &EnterCommand, terminal: Option<&str>) -> io::Result<Child> {
         let mut starting = match (command, self.container.as_ref().filter(|container| container.has_image)) {
             (EnterCommand::Shell, None) => Command::new(shell_program()),
@@ -102,7 +102,7 @@ impl Surroundings {
     }
 }
 
-/// This program, even if its file was replaced or deleted.
+/// Returns a `Command` that runs this program with `arguments`, even if the program's file was replaced or deleted.
 pub(super) fn own_program(arguments: &[String]) -> Command {
     let is_contained = Path::new(IN_CONTAINER).exists();
     program_at(if is_contained { IN_CONTAINER } else { "/proc/self/exe" }, arguments)
@@ -123,7 +123,8 @@ fn with_arguments(args: &[String]) -> io::Result<Command> {
     Ok(command)
 }
 
-/// Runs in a new process: gives it a session, and the terminal that is its standard input.
+/// Starts a new session, and makes standard input its controlling terminal if `has_terminal` is set. Runs in a newly
+/// forked process.
 pub(super) fn begin_session(has_terminal: bool) -> io::Result<()> {
     rustix::process::setsid()?;
     if has_terminal {
@@ -132,8 +133,8 @@ pub(super) fn begin_session(has_terminal: bool) -> io::Result<()> {
     Ok(())
 }
 
-/// The environment variables that a command was started with. A program can overwrite its own, as some do to set a title;
-/// then those of a process that it has started are taken.
+/// Returns the environment variables that the process `command` was started with. A program can overwrite its own, as
+/// some do to set a title. In that case the variables of one of its descendants are used.
 fn read_variables(command: i32, fence: u64) -> Result<Vec<(OsString, OsString)>, SurroundingsError> {
     let marker = format!("{}={fence}", env_vars::TIDEGATE_FENCE);
     let mut tree = vec![command];
@@ -150,7 +151,7 @@ fn read_variables(command: i32, fence: u64) -> Result<Vec<(OsString, OsString)>,
     Ok(text.split(|byte| *byte == 0).filter_map(pair).collect())
 }
 
-/// Runs in a new process: gives it the rights of the run's user.
+/// Switches to the rights of the run's user. Runs in a newly forked process.
 fn take_rights(user: &RunUser) -> io::Result<()> {
     // SAFETY: plain system calls without pointers.
     unsafe {

@@ -1,4 +1,4 @@
-//! How ranks end, and what ended a run first.
+//! Types that describe how ranks end, and which failure ended a run first.
 
 use std::{fmt, os::unix::process::ExitStatusExt, process::ExitStatus};
 
@@ -13,14 +13,14 @@ pub enum RankEnd {
     Signal(i32),
 }
 
-/// What ended a run before all ranks had returned 0.
+/// The event that ended a run before all ranks had returned 0.
 #[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
 pub(super) enum FirstFailure {
-    /// A process failed while all instances were there.
+    /// A process failed while all instances were connected.
     Failed(Failure),
-    /// An instance no longer answered, so the failures of others prove nothing.
+    /// An instance stopped responding, so the failures of others prove nothing.
     Lost { instance: u32, host: String },
-    /// The instances cannot meet.
+    /// The instances cannot connect to each other.
     Apart { why: String },
 }
 
@@ -28,19 +28,19 @@ pub(super) enum FirstFailure {
 #[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
 pub(super) struct Failure {
     pub(super) instance: u32,
-    /// Such as `rank 3` or `mpirun`.
+    /// The name of the process, such as `rank 3` or `mpirun`.
     pub(super) process: String,
-    /// Such as `n7, host gpu2`.
+    /// A description of the node, such as `n7, host gpu2`.
     pub(super) node: String,
     pub(super) end: RankEnd,
-    /// Whether it may be a mere consequence of a rank's failure, as a failure of `mpirun` is.
+    /// Whether the failure may be a mere consequence of a rank's failure, as a failure of `mpirun` is.
     pub(super) may_follow: bool,
 }
 
 impl RankEnd {
     pub(super) const SUCCESS: RankEnd = RankEnd::Code(0);
 
-    /// Ends this process in the same way.
+    /// Ends this process with the same exit code or signal.
     pub fn repeat(self) -> ! {
         if let RankEnd::Signal(signal) = self {
             // The rank has left a core file if it should. This process must not add one.

@@ -1,7 +1,7 @@
-//! A connection between two instances of one run. Only those who have the run's key can use it.
+//! An encrypted connection between two instances of one run. Only processes that have the run's key can use it.
 //!
-//! Each side sends a random number. Each message is encrypted and authenticated with both numbers, its direction and its place
-//! in the connection, so none can be read, changed, repeated or moved to another connection.
+//! Each side sends a random number. Each message is encrypted and authenticated with both numbers, its direction and
+//! its position in the connection, so none can be read, changed, replayed or moved to another connection.
 
 use std::{io, sync::Arc};
 
@@ -15,25 +15,25 @@ use tokio::{
     },
 };
 
-/// The largest message. Commands that start daemons name all hosts.
+/// The maximum size of a message. Commands that start daemons are long, because they name all hosts.
 const MESSAGE_MAX_BYTES: u32 = 1 << 20;
 const NUMBER_BYTES: usize = 16;
 
-/// The end from which messages are sent.
+/// The sending half of a connection.
 #[derive(Debug)]
 pub(super) struct SealedSender {
     stream: OwnedWriteHalf,
     sequence: MessageSequence,
 }
 
-/// The end at which messages arrive.
+/// The receiving half of a connection.
 #[derive(Debug)]
 pub(super) struct SealedReceiver {
     stream: OwnedReadHalf,
     sequence: MessageSequence,
 }
 
-/// The context of each message of one direction.
+/// The key and the counter that give each message of one direction its own authentication context.
 #[derive(Debug)]
 struct MessageSequence {
     key: Arc<SealingKey>,
@@ -48,7 +48,8 @@ pub(super) enum Side {
     Member,
 }
 
-/// Exchanges the random numbers. The first message that arrives proves that the other side has the key.
+/// Opens a connection on `stream` by exchanging the random numbers. The first message that arrives proves that the
+/// other side has the key.
 pub(super) async fn open(
     mut stream: TcpStream,
     key: Arc<SealingKey>,
@@ -89,7 +90,7 @@ impl SealedSender {
         self.stream.write_all(&[&length.to_be_bytes()[..], &sealed].concat()).await
     }
 
-    /// Tells the other side that nothing more comes.
+    /// Shuts down the sending half, so that the other side reads the end of the stream.
     pub(super) async fn finish(&mut self) -> io::Result<()> {
         self.stream.shutdown().await
     }
@@ -108,7 +109,7 @@ impl SealedReceiver {
         }
     }
 
-    /// The next message; `None` at the end of the connection.
+    /// Receives the next message. Returns `None` at the end of the connection.
     ///
     /// # Errors
     ///

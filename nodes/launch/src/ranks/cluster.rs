@@ -1,4 +1,5 @@
-//! A Spark or Dask cluster for one run. A program in `programs/` makes it, with the Python of the run's environment.
+//! Starts a Spark or Dask cluster for one run. A program in `programs/` creates it, with the Python of the run's
+//! environment.
 
 use std::{env, fs, io, os::unix::fs::DirBuilderExt, time::Duration};
 
@@ -15,10 +16,12 @@ const PROGRAMS: [(&str, &str); 4] = [
     ("tidegate_spark.py", include_str!("../../programs/tidegate_spark.py")),
     ("tidegate_webhdfs.py", include_str!("../../programs/tidegate_webhdfs.py")),
 ];
-/// Longer than any run. Nothing trusts the CA after the attempt.
+/// The validity period of an instance's certificate, which is longer than any run. Nothing trusts the CA after the
+/// attempt.
 const VALID_FOR: Duration = Duration::from_secs(5 * 365 * 86_400);
 
-/// The program of this instance. Its secrets are in a private folder, which is deleted with the attempt.
+/// Builds the command that runs the cluster's program on this instance. Its secrets are written to a private folder,
+/// which is deleted with the attempt.
 pub(super) fn build_command(plan: &RanksPlan, options: &RunClusterOptions) -> io::Result<Command> {
     let key = plan.key.clone().unwrap_or_else(|| format!("{:x}", rand::random::<u128>()));
     let secret = |purpose: &str| Digest::of(format!("{purpose} {key}").as_bytes()).hex();

@@ -1,4 +1,4 @@
-//! How the launcher of an instance reaches the others: the first one is the hub, and the others connect to it.
+//! Connects the launcher of an instance with the others. The first one is the hub, and the others connect to it.
 
 use std::{sync::Arc, time::Duration};
 
@@ -14,7 +14,7 @@ use super::{
     server,
 };
 
-/// How long the last messages may take.
+/// The timeout for sending the last messages when a link is closed.
 const CLOSE: Duration = Duration::from_secs(5);
 
 /// The link of one instance to the hub.
@@ -26,7 +26,7 @@ pub(super) struct InstanceLink {
 }
 
 impl InstanceLink {
-    /// Begins to connect this instance with the others. [`FromHub::Begin`] says when all are there.
+    /// Starts to connect this instance with the others. [`FromHub::Begin`] arrives when all have connected.
     pub(super) async fn join(plan: &RanksPlan, host: String) -> Result<Self, MeetError> {
         let key = match &plan.key {
             Some(key) => Some(Arc::new(SealingKey::from_text(key)?)),
@@ -52,7 +52,7 @@ impl InstanceLink {
         let _gone = self.to_hub.send(message);
     }
 
-    /// The next message. If the hub is gone, it never comes.
+    /// Receives the next message from the hub. Never completes if the hub is gone.
     pub(super) async fn recv(&mut self) -> FromHub {
         match self.from_hub.recv().await {
             Some(message) => message,
@@ -60,7 +60,8 @@ impl InstanceLink {
         }
     }
 
-    /// Waits until the hub has decided what ended the run.
+    /// Waits until the hub has decided what ended the run. If no decision arrives within `timeout`, the first instance
+    /// counts as lost.
     pub(super) async fn wait_for_verdict(&mut self, timeout: Duration) -> FirstFailure {
         let decided = async {
             while let Some(message) = self.from_hub.recv().await {
@@ -83,7 +84,7 @@ impl InstanceLink {
         }
     }
 
-    /// Sends what is still to be sent, and closes the link.
+    /// Flushes the pending messages, and closes the link.
     pub(super) async fn close(self) {
         let Self { to_hub, from_hub, link } = self;
         drop((to_hub, from_hub));

@@ -13,7 +13,7 @@ use rustix::{
     thread::{UnshareFlags, unshare_unsafe},
 };
 
-/// A command for `/bin/sh` in which the host has this name.
+/// Returns a `/bin/sh` command that runs in a namespace whose host name is `name`.
 ///
 /// # Errors
 ///

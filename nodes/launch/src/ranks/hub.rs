@@ -1,4 +1,5 @@
-//! Decides when the ranks of all instances start, and what ended the run first. Values in, values out.
+//! Decides when the ranks of all instances start, and which failure ended the run first. This is a state machine
+//! without I/O.
 
 use std::{
     collections::{BTreeMap, BTreeSet},
@@ -12,13 +13,13 @@ use super::{
     message::{FromHub, ToHub},
 };
 
-/// How long an instance may take to answer before the failure of another one is blamed on its absence.
+/// The time that an instance has to respond before the failure of another one is blamed on its absence.
 const RESPONSE_TIMEOUT: Duration = Duration::from_secs(10);
 
-/// All instances of a run, as the first one sees them.
+/// The state of all instances of a run, as the first instance sees it.
 #[derive(Debug)]
 pub(super) struct Hub {
-    /// How many instances the run has.
+    /// The number of instances in the run.
     count: u32,
     present: BTreeMap<u32, Present>,
     /// The first instance that left before its ranks had returned 0.
@@ -32,13 +33,13 @@ pub(super) struct Hub {
 #[derive(Debug)]
 struct Present {
     host: String,
-    /// It has reached the port of rank 0.
+    /// Whether the instance has reached the port of rank 0.
     ready: bool,
     serving: bool,
     done: bool,
 }
 
-/// A failure, while the other instances are asked whether they are there.
+/// A failure that is pending while the hub checks whether the other instances are alive.
 #[derive(Debug)]
 struct AliveCheck {
     failure: Failure,
@@ -59,18 +60,18 @@ impl Hub {
         }
     }
 
-    /// Whether the ranks may start: from then on the port belongs to rank 0.
+    /// Returns `true` if the ranks may start. From then on the port belongs to rank 0.
     pub(super) fn has_started(&self) -> bool {
         self.started
     }
 
-    /// Whether only the first instance is left, and needs the hub no longer.
+    /// Returns `true` if only the first instance is left, and it no longer needs the hub.
     pub(super) fn is_complete(&self) -> bool {
         let first = self.present.get(&0);
         self.present.len() == 1 && first.is_some_and(|present| present.done || self.over)
     }
 
-    /// The instances that have not come yet.
+    /// Returns the instances that are not connected.
     pub(super) fn absent(&self) -> Vec<u32> {
         (0..self.count).filter(|instance| !self.present.contains_key(instance)).collect()
     }
@@ -80,17 +81,17 @@ impl Hub {
         self.present.values().map(|present| present.host.clone()).collect()
     }
 
-    /// The messages to send, each with the instance that gets it.
+    /// Takes the messages to send, each with the instance that receives it.
     pub(super) fn take_messages(&mut self) -> Vec<(u32, FromHub)> {
         std::mem::take(&mut self.outbox)
     }
 
-    /// When [`Hub::on_time`] must be called.
+    /// Returns the time at which [`Hub::on_time`] must be called, if any.
     pub(super) fn deadline(&self) -> Option<Instant> {
         self.check.as_ref().map(|check| check.until)
     }
 
-    /// An instance has come.
+    /// Records that `instance` has connected from `host`.
     pub(super) fn on_come(&mut self, instance: u32, host: String) {
         // The first instance listens at the port itself.
         let ready = instance == 0;
@@ -102,7 +103,7 @@ impl Hub {
         }
     }
 
-    /// The instances that are here start without the others.
+    /// Lets the connected instances start, without waiting for the others.
     pub(super) fn begin(&mut self) {
         if !self.started {
             self.started = true;
@@ -165,7 +166,7 @@ impl Hub {
         }
     }
 
-    /// The connection to an instance has ended.
+    /// Handles the end of the connection to `instance`.
     pub(super) fn on_leave(&mut self, instance: u32) {
         let Some(left) = self.present.remove(&instance) else { return };
         if left.done || self.over {
@@ -177,7 +178,8 @@ impl Hub {
         }
     }
 
-    /// The deadline has passed.
+    /// Decides what ended the run, if the deadline has passed at `now`. An instance that has not responded by then
+    /// counts as lost.
     pub(super) fn on_time(&mut self, now: Instant) {
         let Some(check) = self.check.as_ref().filter(|check| check.until <= now) else { return };
         let silent = check.unheard.first().copied();
@@ -195,7 +197,9 @@ impl Hub {
         }
     }
 
-    /// Only the first failure counts: others follow from it.
+    /// Handles a failure that the instance `from` reports, and checks whether the other instances are alive. Only the
+    /// first failure counts, because later ones follow from it. The exception is a first failure with `may_follow`,
+    /// which a later one without it replaces.
     fn on_failure(&mut self, from: u32, failure: Failure, now: Instant) {
         if let Some(check) = &mut self.check {
             if check.failure.may_follow && !failure.may_follow {

@@ -1,4 +1,5 @@
-//! The launcher of one instance: starts its ranks once all instances are there, and says how the instance has ended.
+//! The launcher of one instance: starts its ranks once all instances have connected, and reports how the instance has
+//! ended.
 
 use std::{io, time::Duration};
 
@@ -20,11 +21,12 @@ use super::{
     work::InstanceWork,
 };
 
-/// How long the hub may take to decide what failed first. It waits for others for a shorter time.
+/// The timeout for the hub's decision on what failed first. The hub's own timeout for other instances is shorter.
 const VERDICT: Duration = Duration::from_secs(20);
-/// If an instance is lost, the controllers end the others, unless only the instances cannot reach each other.
+/// The time to wait for the controllers to stop this instance after another one is lost. They do so unless the only
+/// problem is that the instances cannot reach each other.
 const LOST: Duration = Duration::from_secs(180);
-/// How many ports a run with one instance tries.
+/// The number of ports that a run with one instance tries for rank 0.
 const PORTS_TRIED: u16 = 1000;
 
 /// Runs the ranks of an instance. Returns how the launcher must end.
@@ -67,7 +69,8 @@ fn find_host(node: &str) -> &str {
     node.split_once(" (").and_then(|(_, host)| host.strip_suffix(')')).unwrap_or(node)
 }
 
-/// The end of an instance that has not begun. The run starts again.
+/// Reports that the instance could not start because of `why`, and returns how the launcher must end. The run is then
+/// started again.
 fn abort_start(files: &RanksFiles, why: String) -> io::Result<RankEnd> {
     eprintln!("tidegate: {why}");
     files.write_report(&RanksReport { system: Some(why), ..RanksReport::default() })?;
@@ -92,8 +95,10 @@ fn reserve_port(plan: &mut RanksPlan) -> io::Result<Option<TcpSocket>> {
     Ok(Some(socket))
 }
 
-/// No rank runs here any more. Only the instance where something failed first ends with an error, and the controllers then
-/// end the others. So the result of the run is that of its first failure.
+/// Reports the instance's result once no rank runs here any more, and returns how the launcher must end.
+///
+/// Only the instance where something failed first ends with an error, and the controllers then end the others. So the
+/// result of the run is that of its first failure.
 async fn settle(mut work: InstanceWork, terminate: &mut Signal, files: &RanksFiles) -> io::Result<RankEnd> {
     if work.is_requeued {
         work.gang.close().await;

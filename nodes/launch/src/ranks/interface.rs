@@ -1,7 +1,7 @@
-//! The network interface at which the other instances reach this one.
+//! Finds the network interface at which the other instances reach this one.
 //!
-//! Some libraries look for it by the name of their host. Where that name leads nowhere, or to this host alone, ranks on several
-//! hosts would never meet.
+//! Some libraries look the interface up by the name of their host. Where that name does not resolve, or resolves to an
+//! address that only this host can use, ranks on several hosts would never connect.
 
 use std::{
     env,
@@ -13,12 +13,12 @@ use tidegate_os::env_vars;
 
 use crate::nccl_settings::is_set_in_file;
 
-/// Read by gloo, by NCCL and by PyTorch's remote calls.
+/// The variables that select the interface for gloo, for NCCL and for PyTorch's remote calls.
 const VARIABLES: [&str; 3] =
     [env_vars::GLOO_SOCKET_IFNAME, env_vars::NCCL_SOCKET_IFNAME, env_vars::TP_SOCKET_IFNAME];
 
-/// Variables that name the interface with this address, unless the job or a file of NCCL sets them. None if a router
-/// has the address.
+/// Returns the variables that name the interface with `address`, except those that the job or an NCCL configuration
+/// file sets. The result is empty if the address belongs to a router.
 pub(super) fn variables(address: &str) -> Vec<(&'static str, String)> {
     let Some(name) = name(address) else { return Vec::new() };
     let unset = VARIABLES.into_iter().filter(|variable| env::var_os(variable).is_none());
@@ -34,13 +34,14 @@ pub(super) fn variables(address: &str) -> Vec<(&'static str, String)> {
     unset.filter_map(choose).collect()
 }
 
-/// NCCL reads a name as a prefix unless it follows `=`. Scripts use the value as a name, so it stays one where it can.
+/// Returns the value that makes NCCL select exactly the interface `name` among `all`. NCCL reads a name as a prefix
+/// unless it follows `=`. Scripts use the value as a name, so `=` is added only where it is needed.
 fn select_for_nccl(name: &str, mut all: impl Iterator<Item = String>) -> String {
     let is_ambiguous = all.any(|other| other != name && other.starts_with(name));
     if is_ambiguous { format!("={name}") } else { name.to_owned() }
 }
 
-/// The name of the interface that has this address.
+/// Returns the name of the interface that has `address`, if there is one.
 pub(super) fn name(address: &str) -> Option<String> {
     let address: IpAddr = address.parse().ok()?;
     let has_address = |found: &SockaddrStorage| {
@@ -51,7 +52,8 @@ pub(super) fn name(address: &str) -> Option<String> {
     Some(all.find(|interface| interface.address.as_ref().is_some_and(has_address))?.interface_name)
 }
 
-/// The network of an interface in which all these addresses are, such as `10.0.0.0/24`.
+/// Returns the network of an interface that contains all `addresses`, such as `10.0.0.0/24`, or `None` if there is
+/// none.
 pub(super) fn network(addresses: &[String]) -> Option<String> {
     getifaddrs().ok()?.find_map(|interface| {
         let mask = interface.netmask?.as_sockaddr_in()?.ip();

@@ -17,18 +17,19 @@ use super::{
     server,
 };
 
-/// How long one try to connect may take.
+/// The timeout for one connection attempt.
 const CONNECT: Duration = Duration::from_secs(5);
 const PAUSE: Duration = Duration::from_millis(100);
 const LONGEST_PAUSE: Duration = Duration::from_secs(2);
-/// When to tell the user that the first instance is not there.
+/// The time after which the user is notified that the first instance is not there.
 const REPORT: Duration = Duration::from_secs(20);
-/// How long the first instance may be out of reach. While it refuses connections, its host is there, and it is not ready yet.
+/// The maximum time for which the first instance may be unreachable. A refused connection does not count: the host is
+/// there, and the instance is not ready yet.
 const UNREACHABLE: Duration = Duration::from_secs(120);
 
 type HubLink = (SealedSender, SealedReceiver);
 
-/// Connects to the hub, and carries messages until one of both ends.
+/// Connects to the hub, and relays messages until the hub or this instance ends.
 pub(super) async fn connect(plan: RanksPlan, key: Arc<SealingKey>, mut end: InstanceEnd, host: String) {
     let connected = if plan.may_start_alone {
         time::timeout(ALONE_AFTER, dial(&plan, key, &host)).await.ok()
@@ -112,7 +113,8 @@ async fn greet(plan: &RanksPlan, key: Arc<SealingKey>, host: &str, port: u16) ->
     Ok((to, from))
 }
 
-/// Tries the port of rank 0, where the first instance listens until the ranks start.
+/// Tests a connection to the port of rank 0, where the first instance listens until the ranks start. Returns a
+/// description of the problem, or `None` if the port is reachable.
 async fn try_port(plan: &RanksPlan) -> Option<String> {
     let tried = async { TcpStream::connect(server::resolve(plan.first_address(), plan.port).await?).await };
     match time::timeout(CONNECT, tried).await.unwrap_or_else(|_| Err(io::ErrorKind::TimedOut.into())) {

@@ -1,25 +1,26 @@
-//! What the launchers of a run tell each other. They can be of different releases, but not of the first one, which has no launcher.
+//! The messages that the launchers of a run exchange. The launchers can be of different releases, but not of the first
+//! one, which has no launcher.
 
 use serde::{Deserialize, Serialize};
 
 use super::cause::{Failure, FirstFailure};
 
-/// From an instance to the hub, which is in the launcher of the first instance.
+/// A message from an instance to the hub, which is in the launcher of the first instance.
 #[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
 pub(super) enum ToHub {
     /// The first message of each instance.
     Here { instance: u32, host: String },
-    /// Whether the port of rank 0 can be reached from here; if not, why.
+    /// The result of testing the port of rank 0 from this instance. `problem` is `None` if the port is reachable.
     Tried { problem: Option<String> },
-    /// The answer to [`FromHub::Check`].
+    /// The response to [`FromHub::Check`].
     Alive,
     /// A process failed.
     Failed(Failure),
-    /// All ranks here have returned 0.
+    /// All ranks of this instance have returned 0.
     Done,
     /// The run is complete, whatever still runs elsewhere.
     Over,
-    /// The services that the command needs run here.
+    /// The services that the command needs are running on this instance.
     Serving,
     /// Start a daemon of `mpirun` on another instance.
     StartDaemon { instance: u32, command: String },
@@ -33,14 +34,14 @@ pub(super) enum ToHub {
     Requeue,
 }
 
-/// From the hub to an instance.
+/// A message from the hub to an instance.
 #[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
 pub(super) enum FromHub {
-    /// Try whether the port of rank 0 can be reached.
+    /// Test whether the port of rank 0 can be reached.
     Try,
-    /// All instances are there: start the ranks.
+    /// All instances have connected: start the ranks.
     Begin,
-    /// Answer at once.
+    /// Respond at once with `Alive`.
     Check,
     /// The run has failed: end all ranks.
     Broken(FirstFailure),

@@ -19,15 +19,16 @@ use super::{host_name, interface, plan::RanksPlan};
 
 /// Open MPI's parameter that selects the components for collective operations.
 const COLLECTIVES: &str = "OMPI_MCA_coll";
-/// Those that select network interfaces.
+/// Open MPI's parameter that lists the network interfaces to use.
 const INCLUDE: &str = "OMPI_MCA_btl_tcp_if_include";
 const EXCLUDE: &str = "OMPI_MCA_btl_tcp_if_exclude";
-/// Where Open MPI 4 and 5 find hosts if `mpirun` is told none.
+/// The variables that name the host file of Open MPI 4 and 5, for a `mpirun` that is given no hosts.
 const DEFAULT_HOSTS: [&str; 2] = ["OMPI_MCA_orte_default_hostfile", "PRTE_MCA_prte_default_hostfile"];
 /// The script in the attempt's folder that `mpirun` starts in place of `ssh`.
 const AGENT: &str = "mpi-agent";
 
-/// Becomes `mpirun`, unless that is missing or belongs to MPICH or one of its relatives, which would complain about the host file.
+/// A shell script that executes `mpirun`. It fails with advice if `mpirun` is missing, or belongs to MPICH or one of
+/// its relatives, which would complain about the host file.
 const MPIRUN: &str = r#"
 advice='`type: mpi` needs Open MPI 4 or 5, and a program that is built for it. Add `openmpi` to the conda environment, or install
 `openmpi-bin` on the nodes or in the image, and let its mpirun be the first on the PATH.'
@@ -37,7 +38,8 @@ case $(mpirun --version 2>&1) in *HYDRA* | *'Intel(R) MPI'*) refuse "$found is n
 exec mpirun "$@"
 "#;
 
-/// Settings of Open MPI 4 and 5, which also hold for a `mpirun` that the command itself starts.
+/// Returns the settings for Open MPI 4 and 5 as environment variables. They also apply to a `mpirun` that the command
+/// itself starts.
 fn settings(folder: &Path) -> [(&'static str, String); 9] {
     // `mpirun` passes this on to its daemons, which fail if their host lacks the program. They do not look at its arguments.
     let agent = format!("/bin/sh {}", folder.join(AGENT).display());
@@ -58,7 +60,7 @@ fn settings(folder: &Path) -> [(&'static str, String); 9] {
     ]
 }
 
-/// The variables of an instance by which its stand-ins find their launcher.
+/// The paths by which the stand-ins of an instance find their launcher.
 pub(super) struct MpiInstance {
     folder: PathBuf,
     launcher: PathBuf,
@@ -72,7 +74,7 @@ impl MpiInstance {
         Ok(Self { folder: folder.to_owned(), launcher })
     }
 
-    /// `mpirun` for all ranks, on the first instance.
+    /// Builds the `mpirun` command that starts all ranks from the first instance.
     pub(super) fn build_mpirun(&self, plan: &RanksPlan) -> io::Result<Command> {
         let hosts = self.folder.join("hosts");
         fs::write(&hosts, host_file(plan))?;
@@ -94,7 +96,7 @@ impl MpiInstance {
         Ok(command)
     }
 
-    /// The command by which `mpirun` starts its daemon on another host.
+    /// Builds the command that runs `line`, with which `mpirun` starts its daemon on another host.
     pub(super) fn daemon(&self, line: &str, plan: &RanksPlan) -> Command {
         let mut command = daemon_shell(plan);
         command.args(["-c", line]).envs(interface::variables(plan.own_address()));
@@ -102,14 +104,15 @@ impl MpiInstance {
         command
     }
 
-    /// One of the processes of a batch script.
+    /// Builds the command for one of the processes of a batch script: `tidegate ranks slurm` with `args`.
     pub(super) fn slurm_part(&self, args: &[&str]) -> Command {
         let mut command = Command::new(&self.launcher);
         command.args(["ranks", "slurm"]).args(args).env(env_vars::TIDEGATE_RANKS_FOLDER, &self.folder);
         command
     }
 
-    /// The variables with which the `mpirun` of a batch script finds these hosts, and starts its daemons as tasks of `srun`.
+    /// Returns the variables with which the `mpirun` of a batch script finds the host file `hosts`, and starts its
+    /// daemons as tasks of `srun`. Also writes the script that replaces `ssh`.
     pub(super) fn for_scripts(&self, hosts: &Path, plan: &RanksPlan) -> io::Result<Vec<(String, String)>> {
         fs::write(
             self.folder.join(AGENT),
@@ -151,7 +154,8 @@ impl MpiInstance {
     }
 }
 
-/// `mpirun` within a batch script, which starts a shell's line in each slot of these hosts.
+/// Builds the `mpirun` command for a step of a batch script, which runs the shell command `line` in each slot of the
+/// host file `hosts`.
 pub(super) fn for_step(hosts: &Path, ranks: u32, line: &str) -> Command {
     let mut command = Command::new("/bin/sh");
     command
@@ -161,14 +165,18 @@ pub(super) fn for_step(hosts: &Path, ranks: u32, line: &str) -> Command {
     command
 }
 
-/// Whether several instances are on one host. Open MPI 5's collectives `han` then hang, unless each daemon has its own host
-/// name.
+/// Returns `true` if several instances are on one host. Open MPI 5's collectives `han` then hang, unless each daemon
+/// has its own host name.
 fn shares_hosts(plan: &RanksPlan) -> bool {
     plan.addresses.iter().collect::<BTreeSet<_>>().len() < plan.addresses.len()
 }
 
-/// Open MPI lists ranks by the host name that their daemon reports. With two daemons of one name, ranks disagree on which of them
-/// share memory. So only the first instance on a host keeps its name. The ranks themselves are outside of the daemon's namespace.
+/// Returns the shell command in which this instance's daemon runs, with a host name of its own if an earlier instance
+/// is on the same host.
+///
+/// Open MPI lists ranks by the host name that their daemon reports. With two daemons of one name, ranks disagree on
+/// which of them share memory. So only the first instance on a host keeps its name. The ranks themselves are outside of
+/// the daemon's namespace.
 pub(super) fn daemon_shell(plan: &RanksPlan) -> Command {
     if plan.addresses.iter().take(plan.instance as usize).any(|other| other == plan.own_address()) {
         match host_name::shell_with_host_name(&format!("instance-{}", plan.instance)) {
@@ -182,13 +190,16 @@ pub(super) fn daemon_shell(plan: &RanksPlan) -> Command {
     Command::new("/bin/sh")
 }
 
-/// Several instances can be on one host, and each needs a daemon of its own. So the file has a made-up address for each, which
-/// is looked up nowhere and only comes back to [`parse_instance`].
+/// Returns the content of the host file for `mpirun`.
+///
+/// Several instances can be on one host, and each needs a daemon of its own. So the file has a made-up address for
+/// each, which is never resolved and only comes back to [`parse_instance`].
 fn host_file(plan: &RanksPlan) -> String {
     hosts_with_slots(&vec![plan.per_instance; plan.addresses.len()])
 }
 
-/// The same with a number of slots for each instance.
+/// Returns the content of a host file with the given number of `slots` for each instance. Instances without slots are
+/// left out.
 pub(super) fn hosts_with_slots(slots: &[u32]) -> String {
     let line = |(instance, slots): (u32, &u32)| match instance.to_be_bytes() {
         [.., 0, 0] => format!("localhost slots={slots}\n"),
@@ -197,7 +208,8 @@ pub(super) fn hosts_with_slots(slots: &[u32]) -> String {
     (0..).zip(slots).filter(|(_, slots)| **slots > 0).map(line).collect()
 }
 
-/// The variables of a rank: those with which `mpirun` has started its stand-in, and what it must know about this host.
+/// Returns the variables of a rank: MPI's variables among those with which `mpirun` has started the rank's stand-in,
+/// and the settings for this host.
 pub(super) fn rank_variables(
     started: BTreeMap<String, String>,
     plan: &RanksPlan,
@@ -223,7 +235,7 @@ pub(super) fn rank_variables(
     variables
 }
 
-/// The instance that a name in the host file stands for.
+/// Returns the instance that a made-up address in the host file stands for, or `None` if `host` is no such address.
 pub(super) fn parse_instance(host: &str) -> Option<u32> {
     let (high, low) = host.strip_prefix("127.1.")?.split_once('.')?;
     Some(u32::from(high.parse::<u8>().ok()?) << 8 | u32::from(low.parse::<u8>().ok()?))

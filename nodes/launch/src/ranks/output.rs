@@ -1,4 +1,4 @@
-//! The output of several ranks in one log: each line begins with the rank that printed it.
+//! Merges the output of several ranks into one log. Each line begins with the rank that printed it.
 
 use std::{io, sync::Arc, time::Duration};
 
@@ -9,12 +9,12 @@ use tokio::{
     time,
 };
 
-/// A longer line is broken.
+/// The maximum length of a line. A longer line is split.
 const LINE_MAX_BYTES: usize = 1 << 20;
-/// How long output may follow after a rank has ended. Processes that it left behind may hold its output open.
+/// The time to wait for more output after a rank has ended. Processes that it left behind may hold its output open.
 const REST: Duration = Duration::from_secs(1);
 
-/// What each line of a rank begins with, where several ranks print to one log.
+/// Returns the prefix of each line of `rank`, where several ranks print to one log.
 pub fn line_label(rank: u32) -> String {
     format!("[rank {rank}] ")
 }
@@ -22,7 +22,7 @@ pub fn line_label(rank: u32) -> String {
 /// The log to which all ranks of an instance print.
 pub(super) type SharedLog = Arc<Mutex<Box<dyn AsyncWrite + Send + Unpin>>>;
 
-/// Copies one output of a rank.
+/// A task that copies one output stream of a rank.
 pub(super) struct RankOutput(JoinHandle<()>);
 
 impl RankOutput {
@@ -34,7 +34,7 @@ impl RankOutput {
         }))
     }
 
-    /// Waits until the output of a rank that has ended is copied.
+    /// Waits until the output of a rank that has ended is copied, for at most `REST`.
     pub(super) async fn finish(mut self) {
         if time::timeout(REST, &mut self.0).await.is_err() {
             self.0.abort();
@@ -59,7 +59,7 @@ async fn copy(mut from: impl AsyncRead + Unpin, rank: u32, to: &SharedLog) -> io
     }
 }
 
-/// Puts the rank before each line. A carriage return ends a line too, as progress bars use it.
+/// A buffer that prefixes each line with the rank. A carriage return ends a line too, as progress bars use it.
 #[derive(Debug)]
 struct RankLines {
     label: Vec<u8>,
@@ -71,7 +71,7 @@ impl RankLines {
         Self { label: line_label(rank).into_bytes(), unfinished: Vec::new() }
     }
 
-    /// Takes a piece of output, and returns the lines that it completes.
+    /// Adds a chunk of output, and returns the lines that it completes.
     fn add(&mut self, chunk: &[u8]) -> Vec<u8> {
         self.unfinished.extend_from_slice(chunk);
         let mut ready = Vec::new();
@@ -88,7 +88,8 @@ impl RankLines {
         ready
     }
 
-    /// Returns the last line if nothing has ended it.
+    /// Takes the unterminated last line, and returns it labelled and terminated. The result is empty if there is no
+    /// such line.
     fn finish(&mut self) -> Vec<u8> {
         if self.unfinished.is_empty() {
             return Vec::new();
@@ -98,7 +99,7 @@ impl RankLines {
     }
 }
 
-/// The length of the first line with its end; `None` if it is not complete.
+/// Returns the length of the first line including its terminator, or `None` if the line is not complete.
 fn line_length(text: &[u8]) -> Option<usize> {
     let end = text.iter().position(|byte| matches!(byte, b'\n' | b'\r'))?;
     match (text[end], text.get(end + 1)) {

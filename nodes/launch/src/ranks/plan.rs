@@ -1,4 +1,5 @@
-//! The files by which the agent and the launcher of an instance tell each other what to do and what happened.
+//! Defines the files through which the agent passes a plan to the launcher of an instance, and the launcher reports
+//! what happened.
 
 use std::{
     collections::BTreeMap,
@@ -26,24 +27,24 @@ pub struct RanksPlan {
     pub port: u16,
     /// The key that all instances share, as text. A run with one instance needs none.
     pub key: Option<String>,
-    /// Agents of 0037fe1 start their instances without meeting the others. Where such agents can be, an instance
-    /// does the same if the others do not come soon.
+    /// Whether the instance starts alone if the others do not connect soon. It is set where there can be agents of
+    /// 0037fe1, which start their instances without meeting the others.
     pub may_start_alone: bool,
     /// Milliseconds between SIGTERM and SIGKILL for ranks that the launcher stops.
     pub grace_ms: u64,
-    /// With MPI: the command takes the place of `mpirun`, which it may start itself.
+    /// Whether, with MPI, the command takes the place of `mpirun`, which it may start itself.
     #[serde(default)]
     pub own_mpirun: bool,
 }
 
-/// Who starts the ranks.
+/// The mechanism that starts the ranks.
 #[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
 pub enum RankStarter {
-    /// The launcher, with variables by which they find each other.
+    /// The launcher starts the ranks, with variables by which they find each other.
     Variables,
-    /// `mpirun` on the first instance.
+    /// `mpirun` on the first instance starts the ranks.
     Mpi,
-    /// The command is a batch script on the first instance, whose `srun` starts them.
+    /// The command is a batch script on the first instance, whose `srun` starts the ranks.
     Slurm(Box<super::SlurmPlan>),
     /// The command runs once, on the first instance, as a client of a Spark or Dask cluster.
     Cluster(RunClusterOptions),
@@ -51,30 +52,30 @@ pub enum RankStarter {
     Ray(RayOptions),
 }
 
-/// What the job says about its Ray cluster.
+/// The job's settings for its Ray cluster.
 #[derive(Debug, Clone, Default, PartialEq, Eq, Serialize, Deserialize)]
 pub struct RayOptions {
-    /// In place of the port of rank 0.
+    /// The port of Ray's head, or `None` to use the port of rank 0.
     pub port: Option<u32>,
     pub dashboard: bool,
     pub dashboard_port: Option<u32>,
     /// More arguments of `ray start` on the first instance, as a shell splits them.
     pub head_arguments: String,
-    /// The same for all other instances.
+    /// More arguments of `ray start` on all other instances, as a shell splits them.
     pub worker_arguments: String,
-    /// The run's share of each instance; 0 if it has asked for none.
+    /// The run's share of each instance's vCPUs, or 0 if it has requested none.
     #[serde(default)]
     pub vcpu: u32,
     #[serde(default)]
     pub memory_mib: u64,
 }
 
-/// What the job says about its Spark or Dask cluster.
+/// The job's settings for its Spark or Dask cluster.
 #[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
 pub struct RunClusterOptions {
     pub kind: ClusterKind,
     pub conf: BTreeMap<String, String>,
-    /// The run's share of each instance; 0 if it has asked for none.
+    /// The run's share of each instance's vCPUs, or 0 if it has requested none.
     pub vcpu: u32,
     pub memory_mib: u64,
 }
@@ -88,20 +89,20 @@ pub enum ClusterKind {
 /// What the launcher reports beside its exit code.
 #[derive(Debug, Clone, Default, PartialEq, Eq, Serialize, Deserialize)]
 pub struct RanksReport {
-    /// What failed first in the whole run.
+    /// A description of what failed first in the whole run.
     pub note: Option<String>,
     /// The kind of `note`. Launchers up to 0.3.0 report none.
     #[serde(default)]
     pub note_kind: Option<NoteKind>,
     /// The reason, if the run's program is not to blame for the end.
     pub system: Option<String>,
-    /// The run has asked to be queued again, however its command ends.
+    /// Whether the run has requested to be queued again, however its command ends.
     #[serde(default)]
     pub is_requeued: bool,
 }
 
 impl RanksPlan {
-    /// Number of ranks of the whole run.
+    /// Returns the number of ranks of the whole run.
     pub(super) fn world(&self) -> u32 {
         self.per_instance.saturating_mul(self.instances())
     }
@@ -110,7 +111,7 @@ impl RanksPlan {
         u32::try_from(self.addresses.len()).unwrap_or(u32::MAX)
     }
 
-    /// The address of rank 0.
+    /// Returns the address of rank 0.
     pub(super) fn first_address(&self) -> &str {
         self.addresses.first().map_or("127.0.0.1", String::as_str)
     }
@@ -120,7 +121,7 @@ impl RanksPlan {
     }
 }
 
-/// The places of the files in an attempt's folder.
+/// The locations of the launcher's files in an attempt's folder.
 #[derive(Debug, Clone)]
 pub struct RanksFiles(PathBuf);
 
@@ -129,7 +130,7 @@ impl RanksFiles {
         Self(attempt.to_owned())
     }
 
-    /// The files beside a plan.
+    /// Returns the files in the folder that contains `plan`.
     pub(super) fn of_plan(plan: &Path) -> Self {
         Self(plan.parent().unwrap_or(Path::new("/")).to_owned())
     }
@@ -150,12 +151,12 @@ impl RanksFiles {
         self.0.join("ranks.limit")
     }
 
-    /// Tells the launcher a new time limit in milliseconds, or 0 for none.
+    /// Writes a new time limit for the launcher, in milliseconds. 0 means no limit.
     pub fn write_time_limit(&self, limit_ms: u64) -> io::Result<()> {
         write(&self.time_limit(), &limit_ms)
     }
 
-    /// `None` while the run has the limit with which it has started.
+    /// Returns the new time limit in milliseconds, or `None` while the run has the limit with which it started.
     pub(super) fn changed_time_limit(&self) -> Option<u64> {
         read(&self.time_limit()).ok()
     }
@@ -164,7 +165,7 @@ impl RanksFiles {
         write(&self.plan(), plan)
     }
 
-    /// Reads the plan and deletes it, because it has the key.
+    /// Reads the plan and deletes its file, because it contains the key.
     pub(super) fn take_plan(&self) -> io::Result<RanksPlan> {
         let plan = read(&self.plan())?;
         fs::remove_file(self.plan())?;
@@ -175,7 +176,7 @@ impl RanksFiles {
         write(&self.report(), report)
     }
 
-    /// What the launcher reported; nothing if it had nothing to say.
+    /// Reads the launcher's report. Returns an empty report if there is none, or it cannot be read.
     pub fn read_report(&self) -> RanksReport {
         let bytes = tidegate_keeper::folder::read_run_file(&self.report());
         bytes.ok().and_then(|bytes| rmp_serde::from_slice(&bytes).ok()).unwrap_or_default()

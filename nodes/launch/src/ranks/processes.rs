@@ -32,7 +32,7 @@ pub(super) enum ProcessPurpose {
     Program(&'static str),
     /// The command that starts a daemon of `mpirun`.
     Daemon,
-    /// The supervisor of a task. Its end is a matter for `srun`.
+    /// The supervisor of a task. Its end is handled by `srun`.
     Task,
 }
 
@@ -53,15 +53,15 @@ pub(super) struct Processes {
     ends: JoinSet<(Pid, RankEnd, Vec<RankOutput>)>,
     /// The outputs of ranks that have ended.
     rests: Vec<RankOutput>,
-    /// Standard output and error, if lines are to say which rank has printed them.
+    /// The shared standard output and error, if lines are labelled with the rank that printed them.
     logs: Option<(SharedLog, SharedLog)>,
     is_terminated: bool,
-    /// What the processes had started when they were asked to end, and they themselves.
+    /// The processes that were signalled to end, and all that they had started by then.
     terminated: Vec<ProcfsProcess>,
 }
 
 impl Processes {
-    /// With `labels`, each line that a rank prints begins with its number.
+    /// Creates an empty set of processes. With `labels`, each line that a rank prints begins with the rank's number.
     ///
     /// # Errors
     ///
@@ -117,7 +117,7 @@ impl Processes {
         Ok(pid)
     }
 
-    /// The next process that ends. Safe to cancel. Without processes, none ever does.
+    /// Waits for the next process to end. Safe to cancel. Never completes if there are no processes.
     pub(super) async fn wait_next(&mut self) -> (Pid, ProcessPurpose, RankEnd) {
         loop {
             match self.ends.join_next().await {
@@ -144,13 +144,14 @@ impl Processes {
         self.running.is_empty()
     }
 
-    /// Whether a process that was asked to end still runs, and has not been given up by [`Self::kill`].
+    /// Returns `true` if a process that was signalled to end is still running, and has not been given up by
+    /// [`Self::kill`].
     pub(super) fn is_any_ending(&self) -> bool {
         self.terminated.iter().any(ProcfsProcess::is_alive)
     }
 
-    /// Asks all processes to end, also those that are stopped or have left their group. A second signal could interrupt one
-    /// that saves its work, so this is done once.
+    /// Sends SIGTERM to all processes, including those that are stopped or have left their group. Later calls do
+    /// nothing, because a second signal could interrupt a process that is saving its work.
     pub(super) fn terminate(&mut self) {
         if std::mem::replace(&mut self.is_terminated, true) {
             return;
@@ -165,7 +166,8 @@ impl Processes {
         }
     }
 
-    /// Asks one process to end, unless it has ended.
+    /// Sends SIGTERM to the process group of `pid`, unless the process has ended or all processes were already
+    /// signalled.
     pub(super) fn terminate_one(&self, pid: Pid) {
         if self.running.contains_key(&pid) && !self.is_terminated {
             signal_group(pid, Signal::TERM);
@@ -179,7 +181,7 @@ impl Processes {
     }
 }
 
-/// Sends a signal to a process and those that it has started. One that has ended needs none.
+/// Sends `signal` to the process group of `pid`. A group that no longer exists is ignored.
 fn signal_group(pid: Pid, signal: Signal) {
     match kill_process_group(pid, signal) {
         Ok(()) | Err(rustix::io::Errno::SRCH) => {}

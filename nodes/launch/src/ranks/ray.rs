@@ -1,4 +1,5 @@
-//! A Ray cluster for one run, made with `ray start`. It ends with the run: `ray stop` would also end those of other runs.
+//! Starts a Ray cluster for one run, with `ray start`. The cluster ends with the run, since `ray stop` would also end
+//! those of other runs.
 
 use std::{
     env, fs, io,
@@ -13,15 +14,15 @@ use tokio::process::Command;
 
 use super::plan::{RanksPlan, RayOptions};
 
-/// Ray refuses a smaller object store.
+/// The smallest object store that Ray accepts.
 const MIN_STORE_BYTES: u64 = 80 << 20;
 
 /// Ray's processes on one instance.
 pub(super) struct RayInstance {
     options: RayOptions,
-    /// Where the cluster is.
+    /// The address and port of the cluster's head.
     address: String,
-    /// Only this run has it.
+    /// The cluster's authentication token, which only this run has.
     token: String,
     /// A short path to this instance's folder for temporary files. It is the same on all instances, since Ray uses that of the
     /// first one everywhere, and the sockets in it would have too long a path.
@@ -48,7 +49,7 @@ impl RayInstance {
         })
     }
 
-    /// The command that starts Ray's processes here. It returns once they run.
+    /// Builds the command that starts Ray's processes on this instance. The command exits once they are running.
     pub(super) fn start(&self, plan: &RanksPlan) -> io::Result<Command> {
         let RayOptions { dashboard, dashboard_port, head_arguments, worker_arguments, .. } = &self.options;
         let mut arguments =
@@ -77,7 +78,7 @@ impl RayInstance {
         Ok(command)
     }
 
-    /// The arguments that size Ray by the run's share. By itself it takes the whole machine.
+    /// Returns the arguments that limit Ray to the run's share. By default Ray takes the whole machine.
     fn share(&self) -> Vec<String> {
         let RayOptions { vcpu, memory_mib, .. } = self.options;
         let mut arguments = Vec::new();
@@ -103,7 +104,7 @@ impl RayInstance {
         arguments
     }
 
-    /// By these variables programs find the cluster.
+    /// Returns the environment variables by which programs find the cluster.
     pub(super) fn variables(&self) -> [(&'static str, String); 2] {
         [(env_vars::RAY_ADDRESS, self.address.clone()), (env_vars::RAY_AUTH_TOKEN, self.token.clone())]
     }

@@ -1,4 +1,4 @@
-//! What the hub and the members share when the instances of a run meet.
+//! The types and constants that the hub and the members share when the instances of a run meet.
 
 use std::time::Duration;
 
@@ -7,11 +7,11 @@ use tokio::sync::mpsc;
 
 use super::message::{FromHub, ToHub};
 
-/// How long instances that may start alone wait for the others.
+/// The time for which instances that may start alone wait for the others.
 pub(super) const ALONE_AFTER: Duration = Duration::from_secs(30);
 
-/// How far below the port of rank 0 the hub listens. So the hub's port also reserves the other one: no two gangs whose rank 0
-/// is on one host have the same.
+/// The distance of the hub's port below the port of rank 0. Because it is fixed, the hub's port also reserves the other
+/// one: no two gangs whose rank 0 is on one host have the same port.
 pub(super) const HUB_PORT_BELOW: u16 = 10_000;
 
 /// The other end of an [`InstanceLink`](super::gang::InstanceLink).
@@ -21,7 +21,7 @@ pub(super) struct InstanceEnd {
     pub(super) sender: mpsc::UnboundedSender<FromHub>,
 }
 
-/// Why the instances cannot meet. The run starts again, if possible elsewhere.
+/// The reason why the instances cannot connect to each other. The run starts again, if possible elsewhere.
 #[derive(Debug, thiserror::Error)]
 pub(super) enum MeetError {
     #[error("port {port} of {address} is in use by another program: {error}")]

@@ -19,25 +19,25 @@ use super::{
     rendezvous::{ALONE_AFTER, HUB_PORT_BELOW, InstanceEnd, MeetError},
 };
 
-/// How long a new connection may take to prove that it has the key.
+/// The time that a new connection has to prove that it has the key.
 const PROOF: Duration = Duration::from_secs(10);
-/// How many connections may be doing so at once.
+/// The maximum number of connections that have not yet proved that they have the key.
 pub(super) const UNPROVEN_MAX: usize = 256;
-/// When to tell the user which instances have not come.
+/// The time after which the user is notified of the instances that have not connected.
 const REPORT_ABSENT: Duration = Duration::from_secs(20);
 
-/// When the first instance tries its own address, if no other one has come.
+/// The time after which the first instance tests its own address, if no other instance has connected.
 const CHECK_OWN_ADDRESS: Duration = Duration::from_secs(120);
 
 /// The sockets of the first instance.
 #[derive(Debug)]
 pub(super) struct HubSockets {
     hub: TcpListener,
-    /// The port of rank 0, until the ranks start: all other instances try it.
+    /// The listener on the port of rank 0, which all other instances test. It is closed before the ranks start.
     first_rank: TcpListener,
 }
 
-/// Something that the hub must hear of.
+/// An event for the hub from the connection to an instance.
 #[derive(Debug)]
 enum HubEvent {
     Come { instance: u32, host: String, to: mpsc::UnboundedSender<FromHub> },
@@ -59,7 +59,8 @@ impl HubSockets {
     }
 }
 
-/// Listens at an address of this host. If the address belongs to a router in front of it, at all addresses.
+/// Listens at `address` and `port`. If the address belongs to a router in front of this host, listens at all addresses
+/// instead.
 pub(super) async fn bind(address: &str, port: u16) -> io::Result<TcpListener> {
     match TcpListener::bind((address, port)).await {
         Err(error) if error.kind() != io::ErrorKind::AddrInUse => TcpListener::bind(("0.0.0.0", port)).await,
@@ -67,7 +68,7 @@ pub(super) async fn bind(address: &str, port: u16) -> io::Result<TcpListener> {
     }
 }
 
-/// The hub of a run with one instance, or of one that knows no others.
+/// Runs the hub for a run with one instance, or for an instance that starts without the others.
 pub(super) async fn serve_alone(end: InstanceEnd, host: String) {
     let mut switch = Switch::new(1);
     let (_events, mut none) = mpsc::channel(1);
@@ -95,7 +96,7 @@ pub(super) async fn serve(
     }
 }
 
-/// Carries messages between the hub and the instances.
+/// A router for the messages between the hub and the instances.
 struct Switch {
     hub: Hub,
     ends: BTreeMap<u32, mpsc::UnboundedSender<FromHub>>,
@@ -175,7 +176,7 @@ impl Switch {
     }
 }
 
-/// Waits until a time; for ever if there is none.
+/// Sleeps until `time`, or for ever if it is `None`.
 pub(super) async fn sleep_until(time: Option<Instant>) {
     match time {
         Some(time) => time::sleep_until(time).await,
@@ -183,7 +184,8 @@ pub(super) async fn sleep_until(time: Option<Instant>) {
     }
 }
 
-/// Another instance has tried the port of rank 0.
+/// Waits until another instance tests the port of rank 0, and closes that connection at once. Never completes if
+/// `listener` is `None`.
 async fn wait_for_connection(listener: Option<&TcpListener>) {
     let Some(listener) = listener else { return std::future::pending().await };
     if let Ok((stream, _)) = listener.accept().await {
@@ -308,8 +310,8 @@ async fn serve_instance(link: ProvenLink, events: mpsc::Sender<HubEvent>) {
     let _gone = events.send(HubEvent::Left { instance }).await;
 }
 
-/// Keeps an idle connection open: routers drop those that are silent for long, and with fewer probes a short network failure
-/// would end it.
+/// Enables TCP keepalive on `stream`. Routers drop connections that are idle for long, and with fewer probes a short
+/// network failure would end the connection.
 pub(super) fn keep_alive(stream: &TcpStream) -> io::Result<()> {
     sockopt::set_socket_keepalive(stream, true)?;
     sockopt::set_tcp_keepidle(stream, Duration::from_secs(30))?;
@@ -318,7 +320,7 @@ pub(super) fn keep_alive(stream: &TcpStream) -> io::Result<()> {
     Ok(())
 }
 
-/// The address of the first instance, which may be given by name.
+/// Resolves the address of the first instance, which may be a host name.
 pub(super) async fn resolve(address: &str, port: u16) -> io::Result<SocketAddr> {
     let none = || io::Error::new(io::ErrorKind::NotFound, "the name has no address");
     lookup_host((address, port)).await?.next().ok_or_else(none)

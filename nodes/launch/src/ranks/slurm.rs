@@ -1,7 +1,8 @@
 //! Runs a batch script as Slurm does: once, on the first instance, with `srun` for starting tasks on all of them.
 //!
-//! `srun` listens at a port, and asks the launchers for a supervisor for each task. The supervisor connects with the run's key,
-//! gets its task, and carries its input, output and signals. For an MPI program, `mpirun` starts the supervisors.
+//! `srun` listens at a port, and requests a supervisor for each task from the launchers. The supervisor connects with
+//! the run's key, receives its task, and relays the task's input, output and signals. For an MPI program, `mpirun`
+//! starts the supervisors.
 
 mod allocation;
 mod environment;
@@ -28,16 +29,16 @@ pub(super) use allocation::SlurmAllocation;
 pub use submitter::find_own_user_name;
 pub(super) use time_limit::LimitAlarm;
 
-/// How long output may follow after a process has ended. Those that it left behind may hold its output open.
+/// The time to wait for more output after a process has ended. Processes that it left behind may hold its output open.
 const REST: Duration = Duration::from_secs(2);
 
-/// What the agent knows about a batch script.
+/// The agent's description of a batch script.
 #[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
 pub struct SlurmPlan {
     pub settings: SlurmSettings,
     /// The `SLURM_*` variables that identify the job and its array element.
     pub variables: BTreeMap<String, String>,
-    /// The run's share of each instance.
+    /// The run's share of each instance's CPUs.
     pub cpus: u32,
     pub gpus: u32,
     /// The time limit at the start, or 0 for none.

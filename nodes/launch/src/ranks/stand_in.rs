@@ -1,5 +1,6 @@
-//! Programs that `mpirun` starts in place of ranks and of `ssh`. They ask the launcher of their instance, on a socket in the
-//! attempt's folder, to do the real work. So all ranks are started, logged and ended in the same way.
+//! Programs that `mpirun` starts in place of ranks and of `ssh`. They send a request to the launcher of their instance,
+//! on a socket in the attempt's folder, and the launcher does the real work. So all ranks are started, logged and ended
+//! in the same way.
 
 use std::{
     collections::BTreeMap,
@@ -22,19 +23,19 @@ use tokio::{
 
 use super::cause::RankEnd;
 
-/// The largest request: the environment of a rank.
+/// The maximum size of a request, which fits the environment of a rank.
 const REQUEST_MAX_BYTES: u32 = 8 << 20;
 
-/// What a stand-in asks for.
+/// A request from a stand-in to the launcher.
 #[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
 pub(super) enum StandInRequest {
     /// Run a rank with these environment variables.
     Rank { variables: BTreeMap<String, String> },
     /// Start a daemon of `mpirun` on another instance.
     Daemon { host: String, command: String },
-    /// Start the tasks of the `srun` at this address: for each rank, on this instance.
+    /// Start the tasks of the `srun` that listens at the address `srun`. `instances` has the instance for each rank.
     Tasks { srun: String, instances: Vec<u32> },
-    /// Answer with the signal that announces the time limit of a batch script, when it is due.
+    /// Respond with the signal that announces the time limit of a batch script, when it is due.
     LimitSignal,
     /// Stop the run, and queue it again.
     Requeue,
@@ -44,13 +45,13 @@ pub(super) enum StandInRequest {
 #[derive(Debug)]
 pub(super) struct PendingRequest {
     pub(super) request: StandInRequest,
-    /// Takes the exit code.
+    /// The channel for the response: the exit code of the stand-in.
     pub(super) reply: oneshot::Sender<RankEnd>,
-    /// Ends with the stand-in. A rank that still runs then must end too.
+    /// Resolves when the stand-in ends. A rank that still runs then must end too.
     pub(super) gone: oneshot::Receiver<()>,
 }
 
-/// Receives the requests of an instance's stand-ins.
+/// A receiver for the requests of an instance's stand-ins.
 #[derive(Debug)]
 pub(super) struct StandIns(mpsc::Receiver<PendingRequest>);
 
@@ -75,7 +76,7 @@ impl StandIns {
         Ok(Self(received))
     }
 
-    /// The next request. Safe to cancel.
+    /// Waits for the next request. Safe to cancel.
     pub(super) async fn next(&mut self) -> PendingRequest {
         match self.0.recv().await {
             Some(request) => request,
@@ -84,7 +85,7 @@ impl StandIns {
     }
 }
 
-/// The socket's path, which stays short however long that of the folder is.
+/// Returns the socket's path through `/proc/self/fd`, which is short however long the folder's path is.
 fn socket(folder: &File) -> PathBuf {
     format!("/proc/self/fd/{}/ranks.sock", folder.as_raw_fd()).into()
 }
@@ -107,7 +108,7 @@ async fn serve(mut stream: UnixStream, requests: mpsc::Sender<PendingRequest>) -
     stream.write_all(&encode(&end)?).await
 }
 
-/// Asks the launcher, and waits for the answer. Called in the process of a stand-in.
+/// Sends `request` to the launcher, and blocks until it responds. Called in the process of a stand-in.
 pub(super) fn send_request(request: &StandInRequest) -> io::Result<RankEnd> {
     let folder = std::env::var_os(TIDEGATE_RANKS_FOLDER);
     let folder = folder.ok_or_else(|| {

@@ -31,7 +31,7 @@ use super::{
 };
 
 const CLUSTER_WORKER: &str = "a worker of the cluster";
-/// How often the launcher looks for processes that are not its children.
+/// The interval at which the launcher polls processes that are not its children.
 const GRACE_POLL: Duration = Duration::from_millis(50);
 
 /// An instance whose ranks run.
@@ -39,29 +39,29 @@ pub(super) struct InstanceWork {
     pub(super) plan: RanksPlan,
     pub(super) gang: InstanceLink,
     processes: Processes,
-    /// This node, as people know it.
+    /// The name of this node, for messages.
     node: String,
     mpi: Option<(MpiInstance, StandIns)>,
     ray: Option<RayInstance>,
     /// Stand-ins that wait for the end of a rank.
     replies: HashMap<Pid, oneshot::Sender<RankEnd>>,
-    /// Those that wait until a daemon has started on another instance.
+    /// The stand-ins that wait until a daemon has started on another instance, by that instance.
     daemons: BTreeMap<u32, oneshot::Sender<RankEnd>>,
     /// Ranks whose stand-ins have ended.
     abandoned: (mpsc::UnboundedSender<Pid>, mpsc::UnboundedReceiver<Pid>),
-    /// Ranks that have returned 0.
+    /// The number of ranks that have returned 0.
     succeeded: u32,
     /// The first end other than success.
     pub(super) end: RankEnd,
-    /// Nothing more is to be started, and what runs is to end.
+    /// Whether the instance is ending: nothing more is started, and running processes are to end.
     ending: bool,
-    /// The keeper has told this process to stop.
+    /// Whether the keeper has signalled this process to stop.
     pub(super) stopped: bool,
     pub(super) cause: Option<FirstFailure>,
     kill_at: Option<Instant>,
     files: RanksFiles,
     alarm: Option<LimitAlarm>,
-    /// A batch script has called `scontrol requeue`.
+    /// Whether a batch script has called `scontrol requeue`.
     pub(super) is_requeued: bool,
 }
 
@@ -158,7 +158,8 @@ impl InstanceWork {
         }
     }
 
-    /// The command of the job, with the variables that differ between ranks.
+    /// Builds the job's command for `rank`, with the variables that differ between ranks. `local` is the rank's number
+    /// within this instance.
     fn rank_command(&self, rank: u32, local: u32) -> Command {
         let (program, arguments) =
             self.plan.command.split_first().map_or(("", &[][..]), |(first, rest)| (first, rest));
@@ -223,8 +224,10 @@ impl InstanceWork {
         self.processes.finish_output().await;
     }
 
-    /// The shell of a rank ends at once with SIGTERM, while its program saves its work. That program would lose its output
-    /// with the launcher, or be killed by the keeper.
+    /// Returns `true` if the instance was cut short, and processes that were signalled to end are still running.
+    ///
+    /// The shell of a rank ends at once with SIGTERM, while its program saves its work. If the launcher ended then,
+    /// that program would lose its output, or be killed by the keeper.
     fn is_in_grace_period(&self) -> bool {
         let is_cut_short =
             self.stopped || self.is_requeued || self.cause.is_some() || self.end != RankEnd::SUCCESS;
@@ -263,7 +266,8 @@ impl InstanceWork {
         }
     }
 
-    /// `mpirun` aborts a rank by ending its stand-in. But a stand-in also ends after its rank, while other ranks may go on.
+    /// Stops `rank` if it is still running when its stand-in ends, which is how `mpirun` aborts a rank. A stand-in also
+    /// ends after its rank, while other ranks may continue.
     fn on_stand_in_ended(&mut self, rank: Pid) {
         if self.replies.contains_key(&rank) {
             self.processes.terminate_one(rank);
@@ -364,7 +368,8 @@ impl InstanceWork {
         }
     }
 
-    /// Returns how `scontrol` ends. The report is written first, because the keeper may kill this process at the time limit.
+    /// Marks the run as requeued and stops all processes. Returns how `scontrol` must end. The report is written first,
+    /// because the keeper may kill this process at the time limit.
     fn requeue(&mut self) -> RankEnd {
         if let Err(error) =
             self.files.write_report(&RanksReport { is_requeued: true, ..RanksReport::default() })
@@ -377,7 +382,7 @@ impl InstanceWork {
         RankEnd::SUCCESS
     }
 
-    /// A process has failed: no rank can go on without it.
+    /// Reports the failure of a process to the hub, and stops all processes, since no rank can continue without it.
     fn fail(&mut self, role: &ProcessPurpose, end: RankEnd) {
         if self.end == RankEnd::SUCCESS {
             self.end = end;
@@ -392,7 +397,7 @@ impl InstanceWork {
         }
     }
 
-    /// All that this instance has to do succeeded.
+    /// Reports to the hub that all work of this instance has succeeded, and stops the remaining processes.
     fn complete(&mut self) {
         if !self.ending {
             self.gang.send(match self.plan.framework {

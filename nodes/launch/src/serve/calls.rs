@@ -1,4 +1,4 @@
-//! Answers the messages of [`tidegate_wire::serve`] at the instance's socket.
+//! Handles the messages of [`tidegate_wire::serve`] at the instance's socket.
 
 use std::{io, sync::Arc, time::Duration};
 
@@ -19,7 +19,8 @@ use super::{
 };
 
 const REPORT_EVERY: Duration = Duration::from_millis(250);
-/// A controller has the whole request before it asks for a slot. One that is silent for this time is gone.
+/// The timeout for the next chunk of a request. A controller has the whole request before it requests a slot, so one
+/// that is silent for this long is gone.
 const CHUNK_TIMEOUT: Duration = Duration::from_secs(30);
 
 /// Reads one message from the instance's socket.

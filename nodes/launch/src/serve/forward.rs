@@ -1,4 +1,4 @@
-//! Passes one request to the model's server, and its answer back for as long as the caller stays.
+//! Forwards one request to the model's server, and relays the response for as long as the caller stays connected.
 
 use std::{future::pending, io, pin::pin, time::Duration};
 
@@ -23,9 +23,9 @@ use super::{
     slots::HeldSlot,
 };
 
-/// A caller that reads nothing for this time has left.
+/// The timeout for writes to a caller. A caller that reads nothing for this long counts as gone.
 const SLOW_CALLER: Duration = Duration::from_secs(60);
-/// A body up to this size goes to the server in one write with its head.
+/// The maximum size of a body that is sent to the server in one write with its head.
 const SMALL_BODY: usize = 64 << 10;
 
 /// The connection on which a controller has sent a request.
@@ -34,13 +34,14 @@ pub(super) struct CallerSocket {
     pub(super) to: unix::OwnedWriteHalf,
 }
 
-/// Why an answer has not reached its end.
+/// The reason why a response was not relayed to its end.
 enum ForwardFailure {
     CallerLeft,
     Server(io::Error),
 }
 
-/// Returns when the server is done with the request. An error means that the controller has left.
+/// Forwards a request to the server, and relays the response to `caller`. Returns when the server is done with the
+/// request. An error means that the controller has disconnected.
 pub(super) async fn forward(
     server: &ModelServer,
     slot: HeldSlot,
@@ -92,7 +93,8 @@ async fn send_request(to: &mut tcp::OwnedWriteHalf, mut head: Vec<u8>, mut body:
     to.write_all(&body).await
 }
 
-/// Returns when the caller has left, or the server has read nothing for `limit`. Only a WebSocket has more to send.
+/// Forwards further data from the caller to the server, which only a WebSocket has. Returns when the caller has
+/// disconnected, or the server has read nothing for `limit`.
 async fn pass_on_caller(
     from: &mut BufReader<unix::OwnedReadHalf>,
     to: &mut tcp::OwnedWriteHalf,
@@ -108,7 +110,8 @@ async fn pass_on_caller(
     }
 }
 
-/// Tells the server that the caller has left, and waits for any sign that it has noticed. A stuck server gives none.
+/// Closes the sending half of `connection` because the caller has disconnected, and waits for any sign that the server
+/// has noticed. A stuck server gives none.
 async fn abandon(
     server: &ModelServer,
     connection: ServerConnection,
@@ -130,7 +133,7 @@ async fn abandon(
     }
 }
 
-/// Writes an answer to the controller. What the server has sent at once goes in one write.
+/// A writer that relays a response to the controller. Data that the server has sent at once goes in one write.
 struct ResponseRelay<'a> {
     to: BufWriter<unix::OwnedWriteHalf>,
     computed: &'a ComputedRequest<'a>,
@@ -138,7 +141,8 @@ struct ResponseRelay<'a> {
 }
 
 impl ResponseRelay<'_> {
-    /// Returns whether the connection can take another request.
+    /// Relays the server's response to the controller. Returns `true` if the connection can be reused for another
+    /// request.
     async fn relay(
         &mut self,
         from: &mut BufReader<tcp::OwnedReadHalf>,
@@ -157,7 +161,8 @@ impl ResponseRelay<'_> {
         Ok(body.keeps_connection)
     }
 
-    /// Reads from the server. If that has to wait, the caller first gets all that is buffered.
+    /// Awaits `read`, a read from the server. If it is not ready at once, the buffered data is first flushed to the
+    /// caller.
     async fn receive<T>(&mut self, read: impl Future<Output = io::Result<T>>) -> Result<T, ForwardFailure> {
         let mut read = pin!(read);
         let ready = read.as_mut().now_or_never();
@@ -180,7 +185,8 @@ async fn to_caller(write: impl Future<Output = io::Result<()>>) -> Result<(), Fo
     timeout(SLOW_CALLER, write).await.ok().and_then(Result::ok).ok_or(ForwardFailure::CallerLeft)
 }
 
-/// Makes a path of a redirect to the server's own port. The controller puts it below the endpoint's address.
+/// Rewrites a redirect to the server's own port into a plain path. The controller puts that path below the endpoint's
+/// address.
 fn hide_local_address(head: &mut HttpResponse, port: u16) {
     for host in ["127.0.0.1", "localhost", "0.0.0.0"] {
         for (_, location) in head.headers.iter_mut().filter(|(name, _)| name == "location") {

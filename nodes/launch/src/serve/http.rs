@@ -12,12 +12,14 @@ pub(super) const SWITCHING_PROTOCOLS: u16 = 101;
 const HEAD_BYTES: usize = 64 << 10;
 const MAX_HEADERS: usize = 128;
 
-/// The value of the first header of this name, which is in lower case.
+/// Returns the value of the first header called `name`, which must be in lower case. Returns `None` if there is none,
+/// or its value is not UTF-8.
 pub(super) fn header<'a>(headers: &'a [(String, BlobData)], name: &str) -> Option<&'a str> {
     str::from_utf8(&headers.iter().find(|(known, _)| known == name)?.1.0).ok()
 }
 
-/// The bytes that precede a body of this length. A controller has parsed the request, so its parts need no escapes.
+/// Encodes the head of a request whose body has `length` bytes. A controller has parsed the request, so its parts need
+/// no escaping.
 pub(super) fn encode_head(head: &HttpRequest, port: u16, length: usize) -> Vec<u8> {
     let HttpRequest { method, path_and_query, headers } = head;
     let mut bytes = format!("{method} {path_and_query} HTTP/1.1\r\nhost: 127.0.0.1:{port}\r\n").into_bytes();
@@ -33,10 +35,10 @@ pub(super) fn encode_head(head: &HttpRequest, port: u16, length: usize) -> Vec<u
     bytes
 }
 
-/// The part of an answer that has not been read.
+/// The body of a response, as far as it has not been read.
 pub(super) struct UnreadBody {
     framing: BodyFraming,
-    /// The connection can take another request after this body.
+    /// Whether the connection can be reused for another request after this body.
     pub(super) keeps_connection: bool,
 }
 
@@ -55,7 +57,7 @@ fn closed() -> io::Error {
     io::Error::new(io::ErrorKind::UnexpectedEof, "the server has closed the connection")
 }
 
-/// Appends a line, and returns whether it is empty.
+/// Reads a line and appends it to `bytes`. Returns `true` if the line is empty.
 async fn read_line(from: &mut (impl AsyncBufRead + Unpin), bytes: &mut Vec<u8>) -> io::Result<bool> {
     let start = bytes.len();
     from.take((HEAD_BYTES - start) as u64).read_until(b'\n', bytes).await?;
@@ -67,7 +69,7 @@ async fn read_line(from: &mut (impl AsyncBufRead + Unpin), bytes: &mut Vec<u8>) 
     }
 }
 
-/// Reads the head of the final answer to a request with this method.
+/// Reads the head of the final response to a request with `method`, skipping interim responses.
 pub(super) async fn read_head(
     from: &mut (impl AsyncBufRead + Unpin),
     method: &str,
@@ -111,7 +113,7 @@ fn parse_head(bytes: &[u8], method: &str) -> io::Result<(HttpResponse, UnreadBod
 }
 
 impl UnreadBody {
-    /// The next bytes, as soon as there are any; `None` at the end.
+    /// Returns the next bytes of the body as soon as there are any, or `None` at its end.
     pub(super) async fn next_chunk(
         &mut self,
         from: &mut (impl AsyncBufRead + Unpin),

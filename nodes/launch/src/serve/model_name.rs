@@ -1,4 +1,4 @@
-//! Lets a server that has its own name for its only model take requests that name the endpoint.
+//! Lets a server that has its own name for its only model accept requests that name the endpoint.
 
 use std::{ops::Range, time::Duration};
 
@@ -11,11 +11,11 @@ use tokio::{
 
 use super::{http::header, model_server::ModelServer};
 
-/// Where a server with OpenAI's API lists its models.
+/// The path at which a server with OpenAI's API lists its models.
 const LIST_PATH: &str = "/v1/models";
 const LIST_BYTES: usize = 1 << 20;
 const LIST_TIMEOUT: Duration = Duration::from_secs(5);
-/// A server may load further models, so its list is read again after this time.
+/// The time for which the server's list of models is cached. A server may load further models.
 const LIST_LIFETIME: Duration = Duration::from_secs(60);
 
 #[derive(Deserialize)]
@@ -33,7 +33,7 @@ struct BodyWithModel<'a> {
     model: &'a str,
 }
 
-/// When the server's list was last requested, and its model if it has exactly one.
+/// A cache of the server's model, if it has exactly one, with the time at which its list was last requested.
 #[derive(Default)]
 pub(super) struct OnlyModel(Mutex<(Option<Instant>, Option<String>)>);
 
@@ -55,7 +55,7 @@ impl OnlyModel {
     }
 }
 
-/// Where a request names its model.
+/// The location of the model's name in a request, as a byte range.
 #[derive(Debug, PartialEq, Eq)]
 enum ModelMention {
     Query(Range<usize>),
@@ -77,7 +77,7 @@ pub(super) async fn rename_model(server: &ModelServer, head: &mut HttpRequest, b
 }
 
 impl ModelMention {
-    /// `None` unless the model is the endpoint.
+    /// Finds the model's name in a request. Returns `None` unless that name is the endpoint's.
     fn find(head: &HttpRequest, body: &[u8]) -> Option<ModelMention> {
         let target = Some(&head.path_and_query).filter(|target| target.starts_with("/v1/"))?;
         let endpoint = header(&head.headers, "x-forwarded-prefix")?.rsplit('/').next()?;
@@ -115,7 +115,7 @@ impl ModelMention {
     }
 }
 
-/// The position of `part`, which is borrowed from `whole`.
+/// Returns the byte range of `part` within `whole`, from which it must be borrowed.
 fn locate(part: &str, whole: &[u8]) -> Range<usize> {
     let start = part.as_ptr().addr() - whole.as_ptr().addr();
     start..start + part.len()

@@ -34,15 +34,16 @@ use super::{
     progress::ServerProgress,
 };
 
-/// Where a server that chooses its port writes it, in the run's temporary folder.
+/// The file in the run's temporary folder to which a server that chooses its own port writes it.
 const PORT_FILE: &str = "tidegate-port";
-/// Shorter than the time after which any common server closes an idle connection.
+/// The maximum time for which an idle connection is reused. It is shorter than the idle timeout of any common server.
 const IDLE_CONNECTION: Duration = Duration::from_millis(900);
-/// So much of the answer to a failed probe is shown.
+/// The number of bytes that are shown of the response to a failed probe.
 const SHOWN_BYTES: usize = 120;
-/// The most bytes of an answer that are read at once.
+/// The maximum number of bytes of a response that are read at once.
 const READ_BYTES: usize = 32 << 10;
-/// Most servers of language models answer here once the model is loaded.
+/// The path that is probed first when the health path has to be guessed. Most servers of language models respond there
+/// once the model is loaded.
 const DEFAULT_HEALTH_PATH: &str = "/health";
 
 /// Why the server has not passed a probe at a path.
@@ -62,7 +63,7 @@ pub(super) struct ModelServer {
     port: OnceLock<u16>,
     pub(super) progress: ServerProgress,
     pub(super) only_model: OnlyModel,
-    /// Connections without a request, and since when.
+    /// The idle connections, each with the time at which it became idle.
     idle: Mutex<Vec<(Instant, ServerConnection)>>,
 }
 
@@ -73,7 +74,7 @@ pub(super) struct ServerConnection {
 }
 
 impl ServerConnection {
-    /// Whether the server has neither closed it nor sent more than its answer.
+    /// Returns `true` if the server has neither closed the connection nor sent more than its response.
     fn is_quiet(&self) -> bool {
         let read = self.from.get_ref().try_read(&mut [0]);
         self.from.buffer().is_empty() && read.is_err_and(|error| error.kind() == io::ErrorKind::WouldBlock)
@@ -123,7 +124,7 @@ impl ModelServer {
         Duration::from_millis(self.settings.request_timeout_ms)
     }
 
-    /// Connects to the port of a route, or takes an idle connection to it.
+    /// Connects to the `port` of a route, or reuses an idle connection to it. Port 0 stands for the server's own port.
     pub(super) async fn connect(&self, port: u16) -> io::Result<ServerConnection> {
         let configured = || {
             let port = fs::read_to_string(env::temp_dir().join(PORT_FILE)).ok()?.trim().parse().ok()?;
@@ -153,7 +154,8 @@ impl ModelServer {
         self.idle.lock().unwrap_or_else(PoisonError::into_inner).push((Instant::now(), connection));
     }
 
-    /// `/score` is the scoring route, and any other path is the server's own.
+    /// Maps a requested path to the server's path. `/score` becomes the path of the scoring route, and any other path
+    /// is passed through.
     pub(super) fn resolve_path(&self, requested: &str) -> String {
         match requested.strip_prefix("/score").filter(|rest| rest.is_empty() || rest.starts_with('?')) {
             Some(query) => format!("/{}{query}", self.settings.scoring.path.trim_start_matches('/')),
@@ -186,14 +188,15 @@ impl ModelServer {
         }
     }
 
-    /// Returns the status, and the beginning of the body.
+    /// Sends a GET request for `path`, and returns the status and the beginning of the body.
     async fn get(&self, port: u16, path: &str) -> io::Result<(u16, String)> {
         let (status, mut text) = self.fetch(port, path, 1).await?;
         text.truncate(SHOWN_BYTES);
         Ok((status, String::from_utf8_lossy(&text).trim().to_owned()))
     }
 
-    /// Returns the status, and the body until it ends, breaks off, or has at least `enough` bytes.
+    /// Sends a GET request for `path`, and returns the status and the body. The body is read until it ends, breaks off,
+    /// or has at least `enough` bytes.
     pub(super) async fn fetch(&self, port: u16, path: &str, enough: usize) -> io::Result<(u16, Vec<u8>)> {
         let ServerConnection { mut from, mut to, port } = self.connect(port).await?;
         // A server with one thread would stay with this connection.
@@ -211,7 +214,8 @@ impl ModelServer {
     }
 }
 
-/// Makes a folder that has the model's files, and the model under `name`, as Azure ML has it for a local file or folder.
+/// Creates a folder with links to the model's files, and to the model itself under `name`, as Azure ML lays it out for
+/// a local file or folder.
 fn lay_out(model: &Path, name: &str, mount: Option<&Path>) -> io::Result<PathBuf> {
     let folder = env::temp_dir().join("model");
     let files = if model.is_dir() { model } else { model.parent().unwrap_or(model) };

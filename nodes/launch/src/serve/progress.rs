@@ -1,4 +1,4 @@
-//! Tells a busy server from a stuck one, by how long its requests have got nothing from it.
+//! Distinguishes a busy server from a stuck one, by how long its requests have received nothing from it.
 
 use std::{
     collections::BTreeMap,
@@ -15,14 +15,14 @@ pub(super) struct ServerProgress {
 }
 
 struct RequestsAtServer {
-    /// Since when each has waited for the server; `None` while it waits for its caller. An abandoned request stays until the
-    /// server shows a sign of life.
+    /// The time since which each request has waited for the server, or `None` while it waits for its caller. An
+    /// abandoned request stays until the server shows a sign of life.
     waiting: BTreeMap<u64, Option<Instant>>,
     last_number: u64,
     last_activity: Instant,
 }
 
-/// A request that the server has.
+/// A request that is in progress at the server.
 pub(super) struct ComputedRequest<'a> {
     progress: &'a ServerProgress,
     number: u64,
@@ -47,19 +47,21 @@ impl ServerProgress {
         ComputedRequest { progress: self, number }
     }
 
-    /// How many requests have waited for this time, in which the server has sent no byte to any caller.
+    /// Returns the number of requests that have waited for longer than `time`, during which the server has sent no byte
+    /// to any caller.
     fn count_stalled(&self, time: Duration) -> usize {
         let requests = self.requests();
         let waits = requests.waiting.values().flatten();
         waits.filter(|since| requests.last_activity.max(**since).elapsed() > time).count()
     }
 
-    /// Whether work on requests with this time limit explains a late probe.
+    /// Returns `true` if the server has requests and none has stalled for longer than `limit`. Such work explains a
+    /// late probe.
     pub(super) fn is_busy(&self, limit: Duration) -> bool {
         self.count_stalled(limit) == 0 && !self.requests().waiting.is_empty()
     }
 
-    /// Whether the server has ignored a request for each of its slots.
+    /// Returns `true` if at least one request per slot has stalled for longer than `timeout`.
     pub(super) fn is_stuck(&self, timeout: Duration) -> bool {
         self.count_stalled(timeout) >= self.slots
     }
@@ -77,7 +79,8 @@ impl ComputedRequest<'_> {
         self.progress.activity.notify_waiters();
     }
 
-    /// Returns when this abandoned request says nothing about the server: it answers others, or enough of them are watched.
+    /// Waits until this abandoned request is no longer evidence of a stuck server: the server responds to other
+    /// requests, or enough of them are already tracked.
     pub(super) async fn irrelevant(&self) {
         let known = self.progress.requests().waiting.len();
         if known <= 2 * self.progress.slots {

@@ -1,4 +1,4 @@
-//! The slots of an instance, the queue before them, and the load that both make.
+//! Manages the request slots of an instance and the queue for them, and measures the load of both.
 
 use std::{
     collections::VecDeque,
@@ -12,7 +12,7 @@ use tokio::{
     time::Instant,
 };
 
-/// The load is the mean over about this time.
+/// The approximate period over which the load is averaged.
 const LOAD_WINDOW: Duration = Duration::from_secs(2);
 
 pub(super) struct RequestSlots {
@@ -37,7 +37,7 @@ impl SlotsPhase {
 
 struct LoadMeter {
     open: u32,
-    /// The time that all requests have been open until `since`.
+    /// The total time that all requests have been open, up to `since`.
     total: Duration,
     since: Instant,
     /// Earlier values of `total`.
@@ -53,7 +53,7 @@ impl LoadMeter {
     }
 }
 
-/// Counts as load until it is dropped.
+/// A guard that counts a request as load until it is dropped.
 pub(super) struct CountedRequest(Arc<RequestSlots>);
 
 impl Drop for CountedRequest {
@@ -86,7 +86,7 @@ impl RequestSlots {
         CountedRequest(self.clone())
     }
 
-    /// Waits for a slot, in the order of arrival. `None` once the instance takes no requests.
+    /// Waits for a slot, in the order of arrival. Returns `None` once the instance accepts no requests.
     pub(super) async fn reserve(&self) -> Option<OwnedSemaphorePermit> {
         let mut phase = self.phase.subscribe();
         tokio::select! {
@@ -96,7 +96,8 @@ impl RequestSlots {
         }
     }
 
-    /// A slot, if one is free and no request waits for it.
+    /// Takes a slot without waiting. Returns `None` if none is free, a request is waiting for it, or the instance
+    /// accepts no requests.
     pub(super) fn take_free(&self) -> Option<OwnedSemaphorePermit> {
         if !self.phase.borrow().takes_requests() {
             return None;
@@ -132,7 +133,7 @@ impl RequestSlots {
         drop(self.phase.subscribe().wait_for(|phase| phase.is_stopping).await);
     }
 
-    /// Returns when no request has a slot.
+    /// Waits until no request holds a slot.
     pub(super) async fn wait_until_empty(&self) {
         drop(self.free.acquire_many(self.count).await);
     }

@@ -20,12 +20,13 @@ use crate::{
     env_vars,
 };
 
-/// How long an account is used without asking the system again. A login takes some milliseconds, or seconds with a directory service.
+/// How long an account is cached before it is looked up again. A login takes some milliseconds, or seconds with a
+/// directory service.
 const KEPT: Duration = Duration::from_secs(60);
 const LOGIN: Duration = Duration::from_secs(20);
 const SYSTEM_PATH: &str = "/usr/sbin:/usr/bin:/sbin:/bin";
 
-/// Why a run cannot execute as its Unix user on this machine.
+/// The reason why a run cannot execute as its Unix user on this machine.
 #[derive(Debug, thiserror::Error)]
 pub enum AccountError {
     #[error(
@@ -56,10 +57,10 @@ pub struct UnixAccount {
     pub rights: RunUser,
 }
 
-/// The accounts that runs have used lately.
+/// A cache of the accounts that runs have used recently.
 #[derive(Debug)]
 pub struct Accounts {
-    /// The Unix user of runs whose owner has none; `None`: the agent's own.
+    /// The Unix user for runs whose owner has none. `None` means the agent's own user.
     default: Option<String>,
     known: Mutex<HashMap<String, (Instant, Arc<UnixAccount>)>>,
 }
@@ -69,7 +70,8 @@ impl Accounts {
         Self { default, known: Mutex::default() }
     }
 
-    /// The account under which a run executes whose owner has the Unix user `name`; `None`: the agent's own. Blocks.
+    /// Returns the account for a run whose owner has the Unix user `name`, or the default account if `name` is `None`.
+    /// Returns `None` if the run executes as the agent's own user. This function blocks.
     pub fn find(&self, name: Option<&str>) -> Result<Option<Arc<UnixAccount>>, AccountError> {
         let Some(name) = name.or(self.default.as_deref()) else { return Ok(None) };
         let known = self.known().get(name).filter(|(since, _)| since.elapsed() < KEPT).cloned();
@@ -109,7 +111,7 @@ impl UnixAccount {
         })
     }
 
-    /// The variables that a login sets.
+    /// Returns the environment variables that a login sets.
     pub fn variables(&self) -> impl Iterator<Item = (String, String)> {
         let Self { name, home, shell, .. } = self;
         [(env_vars::HOME, home), (env_vars::USER, name), (env_vars::LOGNAME, name), (env_vars::SHELL, shell)]
@@ -131,7 +133,8 @@ pub fn find_user_name(user: u32) -> String {
         .map_or_else(|| format!("user {user}"), |user| user.name)
 }
 
-/// The limits of a process that the user starts after a login, as the machine's PAM configuration sets them.
+/// Returns the soft and hard resource limits of a process that the user `name` starts after a login, as the machine's
+/// PAM configuration sets them.
 fn login_limits(name: &str) -> Result<Vec<(u64, u64)>, AccountError> {
     let mut login = Command::new("runuser");
     login.args(["-u", name, "--", "cat", "/proc/self/limits"]);

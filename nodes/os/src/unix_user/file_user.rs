@@ -1,4 +1,4 @@
-//! Lets one thread of the agent use files with the rights of another user.
+//! Lets one thread of the agent access files with the rights of another user.
 
 use std::{cell::RefCell, fs, io, marker::PhantomData, os::unix::fs::MetadataExt, path::Path};
 
@@ -8,11 +8,11 @@ use rustix::{
 };
 
 thread_local! {
-    /// The user as which this thread uses files, if that is not the agent's.
+    /// The user as which this thread accesses files, or `None` for the agent's own.
     static ACTS_AS: RefCell<Option<FileUser>> = const { RefCell::new(None) };
 }
 
-/// A user who has files.
+/// The user and group ids with which files are accessed.
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub struct FileUser {
     pub user: u32,
@@ -20,36 +20,37 @@ pub struct FileUser {
     pub groups: Vec<u32>,
 }
 
-/// While this exists, the calling thread uses files as another user. A thread that it starts meanwhile keeps that user, so it
-/// must end first.
+/// A guard that makes the calling thread access files as another user until it is dropped. A thread that is spawned
+/// meanwhile keeps that user, so it must end before the guard is dropped.
 #[derive(Debug)]
 pub struct ActingThread {
     before: Option<FileUser>,
     user: i32,
     group: i32,
     groups: Vec<Gid>,
-    /// Another thread must not drop it.
+    /// Makes the guard `!Send`, because another thread must not drop it.
     _of_thread: PhantomData<*const ()>,
 }
 
 impl FileUser {
-    /// The user `nobody` of most systems.
+    /// Returns the user `nobody`, with the ids that it has on most systems.
     pub fn nobody() -> Self {
         Self { user: 65_534, group: 65_534, groups: vec![65_534] }
     }
 
-    /// The owner of a file or folder, as a member of the file's group only.
+    /// Returns the owner of the file or folder at `path`, as a member of the file's group only.
     pub fn from_owner(path: &Path) -> io::Result<Self> {
         let found = fs::symlink_metadata(path)?;
         Ok(Self { user: found.uid(), group: found.gid(), groups: vec![found.gid()] })
     }
 
-    /// The user as which the calling thread uses files; `None` for the agent's own.
+    /// Returns the user as which the calling thread accesses files, or `None` for the agent's own.
     pub fn acting() -> Option<Self> {
         ACTS_AS.with_borrow(Clone::clone)
     }
 
-    /// Lets the calling thread open, make and delete files with this user's rights alone.
+    /// Makes the calling thread open, create and delete files with only this user's rights, until the returned guard is
+    /// dropped.
     pub fn act(&self) -> io::Result<ActingThread> {
         let groups = getgroups()?;
         let wanted: Vec<Gid> = self.groups.iter().copied().map(Gid::from_raw).collect();

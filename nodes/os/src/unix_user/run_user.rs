@@ -1,25 +1,25 @@
-//! The rights and limits of a command.
+//! The Unix user and the resource limits with which a command executes.
 
 use std::{fs, io, ptr};
 
 use serde::{Deserialize, Serialize};
 
-/// Where the values are in a line of `/proc/PID/limits`.
+/// The column at which the values start in a line of `/proc/PID/limits`.
 const LIMITS_COLUMN: usize = 26;
 
-/// The user under which a command executes, in the numbers of the system.
+/// The user under which a command executes, as numeric ids, with the user's resource limits.
 #[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
 pub struct RunUser {
     pub user: u32,
     pub group: u32,
     /// All groups of the user.
     pub groups: Vec<u32>,
-    /// The soft and the hard limits that `ulimit` shows after a login, by the number of the resource.
+    /// The soft and hard limits that `ulimit` shows after a login, indexed by the number of the resource.
     pub limits: Vec<(u64, u64)>,
 }
 
 impl RunUser {
-    /// The user of a running process, with the limits of that process.
+    /// Returns the user of the running process with the id `process`, with the limits of that process.
     pub fn from_process(process: i32) -> io::Result<Self> {
         // The status includes the name of the process, which the kernel may have cut within a character.
         let read = |file: &str| {
@@ -47,7 +47,7 @@ impl RunUser {
         self.take_rights()
     }
 
-    /// Gives the calling process the user's limits. One that it may not raise stays.
+    /// Gives the calling process the user's limits. A limit that the process may not raise stays unchanged.
     pub fn take_limits(&self) {
         for (resource, (soft, hard)) in self.limits.iter().enumerate() {
             let limit = libc::rlimit { rlim_cur: *soft, rlim_max: *hard };
@@ -56,7 +56,9 @@ impl RunUser {
         }
     }
 
-    /// Gives the calling process the user's rights in place of root's, for good. It must have one thread, as new processes have.
+    /// Permanently replaces the root rights of the calling process with the user's rights. The process must have only
+    /// one thread, as new processes do.
+    ///
     /// Makes only system calls, so it can be called between `fork` and `exec`.
     pub fn take_rights(&self) -> io::Result<()> {
         let Self { user, group, groups, .. } = self;
@@ -71,7 +73,8 @@ impl RunUser {
     }
 }
 
-/// Reads `/proc/PID/limits`, which has a line for each resource, in the order of their numbers.
+/// Parses the text of `/proc/PID/limits` into soft and hard limits. The file has a line for each resource, in the order
+/// of their numbers. Returns `None` if the text is malformed.
 pub(super) fn parse_limits(text: &str) -> Option<Vec<(u64, u64)>> {
     let value = |text: &str| if text == "unlimited" { Some(libc::RLIM_INFINITY) } else { text.parse().ok() };
     let limits = text.lines().skip(1).map(|line| {

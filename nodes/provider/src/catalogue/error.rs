@@ -7,7 +7,7 @@ use tidegate_scheduler::resources::VmSize;
 /// The catalogue has no VM size with this name.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub struct UnknownVmSize {
-    /// The requested name, cut at 64 characters.
+    /// The requested name, truncated to 64 characters.
     pub name: String,
     /// Similar names, the most similar first; may be empty.
     pub nearest: Vec<String>,
@@ -33,13 +33,13 @@ impl fmt::Display for UnknownVmSize {
 
 impl std::error::Error for UnknownVmSize {}
 
-/// A size that cannot be added to the catalogue.
+/// An error for a size that cannot be added to the catalogue.
 #[derive(Clone, Debug, PartialEq, Eq, thiserror::Error)]
 pub enum InvalidVmSize {
     #[error("VM size {name:?} needs {what}")]
     Incomplete {
         name: String,
-        /// What is missing, for the message.
+        /// The missing property, as the message names it.
         what: &'static str,
     },
     /// Two sizes have the same name.

@@ -1,9 +1,12 @@
-//! Tells which VM sizes suit any program, by their names in Azure.
+//! Determines from their names in Azure which VM sizes suit any program.
 
-/// Whether a size suits any program. Excluded are: Arm processors, on which most programs do not run; burstable sizes
-/// (B); confidential computing (DC, EC); sizes with a part of a GPU that the catalogue counts as a whole one
-/// (NV4as_v4 has an eighth, NV6ads_A10_v5 a sixth); and sizes with fewer vCPU for the same price (E16-4as_v5). In
-/// Azure's names, such as `Standard_D4ps_v5`, the series is followed by the number of vCPU and by letters for
+/// Returns `true` if the VM size `name` suits any program.
+///
+/// Excluded are: Arm processors, on which most programs do not run; burstable sizes (B); confidential computing (DC,
+/// EC); sizes with a part of a GPU that the catalogue counts as a whole one (NV4as_v4 has an eighth, NV6ads_A10_v5 a
+/// sixth); and sizes with fewer vCPU for the same price (E16-4as_v5).
+///
+/// In Azure's names, such as `Standard_D4ps_v5`, the series is followed by the number of vCPU and by letters for
 /// features; `p` stands for Arm.
 pub fn is_general_purpose(name: &str) -> bool {
     let name = name.trim_start_matches("Standard_");
@@ -22,7 +25,7 @@ pub fn is_general_purpose(name: &str) -> bool {
         && !["B", "DC", "EC"].iter().any(|series| name.starts_with(series))
 }
 
-/// From Azure's documentation of the NVv4 and NVadsA10v5 series.
+/// The sizes that have only a part of a GPU, from Azure's documentation of the NVv4 and NVadsA10v5 series.
 const PARTIAL_GPU_SIZES: [&str; 6] =
     ["NV4as_v4", "NV8as_v4", "NV16as_v4", "NV6ads_A10_v5", "NV12ads_A10_v5", "NV18ads_A10_v5"];
 

@@ -26,7 +26,8 @@ enum LineFault {
     Decimals,
 }
 
-/// Parses each size, or returns an error with the line. The text leaves out the `prefix` of names.
+/// Parses the sizes in `text`, yielding an entry or an error with the line for each. `prefix` is prepended to the
+/// names, since the text omits it.
 pub(super) fn parse(text: &str, prefix: &str) -> impl Iterator<Item = Result<CatalogueEntry, BadLine>> {
     let mut family = None;
     text.lines().enumerate().filter_map(move |(number, line)| {
@@ -73,7 +74,7 @@ fn number<T: std::str::FromStr>(text: &str, what: &'static str) -> Result<T, Lin
     text.parse().map_err(|_| LineFault::Number(text.to_owned(), what))
 }
 
-/// Parses a decimal number exactly, in millionths.
+/// Parses a decimal number exactly, and returns it in millionths.
 fn parse_micros(text: &str) -> Result<u64, LineFault> {
     let (whole, part) = text.split_once('.').unwrap_or((text, "0"));
     if part.len() > 6 {

@@ -25,7 +25,7 @@ use super::{
 /// Placeholder for the node's number in the program's name and its arguments.
 const NODE: &str = "{node}";
 
-/// How to start an agent.
+/// The command that starts an agent.
 #[derive(Clone, Debug)]
 pub(super) struct AgentCommand {
     pub(super) program: PathBuf,
@@ -45,9 +45,9 @@ pub(super) struct AgentProcess {
 
 #[derive(Debug)]
 enum ProcessReference {
-    /// Started by this process.
+    /// A child that this process has spawned.
     Child(Child),
-    /// Started by an earlier controller process.
+    /// The pidfd of an agent that an earlier controller process has started.
     Found(OwnedFd),
 }
 
@@ -84,7 +84,7 @@ impl AgentCommand {
     }
 
     /// Finds the running agent of a node: the recorded process or, if an earlier controller died before recording it,
-    /// the process with the node's mark and an agent's arguments.
+    /// the process with the node's marker variable and an agent's arguments.
     pub(super) fn find(&self, folder: &LocalNodeFolder) -> io::Result<Option<AgentProcess>> {
         if let Some(record) = folder.pid_record()
             && record.boot == process_table::boot_id()?
@@ -110,7 +110,7 @@ impl AgentCommand {
     }
 }
 
-/// Replaces the placeholder for the node's number.
+/// Replaces the placeholder `{node}` in `argument` with the number of the folder's node.
 fn for_node(argument: &OsStr, folder: &LocalNodeFolder) -> OsString {
     let number = folder.path().file_name().and_then(OsStr::to_str);
     match (argument.to_str(), number) {
@@ -119,9 +119,10 @@ fn for_node(argument: &OsStr, folder: &LocalNodeFolder) -> OsString {
     }
 }
 
-/// Whether a process was started with our arguments. Compares from the end and as far as both lists go: an
-/// interpreter adds arguments in front, and a launcher such as `ip netns exec` drops its own. The last argument
-/// identifies the node.
+/// Returns `true` if a process with `arguments` was started with the `wanted` ones.
+///
+/// Compares from the end, up to the length of the shorter list: an interpreter adds arguments in front, and a launcher
+/// such as `ip netns exec` drops its own. The last argument identifies the node.
 fn arguments_match(arguments: &[Vec<u8>], wanted: &[OsString]) -> bool {
     let given = wanted.iter().map(|argument| argument.as_bytes());
     let mut pairs = arguments.iter().map(Vec::as_slice).rev().zip(given.rev()).peekable();
@@ -144,7 +145,7 @@ fn record(child: &Child, folder: &LocalNodeFolder) -> io::Result<ProcessId> {
 }
 
 impl AgentProcess {
-    /// Opens a process that is not our child; `None` if it has ended.
+    /// Opens a process that is not a child of this one. Returns `None` if the process has ended.
     fn open(id: ProcessId) -> io::Result<Option<AgentProcess>> {
         let Some(pid) = Pid::from_raw(id.pid) else {
             return Ok(None);
@@ -163,7 +164,8 @@ impl AgentProcess {
         self.id
     }
 
-    /// If the agent has ended, reaps it and returns how it ended, for messages.
+    /// Reaps the agent if it has ended, and returns its exit status as text for messages. Returns `None` if it is still
+    /// running.
     pub(super) fn try_reap(&mut self) -> io::Result<Option<String>> {
         match &mut self.reference {
             ProcessReference::Child(child) => Ok(child.try_wait()?.map(|status| status.to_string())),

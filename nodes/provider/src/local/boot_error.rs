@@ -1,4 +1,4 @@
-//! Why a local node did not boot.
+//! The reasons why a local node fails to boot.
 
 use std::{
     io,

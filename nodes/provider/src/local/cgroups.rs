@@ -7,7 +7,7 @@ use std::{
 
 use super::process_table::is_group_of;
 
-/// How many levels below a mount to search. Services and containers are not nested deeper.
+/// The number of levels below a mount point that are searched. Services and containers are not nested deeper.
 const DEPTH: usize = 8;
 
 /// Removes the node's cgroups from all mounted hierarchies. The node's processes must have ended.
@@ -18,7 +18,8 @@ pub(super) fn remove_for_node(folder_id: &str) -> io::Result<()> {
     Ok(())
 }
 
-/// The mount points of cgroup hierarchies. A line is `36 35 0:30 /root /mount/point options - type ...`.
+/// Returns the mount points of the cgroup hierarchies in `mountinfo`, whose lines look like
+/// `36 35 0:30 /root /mount/point options - type ...`.
 fn mounts(mountinfo: &str) -> Vec<PathBuf> {
     let point = |line: &str| {
         let (mount, file_system) = line.split_once(" - ")?;
@@ -55,7 +56,7 @@ fn remove_tree(folder: &Path) -> io::Result<()> {
     }
 }
 
-/// The subfolders of a folder; none if it does not exist or may not be read.
+/// Returns the subfolders of `folder`, or an empty list if it does not exist or may not be read.
 fn list_subfolders(folder: &Path) -> io::Result<Vec<PathBuf>> {
     let entries = match fs::read_dir(folder) {
         Err(error) if matches!(error.kind(), io::ErrorKind::NotFound | io::ErrorKind::PermissionDenied) => {

@@ -35,7 +35,8 @@ pub(super) struct PlannedEviction {
 pub(super) struct EvictionPlan(BTreeMap<NodeId, PlannedEviction>);
 
 impl EvictionPlan {
-    /// Draws the eviction time of a node that already exists or is created at `now`.
+    /// Plans a random eviction time for a node that already exists or is created at `now`. Does nothing unless the pool
+    /// is low-priority.
     pub(super) fn draw(
         &mut self,
         node: NodeId,
@@ -72,7 +73,7 @@ impl EvictionPlan {
         hit
     }
 
-    /// When the next eviction is due.
+    /// Returns the time at which the next eviction is due.
     pub(super) fn next(&self) -> Option<Instant> {
         self.0.values().map(|eviction| eviction.due).min()
     }
@@ -91,12 +92,13 @@ impl EvictionRecord {
         EvictionRecord(nodes.join(format!("{}{SUFFIX}", node.0)))
     }
 
-    /// The node whose eviction a file with this name records.
+    /// Returns the node whose eviction the file `name` records, or `None` if that is not the name of an eviction
+    /// record.
     pub(super) fn node(name: &str) -> Option<NodeId> {
         name.strip_suffix(SUFFIX)?.parse().ok().map(NodeId)
     }
 
-    /// The time until the eviction, if one is recorded.
+    /// Reads the time that is left until the eviction. Returns `None` if no eviction is recorded.
     pub(super) fn read_time_left(&self) -> Option<Duration> {
         let text = fs::read_to_string(&self.0).ok()?;
         // A partly written file still means an eviction, but without notice.

@@ -15,12 +15,12 @@ use tidegate_os::atomic_file::{self, Durability, PRIVATE};
 
 use super::process_table;
 
-/// A longer log is renamed before the agent is started again.
+/// The size above which the log is rotated before the agent is restarted.
 const LOG_MAX_BYTES: u64 = 16 << 20;
-/// How much of the log's end is quoted in an error.
+/// The maximum number of bytes from the end of the log that an error quotes.
 const TAIL_BYTES: u64 = 2048;
 const TAIL_LINES: usize = 5;
-/// A longer notice in the file `evict` is cut to this, since adding it to the present time could overflow.
+/// The maximum notice in the file `evict`. A longer one is capped, since adding it to the current time could overflow.
 const LONGEST_NOTICE: Duration = Duration::from_secs(365 * 86_400);
 
 #[derive(Clone, Debug)]
@@ -32,7 +32,7 @@ pub(super) struct LocalNodeFolder {
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub(super) struct PidRecord {
     pub(super) pid: i32,
-    /// Start time in clock ticks since boot, which distinguishes it from a later process with the same pid.
+    /// The start time in clock ticks since boot, which distinguishes the process from a later one with the same pid.
     pub(super) started: u64,
     /// The kernel's boot id, since pids and ticks are only valid until a reboot.
     pub(super) boot: String,
@@ -56,8 +56,8 @@ impl LocalNodeFolder {
         DirBuilder::new().recursive(true).mode(0o700).create(&self.path)
     }
 
-    /// An id that no other folder on this machine has. It identifies the node's processes; the keeper marks its runs
-    /// and cgroups with it.
+    /// Returns an id that no other folder on this machine has. The id identifies the node's processes; the keeper marks
+    /// its runs and cgroups with it.
     pub(super) fn id(&self) -> io::Result<String> {
         let metadata = fs::metadata(&self.path)?;
         Ok(format!("{:x}-{:x}", metadata.dev(), metadata.ino()))
@@ -67,13 +67,15 @@ impl LocalNodeFolder {
         self.path.join("prepared").exists()
     }
 
-    /// When the folder was prepared, if it was.
+    /// Returns the time at which the folder was prepared, or `None` if it was not.
     pub(super) fn made(&self) -> Option<SystemTime> {
         fs::metadata(self.path.join("prepared")).and_then(|found| found.modified()).ok()
     }
 
-    /// Reads and removes the file `evict`, with which a user orders an eviction: it contains the notice in seconds, and
-    /// `all` if the whole pool is evicted.
+    /// Reads and removes the file `evict`, with which a user orders an eviction. Returns the notice, and whether the
+    /// whole pool is evicted.
+    ///
+    /// The file contains the notice in seconds, followed by `all` for the whole pool.
     pub(super) fn take_eviction_order(&self) -> Option<(Duration, bool)> {
         let file = self.path.join("evict");
         let text = fs::read_to_string(&file).ok()?;
@@ -87,8 +89,8 @@ impl LocalNodeFolder {
         self.write("prepared", format!("{} {}\n", self.id()?, process_table::boot_id()?).as_bytes())
     }
 
-    /// Whether the whole data folder was copied, with this node's folder in it. The processes recorded here then belong
-    /// to another server.
+    /// Returns `true` if the whole data folder was copied, with this node's folder in it. The processes recorded in the
+    /// folder then belong to another server.
     pub(super) fn is_copy(&self) -> io::Result<bool> {
         let id = self.id()?;
         let boot = process_table::boot_id()?;
@@ -109,7 +111,7 @@ impl LocalNodeFolder {
         Ok(agent.and_then(|record| process_table::node_of(record.pid)).is_some_and(|node| node != id))
     }
 
-    /// The content of the `pid` file; `None` if it is missing or damaged.
+    /// Reads the `pid` file. Returns `None` if it is missing or damaged.
     pub(super) fn pid_record(&self) -> Option<PidRecord> {
         let text = fs::read_to_string(self.path.join("pid")).ok()?;
         let mut fields = text.split_ascii_whitespace();
@@ -143,7 +145,7 @@ impl LocalNodeFolder {
         self.path.join("worker.log")
     }
 
-    /// The last lines of the log, joined into one.
+    /// Returns the last lines of the log, joined into one line.
     pub(super) fn log_tail(&self) -> String {
         let read = || {
             let mut file = File::open(self.log())?;

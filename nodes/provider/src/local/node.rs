@@ -14,14 +14,14 @@ use super::{
 };
 use crate::NodeOrder;
 
-/// How soon an agent that has died is started again.
+/// The back-off with which an agent that has died is restarted.
 const RESTARTS: RestartPolicy = RestartPolicy {
     stable_after: Duration::from_secs(10),
     immediate: 3,
     first_pause: Duration::from_millis(100),
     longest_pause: Duration::from_secs(5),
 };
-/// After this many deaths in quick succession the node fails.
+/// The number of agent deaths in quick succession after which the node fails.
 const MAX_DEATHS: u32 = 10;
 /// Interval between checks of an agent.
 const POLL: Duration = Duration::from_millis(200);
@@ -34,13 +34,14 @@ pub(super) struct LocalNode {
     reported: Option<ProviderEvent>,
     /// The node's failure domain (rack), and whether it was reported.
     domain: Option<(String, bool)>,
-    /// The node must never be created again. It is remembered until the scheduler no longer asks for it.
+    /// Whether the node must never be created again. Such a node is remembered until the scheduler no longer requests
+    /// it.
     is_final: bool,
 }
 
 #[derive(Debug)]
 enum LocalNodePhase {
-    /// Waits for the boot delay. Then the node is created, or fails if the pool's settings demand it.
+    /// The node waits for the boot delay. Then it is created, or fails if the pool's settings demand it.
     Booting { due: Instant, order: NodeOrder, must_fail: bool },
     /// The agent is running.
     Running { agent: AgentProcess, since: Instant, deaths: Restarts },
@@ -63,12 +64,12 @@ impl LocalNode {
         LocalNode { folder, phase, reported: None, domain: None, is_final: false }
     }
 
-    /// A node whose order is invalid.
+    /// Creates a node that has failed because its order is invalid.
     pub(super) fn refused(folder: LocalNodeFolder, reason: String) -> LocalNode {
         LocalNode::new(folder, LocalNodePhase::Failed { reason })
     }
 
-    /// A node that cannot be created because the stock is used up.
+    /// Creates a node that is refused because the pool's `stock` is used up.
     pub(super) fn out_of_stock(folder: LocalNodeFolder, stock: u32) -> LocalNode {
         LocalNode::new(
             folder,
@@ -76,12 +77,12 @@ impl LocalNode {
         )
     }
 
-    /// A node that was removed for good.
+    /// Creates a node that is marked as permanently removed.
     pub(super) fn removed(folder: LocalNodeFolder) -> LocalNode {
         LocalNode { is_final: true, ..LocalNode::new(folder, LocalNodePhase::Gone) }
     }
 
-    /// A node whose eviction an earlier controller process recorded; it is due in `left`.
+    /// Creates a node whose eviction an earlier controller process recorded. The eviction is due after `left`.
     pub(super) fn evicted(
         folder: LocalNodeFolder,
         context: &LocalNodeContext,
@@ -106,7 +107,7 @@ impl LocalNode {
         self
     }
 
-    /// A new node.
+    /// Creates a new node that boots at `due`, or fails then if `must_fail` is set.
     pub(super) fn booting(
         folder: LocalNodeFolder,
         order: NodeOrder,
@@ -116,7 +117,7 @@ impl LocalNode {
         LocalNode::new(folder, LocalNodePhase::Booting { due, order, must_fail })
     }
 
-    /// A node whose folder an earlier controller process created.
+    /// Adopts a node whose folder an earlier controller process created, along with its agent if that is still running.
     pub(super) fn existing(
         folder: LocalNodeFolder,
         order: &NodeOrder,
@@ -146,7 +147,8 @@ impl LocalNode {
         LocalNode::new(folder, phase)
     }
 
-    /// A node whose folder an earlier controller process created, and that is no longer wanted.
+    /// Adopts a node whose folder an earlier controller process created and that is no longer wanted, and starts its
+    /// removal.
     pub(super) fn unwanted(folder: LocalNodeFolder, context: &LocalNodeContext, now: Instant) -> LocalNode {
         // If this search fails, the removal still finds the agent among the node's processes.
         let agent = context.agent.find(&folder).unwrap_or_else(|error| {
@@ -159,7 +161,8 @@ impl LocalNode {
         )
     }
 
-    /// Evicts the node; returns false if it is not running.
+    /// Evicts the node after `notice`. Returns `false`, and does nothing, if the node is neither running nor waiting
+    /// for its agent's restart.
     pub(super) fn evict(&mut self, notice: Duration, now: Instant) -> bool {
         let agent = match std::mem::replace(&mut self.phase, LocalNodePhase::Gone) {
             LocalNodePhase::Running { agent, .. } => Some(agent),
@@ -174,7 +177,7 @@ impl LocalNode {
         true
     }
 
-    /// Whether the node counts against the stock.
+    /// Returns `true` if the node counts against the pool's stock.
     pub(super) fn exists(&self) -> bool {
         match &self.phase {
             LocalNodePhase::Booting { .. }
@@ -186,14 +189,15 @@ impl LocalNode {
         }
     }
 
-    /// An eviction that a user has ordered with the file `evict`.
+    /// Takes the eviction that a user has ordered for this running node with the file `evict`, if any. Returns the
+    /// notice, and whether the whole pool is evicted.
     pub(super) fn eviction_order(&self) -> Option<(Duration, bool)> {
         matches!(self.phase, LocalNodePhase::Running { .. })
             .then(|| self.folder.take_eviction_order())
             .flatten()
     }
 
-    /// Starts the removal, because the node is no longer wanted.
+    /// Starts to remove the node, which is no longer wanted.
     pub(super) fn leave(&mut self, context: &LocalNodeContext, now: Instant) {
         let agent = match std::mem::replace(&mut self.phase, LocalNodePhase::Gone) {
             LocalNodePhase::Running { agent, .. } => Some(agent),
@@ -214,7 +218,7 @@ impl LocalNode {
         self.phase = LocalNodePhase::Leaving(NodeRemoval::begin(agent, &context.grace_periods, now));
     }
 
-    /// Continues the node's life cycle as far as it is due.
+    /// Advances the node's life cycle by the steps that are due at `now`.
     pub(super) fn step(
         &mut self,
         context: &LocalNodeContext,
@@ -297,7 +301,7 @@ impl LocalNode {
         }
     }
 
-    /// When to call [`LocalNode::step`] next.
+    /// Returns the time at which to call [`LocalNode::step`] next, or `None` if no call is needed.
     pub(super) fn wakeup(&self, now: Instant) -> Option<Instant> {
         match &self.phase {
             LocalNodePhase::Booting { due, .. } | LocalNodePhase::Resting { due, .. } => Some(*due),
@@ -308,14 +312,15 @@ impl LocalNode {
         }
     }
 
-    /// Reports the node's failure domain once.
+    /// Returns the event that reports the node's failure domain, or `None` if the node has none or it was already
+    /// reported.
     pub(super) fn take_domain_event(&mut self) -> Option<ProviderEvent> {
         let (domain, reported) = self.domain.as_mut().filter(|(_, reported)| !reported)?;
         *reported = true;
         Some(ProviderEvent::Placed { domain: domain.clone() })
     }
 
-    /// Returns the node's state if it has changed since the last report.
+    /// Returns the event that reports the node's state, if the state has changed since the last report.
     pub(super) fn take_state_event(&mut self) -> Option<ProviderEvent> {
         let event = match &self.phase {
             LocalNodePhase::Booting { .. }

@@ -28,15 +28,15 @@ pub(super) struct ProcessStat {
 #[derive(Debug)]
 struct ProcessInfo {
     stat: ProcessStat,
-    /// Set for an agent or keeper: the id of its node's folder.
+    /// For an agent or keeper, the id of its node's folder.
     node: Option<String>,
-    /// Set for a marked process of a run: the id of its node's folder.
+    /// For a marked process of a run, the id of its node's folder.
     run_of: Option<String>,
     /// The content of `/proc/PID/cgroup`.
     groups: String,
 }
 
-/// All processes of this machine at one moment.
+/// A snapshot of all processes of this machine.
 #[derive(Debug)]
 pub(super) struct ProcessTable(BTreeMap<i32, ProcessInfo>);
 
@@ -54,14 +54,14 @@ impl ProcessTable {
         Ok(ProcessTable(processes))
     }
 
-    /// The agent and keeper of the node whose folder has this id.
+    /// Returns the agent and keeper of the node whose folder has the id `folder_id`.
     pub(super) fn agent_and_keeper(&self, folder_id: &str) -> Vec<ProcessId> {
         let agent_and_keeper = self.0.values().filter(|process| process.node.as_deref() == Some(folder_id));
         agent_and_keeper.map(|process| process.stat.id).filter(is_not_us).collect()
     }
 
-    /// All processes of a node: agent and keeper, processes in the keeper's cgroups or with its mark, and all
-    /// descendants and session members of these.
+    /// Returns all processes of a node: the agent and keeper, processes in the keeper's cgroups or with its marker, and
+    /// all descendants and session members of these.
     pub(super) fn find_node_processes(&self, folder_id: &str) -> BTreeSet<ProcessId> {
         let is = |marker: &Option<String>| marker.as_deref() == Some(folder_id);
         let rooted = |process: &&ProcessInfo| {
@@ -85,7 +85,7 @@ impl ProcessTable {
         ids.filter(is_not_us).collect()
     }
 
-    /// Those of the given processes that are still alive.
+    /// Returns the processes in `of` that are still alive.
     pub(super) fn still_running(&self, of: &BTreeSet<ProcessId>) -> BTreeSet<ProcessId> {
         let lives = |id: &&ProcessId| self.0.get(&id.pid).is_some_and(|process| process.stat.id == **id);
         of.iter().filter(lives).copied().collect()
@@ -115,7 +115,7 @@ fn is_not_us(id: &ProcessId) -> bool {
     id.pid.cast_unsigned() != std::process::id()
 }
 
-/// Reads `/proc/PID/stat`; `None` if there is no such process.
+/// Reads `/proc/PID/stat`. Returns `None` if there is no such process.
 pub(super) fn stat(pid: i32) -> Option<ProcessStat> {
     parse_stat(&fs::read_to_string(format!("/proc/{pid}/stat")).ok()?)
 }
@@ -124,19 +124,20 @@ pub(super) fn boot_id() -> io::Result<String> {
     Ok(fs::read_to_string("/proc/sys/kernel/random/boot_id")?.trim().to_owned())
 }
 
-/// The command line of a process.
+/// Returns the command line of the process `pid`, or `None` if it cannot be read.
 pub(super) fn arguments(pid: i32) -> Option<Vec<Vec<u8>>> {
     let line = fs::read(format!("/proc/{pid}/cmdline")).ok()?;
     let line = line.strip_suffix(b"\0").unwrap_or(&line);
     Some(line.split(|byte| *byte == 0).map(<[u8]>::to_vec).collect())
 }
 
-/// If the process is an agent or keeper, the id of its node's folder.
+/// Returns the id of the node's folder if the process `pid` is an agent or keeper.
 pub(super) fn node_of(pid: i32) -> Option<String> {
     variable(&environment(pid), env_vars::TIDEGATE_NODE_MARK)
 }
 
-/// Returns nothing if the process belongs to another user: it then cannot belong to a node of ours.
+/// Reads the environment of the process `pid`. The result is empty if the process belongs to another user, in which
+/// case it cannot belong to one of this provider's nodes.
 fn environment(pid: i32) -> Vec<u8> {
     fs::read(format!("/proc/{pid}/environ")).unwrap_or_default()
 }
@@ -159,12 +160,12 @@ fn read_process(pid: i32) -> Option<ProcessInfo> {
     })
 }
 
-/// Whether a process with these cgroups is in one that the node's keeper created.
+/// Returns `true` if `groups`, the cgroups of a process, include one that the node's keeper created.
 fn in_group_of(groups: &str, folder_id: &str) -> bool {
     groups.split(['/', '\n']).any(|name| is_group_of(name, folder_id))
 }
 
-/// Whether a cgroup has a name that the node's keeper uses: `tidegate-NODE-FOLDERID`.
+/// Returns `true` if `name` is a cgroup name that the node's keeper uses: `tidegate-NODE-FOLDERID`.
 pub(super) fn is_group_of(name: &str, folder_id: &str) -> bool {
     name.starts_with("tidegate-") && name.strip_suffix(folder_id).is_some_and(|name| name.ends_with('-'))
 }

@@ -7,7 +7,7 @@ use serde::{Deserialize, Serialize};
 /// Names of the units, with their length in seconds.
 const UNITS: [(&str, f64); 4] = [("s", 1.0), ("min", 60.0), ("h", 3600.0), ("d", 86_400.0)];
 
-/// The rate does not depend on earlier events.
+/// The rate at which nodes are evicted, as a percentage per unit of time. It does not depend on earlier evictions.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Serialize, Deserialize)]
 #[serde(try_from = "String", into = "String")]
 pub struct EvictionRate {
@@ -17,7 +17,7 @@ pub struct EvictionRate {
 }
 
 impl EvictionRate {
-    /// The time until the event hits a node, or `None` if it never does. `drawn` is a random number from 0 up to, but
+    /// Returns the time until a node is evicted, or `None` if it never is. `drawn` is a random number from 0 up to, but
     /// not including, 1.
     pub(super) fn after(self, drawn: f64) -> Option<Duration> {
         let per_second = self.percent / 100.0 / UNITS[self.unit].1;

@@ -20,18 +20,18 @@ use super::{
 const POLL: Duration = Duration::from_millis(50);
 /// Pause before a failed step is repeated.
 const RETRY: Duration = Duration::from_secs(1);
-/// Processes that are still alive this long after SIGKILL are logged as an error.
+/// The time after SIGKILL at which processes that are still alive are logged as an error.
 const KILL_TIMEOUT: Duration = Duration::from_secs(10);
 
-/// The removal of a node. First the agent has time to leave by itself, as the controller has told it. Then the agent is
-/// killed and the keeper told to stop all runs. Finally all processes are killed.
+/// The removal of a node. First the agent has time to leave by itself, as the controller has requested. Then the agent
+/// is killed and the keeper is signalled to stop all runs. Finally all processes are killed.
 #[derive(Debug)]
 pub(super) struct NodeRemoval {
     agent: Option<AgentProcess>,
     step: RemovalStep,
     /// Processes of the node that were seen so far. After its keeper was killed, a run may no longer be recognisable.
     seen: BTreeSet<ProcessId>,
-    /// The keeper may have been killed before it removed its cgroups.
+    /// Whether the keeper may have been killed before it removed its cgroups.
     unclean: bool,
     error_logged: bool,
     next: Instant,
@@ -39,11 +39,11 @@ pub(super) struct NodeRemoval {
 
 #[derive(Clone, Copy, Debug)]
 enum RemovalStep {
-    /// The agent may leave by itself until then.
+    /// The agent may leave by itself until this deadline.
     Leaving(Instant),
-    /// The keeper may stop the runs until then.
+    /// The keeper may stop the runs until this deadline.
     StoppingRuns(Instant),
-    /// All processes get SIGKILL, since then.
+    /// All processes are being sent SIGKILL, since this time.
     Killing(Instant),
 }
 
@@ -64,7 +64,7 @@ impl NodeRemoval {
         }
     }
 
-    /// Starts with killing everything, because the VM is gone.
+    /// Starts a removal that kills all processes immediately, because the VM is gone.
     pub(super) fn at_once(
         agent: Option<AgentProcess>,
         grace_periods: &GracePeriods,
@@ -73,7 +73,7 @@ impl NodeRemoval {
         NodeRemoval { step: RemovalStep::Killing(now), ..NodeRemoval::begin(agent, grace_periods, now) }
     }
 
-    /// Sets the moment at which the VM is gone: the agent has no more time after that.
+    /// Limits the agent's time for leaving to `end`, the moment at which the VM is gone.
     pub(super) fn by(mut self, end: Instant) -> NodeRemoval {
         if let RemovalStep::Leaving(until) = &mut self.step {
             *until = end.min(*until);
@@ -81,18 +81,18 @@ impl NodeRemoval {
         self
     }
 
-    /// The node's agent, if it is running.
+    /// Consumes the removal and returns the node's agent, if it is running.
     pub(super) fn into_agent(self) -> Option<AgentProcess> {
         self.agent
     }
 
-    /// When to call [`NodeRemoval::advance`] next.
+    /// Returns the time at which to call [`NodeRemoval::advance`] next.
     pub(super) fn next(&self) -> Instant {
         self.next
     }
 
-    /// Continues the removal; returns true once nothing of the node is left. Reads `process_table` if no other node has
-    /// done so yet.
+    /// Continues the removal, and returns `true` once nothing of the node is left. Fills `process_table` from `/proc`
+    /// if no other node has done so yet.
     pub(super) fn advance(
         &mut self,
         folder: &LocalNodeFolder,

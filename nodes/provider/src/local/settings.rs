@@ -11,7 +11,7 @@ use crate::InvalidSettings;
 /// How long an agent takes from its start until it is connected.
 const AGENT_START: Duration = Duration::from_millis(300);
 
-/// Delays above one day are refused as a mistake.
+/// The maximum delay in seconds: one day. A longer one is refused as a mistake.
 const MAX_DELAY_S: f64 = 86_400.0;
 
 /// Settings of a pool of local nodes, as JSON: `{"kind":"local"}` and all values that differ from the defaults.
@@ -25,7 +25,7 @@ pub struct LocalSettings {
     /// The share of nodes that fail to boot, from 0 to 1. The seed and the node's number decide which ones.
     #[serde(default)]
     pub boot_failure_rate: f64,
-    /// How many nodes fail to boot: the first ones that the pool orders after the start of this controller.
+    /// The number of nodes that fail to boot: the first ones that the pool orders after the start of this controller.
     #[serde(default)]
     pub boot_failures: u64,
     /// How often nodes are evicted, for example `20%/h`; 0 by default. Applies only to low-priority pools.
@@ -46,27 +46,29 @@ pub struct LocalSettings {
     /// The seed for all random choices of these settings.
     #[serde(default)]
     pub seed: u64,
-    /// Whether the nodes make the conda environments and packages that jobs name. If absent, the server's file decides.
+    /// Whether the nodes build the conda environments and packages that jobs name. If `None`, the server's
+    /// configuration file decides.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub conda: Option<bool>,
-    /// The same for container images.
+    /// Whether the nodes prepare the container images that jobs name. If `None`, the server's configuration file
+    /// decides.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub containers: Option<bool>,
     /// A shell script that each node executes once, before its first run.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub setup: Option<String>,
-    /// What is mounted for each run, by name. Admission reads it.
+    /// The mounts that each run gets, by name. Admission reads this setting.
     #[serde(default, skip_serializing_if = "serde_json::Map::is_empty")]
     pub mounts: serde_json::Map<String, serde_json::Value>,
-    /// Where runs keep their checkpoints. Admission reads it.
+    /// The location in which runs keep their checkpoints. Admission reads this setting.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub checkpoint_store: Option<String>,
-    /// Where batch scripts work in place. `tidegate sbatch` reads it.
+    /// The directories in which batch scripts work in place. `tidegate sbatch` reads this setting.
     #[serde(default, skip_serializing_if = "Vec::is_empty")]
     pub shared_directories: Vec<String>,
 }
 
-/// 30 seconds, as in Azure.
+/// Returns the default eviction notice: 30 seconds, as in Azure.
 fn default_notice() -> f64 {
     30.0
 }
@@ -103,7 +105,7 @@ impl Default for LocalSettings {
 }
 
 impl LocalSettings {
-    /// The keys of the JSON.
+    /// The keys of the settings' JSON object, except for `mounts`, `checkpoint_store` and `shared_directories`.
     pub const KEYS: [&str; 13] = [
         "kind",
         "boot_delay_s",
@@ -144,7 +146,7 @@ impl LocalSettings {
         Ok(settings)
     }
 
-    /// The settings as JSON, as a pool stores them.
+    /// Serializes the settings to the JSON that a pool stores.
     pub fn to_json(&self) -> Vec<u8> {
         serde_json::to_vec(self).expect("numbers and strings can always be written as JSON")
     }
@@ -153,7 +155,7 @@ impl LocalSettings {
         Duration::from_secs_f64(self.boot_delay_s)
     }
 
-    /// How long a node usually takes from its order until its agent is connected.
+    /// Returns how long a node usually takes from its order until its agent is connected.
     pub fn typical_boot_time(&self) -> Duration {
         self.boot_delay() + AGENT_START
     }
@@ -162,18 +164,19 @@ impl LocalSettings {
         Duration::from_secs_f64(self.eviction_notice_s)
     }
 
-    /// The node's rack, if the pool has racks.
+    /// Returns the name of the node's rack, or `None` if the pool has no racks.
     pub(super) fn domain(&self, node: NodeId) -> Option<String> {
         Some(format!("rack-{}", node.0.checked_rem(self.domains.into())? + 1))
     }
 
-    /// Whether the node must fail to boot. `before` is the number of nodes that its pool has ordered earlier.
+    /// Returns `true` if `node` must fail to boot. `before` is the number of nodes that its pool has ordered earlier.
     pub(super) fn must_fail(&self, node: NodeId, before: u64) -> bool {
         before < self.boot_failures || random_fraction(self.seed, node.0) < self.boot_failure_rate
     }
 }
 
-/// A pseudo-random number from 0 up to, but not including, 1, derived from both arguments with SplitMix64's finisher.
+/// Returns a pseudo-random number from 0 up to, but not including, 1, derived from both arguments with SplitMix64's
+/// finisher.
 pub(super) fn random_fraction(seed: u64, node: u64) -> f64 {
     let mix = |mut bits: u64| {
         bits = (bits ^ (bits >> 30)).wrapping_mul(0xbf58_476d_1ce4_e5b9);

@@ -1,4 +1,4 @@
-//! Looks at the files of a new data asset, and registers the output of a run as one.
+//! Inspects the files of a new data asset, and registers the output of a run as a data asset.
 
 mod file_rights;
 pub mod source;
@@ -17,13 +17,13 @@ use tidegate_scheduler::asset::{AssetKey, LATEST};
 use tidegate_spec::{DataAddress, DataKind, OWN_DATASTORE, RemotePath, RemoteStore};
 use tidegate_store::{ContentAddress, TreeError};
 
-/// What decides the type of a data asset.
+/// The properties of the files that determine the type of a data asset.
 struct DataShape {
     is_file: bool,
     has_mltable: bool,
 }
 
-/// Looks at the files, and writes what it has found into the definition.
+/// Inspects the files at the path of `data`, and records the findings in `data`.
 pub async fn describe(
     app: &Services,
     caller: &Requester,
@@ -75,7 +75,8 @@ pub async fn describe(
     Ok(())
 }
 
-/// Records the listing in `origin`. Returns `None` if only nodes can list the path.
+/// Lists the files at `path`, records the listing in `origin`, and returns their shape. Returns `None` if only nodes
+/// can list the path.
 async fn list(
     app: &Services,
     caller: &Requester,
@@ -111,8 +112,9 @@ async fn list(
     }
 }
 
-/// Adds a version for the output of a run, and returns its number.
-/// An earlier leader may have registered it, and a reused step brings no new files: neither adds a version.
+/// Adds a version of the data asset `key` for the output of a run, and returns the version's number.
+///
+/// No version is added if an earlier leader has already registered the output, or if a reused step brings no new files.
 pub(crate) async fn register_output(
     app: &Services,
     caller: &Requester,

@@ -13,10 +13,11 @@ use tidegate_api::{AssetPut, ModelChange, ModelDefinition};
 use tidegate_scheduler::access::Requester;
 use tidegate_scheduler::asset::AssetKey;
 
-/// Labels to set, and those without a value to remove.
+/// Changes to labels, by key: `Some` sets the label, and `None` removes it.
 pub type LabelChanges = BTreeMap<String, Option<String>>;
 
-/// Prepares a new version for admission: replaces a path in a run by its content, and takes out what becomes labels.
+/// Prepares a new version of a model for admission: replaces a path in a run with the address of its content, and moves
+/// the tags, stage and description out of the definition into the returned labels.
 pub async fn complete(
     app: &Services,
     caller: &Requester,
@@ -58,7 +59,8 @@ pub async fn complete(
     Ok(labels)
 }
 
-/// The same for a whole output of a run. Returns the definition for the caller to put.
+/// Prepares a new version of a model like `complete`, for a whole output of a run. Returns the definition for the
+/// caller to put.
 pub(crate) async fn complete_output(
     app: &Services,
     caller: &Requester,
@@ -85,7 +87,8 @@ pub fn build_label_changes(change: ModelChange) -> ReconcileResult<LabelChanges>
         .collect())
 }
 
-/// A stage as it is stored. Here and for aliases, errors have MLflow's words, since its clients get them too.
+/// Parses the name of a stage, ignoring case, and returns its stored spelling. Here and for aliases, errors use
+/// MLflow's wording, since its clients get them too.
 pub fn parse_stage(text: &str) -> ReconcileResult<&'static str> {
     STAGES.into_iter().find(|stage| stage.eq_ignore_ascii_case(text)).ok_or_else(|| {
         invalid(format!(

@@ -1,7 +1,8 @@
-//! Asks the core's rule of ownership ahead of a change.
+//! Checks the core's ownership rule ahead of a change.
 //!
-//! The core checks each command itself. A request of several commands asks first, so that it is refused as a whole. While a
-//! controller of an earlier release is in the cluster, the core neither checks nor notes owners, and this module does both.
+//! The core checks each command itself. A request that consists of several commands is checked here first, so that it
+//! is refused as a whole. While a controller of an earlier release is in the cluster, the core neither checks nor
+//! records owners, and this module does both.
 
 use super::command;
 use crate::error::ReconcileResult;
@@ -12,7 +13,8 @@ use tidegate_scheduler::command::AssetChange;
 use tidegate_scheduler::state::assets::Asset;
 use tidegate_scheduler::{State, version};
 
-/// Refuses a change of what is another user's.
+/// Returns an error if `change` affects an asset or version that belongs to another user, and that the caller may not
+/// change.
 pub async fn permit(
     app: &Services,
     caller: &Requester,
@@ -32,12 +34,12 @@ pub async fn permit(
     Ok(())
 }
 
-/// Refuses a user who may not change the asset as a whole.
+/// Returns an error if the caller may not change the asset as a whole.
 pub async fn require_owner(app: &Services, caller: &Requester, key: &AssetKey) -> ReconcileResult<()> {
     permit(app, caller, key, &AssetChange::Delete { version: None }).await
 }
 
-/// Makes the caller the author of a new version, if the core does not do so yet.
+/// Records the caller as the author of a new version, if the core does not do so yet.
 pub async fn sign(app: &Services, caller: &Requester, key: &AssetKey, version: &str) -> ReconcileResult<()> {
     let state = app.read(|core| core.state().fork()).await?;
     let added = find_asset_to_label(&state, key).and_then(|asset| asset.version(version));
@@ -47,13 +49,13 @@ pub async fn sign(app: &Services, caller: &Requester, key: &AssetKey, version: &
     Ok(())
 }
 
-/// The asset, if this module has to write the labels with its authors and its owner.
+/// Returns the asset `key` if this module, and not the core, has to write the labels with its authors and its owner.
 fn find_asset_to_label<'a>(state: &'a State, key: &AssetKey) -> Option<&'a Asset> {
     let has_authors = key.kind.properties().owner_in_version_3 == OwnerRecord::Labels;
     state.assets().find(key).filter(|_| has_authors && state.version() < version::OWNERS)
 }
 
-/// Names a user as the author or owner, with the server's rights.
+/// Sets the author or owner label of an asset, or of one `version`, to `user`. Acts with the server's rights.
 pub async fn label(
     app: &Services,
     key: &AssetKey,

@@ -11,14 +11,16 @@ use tidegate_store::tracking::job_of_run_id;
 
 pub(crate) struct AddressedRun {
     pub(crate) run: LiveRun,
-    /// Without one, all elements or instances are meant.
+    /// The index of the addressed element. `None` means all elements or instances.
     pub(crate) element: Option<u32>,
-    /// A reused array has no elements of its own, so an element is this directory of its outputs.
+    /// The directory of the outputs that holds the addressed element of a reused array, which has no elements of its
+    /// own. Empty otherwise.
     pub(crate) directory: String,
 }
 
 impl AddressedRun {
-    /// `given` is `NAME`, `NAME[INDEX]`, or the id of an MLflow run. A completed sweep stands for its best trial.
+    /// Finds the run that `given` names: `NAME`, `NAME[INDEX]`, or the id of an MLflow run. A completed sweep resolves
+    /// to its best trial.
     pub(crate) async fn find(app: &Services, workspace: &str, given: &str) -> ReconcileResult<AddressedRun> {
         let named = Self::find_named(app, workspace, given).await?;
         match Box::pin(find_best_trial(app, named.run.id)).await? {
@@ -61,7 +63,7 @@ impl AddressedRun {
         self.element.is_none() && self.run.count > 1 && self.run.gang.is_none()
     }
 
-    /// Refuses an output that would lack the files of some elements or instances.
+    /// Returns an error if the files of some elements or instances would be missing from the run's outputs.
     pub(crate) fn check_whole(&self) -> ReconcileResult<()> {
         let LiveRun { name, count, elements, gang, .. } = &self.run;
         if self.is_whole_array() && elements.completed < *count {

@@ -13,21 +13,22 @@ use tidegate_scheduler::asset::{AssetKind, KeptBlob};
 use tidegate_store::tracking::{DEFAULT_EXPERIMENT, ItemKind, StoredFile, TrackedItem, ValueKind};
 use tidegate_store::{Digest, FolderTree, TreeEntry, TreeKind};
 
-/// The files of registered models are below this folder. They never change.
+/// The folder that contains the files of registered models. These files never change.
 pub const VERSIONS: &str = "model-versions";
 
-/// Artifacts as a folder of the store, with where they come from.
+/// MLflow artifacts that are stored as a folder in the blob store, with their origin.
 pub struct ArtifactFolder {
     pub tree: Digest,
-    /// The URI is that of the folder's only file.
+    /// Whether the URI names the folder's only file.
     pub is_file: bool,
     pub run_id: Option<String>,
     pub model_id: Option<String>,
-    /// The name of the job that made them.
+    /// The name of the job that produced the artifacts.
     pub job: Option<String>,
 }
 
-/// Stores the files at a URI as a folder on a majority of the controllers. Later changes of the artifacts do not change it.
+/// Stores the files at `uri` as a folder on a majority of the controllers. Later changes of the artifacts do not change
+/// the folder.
 pub async fn store_folder(app: &Services, workspace: &str, uri: &str) -> ReconcileResult<ArtifactFolder> {
     let path = resolve(app, workspace, uri).await?;
     let mut files = list_files_below(app, workspace, &path).await?;
@@ -73,7 +74,7 @@ pub fn build_tree(files: Vec<StoredFile>) -> ReconcileResult<FolderTree> {
     FolderTree::new(entries).map_err(|error| bad_artifact(error.to_string()))
 }
 
-/// The path in this server's store of `runs:/ID/PATH`, `models:/m-ID/PATH` or `mlflow-artifacts:/PATH`.
+/// Resolves `runs:/ID/PATH`, `models:/m-ID/PATH` or `mlflow-artifacts:/PATH` to a path in this server's artifact store.
 async fn resolve(app: &Services, workspace: &str, uri: &str) -> ReconcileResult<String> {
     let Some((scheme @ ("runs" | "models"), rest)) = uri.split_once(':') else {
         return parse_served_path(uri);
@@ -96,7 +97,7 @@ async fn resolve(app: &Services, workspace: &str, uri: &str) -> ReconcileResult<
     Ok(joined(&format!("{name}/artifacts"), path))
 }
 
-/// The id of the newest model of this name that a run has logged.
+/// Returns the id of the newest model called `name` that `run` has logged, if any.
 async fn find_model(
     app: &Services,
     workspace: &str,
@@ -115,7 +116,8 @@ async fn find_model(
     .await
 }
 
-/// The item that has the files of a checked path, and the path within it.
+/// Returns the kind and key of the tracked item that owns the files at `path`, and the path within that item. `path`
+/// must already be validated.
 pub fn owner(path: &str) -> (ItemKind, String, String) {
     let parts: Vec<&str> = path.split('/').collect();
     let named =
@@ -129,7 +131,8 @@ pub fn owner(path: &str) -> (ItemKind, String, String) {
     }
 }
 
-/// The files below a checked path, with paths relative to it. If it is a file, that one with an empty path.
+/// Lists the files below the validated `path`, with paths relative to it. If `path` is a file, returns that file with
+/// an empty path.
 pub async fn list_files_below(
     app: &Services,
     workspace: &str,
@@ -155,7 +158,7 @@ pub fn joined(folder: &str, path: &str) -> String {
     format!("{folder}/{path}").trim_matches('/').to_owned()
 }
 
-/// The path of a URI in this server's store.
+/// Returns the path in this server's artifact store that an `mlflow-artifacts:` URI names. Fails for any other URI.
 pub fn parse_served_path(uri: &str) -> ReconcileResult<String> {
     let Some(rest) = uri.strip_prefix("mlflow-artifacts:") else {
         return Err(bad_artifact(format!(
@@ -167,7 +170,8 @@ pub fn parse_served_path(uri: &str) -> ReconcileResult<String> {
     normalize_path(path.trim_start_matches('/'))
 }
 
-/// The files below `DIGEST/PATH`, with relative paths. There are none unless a version in the workspace has this folder.
+/// Lists the files below `path`, which has the form `DIGEST/PATH`, with relative paths. The list is empty unless a
+/// model version in the workspace has that folder.
 async fn list_version_files(app: &Services, workspace: &str, path: &str) -> ReconcileResult<Vec<StoredFile>> {
     let (digest, path) = path.split_once('/').unwrap_or((path, ""));
     let Ok(digest) = digest.parse::<Digest>() else { return Ok(Vec::new()) };
@@ -186,7 +190,8 @@ async fn list_version_files(app: &Services, workspace: &str, path: &str) -> Reco
     Ok(tree.files().filter_map(relative).collect())
 }
 
-/// The relative path of an artifact, without empty parts. Empty for the top folder.
+/// Validates the relative path of an artifact, and returns it without empty and `.` components. The result is empty for
+/// the top folder.
 pub fn normalize_path(path: &str) -> ReconcileResult<String> {
     let parts: Vec<&str> = path.split('/').filter(|part| !["", "."].contains(part)).collect();
     let is_wrong = |part: &&str| part.len() > 255 || part.contains(['\\', '\0', '#']);
@@ -204,7 +209,7 @@ pub fn normalize_path(path: &str) -> ReconcileResult<String> {
     Ok(parts.join("/"))
 }
 
-/// A text in lower case, with dots and slashes that are escaped once or several times written out.
+/// Returns `text` in lower case, with the dots and slashes decoded that are percent-encoded once or several times.
 pub fn unescape(text: &str) -> String {
     let parts = text.split('%').zip(0..).map(|(part, at)| match (at, part.trim_start_matches("25")) {
         (0, _) => part.to_owned(),

@@ -1,4 +1,4 @@
-//! The checkpoint of a run as its next attempt would find it: for downloads, models and retries.
+//! Loads the checkpoint of a run as its next attempt would find it, for downloads, models and retries.
 
 use crate::assets::data::source;
 use crate::error::{ReconcileResult, internal};
@@ -17,12 +17,12 @@ use tidegate_store::{Digest, FolderTree};
 /// The name of the checkpoint among the outputs of a run, unless its job has an output of that name.
 pub(crate) const NAME: &str = "checkpoint";
 
-/// What an element can resume from.
+/// The saves from which an element can resume.
 #[derive(Default)]
 pub struct RunCheckpoints {
-    /// The latest and the previous one, as far as they exist.
+    /// The latest save and the previous one, as far as they exist.
     pub saves: Vec<CheckpointSave>,
-    /// The address of the datastore with their contents.
+    /// The address of the datastore that holds the content of the saves, if there is one.
     store: Option<String>,
 }
 
@@ -51,7 +51,8 @@ impl RunCheckpoints {
         .await
     }
 
-    /// Stores the latest as a tree that clients can fetch.
+    /// Stores the latest save as a tree that clients can fetch. Returns `None` if there is no save, or its checkpoint
+    /// directory is empty.
     pub async fn store_latest(self, app: &Services, workspace: &str) -> ReconcileResult<Option<OutputView>> {
         let Some(save) = self.saves.into_iter().next() else { return Ok(None) };
         let (directory, _) = save.directory_tree().map_err(internal)?;
@@ -78,7 +79,8 @@ impl RunCheckpoints {
         Ok(Some(OutputView { name: NAME.to_owned(), tree: tree.digest().to_string(), files, bytes }))
     }
 
-    /// Copies the files of a part of the latest from their datastore to the controllers, where registered assets are.
+    /// Copies the files of `part`, a part of the latest save, from their datastore to the controllers, where registered
+    /// assets are stored.
     pub(crate) async fn import(
         &self,
         app: &Services,
@@ -113,7 +115,7 @@ impl RunCheckpoints {
     }
 }
 
-/// `None` if it has expired with the run's outputs.
+/// Reads the checkpoint record that is stored as `tree`. Returns `None` if it has expired with the run's outputs.
 async fn read_record(app: &Services, tree: Digest, rank: u32) -> ReconcileResult<Option<CheckpointRecord>> {
     let Some((tree, _memory)) = app.admission.read_tree(tree).await? else { return Ok(None) };
     let mut description = None;

@@ -1,4 +1,4 @@
-//! What runs have cost on rented VMs.
+//! Computes what runs have cost on rented VMs.
 
 use crate::error::ReconcileResult;
 use crate::services::{Services, run_blocking};
@@ -8,7 +8,8 @@ use tidegate_scheduler::State;
 use tidegate_scheduler::ids::RunId;
 use tidegate_scheduler::state::costs::{CostLedger, CostParts};
 
-/// What each run and those below it have cost so far; `None` if none was on a rented VM.
+/// Returns the cost so far of each of `runs`, including its descendants. An entry is `None` if none of those runs was
+/// on a rented VM.
 pub async fn load_for_runs(app: &Services, runs: Vec<RunId>) -> ReconcileResult<Vec<Option<CostView>>> {
     let sums = move |state: &State, ledger: &CostLedger| {
         let sum = |run| {

@@ -12,10 +12,10 @@ use tidegate_wire::artifacts::{Artifacts, StoredLog};
 use tidegate_wire::bulk::LogStream;
 use tidegate_wire::log_copy::LOG_MAY_BE_TRUNCATED;
 
-/// The last line of a log is looked for in so many bytes.
+/// The number of bytes at the end of a log that are searched for its last line.
 const LAST_LINE_BYTES: u64 = 1024;
 
-/// Queries history once it contains every change that the core has announced.
+/// Runs the query `read` on a blocking thread, once history contains every change that the core has announced.
 pub(crate) async fn query<T: Send + 'static>(
     app: &Services,
     read: impl FnOnce(&RunHistory) -> ReconcileResult<T> + Send + 'static,
@@ -24,7 +24,7 @@ pub(crate) async fn query<T: Send + 'static>(
     run_blocking(move || read(&history)).await
 }
 
-/// The history row of a run, and its job as submitted.
+/// Returns the history row of `run`, and its job as submitted.
 pub async fn run(app: &Services, run: RunId) -> ReconcileResult<(RunRow, Vec<u8>)> {
     let found = query(app, move |history| Ok(history.run(run)?.zip(history.load_body(run)?))).await?;
     found.ok_or_else(|| {
@@ -35,7 +35,7 @@ pub async fn run(app: &Services, run: RunId) -> ReconcileResult<(RunRow, Vec<u8>
     })
 }
 
-/// All attempts of an element, oldest first.
+/// Returns all attempts of the element `slot`, oldest first.
 pub async fn load_attempts(app: &Services, slot: Slot) -> ReconcileResult<Vec<HistoryAttempt>> {
     let mut attempts = Vec::new();
     for mut row in query(app, move |history| Ok(history.list_attempts(slot)?)).await? {
@@ -48,14 +48,16 @@ pub async fn load_attempts(app: &Services, slot: Slot) -> ReconcileResult<Vec<Hi
     Ok(attempts)
 }
 
-/// An attempt whose node is silent, with the logs that this controller has copied. `None` if it has no copy.
+/// Returns an attempt whose node does not respond, with the logs that this controller has copied. Returns `None` if the
+/// controller has no copy.
 pub async fn silent_attempt(app: &Services, fence: Fence) -> ReconcileResult<Option<HistoryAttempt>> {
     let Some(report) = load_copied_logs(app, fence).await else { return Ok(None) };
     let row = query(app, move |history| Ok(history.attempt(fence)?)).await?;
     row.map(|row| HistoryAttempt::read(AttemptRow { report: Some(report), ..row })).transpose()
 }
 
-/// A full disk must not keep a client from all else that is known about a run.
+/// Loads this controller's copy of an attempt's logs, if there is one. An error is only logged, because a full disk
+/// must not keep a client from everything else that is known about a run.
 async fn load_copied_logs(app: &Services, fence: Fence) -> Option<Report> {
     app.controller.load_copied_logs(fence).await.unwrap_or_else(|error| {
         tracing::warn!(%fence, %error, "the copy of an attempt's logs cannot be read now");
@@ -69,13 +71,14 @@ pub struct HistoryAttempt {
     pub attempt: u32,
     pub fence: Fence,
     pub node: NodeId,
-    /// The element's result is that of this attempt.
+    /// Whether this attempt was accepted as the element's result.
     pub accepted: bool,
     pub started: Option<WallMicros>,
     pub ended: Option<WallMicros>,
     pub cpu_micros: Option<u64>,
     pub max_rss_kib: Option<u64>,
-    /// Logs and outputs. `None` while the attempt runs, and if its node was lost before any log was copied.
+    /// The attempt's logs and outputs. `None` while the attempt runs, and if its node was lost before any log was
+    /// copied.
     pub artifacts: Option<Artifacts>,
     pub notes: Vec<String>,
     end: Option<End>,
@@ -109,12 +112,13 @@ impl HistoryAttempt {
         self.end.as_ref().and_then(exit_code)
     }
 
-    /// How the attempt ended, as text.
+    /// Returns a description of how the attempt ended, or `None` if that is not known yet.
     pub fn result(&self) -> Option<String> {
         self.result_by(|end| tidegate_spec::hide_passwords(&end.to_string()).into_owned())
     }
 
-    /// How the attempt ended. `describe` knows the limits of its run.
+    /// Returns a description of how the attempt ended, using `describe` to format its `End`. That function can add the
+    /// limits of the attempt's run.
     pub fn result_by(&self, describe: impl Fn(&End) -> String) -> Option<String> {
         if self.node == NodeId::NONE {
             return self.notes.first().cloned();
@@ -125,7 +129,9 @@ impl HistoryAttempt {
         Some(if has_failed && was_full { format!("{result}: the node's disk was full") } else { result })
     }
 
-    /// The last line of its standard error as a terminal would leave it, where most programs say why they fail.
+    /// Reads the last line of the attempt's standard error, as a terminal would display it, which is where most
+    /// programs report why they fail. Returns `None` unless the command has exited with an error code and left such a
+    /// line.
     pub async fn read_last_error(&self, app: &Services) -> Option<String> {
         let log = self.log(LogStream::Stderr).filter(|_| matches!(self.end, Some(End::Exited { .. })))?;
         // The failure itself must be noted, also without its cause.
@@ -139,7 +145,8 @@ impl HistoryAttempt {
         (!line.is_empty()).then_some(line)
     }
 
-    /// The state according to history. The core knows the exact state of an attempt that still runs.
+    /// Returns the attempt's state according to history. Only the core knows the exact state of an attempt that is
+    /// still running.
     pub fn state(&self) -> RunState {
         match &self.end {
             Some(End::Succeeded) => RunState::Completed,
@@ -163,7 +170,8 @@ impl HistoryAttempt {
         }
     }
 
-    /// The attempt's outputs by name: those that the job names, and `default` with the folders `outputs/` and `logs/`.
+    /// Returns the attempt's outputs by name: those that the job names, and `default` with the folders `outputs/` and
+    /// `logs/`.
     pub fn outputs(&self) -> Vec<(String, Digest)> {
         let Some(artifacts) = &self.artifacts else { return Vec::new() };
         let default = artifacts.default.map(|tree| ("default".to_owned(), tree));
@@ -182,7 +190,8 @@ async fn read_tail(app: &Services, log: &StoredLog) -> ReconcileResult<Vec<u8>> 
     .await
 }
 
-/// The exit code. A command that was ended by a signal gets 128 plus the signal's number, as in a shell.
+/// Returns the exit code for `end`, or `None` if there is none. A command that was ended by a signal gets 128 plus the
+/// signal's number, as in a shell.
 pub fn exit_code(end: &End) -> Option<i32> {
     match end {
         End::Succeeded => Some(0),
@@ -197,7 +206,7 @@ pub fn exit_code(end: &End) -> Option<i32> {
     }
 }
 
-/// The attempt that was accepted as its element's result.
+/// Returns the attempt that was accepted as its element's result, if any.
 pub fn accepted(attempts: &[HistoryAttempt]) -> Option<&HistoryAttempt> {
     attempts.iter().rev().find(|attempt| attempt.accepted)
 }

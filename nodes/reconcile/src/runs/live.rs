@@ -29,16 +29,16 @@ pub struct LiveRun {
     pub parent: Option<String>,
     pub state: RunState,
     pub held: bool,
-    /// The earliest start, while the run waits for it.
+    /// The earliest start time, while the run is waiting for it.
     pub deferred_until: Option<WallMicros>,
     pub is_trial: bool,
     pub stopped_early: bool,
     pub count: u32,
     pub elements: ElementCounts,
     pub need: Need,
-    /// Memory that each element may use. 0: there is no limit.
+    /// The memory that each element may use, in MiB. 0 means no limit.
     pub memory_mib: u64,
-    /// Thousandths of a GPU that each element has.
+    /// The GPU share of each element, in thousandths of a GPU.
     pub gpu_milli: u32,
     pub priority: u8,
     pub band: BandName,
@@ -56,18 +56,19 @@ pub struct LiveRun {
     /// Deadline, counted from the submission.
     pub deadline: Option<Millis>,
     pub settings: JobSettings,
-    /// The present defaults and limits of its pool and class.
+    /// The current defaults and limits of the run's pool and class.
     pub rules: RunRules,
     /// How long ended runs are kept.
     pub retention: Millis,
     pub progress: Option<Progress>,
     pub stall: Option<StallView>,
     pub submitted: WallMicros,
-    /// Start of the earliest command that still runs, if its agent has reported it. For a pipeline, of its first step.
+    /// The start time of the earliest command that is still running, if its agent has reported it. For a pipeline, the
+    /// start time of its first step.
     pub started: Option<WallMicros>,
 }
 
-/// Whether a run is a trial that its sweep has stopped, by its policy or at a limit.
+/// Returns `true` if the run `id` is a trial that its sweep has stopped, by its policy or at a limit.
 fn is_stopped_trial(core: &Core, id: RunId) -> bool {
     let verdict = core.state().trees().trial(id).and_then(|trial| trial.verdict.as_ref());
     let was_cut_short = |run| matches!(states::run_state(core, run), RunState::Canceled | RunState::Failed);
@@ -147,7 +148,8 @@ impl LiveRun {
         self.instance_range.map_or(self.count, |range| range.max)
     }
 
-    /// How an attempt of the run ended, as text.
+    /// Returns a description of `end`, the way in which an attempt of the run ended. Names the memory or time limit
+    /// that was exceeded.
     pub fn result(&self, end: &End) -> String {
         match end {
             End::Signaled { out_of_memory: true, .. } if self.memory_mib > 0 => {
@@ -158,7 +160,8 @@ impl LiveRun {
         }
     }
 
-    /// Names the limit or default of the pool from which the run has its time limit.
+    /// Describes the limit or default of the pool from which the run has its time limit. Returns `None` if the time
+    /// limit does not come from the pool.
     fn describe_time_rule(&self) -> Option<String> {
         let limit = self.settings.attempts.time_limit?;
         let class =
@@ -177,14 +180,15 @@ fn find_instance_range(run: &Run) -> Option<InstanceRange> {
     Some(InstanceRange { min: elastic.min, max: elastic.settings.max, step: elastic.settings.step })
 }
 
-/// Progress of a single or distributed run. Arrays have no overall progress.
+/// Returns the progress of a single or distributed run. Returns `None` for arrays, which have no overall progress.
 fn progress(core: &Core, run: &Run) -> Option<Progress> {
     let one = run.elements.count() == 1 || run.gang().is_some();
     let (_, fence) = run.elements.placed().next().filter(|_| one)?;
     core.watch().progress(fence).cloned()
 }
 
-/// The longest current stall of a run or its descendants. Lists hide steps and trials, so a parent shows their stalls.
+/// Returns the longest current stall of a run or its descendants. Lists hide steps and trials, so a parent shows their
+/// stalls.
 fn stall(core: &Core, id: RunId, run_state: RunState) -> Option<StallView> {
     if run_state.is_over() || run_state == RunState::Queued {
         return None;
@@ -222,7 +226,7 @@ pub async fn run(app: &Services, workspace: String, name: String) -> ReconcileRe
     }
 }
 
-/// Checks the index of an element; `None` means element 0.
+/// Checks that `run` has the element with this index, and returns its `Slot`. `None` means element 0.
 pub fn check_element(run: &LiveRun, element: Option<u32>) -> ReconcileResult<Slot> {
     let element = element.unwrap_or(0);
     if element < run.max_count() {

@@ -1,4 +1,5 @@
-//! The files of a run's outputs. Steps, addresses, downloads and assets all get them from [`RunOutputs::load_files`].
+//! Loads the files of a run's outputs. Steps, addresses, downloads and assets all get them from
+//! [`RunOutputs::load_files`].
 
 mod clashes;
 
@@ -21,20 +22,22 @@ use tidegate_wire::artifacts::Artifacts;
 /// The name of the output that has the directories `outputs/` and `logs/`.
 pub const DEFAULT_OUTPUT: &str = "default";
 
-/// Whose files are meant. By default, those of the accepted attempts of all instances or elements.
+/// Selects the element and attempt whose files are loaded. The default is the accepted attempts of all instances or
+/// elements.
 #[derive(Clone, Copy, Default)]
 pub struct OutputScope {
     pub element: Option<u32>,
     pub attempt: Option<u32>,
 }
 
-/// What the instances or elements of a run have stored. Its methods name an output by `None` if it is the default one.
+/// The outputs that the instances or elements of a run have stored. In its methods, the name `None` means the default
+/// output.
 #[derive(Default)]
 pub struct RunOutputs {
     run: String,
     workspace: String,
     job: Value,
-    /// Each part gets a directory of its own.
+    /// Whether the run is an array, in which case each part gets its own directory.
     is_array: bool,
     parts: Vec<StoredPart>,
 }
@@ -46,16 +49,16 @@ struct StoredPart {
     artifacts: Artifacts,
 }
 
-/// An output as one directory.
+/// An output whose parts are combined into one directory.
 pub struct WholeOutput {
     pub tree: FolderTree,
     clashes: Vec<PathClash>,
-    /// If the tree is stored as it is: its digest, and the memory that it takes.
+    /// If the tree is already stored in this form: its digest, and the share of the memory budget that it takes.
     stored: Option<(Digest, TakenShare)>,
 }
 
 impl RunOutputs {
-    /// A run that is no longer in history has no outputs.
+    /// Loads the outputs of `run` within `scope` from history. A run that is no longer in history has no outputs.
     pub async fn of(app: &Services, run: RunId, scope: OutputScope) -> ReconcileResult<RunOutputs> {
         let is_step = app.read(move |core| core.state().trees().parent(run).is_some()).await?;
         history::query(app, move |history| {
@@ -98,7 +101,7 @@ impl RunOutputs {
         .await
     }
 
-    /// The outputs that any part has stored, the default one first.
+    /// Returns the names of the outputs that any part has stored, the default one first.
     pub fn names(&self) -> Vec<Option<&str>> {
         let mut names = Vec::new();
         if self.parts.iter().any(|part| part.artifacts.default.is_some()) {
@@ -110,13 +113,13 @@ impl RunOutputs {
         names
     }
 
-    /// The names of the outputs, for a message.
+    /// Formats the names of the outputs as a list for a message.
     pub fn format_output_names(&self) -> String {
         let names: Vec<&str> = self.names().into_iter().map(|name| name.unwrap_or(DEFAULT_OUTPUT)).collect();
         if names.is_empty() { "none".to_owned() } else { names.join(", ") }
     }
 
-    /// The files of an output: those of all instances together, or a directory for each element of an array.
+    /// Loads the files of `output`: those of all instances merged, or a directory for each element of an array.
     pub async fn load_files(&self, app: &Services, output: Option<&str>) -> ReconcileResult<WholeOutput> {
         if let Some(digest) = self.only_tree(output)? {
             let (tree, memory) = tree(app, digest).await?;
@@ -138,7 +141,8 @@ impl RunOutputs {
         finished.map_err(|error| self.not_combined(output, &error))
     }
 
-    /// Makes sure that the members of the run's workspace can fetch the list of these files, and returns its digest.
+    /// Stores the tree of `files`, if necessary, so that the members of the run's workspace can fetch it, and returns
+    /// its digest.
     pub async fn store(&self, app: &Services, files: &WholeOutput) -> ReconcileResult<Digest> {
         if let Some((digest, _)) = &files.stored {
             return Ok(*digest);
@@ -148,7 +152,8 @@ impl RunOutputs {
         Ok(files.tree.digest())
     }
 
-    /// The stored tree of one of the outputs in [`Self::names`].
+    /// Returns the digest of the stored tree of `output`, which is one of [`Self::names`]. Combines and stores the tree
+    /// first if necessary.
     pub(crate) async fn digest(&self, app: &Services, output: Option<&str>) -> ReconcileResult<Digest> {
         match self.only_tree(output)? {
             Some(digest) => Ok(digest),
@@ -156,7 +161,7 @@ impl RunOutputs {
         }
     }
 
-    /// The result of the whole run: the logs of its first part, and the stored files of each output.
+    /// Builds the result of the whole run: the logs of its first part, and the stored files of each output.
     pub(crate) async fn build_result(&self, app: &Services) -> ReconcileResult<Artifacts> {
         let mut result = self.parts.first().map(|part| part.artifacts.clone()).unwrap_or_default();
         result.named.clear();
@@ -170,7 +175,8 @@ impl RunOutputs {
         Ok(result)
     }
 
-    /// The stored tree that is the whole output, if there is nothing to combine. Fails if a part of the output is missing.
+    /// Returns the stored tree that is the whole output, or `None` if the parts have to be combined. Fails if a part of
+    /// the output is missing.
     fn only_tree(&self, output: Option<&str>) -> ReconcileResult<Option<Digest>> {
         if let Some(name) = output {
             self.check_complete(name)?;
@@ -222,7 +228,8 @@ impl RunOutputs {
 }
 
 impl WholeOutput {
-    /// An output that is one file must stay one, so its other versions stay with their instances.
+    /// Builds the output from the merged trees of its parts. An output that is one file must remain one, so if
+    /// `is_file` is set, the clashing versions of other instances are left out.
     fn of(union: TreeUnion, is_file: bool) -> Result<WholeOutput, TreeError> {
         let (mut tree, clashes) = union.finish()?;
         if is_file {
@@ -235,7 +242,7 @@ impl WholeOutput {
     }
 }
 
-/// An output by its name; `None` is the default one.
+/// Returns the digest of the output `name` in `artifacts`, if it exists. The name `None` means the default output.
 pub(crate) fn find_output(artifacts: &Artifacts, name: Option<&str>) -> Option<Digest> {
     let Some(name) = name else { return artifacts.default };
     artifacts.named.iter().find(|(known, _)| known == name).map(|(_, tree)| *tree)
@@ -245,7 +252,7 @@ pub async fn tree(app: &Services, digest: Digest) -> ReconcileResult<(FolderTree
     app.admission.read_tree(digest).await?.ok_or_else(|| not_stored(app, digest))
 }
 
-/// The error for an output that is missing. Outputs can be removed before their run.
+/// Returns the error for an output whose blob `digest` is missing. Outputs can be removed before their run is.
 pub fn not_stored(app: &Services, digest: Digest) -> ReconcileError {
     match app.controller.outputs_retention() {
         Some(retention) => not_found(format!(

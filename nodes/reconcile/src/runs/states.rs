@@ -8,7 +8,7 @@ use tidegate_scheduler::message::{Phase, StopCause};
 use tidegate_scheduler::state::elements::Counts;
 use tidegate_scheduler::state::runs::{Band, Run};
 
-/// The state of an array run is computed from at most this many placed elements.
+/// The maximum number of placed elements from which the state of an array run is computed.
 const MAX_ELEMENTS: usize = 1000;
 
 pub fn ending_state(ending: Ending) -> RunState {
@@ -37,7 +37,8 @@ pub(super) fn counts(counts: Counts) -> ElementCounts {
     }
 }
 
-/// State of a run. For an array run, the most advanced state among elements that have not ended.
+/// Returns the state of `run` as users see it. For an array run, this is the most advanced state among the elements
+/// that have not ended.
 pub fn run_state(core: &Core, run: &Run) -> RunState {
     if let Some(ending) = run.ending() {
         return ending_state(ending);
@@ -82,7 +83,7 @@ fn rank(state: RunState) -> u8 {
     }
 }
 
-/// State of an attempt that has not ended.
+/// Returns the state of an attempt that has not ended.
 pub fn attempt_state(core: &Core, fence: Fence) -> RunState {
     let Some(attempt) = core.state().attempt(fence) else { return RunState::Preparing };
     match attempt.stopping {

@@ -16,7 +16,8 @@ pub fn is_id(text: &str) -> bool {
     text.len() == 32 && text.bytes().all(|digit| digit.is_ascii_hexdigit())
 }
 
-/// The id of a run that is given by its id, or as in Azure ML by the name of its job. `NAME[3]` is an element of an array.
+/// Returns the MLflow id of the run that `given` names, either by its id or, as in Azure ML, by the name of its job.
+/// `NAME[3]` is an element of an array.
 pub async fn run_key(app: &Services, workspace: &str, given: &str) -> ReconcileResult<String> {
     if job_of_run_id(given).is_some() {
         return Ok(given.to_owned());
@@ -41,7 +42,7 @@ pub async fn run_key(app: &Services, workspace: &str, given: &str) -> ReconcileR
     }
 }
 
-/// A run of the workspace, by its id or the name of its job.
+/// Finds a tracked run of the workspace by its id or by the name of its job.
 pub async fn find(app: &Services, workspace: &str, given: &str) -> ReconcileResult<TrackedItem> {
     let key = run_key(app, workspace, given).await?;
     let workspace = workspace.to_owned();
@@ -53,7 +54,7 @@ pub async fn find(app: &Services, workspace: &str, given: &str) -> ReconcileResu
     .await
 }
 
-/// Changes an item for a user or an attempt, and returns its id.
+/// Applies `change` to a tracked item on behalf of a user or an attempt, and returns the item's id.
 pub async fn track(
     app: &Services,
     caller: &Requester,

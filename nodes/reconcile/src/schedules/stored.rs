@@ -1,4 +1,5 @@
-//! A schedule as the state has it: an asset, whose labels say whether it is paused and what it did at its last times.
+//! A schedule as it is stored in the state: an asset, whose labels record whether it is paused and what it did at its
+//! last due times.
 
 use crate::error::{ReconcileResult, internal};
 use crate::runs::states::run_state;
@@ -16,17 +17,18 @@ use tidegate_scheduler::time::WallMicros;
 use tidegate_scheduler::{Core, Refusal};
 use tidegate_spec::{ScheduleFacts, ScheduledRun, Trigger};
 
-/// The label with the last times. Its dot leaves the time of the asset's last change as it is.
+/// The label with the records of the last due times. Because its name has a dot, writing it does not update the time of
+/// the asset's last change.
 pub(super) const TIMES: &str = "times.last";
 
-/// What was done at one time. Times are seconds since 1970.
+/// The record of what a schedule did at one due time. Times are seconds since 1970.
 #[derive(Clone, Default, Serialize, Deserialize)]
 pub(super) struct TimeRecord {
     pub(super) due: i64,
     pub(super) missed: u64,
     pub(super) run: Option<String>,
     pub(super) reason: Option<String>,
-    /// The run was about to be submitted. The record counts only if the run exists.
+    /// Whether the run was only about to be submitted. Such a record counts only if the run exists.
     pub(super) is_claim: bool,
     #[serde(skip)]
     pub(super) state: Option<RunState>,
@@ -41,12 +43,12 @@ pub struct StoredSchedule {
     pub(super) asset: Asset,
     pub(super) definition: ScheduleDefinition,
     pub(super) trigger: Trigger,
-    /// The newest first.
+    /// The records of the last due times, newest first.
     pub(super) records: Vec<TimeRecord>,
 }
 
 impl StoredSchedule {
-    /// `None` if there is no such schedule.
+    /// Loads the schedule `key` from the state. Returns `None` if there is no such schedule.
     pub async fn load(controller: &Controller, key: &AssetKey) -> ReconcileResult<Option<StoredSchedule>> {
         let key = key.clone();
         let wanted = key.clone();
@@ -62,12 +64,12 @@ impl StoredSchedule {
         Ok(Some(StoredSchedule { key, asset, definition, trigger, records: records.map_err(internal)? }))
     }
 
-    /// Its runs are submitted on behalf of its owner.
+    /// Returns the requester for the schedule's runs, which are submitted on behalf of its owner.
     pub(super) fn requester(&self) -> Requester {
         Requester { user: self.definition.owner.clone(), from: format!("schedule {}", self.key.name) }
     }
 
-    /// Returns its job, for a run that a user starts outside its times.
+    /// Returns the schedule's job, for a run that a user starts outside the scheduled times.
     pub fn job(&self) -> StoredJob {
         StoredJob::new(self.definition.create_job.clone(), self.owner())
     }
@@ -80,7 +82,7 @@ impl StoredSchedule {
         self.asset.labels().contains_key(PAUSED)
     }
 
-    /// Its last run, if that has not ended.
+    /// Returns the name of the schedule's last run, if that run has not ended.
     pub(super) fn open_run(&self) -> Option<&str> {
         self.records
             .iter()
@@ -99,7 +101,7 @@ impl StoredSchedule {
         }
     }
 
-    /// Why its owner cannot submit runs.
+    /// Returns the reason why the schedule's owner cannot submit runs, or `None` if the owner can.
     pub(super) fn unusable(&self, controller: &Controller) -> Option<String> {
         use tidegate_scheduler::access::AccessRole::Contributor;
         let users = controller.users();
@@ -161,7 +163,8 @@ fn load_records(core: &Core, workspace: &str, asset: &Asset) -> serde_json::Resu
     Ok(records)
 }
 
-/// `None` for a user who does not exist. The server's own user always does.
+/// Returns the creation time of `user` in microseconds of the wall clock, or `None` if the user does not exist. The
+/// server's own user always exists, with the time 0.
 pub fn user_created(controller: &Controller, user: &str) -> Option<u64> {
     if user == tidegate_scheduler::access::SERVER_USER {
         return Some(0);
@@ -177,7 +180,8 @@ pub fn now() -> i64 {
     seconds(tidegate_controller::wall())
 }
 
-/// The run of a time, which its name tells in UTC unless `name` takes that place. Azure ML's macros are filled in.
+/// Builds the submit request for the schedule's run at the time `due`, with Azure ML's macros filled in. The run's name
+/// ends with `name` if that is given, or else with the time in UTC.
 pub fn request(key: &AssetKey, job: &Value, due: i64, name: Option<String>) -> SubmitRequest {
     let time = format_wall(WallMicros(due as u64 * 1_000_000)).replace(".000", "");
     // A name that is cut here is still refused as too long, but without a whole copy for each macro.

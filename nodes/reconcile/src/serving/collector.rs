@@ -1,6 +1,7 @@
 //! Stores the sampled requests of this controller as files of data assets.
 //!
-//! Each file makes a version with all earlier files, which replaces the one before. A version that is full stays.
+//! Each file creates a version that also has all earlier files, and that replaces the previous version. A version that
+//! is full is kept.
 
 use super::samples::FILE_BYTES;
 use crate::assets::{command, owners, to_added_version};
@@ -21,10 +22,10 @@ use tidegate_store::tracking::StoredFile;
 use tokio::time::{Instant, sleep};
 
 const FILES_OF_VERSION: usize = 1000;
-/// Tells the versions that are made here from those of users, which are never deleted.
+/// The description that distinguishes the versions created here from those of users, which are never deleted.
 const DESCRIPTION: &str = "Requests and answers of an online endpoint, one line of JSON each";
 
-/// Runs until it is dropped.
+/// Stores the sample buffers that are due, once a second, until the future is dropped.
 pub(crate) async fn keep_storing(app: &Services, monitor: &LoopMonitor) {
     let buffers = &app.serving.samples;
     let mut rounds = ReconcileRounds::new(monitor);
@@ -105,7 +106,8 @@ async fn store(app: &Services, key: &AssetKey, lines: Vec<u8>, depth: usize) -> 
     Ok(())
 }
 
-/// Gives a version to the owner of the endpoint that has collected it, or to the server's user if the endpoint is gone.
+/// Records the owner of the endpoint that has collected `version` as its author, or the server's user if the endpoint
+/// is gone.
 async fn sign(app: &Services, key: &AssetKey, version: String) -> ReconcileResult<()> {
     let table = app.serving.table();
     let mut deployments = table.deployments.values().map(|deployment| &deployment.stored);

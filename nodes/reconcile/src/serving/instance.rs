@@ -1,4 +1,4 @@
-//! What this controller knows of a placed instance, from a stream on which the instance reports.
+//! Tracks the status of a placed instance, from a stream on which the instance reports to this controller.
 
 use std::sync::atomic::{AtomicU32, Ordering};
 use std::sync::{Arc, Mutex, MutexGuard, Weak};
@@ -11,19 +11,20 @@ use tidegate_wire::serve::{FromInstance, InstanceReport, ToInstance};
 use tokio::sync::watch;
 use tokio::time::{Instant, sleep};
 
-/// An instance whose node has had no link for this time is replaced, long before the node counts as lost.
+/// The time without a link to an instance's node after which the instance is replaced. It is much shorter than the time
+/// until the node counts as lost.
 const LOST_AFTER: Duration = Duration::from_secs(10);
 
-/// An instance reports every 250 ms.
+/// The time after which an instance's report is overdue. An instance reports every 250 ms.
 const SILENT_AFTER: Duration = Duration::from_millis(300);
 
-/// An instance that stays ready for this time works, even if it gets no request.
+/// The time for which an instance must stay ready to count as working, even if it gets no request.
 const WORKS_AFTER: Duration = Duration::from_secs(10);
 
 pub struct WatchedInstance {
     pub node: NodeId,
     pub fence: Fence,
-    /// The requests of this controller that it computes, or that wait for it.
+    /// The number of this controller's requests that the instance is processing, or that are waiting for it.
     pub own: AtomicU32,
     report: Mutex<LastInstanceReport>,
     retire: watch::Sender<bool>,
@@ -32,7 +33,7 @@ pub struct WatchedInstance {
 #[derive(Default)]
 struct LastInstanceReport {
     report: InstanceReport,
-    /// The open requests of other controllers at that time.
+    /// The number of open requests of other controllers at the time of the report.
     others: u32,
     unlinked_since: Option<Instant>,
     first_ready: Option<Instant>,
@@ -41,7 +42,7 @@ struct LastInstanceReport {
 }
 
 impl WatchedInstance {
-    /// Watches the instance until the result is dropped.
+    /// Spawns a task that watches the instance until the returned value is dropped.
     pub(super) fn open(controller: &Controller, node: NodeId, fence: Fence) -> Arc<WatchedInstance> {
         let link = Arc::new(WatchedInstance {
             node,
@@ -63,7 +64,7 @@ impl WatchedInstance {
         InstanceReport { is_stopping: report.is_stopping || *self.retire.borrow(), ..report }
     }
 
-    /// The open requests of all controllers, as far as they are known.
+    /// Returns the number of open requests of all controllers at the instance, as far as they are known.
     pub fn pressure(&self) -> u32 {
         self.lock_report().others.saturating_add(self.own.load(Ordering::Relaxed))
     }
@@ -72,12 +73,13 @@ impl WatchedInstance {
         self.lock_report().first_ready.is_some()
     }
 
-    /// Whether it has taken a request, or has stayed ready for a while. Its failure is then no failure to start.
+    /// Returns `true` if the instance has taken a request, or has stayed ready for a while. A failure after that does
+    /// not count as a failure to start.
     pub(super) fn has_served(&self) -> bool {
         self.lock_report().has_served
     }
 
-    /// Its last report is overdue, so a request that is sent to it may be lost.
+    /// Returns `true` if the instance's report is overdue, so that a request that is sent to it may be lost.
     pub fn is_silent(&self) -> bool {
         self.lock_report().at.is_none_or(|at| at.elapsed() > SILENT_AFTER)
     }
@@ -86,7 +88,8 @@ impl WatchedInstance {
         self.lock_report().unlinked_since.is_some_and(|since| since.elapsed() > LOST_AFTER)
     }
 
-    /// Tells the instance to end after its open requests, now or as soon as it is reached.
+    /// Orders the instance to end after its open requests. The order is sent now, or as soon as the instance is
+    /// reachable.
     pub(super) fn retire(&self) {
         self.retire.send_replace(true);
     }
@@ -117,7 +120,8 @@ async fn keep_watching(controller: Controller, weak: Weak<WatchedInstance>) {
     }
 }
 
-/// Returns when the stream or the link has ended.
+/// Records the instance's status reports from `stream`, and sends the order to retire once `retire` is set. Returns
+/// when the stream has ended or the `WatchedInstance` is gone.
 async fn watch(stream: BulkStream, weak: &Weak<WatchedInstance>, mut retire: watch::Receiver<bool>) {
     let BulkStream { mut send, mut recv } = stream;
     let ordering = async {

@@ -1,7 +1,8 @@
-//! Starts and stops the instances of deployments while this controller leads, as [`tidegate_scheduler::serving`] decides.
+//! Starts and stops the instances of deployments while this controller is the leader, as
+//! [`tidegate_scheduler::serving`] decides.
 //!
-//! An instance is entered in the deployment's ledger first, at the revision that was read, and then submitted. An entry without a
-//! run is dropped, so a leader may end between the two.
+//! An instance is entered in the deployment's ledger first, at the revision that was read, and then submitted. An entry
+//! without a run is dropped, so a leader may safely fail between the two steps.
 
 use super::stored::{DeploymentVersion, InstanceLedger, LEDGER, StoredDeployment};
 use super::table::{LOOK_EVERY, RoutedDeployment, RoutedInstance, RoutingTable};
@@ -27,12 +28,13 @@ use tidegate_scheduler::version::NODE_SPREAD;
 use tidegate_spec::OnDisconnect;
 use tokio::time::Instant;
 
-/// How long a wake-up lasts. A request that waits for an instance repeats it every second.
+/// How long a wake-up of a deployment lasts, in microseconds. A request that waits for an instance repeats the wake-up
+/// every second.
 const WOKEN_FOR_MICROS: u64 = 2_000_000;
-/// After this time without a failure, the count of consecutive failures starts again.
+/// The time without a failure, in microseconds, after which the count of consecutive failures is reset.
 const FORGIVEN_AFTER_MICROS: u64 = 1_200_000_000;
 
-/// Returns when the controller stops.
+/// Runs the loop that starts and stops the instances of all deployments. Returns when the controller stops.
 pub(crate) async fn lead(app: &Services, monitor: &LoopMonitor) {
     let started = Instant::now();
     let mut tables = app.serving.table.subscribe();
@@ -144,7 +146,7 @@ async fn stop(
     Ok(())
 }
 
-/// How many instances of a build neither stop nor move.
+/// Returns the number of instances of `build` that are neither stopping nor have to move.
 fn count_staying(facts: &DeploymentFacts, build: u64) -> u32 {
     let live = facts.instances.iter().filter(|instance| instance.phase != InstancePhase::Stopping);
     live.filter(|instance| instance.build == build && !instance.must_move).count() as u32
@@ -157,7 +159,7 @@ fn collect_facts(instance: &RoutedInstance, phase: InstancePhase) -> InstanceFac
     InstanceFacts { build: instance.build, phase, must_move, load: link.map_or(0, |link| link.report().load) }
 }
 
-/// The ledger with what has become of its instances.
+/// Returns the deployment's ledger, updated with the instances that have become ready, ended or failed.
 async fn settle(app: &Services, deployment: &RoutedDeployment) -> ReconcileResult<InstanceLedger> {
     let stored = &deployment.stored;
     let latest = deployment.stored.latest().build;
@@ -195,7 +197,8 @@ async fn settle(app: &Services, deployment: &RoutedDeployment) -> ReconcileResul
     Ok(ledger)
 }
 
-/// The exit code of an instance is that of its supervisor, and says nothing.
+/// Returns the reason why the instance `slot` has failed: the last line of its standard error, or else how its attempt
+/// ended. The exit code is that of the instance's supervisor, and is not informative.
 async fn explain_failure(app: &Services, slot: Slot) -> ReconcileResult<String> {
     let Some(last) = history::load_attempts(app, slot).await?.pop() else { return Ok(String::new()) };
     let last_error = last.read_last_error(app).await;
@@ -222,8 +225,8 @@ fn note_failure(
     ledger.failure = Some(DeploymentFailure { run: run.map(str::to_owned), reason, at: Timestamp::of(now) });
 }
 
-/// The command that submits an instance beside `position` others. It is tried out, so that a refusal gets into the ledger
-/// with its reason.
+/// Admits an instance that joins `position` others, and returns the command that submits it. The command is tried on a
+/// fork first, so that a refusal is recorded in the ledger with its reason.
 async fn admit(
     app: &Services,
     stored: &StoredDeployment,
@@ -260,7 +263,7 @@ async fn admit(
     Ok(ClientCommand::SubmitJob(job).requested_by(Some(by)))
 }
 
-/// Changes the deployment, unless it has changed since it was read.
+/// Applies `change` to the deployment. Fails if the deployment has changed since it was read.
 async fn change(app: &Services, stored: &StoredDeployment, change: AssetChange) -> ReconcileResult<()> {
     let expected = Some(ExpectedAsset::Revision(stored.asset.revision()));
     let command = ClientCommand::Asset(Box::new(AssetCommand { key: stored.key.clone(), expected, change }));

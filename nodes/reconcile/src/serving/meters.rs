@@ -11,20 +11,21 @@ use tokio::time::Instant;
 /// The upper bounds of the histogram of latency, in seconds.
 pub const LATENCY_BOUNDS: [f64; 12] =
     [0.001, 0.0025, 0.005, 0.01, 0.025, 0.05, 0.1, 0.25, 1.0, 2.5, 10.0, 60.0];
-/// How many minutes of request counts are kept for charts.
+/// The number of minutes for which request counts are kept for charts.
 pub const KEPT_MINUTES: u64 = 24 * 60;
 
 #[derive(Default)]
 pub struct RequestMeter {
-    /// The requests that were let in and have not ended, and those of them that have no slot yet.
+    /// The number of requests that were admitted and have not ended. `waiting` counts those of them that have no slot
+    /// yet.
     pub open: AtomicU32,
     pub waiting: AtomicU32,
     counts: Mutex<RequestCounts>,
-    /// Keyed by minutes since 1970. A minute without requests has no entry.
+    /// The counts for each minute, keyed by minutes since 1970. A minute without requests has no entry.
     minutes: Mutex<BTreeMap<u64, MinuteCounts>>,
 }
 
-/// The requests that have ended in one minute.
+/// The counts and latencies of the requests that have ended in one minute.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
 pub struct MinuteCounts {
     pub requests: u32,
@@ -33,12 +34,12 @@ pub struct MinuteCounts {
     pub max_latency: Option<Duration>,
 }
 
-/// Minutes since 1970.
+/// Returns the current time in minutes since 1970.
 pub fn current_minute() -> u64 {
     tidegate_controller::wall().0 / 60_000_000
 }
 
-/// Whether an answer counts against the deployment, rather than against its caller.
+/// Returns `true` if a response with `status` counts against the deployment, rather than against its caller.
 pub fn is_error(status: u16) -> bool {
     matches!(status, 429 | 500..)
 }
@@ -46,13 +47,13 @@ pub fn is_error(status: u16) -> bool {
 #[derive(Clone, Default)]
 pub struct RequestCounts {
     pub by_status: BTreeMap<u16, u64>,
-    /// For each bound, the requests whose answer began within it.
+    /// For each of `LATENCY_BOUNDS`, the number of requests whose response started within that time.
     pub within: [u64; LATENCY_BOUNDS.len()],
     pub latency: Duration,
-    /// The requests that waited for a first instance, and for how long.
+    /// The number of requests that waited for a first instance, and the time that they waited.
     pub cold: (u64, Duration),
     pub dropped_samples: u64,
-    /// When this controller last asked the leader for an instance.
+    /// The time at which this controller last requested an instance from the leader.
     pub woken: Option<Instant>,
 }
 
@@ -77,7 +78,7 @@ impl RequestMeter {
         }
     }
 
-    /// The counts of each of these minutes since 1970.
+    /// Returns the counts for each minute in `wanted`, a range of minutes since 1970.
     pub fn by_minute(&self, wanted: Range<u64>) -> Vec<MinuteCounts> {
         let minutes = locked(&self.minutes);
         wanted.map(|minute| minutes.get(&minute).copied().unwrap_or_default()).collect()

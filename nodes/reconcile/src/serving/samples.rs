@@ -1,4 +1,4 @@
-//! Holds sampled requests and answers until they are stored.
+//! Buffers sampled requests and responses until they are stored.
 
 use std::collections::BTreeMap;
 use std::sync::{Mutex, MutexGuard};
@@ -7,10 +7,10 @@ use tidegate_os::locked;
 use tidegate_scheduler::asset::AssetKey;
 use tokio::time::Instant;
 
-/// A buffer is stored early at this size. At four times this size it takes no more.
+/// The size at which a buffer is stored before it is due. At four times this size, it accepts no more lines.
 pub(super) const FILE_BYTES: usize = 8 << 20;
 
-/// Lines of JSON, by the data asset that they go to.
+/// The buffered lines of JSON, keyed by the data asset in which they will be stored.
 #[derive(Default)]
 pub struct SampleBuffers(Mutex<BTreeMap<AssetKey, SampleBuffer>>);
 
@@ -37,7 +37,7 @@ impl SampleBuffers {
         all.retain(|_, buffer| !buffer.lines.is_empty());
     }
 
-    /// Returns `false` if there is no room.
+    /// Appends `line` to the buffer of the asset `data`. Returns `false`, and drops the line, if the buffer is full.
     pub fn keep(&self, data: AssetKey, line: &str, every: Duration, folder_depth: usize) -> bool {
         let mut all = self.all();
         let new = || SampleBuffer { lines: Vec::new(), due: Instant::now() + every, every, folder_depth };

@@ -1,4 +1,4 @@
-//! Endpoints and deployments as the state has them: assets, whose labels hold what changes.
+//! Endpoints and deployments as they are stored in the state: as assets, whose labels hold the values that change.
 
 use crate::error::{ReconcileResult, internal};
 use serde::de::DeserializeOwned;
@@ -10,17 +10,21 @@ use tidegate_scheduler::state::assets::{Asset, AssetVersion};
 use tidegate_spec::{CommandJob, DeploymentSpec, EndpointSpec, TrafficShares};
 use tidegate_store::Digest;
 
-/// Labels of an endpoint. That of a key goes on with its id, and holds its digest.
+/// The label of an endpoint with its traffic shares. Of the endpoint's other labels below, `KEY` is a prefix that is
+/// followed by a key's id; that label holds the key's digest.
 pub const TRAFFIC: &str = "traffic";
 pub const MIRROR: &str = "mirror_traffic";
 pub const KEY: &str = "key.";
 
-/// Labels of a deployment. Only the leader writes its ledger, whose dot leaves the time of the last change as it is.
+/// The label of a deployment with its ledger, which only the leader writes. Because its name has a dot, writing it does
+/// not update the time of the asset's last change.
 pub(super) const LEDGER: &str = "instances.ledger";
-/// Any controller sets it when a request finds no instance. Only the time of that change counts.
+/// The label of a deployment that any controller sets when a request finds no instance. Only the time of that change
+/// matters.
 pub const WOKEN: &str = "woken";
 pub const DELETED: &str = "deleted";
-/// The time of the last failure that a user has answered by applying the deployment again.
+/// The label of a deployment with the time of the last failure that a user has cleared by applying the deployment
+/// again.
 pub const CLEARED: &str = "cleared";
 
 pub struct StoredEndpoint {
@@ -55,34 +59,35 @@ impl StoredEndpoint {
     }
 }
 
-/// What the server adds to the definition of a deployment.
+/// The job and the owner of a deployment's instances, which the server adds to the deployment's definition.
 #[derive(Serialize, Deserialize)]
 pub struct PinnedInstance {
     pub job: CommandJob,
-    /// The user whose runs the instances are, and when that user was created.
+    /// The user who owns the runs of the instances. `owner_created` is the time at which that user was created.
     pub owner: String,
     pub owner_created: Option<u64>,
 }
 
 pub struct DeploymentVersion {
     pub version: String,
-    /// Identifies the job. Versions that differ only in scale have the same, and so the same instances.
+    /// An identifier of the job. Versions that differ only in scale have the same build, and so share their instances.
     pub build: u64,
     pub spec: DeploymentSpec,
     pub pinned: PinnedInstance,
 }
 
-/// The instances of a deployment, and what has become of earlier ones.
+/// The current instances of a deployment, and the successes and failures of earlier ones.
 #[derive(Clone, Default, PartialEq, Serialize, Deserialize)]
 #[serde(default)]
 pub struct InstanceLedger {
-    /// The end of each run's name, and its build. A run is entered before it is submitted, so none is ever unknown.
+    /// The suffix of the run's name and the build, for each instance. A run is entered before it is submitted, so none
+    /// is ever unknown.
     pub instances: Vec<(String, u64)>,
     pub proven: Option<u64>,
     pub rejected: Option<u64>,
     pub failures: u32,
     pub failure: Option<DeploymentFailure>,
-    /// In microseconds of the wall clock.
+    /// The time of the last failure, in microseconds of the wall clock.
     pub failed_at: u64,
     pub last_run: Option<String>,
 }
@@ -92,7 +97,7 @@ pub struct StoredDeployment {
     pub asset: Asset,
     pub endpoint: AssetKey,
     pub name: String,
-    /// The latest first.
+    /// The deployment's versions, latest first.
     pub versions: Vec<DeploymentVersion>,
     pub ledger: InstanceLedger,
 }
@@ -134,8 +139,8 @@ impl StoredDeployment {
         self.versions.iter().find(|version| Some(version.build) == build)
     }
 
-    /// The last version before the latest that has worked, of another build if there is one: scaling a bad release must not cost
-    /// the way back. It is the only earlier version that is kept.
+    /// Returns the last version before the latest that has worked, which is the only earlier version that is kept.
+    /// Prefers a version of another build, because scaling a bad release must not prevent a rollback.
     pub fn previous(&self) -> Option<&DeploymentVersion> {
         let proven = self.ledger.proven?;
         let earlier = &self.versions[1..];
@@ -144,7 +149,8 @@ impl StoredDeployment {
         kept.or_else(|| earlier.iter().find(|version| version.build == proven))
     }
 
-    /// Each build spreads by itself, since its instances replace those of the others.
+    /// Returns the group within which the instances of `build` are spread. Each build is spread separately, since its
+    /// instances replace those of the other builds.
     pub(super) fn spread_group(&self, build: u64) -> u64 {
         short_digest(self.key.name.as_bytes()) ^ build
     }
@@ -153,12 +159,12 @@ impl StoredDeployment {
         self.ledger.rejected == Some(self.latest().build)
     }
 
-    /// The version whose settings hold: the latest, unless it was rejected and another has worked.
+    /// Returns the version whose settings are in effect: the latest, unless it was rejected and another has worked.
     pub fn serving(&self) -> &DeploymentVersion {
         self.version_of(self.ledger.proven.filter(|_| self.is_rejected())).unwrap_or(self.latest())
     }
 
-    /// Whether no instance has ever become ready, and one has failed.
+    /// Returns `true` if no instance has ever become ready, and one has failed.
     pub fn is_broken(&self) -> bool {
         self.is_rejected() && self.ledger.proven.is_none()
     }
@@ -171,7 +177,7 @@ impl StoredDeployment {
         format!("{}-{}-{suffix}", self.endpoint.name, self.name)
     }
 
-    /// The data asset with its collected requests, if it collects any.
+    /// Returns the name of the data asset with the deployment's collected requests, or `None` if it collects none.
     pub fn collected_data(&self) -> Option<String> {
         let named = self.serving().spec.collector.as_ref()?.data.clone();
         Some(named.unwrap_or_else(|| self.run_name("requests")))

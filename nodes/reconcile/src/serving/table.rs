@@ -21,13 +21,13 @@ use tidegate_scheduler::serving::InstancePhase;
 use tidegate_scheduler::state::nodes::NodePhase;
 use tokio::sync::{Mutex, watch};
 
-/// How often the state is read while there are endpoints.
+/// The interval at which the state is read while there are endpoints.
 pub(super) const LOOK_EVERY: Duration = Duration::from_millis(100);
 
 #[derive(Default)]
 pub struct Serving {
     pub(super) table: watch::Sender<Arc<RoutingTable>>,
-    /// Keeps an older table from replacing a newer one.
+    /// A lock that serializes refreshes, so that an older table cannot replace a newer one.
     refreshing: Mutex<()>,
     pub samples: SampleBuffers,
 }
@@ -36,9 +36,9 @@ pub struct Serving {
 pub struct RoutingTable {
     pub endpoints: BTreeMap<AssetKey, RoutedEndpoint>,
     pub deployments: BTreeMap<AssetKey, Arc<RoutedDeployment>>,
-    /// Why an endpoint or a deployment is left out.
+    /// The endpoints and deployments that are left out because they cannot be read, each with the reason.
     pub unreadable: BTreeMap<AssetKey, String>,
-    /// The whole cluster is drained; or it is restored, and has not taken over.
+    /// Whether the whole cluster is drained. `is_standby` is set if the cluster is restored and has not taken over.
     pub(super) is_draining: bool,
     pub(super) is_standby: bool,
 }
@@ -52,17 +52,17 @@ pub struct RoutedEndpoint {
 pub struct RoutedDeployment {
     pub stored: Arc<StoredDeployment>,
     pub meter: Arc<RequestMeter>,
-    /// One for each entry of the ledger.
+    /// The deployment's instances, one for each entry of the ledger.
     pub instances: Vec<RoutedInstance>,
 }
 
 pub struct RoutedInstance {
     pub name: String,
     pub build: u64,
-    /// `None` if there is no such run.
+    /// The instance's run, or `None` if no run has its name.
     pub(super) run: Option<InstanceRun>,
     pub link: Option<Arc<WatchedInstance>>,
-    /// What its link has said, which outlasts the link.
+    /// Whether the instance has served, as last reported through `link`. The value outlasts the link.
     pub(super) has_served: bool,
 }
 
@@ -95,7 +95,7 @@ impl InstanceRun {
 }
 
 impl RoutedInstance {
-    /// `None` if its run has ended, or does not exist.
+    /// Returns the instance's phase, or `None` if its run has ended or does not exist.
     pub fn phase(&self) -> Option<InstancePhase> {
         let run = self.run.filter(|run| run.ending.is_none())?;
         Some(match self.link.as_ref().map(|link| link.report()) {
@@ -127,13 +127,14 @@ impl RoutingTable {
         from_first.take_while(|deployment| deployment.stored.endpoint == endpoint.key)
     }
 
-    /// Says which deployments of an endpoint are left out, and why.
+    /// Returns a message for each deployment of `endpoint` that is left out of the table, with the reason.
     pub fn describe_unreadable(&self, endpoint: &StoredEndpoint) -> Vec<String> {
         let names = endpoint.deployment_key("")..endpoint.deployment_key(&char::MAX.to_string());
         self.unreadable.range(names).map(|(_, why)| why.clone()).collect()
     }
 
-    /// One that a later release has written must not take the others down.
+    /// Returns the endpoint or deployment in `read`, or records why `key` is unreadable and returns `None`. An asset
+    /// that a later release has written must not take the others down.
     fn readable<T>(&mut self, key: &AssetKey, read: ReconcileResult<T>) -> Option<Arc<T>> {
         if let Err(error) = &read {
             let why = format!(
@@ -155,7 +156,7 @@ impl Serving {
         self.table.borrow().clone()
     }
 
-    /// Makes the table show the state as it is now.
+    /// Rebuilds the routing table from the current state, and returns it.
     pub async fn refresh(&self, controller: &Controller) -> ReconcileResult<Arc<RoutingTable>> {
         let _alone = self.refreshing.lock().await;
         let earlier = self.table();
@@ -209,7 +210,7 @@ impl Serving {
         Ok(table)
     }
 
-    /// Returns when the controller stops.
+    /// Refreshes the routing table periodically. Returns when the controller stops.
     pub(crate) async fn follow_state(&self, controller: &Controller, monitor: &LoopMonitor) {
         let mut rounds = ReconcileRounds::new(monitor);
         while let Ok(table) = self.refresh(controller).await {

@@ -1,4 +1,4 @@
-//! Whether each loop runs, and how it has failed: what `tidegate doctor` and the metrics show.
+//! Records whether each loop is running and how it has failed, for `tidegate doctor` and the metrics.
 
 use std::any::Any;
 use std::sync::{Arc, Mutex};
@@ -14,7 +14,7 @@ pub struct ReconcilerHealth {
     pending: PendingWork,
 }
 
-/// Where one loop reports.
+/// The handle through which one loop reports its state and failures.
 #[derive(Clone)]
 pub(crate) struct LoopMonitor {
     pub(super) name: &'static str,
@@ -70,7 +70,7 @@ impl LoopMonitor {
     }
 }
 
-/// One short line. A panic may quote a part of a job, so passwords are hidden.
+/// Returns the message of `panic` as one short line. A panic may quote a part of a job, so passwords are hidden.
 pub(super) fn panic_message(panic: &(dyn Any + Send)) -> String {
     let formatted = panic.downcast_ref::<String>().map(String::as_str);
     let message = formatted.or(panic.downcast_ref::<&str>().copied()).unwrap_or("no message");

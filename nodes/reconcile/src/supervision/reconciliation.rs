@@ -1,4 +1,5 @@
-//! The work of a loop on one run or asset. It has its own span and its own warning, and its panic harms no other.
+//! Isolates the work of a loop on one run or asset. That work has its own tracing span and its own warning, and a panic
+//! in it affects no other work.
 
 use super::BACK_OFF;
 use super::health::{LoopMonitor, panic_message};
@@ -19,15 +20,17 @@ use tidegate_scheduler::state::DEFAULT_WORKSPACE;
 use tokio::time::Instant;
 use tracing::{Instrument, Span};
 
-/// A failure that is over sooner, such as a lost race for a revision, is not worth a warning in the log.
+/// How long a failure must last before it is logged. A shorter one, such as a lost race for a revision, is not worth a
+/// warning.
 const LOGGED_AFTER: Duration = Duration::from_secs(5);
 
-/// Remembers failed tries. Its warning goes away with the next success, or when it is dropped.
+/// The work of a loop on one run or asset, with a record of its failed tries. Its warning is cleared by the next
+/// success, or when it is dropped.
 pub(crate) struct Reconciliation<'a> {
     monitor: &'a LoopMonitor,
     subject: Option<BlockageSubject>,
     span: Span,
-    /// From the start of a try until one succeeds.
+    /// The entry that marks the work as pending, from the start of a try until one succeeds.
     pending: Option<PendingEntry>,
     has_warned: bool,
     panics: Restarts,
@@ -35,7 +38,7 @@ pub(crate) struct Reconciliation<'a> {
 }
 
 impl<'a> Reconciliation<'a> {
-    /// Without a subject, it stands for all the work of the loop.
+    /// Creates a reconciliation for `subject`. Without a subject, it covers all the work of the loop.
     pub(crate) fn new(monitor: &'a LoopMonitor, subject: Option<BlockageSubject>) -> Self {
         let span = match &subject {
             Some(BlockageSubject { workspace, kind, name }) => {
@@ -58,7 +61,8 @@ impl<'a> Reconciliation<'a> {
         Reconciliation::new(monitor, Some(BlockageSubject::asset(key)))
     }
 
-    /// `None` means that the caller has to try again later. For some time after a panic, `work` is not even begun.
+    /// Runs `work`, catching panics, and returns its result. Returns `None` if the caller has to retry later. For some
+    /// time after a panic, `work` is not even started.
     pub(crate) async fn attempt<T>(&mut self, work: LocalBoxFuture<'_, ReconcileResult<T>>) -> Option<T> {
         if Instant::now() < self.paused_until {
             return None;
@@ -109,7 +113,7 @@ impl<'a> Reconciliation<'a> {
     }
 }
 
-/// For a loop that goes through its work in rounds: carries each failing reconciliation from one round to the next.
+/// The failing reconciliations of a loop that works in rounds, which are carried from one round to the next.
 pub(crate) struct ReconcileRounds<'a> {
     monitor: &'a LoopMonitor,
     failed_before: BTreeMap<Option<BlockageSubject>, Reconciliation<'a>>,
@@ -121,7 +125,7 @@ impl<'a> ReconcileRounds<'a> {
         ReconcileRounds { monitor, failed_before: BTreeMap::new(), failed_now: BTreeMap::new() }
     }
 
-    /// `None` means that the next round has to try again.
+    /// Runs `work` for `subject`, and returns its result. Returns `None` if the next round has to retry.
     pub(crate) async fn attempt<T>(
         &mut self,
         subject: Option<BlockageSubject>,
@@ -136,13 +140,13 @@ impl<'a> ReconcileRounds<'a> {
         done
     }
 
-    /// Forgets the subjects that this round has not tried.
+    /// Ends the round, and forgets the subjects that it has not tried.
     pub(crate) fn end_round(&mut self) {
         self.failed_before = std::mem::take(&mut self.failed_now);
     }
 }
 
-/// A run that the state no longer has goes by its id.
+/// Returns the subject for warnings about the run `id`. A run that is no longer in the state is named by its id.
 pub(crate) async fn run_subject(app: &Services, id: RunId) -> ReconcileResult<BlockageSubject> {
     let find = move |core: &Core| match core.state().run(id) {
         Some(run) => BlockageSubject::run(core.state().workspace_name(run.workspace), &run.name),

@@ -1,4 +1,4 @@
-//! Names the run that holds up a parent, and says why steps were not reused.
+//! Explains which run holds up a pipeline or sweep, and why steps were not reused.
 
 use super::pipeline::{build_graph, format_step_names, plan_of_run};
 use super::reuse;
@@ -15,15 +15,15 @@ use tidegate_scheduler::ids::{RunId, Slot};
 use tidegate_scheduler::job::Ending;
 use tidegate_scheduler::{Core, Refusal, State};
 
-/// So many steps say why they were not reused.
+/// The maximum number of steps for which a note explains why they were not reused.
 const NOTED_STEPS: usize = 10;
-/// A name is cut at so many hyphens to find its pipeline.
+/// The maximum number of hyphens at which a name is split to find its pipeline.
 const NAME_PARTS: usize = 32;
 
-/// What its tree adds to the explanation of a run.
+/// The part of a run's explanation that comes from its tree of steps or trials.
 #[derive(Default)]
 pub struct TreeExplanation {
-    /// The run below it that holds it up, with its name, and a sentence about it.
+    /// The descendant that holds up the run, if any: its id, its name, and a sentence about it.
     pub holder: Option<(RunId, String, String)>,
     pub notes: Vec<String>,
 }
@@ -93,7 +93,7 @@ pub async fn explain(app: &Services, state: &State, id: RunId) -> ReconcileResul
 /// A name that no run has. It may be that of a step which has not started.
 pub struct UnknownName {
     name: String,
-    /// The pipeline with whose name it begins, and the length of that.
+    /// The pipeline whose name is a prefix of `name`, and the length of that prefix.
     pipeline: Option<(RunId, usize)>,
 }
 

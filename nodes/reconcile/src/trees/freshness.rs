@@ -22,33 +22,35 @@ use tidegate_spec::{CommandJob, EnvironmentRef, InputMode, RemotePath};
 use tidegate_wire::artifacts::{InputCheck, ObservedInput};
 use tokio::sync::OnceCell;
 
-/// A shared directory that hangs has no timeout of its own.
+/// The timeout for listing an input. A shared directory that hangs has no timeout of its own.
 const LISTING_LIMIT: Duration = Duration::from_secs(600);
 
-/// Serves the steps or trials that start together, so that they share one listing of each input.
+/// A check of whether earlier results are still valid. The steps or trials that start together share one, so that each
+/// input is listed once.
 pub(super) struct FreshnessCheck<'a> {
     pub(super) app: &'a Services,
     listing_limit: Duration,
     listed: Mutex<BTreeMap<String, Arc<OnceCell<PresentFiles>>>>,
 }
 
-/// What a datastore has now.
+/// The current state of an input's files in a datastore.
 #[derive(Clone)]
 enum PresentFiles {
     Fingerprint(String),
     Unknown { why: String },
 }
 
-/// What the nodes of a run have found in datastores.
+/// The state of the inputs that the nodes of a run have observed in datastores.
 #[derive(Default)]
 struct RunObservations {
-    /// For each element, those of its last attempt.
+    /// For each element, the inputs that its last attempt has observed.
     last: Vec<Vec<ObservedInput>>,
-    /// Those of earlier attempts, which may have left a checkpoint.
+    /// The inputs observed by earlier attempts, which may have left a checkpoint.
     earlier: Vec<ObservedInput>,
 }
 
-/// Why no run of this job can be checked, so that none is reused.
+/// Returns the reason why no run of this job can be checked for freshness, so that none is reused. Returns `None` if
+/// its runs can be checked.
 pub(super) async fn explain_uncheckable(
     app: &Services,
     job: &Job,
@@ -84,12 +86,12 @@ impl<'a> FreshnessCheck<'a> {
         Self { app, listing_limit: LISTING_LIMIT, listed: Mutex::default() }
     }
 
-    /// Gives up a listing after this time, at the latest.
+    /// Limits the timeout of a listing to at most `time`.
     pub(super) fn within(self, time: Duration) -> Self {
         Self { listing_limit: self.listing_limit.min(time), ..self }
     }
 
-    /// For each of these runs of the same job, why its result is stale, if it is.
+    /// Returns, for each of `runs` of the same job, the reason why its result is stale, or `None` if it is fresh.
     pub(super) async fn explain_stale(
         &self,
         job: &Job,
@@ -140,7 +142,8 @@ impl<'a> FreshnessCheck<'a> {
     }
 }
 
-/// Lists an input with the rights of the job's owner.
+/// Lists an input with the rights of the job's owner, and returns the fingerprint of its files or the reason why that
+/// is unknown.
 async fn list(
     app: &Services,
     job: &Job,
@@ -169,7 +172,7 @@ async fn list(
     Ok(PresentFiles::Unknown { why: tidegate_spec::hide_passwords(&why).into_owned() })
 }
 
-/// A run that has ended. One that was deleted meanwhile has no name, and nothing to compare.
+/// An ended run that is checked for freshness. A run that was deleted meanwhile has no name, and nothing to compare.
 pub(super) struct CheckedRun {
     id: RunId,
     name: String,
@@ -194,7 +197,8 @@ impl RunObservations {
         self.last.iter().flatten().chain(&self.earlier)
     }
 
-    /// Why the run's result may not be that of the files that an input has now.
+    /// Returns the reason why the result of `run` may not match the `present` files of its input `name`, or `None` if
+    /// it does match.
     fn difference(&self, run: &str, name: &str, present: &PresentFiles) -> Option<String> {
         let fingerprint = match present {
             PresentFiles::Fingerprint(fingerprint) => fingerprint,
@@ -237,7 +241,7 @@ async fn load_observations(app: &Services, runs: &[CheckedRun]) -> ReconcileResu
     .await
 }
 
-/// A sentence for the result of a parent, if an input of one of these children changed while it was in use.
+/// Returns a sentence for the result of a parent if an input of one of `children` changed while it was in use.
 pub(super) async fn find_changed_input(
     app: &Services,
     children: &[CheckedRun],
@@ -252,8 +256,10 @@ pub(super) async fn find_changed_input(
     }))
 }
 
-/// When the environment was last rebuilt, if that was after the first of these runs. All workspaces and pools of a machine share
-/// its builds, and a rebuild that failed may have succeeded on some nodes, so each one counts.
+/// Returns the time at which `environment` was last rebuilt, if that was after the first of `runs` was submitted.
+///
+/// Every rebuild counts, because all workspaces and pools of a machine share its builds, and a rebuild that failed may
+/// have succeeded on some nodes.
 async fn find_last_rebuild(
     app: &Services,
     environment: &EnvironmentRef,
@@ -273,13 +279,14 @@ async fn find_last_rebuild(
     Ok(rebuilds.find(|(built, _)| packages(app, built) == packages(app, environment)).map(|(_, ended)| ended))
 }
 
-/// What the server's configuration maps the environment to, or null.
+/// Returns the value to which the server's configuration maps `environment`, or JSON null if there is none.
 pub(super) fn resolve_environment(app: &Services, environment: &EnvironmentRef) -> Value {
     let mut table = app.controller.settings().environments();
     json!(environment.lookup_keys().iter().find_map(|key| table.remove(key)))
 }
 
-/// Environments with the same packages may share a build, whatever their names and images are.
+/// Returns a value that identifies the packages of `environment`. Environments with the same packages may share a
+/// build, whatever their names and images are.
 fn packages(app: &Services, environment: &EnvironmentRef) -> Value {
     match (resolve_environment(app, environment), environment.definition()) {
         (Value::Null, Some(inline)) if inline.conda_file.is_some() || inline.project.is_some() => {

@@ -1,4 +1,5 @@
-//! Lets the end of a pipeline say how many items its parallel steps have read, scored and failed, or why a shard has failed.
+//! Builds the sentences for a pipeline's result that report how many items its parallel steps have read, scored and
+//! failed, or why a shard has failed.
 
 use super::pipeline::OpenPipeline;
 use crate::error::ReconcileResult;
@@ -9,10 +10,10 @@ use tidegate_scheduler::ids::Slot;
 use tidegate_scheduler::job::Ending;
 use tidegate_spec::SHARDS;
 
-/// The step that merges the shards writes it.
+/// The path of the summary file, which the step that merges the shards writes.
 const SUMMARY: &str = "outputs/summary.json";
 const SUMMARY_BYTES: u64 = 4096;
-/// The sentence stays short, and each step's log has its own numbers.
+/// The maximum number of steps that are reported, which keeps the result short. Each step's log has its own numbers.
 const MAX_STEPS: usize = 5;
 
 pub(super) async fn of(pipeline: &OpenPipeline<'_>) -> ReconcileResult<Vec<String>> {
@@ -41,7 +42,7 @@ pub(super) async fn of(pipeline: &OpenPipeline<'_>) -> ReconcileResult<Vec<Strin
     Ok(messages)
 }
 
-/// Why the first failed shard of this step has failed.
+/// Returns the reason why the first failed shard of `step` has failed, or `None` if no shard has.
 async fn explain_failed_shard(pipeline: &OpenPipeline<'_>, step: usize) -> ReconcileResult<Option<String>> {
     let app = pipeline.app;
     let id = pipeline.id;

@@ -13,7 +13,8 @@ use tidegate_scheduler::asset::{AssetKey, LATEST};
 use tidegate_scheduler::state::assets::AssetVersion;
 use tidegate_spec::ModelToRegister;
 
-/// Says which version stands for the output.
+/// Registers the output of the step at `position` as `wanted` specifies, unless a version already has its files.
+/// Returns a sentence that names the version.
 pub(super) async fn register(
     pipeline: &OpenPipeline<'_>,
     position: u32,

@@ -1,4 +1,4 @@
-//! Carries out what the core's graph decides for one pipeline.
+//! Carries out the decisions of the core's step graph for one pipeline.
 
 use super::freshness::{self, CheckedRun, FreshnessCheck};
 use super::results::{find_output, load_results, require_output};
@@ -23,11 +23,11 @@ use tidegate_spec::{ModelToRegister, PipelineBody, PipelinePlan};
 use tidegate_wire::artifacts::Artifacts;
 use tokio::sync::watch;
 
-/// The pause after an error that will pass, such as a full disk.
+/// The pause before a retry after a transient error, such as a full disk.
 const RETRY_AFTER: Duration = Duration::from_secs(1);
-/// So many steps are submitted at once, and share entries of the log.
+/// The number of steps that are submitted concurrently, so that they share log entries.
 const AT_ONCE: usize = 32;
-/// A sentence names at most so many steps.
+/// The maximum number of steps that a sentence names.
 const NAMED_STEPS: usize = 5;
 
 /// A pipeline or a sweep that has not ended.
@@ -39,18 +39,19 @@ pub(super) struct OpenPipeline<'a> {
     pub(super) plan: Arc<PipelinePlan>,
     graph: StepGraph,
     body: PipelineBody,
-    /// What is said of each model that is known to be registered, by its step and its position there.
+    /// The message about each model that is known to be registered, keyed by the position of its step and its index in
+    /// that step.
     registered: BTreeMap<(usize, usize), String>,
 }
 
-/// What the leader has read and computed for a parent. All of it can be made again.
+/// The leader's cache for one pipeline or sweep. All of it can be read or computed again.
 #[derive(Default)]
 struct ParentMemory<'a> {
     pipeline: Option<OpenPipeline<'a>>,
     sweep: SweepMemory,
 }
 
-/// Acts after each change of the pipeline, until no more changes are sent.
+/// Advances the pipeline or sweep `id` after each change, until the sender of `changes` is dropped.
 pub(super) async fn follow(
     app: &Services,
     monitor: &LoopMonitor,
@@ -149,7 +150,8 @@ async fn advance<'a>(
     }
 }
 
-/// A parent that was cancelled meanwhile needs nothing more.
+/// Sends `command` to the core. Succeeds if the parent has already ended, since a parent that was cancelled meanwhile
+/// needs nothing more.
 pub(super) async fn send(app: &Services, command: TreeCommand) -> ReconcileResult<()> {
     log_decision(&command);
     match app.controller.execute(None, ClientCommand::Tree(Box::new(command))).await {
@@ -160,7 +162,7 @@ pub(super) async fn send(app: &Services, command: TreeCommand) -> ReconcileResul
     }
 }
 
-/// The span of the reconciliation names the parent.
+/// Logs `command` at debug level. The parent is not named, because the span of the reconciliation has it.
 fn log_decision(command: &TreeCommand) {
     match command {
         TreeCommand::Step { job, record, result: None, .. } => {
@@ -182,7 +184,7 @@ fn log_decision(command: &TreeCommand) {
     }
 }
 
-/// The plan that the body of a run names.
+/// Loads the plan whose address is in `body`, the body of a run.
 pub async fn load_plan(app: &Services, body: &[u8]) -> ReconcileResult<Arc<PipelinePlan>> {
     let address = PipelinePlan::address_in(body).ok_or_else(|| internal("the run names no plan"))?;
     let digest = address.parse().map_err(internal)?;
@@ -203,7 +205,7 @@ pub fn build_graph(plan: &PipelinePlan) -> StepGraph {
     StepGraph { needs: needs.collect(), continues: plan.continue_on_step_failure }
 }
 
-/// Names the first steps, and counts the others.
+/// Formats `names` for a message: lists the first steps, and counts the others.
 pub(super) fn format_step_names(names: &[&str]) -> String {
     match names.len() {
         1 => format!("step {}", names[0]),
@@ -231,7 +233,7 @@ impl<'a> OpenPipeline<'a> {
         })
     }
 
-    /// The results of these steps, by position.
+    /// Loads the results of `steps`, keyed by position.
     pub(super) async fn load_results(
         &self,
         steps: BTreeSet<usize>,
@@ -245,7 +247,8 @@ impl<'a> OpenPipeline<'a> {
         Ok(steps.into_iter().zip(load_results(self.app, runs).await?).collect())
     }
 
-    /// Says which of the pipeline's own outputs its completed steps have not delivered.
+    /// Returns a message for each of the pipeline's own outputs that its completed steps have not delivered, up to
+    /// `NAMED_STEPS` of them.
     async fn find_missing_outputs(&self) -> ReconcileResult<Vec<String>> {
         let results = self.load_results(self.plan.outputs.values().map(|from| from.step).collect()).await?;
         let missing = self.plan.outputs.iter().filter_map(|(name, from)| {
@@ -257,7 +260,8 @@ impl<'a> OpenPipeline<'a> {
         Ok(missing.take(NAMED_STEPS).collect())
     }
 
-    /// Whether the pipeline names this model in its own `outputs`. Then a later step can be a gate for it.
+    /// Returns `true` if the pipeline names `model` in its own `outputs`. A later step can then be a gate for the
+    /// model's registration.
     fn is_own(&self, step: usize, model: &ModelToRegister) -> bool {
         self.plan.outputs.iter().any(|(name, from)| {
             from.step == step
@@ -266,7 +270,8 @@ impl<'a> OpenPipeline<'a> {
         })
     }
 
-    /// Registers the pipeline's own models, or else those of completed steps. Returns why some could not be.
+    /// Registers the models of completed steps: with `own` those that the pipeline names in its own outputs, and
+    /// otherwise the others. Returns the reasons why some could not be registered.
     async fn register_models(&mut self, children: &[ChildState], own: bool) -> ReconcileResult<Vec<String>> {
         let mut refused = Vec::new();
         for (position, step) in self.plan.steps.iter().enumerate() {
@@ -294,7 +299,8 @@ impl<'a> OpenPipeline<'a> {
         Ok(refused)
     }
 
-    /// Names a step whose input changed while it ran, since the user may look only at the pipeline.
+    /// Returns a sentence that names a step whose input changed while it ran, if there is one. The user may look only
+    /// at the pipeline's result.
     async fn find_changed_input(&self) -> ReconcileResult<Option<String>> {
         let id = self.id;
         let look = move |core: &Core| {
@@ -303,7 +309,8 @@ impl<'a> OpenPipeline<'a> {
         freshness::find_changed_input(self.app, &self.app.read(look).await?).await
     }
 
-    /// A pipeline that has not completed still has the outputs of the steps that have.
+    /// Builds the result of the pipeline, which fails if there are `faults`. A pipeline that has not completed still
+    /// has the outputs of the steps that have.
     async fn build_result(
         &self,
         ending: Ending,
@@ -341,7 +348,7 @@ impl<'a> OpenPipeline<'a> {
     }
 }
 
-/// The runs below one step, of which some have failed.
+/// A summary of the child runs of one step, of which some have failed.
 struct FailedBelow {
     position: usize,
     first: String,
@@ -374,7 +381,7 @@ impl FailedBelow {
     }
 }
 
-/// Whether all steps were reused, and the steps below which runs have failed, such as trials.
+/// Returns whether all steps of `pipeline` were reused, and the steps with failed child runs, such as trials.
 fn below(state: &State, pipeline: RunId) -> (bool, Vec<FailedBelow>) {
     let steps = || state.trees().children(pipeline);
     let is_reused =

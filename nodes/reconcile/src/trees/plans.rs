@@ -9,7 +9,7 @@ use tidegate_os::locked;
 use tidegate_spec::PipelinePlan;
 use tidegate_store::Digest;
 
-/// Plans by their digests. A plan is freed when its last user drops it.
+/// The parsed plans that are in use, keyed by digest. A plan is freed when its last user drops it.
 #[derive(Default)]
 pub(crate) struct PlansInUse(Mutex<BTreeMap<Digest, Weak<PipelinePlan>>>);
 
@@ -18,7 +18,8 @@ impl PlansInUse {
         locked(&self.0).get(&digest)?.upgrade()
     }
 
-    /// If another reader was quicker, its plan is returned, so that all hold the same one.
+    /// Caches `plan` under `digest` and returns it. If another reader has cached that plan first, returns the cached
+    /// one, so that all hold the same.
     pub(crate) fn share(&self, digest: Digest, plan: PipelinePlan) -> Arc<PipelinePlan> {
         let mut plans = locked(&self.0);
         plans.retain(|_, known| known.strong_count() > 0);

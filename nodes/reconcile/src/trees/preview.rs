@@ -14,11 +14,13 @@ use tidegate_scheduler::time::Millis;
 use tidegate_spec::{CommandJob, DataAddress, JobInput, PipelinePlan, PlannedStep};
 use tidegate_wire::artifacts::Artifacts;
 
-/// A step of unknown duration is simulated with this one, which gives the earliest end.
+/// The duration with which a step of unknown duration is simulated. It gives the earliest possible end.
 const MIN_DURATION: Millis = Millis::seconds(1);
 
-/// The trials of a sweep as one array, whose forecast is theirs if none is stopped or reused. `None` for a pipeline, for trials
-/// on several nodes, and for a sweep that was submitted before.
+/// Returns the trials of a sweep as one array job, which has the same forecast as the trials if none is stopped or
+/// reused.
+///
+/// Returns `None` for a pipeline, for trials on several nodes, and for a sweep that was submitted before.
 pub async fn as_array(
     app: &Services,
     submissions: &Submissions<'_>,
@@ -52,7 +54,8 @@ pub async fn as_array(
     Ok(Some(job))
 }
 
-/// Does for each step what the leader would do, as far as the outputs that it reads are known.
+/// Admits each step of `plan` as the leader would, as far as the outputs that the step reads are known. Returns the
+/// previews of the steps, and their jobs with any reused results.
 pub async fn admit_steps(
     app: &Services,
     submissions: &Submissions<'_>,
@@ -95,7 +98,8 @@ pub async fn admit_steps(
     Ok((views, jobs))
 }
 
-/// The job of a step whose paths in the workspace's own datastore may not be written yet.
+/// Returns the job of `step` with its input paths in the workspace's own datastore turned into plain text, since those
+/// paths may not be written yet.
 fn before_its_turn(step: &PlannedStep) -> CommandJob {
     let mut job = step.job.clone();
     for (name, data) in job.data_inputs() {

@@ -1,7 +1,8 @@
-//! Publishes the outputs of completed runs while this controller leads: as assets, and in the workspace's own datastore.
+//! Publishes the outputs of completed runs while this controller is the leader: as assets, and in the workspace's own
+//! datastore.
 //!
-//! Runs are taken in the order of their ends. The change that adds a run's files also notes the run, so the next leader goes on
-//! from there.
+//! Runs are processed in the order in which they ended. The change that adds a run's files also records the run, so the
+//! next leader continues from there.
 
 use crate::assets::{command, data, models, owners, to_added_version};
 use crate::error::{ReconcileResult, internal, not_found};
@@ -22,10 +23,10 @@ use tidegate_spec::{CommandJob, DataAddress, DataKind, JobOutput};
 use tidegate_store::FolderTree;
 use tokio::sync::broadcast::error::RecvError;
 
-/// Many ends share one look at history.
+/// The pause between rounds, which lets many ended runs share one query of history.
 const PAUSE: Duration = Duration::from_millis(100);
 
-/// Returns when the controller stops.
+/// Runs the loop that publishes the outputs of completed runs. Returns when the controller stops.
 pub(crate) async fn lead(app: &Services, monitor: &LoopMonitor) {
     let mut events = app.controller.watch_events();
     let mut seen = BTreeMap::new();
@@ -49,11 +50,12 @@ pub(crate) async fn lead(app: &Services, monitor: &LoopMonitor) {
 struct UnpublishedRun {
     subject: BlockageSubject,
     id: RunId,
-    /// The index of the log entry with which it ended.
+    /// The index of the log entry with which the run ended.
     index: u64,
 }
 
-/// The next run of each workspace. `seen` has, for each workspace, the last change of such a run that is dealt with.
+/// Returns the next run to publish in each workspace. `seen` has, for each workspace, the last change of a run with
+/// outputs to publish that has been dealt with.
 async fn next_runs(app: &Services, seen: &mut BTreeMap<String, u64>) -> ReconcileResult<Vec<UnpublishedRun>> {
     let mut runs = Vec::new();
     for (workspace, changed) in
@@ -77,7 +79,7 @@ async fn next_run(app: &Services, workspace: &str) -> ReconcileResult<Option<Unp
     Ok(Some(UnpublishedRun { subject, id, index }))
 }
 
-/// Publishes the runs of one workspace, until none is left or one has to be tried again.
+/// Publishes the runs of one workspace, starting with `first`, until none is left or one has to be retried.
 async fn publish_from(app: &Services, rounds: &mut ReconcileRounds<'_>, first: UnpublishedRun) {
     let mut next = Some(first);
     while let Some(run) = next {
@@ -89,7 +91,8 @@ async fn publish_from(app: &Services, rounds: &mut ReconcileRounds<'_>, first: U
     }
 }
 
-/// A run that can never be published is passed over, and the datastore notes why.
+/// Publishes the outputs of `run`. A run that can never be published is skipped, and the reason is recorded in the
+/// workspace's own datastore.
 async fn publish_or_skip(app: &Services, run: &UnpublishedRun) -> ReconcileResult<()> {
     tracing::debug!("publishing the outputs of a run");
     let workspace = &run.subject.workspace;
@@ -106,7 +109,8 @@ async fn publish_or_skip(app: &Services, run: &UnpublishedRun) -> ReconcileResul
     Ok(app.admission.change_own_files(workspace, None, pass).await?)
 }
 
-/// One output that cannot be published keeps no other from it.
+/// Publishes the outputs of the run `id`, which ended with the log entry `index`. An output that cannot be published
+/// does not prevent the others.
 async fn publish(app: &Services, workspace: &str, index: u64, id: RunId) -> ReconcileResult<()> {
     let (row, body) = history::run(app, id).await?;
     let run = row.submit.name;

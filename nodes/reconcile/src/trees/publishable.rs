@@ -1,4 +1,5 @@
-//! Says whether the outputs of an attempt can be published. One whose outputs cannot does not complete.
+//! Checks whether the outputs of an attempt can be published. An attempt whose outputs cannot be published does not
+//! complete.
 
 use crate::assets::data;
 use crate::error::{ReconcileResult, internal, invalid, not_found};
@@ -16,7 +17,8 @@ use tidegate_spec::{CommandJob, DataAddress, DataKind, JobOutput};
 use tokio::sync::Semaphore;
 
 const PAUSE: Duration = Duration::from_secs(1);
-/// Each may hold the trees of an output and of the workspace's own datastore.
+/// The maximum number of concurrent checks. Each may hold the trees of an output and of the workspace's own datastore
+/// in memory.
 const AT_ONCE: usize = 16;
 
 struct EndingRun<'a> {
@@ -26,11 +28,12 @@ struct EndingRun<'a> {
     caller: Requester,
     workspace: String,
     name: String,
-    /// Other instances may have written what this one lacks.
+    /// Whether the attempt is the run's only instance. If not, other instances may have written what is missing from
+    /// this one.
     is_alone: bool,
 }
 
-/// Returns when the controller stops.
+/// Runs the loop that handles the controller's output checks. Returns when the controller stops.
 pub(crate) async fn lead(app: &Services, monitor: &LoopMonitor) {
     let checks =
         stream::unfold((), |()| async move { Some((app.controller.next_output_check().await?, ())) });

@@ -1,4 +1,4 @@
-//! The logs and outputs of steps, as later steps and their pipeline get them.
+//! Loads the logs and outputs of steps, for later steps and for their pipeline.
 
 use crate::error::{ReconcileResult, not_found};
 pub(super) use crate::runs::outputs::find_output;
@@ -9,7 +9,7 @@ use tidegate_spec::PlannedStep;
 use tidegate_store::{Digest, FolderTree};
 use tidegate_wire::artifacts::Artifacts;
 
-/// The results of the accepted attempts of these runs.
+/// Loads the result of each of `runs`, from its accepted attempts.
 pub(super) async fn load_results(app: &Services, runs: Vec<RunId>) -> ReconcileResult<Vec<Artifacts>> {
     let mut results = Vec::new();
     for run in runs {
@@ -18,7 +18,8 @@ pub(super) async fn load_results(app: &Services, runs: Vec<RunId>) -> ReconcileR
     Ok(results)
 }
 
-/// A named output of a completed step, which a later step or the pipeline needs.
+/// Returns the digest of the named `output` of a completed step, which a later step or the pipeline needs. Fails if the
+/// output was not written or not kept.
 pub(super) fn require_output(
     step: &PlannedStep,
     result: Option<&Artifacts>,

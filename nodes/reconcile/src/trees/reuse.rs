@@ -1,4 +1,4 @@
-//! Finds an earlier result that can stand for a step, or says why there is none.
+//! Finds an earlier result that a step can reuse, or explains why there is none.
 
 use super::freshness::{FreshnessCheck, explain_uncheckable, resolve_environment};
 use super::results::{find_output, load_results};
@@ -18,20 +18,20 @@ use tidegate_store::{ContentAddress, Digest, FolderTree};
 use tidegate_wire::artifacts::Artifacts;
 use tidegate_wire::note::NoteKinds;
 
-/// So many earlier runs with the same content are looked at.
+/// The maximum number of earlier runs with the same content that are examined.
 pub(super) const SEARCHED: usize = 1000;
-/// Of those that have completed, so many are tried until one still has all its outputs.
+/// The maximum number of completed earlier runs that are tried until one still has all its outputs.
 pub(super) const TRIED: usize = 4;
-/// A reason names at most so many keys.
+/// The maximum number of differing keys that a reason names.
 const NAMED_KEYS: usize = 8;
-/// And so many files of one folder.
+/// The maximum number of differing files of one folder that a reason names.
 const NAMED_FILES: usize = 2;
 
-/// A run that an earlier pipeline has as a step.
+/// A run that is a step of an earlier pipeline.
 pub(super) struct EarlierStep {
     pub(super) id: RunId,
     name: String,
-    /// The run that computed its result.
+    /// The name of the run that computed this step's result.
     pub(super) original: String,
     pub(super) ending: Option<Ending>,
     cache_keys: Vec<ContentId>,
@@ -39,7 +39,8 @@ pub(super) struct EarlierStep {
     settings: JobSettings,
 }
 
-/// The record of a step with this admitted job, and the result that stands for it if there is one.
+/// Looks for an earlier result of the step at `position`, whose admitted job is `job`. Returns the step's record, and
+/// the result to reuse if there is one.
 pub(super) async fn look_up(
     check: &FreshnessCheck<'_>,
     plan: &PipelinePlan,
@@ -120,7 +121,7 @@ impl EarlierStep {
     }
 }
 
-/// Why no result of this step or trial is ever reused.
+/// Returns the reason why no result of this step or trial is ever reused, or `None` if one can be.
 pub(super) async fn explain_never_reused(
     app: &Services,
     step: &PlannedStep,
@@ -136,17 +137,18 @@ pub(super) async fn explain_never_reused(
     }
 }
 
-/// Whether an earlier run of the same job stands for a step or a trial.
+/// The decision on whether a step or a trial reuses an earlier run of the same job.
 pub(super) enum ReuseVerdict {
     Reused {
         original: String,
         result: RunResult,
     },
-    /// Why the newest one does not.
+    /// No run is reused. The text explains why the newest one is not.
     Refused(String),
 }
 
-/// Takes the first of these runs of the same job that is fresh and still has its outputs. `None` if there are no runs.
+/// Chooses the first of `runs`, which are of the same job, that is fresh and still has its outputs. Returns `None` if
+/// `runs` is empty.
 pub(super) async fn choose(
     check: &FreshnessCheck<'_>,
     job: &Job,
@@ -171,12 +173,13 @@ pub(super) async fn choose(
     Ok(Some(ReuseVerdict::Reused { original: earlier.original.clone(), result }))
 }
 
-/// A cache key by which later steps find a run.
+/// Computes from `described` a cache key by which later steps find a run.
 pub(super) fn cache_key(described: Value) -> ContentId {
     Digest::of(described.to_string().as_bytes()).into()
 }
 
-/// What decides a job's result, by dotted key. Code, inputs and images are digests by now.
+/// Returns the parts of a job that determine its result, by dotted key. Code, inputs and images are already digests at
+/// this point.
 pub(super) fn flatten_content(
     body: &[u8],
     settings: &JobSettings,
@@ -200,7 +203,8 @@ pub(super) fn flatten_content(
     Ok(parts)
 }
 
-/// The first of these runs whose logs and outputs are all stored. They are protected until the step refers to them.
+/// Returns the first of `runs` whose logs and outputs are all stored, with those artifacts. They are protected from
+/// deletion until the step refers to them.
 pub(super) async fn find_with_outputs<'a>(
     app: &Services,
     job: &CommandJob,
@@ -233,7 +237,7 @@ pub(super) async fn find_with_outputs<'a>(
     Ok(None)
 }
 
-/// Why the step's last run does not stand for it.
+/// Returns the reason why `last`, the step's last run, is not reused.
 async fn explain_difference(
     app: &Services,
     parts: &BTreeMap<String, Value>,
@@ -274,7 +278,8 @@ async fn explain_difference(
     })
 }
 
-/// Two numbers, or the first files in which two folders differ.
+/// Describes how `is` differs from `was`: as two numbers or booleans, or as the first files in which two folders
+/// differ. Returns `None` for other values.
 async fn change(app: &Services, was: &Value, is: &Value) -> ReconcileResult<Option<String>> {
     if was.is_number() || was.is_boolean() {
         return Ok((is.is_number() || is.is_boolean()).then(|| format!("{was}, now {is}")));
@@ -295,7 +300,7 @@ async fn change(app: &Services, was: &Value, is: &Value) -> ReconcileResult<Opti
     Ok(Some(named.join(", ") + &more.unwrap_or_default()))
 }
 
-/// How long the step took when it last completed.
+/// Returns how long the step took when it last completed, or `None` if that is not known.
 pub(super) async fn find_last_duration(
     app: &Services,
     record: &StepRecord,
@@ -313,7 +318,7 @@ pub(super) async fn find_last_duration(
     Ok(span.map(|(started, ended)| Millis(ended.0.saturating_sub(started.0).div_ceil(1000).max(1))))
 }
 
-/// Says why a trial was stopped, or whether a step was reused: from which run, or why not.
+/// Returns a note that explains why a trial was stopped, from which run a step was reused, or why it was not reused.
 pub fn note(step: &StepRecord) -> Option<String> {
     match step.trial.as_ref().and_then(|trial| trial.verdict.as_ref()) {
         Some(TrialVerdict::Poor(why) | TrialVerdict::OverLimit(why)) => return Some(why.clone()),

@@ -18,7 +18,7 @@ use tidegate_spec::{CommandJob, PipelineBody, PipelinePlan, PlannedStep, StepOut
 use tidegate_store::{ContentAddress, Digest, FolderTree};
 use tidegate_wire::artifacts::Artifacts;
 
-/// A step that is refused becomes a failed run, which says why.
+/// Submits the step at `position`. A step that is refused becomes a failed run, whose result gives the reason.
 pub(super) async fn submit(
     pipeline: &OpenPipeline<'_>,
     check: &FreshnessCheck<'_>,
@@ -50,7 +50,7 @@ pub(super) async fn free_name(
     app.read(move |core| pick_unused_name(core.state(), &parent, &step)).await
 }
 
-/// `PARENT-STEP`, with a number if another run has that name.
+/// Returns the run name `PARENT-STEP`, with a number appended if another run has that name.
 pub(super) fn pick_unused_name(state: &State, parent: &Submit, step: &str) -> String {
     let base = format!("{}-{step}", parent.name);
     let mut name = base.clone();
@@ -82,7 +82,8 @@ async fn admit_and_send(
     send(app, TreeCommand::Step { parent: pipeline.id, job, record, result }).await
 }
 
-/// The step as the core gets it, and the earlier result that stands for it if there is one.
+/// Admits `job` as the step at `position`. Returns the job and the record for the core, and the earlier result to reuse
+/// if there is one.
 pub(super) async fn admit(
     check: &FreshnessCheck<'_>,
     submissions: &Submissions<'_>,
@@ -118,7 +119,7 @@ pub(super) async fn admit_below(
     Ok(submissions.admit_command(request).await?)
 }
 
-/// A run that is reused needs no node.
+/// Removes the pool and the scheduling requirements from `submit`, because a run that is reused needs no node.
 pub(super) fn take_off_queue(job: &mut Job) {
     job.settings.elasticity = None;
     let submit = &mut job.submit;
@@ -127,7 +128,8 @@ pub(super) fn take_off_queue(job: &mut Job) {
     submit.pool = None;
 }
 
-/// The run of a step that is a sweep. It has a plan of its own, as any sweep has, and the pipeline registers its models.
+/// Builds the job for a step that is a sweep. It has a plan of its own, as any sweep has, and the pipeline registers
+/// its models.
 async fn sweep_run(
     pipeline: &OpenPipeline<'_>,
     step: &PlannedStep,
@@ -170,7 +172,7 @@ async fn sweep_run(
     Ok(Box::new(job))
 }
 
-/// What the run of a sweep shows of its trials.
+/// Returns the fields of the `trial` job that the run of its sweep displays.
 fn trial_display_fields(trial: &CommandJob) -> Vec<(String, Value)> {
     let keys = [
         ("display_name", json!(trial.display_name)),
@@ -184,7 +186,7 @@ fn trial_display_fields(trial: &CommandJob) -> Vec<(String, Value)> {
     keys.into_iter().filter(|(_, value)| is_set(value)).map(|(key, value)| (key.to_owned(), value)).collect()
 }
 
-/// The step's job with the addresses of the outputs that it reads. No file is copied.
+/// Returns the step's job, filled in with the addresses of the outputs that it reads. No file is copied.
 async fn fill_job(pipeline: &OpenPipeline<'_>, step: &PlannedStep) -> ReconcileResult<CommandJob> {
     let (mut job, needs_empty) = fill(&pipeline.plan, step, &pipeline.load_results(step.needs()).await?)?;
     for (input, hole) in &step.holes {
@@ -201,7 +203,8 @@ async fn fill_job(pipeline: &OpenPipeline<'_>, step: &PlannedStep) -> ReconcileR
     Ok(job)
 }
 
-/// Where the best trial has written an output, if it is that of a sweep and goes to a datastore.
+/// Returns the address to which a sweep's best trial has written the output `from`. Returns `None` unless that is the
+/// output of a sweep and goes to a datastore.
 async fn find_best_address(
     pipeline: &OpenPipeline<'_>,
     from: &StepOutput,
@@ -225,7 +228,8 @@ async fn find_best_address(
     }
 }
 
-/// Also returns whether the job reads the empty folder, which may not be stored.
+/// Returns the step's job, filled in with the addresses of the outputs in `results`. Also returns whether the job reads
+/// the empty folder, which may not be stored yet.
 pub(super) fn fill(
     plan: &PipelinePlan,
     step: &PlannedStep,

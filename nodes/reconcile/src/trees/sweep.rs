@@ -1,4 +1,4 @@
-//! Carries out what the core's rules decide for one sweep.
+//! Carries out the decisions of the core's rules for one sweep.
 
 pub mod caveats;
 pub mod facts;
@@ -21,20 +21,22 @@ use tidegate_scheduler::tree::sweep::{SweepAction, SweepFacts, SweepLimit, Trial
 use tidegate_spec::SweepSettings;
 use tidegate_wire::artifacts::Artifacts;
 
-/// Reports, time and cost change no revision, so they are looked at this often.
+/// The interval at which a sweep's reports, time and cost are checked, since they change no revision.
 pub(super) const TICK: Duration = Duration::from_secs(1);
-/// While so many trials wait for nodes, the sweep pauses between decisions, so that each starts many trials at once.
+/// The number of trials waiting for nodes from which the sweep pauses between decisions, so that each decision starts
+/// many trials at once.
 const LONG_QUEUE: usize = 512;
 const LONG_QUEUE_PAUSE: Duration = Duration::from_millis(50);
 
-/// What the leader has computed for a sweep. A new leader computes it again.
+/// The leader's cache for one sweep. A new leader computes it again.
 #[derive(Default)]
 pub(super) struct SweepMemory {
     curves: TrialCurves,
     starter: TrialStarter,
 }
 
-/// Whether the sweep must be looked at although its revision is the same. That of a held one does not even tell of ended trials.
+/// Returns `true` if the sweep must be checked periodically, even while its revision is unchanged. The revision of a
+/// held sweep does not even change when trials end.
 pub(super) fn ticks(sweep: &SweepSettings) -> bool {
     let rules = &sweep.rules;
     rules.policy.is_some() || rules.timeout.is_some() || rules.max_cost.is_some() || rules.target.is_some()
@@ -110,7 +112,8 @@ async fn act(
     send(app, command).await
 }
 
-/// A sweep has the outputs of its best trial, and registers that trial's models.
+/// Builds the result of a sweep that is ending. A sweep has the outputs of its best trial, and registers that trial's
+/// models.
 async fn build_result(
     parent: &OpenPipeline<'_>,
     sweep: &SweepSettings,
@@ -179,7 +182,8 @@ async fn build_result(
     Ok(RunResult { artifacts, ..RunResult::new(ending, why.join("; ")) })
 }
 
-/// If no trial has a value, all have usually failed for one reason, which the last line of the first one's errors gives.
+/// Returns a sentence about why `trial` has failed, from the last line of its standard error if there is one. If no
+/// trial has a value, all have usually failed for the same reason as the first.
 async fn explain_failure(app: &Services, trial: RunId) -> ReconcileResult<Option<String>> {
     let Some(last) = history::load_attempts(app, Slot { run: trial, element: 0 }).await?.pop() else {
         return Ok(None);

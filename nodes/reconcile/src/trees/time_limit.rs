@@ -7,7 +7,8 @@ use tidegate_scheduler::duration::span;
 use tidegate_scheduler::ids::RunId;
 use tidegate_scheduler::time::Millis;
 
-/// How much of its limit a pipeline has left, counted from the submission of its first step or from its last retry.
+/// Returns how much of `limit` is left for `pipeline`, counted from the submission of its first step or from its last
+/// retry.
 pub(super) fn time_left(state: &State, now: Millis, pipeline: RunId, limit: Millis) -> Duration {
     let first = state.trees().children(pipeline).next().and_then(|step| state.run(step));
     let elapsed = state.run(pipeline).zip(first).map_or(0, |(run, first)| {

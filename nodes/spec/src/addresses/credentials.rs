@@ -1,4 +1,5 @@
-//! Credentials in URLs, as in `https://user:password@host/`: they are hidden from people, or come from secrets.
+//! Finds credentials in URLs, as in `https://user:password@host/`, so that they can be hidden from people or filled
+//! from secrets.
 
 use std::borrow::Cow;
 use std::convert::Infallible;
@@ -6,7 +7,7 @@ use std::ops::Range;
 
 use serde_json::Value;
 
-/// What people see in place of a password.
+/// The text that people see in place of a password.
 const HIDDEN: &str = "****";
 
 /// The query parameters that make a URL a credential: in a SAS of Azure, in presigned URLs and in download links.
@@ -20,7 +21,8 @@ const SIGNATURES: [&str; 7] = [
     "x-goog-signature=",
 ];
 
-/// Where the URLs of a text have credentials, without the `@`, and whether the URL is one of HTTP.
+/// Returns the range of the credentials of each URL in `text`, without the `@`, and whether the URL's scheme is HTTP or
+/// HTTPS.
 pub(crate) fn credentials(text: &str) -> impl Iterator<Item = (Range<usize>, bool)> {
     text.match_indices("://").filter_map(|(colon, _)| {
         let start = colon + "://".len();
@@ -41,21 +43,21 @@ pub(crate) fn credentials(text: &str) -> impl Iterator<Item = (Range<usize>, boo
     })
 }
 
-/// The length of the `${{ … }}` at the beginning of a text. It may have spaces.
+/// Returns the length of the `${{ … }}` at the start of `text`, if there is one. The expression may have spaces.
 fn expression(text: &str) -> Option<usize> {
     let inside = text.strip_prefix("${{")?;
     let rest = inside.trim_start_matches(|one: char| one.is_ascii_alphanumeric() || " -_.".contains(one));
     Some(text.len() - rest.strip_prefix("}}")?.len())
 }
 
-/// Whether a password only says where the real one is: `${{secrets.NAME}}`, or `${NAME}`.
+/// Returns `true` if `password` is only a reference to the real one: `${{secrets.NAME}}`, or `${NAME}`.
 fn is_reference(password: &str) -> bool {
     let variable = password.strip_prefix("${").and_then(|rest| rest.strip_suffix('}'));
     expression(password) == Some(password.len())
         || variable.is_some_and(|name| name.chars().all(|one| one.is_ascii_alphanumeric() || one == '_'))
 }
 
-/// Where a text has the passwords and signatures of URLs, in order.
+/// Returns the ranges of the passwords and signatures of the URLs in `text`, in order.
 fn passwords(text: &str) -> impl Iterator<Item = Range<usize>> {
     let mut found: Vec<Range<usize>> = user_passwords(text).chain(signatures(text)).collect();
     found.sort_unstable_by_key(|range| range.start);
@@ -64,7 +66,8 @@ fn passwords(text: &str) -> impl Iterator<Item = Range<usize>> {
     found.into_iter()
 }
 
-/// A signature is Base64 or hexadecimal, so a reference such as `sig=$SIG` stays visible.
+/// Returns the ranges of the signatures in the query parameters in `text`. A signature is Base64 or hexadecimal, so a
+/// reference such as `sig=$SIG` stays visible.
 fn signatures(text: &str) -> impl Iterator<Item = Range<usize>> {
     text.match_indices(['?', '&']).filter_map(|(separator, _)| {
         let parameter = &text[separator + 1..];
@@ -77,7 +80,8 @@ fn signatures(text: &str) -> impl Iterator<Item = Range<usize>> {
     })
 }
 
-/// Where URLs have passwords. In HTTP a user without a password is a token; elsewhere it is a name, as in `ssh://git@host`.
+/// Returns the ranges of the passwords of the URLs in `text`. In HTTP a user without a password is a token; elsewhere
+/// it is a name, as in `ssh://git@host`.
 fn user_passwords(text: &str) -> impl Iterator<Item = Range<usize>> {
     let found = credentials(text).filter_map(|(range, is_http)| match text[range.clone()].split_once(':') {
         Some((user, "" | "x-oauth-basic")) if is_http => Some(range.start..range.start + user.len()),
@@ -87,7 +91,7 @@ fn user_passwords(text: &str) -> impl Iterator<Item = Range<usize>> {
     found.filter(|range| !range.is_empty() && !is_reference(&text[range.clone()]))
 }
 
-/// Replaces parts of a text, which are in order.
+/// Replaces each of the ranges `parts` in `text` with the result of `new`. The ranges must be in order.
 pub(crate) fn replace<E>(
     text: &str,
     parts: impl Iterator<Item = Range<usize>>,
@@ -103,18 +107,18 @@ pub(crate) fn replace<E>(
     Ok(if rest == 0 { Cow::Borrowed(text) } else { Cow::Owned(replaced + &text[rest..]) })
 }
 
-/// The text with `****` for the passwords and signatures of its URLs.
+/// Returns `text` with `****` in place of the passwords and signatures of its URLs.
 pub fn hide_passwords(text: &str) -> Cow<'_, str> {
     let Ok(hidden) = replace(text, passwords(text), |_| Ok::<_, Infallible>(HIDDEN.to_owned()));
     hidden
 }
 
-/// The passwords and signatures in the URLs of a text.
+/// Returns the passwords and signatures in the URLs of `text`.
 pub fn passwords_of(text: &str) -> impl Iterator<Item = &str> {
     passwords(text).map(|range| &text[range])
 }
 
-/// Hides the passwords in all texts of a value.
+/// Hides the passwords in all strings of the JSON `value`.
 pub fn hide_passwords_in(value: &mut Value) {
     for text in texts_mut(value) {
         if let Cow::Owned(hidden) = hide_passwords(text) {
@@ -123,7 +127,7 @@ pub fn hide_passwords_in(value: &mut Value) {
     }
 }
 
-/// Whether a value was copied from an answer that hid a password.
+/// Returns `true` if `value` has `****` as a password, because it was copied from a response that hid the real one.
 pub fn has_hidden_password(value: &Value) -> bool {
     match value {
         Value::String(text) => passwords(text).any(|range| &text[range] == HIDDEN),

@@ -1,4 +1,5 @@
-//! How jobs name data that they do not bring along: a data asset, a path in a datastore or a bucket, or a web address.
+//! Parses the addresses by which jobs name data that they do not upload: a data asset, a path in a datastore or a
+//! bucket, or a web address.
 
 use crate::addresses::model_reference::{ModelChoice, ModelReference};
 use crate::job::{AzureStorage, RemoteStore};
@@ -6,10 +7,10 @@ use crate::job::{AzureStorage, RemoteStore};
 /// The datastore that every workspace has. Its files are in the cluster's store.
 pub const OWN_DATASTORE: &str = tidegate_scheduler::asset::WORKSPACE_DATASTORE;
 
-/// What an address means. Paths have no slash at either end.
+/// A parsed address of data. Paths have no slash at either end.
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub enum DataAddress {
-    /// The version may be `latest`.
+    /// A version of a data asset. The version may be `latest`.
     Asset {
         name: String,
         version: String,
@@ -18,7 +19,7 @@ pub enum DataAddress {
         name: String,
         path: String,
     },
-    /// The store has no credentials. A datastore with this bucket has them.
+    /// A path in a bucket. `store` has no credentials; a datastore with this bucket has them.
     Bucket {
         store: RemoteStore,
         path: String,
@@ -27,7 +28,7 @@ pub enum DataAddress {
 }
 
 impl DataAddress {
-    /// `None` for local paths, content addresses and unknown schemes.
+    /// Parses an address. Returns `None` for local paths, content addresses and unknown schemes.
     pub fn parse(text: &str) -> Option<DataAddress> {
         let Some((scheme, rest)) = text.split_once("://") else {
             let ModelReference { name, choice } =
@@ -55,7 +56,8 @@ impl DataAddress {
         }
     }
 
-    /// The address as one in a bucket. A plain URL of Azure Blob Storage is that too.
+    /// Parses `text` as an address in a bucket, which a plain URL of Azure Blob Storage is too. Returns `None` for
+    /// other addresses.
     pub fn bucket(text: &str) -> Option<DataAddress> {
         let (scheme, rest) = text.split_once("://")?;
         let (host, mut path) = first_part(rest);
@@ -91,7 +93,7 @@ impl DataAddress {
         Some(DataAddress::Bucket { store, path: path.to_owned() })
     }
 
-    /// The path in [`OWN_DATASTORE`], if the address is there.
+    /// Returns the path in [`OWN_DATASTORE`] that `text` names, or `None` if the address is not in that datastore.
     pub fn own_path(text: &str) -> Option<String> {
         match DataAddress::parse(text)? {
             DataAddress::Datastore { name, path } if name == OWN_DATASTORE => Some(path),

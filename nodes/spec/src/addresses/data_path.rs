@@ -20,7 +20,7 @@ pub enum DataPath {
 }
 
 impl DataPath {
-    /// Recognises the kind of reference by its form.
+    /// Parses `text`, recognising the kind of reference by its form.
     pub fn parse(text: &str) -> DataPath {
         if text.parse::<ContentAddress>().is_ok() {
             DataPath::Blob(text.to_owned())
@@ -48,7 +48,8 @@ impl DataPath {
         ContentAddress::parse_tree(self.as_str())
     }
 
-    /// The path of a local reference; a relative one starts at `folder`.
+    /// Returns the path of a local reference, with a relative one resolved against `folder`. Returns `None` for other
+    /// references.
     pub fn resolve(&self, folder: &Path) -> Option<PathBuf> {
         let DataPath::Local(text) = self else { return None };
         let bare = text.strip_prefix("file:").unwrap_or(text);
@@ -57,7 +58,7 @@ impl DataPath {
         Some(folder.join(bare))
     }
 
-    /// Makes a path from a file in `folder` valid for the file that includes it.
+    /// Rebases a local path from a file in `folder`, so that it is valid in the file that includes that one.
     pub(crate) fn rebase(self, folder: &Path) -> DataPath {
         match self.resolve(folder) {
             Some(path) => DataPath::Local(path.components().as_path().display().to_string()),
@@ -66,10 +67,11 @@ impl DataPath {
     }
 }
 
-/// Stands for data that is not known yet, so that a job can be checked without it.
+/// A placeholder for data that is not known yet, so that a job can be checked without it.
 pub(crate) const PLACEHOLDER_TREE: ContentAddress = ContentAddress::Tree(Digest::from_bytes([0; 32]));
 
-/// A scheme has at least two characters; a single one is a Windows drive letter.
+/// Returns `true` if `text` starts with a URI scheme. A scheme has at least two characters; a single one is a Windows
+/// drive letter.
 fn has_scheme(text: &str) -> bool {
     let Some((scheme, _)) = text.split_once(':') else { return false };
     scheme.len() > 1

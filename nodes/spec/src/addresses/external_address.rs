@@ -1,21 +1,22 @@
-//! Addresses outside of the cluster, and the local ones that stand in for them.
+//! Addresses outside of the cluster, and the local mirrors that replace them.
 
 use std::collections::BTreeMap;
 
 use serde::{Deserialize, Serialize};
 use thiserror::Error;
 
-/// What runs may take from elsewhere: container images, conda channels, and inputs.
+/// The rules for what runs may fetch from outside of the cluster: container images, conda channels, and inputs.
 #[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
 #[serde(default, deny_unknown_fields)]
 pub struct OutsideAccess {
-    /// Whether an address without a local one may be asked.
+    /// Whether an address that has no mirror may be accessed.
     pub allowed: bool,
-    /// Local addresses by those that they replace. One that ends with `/` replaces the beginning of all addresses below it.
+    /// The local addresses, keyed by the addresses that they replace. A key that ends with `/` replaces the prefix of
+    /// all addresses below it.
     pub mirrors: BTreeMap<String, String>,
 }
 
-/// An address that has no local one, while nothing outside may be asked.
+/// An error for an address that has no mirror while access to the outside is forbidden.
 #[derive(Debug, Clone, PartialEq, Eq, Error)]
 #[error(
     "`{0}` is outside of the cluster, which the server's configuration forbids (`outside = false`), and `mirrors` has no local \
@@ -30,8 +31,8 @@ impl Default for OutsideAccess {
 }
 
 impl OutsideAccess {
-    /// The local address that replaces this one: that of the whole address, or else of its longest beginning. An address that
-    /// leads out of the local folder has none.
+    /// Returns the local address that replaces `address`: the mirror of the whole address, or else of its longest
+    /// prefix. Returns `None` if there is no mirror, or if the address leads out of the local folder.
     pub fn mirror(&self, address: &str) -> Option<String> {
         // A folder is meant with and without its last slash.
         if let Some(local) = self.mirrors.get(address).or_else(|| self.mirrors.get(&format!("{address}/"))) {
@@ -46,11 +47,11 @@ impl OutsideAccess {
         Some(format!("{}/{}", local.trim_end_matches('/'), &address[beginning.len()..]))
     }
 
-    /// The address to ask instead of this one.
+    /// Returns the address to use for `address`: its mirror, or else the address itself.
     ///
     /// # Errors
     ///
-    /// It has no local one, and nothing outside may be asked.
+    /// The address has no mirror, and access to the outside is forbidden.
     pub fn resolve(&self, address: &str) -> Result<String, OutsideForbidden> {
         match self.mirror(address) {
             Some(local) => Ok(local),

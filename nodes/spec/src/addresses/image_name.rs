@@ -1,4 +1,4 @@
-//! Names of container images: which registry has them, and which local image stands in for them.
+//! Parses the names of container images, to find their registry and the local image that replaces them.
 
 use std::fmt;
 
@@ -6,19 +6,20 @@ use crate::addresses::external_address::{OutsideAccess, OutsideForbidden};
 
 const DEFAULT_REGISTRY: &str = "docker.io";
 
-/// The name of an image. It is shown as podman and docker both understand it: with its registry, and a tag or a digest.
+/// The name of an image. It is displayed in a form that both podman and docker understand: with its registry, and a tag
+/// or a digest.
 #[derive(Debug, Clone, PartialEq, Eq, PartialOrd, Ord)]
 pub struct ImageName {
-    /// Host and port.
+    /// The host of the registry, with its port if it has one.
     pub registry: String,
     pub repository: String,
     pub tag: String,
-    /// If it is known, the tag has no effect.
+    /// The image's digest. If it is set, the tag has no effect.
     pub digest: Option<String>,
 }
 
 impl ImageName {
-    /// Reads a name as people write it.
+    /// Parses a name as people write it, filling in the default registry and tag.
     pub fn parse(image: &str) -> Self {
         let (named, digest) = split_digest(image);
         let (registry, rest) = match named.split_once('/') {
@@ -35,11 +36,12 @@ impl ImageName {
         }
     }
 
-    /// The image to use for a written name. A digest stays, since a local copy has the same content.
+    /// Returns the image to use for the written name `image`: its mirror, or else the image itself. A digest is kept,
+    /// since a local copy has the same content.
     ///
     /// # Errors
     ///
-    /// The image is outside of the cluster, has no local one, and nothing outside may be asked.
+    /// The image is outside of the cluster, has no mirror, and access to the outside is forbidden.
     pub fn resolve(image: &str, outside: &OutsideAccess) -> Result<Self, OutsideForbidden> {
         let name = Self::parse(image);
         // The table may have the name as people write it.
@@ -57,7 +59,7 @@ impl ImageName {
         }
     }
 
-    /// Whether registries accept such a name.
+    /// Returns `true` if the name has a form that registries accept.
     pub fn is_valid(&self) -> bool {
         let has_only = |text: &str, more: &str| {
             !text.is_empty() && text.chars().all(|c| c.is_ascii_alphanumeric() || more.contains(c))
@@ -72,7 +74,7 @@ impl ImageName {
             && self.digest.as_deref().is_none_or(|digest| has_only(digest, ":"))
     }
 
-    /// Whether the image is on the machine that reads the name, or in a registry there.
+    /// Returns `true` if the image is on the machine that reads the name, or in a registry on that machine.
     pub fn is_on_loopback(&self) -> bool {
         let host = match self.registry.rsplit_once(':') {
             Some((host, _)) if !self.registry.ends_with(']') => host,
@@ -82,12 +84,13 @@ impl ImageName {
             || host.parse::<std::net::Ipv4Addr>().is_ok_and(|address| address.is_loopback())
     }
 
-    /// Whether no registry has the image: podman gives such names to images that were built on the machine.
+    /// Returns `true` if the image is in no registry: podman gives `localhost` names to images that were built on the
+    /// machine.
     pub fn has_no_registry(&self) -> bool {
         self.registry == "localhost"
     }
 
-    /// The name of the secret that has `USER:PASSWORD` for the registry.
+    /// Returns the name of the secret that has `USER:PASSWORD` for the image's registry.
     pub fn login_secret(&self) -> String {
         format!("registry.{}", self.registry.replace(':', "-"))
     }

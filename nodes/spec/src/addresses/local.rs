@@ -16,7 +16,7 @@ pub struct LocalPath {
     pub expected: ExpectedPathKind,
 }
 
-/// What a job needs a local path for.
+/// The purpose of a local path in a job.
 #[derive(Debug, Clone, PartialEq, Eq, PartialOrd, Ord, Hash)]
 pub enum LocalPathRole {
     /// The `code` of the job.
@@ -53,8 +53,8 @@ pub enum LocalPathKind {
 }
 
 impl CommandJob {
-    /// All local paths to upload: the code, the inputs, and the folder from which an image is built. A conda file becomes part of
-    /// the job instead: see [`CommandJob::include_conda_file`].
+    /// Returns all local paths to upload: the code, the inputs, and the folder from which an image is built. A conda
+    /// file becomes part of the job instead: see [`CommandJob::include_conda_file`].
     pub fn local_paths(&self, folder: &Path) -> Vec<LocalPath> {
         let entry = |role, data: &DataPath, expected| {
             let path = data.resolve(folder)?;
@@ -78,7 +78,7 @@ impl CommandJob {
         code.into_iter().chain(inputs).chain(build).collect()
     }
 
-    /// The folder from which the environment's image is built.
+    /// Returns the folder from which the environment's image is built, if there is one.
     pub fn build_path(&self) -> Option<&DataPath> {
         let EnvironmentRef::Inline(environment) = &self.environment else { return None };
         environment.build.as_ref()?.path.as_ref()

@@ -1,16 +1,16 @@
-//! How jobs name registered models, in the forms of Azure ML and of MLflow.
+//! Parses the references by which jobs name registered models, in the forms of Azure ML and of MLflow.
 
 use crate::addresses::data_path::DataPath;
 use crate::job::{DataInput, DataKind};
 
-/// A registered model, and which of its versions is meant.
+/// A reference to a version of a registered model.
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub struct ModelReference {
     pub name: String,
     pub choice: ModelChoice,
 }
 
-/// Chooses a version of a model.
+/// The way in which a reference selects a version of a model.
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub enum ModelChoice {
     Latest,
@@ -21,8 +21,9 @@ pub enum ModelChoice {
 }
 
 impl ModelReference {
-    /// Reads `azureml:NAME:3`, `azureml:NAME@ALIAS`, `models:/NAME/3`, `models:/NAME/STAGE` or `models:/NAME@ALIAS`. `latest` can
-    /// stand for each choice, and Azure ML's form for an alias needs no scheme.
+    /// Parses `azureml:NAME:3`, `azureml:NAME@ALIAS`, `models:/NAME/3`, `models:/NAME/STAGE` or `models:/NAME@ALIAS`,
+    /// and returns `None` for anything else. `latest` can replace the version, alias or stage, and Azure ML's form for
+    /// an alias needs no scheme.
     pub fn parse(text: &str) -> Option<ModelReference> {
         let (rest, separator) = match text.strip_prefix("models:/") {
             Some(rest) => (rest, '/'),
@@ -42,7 +43,8 @@ impl ModelReference {
     }
 }
 
-/// Whether an address names what a run has made: `azureml://jobs/RUN/...`, `runs:/RUN/PATH`, or a logged model as `models:/m-ID`.
+/// Returns `true` if `text` names something that a run has produced: `azureml://jobs/RUN/...`, `runs:/RUN/PATH`, or a
+/// logged model as `models:/m-ID`.
 pub fn is_logged_address(text: &str) -> bool {
     let model = text.strip_prefix("models:/m-").and_then(|rest| rest.split('/').next());
     text.starts_with("runs:/")
@@ -51,13 +53,14 @@ pub fn is_logged_address(text: &str) -> bool {
 }
 
 impl DataInput {
-    /// The registered model that the input may mean.
+    /// Returns the registered model that the input may refer to, if any.
     pub fn model(&self) -> Option<ModelReference> {
         let DataPath::Uri(uri) = &self.path else { return None };
         ModelReference::parse(uri).filter(|_| self.kind.is_none() || self.is_registered_model())
     }
 
-    /// Whether it can mean nothing else. Without a model's `type`, Azure ML's form also names data.
+    /// Returns `true` if the input can only refer to a registered model. Without a model's `type`, Azure ML's form can
+    /// also name data.
     pub fn is_registered_model(&self) -> bool {
         let DataPath::Uri(uri) = &self.path else { return false };
         let is_typed =

@@ -7,7 +7,7 @@ use crate::CondaFile;
 use crate::EnvironmentRef;
 use crate::addresses::credentials::{credentials, replace, texts_mut};
 
-/// A reference, by its position in the text.
+/// A reference to a secret, with its position in the text.
 struct SecretReference<'a> {
     range: Range<usize>,
     name: &'a str,
@@ -28,7 +28,7 @@ fn references(text: &str) -> impl Iterator<Item = SecretReference<'_>> {
     })
 }
 
-/// The first reference whose name no secret can have.
+/// Returns the first name that `text` refers to and that is not a valid name for a secret.
 pub(crate) fn misspelt(text: &str) -> Option<&str> {
     let plain = |c: char| c.is_ascii_alphanumeric() || "-_.".contains(c);
     let usable = |name: &str| {
@@ -37,19 +37,20 @@ pub(crate) fn misspelt(text: &str) -> Option<&str> {
     names(text).find(|name| !usable(name))
 }
 
-/// A text refers to a secret that has no value.
+/// An error for a reference to a secret that has no value.
 #[derive(Debug, PartialEq, Eq, thiserror::Error)]
 #[error("the secret {name} has no value")]
 pub struct MissingSecret {
     pub name: String,
 }
 
-/// The names of the secrets that a text refers to.
+/// Returns the names of the secrets that `text` refers to.
 pub(crate) fn names(text: &str) -> impl Iterator<Item = &str> {
     references(text).map(|reference| reference.name)
 }
 
-/// A text in parts, each of which is a reference to a secret or has none. Filled one by one, no value is taken for an expression.
+/// Splits `text` into parts, each of which either is a reference to a secret or contains none. If the parts are filled
+/// one by one, no value can be mistaken for an expression.
 pub fn split_at_secrets(text: &str) -> impl Iterator<Item = &str> {
     let ends = references(text).flat_map(|reference| [reference.range.start, reference.range.end]);
     ends.chain([text.len()]).scan(0, |start, end| Some(&text[std::mem::replace(start, end)..end]))
@@ -68,7 +69,7 @@ pub fn fill_secrets(text: &str, value: impl Fn(&str) -> Option<String>) -> Resul
     Ok(filled)
 }
 
-/// A value as it must be written in the credentials of a URL. A `:` stays, so a value may be `USER:PASSWORD`.
+/// Percent-encodes `value` for the credentials of a URL. A `:` is kept, so a value may be `USER:PASSWORD`.
 fn in_url(value: &str) -> String {
     let written = |byte: u8| {
         if byte.is_ascii_alphanumeric() || b"-._~:".contains(&byte) {
@@ -81,7 +82,8 @@ fn in_url(value: &str) -> String {
 }
 
 impl EnvironmentRef {
-    /// The texts that list packages.
+    /// Returns the strings of an inline environment that list packages: those of its conda file, its project and its
+    /// files.
     fn package_lists(&mut self) -> Vec<&mut String> {
         let EnvironmentRef::Inline(environment) = self else { return Vec::new() };
         let mut texts = Vec::new();
@@ -95,7 +97,7 @@ impl EnvironmentRef {
         texts
     }
 
-    /// The names of the secrets that the URLs of its package lists refer to.
+    /// Returns the names of the secrets that the URLs in the environment's package lists refer to.
     pub fn secrets(&self) -> BTreeSet<String> {
         let mut names = BTreeSet::new();
         for text in self.clone().package_lists() {
@@ -105,7 +107,7 @@ impl EnvironmentRef {
         names
     }
 
-    /// Puts the values of these secrets into the URLs.
+    /// Replaces the references to secrets in the URLs of the environment's package lists with their values.
     pub fn fill_secrets(&mut self, value: impl Fn(&str) -> Option<String>) -> Result<(), MissingSecret> {
         for text in self.package_lists() {
             let fill = |part: &str| fill_secrets(part, |name| Some(in_url(&value(name)?)));

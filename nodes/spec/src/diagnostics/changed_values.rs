@@ -9,22 +9,22 @@ use crate::values::literal::Literal;
 /// A number or a boolean that a command would not get as it was written.
 #[derive(Debug, Clone)]
 pub(crate) struct ChangedValue {
-    /// The keys and list indices that lead to it from the top of its file.
+    /// The keys and list indices that lead to the value from the top of its file.
     pub(crate) path: Vec<String>,
     pub(crate) written: String,
     pub(crate) read: Literal,
-    /// `None` if only the notation of a number changes, as in `1.0e-3`.
+    /// The warning about the change, or `None` if only the notation of a number changes, as in `1.0e-3`.
     pub(crate) warning: Option<SpecError>,
 }
 
-/// The changed values below a map that was read from a file.
+/// Finds the values that YAML has changed below `root`, a map that was read from a file.
 pub(crate) fn find_changed_values(root: &Field<'_>) -> Vec<ChangedValue> {
     let mut found = Vec::new();
     collect(root, &mut Vec::new(), &mut found);
     found
 }
 
-/// The warnings about them.
+/// Returns the warnings about the values below `root` that YAML has changed.
 pub(crate) fn warn_of_changed_values(root: &Field<'_>) -> Vec<SpecError> {
     find_changed_values(root).into_iter().filter_map(|changed| changed.warning).collect()
 }
@@ -75,7 +75,7 @@ impl ChangedValue {
     }
 }
 
-/// The text of a scalar, or of the one that an alias names.
+/// Returns the source text of the scalar `field`, or of the scalar that it names if it is an alias.
 fn find_written<'a>(field: &Field<'a>) -> Option<&'a str> {
     let TextPosition { offset, length, .. } = field.node.position;
     let text = field.source().text.as_str();
@@ -87,7 +87,7 @@ fn find_written<'a>(field: &Field<'a>) -> Option<&'a str> {
     (resolve(written) == field.node.value).then_some(written)
 }
 
-/// Whether the text can only have been meant as this number: `1_000`, `.5`, `0.00001` or `1.0e-3`.
+/// Returns `true` if `written` can only have been meant as the number `read`: `1_000`, `.5`, `0.00001` or `1.0e-3`.
 fn is_plain_notation(written: &str, read: &Literal) -> bool {
     match read {
         Literal::Int(number) => {
@@ -105,7 +105,8 @@ fn is_plain_notation(written: &str, read: &Literal) -> bool {
 }
 
 impl CommandJob {
-    /// Warns of the values in the job's file whose text YAML has changed, as far as the job `submitted` still has them.
+    /// Returns warnings about the values in the job's file whose text YAML has changed, as far as the job `submitted`
+    /// still has them.
     pub fn changed_values(&self, submitted: &CommandJob) -> Vec<SpecError> {
         let is_submitted = |changed: &&ChangedValue| match &changed.path[..] {
             [map, name, ..] if map == "inputs" => submitted.inputs.get(name) == self.inputs.get(name),

@@ -8,7 +8,7 @@ use miette::{Diagnostic, LabeledSpan, SourceCode};
 
 use crate::reader::source::SourceText;
 
-/// Why a specification is refused: the problem, its position and how to fix it.
+/// An error in a specification: the problem, its position and how to fix it.
 ///
 /// `Display` gives one line, `file:line:column: key: problem; fix`. [`miette`] also shows the lines of the file.
 #[derive(Clone)]
@@ -32,7 +32,7 @@ pub struct ErrorLocation {
     pub column: Option<usize>,
     /// The dotted key, such as `inputs.data.path`.
     pub key: Option<String>,
-    /// The first byte and the length of the text in question.
+    /// The byte offset and the length of the offending text.
     pub(crate) span: Option<(usize, usize)>,
 }
 
@@ -42,7 +42,7 @@ impl ErrorLocation {
     }
 }
 
-/// What is wrong with a specification.
+/// The kind of problem that a specification has.
 #[derive(Debug, Clone, PartialEq, Eq, thiserror::Error)]
 #[non_exhaustive]
 pub enum SpecProblem {
@@ -121,7 +121,7 @@ pub enum SpecProblem {
     #[error("not supported yet: {what}{}", advice.map(|a| format!("; {a}")).unwrap_or_default())]
     Unsupported {
         what: String,
-        /// What to do instead.
+        /// Advice on what to do instead, if there is any.
         advice: Option<&'static str>,
     },
     /// A valid key that is read and has no effect: a warning, not a reason to refuse the document.
@@ -169,12 +169,12 @@ impl SpecError {
         SpecError(Box::new(SpecErrorDetails { problem, location, source: None }))
     }
 
-    /// An error at a dotted key of a document whose text is not known.
+    /// Creates an error at the dotted `key` of a document whose text is not known.
     pub fn at_key(key: &str, problem: SpecProblem) -> SpecError {
         SpecError::new(problem, ErrorLocation { key: Some(key.to_owned()), ..ErrorLocation::default() })
     }
 
-    /// An error at a place in a text that is no YAML.
+    /// Creates an error at the byte range `place` of a text that is not YAML.
     pub(crate) fn within(source: &Arc<SourceText>, place: Range<usize>, problem: SpecProblem) -> SpecError {
         let before = source.text.get(..place.start).unwrap_or_default();
         let location = ErrorLocation {
@@ -186,7 +186,7 @@ impl SpecError {
         SpecError::new(problem, location).with_source(source)
     }
 
-    /// Attaches the text, so that a report can show the lines in question.
+    /// Attaches the source text, so that a report can show the offending lines.
     pub(crate) fn with_source(mut self, source: &Arc<SourceText>) -> SpecError {
         if !source.name.is_empty() {
             self.0.location.file.get_or_insert_with(|| source.name.clone());
@@ -197,7 +197,7 @@ impl SpecError {
         self
     }
 
-    /// Removes the text: for errors about secrets.
+    /// Removes the source text, so that the report of an error about a secret cannot show it.
     pub(crate) fn without_source(mut self) -> SpecError {
         self.0.source = None;
         self
@@ -215,25 +215,25 @@ impl SpecError {
         &self.0.location
     }
 
-    /// Whether the key is accepted, but changes nothing.
+    /// Returns `true` if the error is about a key that is accepted, but has no effect.
     pub fn has_no_effect(&self) -> bool {
         matches!(self.0.problem, SpecProblem::NoEffect { .. } | SpecProblem::Dropped { .. })
     }
 
-    /// The document's kind, if it was refused only because it is no job, and can be applied.
+    /// Returns the document's kind if it was refused only because it is not a job, and can be applied instead.
     pub fn kind_to_apply(&self) -> Option<&str> {
         let SpecProblem::UnsupportedKind { kind } = &self.0.problem else { return None };
         how_to_apply(kind).map(|_| kind.as_str())
     }
 
-    /// Another problem at the same place.
+    /// Replaces the problem, and keeps the location.
     #[must_use]
     pub fn with_problem(mut self, problem: SpecProblem) -> SpecError {
         self.0.problem = problem;
         self
     }
 
-    /// Whether the document is valid but asks for something that Tidegate cannot run yet.
+    /// Returns `true` if the document is valid but requests something that Tidegate cannot run yet.
     pub fn is_unsupported(&self) -> bool {
         matches!(self.0.problem, SpecProblem::Unsupported { .. } | SpecProblem::UnsupportedKind { .. })
     }
@@ -330,7 +330,8 @@ fn verdict(kind: &str) -> &'static str {
     if how_to_apply(kind).is_some() { "no job" } else { "not supported yet" }
 }
 
-/// How to use a document of a kind that Tidegate has, but that is no job.
+/// Returns advice on how to use a document of a `kind` that Tidegate supports, but that is not a job. Returns `None`
+/// for other kinds.
 fn how_to_apply(kind: &str) -> Option<&'static str> {
     Some(match kind {
         "endpoint.batch" => "apply it with `tidegate batch-endpoint apply FILE`",
@@ -356,7 +357,7 @@ fn how_to_apply(kind: &str) -> Option<&'static str> {
     })
 }
 
-/// What to do instead of using a document of an unsupported kind.
+/// Returns advice on what to do instead of using a document of the unsupported `kind`.
 fn alternative(kind: &str) -> &'static str {
     match kind {
         kind if kind.starts_with("component.") => {

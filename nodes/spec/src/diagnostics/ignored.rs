@@ -1,4 +1,4 @@
-//! Names valid keys that are read and have no effect, so that a client can warn about them.
+//! Finds valid keys that are read and have no effect, so that a client can warn about them.
 
 use crate::diagnostics::error::{SpecError, SpecProblem};
 use crate::job::{CommandJob, CondaFile, EnvironmentRef, JobIdentityKind};
@@ -8,12 +8,12 @@ pub(crate) const NO_IDENTITY: &str = "data is read with the credentials of its d
                                       `${{secrets.NAME}}`, or on a rented VM from the account's `vm_identity`";
 pub(crate) const NO_LOGIN: &str = "`tidegate run exec` and `tidegate ssh-config` enter a run without a key; a rented VM gets the account's `ssh_key`";
 
-/// The keys of a job that have no effect, each as an error at its key.
+/// Returns an error for each key of `job` that has no effect.
 pub fn ignored(job: &CommandJob) -> Vec<SpecError> {
     [find_ignored_environment(job), find_ignored_access(job), job.find_ignored_range_keys()].concat()
 }
 
-/// The same for a pool.
+/// Returns an error for each key of `pool` that has no effect.
 pub fn find_ignored_in_pool(pool: &PoolSpec) -> Vec<SpecError> {
     let keys = [
         (
@@ -29,7 +29,8 @@ pub fn find_ignored_in_pool(pool: &PoolSpec) -> Vec<SpecError> {
     all.map(|(key, why)| pool.source_map.error(key, SpecProblem::NoEffect { why })).collect()
 }
 
-/// `aml_token` is not among them: every run has a token with which it logs to its workspace.
+/// Returns an error for each identity and SSH key of `job`, which have no effect. The identity `aml_token` is not
+/// reported: every run has a token with which it logs to its workspace.
 pub(crate) fn find_ignored_access(job: &CommandJob) -> Vec<SpecError> {
     let identity = job.identity.iter().filter(|identity| identity.kind != JobIdentityKind::AmlToken);
     let services = job.services.iter().flatten().filter(|(_, service)| service.ssh_public_keys.is_some());
@@ -38,7 +39,8 @@ pub(crate) fn find_ignored_access(job: &CommandJob) -> Vec<SpecError> {
     all.map(|(key, why)| job.source_map.error(&key, SpecProblem::NoEffect { why })).collect()
 }
 
-/// Where nodes only look an environment up by its names, they never build it.
+/// Returns an error for each key of an inline environment that has no effect. Where nodes only look an environment up
+/// by its names, they never build it.
 fn find_ignored_environment(job: &CommandJob) -> Vec<SpecError> {
     let EnvironmentRef::Inline(environment) = &job.environment else { return Vec::new() };
     let is_windows = environment.os_type.as_deref() == Some("windows");

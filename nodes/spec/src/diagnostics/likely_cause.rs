@@ -18,7 +18,7 @@ const INTERPRETERS: [(&str, &str); 8] = [
     ("ipynb", "jupyter execute"),
 ];
 
-/// The error to report instead of `error`, if its cause is one of the known mistakes.
+/// Returns the error to report instead of `error`, if its cause is one of the known mistakes.
 pub(crate) fn likely_cause(source: &Arc<SourceText>, error: &SpecError) -> Option<SpecError> {
     // An error at a key shows that the file is a job or a pool.
     if error.place().key.is_none()
@@ -37,7 +37,7 @@ pub(crate) fn likely_cause(source: &Arc<SourceText>, error: &SpecError) -> Optio
     }
 }
 
-/// The command that runs the file, if it is a script.
+/// Returns the command that runs the file, or `None` if the file is not a script.
 fn script_command(source: &SourceText) -> Option<String> {
     let path = Path::new(&source.name);
     let name = path.file_name()?.to_str()?;
@@ -49,7 +49,8 @@ fn script_command(source: &SourceText) -> Option<String> {
     }
 }
 
-/// A character that looks like a space, where YAML needs a normal one: in the reported line or in the one before.
+/// Returns an error for a character that only looks like a space, where YAML needs a normal one, in the `reported` line
+/// or in the one before.
 fn special_space(source: &Arc<SourceText>, lines: &[&str], reported: usize) -> Option<SpecError> {
     [Some(reported), line_before(lines, reported)].into_iter().flatten().find_map(|at| {
         let line = lines.get(at)?;
@@ -70,7 +71,8 @@ fn is_special_space(c: char) -> bool {
     matches!(c, '\u{a0}' | '\u{2000}'..='\u{200b}' | '\u{202f}' | '\u{205f}' | '\u{3000}')
 }
 
-/// A line of text between the keys, such as a title. The parser reports the next key instead.
+/// Returns an error for a line of text between the keys, such as a title, at or before the `reported` line. The parser
+/// reports the next key instead.
 fn line_without_key(source: &Arc<SourceText>, lines: &[&str], reported: usize) -> Option<SpecError> {
     let mut at = reported;
     if !has_no_key(lines.get(at)?) {
@@ -83,7 +85,7 @@ fn line_without_key(source: &Arc<SourceText>, lines: &[&str], reported: usize) -
     Some(malformed(source, lines, at, 0, lines[at].len(), what))
 }
 
-/// Whether a line without indentation is neither a key nor another part of YAML.
+/// Returns `true` if `line` has no indentation, and is neither a key nor another part of YAML.
 fn has_no_key(line: &str) -> bool {
     let text = line.trim_end();
     let is_part = |c: char| c.is_whitespace() || "-[]{}\"'#%&*!|>?.,".contains(c);
@@ -93,13 +95,13 @@ fn has_no_key(line: &str) -> bool {
         && !text.contains(": ")
 }
 
-/// The last line before `at` that is neither empty nor a comment.
+/// Returns the index of the last line before `at` that is neither empty nor a comment.
 fn line_before(lines: &[&str], at: usize) -> Option<usize> {
     let has_content = |line: &str| !line.trim().is_empty() && !line.trim_start().starts_with('#');
     (0..at.min(lines.len())).rev().find(|before| has_content(lines[*before]))
 }
 
-/// An error at a byte of a line; `at` counts from 0.
+/// Creates a `Malformed` error at the offset `byte` in the line `at`, which counts from 0.
 fn malformed(
     source: &Arc<SourceText>,
     lines: &[&str],

@@ -1,9 +1,9 @@
 //! "Did you mean": finds the known name that is most similar to an unknown one.
 
-/// Comparing two names takes memory for the product of their lengths.
+/// The maximum length of a candidate, in bytes. Comparing two names takes memory for the product of their lengths.
 const LONGEST_CANDIDATE: usize = 300;
 
-/// The most similar candidate, if one is similar enough to be a likely typo.
+/// Returns the candidate that is most similar to `name`, if one is similar enough for `name` to be a likely typo.
 ///
 /// Case, spaces, `-` and `_` are ignored. Of equally similar candidates the first wins.
 pub fn nearest<'a>(name: &str, candidates: impl IntoIterator<Item = &'a str>) -> Option<&'a str> {

@@ -9,7 +9,7 @@ use crate::job::{
 };
 use crate::pool::{PoolSpec, machines};
 
-/// The most processes that a run starts on one instance.
+/// The maximum number of processes that a run starts on one instance.
 pub(crate) const PROCESSES_MAX: u32 = 1024;
 
 /// Checks that Tidegate can run a job.
@@ -20,8 +20,8 @@ pub fn check_supported(job: &CommandJob) -> Result<(), SpecError> {
     first(find_unsupported(job))
 }
 
-/// All settings of a job that Tidegate cannot run yet, each as an error at its key. Also reports an invalid name and errors
-/// in the command.
+/// Returns an error at the key of each setting of `job` that Tidegate cannot run yet. Also reports an invalid name and
+/// errors in the command.
 pub fn find_unsupported(job: &CommandJob) -> Vec<SpecError> {
     let mut findings = UnsupportedKeys::default();
     if let Some(DataPath::Uri(uri)) = &job.code {
@@ -71,14 +71,14 @@ pub fn find_unsupported(job: &CommandJob) -> Vec<SpecError> {
     errors
 }
 
-/// An input whose path is an address. A server may have a local file or folder for it; otherwise `error` is right.
+/// An input whose path is an address. A server may have a local file or folder for it; otherwise `error` applies.
 #[derive(Debug, Clone)]
 pub struct InputFromAddress {
     pub address: String,
     pub error: SpecError,
 }
 
-/// The inputs of a job whose paths are addresses, each with its error in [`find_unsupported`].
+/// Returns the inputs of `job` whose paths are addresses, each with its error from [`find_unsupported`].
 pub fn inputs_from_addresses(job: &CommandJob) -> Vec<InputFromAddress> {
     let address = |error: &SpecError| {
         let name = error.place().key.as_deref()?.strip_prefix("inputs.")?.strip_suffix(".path")?;
@@ -91,7 +91,8 @@ pub fn inputs_from_addresses(job: &CommandJob) -> Vec<InputFromAddress> {
     errors.filter_map(|error| Some(InputFromAddress { address: address(&error)?, error })).collect()
 }
 
-/// The error for a zero byte, which no program accepts as an argument. In YAML, `\0` in double quotes is a zero byte.
+/// Returns an error if the command, its preparation or a literal input contains a zero byte, which no program accepts
+/// as an argument. In YAML, `\0` in double quotes is a zero byte.
 fn zero_bytes(job: &CommandJob) -> Option<SpecError> {
     let input = |(name, input): (&String, &JobInput)| match input {
         JobInput::Literal(literal) if literal.to_text().contains('\0') => Some(format!("inputs.{name}")),
@@ -106,7 +107,7 @@ fn zero_bytes(job: &CommandJob) -> Option<SpecError> {
     Some(job.source_map.error(&key, SpecProblem::Contradiction { what: what.to_owned() }))
 }
 
-/// All settings of a pool that Tidegate does not support yet, each as an error at its key.
+/// Returns an error at the key of each setting of `pool` that Tidegate does not support yet.
 pub fn find_unsupported_in_pool(pool: &PoolSpec) -> Vec<SpecError> {
     let mut findings = UnsupportedKeys::default();
     if pool.network_settings.is_some() {
@@ -146,7 +147,7 @@ fn first(errors: Vec<SpecError>) -> Result<(), SpecError> {
     errors.into_iter().next().map_or(Ok(()), Err)
 }
 
-/// Checks a name, which appears in URLs, folders and file names.
+/// Returns a problem if `name` is invalid. The rules are strict because a name appears in URLs, folders and file names.
 fn invalid_name(name: Option<&str>) -> Option<SpecProblem> {
     let name = name?;
     let fine = name.starts_with(|c: char| c.is_ascii_alphanumeric())

@@ -1,6 +1,7 @@
-//! Jobs and clusters of Azure Batch AI become the keys of our own files. A file and a request of its REST API have the same form.
+//! Translates jobs and clusters of Azure Batch AI into the keys of Tidegate's own files. A file and a request of its
+//! REST API have the same form.
 
-/// The schema of a map with these keys.
+/// Builds the schema of a map with the given keys.
 macro_rules! keys {
     ($($key:literal),* $(,)?) => {
         &crate::reader::fields::MapSchema { known: &[$($key),*], read_only: &[] }
@@ -35,37 +36,40 @@ const RESOURCE: MapSchema =
     MapSchema { known: &["$schema", "name", "properties", "tags"], read_only: &["id", "type", "location"] };
 const SECRET_KEYS: [&str; 4] = ["accountKey", "password", "adminUserPassword", "instrumentationKey"];
 
-/// A job or a cluster in our own terms.
+/// A job or a cluster of Batch AI, translated into Tidegate's keys.
 #[derive(Default)]
 pub struct BatchAiTranslation {
     pub keys: Value,
-    /// As those of [`Converted`].
+    /// Notes on what `keys` leave out or change, as in [`Converted`].
     pub notes: Vec<SpecError>,
     pub needs: BatchAiNeeds,
     /// The given `properties` without their secrets, and with the defaults of Batch AI.
     pub shown: Value,
-    /// What follows `stdout` in the name of the file of a job's first process.
+    /// The text that follows `stdout` in the name of the log file of a job's first process.
     pub first_log: &'static str,
 }
 
-/// What Batch AI has in the job or cluster, and Tidegate in the workspace.
+/// The secrets and datastores that Batch AI defines inside a job or cluster, and that Tidegate needs in the workspace.
 #[derive(Default)]
 pub struct BatchAiNeeds {
     /// Names and values of secrets that belong to this job alone.
     pub secrets: Vec<(String, String)>,
-    /// The secret for a registry. Other jobs use it too, so one that exists stays.
+    /// The name and value of the secret with the login for a registry. Other jobs use it too, so an existing one is
+    /// kept.
     pub login: Option<(String, String)>,
-    /// Names and definitions, with keys in plain text. A datastore that exists stays.
+    /// The names and definitions of datastores, with their keys in plain text. An existing datastore is kept.
     pub datastores: Vec<(String, Value)>,
 }
 
 impl BatchAiNeeds {
-    /// Reads what a file needs. The result is empty unless it is a Batch AI file.
+    /// Reads the secrets and datastores that the file at `path` needs. The result is empty unless it is a Batch AI
+    /// file.
     pub fn from_file(path: &Path) -> Result<BatchAiNeeds, SpecError> {
         Ok(translate(&read_source(path)?).transpose()?.unwrap_or_default().needs)
     }
 
-    /// Refuses a datastore that has the name of a share, but is in another storage account.
+    /// Returns an error if the `existing` datastore, which has the `name` of a share, is of another type or in another
+    /// storage account than `wanted`.
     pub fn check_existing(name: &str, wanted: &Value, existing: &Value) -> Result<(), SpecError> {
         let differs = ["account_name", "type"].iter().any(|key| wanted[key] != existing[key]);
         if !differs || existing["account_name"].is_null() {
@@ -174,7 +178,7 @@ fn request(body: &Value) -> Result<YamlNode, SpecError> {
     YamlNode::deserialize(body).map_err(malformed)
 }
 
-/// Azure's tools write null for a key that is not set.
+/// Removes the keys with null values from `node`, recursively. Azure's tools write null for a key that is not set.
 fn remove_nulls(node: &mut YamlNode) {
     match &mut node.value {
         tree::Value::List(items) => items.iter_mut().for_each(remove_nulls),
@@ -199,25 +203,25 @@ fn remove_secrets(value: &mut Value) {
     }
 }
 
-/// The maps in an optional list.
+/// Reads the optional list `key`, whose items are maps with `schema`.
 fn each<'a>(of: &Fields<'a>, key: &str, schema: &'static MapSchema) -> Result<Vec<Fields<'a>>, SpecError> {
     of.read(key, Field::list)?.iter().flatten().map(|item| item.read_map(schema)).collect()
 }
 
-/// The name at the end of `{"id": "/subscriptions/..."}`.
+/// Returns the name at the end of `{"id": "/subscriptions/..."}`.
 fn parse_resource_name(field: &Field<'_>) -> Result<String, SpecError> {
     let id = field.read_map(keys!["id"])?.required("id")?.name("the id of a resource")?;
     Ok(id.rsplit('/').next().unwrap_or_default().to_owned())
 }
 
-/// A name, or the end of one, that the shell takes for a variable.
+/// Parses a name that is valid as the name of a shell variable, or as the end of one.
 fn parse_variable_name(field: &Field<'_>) -> Result<String, SpecError> {
     let name = field.name("a name")?;
     let is_plain = name.chars().all(|c| c.is_ascii_alphanumeric() || c == '_');
     if is_plain { Ok(name) } else { Err(field.invalid("a name of letters, digits and `_`")) }
 }
 
-/// A word in which the shell replaces variables.
+/// Quotes `text` as one shell word in which variables are expanded, but commands are not substituted.
 fn quote_expanding(text: &str) -> String {
     let escaped = text.replace('\\', r"\\").replace('"', "\\\"").replace('`', r"\`").replace("$(", r"\$(");
     format!("\"{escaped}\"")

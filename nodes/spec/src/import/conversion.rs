@@ -1,4 +1,4 @@
-//! Files of other systems become the keys of our own files here, with notes on what has no counterpart.
+//! Translates the files of other systems into the keys of Tidegate's own files, with notes on what has no counterpart.
 
 use std::path::Path;
 use std::sync::Arc;
@@ -12,7 +12,7 @@ use crate::reader::load::read_source;
 use crate::reader::source::SourceText;
 use crate::reader::tree::YamlNode;
 
-/// Translates a text. `None` if the text is not of its origin.
+/// A function that translates a text from one other system. It returns `None` if the text is not from that system.
 type Converter = fn(&Arc<SourceText>) -> Option<Result<Converted, SpecError>>;
 
 const CONVERTERS: &[Converter] = &[
@@ -25,15 +25,15 @@ const CONVERTERS: &[Converter] = &[
 /// A file of another system, translated.
 #[derive(Debug, Clone)]
 pub struct Converted {
-    /// The keys of our own file.
+    /// The keys of the equivalent Tidegate file.
     pub keys: serde_json::Value,
-    /// What `keys` leave out or change. A note that [is unsupported](SpecError::is_unsupported) refuses the file, since a result
-    /// may depend on it. The others are warnings.
+    /// Notes on what `keys` leave out or change. A note that [is unsupported](SpecError::is_unsupported) causes the
+    /// file to be refused, since a result may depend on it. The others are warnings.
     pub notes: Vec<SpecError>,
 }
 
 impl Converted {
-    /// `None` if the file is of no other system.
+    /// Reads and translates the file at `path`. Returns `None` if the file is not from another system.
     ///
     /// # Errors
     /// The file cannot be read, or its own system would refuse it.
@@ -41,7 +41,7 @@ impl Converted {
         Converted::from_source(&read_source(path)?)
     }
 
-    /// The same for a text, which errors call `name`.
+    /// Translates `text`, which errors call `name`. Returns `None` if the text is not from another system.
     pub fn from_text(text: &str, name: &str) -> Result<Option<Converted>, SpecError> {
         Converted::from_source(&SourceText::new(name, text))
     }
@@ -50,7 +50,7 @@ impl Converted {
         CONVERTERS.iter().find_map(|convert| convert(source)).transpose()
     }
 
-    /// Reads the keys as [`read_str`](crate::read_str) reads a text, whatever the notes say.
+    /// Parses the translated keys as [`read_str`](crate::read_str) parses a text, regardless of the notes.
     pub fn document(&self, name: &str, folder: &Path) -> Result<Document, SpecError> {
         read_root(&Field::root(&self.to_tree(name)?, &SourceText::new(name, "")), folder)
     }

@@ -1,4 +1,4 @@
-//! The bodies of Azure ML's REST API.
+//! Converts between Tidegate's documents and the bodies of Azure ML's REST API.
 
 mod automl;
 mod job;
@@ -19,10 +19,10 @@ pub trait RestBody {
     fn rest_body(&self) -> Value;
 }
 
-/// The request body that creates a run or pool, as the Azure ML client would send it for the same file.
+/// Returns the request body that creates a run or pool, as the Azure ML client would send it for the same file.
 ///
-/// References keep their short form (`azureml:name:version`, a local path), because only the Azure ML service can assign
-/// ids to uploads. Tidegate's own keys are left out.
+/// References keep their short form (`azureml:name:version`, a local path), because only the Azure ML service can
+/// assign ids to uploads. Tidegate's own keys are left out.
 pub fn rest_body<T: RestBody + ?Sized>(document: &T) -> Value {
     document.rest_body()
 }

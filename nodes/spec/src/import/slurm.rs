@@ -1,4 +1,4 @@
-//! Slurm's batch scripts as jobs.
+//! Translates Slurm's batch scripts into jobs.
 
 mod begin;
 mod dependency;

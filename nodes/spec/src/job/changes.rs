@@ -1,4 +1,5 @@
-//! Changes of the form `KEY=VALUE`, as `--set` and the portal give them. They arrive as text, so a number keeps its spelling.
+//! Applies changes of the form `KEY=VALUE`, as `--set` and the portal give them. They arrive as text, so a number keeps
+//! its spelling.
 
 use serde_json::{Number, Value};
 use thiserror::Error;
@@ -7,10 +8,10 @@ use super::CommandJob;
 use crate::diagnostics::error::SpecError;
 use crate::values::literal::Literal;
 
-/// Each part nests a map, and the code that reads maps is recursive.
+/// The maximum number of parts in a dotted key. Each part nests a map, and the code that reads maps is recursive.
 const MAX_KEY_PARTS: usize = 64;
 
-/// Why a dotted key cannot be set.
+/// An error for a dotted key that cannot be set.
 #[derive(Debug, Error)]
 pub enum KeyPathError {
     #[error("give KEY=VALUE")]
@@ -25,7 +26,7 @@ pub enum KeyPathError {
     PartOfCommand,
 }
 
-/// Why changes cannot be applied to a job.
+/// An error for changes that cannot be applied to a job.
 #[derive(Debug, Error)]
 pub enum JobChangeError {
     #[error("{change}: {why}")]
@@ -40,7 +41,7 @@ pub enum JobChangeError {
 }
 
 impl CommandJob {
-    /// A copy of the job with these changes, each as `KEY=VALUE`.
+    /// Returns a copy of the job with `changes` applied, each of the form `KEY=VALUE`.
     pub fn with_changes(&self, changes: &[String]) -> Result<CommandJob, JobChangeError> {
         apply_changes(self, changes, ValueReading::AsTyped).or_else(|refusal| {
             // The job's reader may have refused only the type of a value.
@@ -53,10 +54,10 @@ impl CommandJob {
     }
 }
 
-/// How the values of changes are converted to JSON.
+/// The way in which the values of changes are converted to JSON.
 #[derive(Clone, Copy)]
 enum ValueReading {
-    /// As [`scalar`] converts them.
+    /// Values are converted by [`scalar`].
     AsTyped,
     /// Numbers and booleans are text.
     Text,
@@ -75,7 +76,7 @@ impl ValueReading {
     }
 }
 
-/// Whether the value of a key is a name or reaches the user's program, so that `3.10` must not become `3.1`.
+/// Returns `true` if the value of `key` is a name or reaches the user's program, so that `3.10` must not become `3.1`.
 fn keeps_spelling(key: &str) -> bool {
     matches!(
         key.split('.').collect::<Vec<_>>()[..],
@@ -131,7 +132,8 @@ fn find_unused<'a>(
     Some(JobChangeError::Unused { kind, name: added.clone(), existing })
 }
 
-/// Whether a command uses an `input` or `output`, by an expression or by its variable.
+/// Returns `true` if `command` uses the input or output `name`, by an expression or by its variable. `kind` is `input`
+/// or `output`.
 pub fn mentions(command: &str, kind: &str, name: &str) -> bool {
     let has = |name: String| {
         let mut ends = command.match_indices(&name).map(|(at, _)| &command[at + name.len()..]);

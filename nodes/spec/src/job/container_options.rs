@@ -1,12 +1,12 @@
-//! What a job says about its container: `resources.shm_size`, and arguments for `docker run`.
+//! Parses a job's settings for its container: `resources.shm_size`, and arguments for `docker run`.
 
 use super::{DockerArgs, JobResources};
 
 const SHM_SIZE: &str = "resources.shm_size";
 const DOCKER_ARGS: &str = "resources.docker_args";
 
-/// Arguments that ask for what every container has: the network, the processes and the shared memory of its node, and the GPUs of
-/// its run.
+/// The arguments that request what every container already has: the network, the processes and the shared memory of its
+/// node, and the GPUs of its run.
 const ALWAYS: [&str; 8] = [
     "--ipc=host",
     "--network=host",
@@ -18,28 +18,28 @@ const ALWAYS: [&str; 8] = [
     "--init",
 ];
 
-/// What a job says about its container.
+/// A job's settings for its container.
 #[derive(Debug, Clone, Default, PartialEq, Eq)]
 pub struct ContainerOptions {
-    /// The size of `/dev/shm`. `None`: that of the node.
+    /// The size of `/dev/shm`. `None` means the size that the node has.
     pub shared_memory_bytes: Option<u64>,
     pub variables: Vec<(String, String)>,
 }
 
-/// A setting that Tidegate's containers do not have.
+/// An error for a setting that Tidegate's containers do not support.
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub struct UnknownContainerOption {
-    /// Its key in the job file.
+    /// The key of the setting in the job file.
     pub key: &'static str,
     pub what: String,
 }
 
 impl ContainerOptions {
-    /// Reads the settings.
+    /// Parses the container settings in `resources`.
     ///
     /// # Errors
     ///
-    /// The first one that is not known.
+    /// The first setting that is not known.
     pub fn of(resources: &JobResources) -> Result<Self, UnknownContainerOption> {
         let refuse = |key, what: String| UnknownContainerOption { key, what };
         let mut options = Self::default();
@@ -98,7 +98,7 @@ impl ContainerOptions {
     }
 }
 
-/// Reads a size as docker does: `2g`, `512m`, or a number of bytes.
+/// Parses a size into bytes as docker does: `2g`, `512m`, or a number of bytes.
 fn bytes(text: &str) -> Option<u64> {
     let text = text.trim().to_ascii_lowercase();
     let text = text.strip_suffix("ib").or_else(|| text.strip_suffix('b')).unwrap_or(&text);

@@ -34,10 +34,10 @@ pub enum DistributionKind {
         process_count_per_instance: Option<u32>,
     },
     TensorFlow {
-        /// Defaults to 0.
+        /// The number of parameter servers. Defaults to 0.
         #[serde(skip_serializing_if = "Option::is_none")]
         parameter_server_count: Option<u32>,
-        /// Defaults to the number of nodes.
+        /// The number of workers. Defaults to the number of nodes.
         #[serde(skip_serializing_if = "Option::is_none")]
         worker_count: Option<u32>,
     },
@@ -57,12 +57,12 @@ pub enum DistributionKind {
         #[serde(skip_serializing_if = "Option::is_none")]
         worker_node_additional_args: Option<String>,
     },
-    /// Tidegate: a standalone cluster of Spark.
+    /// A standalone Spark cluster. This is an addition of Tidegate.
     Spark {
         #[serde(skip_serializing_if = "BTreeMap::is_empty")]
         conf: BTreeMap<String, String>,
     },
-    /// Tidegate: a cluster of Dask.
+    /// A Dask cluster. This is an addition of Tidegate.
     Dask,
 }
 
@@ -170,7 +170,7 @@ impl Distribution {
         Ok(Distribution { kind })
     }
 
-    /// Whether the command runs once, as the client of a cluster.
+    /// Returns `true` if the command runs only once, as the client of a Ray, Spark or Dask cluster.
     pub fn is_cluster(&self) -> bool {
         matches!(
             self.kind,
@@ -178,7 +178,7 @@ impl Distribution {
         )
     }
 
-    /// How many processes of the command each instance starts.
+    /// Returns the number of processes of the command that each instance starts.
     pub fn processes_per_instance(&self) -> u32 {
         match self.kind {
             DistributionKind::PyTorch { process_count_per_instance: processes }
@@ -190,8 +190,8 @@ impl Distribution {
         }
     }
 
-    /// The environment variables that tell the process of a run with one instance that it is the only one. It can listen at
-    /// `port`.
+    /// Returns the framework's environment variables for a run with one instance, which describe its process as the
+    /// only one. That process can listen at `port`.
     pub fn single_process_variables(&self, port: u16) -> Vec<(&'static str, String)> {
         match self.kind {
             DistributionKind::PyTorch { .. } => [

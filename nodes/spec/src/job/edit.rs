@@ -1,7 +1,7 @@
-//! Reads and edits of a parsed job, for those who pin it or make runs from it.
+//! Accessors and edits of a parsed job, for code that pins it or derives runs from it.
 //!
-//! A node parses the stored job again, so no edit may leave a job that a file could not hold. An edit that could break a rule
-//! passes the one key that it changes through that key's reader.
+//! A node parses the stored job again, so no edit may leave a job that a file could not hold. An edit that could break
+//! a rule passes the one key that it changes through that key's reader.
 
 use serde::Deserialize;
 use serde_json::{Value, json};
@@ -19,12 +19,13 @@ use crate::values::expand::{double_braces, fill_expression};
 use crate::values::literal::Literal;
 
 impl CommandJob {
-    /// The input of this name, if it is a file or a directory.
+    /// Returns the input `name`, if it is a file or a directory.
     pub fn data_input(&self, name: &str) -> Option<&DataInput> {
         self.inputs.get(name)?.data()
     }
 
-    /// The inputs that are files or directories. They are copies, so that the caller can edit the job meanwhile.
+    /// Returns the inputs that are files or directories, with their names. They are copies, so that the caller can edit
+    /// the job meanwhile.
     pub fn data_inputs(&self) -> Vec<(String, DataInput)> {
         self.inputs.iter().filter_map(|(name, input)| Some((name.clone(), input.data()?.clone()))).collect()
     }
@@ -41,7 +42,8 @@ impl CommandJob {
         self.tags.insert(key.to_owned(), Some(value.to_owned()));
     }
 
-    /// As in a file, `{inputs.NAME}` means `${{inputs.NAME}}`. [`CommandJob::template`] checks the expressions.
+    /// Sets the command. As in a file, `{inputs.NAME}` means `${{inputs.NAME}}`. [`CommandJob::template`] checks the
+    /// expressions.
     pub fn set_command(&mut self, command: &str) {
         self.command = double_braces(command);
     }
@@ -74,7 +76,8 @@ impl CommandJob {
         Ok(())
     }
 
-    /// Points an input at other files, and keeps its other keys. A literal becomes an input with nothing but this path.
+    /// Sets the path of the input `name`, and keeps its other keys. A literal or missing input becomes a data input
+    /// with only this path.
     pub fn set_input_path(&mut self, name: &str, path: &str) {
         match self.inputs.get_mut(name) {
             Some(JobInput::Data(data)) => data.path = DataPath::parse(path),
@@ -96,7 +99,7 @@ impl CommandJob {
         Ok(())
     }
 
-    /// Replaces `${{name}}` in the literal inputs.
+    /// Replaces `${{name}}` in the literal inputs with `name`.
     pub fn fill_name(&mut self, name: &str) {
         for input in self.inputs.values_mut() {
             if let JobInput::Literal(Literal::Text(text)) = input {
@@ -111,7 +114,7 @@ impl JobInput {
         JobInput::Literal(Literal::Text(text.to_owned()))
     }
 
-    /// The value, if the input is a literal text.
+    /// Returns the value if the input is a literal text.
     pub fn text(&self) -> Option<&str> {
         match self {
             JobInput::Literal(Literal::Text(text)) => Some(text),
@@ -127,7 +130,7 @@ impl DataInput {
 }
 
 impl EnvironmentRef {
-    /// `None` for a reference.
+    /// Returns the inline definition, or `None` for a reference.
     pub fn definition(&self) -> Option<&InlineEnvironment> {
         match self {
             EnvironmentRef::Inline(definition) => Some(definition),
@@ -135,7 +138,7 @@ impl EnvironmentRef {
         }
     }
 
-    /// The image of a definition that has one.
+    /// Returns a mutable reference to the image, if this is an inline definition that has one.
     pub fn image_mut(&mut self) -> Option<&mut String> {
         match self {
             EnvironmentRef::Inline(definition) => definition.image.as_mut(),

@@ -157,23 +157,23 @@ impl EnvironmentRef {
         EnvironmentRef::Reference(HOST.to_owned())
     }
 
-    /// Whether the job names no environment, and so uses the host's own programs.
+    /// Returns `true` if the job names no environment, and so uses the host's own programs.
     pub fn is_host(&self) -> bool {
         matches!(self, EnvironmentRef::Reference(written) if written == HOST)
     }
 
-    /// Refers to the virtual or conda environment at an absolute path on the node.
+    /// Creates a reference to the virtual or conda environment at the absolute `path` on the node.
     pub fn from_existing_path(path: &str) -> EnvironmentRef {
         EnvironmentRef::Reference(format!("{EXISTING}{path}"))
     }
 
-    /// The directory that a reference of the form `venv:/PATH` names.
+    /// Returns the directory that a reference of the form `venv:/PATH` names, or `None` for other environments.
     pub fn existing_path(&self) -> Option<&Path> {
         let EnvironmentRef::Reference(written) = self else { return None };
         written.strip_prefix(EXISTING).map(Path::new)
     }
 
-    /// Whether nodes use it as it is, without looking it up or building it.
+    /// Returns `true` if nodes use the environment as it is, without looking it up or building it.
     pub fn is_preinstalled(&self) -> bool {
         self.is_host() || self.existing_path().is_some()
     }

@@ -291,7 +291,7 @@ const CHECKPOINTS: KeyType<Vec<String>> =
     KeyType { shape: KeyShape::ListOf(&KeyShape::Text), read: parse_checkpoints };
 
 impl TidegateSettings {
-    /// The settings that the scheduler keeps in [`JobSettings`].
+    /// Returns the settings that the scheduler keeps in [`JobSettings`].
     pub fn for_core(&self) -> JobSettings {
         let mut settings = JobSettings::default();
         settings.keep_until = self.keep_until.as_deref().and_then(moment::parse_moment).map(WallMicros);
@@ -319,7 +319,8 @@ impl TidegateSettings {
     }
 }
 
-/// Requires an offset, because the server also reads the job and may be in another zone than its author.
+/// Reads the earliest start of a run. The time must have an offset, because the server also reads the job and may be in
+/// another zone than its author.
 fn parse_begin(field: &Field<'_>) -> Result<String, SpecError> {
     Some(field.text()?).filter(|text| parse_with_offset(text).is_some()).ok_or_else(|| {
         field.invalid(

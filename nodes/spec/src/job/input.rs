@@ -90,7 +90,7 @@ impl DataKind {
         DataKind::KEYWORDS.into_iter().find(|(keyword, _)| *keyword == name).map(|(_, kind)| kind)
     }
 
-    /// The name in YAML and in the REST API.
+    /// Returns the name of the kind in YAML and in the REST API.
     pub fn name(self) -> &'static str {
         match self {
             DataKind::UriFile => "uri_file",
@@ -205,7 +205,7 @@ impl JobInput {
         DataInput::from_fields(&fields).map(JobInput::Data)
     }
 
-    /// The file or folder, if the input is not a literal.
+    /// Returns the file or folder, or `None` if the input is a literal.
     pub fn data(&self) -> Option<&DataInput> {
         match self {
             JobInput::Data(data) => Some(data),
@@ -215,12 +215,12 @@ impl JobInput {
 }
 
 impl DataInput {
-    /// The kind of input, `uri_folder` by default.
+    /// Returns the kind of the input, which is `uri_folder` by default.
     pub fn kind(&self) -> DataKind {
         self.kind.unwrap_or(DataKind::UriFolder)
     }
 
-    /// Whether the command gets only the files that the folder's MLTable names.
+    /// Returns `true` if the command gets only the files that the folder's MLTable names.
     pub fn is_evaluated(&self) -> bool {
         matches!(self.mode, Some(InputMode::EvalMount | InputMode::EvalDownload))
     }

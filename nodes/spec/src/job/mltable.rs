@@ -1,4 +1,4 @@
-//! The files that an `MLTable` names, for the modes `eval_mount` and `eval_download`.
+//! Selects the files that an `MLTable` names, for the modes `eval_mount` and `eval_download`.
 
 use std::collections::BTreeSet;
 
@@ -31,7 +31,8 @@ pub enum TableError {
     Missing(String),
 }
 
-/// Those of a folder's `files` that its MLTable names, with that file itself and the folders above them.
+/// Returns those of a folder's `files` that its MLTable, `definition`, names. The result also has the `MLTable` file
+/// itself and the folders above the files.
 ///
 /// # Errors
 /// When the definition cannot be read, or one of its paths names no file of the folder.
@@ -69,7 +70,8 @@ pub fn select_table_files(definition: Vec<u8>, files: &[&str]) -> Result<BTreeSe
     Ok(kept)
 }
 
-/// `**` stands for any number of names; within a name, `*` for any characters and `?` for one.
+/// Returns `true` if `path` matches the components of `pattern`. `**` matches any number of names; within a name, `*`
+/// matches any characters and `?` matches one.
 fn is_match(pattern: &[&str], path: &str) -> bool {
     let chars = |text: &str| text.chars().collect::<Vec<_>>();
     let is_name = |part: &&str, name: &&str| {
@@ -78,7 +80,8 @@ fn is_match(pattern: &[&str], path: &str) -> bool {
     fits(pattern, &path.split('/').collect::<Vec<_>>(), &"**", is_name)
 }
 
-/// Only the last `any` is tried again, so no pattern takes exponential time.
+/// Returns `true` if `text` matches `pattern`, in which `any` is a wildcard for any sequence. Backtracks only to the
+/// last `any`, so no pattern takes exponential time.
 fn fits<T: PartialEq>(pattern: &[T], text: &[T], any: &T, is_same: impl Fn(&T, &T) -> bool) -> bool {
     let mut at = 0;
     let mut read = 0;

@@ -103,7 +103,7 @@ impl JobOutput {
         }
     }
 
-    /// The kind of output, `uri_folder` by default.
+    /// Returns the kind of the output, which is `uri_folder` by default.
     pub fn kind(&self) -> DataKind {
         self.kind.unwrap_or(DataKind::UriFolder)
     }

@@ -1,7 +1,7 @@
-//! What a run is for, as its submitter declares it or as its job suggests.
+//! The purpose of a run, as its submitter declares it or as its job suggests.
 //!
-//! The purpose is stored as a property, and not under a key of its own: controllers and nodes of earlier releases reject
-//! unknown keys, but accept any property. A job that declares none keeps its stored form, and so its digest.
+//! The purpose is stored as a property, and not under a key of its own: controllers and nodes of earlier releases
+//! reject unknown keys, but accept any property. A job that declares none keeps its stored form, and so its digest.
 
 use serde::{Deserialize, Serialize};
 
@@ -10,12 +10,13 @@ use super::{CommandJob, ServiceKind};
 const PURPOSE_PROPERTY: &str = "tidegate.purpose";
 /// The tag with which the controller declares that a run is an instance of an endpoint.
 const ENDPOINT_TAG: &str = "tidegate.endpoint";
-/// How the command of a deployment's instance begins, for a job without that tag.
+/// The prefix of the command of a deployment's instance, which identifies a job without `ENDPOINT_TAG`.
 const ENDPOINT: &str = "exec tidegate inside serve ";
 /// How the command of a worker of the Python client's executor begins. Clients up to 0.3.0 declare no purpose for it.
 const EXECUTOR: &str = "exec sh \"$AZURE_ML_INPUT_start\" serve ";
 
-/// Decides whether a run is expected to advance by itself. Agents store the names of the variants.
+/// The purpose of a run, which determines whether it is expected to advance by itself. Agents store the names of the
+/// variants.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, Serialize, Deserialize)]
 pub enum RunPurpose {
     /// A command that should advance without outside input.
@@ -38,7 +39,8 @@ impl RunPurpose {
     }
 }
 
-/// The property has a value that names no purpose. Earlier releases accepted any value, so the job remains valid.
+/// An error for a purpose property whose value names no purpose. Earlier releases accepted any value, so the job
+/// remains valid.
 #[derive(Debug, Clone, PartialEq, Eq, thiserror::Error)]
 #[error(
     "the property `{PURPOSE_PROPERTY}` is ignored, because {0:?} is not `batch`, `interactive` or `endpoint`"
@@ -103,7 +105,7 @@ fn starts_notebook_server(simple_command: &str) -> bool {
     })
 }
 
-/// The words of a shell command, without quotes and leading directories.
+/// Splits a shell command into its tokens, without quotes and leading directories.
 fn base_names(command: &str) -> Vec<&str> {
     let tokens = command.split(|c: char| c.is_whitespace() || "'\";".contains(c));
     tokens.filter_map(|token| token.rsplit('/').next()).filter(|name| !name.is_empty()).collect()

@@ -84,7 +84,7 @@ pub(crate) fn parse_priority(field: &Field<'_>) -> Result<u8, SpecError> {
 }
 
 impl JobTier {
-    /// The tier of the VMs; none for [`JobTier::Null`].
+    /// Returns the tier of the VMs, or `None` for [`JobTier::Null`].
     pub fn tier(self) -> Option<Tier> {
         match self {
             JobTier::Null => None,
@@ -95,7 +95,7 @@ impl JobTier {
 }
 
 impl Priority {
-    /// The priority on Tidegate's scale of 0 to 100.
+    /// Returns the priority on Tidegate's scale of 0 to 100.
     pub fn level(self) -> u8 {
         match self {
             Priority::Low => 25,

@@ -3,16 +3,17 @@
 pub const GIT_BRANCH: &str = "azureml.git.branch";
 pub const GIT_COMMIT: &str = "azureml.git.commit";
 pub const GIT_DIRTY: &str = "azureml.git.dirty";
-/// The version of a Python project that takes it from git tags.
+/// The property with the version of a Python project that derives its version from git tags.
 pub const GIT_VERSION: &str = "tidegate.git.version";
-/// The path of the shell's active environment, if the run does not use it.
+/// The property with the path of the shell's active environment, if the run does not use it.
 pub const UNUSED_ENVIRONMENT: &str = "tidegate.shell.unused_environment";
-/// The value of `--environment` that would give the run the packages of that environment.
+/// The property with the value of `--environment` that would give the run the packages of the shell's active
+/// environment.
 pub const SUGGESTED_ENVIRONMENT: &str = "tidegate.shell.suggested_environment";
-/// A JSON list of the paths that the shell has and the run does not, relative to the code directory.
+/// The property with a JSON list of the paths that the shell has and the run does not, relative to the code directory.
 pub const MISSING_PATHS: &str = "tidegate.shell.missing_paths";
 
-/// In the order in which a job has them, on which its digest depends.
+/// All recorded properties, in the order in which a job has them. The job's digest depends on that order.
 pub const ALL: [&str; 7] = [
     GIT_BRANCH,
     GIT_COMMIT,

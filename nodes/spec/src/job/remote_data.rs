@@ -1,4 +1,5 @@
-//! Data that a node exchanges with datastores itself: the mounts that a job or pool asks for, and what admission resolves.
+//! Data that a node exchanges with datastores itself: the mounts that a job or pool requests, and the paths that
+//! admission resolves.
 
 use std::collections::BTreeSet;
 
@@ -139,7 +140,7 @@ impl RemoteData {
     /// follows, and the value names the versions.
     pub const OVERWRITES_PROPERTY: &str = "tidegate.overwrites.";
 
-    /// What the submission and the run say about such an output.
+    /// Returns the warning for the submission and the run if `output` can change the files of versions of data assets.
     pub fn overwrite_warning(job: &super::CommandJob, output: &str) -> Option<String> {
         let versions = job.property(&format!("{}{output}", Self::OVERWRITES_PROPERTY))?;
         Some(format!(
@@ -152,20 +153,20 @@ impl RemoteData {
         serde_json::from_value(field.node.to_json()).map_err(|error| field.contradiction(error.to_string()))
     }
 
-    /// The inputs, the outputs, the mounts and the place of checkpoints.
+    /// Returns the paths of the inputs, the outputs, the mounts and the checkpoints.
     pub fn paths(&self) -> impl Iterator<Item = &RemotePath> {
         let mounts = self.mounts.values().map(|mount| &mount.source);
         self.inputs.values().chain(self.outputs.values()).chain(mounts).chain(&self.checkpoints)
     }
 
-    /// The names of the secrets of all stores.
+    /// Returns the names of the secrets that all the stores need.
     pub fn secrets(&self) -> BTreeSet<String> {
         self.paths().flat_map(|path| path.store.secrets()).collect()
     }
 }
 
 impl RemoteStore {
-    /// The names of its secrets.
+    /// Returns the names of the secrets that the store needs.
     pub fn secrets(&self) -> Vec<String> {
         let names = match self {
             Self::S3 { access_key_id_secret, secret_access_key_secret, session_token_secret, .. } => {
@@ -183,14 +184,14 @@ impl RemoteStore {
         names.into_iter().flatten().cloned().collect()
     }
 
-    /// Whether rclone moves its files.
+    /// Returns `true` if rclone transfers the store's files.
     pub fn needs_rclone(&self) -> bool {
         !matches!(self, Self::Folder { .. } | Self::Nfs { .. } | Self::Web { .. } | Self::Command { .. })
     }
 }
 
 impl RemotePath {
-    /// What is at a relative path in this directory.
+    /// Returns the path that is at the relative path `below` in this directory.
     #[must_use]
     pub fn join(&self, below: &str) -> RemotePath {
         let join = |above: &str| format!("{}/{below}", above.trim_end_matches('/'));
@@ -198,7 +199,7 @@ impl RemotePath {
         RemotePath { address: join(&self.address), store: self.store.clone(), path, listing: None }
     }
 
-    /// The address that other tools understand, for the mode `direct`.
+    /// Returns the path as an address that other tools understand, for the mode `direct`.
     pub fn url(&self) -> String {
         let root = match &self.store {
             RemoteStore::Folder { root } => root.clone(),

@@ -97,7 +97,7 @@ pub(super) fn parse_properties(
 }
 
 impl JobResources {
-    /// Whether the run shares its nodes with other runs.
+    /// Returns `true` if the run names `cpus`, `memory` or `gpus`, and so shares its nodes with other runs.
     pub fn is_part_of_node(&self) -> bool {
         self.cpus.is_some() || self.memory.is_some() || self.gpus.is_some()
     }
@@ -113,7 +113,7 @@ impl GpuAmount {
         milli.map(GpuAmount).ok_or_else(|| field.invalid(expected))
     }
 
-    /// The amount in thousandths of a GPU.
+    /// Returns the amount in thousandths of a GPU.
     pub fn milli(self) -> u32 {
         self.0
     }

@@ -13,20 +13,21 @@ use crate::reader::tree::Value;
 /// An interactive service that runs beside the command.
 #[derive(Debug, Clone, Default, PartialEq, Serialize)]
 pub struct Service {
-    /// None for `custom`: a port of the run's own command, or a service that Azure ML itself adds to downloaded files.
+    /// The kind of service. `None` means `custom`: a port of the run's own command, or a service that Azure ML itself
+    /// adds to downloaded files.
     #[serde(rename = "type", serialize_with = "serialize_kind")]
     pub kind: Option<ServiceKind>,
     #[serde(skip_serializing_if = "Option::is_none")]
     pub port: Option<u16>,
-    /// `all` if the service runs on every node, not only on the first.
+    /// The nodes on which the service runs: `all` for every node, and otherwise only the first.
     #[serde(skip_serializing_if = "Option::is_none")]
     pub nodes: Option<String>,
     #[serde(skip_serializing_if = "Option::is_none")]
     pub properties: Option<serde_json::Map<String, serde_json::Value>>,
-    /// SSH: the keys that may log in.
+    /// For SSH, the public keys that may log in.
     #[serde(skip_serializing_if = "Option::is_none")]
     pub ssh_public_keys: Option<String>,
-    /// TensorBoard: the folder with its logs.
+    /// For TensorBoard, the folder with its logs.
     #[serde(skip_serializing_if = "Option::is_none")]
     pub log_dir: Option<String>,
 }
@@ -46,7 +47,7 @@ const KINDS: [(&str, ServiceKind); 4] = [
     ("vs_code", ServiceKind::VsCode),
     ("jupyter_lab", ServiceKind::JupyterLab),
 ];
-/// Tidegate starts nothing for these. Azure ML itself adds the last three to downloaded files.
+/// The types of service for which Tidegate starts nothing. Azure ML itself adds the last three to downloaded files.
 const SYSTEM_KINDS: [&str; 4] = ["custom", "tracking", "studio", "raydashboard"];
 
 const KEYS: &KeyMap = &KeyMap::new(&[&[
@@ -69,7 +70,7 @@ fn read_all(field: &Field<'_>) -> Result<IndexMap<String, Service>, SpecError> {
     field.entries()?.into_iter().map(service).collect()
 }
 
-/// Without a type, it would be read back as `ssh`.
+/// Serializes a service's kind, writing `custom` for `None`. Without a type, the service would be read back as `ssh`.
 fn serialize_kind<S: Serializer>(kind: &Option<ServiceKind>, serializer: S) -> Result<S::Ok, S::Error> {
     match kind {
         Some(kind) => kind.serialize(serializer),
@@ -78,7 +79,8 @@ fn serialize_kind<S: Serializer>(kind: &Option<ServiceKind>, serializer: S) -> R
 }
 
 impl Service {
-    /// The service that a type, its everyday name or a port stands for.
+    /// Returns the service for `name`, which is a type, its everyday name or a port number. Returns `None` for anything
+    /// else.
     pub fn from_name(name: &str) -> Option<Service> {
         let kind = match name.to_lowercase().replace(['_', '-'], "").as_str() {
             "jupyter" | "jupyterlab" => ServiceKind::JupyterLab,
@@ -93,7 +95,8 @@ impl Service {
         Some(Service { kind: Some(kind), ..Service::default() })
     }
 
-    /// False for those that Azure ML itself adds to downloaded files.
+    /// Returns `true` if the service has a known kind or a port, and so can be opened. That is not so for the services
+    /// that Azure ML itself adds to downloaded files.
     pub fn can_be_opened(&self) -> bool {
         self.kind.is_some() || self.port.is_some_and(|port| port > 0)
     }

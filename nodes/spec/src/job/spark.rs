@@ -13,11 +13,11 @@ use crate::reader::fields::{Field, Fields, MapSchema};
 use crate::reader::tree::{Value, YamlEntry, YamlNode};
 use crate::shell::quoted;
 
-/// The keys that a command job lacks.
+/// The keys that a Spark job has and a command job does not.
 pub(crate) const KEYS: &[&str] = &["entry", "args", "conf", "py_files", "jars", "files", "archives"];
 const ENTRY: MapSchema = MapSchema { known: &["file", "class_name"], read_only: &["spark_job_entry_type"] };
 
-/// The first of these keys that a job has is its number of executors. A run does not grow.
+/// The settings that give a job's number of executors; the first that the job has applies. A run does not grow.
 const EXECUTORS: [&str; 3] = [
     "spark.executor.instances",
     "spark.dynamicAllocation.initialExecutors",
@@ -32,10 +32,10 @@ const OF_CLUSTER: [&str; 7] = [
     "spark.network.crypto.enabled",
     "spark.shuffle.service.enabled",
 ];
-/// The memory of Spark's master and worker, and of the file server.
+/// The memory for Spark's master and worker, and for the file server, in MiB.
 const DAEMONS_MIB: u64 = 512;
 
-/// Whether a job, a step or a component in JSON is one for Spark.
+/// Returns `true` if the JSON of a job, a step or a component is one for Spark.
 pub fn is_spark(job: &serde_json::Value) -> bool {
     job["type"].as_str().map_or(job["entry"].is_object(), |kind| kind.eq_ignore_ascii_case("spark"))
 }
@@ -69,7 +69,7 @@ pub(super) fn read_conf(field: &Field<'_>) -> Result<BTreeMap<String, String>, S
     field.entries()?.into_iter().map(setting).collect()
 }
 
-/// The error for settings that need more than the job's resources, or with which no task could start.
+/// Returns an error if the Spark settings of `job` need more than its resources, or would let no task start.
 pub(crate) fn misfit(job: &CommandJob) -> Option<SpecError> {
     let DistributionKind::Spark { conf } = &job.distribution.as_ref()?.kind else { return None };
     let number = |key: &str| conf.get(&format!("spark.{key}"))?.trim_end_matches('m').parse::<u64>().ok();
@@ -101,7 +101,7 @@ pub(crate) fn misfit(job: &CommandJob) -> Option<SpecError> {
     None
 }
 
-/// Refuses a file that the job's local code lacks.
+/// Returns an error if the Spark job names a file that is missing from its local code.
 pub(super) fn check_files(root: &Field<'_>, folder: &Path) -> Result<(), SpecError> {
     let job = Fields::of(root)?;
     let Some(code) = job.text("code")?.map(|code| folder.join(code)).filter(|code| code.is_dir()) else {
@@ -127,7 +127,8 @@ pub(super) fn check_files(root: &Field<'_>, folder: &Path) -> Result<(), SpecErr
     Ok(())
 }
 
-/// An amount of memory as Spark writes it. All its units are binary.
+/// Parses an amount of memory as Spark writes it into MiB, which must be at least `min`. All of Spark's units are
+/// binary.
 fn parse_mib(field: &Field<'_>, min: u64) -> Result<u64, SpecError> {
     let text = field.text()?.trim().to_lowercase();
     let (digits, unit) = text.split_at(text.find(|c: char| !c.is_ascii_digit()).unwrap_or(text.len()));
@@ -142,7 +143,7 @@ fn parse_mib(field: &Field<'_>, min: u64) -> Result<u64, SpecError> {
     amount.filter(|mib| (min..1 << 30).contains(mib)).ok_or_else(|| field.invalid(expected))
 }
 
-/// The command job. The keys that stay keep their positions in the file.
+/// Converts the Spark job `root` into the tree of a command job. The keys that remain keep their positions in the file.
 pub(crate) fn build_command_job(root: &Field<'_>) -> Result<YamlNode, SpecError> {
     let mut known = [KEYS, &JOB_KEYS.names()].concat();
     known.retain(|key| !["command", "distribution"].contains(key));
@@ -236,7 +237,7 @@ fn build_command(job: &Fields<'_>) -> Result<String, SpecError> {
     Ok(args.join(" "))
 }
 
-/// The resources that the settings ask for. Adds to `conf` what they assume.
+/// Returns the `resources` that the Spark `settings` need. Adds the values that this assumes to `conf`.
 fn share(
     settings: &Fields<'_>,
     instances: Option<u32>,
@@ -271,7 +272,7 @@ fn share(
     Ok(json!({"instance_count": instances, "cpus": cpus, "memory": memory}))
 }
 
-/// The environment for a `runtime_version`.
+/// Returns the conda environment for the Spark version in `runtime_version`.
 fn parse_runtime(field: &Field<'_>) -> Result<serde_json::Value, SpecError> {
     let numbers: Option<Vec<u32>> = field.text()?.split('.').map(|part| part.parse().ok()).collect();
     let (version, python, pandas) = match numbers.as_deref() {
@@ -296,7 +297,7 @@ fn remove(map: &mut YamlNode, is_meant: impl Fn(&YamlEntry) -> bool) {
     }
 }
 
-/// Adds the keys that a map and the maps in it lack.
+/// Adds the keys of `more` that are missing from `map`, recursively.
 fn add(map: &mut YamlNode, more: YamlNode) {
     let (Value::Map(entries), Value::Map(more)) = (&mut map.value, more.value) else { return };
     for new in more {

@@ -5,8 +5,8 @@ use crate::addresses::secret::split_at_secrets;
 use crate::diagnostics::error::{SpecError, SpecProblem};
 use crate::values::expand::Template;
 
-/// Whether a text means an input, an output or the run's name, even if it is misspelt. Other text in double braces may be a
-/// template of the user's own program.
+/// Returns `true` if `text` has an expression for an input, an output or the run's name, even a misspelt one. Other
+/// text in double braces may be a template of the user's own program.
 fn has_reference(text: &str) -> bool {
     text.split("${{").skip(1).any(|rest| {
         let prefix = rest.trim_start().split(['.', '}', ' ']).next().unwrap_or_default();
@@ -15,7 +15,8 @@ fn has_reference(text: &str) -> bool {
 }
 
 impl CommandJob {
-    /// Parses a [part](split_at_secrets) of the value of the variable `name`. `None` if it has nothing to fill in.
+    /// Parses a [part](split_at_secrets) of the value of the variable `name`. Returns `None` if the part has nothing to
+    /// fill in.
     ///
     /// # Errors
     /// As [`CommandJob::template`].
@@ -26,7 +27,7 @@ impl CommandJob {
         })
     }
 
-    /// The first error in the expressions of each variable.
+    /// Returns the first error in the expressions of each environment variable.
     pub(crate) fn variable_errors(&self) -> impl Iterator<Item = SpecError> {
         self.environment_variables.iter().filter_map(|(name, value)| {
             split_at_secrets(&value.to_text()).find_map(|part| self.parse_variable(name, part).err())

@@ -1,4 +1,4 @@
-//! What the value of a key looks like, for the OpenAPI schema and the manual.
+//! Describes the form of a key's value, for the OpenAPI schema and the manual.
 
 use std::fmt;
 
@@ -16,7 +16,7 @@ pub enum KeyShape {
         max: u32,
     },
     Seconds,
-    /// One of the words that the function returns.
+    /// One of the keywords that the function returns.
     Keywords(fn() -> Vec<&'static str>),
     /// A map whose keys are not described.
     Object,
@@ -36,7 +36,7 @@ pub enum KeyShape {
 }
 
 impl KeyShape {
-    /// The keys of the value, or of each of its items.
+    /// Returns the declared keys of the value, or of each of its items, if it has any.
     pub fn inner_keys(&self) -> Option<&'static KeyMap> {
         match *self {
             KeyShape::Keys(keys) => Some(keys),
@@ -50,7 +50,7 @@ impl KeyShape {
     }
 }
 
-/// The type as the manual's tables name it.
+/// Formats the type as the manual's tables name it.
 impl fmt::Display for KeyShape {
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
         match self {

@@ -42,17 +42,17 @@ pub(crate) const DURATION: KeyType<u64> = KeyType {
 pub(crate) const DURATION_OR_ZERO: KeyType<u64> =
     KeyType { shape: DURATION.shape, read: |field| field.duration(0) };
 
-/// Text that `read` checks or converts.
+/// Returns the type of a text value that `read` checks or converts.
 pub(crate) const fn text<T>(read: fn(&Field<'_>) -> Result<T, SpecError>) -> KeyType<T> {
     KeyType { shape: KeyShape::Text, read }
 }
 
-/// A map that `read` checks, and whose keys are not described.
+/// Returns the type of a map that `read` checks, and whose keys are not described.
 pub(crate) const fn object<T>(read: fn(&Field<'_>) -> Result<T, SpecError>) -> KeyType<T> {
     KeyType { shape: KeyShape::Object, read }
 }
 
-/// A map that is declared in a `job_keys!` block.
+/// Returns the type of the map `T`, which is declared in a `job_keys!` block.
 pub(crate) const fn map<T: DeclaredKeys>() -> KeyType<T> {
     KeyType { shape: KeyShape::Keys(T::KEYS), read: T::read_keys }
 }
@@ -82,12 +82,12 @@ impl IntegerKeyType {
     }
 }
 
-/// The words of a table for [`Field::parse_choice`].
+/// Returns the keywords of a table of `choices` for [`Field::parse_choice`].
 pub(crate) fn keywords<T>(choices: &[(&'static str, T)]) -> Vec<&'static str> {
     choices.iter().map(|(keyword, _)| *keyword).collect()
 }
 
-/// The same without a word that the OpenAPI schema does not offer.
+/// Returns the keywords of `choices` except `unlisted`, which the OpenAPI schema does not offer.
 pub(crate) fn keywords_except<T>(choices: &[(&'static str, T)], unlisted: &str) -> Vec<&'static str> {
     keywords(choices).into_iter().filter(|keyword| *keyword != unlisted).collect()
 }

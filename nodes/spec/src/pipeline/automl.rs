@@ -66,14 +66,15 @@ const LIMITS: MapSchema = MapSchema {
     read_only: &[],
 };
 
-/// A trial also starts, reads its data and trains its last model, so it searches for only this part of its time.
+/// The fraction of its time limit for which a trial searches. It also has to start, read its data and train its last
+/// model.
 const SEARCHING: f64 = 0.6;
 
 pub(super) fn is_automl(job: &Value) -> bool {
     job["type"].as_str().is_some_and(|kind| kind.eq_ignore_ascii_case("automl"))
 }
 
-/// The key in a document for a key of the sweep that an AutoML job has become.
+/// Maps `key`, a key of the sweep that an AutoML job was compiled to, back to the key as written in `document`.
 pub(super) fn find_written_key(document: &Value, key: &str) -> String {
     let written = TABLES.iter().find_map(|table| {
         let (before, after) = key.split_once(&format!("inputs.{table}"))?;
@@ -83,7 +84,7 @@ pub(super) fn find_written_key(document: &Value, key: &str) -> String {
     written.unwrap_or_else(|| key.to_owned())
 }
 
-/// Calls `read` with JSON that stands in place of a field.
+/// Calls `read` with `json` substituted for the value of `field`.
 fn read_substitute<T>(
     field: &Field<'_>,
     json: &Value,
@@ -96,12 +97,12 @@ fn read_substitute<T>(
 }
 
 impl PipelineDocument {
-    /// Whether a job or a step in JSON is AutoML.
+    /// Returns `true` if the JSON of a job or a step is AutoML.
     pub fn is_automl(job: &Value) -> bool {
         is_automl(job)
     }
 
-    /// Whether a key says what an AutoML job learns, and from what.
+    /// Returns `true` if `key` is one that specifies what an AutoML job learns, and from which data.
     pub fn is_automl_key(key: &str) -> bool {
         key == "task" || TABLES.contains(&key) || settings::KEYS.contains(&key)
     }
@@ -146,7 +147,7 @@ impl PlanCompiler<'_> {
     }
 }
 
-/// Chooses the trials, and the time for which each searches.
+/// Chooses the trials and the time for which each searches, and adds them to `sweep` and `settings`.
 fn add_search(
     own: &Fields<'_>,
     task: TableTask,
@@ -263,7 +264,8 @@ fn add_trial(job: &Fields<'_>, sweep: &mut Value, mut settings: Value) -> Result
     Ok(())
 }
 
-/// Adds a key that is absent. What is no map stays as it is, and is refused later.
+/// Sets `key` in the map `sweep[map]`, if it is absent. A value that is not a map is left unchanged, and is refused
+/// later.
 fn insert(sweep: &mut Value, map: &str, key: &str, value: Value) {
     if (sweep[map].is_object() || sweep[map].is_null()) && sweep[map][key].is_null() {
         sweep[map][key] = value;

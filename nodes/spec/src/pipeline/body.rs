@@ -1,9 +1,9 @@
-//! What the run of a pipeline or of a sweep stores in place of a command job.
+//! The body that the run of a pipeline or of a sweep stores in place of a command job.
 
 use serde::{Deserialize, Serialize};
 use serde_json::{Map, Value};
 
-/// The body of a run that has steps. Its digest identifies the run, so the order of the fields must stay.
+/// The body of a run that has steps. Its digest identifies the run, so the order of the fields must not change.
 #[derive(Debug, Clone, PartialEq, Serialize, Deserialize)]
 pub struct PipelineBody {
     /// The keys that the run shows, as its user has written them.
@@ -20,7 +20,7 @@ pub struct PipelineBody {
 }
 
 impl PipelineBody {
-    /// The name of the asset that the pipeline itself makes of one of its outputs.
+    /// Returns the name of the asset that the pipeline itself registers for its `output`, if any.
     pub fn asset_of(&self, output: &str) -> Option<&str> {
         self.shown.get("outputs")?.get(output)?.get("name")?.as_str()
     }

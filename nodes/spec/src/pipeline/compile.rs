@@ -70,7 +70,7 @@ const SCHEMA: MapSchema = MapSchema {
     read_only: &["id", "status", "creation_context", "log_files"],
 };
 
-/// The keys of components of both types.
+/// The keys that command components and pipeline components have in common.
 pub(super) const COMPONENT_KEYS: &[&str] = &[
     "$schema",
     "type",
@@ -88,27 +88,29 @@ pub(super) const COMPONENT_KEYS: &[&str] = &[
     "latest_version",
 ];
 
-/// Finds a registered component by its name and its version or `latest`. Gives its version and its definition.
+/// A callback that finds a registered component by its name and its version or `latest`. It returns the component's
+/// version and definition.
 pub type FindComponent<'a> = &'a mut dyn FnMut(&str, &str) -> Option<(String, Value)>;
 
-/// A pipeline that is checked as far as that needs no cluster.
+/// A compiled pipeline, which is checked as far as that needs no cluster.
 #[derive(Debug, Clone)]
 pub struct CompiledPipeline {
-    /// The pipeline's own name, labels and settings, as a job whose command means nothing.
+    /// The pipeline's own name, labels and settings, as a job with a dummy command.
     pub head: CommandJob,
     pub plan: PipelinePlan,
-    /// The keys that have no effect.
+    /// A warning for each key that has no effect.
     pub warnings: Vec<SpecError>,
     origins: Vec<StepOrigin>,
 }
 
 impl CompiledPipeline {
-    /// The key in the document from which a key of a step's job comes. The empty key means the step.
+    /// Returns the key in the document from which `key` of the job of `step` comes. The empty key means the step
+    /// itself.
     pub fn key_of(&self, step: usize, key: &str) -> String {
         self.origins[step].map_key(key)
     }
 
-    /// The key in the document that names one of the models of a step.
+    /// Returns the key in the document that names the model with the index `model` of `step`.
     pub fn key_of_model(&self, step: usize, model: usize) -> &str {
         &self.origins[step].models[model]
     }
@@ -118,20 +120,20 @@ pub(super) struct PlanCompiler<'a> {
     find: FindComponent<'a>,
     pub(super) steps: Vec<PlannedStep>,
     pub(super) origins: Vec<StepOrigin>,
-    /// The size of all jobs so far.
+    /// The total size of the jobs compiled so far.
     pub(super) size: ExpandedSize,
     is_cancelled: fn() -> bool,
     warnings: Vec<SpecError>,
 }
 
-/// What the steps of a pipeline inherit.
+/// The settings that the steps of a pipeline inherit from it.
 #[derive(Clone, Default)]
 pub(super) struct Inherited {
-    /// The name of the step that the pipeline is.
+    /// The name of the step that the pipeline is, if it is nested in another; otherwise empty.
     pub(super) name: String,
-    /// The pool of steps that name none, and its key.
+    /// The pool for steps that name none, and its key in the document.
     pub(super) compute: Option<(Value, String)>,
-    /// The keys of a job that a step and its component can override, and where they stand.
+    /// The default keys of a job, which a step and its component can override, and their places in the document.
     pub(super) defaults: (Map<String, Value>, StepOrigin),
     pub(super) depends_on: BTreeSet<usize>,
     pub(super) always_runs: bool,
@@ -144,12 +146,12 @@ pub(super) struct PipelineDraft {
     pub(super) values: ParentValues,
     pub(super) outputs: OutputKinds,
     pub(super) inherited: Inherited,
-    /// The positions in the plan that each compiled step has.
+    /// The range of positions in the plan that each compiled step occupies, by the step's name.
     pub(super) positions: BTreeMap<String, Range<usize>>,
 }
 
 impl PipelineDocument {
-    /// The keys of a pipeline that a command job has too, as a job whose command means nothing.
+    /// Reads the keys of the pipeline that a command job has too, as a job with a dummy command.
     ///
     /// # Errors
     /// When one of them is wrong, or is for steps only.
@@ -184,7 +186,7 @@ impl PipelineDocument {
         Ok(head)
     }
 
-    /// Checks a pipeline job, and makes its plan. Local paths and addresses of inputs stay as they are.
+    /// Checks a pipeline job, and compiles its plan. Local paths and addresses of inputs are left unchanged.
     ///
     /// # Errors
     /// The first thing that is wrong or not supported yet.
@@ -192,7 +194,7 @@ impl PipelineDocument {
         self.compile_until(find, || false)
     }
 
-    /// Like [`PipelineDocument::compile`], but checks for cancellation between steps.
+    /// Compiles the pipeline like [`PipelineDocument::compile`], but checks for cancellation between steps.
     ///
     /// # Errors
     /// As [`PipelineDocument::compile`], and when `is_cancelled` holds.
@@ -220,7 +222,8 @@ impl PipelineDocument {
         Ok(CompiledPipeline { head, plan, warnings: compiler.warnings, origins: compiler.origins })
     }
 
-    /// Checks a pipeline up to its first registered component. Returns the keys that have no effect, if it has no such one.
+    /// Checks a pipeline without a cluster, up to its first registered component. Returns warnings about the keys that
+    /// have no effect, or none if the pipeline uses a registered component.
     ///
     /// # Errors
     /// As [`PipelineDocument::compile`].
@@ -228,7 +231,7 @@ impl PipelineDocument {
         check_without_registry(|find| Ok(self.compile(find)?.warnings))
     }
 
-    /// The same for a component, as far as that needs no values of its inputs.
+    /// Checks a component like `check_alone`, as far as that needs no values of its inputs.
     ///
     /// # Errors
     /// As [`PipelineDocument::compile`].
@@ -293,7 +296,7 @@ impl PlanCompiler<'_> {
         if (self.is_cancelled)() { Err(at.contradiction("compiling was cancelled")) } else { Ok(()) }
     }
 
-    /// A map in which the Azure ML client accepts any key, so an unknown one is only a warning.
+    /// Reads a map in which the Azure ML client accepts any key, so that a key outside `known` only causes a warning.
     pub(super) fn lenient<'f>(&mut self, field: &Field<'f>, known: &[&str]) -> Result<Fields<'f>, SpecError> {
         for (key, value) in field.entries()?.into_iter().filter(|(key, _)| !known.contains(key)) {
             let near = nearest(key, known.iter().copied()).map(|near| format!("; did you mean `{near}`?"));
@@ -502,7 +505,7 @@ impl PlanCompiler<'_> {
     }
 }
 
-/// The name of a registered component, and its version or `latest`.
+/// Parses the reference `written` to a registered component into its name, and its version or `latest`.
 pub(super) fn parse_registered_name<'a>(
     field: &Field<'_>,
     written: &'a str,

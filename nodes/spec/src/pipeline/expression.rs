@@ -16,11 +16,11 @@ use crate::reader::fields::Field;
 use crate::reader::tree::{self, shorten};
 use crate::values::literal::Literal;
 
-/// What an input is given.
+/// The value that an input is given.
 #[derive(Debug, Clone)]
 pub(super) enum InputValue {
     Absent,
-    /// An input of a component that is checked by itself. It fits everywhere.
+    /// The unknown value of an input of a component that is checked by itself. It is accepted everywhere.
     Open,
     Literal(Literal),
     Data(GivenData),
@@ -43,30 +43,30 @@ pub(super) enum GivenSource {
 
 pub(super) type InputValues = IndexMap<String, InputValue>;
 
-/// What later steps can refer to as `${{parent.jobs.STEP...}}`.
+/// The inputs and outputs of a step, which later steps can refer to as `${{parent.jobs.STEP...}}`.
 pub(super) struct StepPorts {
     pub(super) inputs: InputValues,
     pub(super) outputs: InputValues,
 }
 
-/// What `parent` means to the steps of one pipeline.
+/// The values to which `parent` refers in the steps of one pipeline.
 #[derive(Default)]
 pub(super) struct ParentValues {
     pub(super) inputs: InputValues,
-    /// Those that a step writes, as far as the steps are compiled.
+    /// The pipeline's outputs that the steps compiled so far write.
     pub(super) outputs: InputValues,
-    /// The inputs and the outputs of the steps that are compiled.
+    /// The inputs and the outputs of the steps compiled so far.
     pub(super) steps: IndexMap<String, StepPorts>,
     /// The size of the values that expressions have copied so far.
     pub(super) copied: Cell<ExpandedSize>,
 }
 
-/// Whether a text is one expression and nothing else.
+/// Returns `true` if `text` is one expression and nothing else.
 pub(crate) fn is_expression(text: &str) -> bool {
     expressions(text).next().is_some_and(|(place, _)| place.len() == text.trim().len())
 }
 
-/// The place of each `${{ }}` in a text, and its words between the dots.
+/// Returns the byte range of each `${{ }}` in `text`, with its dot-separated segments.
 pub(super) fn expressions(text: &str) -> impl Iterator<Item = (Range<usize>, Vec<&str>)> {
     let mut at = 0;
     std::iter::from_fn(move || {
@@ -116,8 +116,8 @@ impl ParentValues {
         }
     }
 
-    /// A setting of a step with its expressions replaced; `None` if it is an expression without a value. `own` are the step's
-    /// inputs, where `${{inputs.NAME}}` is to be replaced too.
+    /// Returns the value of a step's setting with its expressions replaced, or `None` if it is an expression without a
+    /// value. `own` has the step's inputs if `${{inputs.NAME}}` is to be replaced too.
     pub(super) fn resolve_setting(
         &self,
         field: &Field<'_>,
@@ -145,7 +145,8 @@ impl ParentValues {
         })
     }
 
-    /// An expression alone keeps the type of its value. Within other text, it must be a literal.
+    /// Replaces the expressions in `text`. An expression alone keeps the type of its value; within other text, its
+    /// value must be a literal.
     fn resolve_text(
         &self,
         field: &Field<'_>,
@@ -179,7 +180,8 @@ impl ParentValues {
         Ok(InputValue::Literal(Literal::Text(result + &text[at..])))
     }
 
-    /// `None` for an expression that is for the step's own job.
+    /// Looks up the value of the expression with `segments`. Returns `None` for an expression that is left for the
+    /// step's own job.
     fn find<'a>(
         &'a self,
         field: &Field<'_>,

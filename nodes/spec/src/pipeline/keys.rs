@@ -48,7 +48,7 @@ const TRIAL: JobKey = JobKey::new(
      `${{search_space.NAME}}` is a value.",
 );
 
-/// The keys that say how a sweep searches.
+/// The keys that specify how a sweep searches.
 pub(super) const SEARCH: &[JobKey] = &[
     JobKey::new(
         "sampling_algorithm",

@@ -1,4 +1,4 @@
-//! Reads the file of a pipeline or component, and puts the files that it names inline.
+//! Reads the file of a pipeline or component, and inlines the files that it names.
 
 use std::path::Path;
 
@@ -21,19 +21,19 @@ struct FileLoader<'a> {
     files: Vec<(String, SourceMap)>,
 }
 
-/// Where a map stands.
+/// The location of a map among the files of a document.
 #[derive(Clone, Copy)]
 struct PlaceInFiles<'a> {
-    /// The key of its file's content in the whole document.
+    /// The key in the whole document at which the content of the map's file is inlined.
     file_key: &'a str,
-    /// The folder of its file, from that of the first one.
+    /// The folder of the map's file, relative to that of the first file.
     folder: &'a Path,
-    /// The number of files that lead to its own.
+    /// The number of files through which the map's file is included.
     depth: usize,
 }
 
 impl PipelineDocument {
-    /// Reads a file as a component, even if nothing in it says that it is one.
+    /// Reads the file at `path` as a component, even if nothing in it declares that it is one.
     ///
     /// # Errors
     /// When it or a file that it names cannot be read, or it is of another kind.
@@ -83,7 +83,7 @@ fn gives_values(file: &Value) -> bool {
 }
 
 impl FileLoader<'_> {
-    /// A pipeline, a step or a component.
+    /// Converts a pipeline, a step or a component to JSON, with the files that it names inlined.
     fn map(&mut self, field: &Field<'_>, place: PlaceInFiles<'_>) -> Result<Value, SpecError> {
         let fields = Fields::of(field)?;
         let mut json = field.node.to_json();
@@ -165,7 +165,7 @@ impl FileLoader<'_> {
     }
 }
 
-/// Makes the local paths of a map from a file in `folder` valid for the first file.
+/// Rebases the local paths in `json`, a map from a file in `folder`, so that they are relative to the first file.
 fn rebase_paths(json: &mut Value, folder: &Path) {
     let rebase = |path: Option<&mut Value>| {
         if let Some(Value::String(text)) = path

@@ -10,14 +10,16 @@ use crate::job::DataKind;
 use crate::reader::fields::{Field, Fields, MapSchema};
 use crate::shell::quoted;
 
-/// The name of the input that gets the Python programs that Tidegate ships, and the text that it has until admission.
+/// The name of the input that receives the Python programs that Tidegate ships, and the placeholder text that it has
+/// until admission.
 pub const PROGRAMS_INPUT: (&str, &str) = ("tidegate_programs", "tidegate:programs");
-/// The output of the shards, and the input of the step that merges it.
+/// The name of the shards' output, which is also the input of the step that merges it.
 pub const SHARDS: &str = "tidegate_shards";
-/// A shard puts a folder of its checkpoint in the place of this, so that its script's files outlast a lost node.
+/// The placeholder for a shard's output folder. The shard replaces it with a folder of its checkpoint, so that its
+/// script's files outlast a lost node.
 pub(super) const OUTPUTS: &str = "@tidegate-outputs@";
 
-/// The keys of a parallel step that say how it is cut and retried.
+/// The keys of a parallel step that specify how its input is split and how mini-batches are retried.
 pub(crate) const SETTINGS: &[&str] = &[
     "mini_batch_size",
     "partition_keys",
@@ -47,7 +49,7 @@ const MAX_SHARDS: i64 = 10_000;
 
 pub(super) struct MiniBatchTask {
     pub(super) shards: i64,
-    /// The name of the input that is cut.
+    /// The name of the input that is split into mini-batches.
     pub(super) input: String,
     pub(super) shard_command: String,
     pub(super) merge_command: String,
@@ -109,7 +111,7 @@ impl MiniBatchTask {
 
 type ShardOptions = Vec<(&'static str, String)>;
 
-/// The name in `${{inputs.NAME}}`.
+/// Parses `${{inputs.NAME}}` and returns the name, which must be that of a file or directory among `inputs`.
 fn parse_data_input(field: &Field<'_>, inputs: &InputValues) -> Result<String, SpecError> {
     let text = field.text()?;
     let found = expressions(&text).next().filter(|(place, _)| place.len() == text.trim().len());
@@ -135,7 +137,7 @@ fn find_output(field: &Field<'_>, name: &str, outputs: &OutputKinds) -> Result<O
     })
 }
 
-/// A text of the shards, with the places at which they keep the step's outputs.
+/// Replaces each expression for one of the step's `outputs` in `text` with the path at which a shard keeps that output.
 pub(super) fn redirect_outputs(text: &str, outputs: &OutputKinds) -> String {
     let mut result = String::new();
     let mut at = 0;
@@ -150,7 +152,7 @@ pub(super) fn redirect_outputs(text: &str, outputs: &OutputKinds) -> String {
     result + &text[at..]
 }
 
-/// The path of the file that gets the rows, as a word for the shell.
+/// Returns the path of the file to which the rows are appended, quoted as one shell word.
 fn parse_rows_file(field: &Field<'_>, outputs: &OutputKinds) -> Result<String, SpecError> {
     let text = field.text()?;
     let wrong = || field.invalid("`${{outputs.NAME}}`, or for a directory also `${{outputs.NAME}}/FILE`");
@@ -181,7 +183,8 @@ fn read_script_options(task: &Fields<'_>, inputs: &InputValues) -> Result<ShardO
     Ok(options)
 }
 
-/// As in Azure ML, a plain number counts files, but the bytes of a table.
+/// Returns the shard options that split `input` into mini-batches. As in Azure ML, a size without a unit counts files,
+/// or bytes if the input is a table.
 fn cut_options(step: &Fields<'_>, input: &InputValue) -> Result<ShardOptions, SpecError> {
     let is_evaluated = |mode: &String| mode.to_lowercase().starts_with("eval_");
     let is_table = matches!(input, InputValue::Data(data)

@@ -1,4 +1,4 @@
-//! Puts the steps of a pipeline after those that they refer to, and finds cycles.
+//! Sorts the steps of a pipeline so that each comes after those that it refers to, and finds cycles.
 
 use std::collections::{BTreeMap, BTreeSet};
 
@@ -8,7 +8,8 @@ use crate::diagnostics::error::SpecError;
 use crate::reader::fields::{Field, Fields};
 use crate::reader::tree::{Value, shorten};
 
-/// The positions of the steps in an order in which they can run. Of those that are ready, the first in the file comes first.
+/// Returns the positions of `steps` in an order in which they can run. Of those that are ready, the first in the file
+/// comes first.
 pub(super) fn in_order(steps: &[(&str, Field<'_>)]) -> Result<Vec<usize>, SpecError> {
     let needs = needs(steps)?;
     let mut waits_for: Vec<usize> = needs.iter().map(BTreeMap::len).collect();
@@ -44,12 +45,12 @@ pub(super) fn in_order(steps: &[(&str, Field<'_>)]) -> Result<Vec<usize>, SpecEr
     Ok(order)
 }
 
-/// The names under a step's `depends_on`.
+/// Returns the names under a step's `depends_on`.
 pub(super) fn depends_on<'a>(step: &Fields<'a>) -> Result<Vec<Field<'a>>, SpecError> {
     present(step, "depends_on").map_or(Ok(Vec::new()), |names| names.list())
 }
 
-/// For each step, the steps that it refers to, and where it does so.
+/// Returns, for each step, the positions of the steps that it refers to, each with the field that has the reference.
 fn needs<'a>(steps: &[(&str, Field<'a>)]) -> Result<Vec<BTreeMap<usize, Field<'a>>>, SpecError> {
     let positions: BTreeMap<&str, usize> = steps.iter().enumerate().map(|(at, step)| (step.0, at)).collect();
     let mut writers = BTreeMap::new();

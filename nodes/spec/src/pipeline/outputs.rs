@@ -1,4 +1,4 @@
-//! What a pipeline says about outputs: which step writes one of its own, and which become assets.
+//! Compiles the outputs of a pipeline: which step writes each of the pipeline's own, and which become assets.
 
 use super::compile::{PipelineDraft, PlanCompiler};
 use super::expression::{GivenData, GivenSource, InputValue, InputValues, expressions, is_expression};
@@ -10,7 +10,8 @@ use crate::job::{DataKind, JobOutput, OutputMode};
 use crate::reader::fields::{Field, Fields};
 use crate::reader::tree::Value;
 
-/// The output of the pipeline that a step's output is bound to, by its value or by its `path`.
+/// Returns the name of the pipeline's output that a step's `output` is bound to, by its value or by its `path`. Returns
+/// `None` if it is not bound.
 pub(super) fn find_binding(output: &Field<'_>) -> Option<String> {
     let written = output.node.to_json();
     let text = written.as_str().or(written["path"].as_str()).filter(|text| is_expression(text))?;
@@ -31,7 +32,8 @@ pub(super) fn read(output: &Field<'_>) -> Result<JobOutput, SpecError> {
 }
 
 impl PlanCompiler<'_> {
-    /// Applies the `outputs` of a step to those that it makes.
+    /// Applies the `outputs` settings of `step` to the outputs in `made`, which it produces, and binds them to the
+    /// pipeline's outputs.
     pub(super) fn bind_outputs(
         &mut self,
         step: &Fields<'_>,
@@ -62,7 +64,8 @@ impl PlanCompiler<'_> {
         Ok(())
     }
 
-    /// Checks the keys of an output against what is written to it, and notes its path and its asset. Returns its type.
+    /// Checks the keys of an output against the `data` that is written to it, and records its path and its asset.
+    /// Returns the output's type.
     pub(super) fn settle(
         &mut self,
         field: &Field<'_>,

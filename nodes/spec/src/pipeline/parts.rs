@@ -1,5 +1,5 @@
-//! The code, environments and data inputs of a document, each as a small command job. So they are uploaded and checked as those
-//! of jobs are.
+//! Extracts the code, environments and data inputs of a document, each as a small command job, so that they are
+//! uploaded and checked as those of jobs are.
 
 use std::sync::Arc;
 
@@ -13,7 +13,7 @@ use crate::reader::fields::join_key_path;
 /// The code, the environment or one input of a pipeline, step or component.
 #[derive(Debug, Clone)]
 pub struct PipelinePart {
-    /// The key of the map that has it. The keys of `job` start there.
+    /// The document's key of the map that contains the part. The keys of `job` are relative to it.
     pub key: String,
     /// A job with nothing but this part, and for code the command.
     pub job: CommandJob,
@@ -24,14 +24,15 @@ pub struct PipelinePart {
 }
 
 impl PipelineDocument {
-    /// All parts that may name content. One that is malformed is left out: compiling refuses it.
+    /// Returns all parts that may name content. A malformed part is left out, since compiling refuses it.
     pub fn parts(&self) -> Vec<PipelinePart> {
         let mut parts = Vec::new();
         collect(&self.json, &[], &mut parts);
         parts
     }
 
-    /// Writes a part back, after its paths were replaced. Its code then has the includes.
+    /// Writes `part` back into the document, after its paths were replaced. Its code then contains the includes, so
+    /// `additional_includes` is removed.
     pub fn set_part(&mut self, part: &PipelinePart) {
         let map = part.path.iter().try_fold(&mut self.json, |map, key| map.get_mut(&**key));
         let Some(map) = map else { return };

@@ -11,21 +11,21 @@ use super::expression::expressions;
 use super::sweep::SweepSettings;
 use crate::job::{CommandJob, DataInput, DataKind, InputMode, JobInput};
 
-/// The most steps of a pipeline, with those of the pipelines in it.
+/// The maximum number of steps of a pipeline, including those of nested pipelines.
 pub const STEP_LIMIT: usize = 2000;
 
-/// What a pipeline runs. It is stored as JSON, so later releases must be able to read it.
+/// The compiled form of a pipeline. It is stored as JSON, so later releases must be able to read it.
 #[derive(Debug, Clone, PartialEq, Serialize, Deserialize)]
 pub struct PipelinePlan {
-    /// Each comes after those that it needs. A pipeline in a pipeline is replaced by its steps.
+    /// The steps, each after those that it needs. A nested pipeline is replaced by its steps.
     pub steps: Vec<PlannedStep>,
     /// The outputs of the pipeline itself, by name.
     pub outputs: IndexMap<String, StepOutput>,
     /// Whether steps that do not need a failed one still start.
     pub continue_on_step_failure: bool,
-    /// No step is taken from an earlier run.
+    /// Whether every step must run again, without reusing an earlier result.
     pub force_rerun: bool,
-    /// The run is a sweep, and its children are the trials of its only step.
+    /// Whether the run is a sweep, whose children are the trials of its only step.
     #[serde(default, skip_serializing_if = "std::ops::Not::not")]
     pub is_sweep: bool,
     /// The time limit of the whole pipeline in seconds. A sweep has its own in its rules.
@@ -36,28 +36,29 @@ pub struct PipelinePlan {
 /// One command of a pipeline.
 #[derive(Debug, Clone, PartialEq, Serialize, Deserialize)]
 pub struct PlannedStep {
-    /// Its key under `jobs`. In a pipeline that is a step itself, it is `OUTER-INNER`.
+    /// The step's key under `jobs`. In a nested pipeline, it is `OUTER-INNER`.
     pub name: String,
-    /// A command job without a name. An input that is a hole has a text as its value.
+    /// The step's command job, without a name. An input that is a hole has a placeholder text as its value.
     #[serde(serialize_with = "serialize_job")]
     pub job: CommandJob,
     /// The inputs that are outputs of earlier steps, by name.
     pub holes: IndexMap<String, StepInput>,
-    /// The positions of the steps that it waits for without reading their outputs.
+    /// The positions of the steps that this step waits for without reading their outputs.
     #[serde(default, skip_serializing_if = "Vec::is_empty")]
     pub depends_on: Vec<usize>,
-    /// Whether an earlier result of the same job may stand for it.
+    /// Whether the step may reuse an earlier result of the same job.
     pub is_deterministic: bool,
-    /// `NAME:VERSION` of the registered component that it runs.
+    /// The `NAME:VERSION` of the registered component that the step runs, if any.
     pub component: Option<String>,
-    /// What is registered once the step has completed.
+    /// The outputs that are registered as assets once the step has completed.
     pub models: Vec<ModelToRegister>,
-    /// The step is a sweep, and `job` is its first trial.
+    /// The sweep's settings if the step is a sweep, in which case `job` is its first trial.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub sweep: Option<Box<SweepSettings>>,
 }
 
-/// A plan is named by the digest of its text, in which `array` is the last of a step's settings.
+/// Serializes a step's job with `array` as the last of its `tidegate` settings. The order matters because a plan is
+/// named by the digest of its text.
 fn serialize_job<S: Serializer>(job: &CommandJob, serializer: S) -> Result<S::Ok, S::Error> {
     if job.tidegate.array.is_none() {
         return job.serialize(serializer);
@@ -76,11 +77,11 @@ fn serialize_job<S: Serializer>(job: &CommandJob, serializer: S) -> Result<S::Ok
 pub struct StepOutput {
     /// The position in [`PipelinePlan::steps`].
     pub step: usize,
-    /// `None` means what the step has written to `outputs/` and `logs/`.
+    /// The name of the output. `None` means what the step has written to `outputs/` and `logs/`.
     pub output: Option<String>,
 }
 
-/// An input that an earlier step makes.
+/// An input that an earlier step produces.
 #[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
 pub struct StepInput {
     pub from: StepOutput,
@@ -92,19 +93,19 @@ pub struct StepInput {
 /// An output of a step that becomes a version of a model or of a data asset.
 #[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
 pub struct ModelToRegister {
-    /// As in [`StepOutput::output`].
+    /// The name of the output, as in [`StepOutput::output`].
     pub output: Option<String>,
     pub name: String,
-    /// Without one, the next number is meant.
+    /// The version to register. `None` means the next number.
     pub version: Option<String>,
     /// The `type` of the asset.
     pub kind: String,
-    /// The output is a folder with one file, which is the model.
+    /// Whether the output is a folder with one file, which is the model.
     pub is_file: bool,
 }
 
 impl ModelToRegister {
-    /// Whether the `type` of the output is that of a model. All other types are data.
+    /// Returns `true` if the output's `type` is that of a model. All other types are data.
     pub fn is_model(&self) -> bool {
         self.kind.ends_with("_model")
     }
@@ -115,18 +116,18 @@ impl ModelToRegister {
 }
 
 impl PipelinePlan {
-    /// The settings and the trial, if the run is a sweep.
+    /// Returns the sweep's settings and its trial step, or `None` if the run is not a sweep.
     pub fn sweep(&self) -> Option<(&SweepSettings, &PlannedStep)> {
         let step = self.steps.first().filter(|_| self.is_sweep)?;
         Some((step.sweep.as_deref()?, step))
     }
 
-    /// The number of its steps, or the most trials.
+    /// Returns the number of the plan's steps, or the maximum number of trials for a sweep.
     pub fn children(&self) -> u32 {
         self.sweep().map_or(self.steps.len() as u32, |(sweep, _)| sweep.rules.trials)
     }
 
-    /// The digest of the plan that the stored body of a run names, if the run is a pipeline.
+    /// Returns the digest of the plan that a run's stored `body` names, or `None` if the run is not a pipeline.
     pub fn address_in(body: &[u8]) -> Option<String> {
         #[derive(Deserialize)]
         struct BodyWithPlan {
@@ -137,13 +138,13 @@ impl PipelinePlan {
 }
 
 impl PlannedStep {
-    /// The positions of the steps that must have completed before this one starts.
+    /// Returns the positions of the steps that must have completed before this one starts.
     pub fn needs(&self) -> BTreeSet<usize> {
         self.holes.values().map(|hole| hole.from.step).chain(self.depends_on.iter().copied()).collect()
     }
 
-    /// The address of an output that its node writes to a datastore, and that is not stored with the run.
-    /// That of a sweep has `${{name}}` for the trial.
+    /// Returns the address of the output `name` if the node writes it to a datastore, so that it is not stored with the
+    /// run. For a sweep, the address has `${{name}}` for the trial.
     pub fn remote_output(&self, name: &str) -> Option<&str> {
         self.job
             .outputs
@@ -153,13 +154,13 @@ impl PlannedStep {
             .filter(|path| crate::DataAddress::own_path(path).is_none())
     }
 
-    /// Whether the output of this name is a single file. That of an array never is.
+    /// Returns `true` if `output` is a single file. The output of an array never is.
     pub fn writes_file(&self, output: &str) -> bool {
         self.job.tidegate.array.is_none()
             && self.job.outputs.get(output).is_some_and(|output| output.kind() == DataKind::UriFile)
     }
 
-    /// Why the same job may have another effect, if its file shows that.
+    /// Returns the reason why running the same job again may have another effect, if the step's file shows one.
     pub fn explain_difference(&self) -> Option<&'static str> {
         let texts = json!([self.job.command, self.job.environment_variables, self.job.tidegate]);
         if expressions(&texts.to_string()).any(|(_, segments)| segments == ["name"]) {
@@ -169,7 +170,8 @@ impl PlannedStep {
             .then_some("it has `depends_on`, so it may read what is none of its inputs")
     }
 
-    /// The whole job. `address` gives the content address of an output, `tree:sha256-…`.
+    /// Returns the step's job with its holes filled. `address` returns the content address of an output,
+    /// `tree:sha256-…`.
     ///
     /// # Errors
     /// The first error of `address`.

@@ -22,11 +22,11 @@ enum PortType {
     Integer,
     Number,
     Text,
-    /// Without a kind, any file or folder.
+    /// A file or folder of this kind, or of any kind if `None`.
     Data(Option<DataKind>),
 }
 
-/// The types of the outputs of a pipeline or component, as far as it names them.
+/// The type of each output of a pipeline or component, or `None` where it names no type.
 pub(super) type OutputKinds = IndexMap<String, Option<DataKind>>;
 
 fn parse_port_type(fields: &Fields<'_>) -> Result<PortType, SpecError> {
@@ -42,7 +42,8 @@ fn parse_port_type(fields: &Fields<'_>) -> Result<PortType, SpecError> {
 }
 
 impl PlanCompiler<'_> {
-    /// The values of a component's inputs, from what `caller` gives them. Without a caller they stay open.
+    /// Returns the values of a component's inputs, from what `caller` gives them or from their defaults. Without a
+    /// caller they are `InputValue::Open`.
     pub(super) fn bind_inputs(
         &mut self,
         component: &Fields<'_>,
@@ -118,7 +119,8 @@ impl PlanCompiler<'_> {
     }
 }
 
-/// Moves the refusal of a step's input to the input of the outermost pipeline that has the value.
+/// Relocates `error`, which is about the input `name` of `step`, to the input of the outermost pipeline that supplies
+/// the value, if there is one.
 fn at_value(step: &Field<'_>, name: &str, error: SpecError) -> SpecError {
     let keys = step.node.to_json();
     let key = join_key_path(&step.key, &format!("inputs.{name}"));
@@ -217,7 +219,8 @@ fn check_limits(at: &Field<'_>, text: &str, number: Option<f64>, port: &Fields<'
     Ok(())
 }
 
-/// The warning about a literal that the input's `enum` lacks. It is no error, because Azure ML's own examples have such values.
+/// Returns a warning if the literal `value` is not in the input's `enum`. It is not an error, because Azure ML's own
+/// examples have such values.
 fn check_enum(at: &Field<'_>, value: &InputValue, port: &Fields<'_>) -> Result<Option<SpecError>, SpecError> {
     let (InputValue::Literal(literal), Some(choices)) = (value, present(port, "enum")) else {
         return Ok(None);
@@ -234,7 +237,8 @@ fn check_enum(at: &Field<'_>, value: &InputValue, port: &Fields<'_>) -> Result<O
     }))
 }
 
-/// The type of data that is of the type `given`, where `wanted` is named. Only a file and a folder contradict each other.
+/// Returns the type of data that has the type `given` where `wanted` is declared, preferring `given`. Fails only if one
+/// is a file and the other a folder.
 pub(super) fn reconcile_kinds(
     at: &Field<'_>,
     given: Option<DataKind>,

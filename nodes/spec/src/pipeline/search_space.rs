@@ -32,13 +32,13 @@ const TYPES: [(&str, &MapSchema); 10] = [
 ];
 const MAX_PARAMETERS: usize = 256;
 
-/// Reads parameters. `log_base` is the natural logarithm of the base of exponents.
+/// A reader of a sweep's parameters. `log_base` is the natural logarithm of the base of exponents.
 pub(super) struct SpaceReader {
     pub(super) log_base: f64,
     pub(super) warnings: Vec<SpecError>,
 }
 
-/// A finite number. YAML 1.1 reads `1e-5` as text, and the Azure ML client takes that too.
+/// Parses a finite number, also from text. YAML 1.1 reads `1e-5` as text, and the Azure ML client accepts that too.
 pub(super) fn parse_number(field: &Field<'_>) -> Result<f64, SpecError> {
     let number = field.text().ok().and_then(|text| text.trim().parse::<f64>().ok());
     number.filter(|number| number.is_finite()).ok_or_else(|| field.invalid("a finite number"))
@@ -136,7 +136,7 @@ impl SpaceReader {
         values.iter().map(|value| self.read_value(value)).collect::<Result<_, _>>().map(Parameter::Choice)
     }
 
-    /// A value of a choice. A map may have distributions in it.
+    /// Reads one value of a choice. A map may have distributions in it.
     fn read_value(&mut self, field: &Field<'_>) -> Result<Parameter, SpecError> {
         let json = field.node.to_json();
         match &field.node.value {

@@ -1,4 +1,5 @@
-//! Limits what a pipeline grows to. Defaults, components and expressions repeat values, so a short document can mean a huge plan.
+//! Limits the size to which a pipeline expands. Defaults, components and expressions repeat values, so a short document
+//! can mean a huge plan.
 
 use serde_json::Value;
 
@@ -6,9 +7,9 @@ use super::expression::{GivenData, GivenSource, InputValue};
 use crate::diagnostics::error::{SpecError, SpecProblem};
 use crate::reader::fields::Field;
 
-/// The most bytes of all jobs of a plan.
+/// The maximum total size of all jobs of a plan, in bytes.
 const MAX_BYTES: usize = 16 << 20;
-/// The most values in them. Even an empty one takes memory and time.
+/// The maximum total number of values in all jobs of a plan. Even an empty value takes memory and time.
 const MAX_VALUES: usize = 500_000;
 
 /// The size of jobs, or of parts of them.
@@ -35,7 +36,7 @@ impl ExpandedSize {
         ExpandedSize { bytes: self.bytes.saturating_mul(count), values: self.values.saturating_mul(count) }
     }
 
-    /// Refuses a size that no plan may have.
+    /// Returns the size, or an error at `at` if it exceeds the limits of a plan.
     pub(super) fn check(self, at: &Field<'_>) -> Result<ExpandedSize, SpecError> {
         let what = if self.bytes > MAX_BYTES {
             format!("the steps have more than {MAX_BYTES} bytes together; move long values into files")
@@ -50,7 +51,7 @@ impl ExpandedSize {
     }
 }
 
-/// What one use of an input adds to a plan.
+/// Returns the size that one use of `input` adds to a plan.
 pub(super) fn measure_input(input: &InputValue) -> ExpandedSize {
     let (source, mode) = match input {
         InputValue::Absent | InputValue::Open => return ExpandedSize::default(),

@@ -27,7 +27,8 @@ use crate::reader::fields::{Field, Fields, join_key_path};
 use crate::reader::tree::shorten;
 use crate::values::expand::Template;
 
-/// Inner steps and inputs repeat the name of a step. Admission checks the exact limit, which depends on the name of the run.
+/// The maximum length of a step's name, which inner steps and inputs repeat. Admission checks the exact limit, which
+/// depends on the name of the run.
 const LONGEST_NAME: usize = 1000;
 
 /// The keys that both a command component and a step can give a job. The step's value wins.
@@ -47,24 +48,25 @@ const PROGRAM: &[&str] = &["command", "code"];
 /// The keys that a job gets only from the step.
 const OF_STEP: &[&str] =
     &["display_name", "description", "tags", "properties", "compute", "identity", "services"];
-/// The keys of every step that do not go into a job as they are.
+/// The keys of every step that are not copied into its job unchanged.
 const STRUCTURE: &[&str] =
     &["$schema", "type", "component", "inputs", "outputs", "comment", "is_deterministic", "depends_on"];
 
-/// An output with this name that the command does not mention is all that it writes to `outputs/` and `logs/`.
+/// The name of the output that, if the command does not mention it, means all that the command writes to `outputs/` and
+/// `logs/`.
 const ARTIFACTS: &str = "artifacts";
 
 const NO_COMPONENT: &str = "a step that is a pipeline needs a `component`: a file or a map with its `jobs`";
 
-/// Where the keys of a step's job stand in the document.
+/// The places in the document from which the keys of a step's job come.
 #[derive(Debug, Clone, Default)]
 pub(super) struct StepOrigin {
     step: String,
-    /// Keys of the job with their keys in the document. A later one overrides an earlier one.
+    /// Pairs of a key in the job and its key in the document. A later pair overrides an earlier one.
     pub(super) moved: Vec<(String, String)>,
-    /// The key of each of the step's models.
+    /// The document's key of each of the step's models.
     pub(super) models: Vec<String>,
-    /// The step was written as one for Spark.
+    /// Whether the step was written as a Spark step.
     pub(super) is_spark: bool,
 }
 
@@ -80,7 +82,7 @@ impl StepOrigin {
     }
 }
 
-/// A command job that is being put together.
+/// The command job of a step while it is being assembled.
 #[derive(Default)]
 struct StepDraft {
     job: Map<String, Value>,
@@ -91,7 +93,8 @@ struct StepDraft {
     component: Option<String>,
 }
 
-/// Whether a step or component is a pipeline. Refuses the types that are neither that nor a command.
+/// Returns `true` if a step or component is a pipeline. Fails unless its type is `pipeline`, `command`, `parallel` or
+/// `spark`. `what` names it in the error.
 pub(super) fn is_pipeline(field: &Field<'_>, what: &str) -> Result<bool, SpecError> {
     let fields = Fields::of(field)?;
     let Some(kind) = present(&fields, "type") else { return Ok(fields.get("jobs").is_some()) };
@@ -115,7 +118,7 @@ fn is_parallel(field: &Field<'_>) -> bool {
 }
 
 impl PlanCompiler<'_> {
-    /// Adds a step, or the steps of the pipeline that it is. Returns its inputs and its outputs.
+    /// Adds a step to the plan, or all its steps if it is a pipeline. Returns its inputs and its outputs.
     pub(super) fn step(
         &mut self,
         name: &str,
@@ -244,7 +247,7 @@ impl PlanCompiler<'_> {
         self.finish(component, draft).map(drop)
     }
 
-    /// Checks the job, and adds it to the plan.
+    /// Checks the job in `draft`, and adds it to the plan. Returns the step's inputs and outputs.
     fn finish(&mut self, step: &Field<'_>, mut draft: StepDraft) -> Result<StepPorts, SpecError> {
         if self.steps.len() >= STEP_LIMIT {
             return Err(too_many_steps(step));
@@ -290,7 +293,8 @@ impl PlanCompiler<'_> {
     }
 }
 
-/// Refuses an input that lacks the `parent.` of its expression, which would reach the command as text.
+/// Returns an error if an expression in `input` is missing its `parent.` prefix, and so would reach the command as
+/// text.
 fn check_for_parent(input: &Field<'_>) -> Result<(), SpecError> {
     let written = input.node.to_json().to_string();
     let slip = expressions(&written)
@@ -314,7 +318,7 @@ impl Inherited {
     }
 }
 
-/// The type that a step gives an output, or else the type of the pipeline's output that it is bound to.
+/// Returns the type that a step gives `output`, or else the type of the pipeline's output that it is bound to.
 fn output_kind(output: &Field<'_>, pipeline: &PipelineDraft) -> Result<Option<DataKind>, SpecError> {
     Ok(outputs::read(output)?.kind.or_else(|| *pipeline.outputs.get(&outputs::find_binding(output)?)?))
 }
@@ -356,7 +360,8 @@ impl StepDraft {
         Err(SpecError::at_key(&self.origin.map_key("tidegate.array"), problem))
     }
 
-    /// Copies keys into the job. Maps of settings that it has already are changed key by key.
+    /// Copies `keys` from `from` into the job, with their expressions replaced. Maps of settings that the job already
+    /// has are merged key by key.
     fn take(&mut self, from: &Fields<'_>, keys: &[&str], parent: &ParentValues) -> Result<(), SpecError> {
         for (key, field) in keys.iter().filter_map(|key| Some((*key, present(from, key)?))) {
             // The node fills in the inputs elsewhere, since only it knows their paths.
@@ -385,7 +390,7 @@ impl StepDraft {
         Ok(())
     }
 
-    /// Puts the inputs into the job. Returns those that earlier steps make.
+    /// Adds the inputs to the job. Returns those that earlier steps produce.
     fn add_inputs(&mut self) -> IndexMap<String, StepInput> {
         let mut inputs = Map::new();
         let mut holes = IndexMap::new();
@@ -418,7 +423,7 @@ impl StepDraft {
         holes
     }
 
-    /// Puts the outputs into the job of the step at this position. Returns them as later steps see them.
+    /// Adds the outputs to the job of the step at the position `step`. Returns them as later steps see them.
     fn add_outputs(&mut self, step: usize) -> InputValues {
         let mentions_artifacts =
             expressions(&json!(self.job).to_string()).any(|(_, segments)| segments == ["outputs", ARTIFACTS]);

@@ -1,4 +1,4 @@
-//! Gives inputs of `type: string` the text of the file, where YAML has read a number or a boolean.
+//! Restores the text as written in the file for inputs of `type: string`, where YAML has read a number or a boolean.
 
 use std::collections::BTreeSet;
 
@@ -41,7 +41,7 @@ impl PipelineDocument {
         }
     }
 
-    /// Warns of the values in the files whose text YAML has changed, unless they were replaced since.
+    /// Returns warnings about the values in the files whose text YAML has changed, unless they were replaced since.
     pub fn changed_values(&self) -> Vec<SpecError> {
         let all = self.files.iter().flat_map(|(at, file)| {
             file.changed.iter().filter(|changed| is_still_there(&self.json, &join_keys(at, changed), changed))
@@ -54,7 +54,8 @@ impl PipelineDocument {
     }
 }
 
-/// The keys of a value in the whole document, if the content of its file stands at the dotted key `at`.
+/// Returns the path of the `changed` value in the whole document, given that its file is inlined at the dotted key
+/// `at`.
 fn join_keys<'a>(at: &'a str, changed: &'a ChangedValue) -> Vec<&'a str> {
     at.split('.').filter(|key| !key.is_empty()).chain(changed.path.iter().map(String::as_str)).collect()
 }
@@ -67,7 +68,7 @@ fn is_still_there(document: &Value, keys: &[&str], changed: &ChangedValue) -> bo
     document.pointer(&to_pointer(keys)) == Some(&json!(changed.read))
 }
 
-/// The `type` of each input that gets the value at `keys`. It is empty for a use that declares none.
+/// Returns the `type` of each input that gets the value at `keys`. An entry is empty for a use that declares no type.
 fn find_declared_types(document: &Value, keys: &[&str], find: FindComponent<'_>) -> Vec<String> {
     let at = |keys: &[&str]| document.pointer(&to_pointer(keys)).unwrap_or(&Value::Null);
     match keys {
@@ -84,7 +85,8 @@ fn find_declared_types(document: &Value, keys: &[&str], find: FindComponent<'_>)
     }
 }
 
-/// The same for an input of the pipeline, which its steps use by an expression.
+/// Returns the `type` of each step's input that uses the pipeline's input `name` by an expression. An entry is empty
+/// for a use that declares no type.
 fn find_types_in_steps(pipeline: &Value, name: &str, find: FindComponent<'_>) -> Vec<String> {
     let mention = format!("parent.inputs.{name}}}");
     // An expression may have spaces inside its braces.
@@ -105,7 +107,7 @@ fn find_types_in_steps(pipeline: &Value, name: &str, find: FindComponent<'_>) ->
     types
 }
 
-/// The `type` that the component of a step declares for an input.
+/// Returns the `type` that the component of `step` declares for the input `name`, or an empty string if it is unknown.
 fn find_input_type(step: &Value, name: &str, find: FindComponent<'_>) -> String {
     match step.get("component").or(step.get("trial")) {
         Some(Value::String(written)) => parse_reference(written)
@@ -117,7 +119,8 @@ fn find_input_type(step: &Value, name: &str, find: FindComponent<'_>) -> String 
     }
 }
 
-/// `None` for a wrong reference, which compiling reports.
+/// Parses a reference to a registered component into its name and version. Returns `None` for an invalid reference,
+/// which compiling reports.
 fn parse_reference(written: &str) -> Option<(&str, &str)> {
     let node = YamlNode { value: tree::Value::Null, position: TextPosition::default() };
     parse_registered_name(&Field::root(&node, &SourceText::new("", "")), written).ok()

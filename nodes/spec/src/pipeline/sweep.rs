@@ -16,12 +16,13 @@ use crate::reader::tree;
 use crate::values::literal::Literal;
 use crate::values::snake_case::snake_case;
 
-/// The most trials of a sweep.
+/// The maximum number of trials of a sweep.
 pub const TRIAL_LIMIT: u32 = 100_000;
-/// Without `max_concurrent_trials`, so many trials are open at once. The Bayesian sampler learns only from those that have ended.
+/// The default for `max_concurrent_trials`. That of the Bayesian sampler is lower, because it learns only from trials
+/// that have ended.
 const AT_ONCE: u32 = 1000;
 const BAYESIAN_AT_ONCE: u32 = 4;
-/// A run shows a setting up to so many bytes.
+/// The maximum size, in bytes, of a setting that a sweep's run displays.
 const SHOWN_BYTES: usize = 16 << 10;
 
 const OBJECTIVE: MapSchema = MapSchema { known: &["goal", "primary_metric", "score"], read_only: &[] };
@@ -37,7 +38,7 @@ const TRUNCATION: MapSchema = MapSchema {
     read_only: &[],
 };
 
-/// What makes a step a sweep. Its job is then that of a trial, with an input for each parameter.
+/// The settings of a step that is a sweep. The step's job is that of a trial, with an input for each parameter.
 #[derive(Debug, Clone, PartialEq, Serialize, Deserialize)]
 pub struct SweepSettings {
     pub space: SearchSpace,
@@ -46,12 +47,12 @@ pub struct SweepSettings {
     /// The metric by which trials are judged. Without one, the sweep only runs its trials.
     pub metric: Option<String>,
     pub rules: SweepRules,
-    /// The keys of the file, for the sweep's own run. A long search space is left out.
+    /// The keys of the file, for display in the sweep's own run. A long search space is left out.
     pub shown: Map<String, Value>,
 }
 
 impl SweepSettings {
-    /// Also returns the time limit of a trial in seconds, and warnings.
+    /// Reads the settings of a sweep. Also returns the time limit of a trial in seconds, and warnings.
     pub(super) fn read(
         fields: &Fields<'_>,
     ) -> Result<(SweepSettings, Option<u64>, Vec<SpecError>), SpecError> {
@@ -100,14 +101,14 @@ impl SweepSettings {
         Sampler::new(self.space.clone(), self.sampling, self.seed)
     }
 
-    /// The inputs of the trial at a point. A value that is no literal reaches the command as JSON.
+    /// Returns the inputs of the trial at `point`. A value that is not a literal reaches the command as JSON.
     pub fn inputs(point: &Value) -> impl Iterator<Item = (&String, Literal)> {
         point.as_object().into_iter().flatten().map(|(name, value)| {
             (name, Literal::deserialize(value).unwrap_or_else(|_| Literal::Text(value.to_string())))
         })
     }
 
-    /// The real range of each parameter whose bounds are exponents, for people.
+    /// Returns a sentence with the actual range of each parameter whose bounds are written as exponents.
     pub fn log_ranges(&self) -> impl Iterator<Item = String> + '_ {
         self.space.0.iter().filter_map(|(name, parameter)| match parameter {
             Parameter::Number(scale)
@@ -121,13 +122,13 @@ impl SweepSettings {
     }
 }
 
-/// A number with four significant digits.
+/// Formats `number` with four significant digits.
 pub fn short_number(number: f64) -> String {
     let text = crate::values::python_float::python_float(format!("{number:.3e}").parse().unwrap_or(number));
     text.strip_suffix(".0").unwrap_or(&text).to_owned()
 }
 
-/// The sampler, its seed, and the natural logarithm of the base of exponents.
+/// Parses `sampling_algorithm` into the method, its seed, and the natural logarithm of the base of exponents.
 fn parse_sampling(field: &Field<'_>) -> Result<(Sampling, u64, f64), SpecError> {
     let kinds = [
         ("grid", Sampling::Grid),
@@ -192,7 +193,7 @@ fn parse_policy(field: &Field<'_>) -> Result<StoppingPolicy, SpecError> {
     })
 }
 
-/// Returns the time limit of a trial.
+/// Reads a sweep's `limits` into `rules`, and returns the time limit of a trial in seconds.
 fn read_limits(
     sweep: &Fields<'_>,
     sampling: Sampling,

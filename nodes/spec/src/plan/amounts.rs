@@ -4,11 +4,11 @@ use crate::diagnostics::error::SpecError;
 use crate::reader::fields::Field;
 use crate::reader::tree::Value;
 
-/// The units of rates, with their milliseconds.
+/// The units of rates, with their length in milliseconds.
 const UNITS: [(&str, f64); 4] =
     [("min", 60_000.0), ("h", 3_600_000.0), ("d", 86_400_000.0), ("week", 604_800_000.0)];
 
-/// A number that is not negative.
+/// Parses a number that is not negative.
 pub(super) fn parse_number(field: &Field<'_>) -> Result<f64, SpecError> {
     let number = match &field.node.value {
         Value::Int(number) => *number as f64,
@@ -18,7 +18,7 @@ pub(super) fn parse_number(field: &Field<'_>) -> Result<f64, SpecError> {
     if (0.0..1e12).contains(&number) { Ok(number) } else { Err(field.invalid("a number from 0 on")) }
 }
 
-/// Dollars, in millionths.
+/// Parses an amount of dollars into millionths of a dollar.
 pub(super) fn parse_dollars(field: &Field<'_>) -> Result<u64, SpecError> {
     let amount = match &field.node.value {
         Value::Text(text) => {
@@ -32,7 +32,7 @@ pub(super) fn parse_dollars(field: &Field<'_>) -> Result<u64, SpecError> {
         .ok_or_else(|| field.invalid("dollars an hour, such as 3.67"))
 }
 
-/// Percent from `min` to `max`: `30%` or 30.
+/// Parses a percentage from `min` to `max`, written as `30%` or 30.
 pub(super) fn parse_percent(field: &Field<'_>, min: u32, max: u32) -> Result<u32, SpecError> {
     let percent = match &field.node.value {
         Value::Text(text) => text.trim().strip_suffix('%').and_then(|number| number.trim().parse().ok()),
@@ -43,7 +43,8 @@ pub(super) fn parse_percent(field: &Field<'_>, min: u32, max: u32) -> Result<u32
     percent.ok_or_else(|| field.invalid(format!("percent from {min}% to {max}%")))
 }
 
-/// A rate of events for each VM, such as `10%/h`, as the mean milliseconds until one happens; `None` for a rate of 0.
+/// Parses a rate of events for each VM, such as `10%/h`, into the mean time between events in milliseconds. Returns
+/// `None` for a rate of 0.
 pub(super) fn parse_rate(field: &Field<'_>) -> Result<Option<u64>, SpecError> {
     let read = || {
         let text = field.text().ok()?;
@@ -55,12 +56,12 @@ pub(super) fn parse_rate(field: &Field<'_>) -> Result<Option<u64>, SpecError> {
     read().ok_or_else(|| field.invalid("a rate for each VM per min, h, d or week, such as 10%/h"))
 }
 
-/// A duration in milliseconds.
+/// Parses a duration into milliseconds.
 pub(super) fn millis(field: &Field<'_>) -> Result<u64, SpecError> {
     field.duration(0).map(|seconds| seconds * 1000)
 }
 
-/// One item, or a list of them.
+/// Reads one item, or a list of items, with `read`.
 pub(super) fn read_one_or_more<'a, T>(
     field: &Field<'a>,
     read: impl Fn(&Field<'a>) -> Result<T, SpecError>,

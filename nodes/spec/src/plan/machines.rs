@@ -6,13 +6,13 @@ use super::amounts::{millis, read_one_or_more};
 use crate::diagnostics::error::SpecError;
 use crate::reader::fields::{Field, MapSchema};
 
-/// The most machines that one pool may list.
+/// The maximum number of machines that one pool may list.
 const MAX_MACHINES: u32 = 5000;
 
-/// Some machines of one size.
+/// A group of machines of one size.
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub struct PlanMachines {
-    /// The name by which a booking refers to all of them.
+    /// The name by which a booking refers to the whole group.
     pub name: Option<String>,
     /// A VM size, a size of the scenario, or a server such as `own:A100:8`.
     pub size: String,
@@ -34,7 +34,7 @@ pub struct PlanBooking {
     pub from: u64,
     pub lasts: u64,
     pub every: Option<u64>,
-    /// When the machines are drained, if the maintenance is not booked.
+    /// If set, the maintenance is not booked, and the machines are drained at this time instead.
     pub drain_at: Option<u64>,
 }
 

@@ -1,33 +1,34 @@
-//! What a provider does with the VMs of a pool.
+//! The behaviour of a provider towards the VMs of a pool: stock-outs and evictions.
 
 use super::amounts::{millis, parse_percent, parse_rate};
 use crate::diagnostics::error::SpecError;
 use crate::reader::fields::{Field, MapSchema};
 use crate::reader::tree::Value;
 
-/// Times in which the provider has no VM, in milliseconds.
+/// Recurring periods in which the provider has no VMs to offer. Times are in milliseconds.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub struct PlanStockOuts {
     pub every: u64,
     pub lasts: u64,
 }
 
-/// Why a provider takes VMs away. Times are in milliseconds.
+/// A model of how a provider evicts VMs. Times are in milliseconds.
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub enum PlanEvictions {
-    /// Each VM by itself, with this mean time until it is evicted.
+    /// Each VM is evicted independently, after `mean` on average.
     Rate { mean: u64 },
-    /// The rate changes with the age of the VM: from each age on, the mean time if the rate stayed.
+    /// The rate changes with the age of the VM. Each phase has the age at which it starts, and the mean time until an
+    /// eviction at its rate, or `None` for no evictions.
     ByAge { phases: Vec<(u64, Option<u64>)> },
-    /// Many VMs at once. Pools with the same name are hit at the same moments.
+    /// Many VMs are evicted at once. Pools whose shocks have the same name are hit at the same moments.
     Shock { name: String, every: u64, percent: u32 },
-    /// A record of how many VMs there were.
+    /// Evictions follow a recorded trace of how many VMs there were.
     Trace {
-        /// Relative to the file.
+        /// The path of the trace, relative to the scenario file.
         path: String,
-        /// The name of the series in the record; the only one when absent.
+        /// The name of the series in the trace. `None` means its only series.
         series: Option<String>,
-        /// For how many VMs each VM of the record stands.
+        /// The number of VMs that each VM of the trace represents.
         times: u32,
         begins: Option<u64>,
     },
@@ -51,7 +52,7 @@ impl PlanStockOuts {
 }
 
 impl PlanEvictions {
-    /// A rate alone, or a map whose keys tell the kind.
+    /// Reads a rate alone, or a map whose keys determine the kind of evictions.
     pub(super) fn read(field: &Field<'_>) -> Result<PlanEvictions, SpecError> {
         let Value::Map(_) = &field.node.value else { return PlanEvictions::from_rate(field) };
         let entries = field.entries()?;

@@ -1,13 +1,14 @@
-//! A variation as changes of a scenario. All values keep their positions, so that errors name the line that is wrong.
+//! Applies a variation to a scenario as a set of changes. All values keep their positions, so that errors name the line
+//! that is wrong.
 
 use crate::reader::tree::{Value, YamlEntry, YamlNode};
 
-/// The keys that say whose vCPU a quota counts, each with what its absence means.
+/// The keys that identify whose vCPU a quota counts, each with its default value.
 const QUOTA_KEYS: [(&str, &str); 4] =
     [("location", ""), ("family", "all"), ("tier", "dedicated"), ("team", "")];
 
-/// Changes a map key by key, and the lists of named items and of quotas item by item. Everything else is replaced,
-/// and an empty list of quotas or bookings removes them all.
+/// Returns `base` with `changes` applied. Maps are merged key by key, and the lists of named items and of quotas item
+/// by item. Everything else is replaced, and an empty list of quotas or bookings removes them all.
 pub(super) fn overlay(base: &YamlNode, changes: &YamlNode) -> YamlNode {
     let value = match (&base.value, &changes.value) {
         (Value::Map(base), Value::Map(changes)) => Value::Map(merge_maps(base, changes)),
@@ -36,7 +37,7 @@ fn overlay_key(base: &YamlEntry, changes: &YamlNode) -> YamlNode {
     YamlNode { value: merged, position: changes.position }
 }
 
-/// A price alone is that of a dedicated VM, so it leaves that of a low-priority one as it is.
+/// Expands each bare price into a map with `dedicated`, so that merging it leaves the low-priority price unchanged.
 fn by_tier(prices: &[YamlEntry]) -> Vec<YamlEntry> {
     let spelled_out = |price: &YamlEntry| {
         let mut entry = price.clone();
@@ -79,7 +80,7 @@ fn value<'a>(item: &'a YamlNode, key: &str) -> Option<&'a Value> {
     entries.iter().find(|entry| entry.key == key).map(|entry| &entry.node.value)
 }
 
-/// Whether two quotas count the same vCPU, however they are spelled.
+/// Returns `true` if two quotas count the same vCPU, however they are spelled.
 fn is_same_quota(item: &YamlNode, change: &YamlNode) -> bool {
     QUOTA_KEYS.into_iter().all(|(key, absent)| {
         let [one, other] = [item, change].map(|quota| match value(quota, key) {

@@ -14,7 +14,7 @@ use crate::reader::fields::{Field, Fields, MapSchema};
 use crate::reader::tree::Value;
 use crate::values::size::MemorySize;
 
-/// A VM size that the catalogue lacks.
+/// A VM size that a scenario defines because it is not in the catalogue.
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub struct PlanSize {
     pub name: String,
@@ -25,22 +25,22 @@ pub struct PlanSize {
     pub gpu_model: Option<String>,
 }
 
-/// What a VM costs an hour, in millionths of a dollar.
+/// The hourly prices of a VM, in millionths of a dollar.
 #[derive(Debug, Clone, Copy, Default, PartialEq, Eq)]
 pub struct PlanPrice {
     pub dedicated: Option<u64>,
     pub low_priority: Option<u64>,
-    /// In each hour of its term, whether it is used or not.
+    /// The price of a reserved VM, paid for each hour of its term, whether it is used or not.
     pub reserved: Option<u64>,
-    /// Of such a machine of one's own, in each hour of its life.
+    /// The cost of owning such a machine, for each hour of its life.
     pub owned: Option<u64>,
 }
 
-/// A pool as it would be, and what its provider does. Times are in milliseconds.
+/// A simulated pool, and the behaviour of its provider. Times are in milliseconds.
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub struct PlanPool {
     pub name: String,
-    /// It is empty if the pool lists its machines.
+    /// The VM size of the nodes, or empty if the pool lists its machines.
     pub size: String,
     pub machines: Vec<PlanMachines>,
     pub tier: Tier,
@@ -49,12 +49,12 @@ pub struct PlanPool {
     pub min_instances: u32,
     pub max_instances: u32,
     pub idle: u64,
-    /// The machines exist already, and cost nothing more.
+    /// Whether the machines exist already, and cost nothing more.
     pub paid: bool,
     pub order: QueueOrder,
     pub policy: PoolPolicy,
     pub options: PoolOptions,
-    /// From the shortest to the longest.
+    /// The boot times of the VMs, from the shortest to the longest.
     pub boot: Vec<u64>,
     pub release: Option<u64>,
     pub stock_outs: Option<PlanStockOuts>,
@@ -67,7 +67,7 @@ pub struct PlanPool {
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub struct PlanQuota {
     pub location: String,
-    /// All families together when absent.
+    /// The VM family that the quota counts. `None` means all families together.
     pub family: Option<String>,
     pub tier: Tier,
     pub team: Option<String>,
@@ -135,7 +135,7 @@ impl PlanSize {
     }
 }
 
-/// Prices by the name of the VM size. A price alone is that of a dedicated VM.
+/// Parses the prices by the name of the VM size. A bare price is that of a dedicated VM.
 pub(super) fn parse_prices(field: &Field<'_>) -> Result<Vec<(String, PlanPrice)>, SpecError> {
     let price = |(name, field): (&str, Field<'_>)| {
         let price = match &field.node.value {
@@ -190,7 +190,8 @@ impl PlanPool {
     }
 }
 
-/// Reads the size of a pool's nodes and their greatest number, unless its machines say both.
+/// Returns the size of a pool's nodes and their maximum number. If the pool lists `machines`, the size is empty and the
+/// number is their count.
 fn read_nodes(fields: &Fields<'_>, machines: &[PlanMachines]) -> Result<(String, u32), SpecError> {
     if machines.is_empty() {
         return Ok((

@@ -1,4 +1,4 @@
-//! A scenario file as a whole.
+//! Reads a whole scenario file, with its variations.
 
 use std::path::Path;
 use std::sync::Arc;
@@ -17,27 +17,27 @@ use crate::reader::source::SourceText;
 use crate::reader::source_map::SourceMap;
 use crate::reader::tree::{Value, YamlNode, parse_yaml};
 
-/// A scenario, and what it is compared with.
+/// A scenario, and the variations and policies that it is compared with.
 #[derive(Debug, Clone, PartialEq)]
 pub struct PlanFile {
     pub title: Option<String>,
-    /// What the scenario is called beside its variations.
+    /// The name of the base scenario, as shown beside its variations.
     pub name: Option<String>,
     pub scenario: PlanSpec,
-    /// The same with changes, by name.
+    /// The scenario with the changes of each variation applied, by the variation's name.
     pub variations: Vec<(String, PlanSpec)>,
     /// Reference policies that simulate the same jobs, as written.
     pub compare_with: Vec<String>,
-    /// How many seeds, and the first of them.
+    /// The number of seeds, and the first of them.
     pub seeds: Option<(u32, u64)>,
 }
 
-/// What a simulation assumes. Times are in milliseconds.
+/// The assumptions of one simulation. Times are in milliseconds.
 #[derive(Debug, Clone, PartialEq)]
 pub struct PlanSpec {
     pub workload: PlanWorkload,
     pub sizes: Vec<PlanSize>,
-    /// By the name of the VM size.
+    /// The prices, by the name of the VM size.
     pub prices: Vec<(String, PlanPrice)>,
     pub pools: Vec<PlanPool>,
     pub quotas: Vec<PlanQuota>,
@@ -47,7 +47,7 @@ pub struct PlanSpec {
     /// The users who are exempt from the limits of pools.
     pub operators: Vec<String>,
     pub bookings: Vec<PlanBooking>,
-    /// Whether jobs may start where a booking will stop them. When absent, they may once they have a checkpoint.
+    /// Whether jobs may start where a booking will stop them. If `None`, they may once they have a checkpoint.
     pub cross_bookings: Option<bool>,
     pub elastic: Vec<PlanElasticJobs>,
     pub checkpoints: Option<PlanCheckpoints>,
@@ -58,7 +58,7 @@ pub struct PlanSpec {
     positions: SourceMap,
 }
 
-/// How jobs save their work. Times are in milliseconds.
+/// The way in which simulated jobs save checkpoints. Times are in milliseconds.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub struct PlanCheckpoints {
     pub interval: Option<u64>,
@@ -150,7 +150,8 @@ fn read(source: &Arc<SourceText>) -> Result<PlanFile, SpecError> {
     })
 }
 
-/// A pool that the scenario lacks is new, or has a wrong name.
+/// Returns an error if a variation's `pools` has a pool that is not in `scenario` and is not complete enough to be a
+/// new one, in which case its name is probably wrong.
 fn check_pools(pools: &Field<'_>, scenario: &PlanSpec) -> Result<(), SpecError> {
     for pool in pools.list()? {
         let entries = pool.entries()?;
@@ -179,7 +180,7 @@ fn without_name(variation: &YamlNode) -> YamlNode {
     YamlNode { value, position: variation.position }
 }
 
-/// The number of seeds, or a map with the first one too.
+/// Parses the number of seeds, or a map that also has the first one. Returns the number and the first seed.
 fn parse_seeds(field: &Field<'_>) -> Result<(u32, u64), SpecError> {
     let Value::Map(_) = &field.node.value else { return Ok((field.count(1)?, 1)) };
     let fields = field.read_map(&SEEDS)?;
@@ -226,7 +227,7 @@ impl PlanSpec {
         })
     }
 
-    /// An error about a key, such as `pools[2].size`, at its position in the file.
+    /// Creates an error about `key`, such as `pools[2].size`, at its position in the file.
     pub fn error(&self, key: &str, what: impl Into<String>) -> SpecError {
         self.positions.error(key, SpecProblem::Contradiction { what: what.into() })
     }

@@ -1,4 +1,4 @@
-//! The jobs of a scenario: a trace, or how to draw them.
+//! The jobs of a scenario: a trace, or the settings for generating them.
 
 use super::amounts::{millis, parse_number, parse_percent};
 use crate::diagnostics::error::SpecError;
@@ -11,14 +11,15 @@ use crate::values::size::MemorySize;
 #[derive(Debug, Clone, PartialEq)]
 pub enum PlanWorkload {
     Trace {
-        /// Relative to the file.
+        /// The path of the trace, relative to the scenario file.
         path: String,
         format: Option<String>,
         dates: Option<String>,
         node_gpus: Option<u32>,
-        /// Each is `FIELD=COLUMN`, or the name of the next column of a table without names.
+        /// The columns of the trace. Each is `FIELD=COLUMN`, or the name of the next column of a table without a
+        /// header.
         columns: Vec<String>,
-        /// In percent of the trace.
+        /// The number of jobs to simulate, in percent of those in the trace.
         load: u32,
     },
     Drawn {
@@ -27,11 +28,11 @@ pub enum PlanWorkload {
     },
 }
 
-/// How jobs are drawn. Times are in seconds.
+/// The settings for generating random jobs. Times are in seconds.
 #[derive(Debug, Clone, PartialEq)]
 pub struct PlanGenerator {
     pub length: u64,
-    /// In microseconds since 1970.
+    /// The start of the workload, in microseconds since 1970.
     pub begins: Option<u64>,
     pub jobs_per_hour: Vec<f64>,
     pub run_time: PlanRunTimes,
@@ -42,7 +43,7 @@ pub struct PlanGenerator {
     pub users: Vec<PlanUser>,
 }
 
-/// A user who owns a part of the drawn jobs.
+/// A user who owns a part of the generated jobs.
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub struct PlanUser {
     pub name: String,
@@ -58,10 +59,10 @@ pub enum PlanRunTimes {
     Percentiles { median: u64, p90: u64 },
 }
 
-/// What some of the jobs need.
+/// The resources that a share of the generated jobs need.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub struct PlanJobSize {
-    /// How many jobs are like this, relative to the others.
+    /// How many jobs have this size, relative to the other sizes.
     pub share: u32,
     pub instances: u32,
     pub cpus: u32,
@@ -125,7 +126,7 @@ impl PlanWorkload {
     }
 }
 
-/// A map from fields to columns, a list of all columns, or a text as for `--columns`.
+/// Parses `columns`, which is a map from fields to columns, a list of all columns, or a text as for `--columns`.
 fn parse_columns(field: &Field<'_>) -> Result<Vec<String>, SpecError> {
     let choice = |(name, column): (&str, Field<'_>)| Ok(format!("{name}={}", column.text()?));
     match &field.node.value {

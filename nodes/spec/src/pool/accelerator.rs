@@ -10,7 +10,7 @@ use crate::reader::fields::{Field, MapSchema};
 
 const SCHEMA: MapSchema =
     MapSchema { known: &["kind", "profile", "devices", "variables", "files", "count"], read_only: &[] };
-/// The kinds whose drivers a node can ask.
+/// The kinds of accelerator whose drivers a node can query.
 const KNOWN_KINDS: [&str; 3] = [Accelerator::NVIDIA, Accelerator::MIG, Accelerator::AMD];
 
 /// A pool's accelerator. Serialised it has the keys of the pool's file.
@@ -18,19 +18,20 @@ const KNOWN_KINDS: [&str; 3] = [Accelerator::NVIDIA, Accelerator::MIG, Accelerat
 #[serde(deny_unknown_fields, default)]
 pub struct Accelerator {
     pub kind: String,
-    /// Only MIG slices of this profile count.
+    /// The MIG profile, if only slices of that profile count.
     #[serde(skip_serializing_if = "Option::is_none")]
     pub profile: Option<String>,
-    /// The device files of any other kind. One `*` stands for a part of the file's name.
+    /// The pattern of the device files, for a kind that is not one of `KNOWN_KINDS`. One `*` matches a part of the
+    /// file's name.
     #[serde(skip_serializing_if = "Option::is_none")]
     pub devices: Option<String>,
-    /// Variables for runs, each with its text for one device.
+    /// The environment variables for runs, each with its text for one device.
     #[serde(skip_serializing_if = "BTreeMap::is_empty")]
     pub variables: BTreeMap<String, String>,
     /// Files and folders of the driver, which containers get.
     #[serde(skip_serializing_if = "Vec::is_empty")]
     pub files: Vec<String>,
-    /// How many a rented VM has, where its cloud does not count them as GPUs.
+    /// The number of devices that a rented VM has, where its cloud does not count them as GPUs.
     #[serde(skip_serializing_if = "Option::is_none")]
     pub count: Option<u32>,
 }
@@ -76,7 +77,7 @@ impl Accelerator {
         Err(field.contradiction(what))
     }
 
-    /// Whether NVIDIA's driver serves these devices.
+    /// Returns `true` if NVIDIA's driver serves these devices.
     pub fn is_nvidia(&self) -> bool {
         is_nvidia(&self.kind)
     }

@@ -14,18 +14,21 @@ const MACHINE_SETTINGS: [&str; 7] = ["cpus", "memory", "gpus", "accelerator", "s
 /// The settings that only a pool of machines has.
 #[derive(Debug, Clone, Default, PartialEq, Eq)]
 pub struct MachinePool {
-    /// What each node offers. A VM size can say it instead, and an existing pool keeps what it has.
+    /// The resources that each node offers. If `None`, a VM size can specify them instead, and an existing pool keeps
+    /// what it has.
     pub node: Option<MachineNodeSize>,
     /// A shell command that each machine runs once, before its first run.
     pub setup: Option<String>,
-    /// Whether the nodes make the conda environments and packages that jobs name. If absent, the server's file decides.
+    /// Whether the nodes build the conda environments and packages that jobs name. If `None`, the server's
+    /// configuration file decides.
     pub conda: Option<bool>,
-    /// The same for container images.
+    /// Whether the nodes prepare the container images that jobs name. If `None`, the server's configuration file
+    /// decides.
     pub containers: Option<bool>,
     pub accelerator: Option<Accelerator>,
 }
 
-/// What a node of a pool of machines offers.
+/// The resources that a node of a pool of machines offers.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub struct MachineNodeSize {
     pub cpus: u32,
@@ -68,7 +71,7 @@ impl MachinePool {
     }
 }
 
-/// The keys of a pool of machines that could have no effect.
+/// Returns an error for each key of `pool` that can have no effect in a pool of machines. Returns none for other pools.
 pub(crate) fn without_effect(pool: &PoolSpec) -> Vec<SpecError> {
     let Some(machines) = pool.machines() else { return Vec::new() };
     let count = "the pool has the machines that joined; `tidegate token create` lets others join, and `tidegate node revoke` \

@@ -24,7 +24,8 @@ const RENTED_SETTINGS: [&str; 14] = [
     "containers",
 ];
 
-/// EC2 takes 16 KiB of user data, of which Tidegate's own script needs a part.
+/// The maximum size of the `setup` script. EC2 accepts 16 KiB of user data, of which Tidegate's own script needs a
+/// part.
 const SETUP_BYTES: usize = 8 << 10;
 
 /// The settings of a pool of rented VMs, as they are written.
@@ -38,10 +39,10 @@ pub struct RentedPoolSpec {
     pub public_ip: Option<bool>,
     pub fast_network: Option<bool>,
     pub setup: Option<String>,
-    /// In seconds, as is `power_off_after`.
+    /// The time that a VM may take to boot, in seconds. `power_off_after` is in seconds too.
     pub boot_timeout: Option<u64>,
     pub power_off_after: Option<u64>,
-    /// In US dollars, as is `max_monthly_cost`.
+    /// The limit on the pool's hourly cost, in US dollars. `max_monthly_cost` is in US dollars too.
     pub max_hourly_cost: Option<f64>,
     pub max_monthly_cost: Option<f64>,
     pub stop_at_limit: bool,

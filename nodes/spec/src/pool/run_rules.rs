@@ -31,7 +31,7 @@ pub(super) fn read_values(field: &Field<'_>) -> Result<RunValues, SpecError> {
     Ok(values)
 }
 
-/// Reads the map `classes`. A class may be empty, because a quota can tell it apart from other runs.
+/// Reads the map `classes`. A class may be empty, because a quota can still distinguish its runs from others.
 pub(super) fn read_classes(field: &Field<'_>) -> Result<BTreeMap<String, RunRules>, SpecError> {
     let read_class = |(name, field): (&str, Field<'_>)| {
         let mut rules = RunRules::default();

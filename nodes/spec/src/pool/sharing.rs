@@ -1,4 +1,4 @@
-//! Tidegate's own pool settings: what makes its nodes, the pool's team, and how runs share the nodes.
+//! Tidegate's own pool settings: the pool's provider, its team, and how runs share its nodes.
 
 use indexmap::IndexMap;
 use tidegate_scheduler::command::QueueOrder;
@@ -39,7 +39,7 @@ pub const POOL_SETTINGS: [&str; 22] = [
     "gpu_variable",
 ];
 
-/// The key of [`POOL_SETTINGS`] that is most similar to `key`, if `key` looks like a typo of it.
+/// Returns the key of [`POOL_SETTINGS`] that is most similar to `key`, if `key` looks like a typo of it.
 pub fn pool_setting_like(key: &str) -> Option<&'static str> {
     nearest(key, POOL_SETTINGS)
 }
@@ -57,7 +57,7 @@ const FOREIGN_GPUS: [(&str, bool); 2] = [("last", false), ("exclude", true)];
 const PREEMPTIONS: [(&str, Preemption); 3] =
     [("none", Preemption::None), ("bands", Preemption::Bands), ("shares", Preemption::Shares)];
 
-/// What makes the pool's nodes, its team, and how runs share the nodes.
+/// A pool's provider, its team, and the settings for how runs share its nodes.
 #[derive(Debug, Clone, Default, PartialEq, Eq)]
 pub(crate) struct PoolSharing {
     pub(super) provider: PoolProvider,
@@ -172,12 +172,12 @@ fn parse_pools(field: &Field<'_>) -> Result<Vec<String>, SpecError> {
     field.list()?.iter().map(name).collect()
 }
 
-/// What makes the nodes of a pool.
+/// The provider that creates the nodes of a pool.
 #[derive(Debug, Clone, Default, PartialEq, Eq)]
 pub(crate) enum PoolProvider {
     #[default]
     Local,
     Static,
-    /// An account of the controller's file.
+    /// A cloud account of the controller's file, by name.
     Account(String),
 }

@@ -1,4 +1,4 @@
-//! Reading a file or a text into a typed document.
+//! Reads a file or a text into a typed document.
 
 use std::path::Path;
 use std::sync::Arc;
@@ -23,12 +23,12 @@ pub enum Document {
     Pool(Box<PoolSpec>),
     /// A pipeline or a sweep. Its files are read, and [`PipelineDocument::compile`] checks their keys.
     Pipeline(Box<PipelineDocument>),
-    /// The same for [`PipelineDocument::check_component`].
+    /// A component. Its files are read, and [`PipelineDocument::check_component`] checks their keys.
     Component(Box<PipelineDocument>),
 }
 
 impl Document {
-    /// Such as `job.command` or `compute.amlcompute`.
+    /// Returns the name of the document's kind, such as `job.command` or `compute.amlcompute`.
     pub fn kind(&self) -> &'static str {
         match self {
             Document::Command(_) => kind::COMMAND_JOB,
@@ -48,7 +48,8 @@ impl Document {
         }
     }
 
-    /// The keys that have no effect on any server, and the values whose text YAML has changed.
+    /// Returns warnings about the keys that have no effect on any server, and about the values whose text YAML has
+    /// changed.
     pub fn warnings(&self) -> Vec<SpecError> {
         match self {
             Document::Command(job) => {
@@ -65,7 +66,7 @@ impl Document {
         }
     }
 
-    /// What Tidegate would refuse, as far as that needs no cluster.
+    /// Returns the errors for which Tidegate would refuse the document, as far as finding them needs no cluster.
     pub fn findings(&self) -> Vec<SpecError> {
         match self {
             Document::Command(job) => find_unsupported(job),
@@ -76,7 +77,7 @@ impl Document {
     }
 }
 
-/// What a file holds, by its `$schema`, its `type` or its keys.
+/// The kind of a file, as detected from its `$schema`, its `type` or its keys.
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub enum FileKind {
     Job,
@@ -85,7 +86,8 @@ pub enum FileKind {
     Other(String),
 }
 
-/// Tells the kind of a YAML file without checking the rest. `None` if nothing in it tells a kind, as in a conda file.
+/// Detects the kind of the YAML file at `path` without checking the rest. Returns `None` if nothing in it indicates a
+/// kind, as in a conda file.
 ///
 /// # Errors
 /// When the file cannot be read, is not YAML, or has an unknown `type`.
@@ -117,7 +119,8 @@ pub fn read_keys(path: &Path) -> Result<serde_json::Map<String, serde_json::Valu
     Field::root(&parse_yaml(&source)?, &source).object()
 }
 
-/// Reads a YAML file of at most [`FILE_LIMIT`] bytes, or a file of another system. [`Converted`] has the warnings about that.
+/// Reads a YAML file of at most [`FILE_LIMIT`] bytes, or a file of another system. Use [`Converted`] to get the
+/// warnings about translating such a file.
 ///
 /// Relative paths start at the file's folder, which also names the default experiment. Whether the paths exist is not
 /// checked here: see [`CommandJob::check_local_path`].

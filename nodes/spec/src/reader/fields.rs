@@ -12,7 +12,8 @@ use crate::values::duration;
 use crate::values::moment;
 use crate::values::python_float::python_float;
 
-/// A thousand years. Longer durations are mistakes and would overflow a timer in milliseconds.
+/// The maximum duration in seconds: a thousand years. Longer durations are mistakes and would overflow a timer in
+/// milliseconds.
 pub(crate) const MAX_SECONDS: u64 = 1000 * 365 * 86_400;
 
 /// The keys that a map may have.
@@ -29,7 +30,7 @@ pub(crate) struct Field<'a> {
     pub(crate) node: &'a YamlNode,
     pub(crate) key: String,
     pub(crate) position: TextPosition,
-    /// Where relative paths start. A request body has no such directory.
+    /// The folder against which relative paths are resolved, or `None` for a request body.
     pub(crate) folder: Option<&'a Path>,
     source: &'a Arc<SourceText>,
 }
@@ -57,14 +58,14 @@ impl<'a> Field<'a> {
         }
     }
 
-    /// An error at the value's position.
+    /// Creates an error at the value's position.
     pub(crate) fn error(&self, problem: SpecProblem) -> SpecError {
         // An empty value has no position of its own.
         let position = if self.node.position.length == 0 { self.position } else { self.node.position };
         refuse(problem, position, &self.key, self.source)
     }
 
-    /// The error for this value's `key`, which is none of the `known` ones.
+    /// Creates the error for this value's `key`, which is none of the `known` ones.
     pub(crate) fn unknown_key(&self, key: &str, known: &[&'static str]) -> SpecError {
         let nearest = nearest(key, known.iter().copied()).map(str::to_owned);
         refuse(
@@ -93,7 +94,7 @@ impl<'a> Field<'a> {
         self.error(SpecProblem::Contradiction { what: what.into() })
     }
 
-    /// Text. A number or boolean is taken as it was written, because only text can be meant.
+    /// Returns the value as text. A number or boolean is returned as it was written, because only text can be meant.
     pub(crate) fn text(&self) -> Result<String, SpecError> {
         match &self.node.value {
             Value::Text(text) => Ok(text.clone()),
@@ -102,7 +103,7 @@ impl<'a> Field<'a> {
         }
     }
 
-    /// A number or boolean in the spelling of the file, so that `3.10` keeps its zero.
+    /// Returns a number or boolean in the spelling of the file, so that `3.10` keeps its zero.
     fn source_text(&self) -> String {
         let TextPosition { offset, length, .. } = self.node.position;
         let written = self.source.text.get(offset..offset + length).unwrap_or_default();
@@ -115,7 +116,7 @@ impl<'a> Field<'a> {
         }
     }
 
-    /// Text that is not empty.
+    /// Returns the value as text, which must not be empty. `expected` describes the value in the error.
     pub(crate) fn name(&self, expected: &str) -> Result<String, SpecError> {
         match self.text()? {
             text if text.is_empty() => Err(self.invalid(expected)),
@@ -123,7 +124,8 @@ impl<'a> Field<'a> {
         }
     }
 
-    /// Text that must not appear in messages.
+    /// Returns the value as text that must not appear in messages. An error shows neither the value nor the source
+    /// text.
     pub(crate) fn secret(&self) -> Result<String, SpecError> {
         match &self.node.value {
             Value::Text(text) => Ok(text.clone()),
@@ -135,8 +137,8 @@ impl<'a> Field<'a> {
         }
     }
 
-    /// A whole number within limits. Like the Azure ML client it accepts `2.0` and `"2"`, but it refuses fractions
-    /// instead of truncating them.
+    /// Returns the value as a whole number from `min` to `max`. Like the Azure ML client, this accepts `2.0` and `"2"`,
+    /// but it refuses fractions instead of truncating them.
     pub(crate) fn integer(&self, min: i64, max: i64) -> Result<i64, SpecError> {
         let number = match &self.node.value {
             Value::Int(number) => *number,
@@ -152,13 +154,13 @@ impl<'a> Field<'a> {
         Err(self.invalid(format!("a whole number from {min}{limit}")))
     }
 
-    /// A whole number of at least `min`.
+    /// Returns the value as a whole number of at least `min`.
     pub(crate) fn count(&self, min: u32) -> Result<u32, SpecError> {
         let number = self.integer(i64::from(min), i64::from(u32::MAX))?;
         u32::try_from(number).map_err(|_| self.wrong_type("a whole number"))
     }
 
-    /// A duration in seconds: a whole number, or text such as `1h30m`.
+    /// Returns the value as a duration of at least `min` seconds, written as a whole number or as text such as `1h30m`.
     pub(crate) fn duration(&self, min: u64) -> Result<u64, SpecError> {
         let written = match &self.node.value {
             Value::Int(number) => u64::try_from(*number).ok(),
@@ -170,7 +172,8 @@ impl<'a> Field<'a> {
             .ok_or_else(|| self.invalid("a duration such as 90s, 45m or 1h30m; a bare number is seconds"))
     }
 
-    /// Up to `max` seconds: all that [`Field::integer`] takes, or text such as `1h30m`.
+    /// Returns the value as a duration of up to `max` seconds, written in any form that [`Field::integer`] accepts or
+    /// as text such as `1h30m`.
     pub(crate) fn seconds(&self, max: i64) -> Result<i64, SpecError> {
         let with_units = || i64::try_from(self.duration(0).ok()?).ok().filter(|seconds| *seconds <= max);
         self.integer(0, max).ok().or_else(with_units).ok_or_else(|| {
@@ -183,7 +186,7 @@ impl<'a> Field<'a> {
         })
     }
 
-    /// A date or a date with a time, as written.
+    /// Checks that the value is a date, or a date with a time, and returns it as written.
     pub(crate) fn moment(&self) -> Result<String, SpecError> {
         let text = self.text()?;
         match moment::parse_moment(&text) {
@@ -195,7 +198,7 @@ impl<'a> Field<'a> {
         }
     }
 
-    /// A boolean, also as text in the spellings that the Azure ML client accepts.
+    /// Returns the value as a boolean, which may also be text in the spellings that the Azure ML client accepts.
     pub(crate) fn boolean(&self) -> Result<bool, SpecError> {
         match &self.node.value {
             Value::Bool(value) => Ok(*value),
@@ -210,7 +213,8 @@ impl<'a> Field<'a> {
         }
     }
 
-    /// One of `choices`. `fold` normalises the written text before it is compared.
+    /// Returns the entry of `choices` whose keyword the value is. `fold` normalises the written text before it is
+    /// compared.
     pub(crate) fn parse_choice<T: Copy>(
         &self,
         choices: &[(&'static str, T)],
@@ -241,7 +245,7 @@ impl<'a> Field<'a> {
         Ok(items.iter().enumerate().map(item).collect())
     }
 
-    /// The entries of a map whose keys are chosen by the user.
+    /// Returns the entries of a map whose keys are chosen by the user.
     pub(crate) fn entries(&self) -> Result<Vec<(&'a str, Field<'a>)>, SpecError> {
         let Value::Map(entries) = &self.node.value else { return Err(self.wrong_type("a map")) };
         if let Some(entry) = entries.iter().find(|entry| entry.is_boolean) {
@@ -250,19 +254,19 @@ impl<'a> Field<'a> {
         Ok(entries.iter().map(|entry| (entry.key.as_str(), self.child(entry))).collect())
     }
 
-    /// A map as JSON, for settings that another component checks.
+    /// Returns the value as a JSON map, for settings that another component checks.
     pub(crate) fn object(&self) -> Result<serde_json::Map<String, serde_json::Value>, SpecError> {
         let entries = self.entries()?.into_iter();
         Ok(entries.map(|(key, field)| (key.to_owned(), field.node.to_json())).collect())
     }
 
-    /// The value as a map whose keys were checked against a schema.
+    /// Returns the value as a map, after checking its keys against `schema`.
     pub(crate) fn read_map(&self, schema: &'static MapSchema) -> Result<Fields<'a>, SpecError> {
         let is_valid = |key: &str| schema.known.contains(&key) || schema.read_only.contains(&key);
         self.check_keys(&is_valid, &|| schema.known.to_vec())
     }
 
-    /// The same for a map of a job.
+    /// Returns the value as a map of a job, after checking its keys against the declared `keys`.
     pub(crate) fn read_declared(&self, keys: &KeyMap) -> Result<Fields<'a>, SpecError> {
         let is_valid = |key: &str| keys.get(key).is_some() || keys.read_only.contains(&key);
         self.check_keys(&is_valid, &|| keys.names())
@@ -291,7 +295,7 @@ pub(crate) struct Fields<'a> {
 }
 
 impl<'a> Fields<'a> {
-    /// The entries of a map whose keys were checked before.
+    /// Returns the entries of `map`, whose keys were checked before.
     pub(crate) fn of(map: &Field<'a>) -> Result<Fields<'a>, SpecError> {
         match &map.node.value {
             Value::Map(entries) => Ok(Fields { entries, map: map.clone() }),
@@ -315,7 +319,7 @@ impl<'a> Fields<'a> {
         })
     }
 
-    /// Reads the value of an optional key by `how`.
+    /// Reads the value of the optional `key` with `how`. Returns `None` if the key is absent.
     pub(crate) fn read<T>(
         &self,
         key: &str,
@@ -329,7 +333,8 @@ impl<'a> Fields<'a> {
     }
 }
 
-/// The path of a key, for messages. A very long one loses its middle, because every value below it gets a copy.
+/// Joins `parent` and `key` into a dotted path, for messages. The middle of a very long path is elided, because every
+/// value below it gets a copy.
 pub(crate) fn join_key_path(parent: &str, key: &str) -> String {
     const KEPT_AT_EACH_END: usize = 200;
     let whole = if parent.is_empty() { key.to_owned() } else { format!("{parent}.{key}") };
@@ -341,7 +346,7 @@ pub(crate) fn join_key_path(parent: &str, key: &str) -> String {
     [start, "…", end].concat()
 }
 
-/// The error for an unquoted key that YAML reads as a boolean.
+/// Returns the problem for an unquoted key that YAML reads as a boolean.
 fn boolean_key(written: &str) -> SpecProblem {
     SpecProblem::WrongType {
         expected: "text as a key".to_owned(),

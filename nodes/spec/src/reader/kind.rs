@@ -139,7 +139,8 @@ const KEYS: [(&str, &str); 13] = [
 /// Keys that components have and jobs do not.
 const COMPONENT_KEYS: [&str; 3] = ["version", "is_deterministic", "additional_includes"];
 
-/// The kind's name and the field that decided it: `$schema`, unless `type` is more specific; without both, the keys.
+/// Returns the name of the document's kind, and the field that decided it. That is `$schema`, unless `type` is more
+/// specific; without both, the keys decide.
 pub(crate) fn detect<'a>(root: &Field<'a>) -> Result<(String, Field<'a>), SpecError> {
     let entries = match &root.node.value {
         Value::Map(_) => root.entries()?,
@@ -195,13 +196,14 @@ fn kind_of_type(type_name: &str) -> Option<&'static str> {
     lookup(&TYPES, type_name).or_else(|| own_asset_kinds().find(|name| *name == type_name))
 }
 
-/// The kinds of asset for which Azure ML has no schema. Their files have the kind's name as `type`.
+/// Returns the kinds of asset for which Azure ML has no schema. Their files have the kind's name as `type`.
 fn own_asset_kinds() -> impl Iterator<Item = &'static str> {
     let names = AssetKind::ALL.iter().map(|kind| kind.name);
     names.filter(|name| SCHEMAS.iter().all(|(_, kind)| without_subtype(kind) != *name))
 }
 
-/// Such as `data` for `data.uri_file`. Batch endpoints and their deployments are kinds of their own in Tidegate.
+/// Returns `kind` without its subtype, such as `data` for `data.uri_file`. Batch endpoints and their deployments are
+/// kinds of their own in Tidegate.
 pub(crate) fn without_subtype(kind: &str) -> &str {
     match kind.split_once('.') {
         Some(("endpoint", "batch")) => AssetKind::BATCH_ENDPOINT.name,
@@ -211,7 +213,8 @@ pub(crate) fn without_subtype(kind: &str) -> &str {
     }
 }
 
-/// Files of components need not say that they are ones, and then look like jobs.
+/// Returns `true` if a file that was detected as `kind` may be a component. Files of components need not declare that
+/// they are components, and then look like jobs.
 pub(crate) fn can_be_component(kind: &str) -> bool {
     [
         COMMAND_COMPONENT,
@@ -226,13 +229,13 @@ pub(crate) fn can_be_component(kind: &str) -> bool {
     .contains(&kind)
 }
 
-/// Whether the document has a key that tells a kind, be its value right or wrong.
+/// Returns `true` if the document has a key that determines a kind, whether or not its value is valid.
 pub(crate) fn has_kind_key(root: &Field<'_>) -> bool {
     let is_kind_key = |key: &str| key == "type" || lookup(&KEYS, key).is_some();
     matches!(&root.node.value, Value::Map(entries) if entries.iter().any(|entry| is_kind_key(&entry.key)))
 }
 
-/// The key that would tell a document's kind, if `written` is one typo away from it.
+/// Returns the key that would determine a document's kind, if `written` is one typo away from it.
 ///
 /// This is stricter than other suggestions, because it also sees the files of other programs, with keys such as `mode`.
 pub fn suggest_kind_key(written: &str) -> Option<&'static str> {
@@ -241,7 +244,7 @@ pub fn suggest_kind_key(written: &str) -> Option<&'static str> {
     KEYS.iter().map(|(key, _)| *key).chain(["type"]).find(is_near).filter(|key| *key != written)
 }
 
-/// Whether the kind from `type` is more specific than the kind from `$schema`.
+/// Returns `true` if `kind`, from `type`, is more specific than `schema`, the kind from `$schema`.
 fn is_more_specific(schema: &str, kind: &str) -> bool {
     (schema.starts_with("job.") && kind.starts_with("job."))
         || (schema == "data" && kind.starts_with("data."))
@@ -276,7 +279,8 @@ fn lookup(table: &[(&str, &'static str)], name: &str) -> Option<&'static str> {
     table.iter().find(|(known, _)| *known == name).map(|(_, kind)| *kind)
 }
 
-/// The file name of a schema URL, without extension and in lower case: `commandjob` for `…/commandJob.schema.json`.
+/// Returns the file name of a schema URL, without extension and in lower case: `commandjob` for
+/// `…/commandJob.schema.json`.
 fn schema_name(url: &str) -> String {
     let file = url.rsplit('/').next().unwrap_or(url).to_lowercase();
     let name = file.strip_suffix(".json").unwrap_or(&file);

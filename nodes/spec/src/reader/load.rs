@@ -1,4 +1,4 @@
-//! Reading a specification file into text, within a size limit.
+//! Reads a specification file into text, within a size limit.
 
 use std::fs::File;
 use std::io::Read;
@@ -54,8 +54,8 @@ pub(crate) fn decode_source(name: &str, bytes: Vec<u8>) -> Result<Arc<SourceText
     })
 }
 
-/// The text, if it is UTF-16. Without a byte order mark, a zero byte in the first character tells: job files begin with an
-/// ASCII character and contain no zero bytes.
+/// Decodes `bytes` if they are UTF-16. Without a byte order mark, that is detected by a zero byte in the first
+/// character: job files start with an ASCII character and contain no zero bytes.
 fn decode_utf16(bytes: &[u8]) -> Option<String> {
     let read: fn([u8; 2]) -> u16 = match bytes {
         [0xff, 0xfe, ..] | [1..=0x7f, 0, ..] => u16::from_le_bytes,

@@ -7,7 +7,7 @@ use std::sync::Arc;
 pub(crate) struct SourceText {
     /// The path as the user wrote it, or a label such as `<stdin>`.
     pub(crate) name: String,
-    /// Empty for a document that was read from a JSON value.
+    /// The text of the file, or empty for a document that was read from a JSON value.
     pub(crate) text: String,
 }
 

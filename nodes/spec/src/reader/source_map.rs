@@ -15,7 +15,7 @@ use crate::values::expand::TemplateError;
 pub(crate) struct SourceMap {
     source: Option<Arc<SourceText>>,
     keys: BTreeMap<String, KeyPositions>,
-    /// Only the file has the text of these values.
+    /// The values whose text YAML has changed. Only the file has their original text.
     pub(crate) changed: Vec<ChangedValue>,
 }
 
@@ -35,7 +35,8 @@ impl SourceMap {
         SourceMap { source: Some(Arc::clone(root.source())), keys, changed: find_changed_values(root) }
     }
 
-    /// An error at the position of a key. A key in a referenced file has the position of the key that refers to the file.
+    /// Creates an error at the position of `key`. A key in a referenced file has the position of the key that refers to
+    /// the file.
     pub(crate) fn error(&self, key: &str, problem: SpecProblem) -> SpecError {
         let mut here = key;
         while !self.keys.contains_key(here)
@@ -46,7 +47,7 @@ impl SourceMap {
         self.at(key, self.keys.get(here).map(|positions| positions.key), problem)
     }
 
-    /// An error at the position of a fragment of the command.
+    /// Converts `error` into one at the position of its fragment in the command.
     pub(crate) fn command_error(&self, error: TemplateError) -> SpecError {
         let position =
             self.keys.get("command").map(|positions| self.within(positions.value, &error.fragment));
@@ -68,7 +69,8 @@ impl SourceMap {
         }
     }
 
-    /// The position of a fragment within a value, or of the whole value if YAML's line folding changed the fragment.
+    /// Returns the position of `fragment` within `value`, or of the whole value if YAML's line folding changed the
+    /// fragment.
     fn within(&self, value: TextPosition, fragment: &str) -> TextPosition {
         let text = self.source.as_ref().map_or("", |source| source.text.as_str());
         let found = text.get(value.offset..value.offset + value.length).and_then(|text| text.find(fragment));

@@ -63,7 +63,8 @@ pub(super) fn read(field: &Field<'_>) -> Result<CalendarPattern, SpecError> {
     Ok(pattern)
 }
 
-/// The values of one field, in order. `names` begin at `min`, and may be cut to three letters.
+/// Parses one field of a cron expression into its sorted values, from `min` to `max`. The first of `names` means `min`,
+/// and names may be abbreviated to three letters.
 fn values(text: &str, min: i64, max: i64, names: &[&str]) -> Option<Vec<i64>> {
     let value = |token: &str| {
         let named = names.iter().position(|name| token.len() >= 3 && name.starts_with(token));

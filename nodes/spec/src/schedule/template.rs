@@ -1,6 +1,6 @@
-//! Makes the job of one run from the `create_job` of a schedule.
+//! Builds the job of one run from the `create_job` of a schedule.
 //!
-//! That is a template for a job of any type, so it is filled in before the job is parsed.
+//! `create_job` is a template for a job of any type, so it is filled in before the job is parsed.
 
 use serde_json::{Value, json};
 
@@ -18,7 +18,8 @@ pub struct ScheduledRun<'a> {
 }
 
 impl ScheduledRun<'_> {
-    /// The job with the schedule's tag, and with Azure ML's macros filled in. What is malformed is left for the parser to refuse.
+    /// Returns the job `template` with the schedule's tag, and with Azure ML's macros filled in. Anything malformed is
+    /// left for the parser to refuse.
     pub fn job(&self, template: &Value) -> Value {
         let mut job = template.clone();
         let Some(keys) = job.as_object_mut() else { return job };

@@ -1,4 +1,5 @@
-//! The times of a trigger, and what a schedule does now. Nothing here reads a clock. Times are seconds since 1970.
+//! Computes the times of a trigger, and the next action of a schedule. Nothing here reads a clock. Times are seconds
+//! since 1970.
 
 use std::collections::BTreeSet;
 
@@ -8,25 +9,27 @@ use time::{Date, OffsetDateTime, UtcOffset};
 use super::trigger::{CalendarPattern, Frequency, Trigger};
 use super::zone::DAY;
 
-/// The longest wait for a 29th of February, with a year to spare.
+/// The number of days that are searched for the next time: the longest wait for a 29th of February, with a year to
+/// spare.
 const SEARCHED_DAYS: i64 = 9 * 366;
 
-/// What decides the next action of a schedule that is not paused.
+/// The facts that determine the next action of a schedule that is not paused.
 #[derive(Debug, Clone, Copy)]
 pub struct ScheduleFacts {
-    /// When it was created. A recurrence without a `start_time` counts from that minute.
+    /// The time at which the schedule was created. A recurrence without a `start_time` counts from that minute.
     pub created: i64,
-    /// When it was changed or resumed, or the last time that was dealt with, whichever is later.
+    /// The time at which the schedule was changed or resumed, or the last due time that was dealt with, whichever is
+    /// later.
     pub since: i64,
     pub now: i64,
-    /// Its last run is open, and runs may not overlap.
+    /// Whether the schedule's last run is still open while its runs may not overlap.
     pub is_blocked: bool,
 }
 
-/// What a schedule does now. `missed` counts the earlier times that have passed without a leader, and get no run.
+/// The next action of a schedule. `missed` counts the earlier times that have passed without a leader, and get no run.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub enum ScheduleAction {
-    /// Nothing until this time, or for ever.
+    /// Do nothing until this time, or indefinitely if `None`.
     Wait(Option<i64>),
     Submit {
         /// The scheduled time, in Unix seconds.
@@ -41,7 +44,7 @@ pub enum ScheduleAction {
 }
 
 impl Trigger {
-    /// Of all times that have come, only the last one counts.
+    /// Returns the schedule's next action. Of all times that have come due, only the last one gets a run.
     pub fn decide(&self, ScheduleFacts { created, since, now, is_blocked }: ScheduleFacts) -> ScheduleAction {
         let mut times = self.times_after(since, created).peekable();
         match std::iter::from_fn(|| times.next_if(|time| *time <= now)).zip(0..).last() {
@@ -51,7 +54,8 @@ impl Trigger {
         }
     }
 
-    /// The times that are later than `after`, in order.
+    /// Returns the trigger's times that are later than `after`, in order. `created` is the start of a trigger without a
+    /// `start_time`.
     pub fn times_after(&self, after: i64, created: i64) -> impl Iterator<Item = i64> + '_ {
         let start = self.start.unwrap_or_else(|| self.zone.at(created - created % 60));
         let first = start.instant;
@@ -66,7 +70,7 @@ impl Trigger {
         times.take_while(|time| self.end.is_none_or(|end| *time <= end))
     }
 
-    /// A time in RFC 3339, with the offset that the zone has then.
+    /// Formats `time` in RFC 3339, with the offset that the trigger's zone has at that time.
     pub fn local_text(&self, time: i64) -> String {
         let offset = UtcOffset::from_whole_seconds(self.zone.offset(time) as i32).ok();
         let local = || {
@@ -75,7 +79,8 @@ impl Trigger {
         local().unwrap_or_else(|| time.to_string())
     }
 
-    /// `first` is the local time from which intervals count.
+    /// Returns the times after `after` that match the calendar pattern, in order. `first` is the local time from which
+    /// intervals count.
     fn by_calendar(&self, after: i64, first: i64) -> impl Iterator<Item = i64> + '_ {
         let searched = SEARCHED_DAYS + if self.frequency < Frequency::Day { 0 } else { 31 * self.interval };
         let mut day = after.div_euclid(DAY) - 2;
@@ -94,7 +99,8 @@ impl Trigger {
         })
     }
 
-    /// `None` for a day beyond the calendar.
+    /// Returns whether the trigger has times on `day`, or `None` for a day beyond the calendar. Both arguments are days
+    /// since 1970.
     fn has_day(&self, day: i64, first_day: i64) -> Option<bool> {
         let date_of =
             |day: i64| OffsetDateTime::from_unix_timestamp(day * DAY).ok().map(OffsetDateTime::date);

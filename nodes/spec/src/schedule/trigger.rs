@@ -22,13 +22,13 @@ const RECURRENCE: MapSchema = MapSchema {
 const PATTERN: MapSchema =
     MapSchema { known: &["hours", "minutes", "week_days", "month_days"], read_only: &[] };
 
-/// When a schedule is due. Times are seconds since 1970.
+/// The rule for when a schedule is due. Times are seconds since 1970.
 #[derive(Debug, Clone)]
 pub struct Trigger {
     pub(super) zone: Zone,
     pub(super) start: Option<ZonedTime>,
     pub(super) end: Option<i64>,
-    /// A cron expression has every day.
+    /// The unit of `interval`. For a cron expression it is `Day`.
     pub(super) frequency: Frequency,
     pub(super) interval: i64,
     pub(super) pattern: CalendarPattern,
@@ -43,14 +43,14 @@ pub(super) enum Frequency {
     Month,
 }
 
-/// Local times. An empty list was not given.
+/// The local times and days on which a trigger is due. An empty list means that the field was not given.
 #[derive(Debug, Clone, Default, PartialEq)]
 pub(super) struct CalendarPattern {
     pub(super) minutes: Vec<i64>,
     pub(super) hours: Vec<i64>,
-    /// Sunday is 0.
+    /// The days of the week, where Sunday is 0.
     pub(super) week_days: Vec<i64>,
-    /// The last day is -1.
+    /// The days of the month, where the last day is -1.
     pub(super) month_days: Vec<i64>,
     pub(super) months: Vec<i64>,
 }

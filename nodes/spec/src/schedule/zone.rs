@@ -52,7 +52,7 @@ impl Zone {
         })
     }
 
-    /// Seconds east of UTC.
+    /// Returns the zone's offset at `time`, in seconds east of UTC.
     pub(crate) fn offset(&self, time: i64) -> i64 {
         self.0.find_local_time_type(time).map_or(0, |local| local.ut_offset().into())
     }
@@ -63,7 +63,8 @@ impl Zone {
         if name.is_empty() { "UTC" } else { name }
     }
 
-    /// When clocks show a local time first and last. One that they skip is read with the offset from before the change.
+    /// Returns the first and the last instant at which clocks show the time `local`. A time that they skip is read with
+    /// the offset from before the change.
     pub(crate) fn resolve(&self, local: i64) -> [i64; 2] {
         let [early, late] = [local - DAY, local + DAY].map(|near| local - self.offset(near));
         let is_shown = |time: i64| time + self.offset(time) == local;

@@ -1,4 +1,4 @@
-//! The file of an online deployment, and the job that its instances have.
+//! Reads the file of an online deployment, and builds the job of its instances.
 
 use std::path::Path;
 
@@ -73,7 +73,7 @@ const OWN: MapSchema = MapSchema {
     ],
     read_only: &[],
 };
-/// The keys of `tidegate` that the job gets as they are.
+/// The keys of `tidegate` that are copied to the job unchanged.
 const OF_JOB: [&str; 8] =
     ["priority", "preemptible", "team", "require", "gpu_memory", "same_gpu_model", "prepare", "grace_period"];
 
@@ -85,10 +85,11 @@ const CATALOGUE: &str =
 pub struct DeploymentSpec {
     pub name: Option<String>,
     pub endpoint: Option<String>,
-    /// What an instance needs. Admission gives it the command that starts the server.
+    /// The job of an instance. Admission gives it the command that starts the server.
     pub job: CommandJob,
     pub script: Option<String>,
-    /// The command of a server of its own, and the path that says whether it is well.
+    /// The command of a custom server, if the deployment has one. `health_path` is the path at which that server
+    /// reports its health.
     pub command: Option<String>,
     pub health_path: String,
     /// Whether instances go to different nodes where the pool allows it.
@@ -116,7 +117,8 @@ pub struct ModelPlace {
 }
 
 impl DeploymentSpec {
-    /// Relative paths start at the file's folder. Whether they exist is not checked.
+    /// Reads a deployment from the file at `path`. Relative paths start at the file's folder; whether they exist is not
+    /// checked.
     ///
     /// # Errors
     /// When the file cannot be read or is wrong, and for what needs Azure's model catalogue or its images.
@@ -124,7 +126,7 @@ impl DeploymentSpec {
         with_file(path, |root| DeploymentSpec::read(root, Some(path.parent().unwrap_or(Path::new("")))))
     }
 
-    /// Local files are read only if there is a `folder`.
+    /// Reads a deployment from JSON with the same keys as a file. Local files are read only if there is a `folder`.
     ///
     /// # Errors
     /// As for a file.
@@ -199,7 +201,7 @@ impl DeploymentSpec {
         })
     }
 
-    /// The key of a deployment that gives a key of its job.
+    /// Returns the key of a deployment from which `job_key`, a key of its job, comes.
     pub fn map_job_key(job_key: &str) -> &str {
         match job_key {
             "code" => "code_configuration.code",
@@ -229,7 +231,7 @@ fn in_deployment(error: &SpecError, root: &Field<'_>) -> SpecError {
     SourceMap::of(root).error(key, error.problem().clone())
 }
 
-/// The model as the input of a job.
+/// Reads a deployment's `model`, returns it as the input of a job, and records its names in `place`.
 fn read_model(field: &Field<'_>, is_served: bool, place: &mut ModelPlace) -> Result<Value, SpecError> {
     let mut path = field.clone();
     if matches!(field.node.value, tree::Value::Map(_)) {

@@ -1,4 +1,4 @@
-//! Makes a valid request for an MLflow model.
+//! Builds a valid example request for an MLflow model.
 
 use serde_json::{Value, json};
 
@@ -8,12 +8,13 @@ const LOGGED_EXAMPLE: &str = "serving_input_example.json";
 const MANIFEST: &str = "MLmodel";
 /// The files of a model that [`example_request`] may read.
 pub const EXAMPLE_FILES: [&str; 2] = [LOGGED_EXAMPLE, MANIFEST];
-/// Callers pass only files below this size.
+/// The size limit for the files that callers pass to `example_request`, in bytes.
 pub const EXAMPLE_FILE_BYTES: u64 = 16 << 10;
 const MAX_VALUES: usize = 1000;
 const MAX_DIMENSIONS: usize = 32;
 
-/// The example that was logged with a model, or one made from its signature. `read` gives the text of one of its files.
+/// Returns the example request that was logged with a model, or one built from its signature, or `None` if there is
+/// neither. `read` returns the text of one of the model's files.
 pub fn example_request(read: &dyn Fn(&str) -> Option<String>) -> Option<Value> {
     if let Some(text) = read(LOGGED_EXAMPLE) {
         return serde_json::from_str(&text).ok();

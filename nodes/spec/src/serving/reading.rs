@@ -1,4 +1,5 @@
-//! Reads the keys of an endpoint or a deployment from a file or from JSON, and words what Tidegate does not do.
+//! Reads the keys of an endpoint or a deployment from a file or from JSON, and builds the messages about what Tidegate
+//! does not support.
 
 use std::path::Path;
 

@@ -31,7 +31,7 @@ const LOGGING: MapSchema = schema(&["capture_headers"]);
 const MAX_INSTANCES: i64 = 200;
 const DAY_MS: i64 = 86_400_000;
 
-/// The defaults of a scoring script or an image, which follow Azure ML's.
+/// The default limits for a scoring script or an image, which follow Azure ML's.
 const SCORING_LIMITS: RequestLimits = RequestLimits {
     concurrency: 1,
     timeout_ms: 5000,
@@ -40,7 +40,8 @@ const SCORING_LIMITS: RequestLimits = RequestLimits {
     queue: 100,
     body_bytes: 10 << 20,
 };
-/// A command often serves a language model. OpenAI's clients wait ten minutes for one.
+/// The default limits for a custom command, which often serves a language model. OpenAI's clients wait ten minutes for
+/// one.
 const COMMAND_LIMITS: RequestLimits = RequestLimits {
     timeout_ms: 600_000,
     queue_wait_ms: 600_000,
@@ -49,20 +50,20 @@ const COMMAND_LIMITS: RequestLimits = RequestLimits {
     ..SCORING_LIMITS
 };
 
-/// What a request may take.
+/// The limits on the requests to a deployment.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub struct RequestLimits {
     pub concurrency: u32,
     pub timeout_ms: u64,
-    /// How long it waits for a free slot, and for the first instance.
+    /// How long a request waits for a free slot. `start_wait_ms` is how long it waits for the first instance.
     pub queue_wait_ms: u64,
     pub start_wait_ms: u64,
-    /// How many may wait at one controller.
+    /// The maximum number of requests that may wait at one controller.
     pub queue: u32,
     pub body_bytes: u64,
 }
 
-/// When a probe is sent, and when it has failed. Times are seconds.
+/// The settings for when a probe is sent, and when it counts as failed. Times are in seconds.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub struct ProbeSpec {
     pub initial_delay: u64,
@@ -72,22 +73,23 @@ pub struct ProbeSpec {
     pub failure_threshold: u32,
 }
 
-/// Which requests and answers are kept.
+/// The settings for which requests and responses are collected.
 #[derive(Debug, Clone, PartialEq)]
 pub struct CollectorSpec {
     pub requests: bool,
     pub responses: bool,
-    /// From 0 to 1.
+    /// The fraction of requests that are collected, from 0 to 1.
     pub sampling_rate: f64,
-    /// The data asset, if the file names it.
+    /// The name of the data asset that stores the samples, if the file names one.
     pub data: Option<String>,
-    /// How many of year, month, day, hour and minute make the folder of a file.
+    /// The number of time components, out of year, month, day, hour and minute, in the path of a file's folder.
     pub folder_depth: usize,
     pub headers: Vec<String>,
     pub every_seconds: u64,
 }
 
-/// The number at a key of a map that may be absent.
+/// Reads the whole number at `key` of `map`, which must be in `allowed`. Returns `None` if the map or the key is
+/// absent.
 pub(super) fn read_number(
     map: Option<&Fields<'_>>,
     key: &str,
@@ -159,7 +161,7 @@ pub(super) fn scale(
     })
 }
 
-/// The defaults are Azure ML's.
+/// Reads the settings of the probe at `key`, with Azure ML's defaults.
 pub(super) fn probe(fields: &Fields<'_>, key: &str) -> Result<ProbeSpec, SpecError> {
     let settings = fields.read(key, |field| field.read_map(&PROBE))?;
     let read = |key, min, default| {
@@ -174,7 +176,8 @@ pub(super) fn probe(fields: &Fields<'_>, key: &str) -> Result<ProbeSpec, SpecErr
     })
 }
 
-/// The `resources` of an instance's job. What a run reserves is its limit too, so Kubernetes' `limits` come before `requests`.
+/// Returns the `resources` of an instance's job. What a run reserves is its limit too, so Kubernetes' `limits` take
+/// precedence over `requests`.
 pub(super) fn read_resources(fields: &Fields<'_>) -> Result<Value, SpecError> {
     let mut all = Map::new();
     if let Some(resources) = fields.read("resources", |field| field.read_map(&RESOURCES))? {

@@ -1,6 +1,6 @@
 //! Parses durations such as `1h30m`, and reads and writes ISO 8601 durations.
 
-/// The units and their seconds, the longest first.
+/// The units with their length in seconds, the longest first.
 const UNITS: [(char, u64); 5] = [('w', 604_800), ('d', 86_400), ('h', 3_600), ('m', 60), ('s', 1)];
 
 /// Parses a duration such as `90s`, `45m`, `45min`, `1.5h`, `1d`, `2w` or `1h30m` into seconds; a bare number is seconds.
@@ -32,7 +32,7 @@ pub fn parse_duration(text: &str) -> Option<u64> {
     (!text.is_empty()).then_some(total)
 }
 
-/// Seconds as an ISO 8601 duration of days, hours, minutes and seconds: `PT15M`, `P1DT1H1M1S`, `PT0S`.
+/// Formats `seconds` as an ISO 8601 duration of days, hours, minutes and seconds: `PT15M`, `P1DT1H1M1S`, `PT0S`.
 pub fn iso8601(seconds: u64) -> String {
     let days = seconds / 86_400;
     let rest = seconds % 86_400;

@@ -6,7 +6,7 @@ use std::fmt;
 use crate::diagnostics::error::{ErrorLocation, SpecError, SpecProblem};
 use crate::diagnostics::suggestion::nearest;
 
-/// A command as text, references and optional parts.
+/// A parsed command, which consists of text, references and optional parts.
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub struct Template {
     parts: Vec<TemplatePart>,
@@ -118,7 +118,7 @@ impl Template {
         Ok(())
     }
 
-    /// All references in the order of the command.
+    /// Returns all references, in the order in which the command has them.
     pub fn references(&self) -> impl Iterator<Item = &CommandReference> {
         self.walk().into_iter().map(|(reference, _)| reference)
     }
@@ -148,7 +148,7 @@ impl Template {
         Ok(command)
     }
 
-    /// All references, and whether each is in an optional part.
+    /// Returns all references, each with whether it is in an optional part.
     fn walk(&self) -> Vec<(&CommandReference, bool)> {
         let mut all = Vec::new();
         for part in &self.parts {
@@ -197,7 +197,7 @@ fn render_optional(
     Some(text)
 }
 
-/// The offset of the `]]` that ends an optional part. A `]]` inside an expression does not count.
+/// Returns the offset of the `]]` that ends an optional part. A `]]` inside an expression does not count.
 fn optional_end(body: &str) -> Option<usize> {
     let mut at = 0;
     let mut end = body.find("]]")?;
@@ -289,7 +289,8 @@ impl TemplateError {
     }
 }
 
-/// Replaces each `${{REFERENCE}}`, which may have spaces inside its braces. Other expressions stay as they are.
+/// Replaces each `${{REFERENCE}}` in `text` with `value`. The expression may have spaces inside its braces. Other
+/// expressions are left unchanged.
 pub(crate) fn fill_expression(text: &str, reference: &str, value: &str) -> String {
     let mut parts = text.split("${{");
     let mut filled = parts.next().unwrap_or_default().to_owned();
@@ -317,7 +318,7 @@ pub(crate) fn double_braces(command: &str) -> String {
     result + rest
 }
 
-/// The offset of the first single `{` that opens a reference.
+/// Returns the offset of the first single `{` that opens a reference.
 fn single_brace(text: &str) -> Option<usize> {
     text.match_indices('{').map(|(at, _)| at).find(|at| {
         let (before, rest) = text.split_at(*at);

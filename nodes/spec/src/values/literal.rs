@@ -7,7 +7,7 @@ use crate::reader::fields::Field;
 use crate::reader::tree::Value;
 use crate::values::python_float::python_float;
 
-/// A value that stands in the file itself. A command sees it as [`Literal::to_text`].
+/// A value that is written in the file itself. A command sees it as [`Literal::to_text`].
 #[derive(Debug, Clone, PartialEq, Serialize, Deserialize)]
 #[serde(untagged)]
 pub enum Literal {
@@ -31,7 +31,7 @@ impl Literal {
         }
     }
 
-    /// The value as text, as the Azure ML client writes it: by Python's `str()`.
+    /// Returns the value as text, as the Azure ML client writes it: by Python's `str()`.
     pub fn to_text(&self) -> String {
         match self {
             Literal::Bool(true) => "True".to_owned(),

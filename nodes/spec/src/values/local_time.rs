@@ -20,7 +20,7 @@ const NAMED_HOURS: [(&str, i64); 5] =
 const UNITS: [(&str, u64); 5] =
     [("seconds", 1), ("minutes", 60), ("hours", 3600), ("days", 86_400), ("weeks", 604_800)];
 
-/// Why a text names no time zone, or no single moment.
+/// An error for a text that names no time zone, or no single moment.
 #[derive(Debug, Clone, PartialEq, Eq, thiserror::Error)]
 pub enum LocalTimeError {
     #[error("`{name}` is not a time zone; {}", nearest.as_ref().map_or("use a name such as `Europe/Berlin`".to_owned(), |near| format!("did you mean `{near}`?")))]
@@ -96,7 +96,8 @@ impl NamedZone {
         self.parse_seconds(text, to_seconds(now), to_seconds(now)).map(to_wall)
     }
 
-    /// Like [`NamedZone::parse_time`], but a weekday or a time of day means the first one after `after`.
+    /// Parses a time into seconds since 1970 like [`NamedZone::parse_time`], but a weekday or a time of day means the
+    /// first one after `after`.
     pub(crate) fn parse_seconds(&self, text: &str, now: i64, after: i64) -> Result<i64, LocalTimeError> {
         let malformed = || LocalTimeError::Malformed(shorten(text));
         let lower = text.trim().to_lowercase();

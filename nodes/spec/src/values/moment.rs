@@ -8,7 +8,7 @@ pub fn parse_moment(text: &str) -> Option<u64> {
     parse(text, Date::next_day)
 }
 
-/// Like [`parse_moment`], but a date alone means the start of that day.
+/// Parses a time like [`parse_moment`], but a date alone means the start of that day.
 pub fn parse_start(text: &str) -> Option<u64> {
     parse(text, Some)
 }

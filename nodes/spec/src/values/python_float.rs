@@ -1,6 +1,6 @@
 //! Writes numbers as Python does.
 
-/// A float as Python prints it: the shortest digits that round-trip, with an exponent of at least two digits
+/// Formats `number` as Python prints it: the shortest digits that round-trip, with an exponent of at least two digits
 /// below 1e-4 and from 1e16 on.
 pub(crate) fn python_float(number: f64) -> String {
     if !number.is_finite() {

@@ -29,13 +29,13 @@ impl MemorySize {
         self.0
     }
 
-    /// The amount in MiB, rounded up so that a run never gets less than it requested.
+    /// Returns the amount in MiB, rounded up so that a run never gets less than it requested.
     pub fn mib(self) -> u64 {
         self.0.div_ceil(KIB.pow(2))
     }
 }
 
-/// A text is no [`MemorySize`]. The message says what was expected.
+/// An error for a text that is not a valid [`MemorySize`]. The message describes what was expected.
 #[derive(Debug, PartialEq, Eq, thiserror::Error)]
 #[error("an amount of memory with a unit, such as 512Mi, 4Gi or 2GB")]
 pub struct NotAMemorySize;
@@ -71,7 +71,7 @@ impl FromStr for MemorySize {
 }
 
 impl fmt::Display for MemorySize {
-    /// Uses the largest binary unit that needs no fraction.
+    /// Formats the amount with the largest binary unit that needs no fraction.
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
         let names = [("Ti", KIB.pow(4)), ("Gi", KIB.pow(3)), ("Mi", KIB.pow(2)), ("Ki", KIB)];
         let unit = names.into_iter().find(|(_, factor)| self.0.is_multiple_of(*factor));

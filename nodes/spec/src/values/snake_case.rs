@@ -1,6 +1,6 @@
 //! Converts Azure ML's camel-case words to snake case.
 
-/// Converts words such as `UserIdentity`, `AMLToken` or `SystemAssigned,UserAssigned`.
+/// Converts names such as `UserIdentity`, `AMLToken` or `SystemAssigned,UserAssigned` to snake case.
 pub(crate) fn snake_case(text: &str) -> String {
     let chars: Vec<char> = text.chars().collect();
     let mut snake = String::new();

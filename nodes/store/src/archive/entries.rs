@@ -7,16 +7,17 @@ use super::{ArchiveError, ArchiveStore};
 use crate::beneath::split;
 use crate::tree::{FolderTree, MAX_ENTRIES, MAX_TREE_BYTES, TreeEntry, TreeError, TreeKind, check_path};
 
-/// The longest target of a link, in bytes.
+/// The maximum length of a link's target, in bytes.
 const MAX_LINK_BYTES: u64 = 4096;
 
-/// The entries so far. An entry replaces an earlier one with the same path, as when an archive is unpacked.
+/// The entries that were read so far. An entry replaces an earlier one with the same path, as when an archive is
+/// unpacked.
 pub(super) struct ArchiveEntries {
     entries: BTreeMap<String, TreeKind>,
     max_bytes: u64,
-    /// How many bytes the next files can have together.
+    /// The number of bytes that the remaining files may have together.
     left: u64,
-    /// Bytes of all paths and targets of links, which are in memory.
+    /// The total size in bytes of all paths and targets of links, which are kept in memory.
     names: usize,
 }
 
@@ -32,7 +33,7 @@ impl ArchiveEntries {
         }
     }
 
-    /// Stores the content of a file. `size` is what the archive says.
+    /// Stores the content of a file, and adds its entry. `size` is the size that the archive declares.
     pub(super) fn add_file(
         &mut self,
         name: &[u8],
@@ -115,7 +116,8 @@ fn parse_file_path(name: &[u8]) -> Result<String, ArchiveError> {
     Ok(path)
 }
 
-/// The path of an entry without `.` and empty parts; empty for the folder itself.
+/// Returns the path of an entry without `.` and empty components, which is empty for the folder itself. Fails if the
+/// path leaves the folder.
 fn normalize_path(name: &[u8]) -> Result<String, ArchiveError> {
     let refuse = |reason| Err(ArchiveError::entry(name, reason));
     let Ok(text) = std::str::from_utf8(name) else { return refuse("the name is not UTF-8; rename it") };

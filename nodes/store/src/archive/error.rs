@@ -1,4 +1,4 @@
-//! Why an archive cannot be read as a folder.
+//! The errors of reading an archive as a folder.
 
 use std::io;
 
@@ -41,7 +41,7 @@ impl From<StoreError> for ArchiveError {
 }
 
 impl ArchiveError {
-    /// An entry whose name may be invalid or long.
+    /// Creates the error for an entry whose `name` may be invalid UTF-8 or long.
     pub(super) fn entry(name: &[u8], reason: &'static str) -> Self {
         Self::Entry { path: String::from_utf8_lossy(name).chars().take(200).collect(), reason }
     }

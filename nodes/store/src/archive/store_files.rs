@@ -5,14 +5,14 @@ use std::io::{Cursor, Read};
 use super::{ArchiveError, ArchiveStore, SeekableArchive, read_archive};
 use crate::{BlobStore, Digest, StoreError};
 
-/// The most small files and bytes in one commit.
+/// The maximum number of small files in one commit. `BATCH_BYTES` limits their total size.
 const BATCH_FILES: usize = 4096;
 const BATCH_BYTES: usize = 4 << 20;
 
 /// A folder that was stored from an archive.
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub struct StoredFolder {
-    /// The digest of its tree.
+    /// The digest of the folder's tree.
     pub tree: Digest,
     /// The digests of the tree and of all files, without duplicates.
     pub contents: Vec<Digest>,
@@ -39,7 +39,7 @@ impl BlobStore {
 
 struct FileWriter<'a> {
     store: &'a BlobStore,
-    /// Small files that are not stored yet, and their total size.
+    /// The small files that are not stored yet. `bytes` is their total size.
     batch: Vec<Vec<u8>>,
     bytes: usize,
 }

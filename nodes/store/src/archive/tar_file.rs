@@ -9,10 +9,12 @@ use tar::{Archive, Entry, EntryType};
 use super::entries::ArchiveEntries;
 use super::{ArchiveError, ArchiveStore};
 
-/// The most bytes of headers before one entry. The `tar` crate keeps long names and extended attributes in memory.
+/// The maximum size of the headers before one entry, in bytes. The `tar` crate keeps long names and extended attributes
+/// in memory.
 const MAX_HEADER_BYTES: u64 = 1 << 20;
 
-/// Returns whether the block that marks the end was found. The `tar` crate also stops where the input ends between entries.
+/// Reads the entries of a tar file into `entries`. Returns whether the block that marks the end was found, since the
+/// `tar` crate also stops where the input ends between entries.
 pub(super) fn read(
     archive: impl Read,
     entries: &mut ArchiveEntries,
@@ -37,7 +39,7 @@ pub(super) fn read(
     Ok(!archive.into_inner().has_ended)
 }
 
-/// Reads an archive up to a limit that its owner changes meanwhile.
+/// A reader of an archive, with a byte limit that its owner can change between reads.
 struct LimitedReader<R> {
     archive: R,
     left: Rc<Cell<u64>>,

@@ -10,10 +10,10 @@ use super::entries::ArchiveEntries;
 use super::{ArchiveError, ArchiveStore, MAX_ZIP_BYTES, SeekableArchive};
 use crate::tree::{MAX_ENTRIES, TreeError};
 
-/// The longest list of files. All of it is in memory before its entries can be counted.
+/// The maximum size of a zip file's list of files, in bytes. All of it is in memory before its entries can be counted.
 const MAX_LIST_BYTES: u64 = 32 << 20;
 
-/// An archive from which only so many more bytes can be read.
+/// An archive from which at most `left` more bytes can be read.
 struct LimitedReads<'a> {
     archive: Box<dyn SeekableArchive>,
     left: &'a Cell<u64>,

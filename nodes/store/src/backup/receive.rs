@@ -14,28 +14,29 @@ use super::{
 };
 use crate::{Digest, FolderLock, StoreError};
 
-/// More new files than this are synced with their whole file system, which is then faster.
+/// The maximum number of new files that are synced one by one. For more, their whole file system is synced, which is
+/// then faster.
 const SYNCED_SINGLY: usize = 2000;
 
-/// The locked folder of a backup that is being made.
+/// The receiving end of a backup that is being made. It holds the lock of the backup's folder.
 pub struct BackupReceiver {
     folder: PathBuf,
-    /// The last good backup.
+    /// The last complete backup in the folder, if there is one.
     pub earlier: Option<StoredBackup>,
     present: BTreeSet<Digest>,
     unsynced: Vec<PathBuf>,
     _lock: FolderLock,
 }
 
-/// A backup that is whole and durable.
+/// A backup that is complete and durable.
 pub struct ReceivedBackup {
     pub backup: StoredBackup,
-    /// The bytes of content that were new.
+    /// The number of bytes of content that were new.
     pub copied: u64,
 }
 
 impl BackupReceiver {
-    /// Opens the folder, or creates it, and finds out what content it has.
+    /// Opens and locks `folder`, creating it if necessary, and finds out which content it already has.
     ///
     /// # Errors
     /// When it has other files or a damaged manifest, is in use, or cannot be written.
@@ -64,8 +65,10 @@ impl BackupReceiver {
         Ok(receiver)
     }
 
-    /// Files that are older than the manifest were checked and synced before it. The others are read again: a backup that
-    /// was interrupted has left them, or something has changed them.
+    /// Finds the intact content that the folder already has, and removes damaged files.
+    ///
+    /// Files that are older than the manifest were checked and synced before it. The others are hashed again: an
+    /// interrupted backup has left them, or something has changed them.
     fn find_present(&mut self) -> Result<(), StoreError> {
         let modified = |path: &Path| fs::metadata(path).and_then(|file| file.modified()).ok();
         let checked = modified(&self.folder.join(MANIFEST));
@@ -92,12 +95,15 @@ impl BackupReceiver {
         Ok(files)
     }
 
-    /// The digests of the content that need not be sent, in ascending order.
+    /// Returns the concatenated digests of the content that need not be sent, in ascending order.
     pub fn present(&self) -> Vec<u8> {
         self.present.iter().take(MAX_PRESENT).flat_map(|digest| *digest.as_bytes()).collect()
     }
 
-    /// Reads the stream. `on_start` is told about how many bytes it has, and returns what counts them. Once the backup is whole, it replaces the earlier one.
+    /// Reads the backup from `stream` into the folder. Once the backup is complete, it replaces the earlier one.
+    ///
+    /// `on_start` is called with the approximate size of the stream in bytes, and returns a callback that counts the
+    /// received bytes.
     ///
     /// # Errors
     /// When the stream ends early or is of another cluster, or the folder cannot be written.
@@ -129,7 +135,8 @@ impl BackupReceiver {
         }
     }
 
-    /// Content that does not match its digest is dropped. [`finish`](Self::finish) fails if the manifest names it.
+    /// Writes one content record to its file. Content that does not match its digest is dropped;
+    /// [`finish`](Self::finish) fails if the manifest names it.
     fn store(
         &mut self,
         digest: Digest,
@@ -189,7 +196,8 @@ impl BackupReceiver {
     }
 }
 
-/// The bytes of one record. It tells a failure of the stream from one of the disk.
+/// A reader of the bytes of one record. It remembers read errors, to distinguish a failure of the stream from one of
+/// the disk.
 struct StreamRecord<'a, R> {
     bytes: io::Take<R>,
     count: &'a dyn Fn(u64),

@@ -1,4 +1,5 @@
-//! Writes the stream of a backup: about how many bytes follow, the content that the receiver lacks, and the manifest.
+//! Writes the stream of a backup: the approximate number of bytes that follow, the content that the receiver does not
+//! have, and the manifest.
 
 use std::fs::File;
 use std::io::{self, Read, Seek, Write};
@@ -6,16 +7,17 @@ use std::io::{self, Read, Seek, Write};
 use super::{BackupLoss, BackupManifest, BackupSubject, CONTENT_RECORD, FORMAT, MANIFEST_RECORD};
 use crate::{BlobInfo, BlobStore, Digest};
 
-/// State and history are cut into pieces of this size, so that only the changed ones are sent again.
+/// The size of the chunks into which state and history are split, so that only the changed ones are sent again.
 const CHUNK_BYTES: u64 = 256 << 10;
-/// The manifest has a size limit, so it names only so many losses.
+/// The maximum number of losses that the manifest names, since it has a size limit.
 const MAX_LOSSES: usize = 100;
-/// The same for the lost blobs that an earlier backup had. All of them are kept, but the files of further trees may not be.
+/// The maximum number of lost blobs from an earlier backup that the manifest names. All such blobs are kept, but the
+/// files of trees beyond this limit may not be.
 const MAX_RESCUED: usize = 500_000;
 
-/// What the sender of a backup asks of its cluster. Calls block.
+/// The operations that the sender of a backup needs from its cluster. Calls block.
 pub trait BackupRepair: Send {
-    /// Replaces a blob that cannot be read by the copy of another controller. Returns whether that has worked.
+    /// Replaces a blob that cannot be read with the copy of another controller. Returns `true` if that has worked.
     fn fetch(&self, digest: Digest) -> bool;
 
     /// Selects the blobs that a run or an asset needs, unless their loss was acknowledged.
@@ -25,7 +27,7 @@ pub trait BackupRepair: Send {
     fn select_losses(&self, digests: Vec<Digest>) -> io::Result<Vec<BackupLoss>>;
 }
 
-/// A cluster at one log entry.
+/// The data of a cluster at one log entry, from which a backup is sent.
 pub struct BackupSource {
     pub subject: BackupSubject,
     pub keys: Vec<u8>,
@@ -36,7 +38,7 @@ pub struct BackupSource {
     pub blobs: Vec<BlobInfo>,
     /// The blobs that are referred to, and that no controller has.
     pub lost: Vec<Digest>,
-    /// Keeps replaced checkpoints until they are sent; see [`BlobStore::keep_for_backup`].
+    /// A guard that keeps replaced checkpoints until they are sent; see [`BlobStore::keep_for_backup`].
     pub kept: std::sync::Arc<()>,
     pub repair: Box<dyn BackupRepair>,
 }
@@ -132,7 +134,8 @@ impl<W: Write> BackupStream<'_, W> {
         })
     }
 
-    /// Returns whether the blob was sent whole. One damaged blob must not keep a cluster from having a backup.
+    /// Sends the blob `digest`, and returns whether it was sent completely. A read error only gives `false`, because
+    /// one damaged blob must not keep a cluster from having a backup.
     fn send_blob(&mut self, store: &BlobStore, digest: Digest) -> io::Result<bool> {
         let lost = |error: &dyn std::fmt::Display| {
             tracing::warn!(%digest, %error, "a blob cannot be read for a backup");
@@ -159,7 +162,7 @@ impl<W: Write> BackupStream<'_, W> {
     }
 }
 
-/// Passes each piece of a part to `take`, and returns their digests.
+/// Splits `part` into chunks, passes each with its digest to `take`, and returns the digests.
 fn cut(
     mut part: impl Read,
     mut take: impl FnMut(Digest, &[u8]) -> io::Result<()>,

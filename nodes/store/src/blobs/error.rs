@@ -46,7 +46,7 @@ pub enum StoreError {
         "the received bytes have digest {actual} instead of {expected}; nothing was stored, send them again"
     )]
     Mismatch { expected: Digest, actual: Digest },
-    /// A transfer continues after bytes that are not here.
+    /// A transfer resumes at an offset whose preceding bytes are not here.
     #[error("the earlier bytes of this transfer are not here; ask how many have arrived, and send the rest")]
     PartGone,
     /// The blob is larger than the caller allows. Nothing was stored.
@@ -58,7 +58,7 @@ pub enum StoreError {
     /// Another process, or this one, has the folder open already.
     #[error("{} is in use by another process; stop it, or choose another directory", folder.display())]
     InUse { folder: PathBuf },
-    /// The store takes no writes, because after an earlier write error it does not know what is on disk.
+    /// The store accepts no writes, because after an earlier write error it does not know what is on disk.
     #[error(
         "the store in {} takes no more writes after an error ({cause}); \
          check the disk and the kernel's log, then restart",
@@ -91,7 +91,7 @@ pub enum StoreError {
 }
 
 impl StoreError {
-    /// An error of the operating system, or [`DiskFull`](Self::DiskFull) if that was the reason.
+    /// Wraps an error of the operating system. Returns [`DiskFull`](Self::DiskFull) if that was the reason.
     pub(crate) fn io(doing: &'static str, path: &Path, source: impl Into<io::Error>) -> Self {
         let source = source.into();
         if matches!(source.kind(), io::ErrorKind::StorageFull | io::ErrorKind::QuotaExceeded) {
@@ -100,7 +100,7 @@ impl StoreError {
         Self::Io { doing, path: path.to_owned(), source: Arc::new(source) }
     }
 
-    /// An error of the database `path`, or [`DiskFull`](Self::DiskFull) if that was the reason.
+    /// Wraps an error of the database at `path`. Returns [`DiskFull`](Self::DiskFull) if that was the reason.
     pub(crate) fn database(path: &Path, source: rusqlite::Error) -> Self {
         if source.sqlite_error().is_some_and(|error| error.extended_code == checksums::IOERR_DATA) {
             return Self::damaged_database(path, "a page does not match its checksum");
@@ -124,7 +124,7 @@ impl StoreError {
         Self::Database { path: path.to_owned(), source: Arc::new(source) }
     }
 
-    /// Whether a database file is not as it was written.
+    /// Returns `true` if the error shows that a database file is corrupt.
     pub fn is_damaged_database(&self) -> bool {
         matches!(self, Self::Database { source, .. } if shows_damage(source))
     }
@@ -134,7 +134,7 @@ impl StoreError {
         Self::DiskFull { folder: folder.to_owned(), free, keep_free: 0, more: 0 }
     }
 
-    /// Whether later writes may be tried after this write error, because the state on disk is still known.
+    /// Returns `true` if later writes may be tried after this write error, because the state on disk is still known.
     pub(crate) fn leaves_disk_known(&self) -> bool {
         match self {
             Self::Database { source, .. } => {
@@ -153,7 +153,7 @@ pub(crate) fn shows_damage(error: &rusqlite::Error) -> bool {
     matches!(error.sqlite_error_code(), Some(ErrorCode::DatabaseCorrupt | ErrorCode::NotADatabase))
 }
 
-/// The bytes that this process can still write to the file system of `folder`.
+/// Returns the number of bytes that this process can still write to the file system of `folder`.
 pub(crate) fn free_bytes(folder: &Path) -> io::Result<u64> {
     let stat = rustix::fs::statvfs(folder)?;
     Ok(stat.f_bavail.saturating_mul(stat.f_frsize))

@@ -35,20 +35,20 @@ pub(super) struct BlobFiles {
     released: Condvar,
     /// The first bytes of digests whose subfolder is known to be durable.
     subfolders: Mutex<HashSet<u8>>,
-    /// When a client last learned that a blob is stored already, and so did not send it.
+    /// For each blob, the time at which a client last learned that it is already stored, and so did not send it.
     wanted: Mutex<HashMap<Digest, Instant>>,
-    /// Only in a cache: the version of each file that this process has hashed, and when it did.
+    /// The version of each file that this process has hashed, and the time at which it did. Only a cache records this.
     checked: Mutex<HashMap<Digest, (BlobVersion, Instant)>>,
-    /// A clone exists for each backup that is being sent.
+    /// A reference count of the backups that are being sent, each of which holds a clone.
     pub(super) backups: Arc<()>,
     pub(super) blobs: AtomicU64,
     pub(super) bytes: AtomicU64,
 }
 
-/// How long it may take from finding a blob in the store to referring to it.
+/// How long a blob is protected after a client has found it in the store, so that the client has time to refer to it.
 const WANTED_FOR: Duration = Duration::from_secs(3600);
 
-/// Changes when a file is replaced or written to.
+/// The metadata of a blob's file that changes when the file is replaced or written to.
 #[derive(Debug, PartialEq, Eq)]
 struct BlobVersion {
     inode: u64,
@@ -100,17 +100,17 @@ impl BlobFiles {
         Ok(files)
     }
 
-    /// The path of a blob's file, whether or not it exists.
+    /// Returns the path of a blob's file, whether or not it exists.
     pub(super) fn place(&self, digest: &Digest) -> PathBuf {
         place_in(&self.folder, digest)
     }
 
-    /// The blob's size in bytes.
+    /// Returns the blob's size in bytes, or `None` if it has no file.
     pub(super) fn len(&self, digest: &Digest) -> Result<Option<u64>, StoreError> {
         Ok(self.metadata(&self.place(digest))?.map(|metadata| metadata.len()))
     }
 
-    /// Opens a file, and returns its size too; `None` if it does not exist.
+    /// Opens the file at `place`, and returns it with its size. Returns `None` if it does not exist.
     pub(super) fn open_file(&self, place: &Path) -> Result<Option<(File, u64)>, StoreError> {
         let wrap = |error| StoreError::io("open", place, error);
         let file = match File::open(place) {
@@ -122,12 +122,13 @@ impl BlobFiles {
         Ok(Some((file, length)))
     }
 
-    /// A name for a new blob, whose digest is not known yet.
+    /// Returns a temporary name for a new blob, whose digest is not known yet.
     pub(super) fn temporary_name(&self) -> TemporaryName {
         TemporaryName(self.incoming.join(self.next_name.fetch_add(1, Relaxed).to_string()))
     }
 
-    /// Makes a synced file the blob `digest`. It replaces a stored one, which may be damaged.
+    /// Moves the synced file at `path` into the store as the blob `digest`, and returns its metadata. It replaces a
+    /// stored file, which may be damaged.
     pub(super) fn install(&self, path: &Path, digest: Digest) -> Result<fs::Metadata, StoreError> {
         let found = seal(path).map_err(|error| StoreError::io("set the mode and time of", path, error))?;
         let subfolder = self.make_subfolder(&digest)?;
@@ -149,7 +150,7 @@ impl BlobFiles {
         Ok(found)
     }
 
-    /// The same for a file that was just hashed.
+    /// Installs a file that was just hashed as the blob `digest`, and records that check.
     pub(super) fn install_checked(&self, path: &Path, digest: Digest) -> Result<(), StoreError> {
         self.install(path, digest).map(|found| self.note_checked(digest, &found))
     }
@@ -160,7 +161,7 @@ impl BlobFiles {
         }
     }
 
-    /// How long ago a cached blob was hashed; `None` if it was not, or if its file has changed since.
+    /// Returns how long ago a cached blob was hashed, or `None` if it was not, or if its file has changed since.
     pub(super) fn time_since_check(&self, digest: &Digest) -> Option<Duration> {
         let now = BlobVersion::of(&fs::metadata(self.place(digest)).ok()?);
         locked(&self.checked).get(digest).filter(|(then, _)| *then == now).map(|(_, when)| when.elapsed())
@@ -231,7 +232,7 @@ impl BlobFiles {
         }
     }
 
-    /// Whether the blob exists. If so, updates an old time of storing.
+    /// Returns `true` if the blob exists. If so, marks it as wanted, and updates its time of storing if that is old.
     pub(super) fn touch(&self, digest: &Digest) -> Result<bool, StoreError> {
         let _claim = self.claim(*digest);
         let place = self.place(digest);
@@ -267,7 +268,7 @@ impl BlobFiles {
             || wanted.get(digest).is_some_and(|since| since.elapsed() < WANTED_FOR)
     }
 
-    /// Returns whether the blob is gone.
+    /// Removes the blob unless it is wanted. Returns `true` if the blob is gone.
     pub(super) fn remove_unless_wanted(&self, digest: &Digest) -> Result<bool, StoreError> {
         let _claim = self.claim(*digest);
         if self.is_wanted(digest) {
@@ -315,7 +316,7 @@ impl BlobFiles {
         Ok(())
     }
 
-    /// The next `limit` blobs after `after`, by digest.
+    /// Returns the next `limit` blobs after `after`, sorted by digest.
     pub(super) fn list_page(&self, after: Option<Digest>, limit: usize) -> Result<Vec<BlobInfo>, StoreError> {
         let mut found = Vec::new();
         let first = after.map_or(0, |digest| digest.as_bytes()[0]);
@@ -345,7 +346,8 @@ impl BlobFiles {
         self.folder.join(format!("{first_byte:02x}"))
     }
 
-    /// A subfolder is created for its first blob: creating and syncing all 256 would delay each new controller and node.
+    /// Creates and syncs the subfolder for `digest` if necessary, and returns it. Subfolders are created on demand,
+    /// because creating and syncing all 256 would delay each new controller and node.
     fn make_subfolder(&self, digest: &Digest) -> Result<PathBuf, StoreError> {
         let first_byte = digest.as_bytes()[0];
         let subfolder = self.subfolder(first_byte);
@@ -394,7 +396,7 @@ impl Drop for DigestClaim<'_> {
     }
 }
 
-/// The path of a blob's file in a folder of blobs.
+/// Returns the path of a blob's file in `folder`, a folder of blobs.
 pub(super) fn place_in(folder: &Path, digest: &Digest) -> PathBuf {
     let hex = digest.hex();
     folder.join(&hex[..2]).join(&hex[2..])

@@ -1,4 +1,4 @@
-//! Writes the file of a new blob. Hashing, writing and the disk all work at the same time.
+//! Writes the file of a new blob. Hashing, writing and the disk's writeback all run concurrently.
 
 use std::fs::{self, File, OpenOptions};
 use std::io::{self, Read, Write};
@@ -12,21 +12,21 @@ use super::{StoreError, StoreOptions};
 use crate::hashing::BackgroundDigest;
 use crate::{Digest, ReadChunks, hash_reader};
 
-/// After this many bytes, the free space is checked again and the disk is given more to do.
+/// The number of bytes after which the free space is checked again and writeback to the disk is started.
 pub(super) const STEP_BYTES: u64 = 16 << 20;
 
 /// A file that is being written, and the digest of its bytes so far.
 pub(super) struct IncomingFile {
     path: PathBuf,
     options: StoreOptions,
-    /// Closed during a pause.
+    /// The open file, or `None` during a pause.
     file: Option<File>,
     digest: BackgroundDigest,
     since_step: u64,
 }
 
 impl IncomingFile {
-    /// Creates the file, or continues it if it exists.
+    /// Creates the file at `path`, or resumes it if it exists, hashing what it already has.
     pub(super) fn open(path: &Path, options: StoreOptions) -> Result<Self, StoreError> {
         let mut file = write_options()
             .append(true)
@@ -62,7 +62,7 @@ impl IncomingFile {
         Ok(())
     }
 
-    /// Appends all that `from` has, unless the file would have more than `limit` bytes.
+    /// Appends the rest of `from`. Fails if the file would have more than `limit` bytes.
     pub(super) fn append_all(&mut self, from: &mut dyn Read, limit: u64) -> Result<(), StoreError> {
         for chunk in ReadChunks::new(from) {
             let chunk = chunk.map_err(|error| StoreError::Source(error.into()))?;
@@ -74,8 +74,8 @@ impl IncomingFile {
         Ok(())
     }
 
-    /// Syncs the file, and holds neither it nor a thread until more is appended. The kernel might forget a write error of a
-    /// file that was closed without a sync.
+    /// Syncs and closes the file, and ends the hashing thread, until more is appended. The kernel might forget a write
+    /// error of a file that was closed without a sync.
     pub(super) fn pause(&mut self) -> Result<(), StoreError> {
         let file = self.file.take().filter(|_| self.options.durable);
         let synced = file.map_or(Ok(()), |file| file.sync_all());
@@ -95,7 +95,8 @@ impl IncomingFile {
 pub(super) struct TemporaryName(pub(super) PathBuf);
 
 impl TemporaryName {
-    /// Makes this a clone or else a copy of the first `len` bytes of `from`. Returns the digest and size of the new file.
+    /// Creates the file as a copy-on-write clone, or else a copy, of the first `len` bytes of `from`. Returns the
+    /// digest and size of the new file.
     pub(super) fn fill_from(
         &self,
         from: &File,

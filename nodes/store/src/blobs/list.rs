@@ -1,11 +1,13 @@
-//! Lists the stored blobs in pages, so that another controller can find out which it lacks.
+//! Lists the stored blobs in pages, so that another controller can find out which ones it is missing.
 
 use super::{BlobInfo, BlobStore, StoreError};
 use crate::Digest;
 
 impl BlobStore {
-    /// The next `limit` blobs after `after`, by digest. Fewer than `limit` means the end. Blobs that are stored or removed at
-    /// the same time may be missing. Those known to be damaged are left out, so that they are copied again.
+    /// Returns the next `limit` blobs after `after`, sorted by digest. Fewer than `limit` means the end.
+    ///
+    /// Blobs that are stored or removed at the same time may be missing. Those known to be damaged are left out, so
+    /// that they are copied again.
     ///
     /// # Errors
     /// When the database or a folder cannot be read.

@@ -1,7 +1,7 @@
 //! Moves large files between a controller's store and a node on the same machine, without the network.
 //!
-//! The node does the file work with its own rights, so the controller never opens a path that a node has named. Only the
-//! store's own user can put a file into it, and that user's digest is believed.
+//! The node does the file work with its own rights, so the controller never opens a path that a node has named. Only
+//! the store's own user can put a file into it, and that user's digest is trusted.
 
 use std::fs::{self, File};
 use std::io::{self, Read};
@@ -27,7 +27,8 @@ pub struct NearbyStore {
     options: StoreOptions,
 }
 
-/// A file that waits for [`BlobStore::adopt`]. Otherwise it is removed on drop.
+/// A file that was handed over to a store, and waits for [`BlobStore::adopt`]. It is removed on drop unless it was
+/// adopted.
 #[derive(Debug)]
 pub struct HandedFile {
     pub digest: Digest,
@@ -36,7 +37,7 @@ pub struct HandedFile {
 }
 
 impl NearbyStore {
-    /// The store at `location`; `None` if it is on another machine or belongs to another user.
+    /// Returns the store at `location`, or `None` if it is on another machine or belongs to another user.
     pub fn at(location: &StoreLocation) -> Option<Self> {
         let folder = PathBuf::from(&location.folder);
         let options = StoreOptions { keep_free: location.keep_free, ..StoreOptions::default() };
@@ -75,7 +76,7 @@ impl NearbyStore {
 }
 
 impl BlobStore {
-    /// What another process needs to use this store as a [`NearbyStore`].
+    /// Returns the location with which another process can use this store as a [`NearbyStore`].
     ///
     /// # Errors
     /// When the folder cannot be looked at.
@@ -88,7 +89,7 @@ impl BlobStore {
         })
     }
 
-    /// Makes a blob of the file that was handed over for this part. Returns false if there is none.
+    /// Installs the file that was handed over for `part` as a blob. Returns `false` if there is no such file.
     ///
     /// # Errors
     /// A write error.
@@ -102,10 +103,10 @@ impl BlobStore {
         files.install_checked(&handed, digest).map(|()| true)
     }
 
-    /// Takes a large blob from another store. Returns false if that one has no file for it.
+    /// Copies or links a large blob from the store `other`. Returns `false` if that store has no file for it.
     ///
-    /// With `may_link` both stores share the file, which is checked when it is read. The caller must then never give out a
-    /// hard link to it.
+    /// With `may_link` both stores share the file, which is checked when it is read. The caller must then never give
+    /// out a hard link to it.
     ///
     /// # Errors
     /// [`StoreError::Mismatch`] if the other store's file is damaged, or a read or write error.
@@ -122,7 +123,8 @@ impl BlobStore {
     }
 }
 
-/// Is equal for processes of one user that see the same folder on one running kernel.
+/// Computes an identity of `folder` that is equal for processes of one user that see the same folder on one running
+/// kernel.
 fn compute_identity(folder: &Path) -> io::Result<Digest> {
     let boot = fs::read_to_string("/proc/sys/kernel/random/boot_id")?;
     let found = fs::metadata(folder)?;

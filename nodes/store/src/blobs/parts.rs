@@ -1,7 +1,7 @@
-//! Keeps what has arrived of a blob, so that a broken transfer continues where it stopped, even after a restart.
+//! Keeps the received part of a blob, so that a broken transfer resumes where it stopped, even after a restart.
 //!
-//! A receiver may not know yet that a transfer has broken when the next one begins. So transfers of one part do not exclude
-//! each other: each appends the bytes that are still missing, and skips the others.
+//! A receiver may not know yet that a transfer has broken when the next one starts. So transfers of one part do not
+//! exclude each other: each appends the bytes that are still missing, and skips the others.
 
 use std::collections::HashMap;
 use std::io;
@@ -20,9 +20,9 @@ use crate::{BlobPart, Digest};
 
 /// The extension of a part's file.
 pub(super) const PART: &str = "part";
-/// How long a part waits for its next transfer.
+/// How long a part is kept for its next transfer.
 const KEEP_PARTS: Duration = Duration::from_secs(3600);
-/// The same while the disk is full.
+/// How long a part is kept for its next transfer while the disk is full.
 pub(super) const KEEP_PARTS_WHEN_FULL: Duration = Duration::from_secs(300);
 
 /// The parts that this process has worked on, by their names.
@@ -32,7 +32,7 @@ type ArrivingChunks<'a> = &'a mut dyn Iterator<Item = io::Result<Vec<u8>>>;
 
 #[derive(Default)]
 pub(super) enum PartState {
-    /// An earlier process may have left a file.
+    /// This process has not opened the part yet. An earlier process may have left a file.
     #[default]
     Unread,
     Growing(Box<IncomingFile>),
@@ -41,7 +41,7 @@ pub(super) enum PartState {
 }
 
 impl BlobStore {
-    /// How many bytes of a part are here.
+    /// Returns the number of bytes of the part `name` that have been received.
     ///
     /// # Errors
     /// When its file cannot be looked at.
@@ -49,11 +49,11 @@ impl BlobStore {
         Ok(self.inner.files.metadata(&self.part_file(name))?.map_or(0, |found| found.len()))
     }
 
-    /// Adds the bytes of a part from `offset` to its end. If the part has a digest, it then becomes that blob.
+    /// Adds the bytes of `part` from `offset` to its end. If the part has a digest, it then becomes that blob.
     ///
     /// # Errors
-    /// [`StoreError::Source`] if the pieces end early, and [`StoreError::PartGone`] if bytes before `offset` are missing.
-    /// What has arrived is kept then. Otherwise as [`put_stream`](Self::put_stream), and the part is dropped.
+    /// [`StoreError::Source`] if the chunks end early, and [`StoreError::PartGone`] if bytes before `offset` are
+    /// missing. What has arrived is kept then. Otherwise as [`put_stream`](Self::put_stream), and the part is dropped.
     pub fn put_part(
         &self,
         part: BlobPart,
@@ -89,7 +89,7 @@ impl BlobStore {
         arrived
     }
 
-    /// Removes what has arrived of a part.
+    /// Removes the received bytes of the part `name`.
     pub fn drop_part(&self, name: Digest) {
         self.end_part(&name, &mut locked(&self.part_state(name)));
     }
@@ -102,7 +102,8 @@ impl BlobStore {
         self.drop_idle_parts(KEEP_PARTS, None)
     }
 
-    /// Removes the parts, and the files of nodes on this machine, that have waited for this long, except for the part `kept`.
+    /// Removes the parts, and the files handed over by nodes on this machine, that have been unchanged for `idle`,
+    /// except for the part `kept`.
     pub(super) fn drop_idle_parts(&self, idle: Duration, kept: Option<Digest>) -> Result<(), StoreError> {
         let before = unix_seconds().saturating_sub(idle.as_secs()).cast_signed();
         for path in read_folder(&self.inner.files.incoming)? {
@@ -186,12 +187,12 @@ impl BlobStore {
     }
 }
 
-/// Whether a part is used by anyone but the caller and the table of open parts.
+/// Returns `true` if a part is used by anyone but the caller and the table of open parts.
 fn has_other_transfer(state: &Arc<Mutex<PartState>>) -> bool {
     Arc::strong_count(state) > 2
 }
 
-/// Passes the pieces from byte `at` to byte `len` to `take`, each with its position.
+/// Passes the `chunks` from byte `at` to byte `len` to `take`, each with its position.
 fn for_each_chunk(
     chunks: ArrivingChunks<'_>,
     mut at: u64,

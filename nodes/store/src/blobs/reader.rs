@@ -26,10 +26,10 @@ enum BlobContent {
 struct FileContent {
     file: File,
     digest: Digest,
-    /// The file as it was opened.
+    /// The file's metadata at the time when it was opened.
     found: Metadata,
     files: Arc<BlobFiles>,
-    /// The digest and number of the bytes read so far; none after a jump or after the check.
+    /// The running digest and the number of the bytes read so far. `None` after a seek or after the check.
     seen: Option<(DigestWriter, u64)>,
 }
 
@@ -52,7 +52,7 @@ impl BlobReader {
         }
     }
 
-    /// Leaves the check to the receiver of the bytes.
+    /// Disables the digest check, leaving it to the receiver of the bytes.
     pub fn skip_check(&mut self) {
         if let BlobContent::File(content) = &mut self.content {
             content.seen = None;

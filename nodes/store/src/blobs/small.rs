@@ -89,8 +89,8 @@ impl SmallBlobs {
         })
     }
 
-    /// The path of the database, if this blob was found damaged and still is. The blob then counts as missing, so that it is
-    /// fetched or uploaded again.
+    /// Returns the path of the database if this blob was found damaged and still is. The blob then counts as missing,
+    /// so that it is fetched or uploaded again.
     pub(super) fn quarantine_path(&self, digest: &Digest) -> Option<PathBuf> {
         let is_suspect = locked(&self.suspects).contains(digest);
         (is_suspect && self.get(digest).is_err()).then(|| self.readers.path().to_owned())
@@ -101,7 +101,7 @@ impl SmallBlobs {
         suspects.into_iter().filter(|digest| self.quarantine_path(digest).is_some()).collect()
     }
 
-    /// The blob's size in bytes.
+    /// Returns the blob's size in bytes, or `None` if it is missing or damaged.
     pub(super) fn len(&self, digest: &Digest) -> Result<Option<u64>, StoreError> {
         if self.quarantine_path(digest).is_some() {
             return Ok(None);
@@ -113,7 +113,8 @@ impl SmallBlobs {
         })
     }
 
-    /// When the blob was last stored, in seconds since 1970.
+    /// Returns the time at which the blob was last stored, in seconds since 1970, or `None` if it is missing or
+    /// damaged.
     pub(super) fn touched_at(&self, digest: &Digest) -> Result<Option<u64>, StoreError> {
         if self.quarantine_path(digest).is_some() {
             return Ok(None);
@@ -125,7 +126,7 @@ impl SmallBlobs {
         })
     }
 
-    /// The next `limit` blobs after `after`, by digest: digest, size and time of storing.
+    /// Returns the digest, size and time of storing of the next `limit` blobs after `after`, sorted by digest.
     pub(super) fn list_page(
         &self,
         after: Option<Digest>,

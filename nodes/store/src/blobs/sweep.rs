@@ -29,10 +29,10 @@ pub struct RemovedBlobs {
 /// The content and activity of a blob store.
 #[derive(Debug, Clone, Copy, Default, PartialEq, Eq)]
 pub struct BlobUsage {
-    /// Blobs in the database.
+    /// The number of blobs in the database.
     pub small_blobs: u64,
     pub small_bytes: u64,
-    /// Blobs with a file of their own.
+    /// The number of blobs with a file of their own.
     pub file_blobs: u64,
     pub file_bytes: u64,
     /// Bytes that can still be written to the store's file system.
@@ -43,11 +43,11 @@ pub struct BlobUsage {
     pub commits: u64,
 }
 
-/// Blobs read or removed per query.
+/// The number of blobs that one query reads or removes.
 const PAGE: u32 = 1000;
 
 impl BlobStore {
-    /// The number and size of the stored blobs, and other figures.
+    /// Returns the number and size of the stored blobs, and other statistics.
     ///
     /// # Errors
     /// When the free space of the file system cannot be read.
@@ -87,8 +87,8 @@ impl BlobStore {
         self.inner.files.walk(|digest, size, touched| visit(BlobInfo { digest, size, touched }))
     }
 
-    /// The `digests` that are not stored here, in the same order. The others get the current time, so that no sweep removes
-    /// them before the caller has submitted a run that refers to them.
+    /// Returns the `digests` that are not stored here, in the same order. The others get the current time of storing,
+    /// so that no sweep removes them before the caller has submitted a run that refers to them.
     ///
     /// # Errors
     /// When the database or a file cannot be read or written.
@@ -139,7 +139,8 @@ impl BlobStore {
         Ok(removed)
     }
 
-    /// Whether a client may be about to refer to a large blob, or a backup may be about to send it.
+    /// Returns `true` if a client may be about to refer to the large blob `digest`, or a backup may be about to send
+    /// it.
     pub(crate) fn is_wanted(&self, digest: &Digest) -> bool {
         self.inner.files.is_wanted(digest)
     }
@@ -149,12 +150,12 @@ impl BlobStore {
         self.inner.files.forget_wanted(digest, age);
     }
 
-    /// Removes a large blob, however young it is. Returns whether it is gone.
+    /// Removes a large blob, however recently it was stored, unless it is wanted. Returns `true` if it is gone.
     pub(crate) fn remove_unless_wanted(&self, digest: &Digest) -> Result<bool, StoreError> {
         self.inner.files.remove_unless_wanted(digest)
     }
 
-    /// Only sweeps remove blobs until the result is dropped.
+    /// Returns a guard that marks all large blobs as wanted, so that only sweeps remove blobs until it is dropped.
     pub fn keep_for_backup(&self) -> std::sync::Arc<()> {
         self.inner.files.backups.clone()
     }

@@ -13,7 +13,7 @@ use super::StoreError;
 use super::error::check_free_space;
 use crate::{Digest, sqlite};
 
-/// Called on the writer's thread once the request is committed or has failed.
+/// A callback that is called on the writer's thread once the request is committed or has failed.
 pub(super) type WriteCallback<T> = Box<dyn FnOnce(Result<T, StoreError>) + Send>;
 
 /// A request to the writer thread.
@@ -35,18 +35,20 @@ pub(super) enum WriteRequest {
     },
 }
 
-/// The most bytes and requests in one commit.
+/// The maximum number of bytes in one commit. `BATCH_WORK` is the maximum number of requests.
 const BATCH_BYTES: usize = 8 << 20;
 const BATCH_WORK: usize = 4096;
 
-/// The writer checkpoints after this many bytes of blobs, or this many commits.
+/// The number of bytes of blobs after which the writer checkpoints the database. It also does so after
+/// `CHECKPOINT_COMMITS` commits.
 const CHECKPOINT_BYTES: u64 = 16 << 20;
 const CHECKPOINT_COMMITS: u64 = 1000;
 
-/// The most unused pages that are released at a time, because moving other pages takes space in the write-ahead log.
+/// The maximum number of unused pages that are released at a time, because moving other pages takes space in the
+/// write-ahead log.
 const RELEASE_PAGES: u32 = 1024;
 
-/// Storing a blob again updates its time only if the time is older than this. This saves most writes.
+/// The age beyond which storing a blob again updates its time of storing. Skipping younger ones saves most writes.
 pub(super) const TOUCH_AFTER: Duration = Duration::from_secs(600);
 
 /// Counters that other threads read for [`BlobUsage`](super::BlobUsage).
@@ -65,9 +67,10 @@ pub(super) struct BlobWriter {
     folder: PathBuf,
     keep_free: u64,
     counters: Arc<Counters>,
-    /// The error after which no more writes are taken, because the state on disk is unknown.
+    /// The error after which no more writes are accepted, because the state on disk is unknown.
     stopped: Option<String>,
-    /// A full disk was logged, and no blob has been stored since. Callers retry every few seconds.
+    /// Whether a full disk was logged, and no blob has been stored since. This avoids repeated messages, since callers
+    /// retry every few seconds.
     has_logged_full_disk: bool,
     /// Bytes and commits since the last checkpoint.
     since_checkpoint: (u64, u64),
@@ -385,7 +388,7 @@ fn add(counter: &AtomicU64, change: i64) {
     counter.fetch_add(change as u64, Relaxed); // two's complement: a negative change subtracts
 }
 
-/// Seconds since 1970 by this machine's clock. Only the ages of blobs depend on it.
+/// Returns the time in seconds since 1970 by this machine's clock. Only the ages of blobs depend on it.
 pub(super) fn unix_seconds() -> u64 {
     SystemTime::now().duration_since(UNIX_EPOCH).map_or(0, |since| since.as_secs())
 }

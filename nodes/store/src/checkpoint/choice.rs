@@ -11,14 +11,14 @@ use super::layout::{
 };
 use super::{CheckpointRecord, CheckpointSave, OTHER_RUN, SaveStatus, SavedEntry};
 
-/// What an instance can resume from.
+/// The checkpoints from which an instance can resume.
 #[derive(Debug, Clone, Default, PartialEq, Eq)]
 pub struct Resumable {
     /// The latest checkpoint and the one before it, as far as they exist. They have the files of all instances.
     pub checkpoints: Vec<CheckpointSave>,
     /// The newer checkpoint from which the run has gone back.
     pub set_aside: Option<CheckpointSave>,
-    /// Tells the user why the latest is not what was stored last.
+    /// Notes for the user on why the latest checkpoint is not what was stored last.
     pub notes: Vec<String>,
 }
 
@@ -28,19 +28,19 @@ type CurrentRecords<'a> = BTreeMap<u32, &'a CheckpointRecord>;
 /// One save of each instance, by rank.
 type SaveSet<'a> = BTreeMap<u32, &'a CheckpointSave>;
 
-/// A set of saves as one directory.
+/// A set of saves, merged into one directory.
 struct JoinedSaves<'a> {
     saves: SaveSet<'a>,
-    /// A path occurs once for each instance that has written it.
+    /// The merged entries. A path occurs once for each instance that has written it.
     entries: Vec<&'a SavedEntry>,
     status: SaveStatus,
     incomplete: Vec<IncompleteStep<'a>>,
-    /// Why its files do not belong together.
+    /// The reason why the files do not belong together, or `None` if they do.
     mixed: Option<String>,
 }
 
-/// What the instance with this rank can resume from, given the records of all instances by their ranks. All ranks choose the same
-/// saves. A run that is not distributed has rank 0.
+/// Chooses the checkpoints from which the instance `rank` can resume, given the `records` of all instances by rank. All
+/// ranks choose the same saves. A run that is not distributed has rank 0.
 pub fn resumable(records: &BTreeMap<u32, CheckpointRecord>, rank: u32) -> Resumable {
     // The records of the last attempt include what it has inherited from the others.
     let attempt = records.values().map(|record| record.attempt).max();
@@ -136,7 +136,8 @@ fn choose<'a>(
     ([latest].into_iter().chain(previous).collect(), notes)
 }
 
-/// Goes back in time from the newest saves: each set lacks the latest save of the set before.
+/// Returns the candidate sets of saves, going back in time from the newest: each set omits the latest save of the set
+/// before.
 fn save_sets<'a>(records: &CurrentRecords<'a>, rank: u32) -> Vec<SaveSet<'a>> {
     let mut left: BTreeMap<u32, &'a [CheckpointSave]> =
         records.iter().map(|(rank, record)| (*rank, &record.saves[..])).collect();
@@ -163,7 +164,8 @@ fn save_sets<'a>(records: &CurrentRecords<'a>, rank: u32) -> Vec<SaveSet<'a>> {
     sets
 }
 
-/// All that the instances have written, and the inherited entries that none of them has deleted or replaced.
+/// Merges `saves` into all entries that the instances have written, plus the inherited entries that none of them has
+/// deleted or replaced.
 fn join<'a>(saves: &SaveSet<'a>) -> Vec<&'a SavedEntry> {
     let all = || saves.values().copied().flat_map(|save| &save.entries).filter(|entry| !entry.is_output());
     let mut holders: HashMap<&str, usize> = HashMap::new();
@@ -182,7 +184,7 @@ fn join<'a>(saves: &SaveSet<'a>) -> Vec<&'a SavedEntry> {
     joined
 }
 
-/// The newest snapshot of a single instance in which no save is in progress.
+/// Returns the index of the newest of a single instance's `candidates` in which no save is in progress.
 fn find_best_snapshot(candidates: &[JoinedSaves<'_>]) -> Option<usize> {
     let usable = candidates.iter().enumerate().filter(|(_, joined)| joined.mixed.is_none());
     let mut flawed: Option<(usize, &str)> = None;
@@ -197,8 +199,9 @@ fn find_best_snapshot(candidates: &[JoinedSaves<'_>]) -> Option<usize> {
     None
 }
 
-/// The first candidate whose files belong together. If steps were left out of it, a later one may have the same step intact,
-/// or one that the program has deleted since.
+/// Returns the index of the best of the merged `candidates`, normally the first whose files belong together. If steps
+/// were left out of that one, a later candidate may be chosen, which has the same step intact, or a step that the
+/// program has deleted since.
 fn find_best_merge(candidates: &[JoinedSaves<'_>]) -> Option<usize> {
     let mut usable = candidates.iter().enumerate().filter(|(_, joined)| joined.mixed.is_none()).peekable();
     if let Some((at, _)) = usable.next_if(|(_, joined)| joined.incomplete.is_empty()) {
@@ -209,7 +212,7 @@ fn find_best_merge(candidates: &[JoinedSaves<'_>]) -> Option<usize> {
     best.map(|(at, _)| at)
 }
 
-/// The status of the saves of several instances together.
+/// Returns the combined status of the saves of several instances.
 fn join_statuses(saves: &SaveSet<'_>, instances: u32) -> SaveStatus {
     let statuses: Vec<&SaveStatus> = saves.values().map(|save| &save.status).collect();
     if let Some(unfinished) = statuses.iter().find(|status| matches!(status, SaveStatus::Unfinished(_))) {
@@ -252,7 +255,8 @@ impl<'a> JoinedSaves<'a> {
         self.mixed.is_none() && self.incomplete.is_empty() && self.status != SaveStatus::Overdue
     }
 
-    /// Whether it has no state but that of a save in progress, so that the empty directory is the snapshot before it.
+    /// Returns `true` if the saves have no state but that of a save in progress, so that the snapshot before it is the
+    /// empty directory.
     fn has_only_unfinished_state(&self) -> bool {
         let is_unfinished = |path: &str| {
             let step = step_directory(path);
@@ -269,7 +273,7 @@ impl<'a> JoinedSaves<'a> {
         steps.chain(self.mixed.clone()).map(|flaw| flaw + consequence).collect()
     }
 
-    /// The save of a record whose state was written closest in time to this one's.
+    /// Returns the save of `record` whose state was written closest in time to that of these saves.
     fn find_nearest<'r>(&self, record: &'r CheckpointRecord) -> Option<&'r CheckpointSave> {
         let time_of = |entry: &SavedEntry| entry.is_state().then_some(entry.modified);
         let wanted = self.entries.iter().copied().filter_map(time_of).max();
@@ -279,13 +283,13 @@ impl<'a> JoinedSaves<'a> {
         })
     }
 
-    /// When the newest directory of a step was written.
+    /// Returns the time at which the newest directory of a step was written, in nanoseconds since 1970.
     fn last_step(&self) -> Option<i64> {
         let of_steps = self.entries.iter().filter(|entry| entry.is_state() && find_step(entry).is_some());
         of_steps.map(|entry| entry.modified).max()
     }
 
-    /// Whether it has all the state of another, so that going back to it would change nothing.
+    /// Returns `true` if these saves have all the state of `other`, so that going back to `other` would change nothing.
     fn has_progress_of(&self, other: &JoinedSaves<'_>) -> bool {
         let versions: HashSet<_> = self.entries.iter().map(|entry| (&entry.path, entry.modified)).collect();
         // The file that was waited for in vain passes for a database, but may be half a save.
@@ -297,7 +301,8 @@ impl<'a> JoinedSaves<'a> {
         other.entries.iter().all(|entry| !counts(entry) || versions.contains(&(&entry.path, entry.modified)))
     }
 
-    /// What one instance finds: of a path that several have written its own version, and only its own outputs.
+    /// Builds the save that the instance `rank` sees. It gets its own version of a path that several have written, and
+    /// only its own outputs. `otherwise` is its own save if the set has none for it.
     fn build_view(&self, rank: u32, otherwise: Option<&CheckpointSave>) -> CheckpointSave {
         let mut seen: BTreeMap<&str, &SavedEntry> = BTreeMap::new();
         for entry in &self.entries {

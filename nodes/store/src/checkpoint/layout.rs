@@ -1,4 +1,5 @@
-//! What the names in a checkpoint directory say: which files are logs, which belong together, and whether some are missing.
+//! Interprets the names in a checkpoint directory: which files are logs, which belong together, and whether some are
+//! missing.
 
 use std::collections::{BTreeMap, BTreeSet};
 use std::ops::Bound;
@@ -9,38 +10,39 @@ use super::{OTHER_RUN, SavedEntry};
 use crate::TreeKind;
 use crate::beneath::split;
 
-/// In a save, the directory of the named outputs.
+/// The directory in a save that holds the named outputs.
 pub const OUTPUTS: &str = ".outputs";
-/// In a save, what precedes the paths of the files that a batch script has written in its working directory.
+/// The prefix, in a save, of the paths of the files that a batch script has written in its working directory.
 pub const WORKING_COPY: &str = ".work/";
-/// transformers keeps this file in a directory while it saves there after a signal.
+/// The marker file that the `transformers` library keeps in a directory while it saves there after a signal.
 pub(super) const INCOMPLETE_MARKER: &str = "checkpoint-is-incomplete.txt";
 
 const LOG_EXTENSIONS: [&str; 7] = ["log", "csv", "tsv", "jsonl", "out", "err", "wandb"];
 const LOG_NAMES: [&str; 5] = ["log", "log.txt", "metrics", "metrics.txt", "hparams.yaml"];
-/// The words that precede the number of a step.
+/// The prefixes that precede the number of a step in a name.
 const STEP_PREFIXES: [&str; 6] = ["checkpoint", "ckpt", "step", "epoch", "iter", "iteration"];
 
-/// What an entry of a save is for.
+/// The purpose of an entry of a save.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, Serialize, Deserialize)]
 pub enum SavedRole {
-    /// The program resumes from it, so it is of use only when it is whole.
+    /// State from which the program resumes, and which is of use only when it is complete.
     State,
-    /// State that the program changes in place all the time, and that is whole at every instant.
+    /// State that the program changes in place all the time, and that is consistent at every instant.
     Database,
-    /// It is stored as far as it is written.
+    /// A log, which is stored as far as it is written.
     Log,
     /// A part of a named output, also stored as far as it is written.
     Output,
 }
 
-/// Whether Tidegate uses this top-level name in saves, so that a program's own entry of that name cannot be stored.
+/// Returns `true` if Tidegate uses the top-level `name` in saves, so that a program's own entry of that name cannot be
+/// stored.
 pub fn is_reserved_name(name: &str) -> bool {
     name == OUTPUTS || WORKING_COPY.strip_suffix('/') == Some(name) || name.starts_with(".tidegate-")
 }
 
 impl SavedRole {
-    /// The role that a path suggests.
+    /// Returns the role that `path` suggests.
     pub fn of(path: &str) -> SavedRole {
         let name = split(path).1;
         let is_log = LOG_NAMES.contains(&name)
@@ -54,7 +56,7 @@ impl SavedRole {
     }
 }
 
-/// A name such as `checkpoint-20` without the numbers of its step, and those numbers.
+/// Splits a name such as `checkpoint-20` into the name without the numbers of its step, and those numbers.
 fn step_numbers(name: &str) -> (String, Vec<u64>) {
     let mut pattern = String::new();
     let mut numbers = Vec::new();
@@ -77,10 +79,11 @@ fn is_step(directory: &str) -> bool {
     !step_numbers(split(directory).1).1.is_empty()
 }
 
-/// The directory of one step, such as `checkpoint-20`, that has this path in it. Its files belong together.
+/// Returns the directory of one step, such as `checkpoint-20`, that contains `path`, if there is one. Its files belong
+/// together.
 ///
-/// One that has another step in it is an experiment, such as `epoch10-lr3/checkpoint-20`, unless the two have the same number:
-/// DeepSpeed writes `checkpoint-20/global_step20`.
+/// A directory that has another step in it is an experiment, such as `epoch10-lr3/checkpoint-20`, unless the two have
+/// the same number: DeepSpeed writes `checkpoint-20/global_step20`.
 pub fn step_directory(path: &str) -> Option<&str> {
     let numbers = |directory: &str| step_numbers(split(directory).1).1;
     let mut above = path.match_indices('/').map(|(end, _)| &path[..end]);
@@ -88,8 +91,10 @@ pub fn step_directory(path: &str) -> Option<&str> {
     above.find(|directory| numbers(directory) == numbers(innermost))
 }
 
-/// Whether a new file is one more part of a save whose first files are among the `known` paths. In a directory that is only a
-/// number, which may also be a rank, a file that differs from a known one only by its digits belongs to the next save.
+/// Returns `true` if the new file `path` is one more part of a save whose first files are among the `known` paths.
+///
+/// In a directory whose name is only a number, which may also be a rank, a file that differs from a known one only by
+/// its digits belongs to the next save.
 pub(super) fn completes_step(known: &BTreeSet<&str>, path: &str) -> bool {
     let below = |directory: &str| {
         let prefix = format!("{directory}/");
@@ -120,18 +125,18 @@ pub(super) fn find_step(entry: &SavedEntry) -> Option<&str> {
     step_directory(&format!("{}/", entry.path)).map(|step| &entry.path[..step.len()])
 }
 
-/// The directory of one step.
+/// A summary of the files in the directory of one step.
 #[derive(Default)]
 struct StepFiles<'a> {
     path: &'a str,
-    /// Its state, by paths below it without the numbers of steps.
+    /// The paths of the step's state files, relative to its directory and without the numbers of steps.
     names: BTreeSet<String>,
     writers: BTreeSet<u32>,
     /// In an elastic run, the time of its newest file and the number of instances at that time.
     written_at_size: Option<(i64, u32)>,
-    /// The instance of rank 0 has it, even if it is empty.
+    /// Whether the instance of rank 0 has the directory, even if it is empty.
     is_on_first: bool,
-    /// The attempt has written there. What it has inherited was judged before.
+    /// Whether the attempt has written to the directory. What it has inherited was judged before.
     is_written: bool,
     has_content: bool,
 }
@@ -169,7 +174,7 @@ pub(super) struct IncompleteStep<'a> {
     pub(super) reason: String,
 }
 
-/// What the steps of a run look like, from all saves of all its instances.
+/// The usual contents of a run's steps, collected from all saves of all its instances.
 pub(super) struct KnownSteps<'a> {
     series: BTreeMap<(&'a str, String), StepSeries<'a>>,
     /// The families to which every instance contributed while an elastic run had another size.
@@ -208,7 +213,7 @@ impl<'a> KnownSteps<'a> {
         })
     }
 
-    /// Finds the newest steps as far as they are incomplete.
+    /// Returns the incomplete steps at the newest end of each series in `entries`.
     pub(super) fn find_incomplete(&self, entries: &[&'a SavedEntry]) -> Vec<IncompleteStep<'a>> {
         let mut incomplete = Vec::new();
         for (key, series) in group_series(entries) {
@@ -223,7 +228,8 @@ impl<'a> KnownSteps<'a> {
         incomplete
     }
 
-    /// `before` is the latest of the earlier steps to which the most instances have contributed.
+    /// Returns the reason why `step` is incomplete, or `None` if it appears complete. `before` is the latest of the
+    /// earlier steps to which the most instances have contributed.
     fn flaw(&self, step: &StepFiles<'_>, before: Option<&StepFiles<'_>>) -> Option<String> {
         let has = |end: &str| step.names.iter().any(|name| name.ends_with(end));
         if !step.has_content || has(INCOMPLETE_MARKER) {
@@ -256,7 +262,8 @@ impl<'a> KnownSteps<'a> {
     }
 }
 
-/// Removes what other instances still have of steps that the first one has deleted. On a shared disk that would be gone.
+/// Removes the entries that other instances still have of steps that the first instance has deleted. On a shared disk
+/// they would be gone.
 pub(super) fn remove_remnants(entries: &mut Vec<&SavedEntry>) {
     let mut removed = BTreeSet::new();
     for series in group_series(entries).values() {
@@ -313,7 +320,8 @@ fn group_families<'a>(
     families
 }
 
-/// Finds files that are overwritten at each save, and that are from different saves.
+/// Looks for files that are overwritten at each save, and that are from different saves. Returns a description if it
+/// finds some.
 pub(super) fn find_mixed_saves(entries: &[&SavedEntry], instances: u32) -> Option<String> {
     let has_present_writer =
         |entry: &&SavedEntry| entry.original_writer() != OTHER_RUN && !entry.is_of_departed_rank(instances);

@@ -12,10 +12,10 @@ use super::{CheckpointSave, OTHER_RUN, SaveStatus, SavedEntry};
 use crate::{Digest, FileTimes, FolderTree, MAX_TREE_BYTES, TreeEntry, TreeError, TreeKind, tree};
 
 const RECORD_FILE: &str = ".tidegate-record";
-/// How many whole saves are kept.
+/// The number of complete saves that are kept.
 const KEPT: usize = 2;
 
-/// Why a checkpoint cannot be encoded or decoded.
+/// An error for a checkpoint that cannot be encoded or decoded.
 #[derive(Debug, thiserror::Error)]
 pub enum DamagedCheckpoint {
     #[error(transparent)]
@@ -30,25 +30,25 @@ pub enum DamagedCheckpoint {
     TooLarge,
 }
 
-/// What one instance of a run has stored.
+/// The saves that one instance of a run has stored, with their metadata.
 #[derive(Debug, Clone, Default, PartialEq, Eq, Serialize, Deserialize)]
 pub struct CheckpointRecord {
-    /// The number of the attempt; 0 if an earlier release has stored it.
+    /// The number of the attempt, or 0 if an earlier release has stored the record.
     pub attempt: u32,
-    /// How many instances the run has.
+    /// The number of instances of the run.
     pub instances: u32,
-    /// The command has succeeded, so its newest save is whole.
+    /// Whether the command has succeeded, so that its newest save is complete.
     pub is_final: bool,
     /// The address of the job's `checkpoint_store`.
     pub store: Option<String>,
     /// The saves of this attempt, the newest first.
     pub saves: Vec<CheckpointSave>,
-    /// What the attempt resumed from, and the checkpoint before that, until its own saves take their place.
+    /// The checkpoint that the attempt resumed from, and the one before that, until its own saves take their place.
     pub earlier: Vec<CheckpointSave>,
     /// The newer checkpoint from which the run has gone back. It is kept until the run has saved again.
     #[serde(default)]
     pub set_aside: Option<CheckpointSave>,
-    /// The attempt failed before it had saved, so the next one is to resume from another checkpoint.
+    /// Whether the attempt failed before it had saved, so that the next one must resume from another checkpoint.
     #[serde(default)]
     pub has_failed_to_resume: bool,
     /// How long the command took until it advanced steadily, in the latest attempt that did.
@@ -57,12 +57,12 @@ pub struct CheckpointRecord {
 }
 
 impl CheckpointRecord {
-    /// All saves, the newest first.
+    /// Returns all saves, the newest first.
     pub fn all(&self) -> impl Iterator<Item = &CheckpointSave> {
         self.saves.iter().chain(&self.earlier)
     }
 
-    /// The entries of all saves, and of the checkpoint that is set aside.
+    /// Returns the entries of all saves, and of the checkpoint that is set aside.
     pub fn entries(&self) -> impl Iterator<Item = &SavedEntry> {
         self.all().chain(&self.set_aside).flat_map(|save| &save.entries)
     }
@@ -79,8 +79,9 @@ impl CheckpointRecord {
         }
     }
 
-    /// Whether the attempt has saved its state. Many programs write a small file of settings before they load their
-    /// checkpoint, so a first write counts only if it has half the size of the step that the attempt resumed from.
+    /// Returns `true` if the attempt has saved its state. Many programs write a small file of settings before they load
+    /// their checkpoint, so a first write counts only if it has half the size of the step that the attempt resumed
+    /// from.
     pub fn has_saved(&self) -> bool {
         let mut written = self.saves.iter().filter(|save| save.last_written_at().is_some());
         let Some(newest) = written.next() else { return false };
@@ -94,14 +95,14 @@ impl CheckpointRecord {
             || own_bytes.saturating_mul(2 * u64::from(self.instances.max(1))) >= step_bytes
     }
 
-    /// Whether the next attempt should go back one checkpoint if this one fails now.
+    /// Returns `true` if the next attempt should go back one checkpoint, should this attempt fail now.
     pub fn can_go_back(&self) -> bool {
         let is_doubtful = matches!(&self.earlier[..], [resumed, _, ..] if resumed.status.is_doubtful());
         is_doubtful && self.set_aside.is_none() && !self.has_saved()
     }
 
-    /// Whether a save only lacks files that the newest one brought. A program that deletes its checkpoint before it writes the
-    /// next passes through such a state, which must not be stored.
+    /// Returns `true` if `save` differs from the newest save only by missing files that the newest one added. A program
+    /// that deletes its checkpoint before it writes the next passes through such a state, which must not be stored.
     pub fn would_lose_state(&self, save: &CheckpointSave) -> bool {
         let mut known = self.all().map(CheckpointSave::state);
         let Some(newest) = known.next() else { return false };
@@ -113,7 +114,8 @@ impl CheckpointRecord {
             && newest.difference(&state).any(|gone| !before.contains(gone) && is_lost(gone.0))
     }
 
-    /// Adds a save, and forgets those that are no longer needed. One that only continues the newest takes its place.
+    /// Adds `save`, and forgets the saves that are no longer needed. A save that only continues the newest one replaces
+    /// it.
     pub fn add(&mut self, mut save: CheckpointSave) {
         if save.status == SaveStatus::Unknown
             && let Some(newest) = self.all().next().filter(|newest| newest.state() == save.state())
@@ -150,8 +152,8 @@ impl CheckpointRecord {
         self.saves = saves.map(|(_, save)| save).collect();
     }
 
-    /// Whether nothing shows that the program was in the middle of a save. The steps of a distributed run can only be judged
-    /// with the files of all instances.
+    /// Returns `true` if nothing in `save` shows that the program was in the middle of saving. The steps of a
+    /// distributed run are not checked here, because they can only be judged with the files of all instances.
     fn is_whole(&self, save: &CheckpointSave) -> bool {
         match save.status {
             SaveStatus::Declared(_) => true,
@@ -165,7 +167,8 @@ impl CheckpointRecord {
         }
     }
 
-    /// Whether a save has nothing new but logs, databases, and more files in the directories of steps that the newest one has.
+    /// Returns `true` if `save` has nothing new but logs, databases, and more files in the directories of steps that
+    /// the newest save has.
     fn is_continued_by(&self, save: &CheckpointSave) -> bool {
         let Some(newest) = self.saves.first() else { return false };
         let known = newest.saved_files();
@@ -174,7 +177,8 @@ impl CheckpointRecord {
             && save.saved_files().difference(&known).all(|(path, ..)| completes_step(&paths, path))
     }
 
-    /// The tree that stands for the record of this instance, and the blobs that it needs besides the contents of the saves.
+    /// Encodes the record of the instance `rank`. Returns the tree that represents it, and the blobs that the tree
+    /// needs besides the contents of the saves.
     pub fn encode(&self, rank: u32) -> Result<(FolderTree, Vec<Vec<u8>>), DamagedCheckpoint> {
         let record =
             rmp_serde::to_vec_named(self).expect("names, numbers and digests always have an encoding");
@@ -200,7 +204,8 @@ impl CheckpointRecord {
         with_times(&shown, vec![record])
     }
 
-    /// One save without outputs, for clients and for new runs. It is a plain tree unless its contents are in a datastore.
+    /// Encodes one save without its outputs, for clients and for new runs. Returns the tree and the further blobs that
+    /// it needs. The tree is a plain one unless its contents are in a datastore.
     pub fn export(
         mut save: CheckpointSave,
         store: Option<String>,
@@ -213,7 +218,8 @@ impl CheckpointRecord {
         Self { store, saves: vec![save], ..Self::default() }.encode(OTHER_RUN)
     }
 
-    /// The blob that [`decode`](Self::decode) needs besides the tree. It has at most [`MAX_TREE_BYTES`].
+    /// Returns the digest of the blob that [`decode`](Self::decode) needs besides the tree, if any. That blob has at
+    /// most [`MAX_TREE_BYTES`].
     pub fn find_description(stored: &FolderTree) -> Result<Option<Digest>, DamagedCheckpoint> {
         match stored.get(RECORD_FILE) {
             Some(TreeKind::File { digest, .. }) => Ok(Some(*digest)),
@@ -221,7 +227,8 @@ impl CheckpointRecord {
         }
     }
 
-    /// Reads what the instance with this rank has stored, or [`OTHER_RUN`]. A tree without a record is a single save.
+    /// Decodes the record that the instance `rank` has stored; `rank` may also be [`OTHER_RUN`]. A tree without a
+    /// record is a single save.
     pub fn decode(
         stored: &FolderTree,
         description: Option<&[u8]>,
@@ -247,7 +254,8 @@ impl CheckpointRecord {
         Ok(Self { saves: vec![CheckpointSave { entries, status: SaveStatus::Unknown }], ..Self::default() })
     }
 
-    /// A job can name any tree as its checkpoint, and only the contents of that tree are known to belong to its workspace.
+    /// Checks that the record has valid paths, and refers to no content outside the tree `stored`. A job can name any
+    /// tree as its checkpoint, and only the contents of that tree are known to belong to its workspace.
     fn check(&self, stored: &FolderTree, rank: u32) -> Result<(), DamagedCheckpoint> {
         if self.all().count() > 2 * (KEPT + 1) {
             return Err(DamagedCheckpoint::TooLarge);

@@ -18,17 +18,18 @@ type EntryVersion<'a> = (&'a str, i64, Option<(Digest, u64)>);
 pub struct SavedEntry {
     pub path: String,
     pub kind: TreeKind,
-    /// Nanoseconds since 1970.
+    /// The modification time, in nanoseconds since 1970.
     pub modified: i64,
-    /// When the version that this one has replaced was modified.
+    /// The modification time of the version that this one has replaced, if any.
     pub replaced: Option<i64>,
-    /// The rank of the instance that wrote it.
+    /// The rank of the instance that wrote the entry.
     pub writer: u32,
-    /// The attempt found it at its start, and has not changed it.
+    /// Whether the attempt found the entry at its start, and has not changed it.
     pub is_inherited: bool,
-    /// The path of its content below the job's `checkpoint_store`. `None`: the controllers have it.
+    /// The path of the entry's content below the job's `checkpoint_store`. `None` means that the controllers have the
+    /// content.
     pub object: Option<String>,
-    /// Set for a log or database that is known by its use, and not by its name.
+    /// The role of a log or database that was recognised by how it is used, and not by its name.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub observed_role: Option<SavedRole>,
     /// Set only in an elastic run. Unlike `writer`, it stays when the run changes its size.
@@ -55,7 +56,7 @@ impl SavedEntry {
         self.origin.is_some_and(|origin| origin.rank >= instances)
     }
 
-    /// The digest and the size of a file.
+    /// Returns the digest and the size of a file, or `None` for a directory or link.
     pub fn content(&self) -> Option<(Digest, u64)> {
         match self.kind {
             TreeKind::File { digest, size, .. } => Some((digest, size)),
@@ -63,7 +64,8 @@ impl SavedEntry {
         }
     }
 
-    /// Whether the record of this instance keeps the content on the controllers. Each keeps what it has written.
+    /// Returns `true` if the record of the instance `rank` keeps the entry's content on the controllers. Each instance
+    /// keeps what it has written.
     pub(super) fn is_kept_by(&self, rank: u32) -> bool {
         self.object.is_none() && [rank, OTHER_RUN].contains(&self.writer)
     }
@@ -76,12 +78,13 @@ impl SavedEntry {
         self.kind != TreeKind::Dir && matches!(self.role(), SavedRole::State | SavedRole::Database)
     }
 
-    /// Whether the program writes it in distinct saves. A database changes all the time.
+    /// Returns `true` if the entry is state that the program writes in distinct saves, unlike a database, which changes
+    /// all the time.
     pub(super) fn is_part_of_save(&self) -> bool {
         self.kind != TreeKind::Dir && self.role() == SavedRole::State
     }
 
-    /// Whether it is in the checkpoint directory, and not among the outputs or in a working copy.
+    /// Returns `true` if the entry is in the checkpoint directory, and not among the outputs or in a working copy.
     pub fn is_in_directory(&self) -> bool {
         !self.is_output() && !self.path.starts_with(WORKING_COPY)
     }
@@ -99,22 +102,23 @@ pub enum SaveStatus {
     Unknown,
     /// The command had ended by itself, or the checkpoint before has already been tried in its place.
     Settled,
-    /// The program declared it complete. The number counts the run's declarations.
+    /// The program declared the save complete. The number counts the run's declarations.
     Declared(u32),
-    /// Files were being written for so long that the node stopped waiting. It is used, since the program may never rest.
+    /// Files were being written for so long that the node stopped waiting. The save is still used, since the program
+    /// may never stop writing.
     Overdue,
     /// The file with this path belongs to a save that did not end.
     Unfinished(String),
 }
 
 impl SaveStatus {
-    /// Whether a program that fails to load the save may succeed with the one before.
+    /// Returns `true` if a program that fails to load the save may succeed with the one before.
     pub(super) fn is_doubtful(&self) -> bool {
         !matches!(self, Self::Settled | Self::Declared(_))
     }
 }
 
-/// A checkpoint directory, and below [`OUTPUTS`] the named outputs as they were then.
+/// A snapshot of a checkpoint directory, with the named outputs as they were at that time below [`OUTPUTS`].
 #[derive(Debug, Clone, Default, PartialEq, Eq, Serialize, Deserialize)]
 pub struct CheckpointSave {
     pub entries: Vec<SavedEntry>,
@@ -123,18 +127,19 @@ pub struct CheckpointSave {
 }
 
 impl CheckpointSave {
-    /// The checkpoint directory.
+    /// Returns the tree and the file times of the checkpoint directory.
     pub fn directory_tree(&self) -> Result<(FolderTree, FileTimes), TreeError> {
         let entries = self.entries.iter().filter(|entry| entry.is_in_directory());
         build_tree(entries.map(|entry| (entry.path.as_str(), entry)).collect())
     }
 
-    /// One named output. It is empty if the save has nothing of it.
+    /// Returns the tree and the file times of the output `name`. The tree is empty if the save has nothing of that
+    /// output.
     pub fn output(&self, name: &str) -> Result<(FolderTree, FileTimes), TreeError> {
         self.build_subtree(&format!("{OUTPUTS}/{name}/"))
     }
 
-    /// What a batch script has written in its working directory.
+    /// Returns the tree and the times of the files that a batch script has written in its working directory.
     pub fn working_copy_tree(&self) -> Result<(FolderTree, FileTimes), TreeError> {
         self.build_subtree(WORKING_COPY)
     }
@@ -145,7 +150,7 @@ impl CheckpointSave {
         )
     }
 
-    /// Where the contents are that the controllers do not have.
+    /// Returns, by digest, the paths in the datastore of the contents that the controllers do not have.
     pub fn objects(&self) -> BTreeMap<Digest, String> {
         self.entries.iter().filter_map(|entry| Some((entry.content()?.0, entry.object.clone()?))).collect()
     }
@@ -154,12 +159,12 @@ impl CheckpointSave {
         self.entries.iter().any(|entry| entry.kind != TreeKind::Dir && !entry.is_output())
     }
 
-    /// Tells one version of the program's state from another.
+    /// Returns the versions of the entries that make up the program's state, by which two states can be compared.
     pub(super) fn state(&self) -> BTreeSet<EntryVersion<'_>> {
         self.collect_versions(SavedEntry::is_state)
     }
 
-    /// The state without databases.
+    /// Returns the versions of the entries that make up the program's state, without databases.
     pub(super) fn saved_files(&self) -> BTreeSet<EntryVersion<'_>> {
         self.collect_versions(SavedEntry::is_part_of_save)
     }
@@ -169,14 +174,15 @@ impl CheckpointSave {
         wanted.map(|entry| (entry.path.as_str(), entry.modified, entry.content())).collect()
     }
 
-    /// When the attempt last wrote some of its state.
+    /// Returns the time at which the attempt last wrote some of its state, or `None` if it has written none.
     pub(super) fn last_written_at(&self) -> Option<i64> {
         let written = self.entries.iter().filter(|entry| entry.is_state() && !entry.is_inherited);
         written.map(|entry| entry.modified).max()
     }
 }
 
-/// Entries of several instances need not fit together: one may have deleted a directory into which another has written.
+/// Builds a valid tree and its file times from `entries`, adding missing directories. Entries of several instances need
+/// not fit together: one may have deleted a directory into which another has written.
 fn build_tree(entries: Vec<(&str, &SavedEntry)>) -> Result<(FolderTree, FileTimes), TreeError> {
     let mut all: BTreeMap<&str, (TreeKind, i64)> =
         entries.iter().map(|(path, entry)| (*path, (entry.kind.clone(), entry.modified))).collect();

@@ -9,10 +9,10 @@
 
 use super::EventScalar;
 
-/// The fields of a message: number, value if it is a varint, and bytes otherwise.
+/// The fields of a message, each as its number, its value if it is a varint, and its bytes otherwise.
 struct ProtoFields<'a>(Vec<(u64, u64, &'a [u8])>);
 
-/// No message that is read here has more fields.
+/// The maximum number of fields in a message. No message that is read here has more.
 const MAX_FIELDS: usize = 1 << 16;
 
 impl<'a> ProtoFields<'a> {
@@ -61,7 +61,8 @@ fn varint(bytes: &mut &[u8]) -> Option<u64> {
     None
 }
 
-/// The scalars of an event, and whether it shows anything else. `None` if it is no message.
+/// Parses an event into its scalars, and whether it has anything else to display. Returns `None` if `bytes` are not a
+/// valid message.
 pub(super) fn read_event(bytes: &[u8]) -> Option<(Vec<EventScalar>, bool)> {
     let event = ProtoFields::read(bytes)?;
     let time_ms = (event.bytes(1).and_then(double).unwrap_or(0.0) * 1000.0).round() as i64;
@@ -79,7 +80,8 @@ pub(super) fn read_event(bytes: &[u8]) -> Option<(Vec<EventScalar>, bool)> {
     Some((scalars, has_other))
 }
 
-/// PyTorch writes a plain number, and TensorFlow 2 a tensor without dimensions.
+/// Returns the scalar in a summary's `value`, if it has one. PyTorch writes a plain number, and TensorFlow 2 a tensor
+/// without dimensions.
 fn number(value: &ProtoFields<'_>) -> Option<f64> {
     if let Some(simple) = value.bytes(2) {
         return float(simple);
@@ -97,7 +99,7 @@ fn number(value: &ProtoFields<'_>) -> Option<f64> {
     }
 }
 
-/// By way of its shortest text, so that 0.1 does not become 0.10000000149011612.
+/// Decodes an `f32`, and widens it by way of its shortest text, so that 0.1 does not become 0.10000000149011612.
 fn float(bytes: &[u8]) -> Option<f64> {
     f32::from_le_bytes(bytes.try_into().ok()?).to_string().parse().ok()
 }

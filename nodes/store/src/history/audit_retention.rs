@@ -6,7 +6,7 @@ use tidegate_scheduler::time::WallMicros;
 
 use super::{HistoryError, RunHistory, rows};
 
-/// Events per transaction, so that other writes need not wait long.
+/// The number of events per transaction, which is small so that other writes need not wait long.
 const BATCH: u32 = 1000;
 
 /// An event's log entry, and its position there.
@@ -29,6 +29,7 @@ impl RunHistory {
     }
 }
 
+/// Deletes the audit entries from before `cutoff` in the batch of events after `after`, and counts them in `removed`.
 /// Returns the last event of the batch, or `None` if no old event is left.
 fn prune_batch(
     db: &Connection,

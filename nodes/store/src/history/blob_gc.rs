@@ -19,36 +19,38 @@ use super::{HistoryError, RunHistory, RunRow, rows};
 use crate::{ContentAddress, Digest, FolderTree, MAX_TREE_BYTES, RemovedBlobs, StoreError};
 use tidegate_wire::artifacts::Artifacts;
 
-/// Runs per query, because a long read would keep the write-ahead log from being truncated.
+/// The number of runs per query, which is limited because a long read would keep the write-ahead log from being
+/// truncated.
 const PAGE: u32 = 1000;
 
-/// Selects, from these runs, those whose outputs are no longer needed. It may block.
+/// A callback that selects, from the given runs, those whose outputs are no longer needed. It may block.
 pub type SelectExpired = Box<dyn Fn(&[RunId]) -> HashSet<RunId> + Send + Sync>;
 
-/// Something besides runs that keeps blobs.
+/// A reference to blobs from something other than a run, which keeps them from being removed.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub enum BlobRoot {
     File(Digest),
     /// A folder tree, with its files.
     Folder(Digest),
-    /// All that this text names, as the specification of a run does.
+    /// A text that keeps all blobs that it names, as the specification of a run does.
     Text(Vec<u8>),
 }
 
-/// Reads the roots of one source. `None` if they cannot be read now. It may block.
+/// A callback that reads the roots of one source, and returns `None` if they cannot be read now. It may block.
 pub type ReadRoots = Box<dyn Fn() -> Option<Vec<BlobRoot>> + Send + Sync>;
 
 /// A source of roots, with its name for messages.
 pub(super) type RootSource = (&'static str, ReadRoots);
 
 impl RunHistory {
-    /// From now on the blobs that `read` returns are kept like those of runs, beside those of all other sources.
+    /// Registers a source of roots. From now on the blobs that `read` returns are kept like those of runs, in addition
+    /// to those of all other sources.
     pub fn add_blob_roots(&self, source: &'static str, read: ReadRoots) {
         self.inner.roots.write().unwrap_or_else(PoisonError::into_inner).push((source, read));
     }
 
-    /// From now on the outputs of the runs that `select` returns count as no longer referred to, although the runs and their
-    /// logs are kept.
+    /// Sets the rule for expired outputs. From now on the outputs of the runs that `select` returns count as
+    /// unreferenced, although the runs and their logs are kept.
     ///
     /// # Panics
     /// On a second call: one rule decides what expires.
@@ -78,7 +80,7 @@ impl RunHistory {
         }
     }
 
-    /// The large files of these checkpoints, as far as they are stored here.
+    /// Returns the large files of `checkpoints` that are stored here.
     ///
     /// # Errors
     /// When the blob store cannot be read.
@@ -122,9 +124,11 @@ impl RunHistory {
         Ok(freed)
     }
 
-    /// All blobs that runs of this history refer to and that are not stored here. After a copy they are fetched from other
-    /// controllers. The list is not limited, because blobs that no controller has would hide the others. The files of a
-    /// missing folder tree are listed only once the tree itself is stored, so repeat this until nothing is missing.
+    /// Returns all blobs that runs of this history refer to and that are not stored here. After a copy they are fetched
+    /// from other controllers.
+    ///
+    /// The list is not limited, because blobs that no controller has would hide the others. The files of a missing
+    /// folder tree are listed only once the tree itself is stored, so repeat this until nothing is missing.
     ///
     /// # Errors
     /// When the database or the blob store cannot be read.
@@ -138,7 +142,7 @@ impl RunHistory {
         Ok(missing)
     }
 
-    /// All blobs that runs of this history refer to, as far as these references can be read.
+    /// Returns all blobs that runs of this history refer to, as far as these references can be read.
     ///
     /// # Errors
     /// When the database or the blob store cannot be read.
@@ -176,7 +180,7 @@ impl RunHistory {
     }
 }
 
-/// The blobs found so far.
+/// The referenced blobs that a search has found so far.
 struct ReferencedBlobs<'a> {
     history: &'a RunHistory,
     digests: HashSet<Digest>,
@@ -184,7 +188,7 @@ struct ReferencedBlobs<'a> {
     trees: HashMap<Digest, bool>,
     /// Texts whose digests were added. A text may be in `digests` before that, because another one names it.
     scanned: HashSet<Digest>,
-    /// Why the blobs that something refers to are not known.
+    /// The error that makes it unknown which blobs something refers to, if one has occurred.
     unreadable: Option<HistoryError>,
 }
 
@@ -267,7 +271,8 @@ impl<'a> ReferencedBlobs<'a> {
         self.unreadable.get_or_insert_with(|| HistoryError::Unreadable { what, reason: error.to_string() });
     }
 
-    /// Reads a tree or specification. Damage prevents a sweep, but not the search for missing blobs, which leads to the repair.
+    /// Reads a tree or specification, and returns `None` if it is missing or damaged. Damage is recorded so that it
+    /// prevents a sweep, but not the search for missing blobs, which leads to the repair.
     fn read_intact(&mut self, digest: Digest) -> Result<Option<Vec<u8>>, StoreError> {
         match self.history.inner.blobs.get(&digest) {
             Err(error @ StoreError::Damaged { .. }) => {
@@ -278,7 +283,8 @@ impl<'a> ReferencedBlobs<'a> {
         }
     }
 
-    /// A quarantined tree or specification counts as missing, but the blobs that it names are intact and must be kept.
+    /// Records an error that prevents a sweep if the tree or specification `digest` is quarantined. It counts as
+    /// missing, but the blobs that it names are intact and must be kept.
     fn note_if_quarantined(&mut self, digest: Digest) {
         if let Some(place) = self.history.inner.blobs.quarantined(&digest) {
             self.unreadable.get_or_insert(StoreError::Damaged { digest, place }.into());
@@ -370,7 +376,7 @@ impl<'a> ReferencedBlobs<'a> {
     }
 }
 
-/// All digests in a text, and whether each may be a folder tree. A digest after `blob:` is a file.
+/// Returns all digests in `text`, each with whether it may be a folder tree. A digest after `blob:` is a file.
 fn digests_in(text: &[u8]) -> impl Iterator<Item = (Digest, bool)> + '_ {
     const LENGTH: usize = "sha256-".len() + 64;
     text.windows(LENGTH).enumerate().filter(|(_, part)| part.starts_with(b"sha256-")).filter_map(

@@ -1,4 +1,4 @@
-//! The newest checkpoint of each element.
+//! Queries of the newest checkpoint of each element.
 
 use rusqlite::OptionalExtension;
 use tidegate_scheduler::ids::{RunId, Slot};
@@ -10,13 +10,13 @@ use crate::Digest;
 /// The newest checkpoint of an element.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub struct CheckpointRow {
-    /// When the checkpoint was accepted.
+    /// The time at which the checkpoint was accepted.
     pub wall: WallMicros,
     /// The folder tree with the checkpoint.
     pub tree: Digest,
 }
 
-/// The condition that the element of a checkpoint `c` has not completed.
+/// The SQL condition that the element of a checkpoint `c` has not completed.
 const NOT_COMPLETED: &str = "NOT EXISTS (SELECT 1 FROM elements e
     WHERE e.run = c.run AND e.element = c.element AND e.ending = 'Completed')";
 
@@ -25,7 +25,7 @@ pub(super) const OF_DEPARTED_RANKS: &str =
     "run = ?1 AND element >= (SELECT elements FROM runs WHERE run = ?1)";
 
 impl RunHistory {
-    /// The newest checkpoint of an element.
+    /// Returns the newest checkpoint of the element `slot`, if it has one.
     ///
     /// # Errors
     /// When the database cannot be read.
@@ -51,7 +51,8 @@ impl RunHistory {
         })?)
     }
 
-    /// The checkpoints of the elements of a run.
+    /// Returns the checkpoints of the elements of `run`. Those of completed elements are included only if
+    /// `with_completed` is set.
     pub(super) fn list_checkpoints(
         &self,
         run: RunId,

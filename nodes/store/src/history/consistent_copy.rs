@@ -1,4 +1,4 @@
-//! Copies history as it was at one moment, while it is written further.
+//! Copies history as it was at one moment, while writes to it continue.
 
 use std::fs::{File, OpenOptions};
 use std::os::unix::fs::OpenOptionsExt;
@@ -13,18 +13,18 @@ use crate::StoreError;
 use crate::blobs::shows_damage;
 use crate::sqlite::{self, checksums};
 
-/// History at one moment: an open read transaction. The write-ahead log grows until it is dropped.
+/// A snapshot of history, held as an open read transaction. The write-ahead log grows until it is dropped.
 pub struct PinnedHistory {
     db: Connection,
     history: RunHistory,
     bytes: u64,
     has_checksums: bool,
-    /// The newest log entry that has an event in it.
+    /// The index of the newest log entry that has an event in the snapshot.
     pub index: u64,
 }
 
 impl RunHistory {
-    /// History with the events that are written now, and no later ones.
+    /// Takes a snapshot of history, with the events that have been written so far and no later ones.
     ///
     /// # Errors
     /// [`HistoryError::Behind`], or when the database cannot be read.
@@ -76,7 +76,7 @@ impl PinnedHistory {
         })
     }
 
-    /// The same, to a file that is removed when it is closed.
+    /// Writes the database to a temporary file, which is removed when it is closed, and returns that file.
     ///
     /// # Errors
     /// [`StoreError::DiskFull`], or another write error.

@@ -1,9 +1,9 @@
-//! Copies the changes that another controller's history lacks.
+//! Copies the changes that are missing from another controller's history.
 //!
-//! Every row has the log entry that last changed it, and removed rows leave a record. The sender sends rows and records in the
-//! order of these entries, in pieces that each come from one read transaction. Changes during the copy come later in that
-//! order, so none is missed, and the copy ends with the piece that reaches the sender's position. Until then the receiver's
-//! history is inconsistent and marked as behind.
+//! Every row has the log entry that last changed it, and removed rows leave a record. The sender sends rows and records
+//! in the order of these entries, in chunks that each come from one read transaction. Changes during the copy come
+//! later in that order, so none is missed, and the copy ends with the chunk that reaches the sender's position. Until
+//! then the receiver's history is inconsistent and marked as behind.
 
 mod cell;
 mod chunk;
@@ -17,27 +17,27 @@ use super::{HistoryError, RunHistory};
 pub use chunk::{CopyChunk, CopyError};
 use tidegate_wire::history::{CopyCursor, LogPosition, RowPosition};
 
-/// The start of a piece.
+/// The position at which a chunk starts.
 struct CopyStart {
     at: RowPosition,
     base: u64,
-    /// The receiver must delete its history first.
+    /// Whether the receiver must delete its history first.
     anew: bool,
 }
 
 impl RunHistory {
-    /// Makes the next piece of a copy for the controller that sent `cursor`. The caller guarantees that this history has all
-    /// events up to the log entry `complete`.
+    /// Returns the next chunk of a copy for the controller that sent `cursor`. The caller guarantees that this history
+    /// has all events up to the log entry `complete`.
     ///
     /// # Errors
-    /// [`HistoryError::Behind`] if this history lacks events itself, or ends before a history that the other controller has
-    /// already copied from; or when the database cannot be read.
+    /// [`HistoryError::Behind`] if this history lacks events itself, or ends before a history that the other controller
+    /// has already copied from; or when the database cannot be read.
     pub fn export(&self, cursor: &CopyCursor, complete: u64) -> Result<CopyChunk, HistoryError> {
         self.mark_applied(complete)?;
         self.export_up_to(cursor, chunk::CHUNK_BYTES)
     }
 
-    /// As [`export`](Self::export), with at most `full` bytes of changes per piece.
+    /// Returns the next chunk like [`export`](Self::export), with at most `full` bytes of changes.
     pub(super) fn export_up_to(&self, cursor: &CopyCursor, full: usize) -> Result<CopyChunk, HistoryError> {
         self.inner.readers.read(|db| {
             let transaction = db.unchecked_transaction()?;
@@ -51,19 +51,19 @@ impl RunHistory {
         })?
     }
 
-    /// The position from which a copy into this history must start or resume.
+    /// Returns the position from which a copy into this history must start or resume.
     pub fn copy_cursor(&self) -> CopyCursor {
         let writer = self.writer();
         writer.copy.unwrap_or_else(|| CopyCursor::after(writer.applied))
     }
 
-    /// Imports the next piece of a copy in one transaction. History is [behind](Self::is_behind) until the last piece, and
-    /// stays so if that piece does not reach the end of the gap. Importing the latest piece again changes nothing. Blobs are
-    /// not included; see [`find_missing_blobs`](Self::find_missing_blobs).
+    /// Imports the next chunk of a copy in one transaction. History is [behind](Self::is_behind) until the last chunk,
+    /// and stays so if that chunk does not reach the end of the gap. Importing the latest chunk again changes nothing.
+    /// Blobs are not included; see [`find_missing_blobs`](Self::find_missing_blobs).
     ///
     /// # Errors
-    /// [`HistoryError::Copy`] for a damaged piece or one from another position, or a write error. Then request the piece
-    /// at [`copy_cursor`](Self::copy_cursor) again.
+    /// [`HistoryError::Copy`] for a damaged chunk or one from another position, or a write error. Then request the
+    /// chunk at [`copy_cursor`](Self::copy_cursor) again.
     pub fn import(&self, chunk: &CopyChunk) -> Result<(), HistoryError> {
         let changes = write::decode_changes(&chunk.changes)?;
         let mut writer = self.writer();
@@ -148,7 +148,7 @@ fn read_chunk(
     Ok(CopyChunk { from: *cursor, anew: start.anew, changes, reached, next })
 }
 
-/// The queries for changed rows.
+/// Returns the SQL queries for the changed rows of each table.
 #[cfg(test)]
 pub(super) fn queries() -> impl Iterator<Item = String> {
     tables::TABLES.iter().map(tables::CopiedTable::select)

@@ -1,4 +1,4 @@
-//! Finds damage in the file of history, and replaces a damaged file by an empty one, which a copy then fills.
+//! Finds damage in the file of history, and replaces a damaged file with an empty one, which a copy then fills.
 
 use std::path::{Path, PathBuf};
 use std::sync::atomic::Ordering::SeqCst;
@@ -39,18 +39,19 @@ impl RunHistory {
         checksums::check_pages(&writer.db, first, count).map_err(|error| self.inner.readers.wrap_error(error))
     }
 
-    /// The first error that has shown the file to be damaged. Does not wait for the disk.
+    /// Returns the first error that has shown the file to be damaged, if any. Does not wait for the disk.
     pub fn damage(&self) -> Option<StoreError> {
         locked(&self.inner.readers.damage).clone()
     }
 
-    /// Remembers the error of a write if it shows that the file is damaged, and returns whether it does.
+    /// Records `error`, from a write, if it shows that the file is damaged, and returns whether it does.
     pub fn note_damage(&self, error: &HistoryError) -> bool {
         let HistoryError::Store(error @ StoreError::Database { path, .. }) = error else { return false };
         path == self.inner.readers.path() && self.inner.readers.note_damage(error)
     }
 
-    /// The damaged file that was set aside, until an operator deletes it.
+    /// Returns the path of the damaged file that was set aside, or `None` if there is none or an operator has deleted
+    /// it.
     pub fn find_replaced_file(&self) -> Option<PathBuf> {
         Some(sqlite::side_file(self.inner.readers.path(), DAMAGED)).filter(|file| file.exists())
     }
@@ -75,8 +76,8 @@ impl RunHistory {
         Ok(())
     }
 
-    /// Sets the file aside, and goes on with an empty one that is [behind](Self::is_behind). Returns the log entry up to which
-    /// events must be copied. No [pin](Self::pin) may be taken meanwhile.
+    /// Sets the file aside, and continues with an empty one that is [behind](Self::is_behind). Returns the log entry up
+    /// to which events must be copied. No [pin](Self::pin) may be taken meanwhile.
     ///
     /// # Errors
     /// When the files cannot be renamed or created. History is unusable then, until it is opened again.

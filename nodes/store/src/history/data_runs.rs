@@ -1,5 +1,5 @@
-//! Finds runs by the data that they use and publish, and those that rebuild an environment. A job's properties say so, and get
-//! rows among the tags.
+//! Finds runs by the data that they use and publish, and those that rebuild an environment. A job's properties record
+//! this, and are indexed as rows among the tags.
 
 use rusqlite::{OptionalExtension, params};
 use tidegate_scheduler::ids::RunId;
@@ -7,21 +7,22 @@ use tidegate_scheduler::time::WallMicros;
 
 use super::{HistoryError, RunHistory};
 
-/// A job has a property of this name for each input that is a data asset, or a path in the workspace's own datastore. The
-/// input's name follows, and the value is `NAME:VERSION` or the address.
+/// The prefix of the property that a job has for each input that is a data asset, or a path in the workspace's own
+/// datastore. The input's name follows, and the value is `NAME:VERSION` or the address.
 pub const DATA_PROPERTY: &str = "tidegate.data.";
-/// The same for each output that becomes an asset, or goes to the workspace's own datastore.
+/// The prefix of the property that a job has for each output that becomes an asset, or goes to the workspace's own
+/// datastore.
 pub const PUBLISHES_PROPERTY: &str = "tidegate.publishes.";
 /// The property that `tidegate environment build --again` gives its job.
 const REBUILD_PROPERTY: &str = "tidegate_build_again";
 const REBUILD_TAG: &str = "tidegate.rebuilds";
 
-/// The tag by which lists find the runs that have used `NAME:VERSION`.
+/// Returns the tag by which lists find the runs that have used the data `version`, given as `NAME:VERSION`.
 pub fn tag_of_use(version: &str) -> String {
     format!("{DATA_PROPERTY}{version}")
 }
 
-/// The tag that a property gives its run.
+/// Returns the tag that the property `key` gives its run, if any.
 pub(super) fn derive_tag(key: &str, value: &str) -> Option<String> {
     if key.starts_with(DATA_PROPERTY) {
         return Some(tag_of_use(value));
@@ -33,7 +34,8 @@ pub(super) fn derive_tag(key: &str, value: &str) -> Option<String> {
 }
 
 impl RunHistory {
-    /// The runs that were to rebuild an environment and have ended since a moment, each with its end, the latest first.
+    /// Returns the runs that were to rebuild an environment and have ended since `moment`, each with its end time, the
+    /// latest first.
     ///
     /// # Errors
     /// When the database cannot be read.
@@ -50,7 +52,8 @@ impl RunHistory {
         })?)
     }
 
-    /// The workspaces with runs that publish outputs, each with the log entry that changed one of them last.
+    /// Returns the workspaces with runs that publish outputs, each with the log entry that last changed one of those
+    /// runs.
     ///
     /// # Errors
     /// When the database cannot be read.
@@ -64,7 +67,8 @@ impl RunHistory {
         })?)
     }
 
-    /// The first run that publishes outputs and has completed after another one. Each is given with the log entry of its end.
+    /// Returns the first run of `workspace` that publishes outputs and has completed after `run`. Both runs are paired
+    /// with the index of the log entry of their end.
     ///
     /// # Errors
     /// When the database cannot be read.

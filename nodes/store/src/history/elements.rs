@@ -70,7 +70,7 @@ impl RunHistory {
     }
 }
 
-/// Up to `limit` elements, starting at `from`, that were cancelled together and have no row of their own.
+/// Returns up to `limit` elements, starting at `from`, that were cancelled together and have no row of their own.
 fn list_bulk_canceled(
     db: &Connection,
     run: RunId,

@@ -31,13 +31,13 @@ impl RunHistory {
         Ok(writer.is_behind())
     }
 
-    /// Whether events are missing or a copy from another controller is unfinished. If so, query results are outdated or
-    /// incomplete. Does not wait for the writer.
+    /// Returns `true` if events are missing or a copy from another controller is unfinished. If so, query results are
+    /// outdated or incomplete. Does not wait for the writer.
     pub fn is_behind(&self) -> bool {
         self.inner.behind.load(Acquire)
     }
 
-    /// The log entry up to which events are missing, if any are.
+    /// Returns the log entry up to which events are missing, if any are.
     pub fn gap(&self) -> Option<u64> {
         self.writer().needs
     }
@@ -54,7 +54,8 @@ impl RunHistory {
         self.reach(&mut writer, LogPosition::whole(index))
     }
 
-    /// Gives up the missing events up to the log entry `index`. For events that no controller has any more.
+    /// Gives up the missing events up to the log entry `index`, so that history is no longer behind. Use this for
+    /// events that no controller has any more.
     ///
     /// # Errors
     /// When the database cannot be written.
@@ -119,7 +120,7 @@ pub(super) fn write_place(db: &Connection, place: LogPosition) -> rusqlite::Resu
 /// The position of the database in the log and in a copy.
 pub(super) struct HistoryProgress {
     pub(super) applied: LogPosition,
-    /// Records of removed rows up to this log entry have been pruned.
+    /// The log entry up to which records of removed rows have been pruned.
     pub(super) floor: u64,
     pub(super) needs: Option<u64>,
     pub(super) copy: Option<CopyCursor>,

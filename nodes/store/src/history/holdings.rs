@@ -1,6 +1,6 @@
-//! Which content the runs and environments of each workspace name or have produced.
+//! An index of the content that the runs and environments of each workspace name or have produced.
 //!
-//! The index is in memory, and reads what has changed only when a question needs it. So runs cost nothing here.
+//! The index is in memory, and reads what has changed only when a query needs it. So runs cost nothing here.
 
 use std::collections::{HashMap, HashSet};
 use std::sync::{MutexGuard, PoisonError};
@@ -21,12 +21,12 @@ pub enum HeldContent {
     Job(Digest),
 }
 
-/// Finds the content that the text of a job names.
+/// A function that finds the content that the text of a job names.
 pub type ContentOfJob = fn(&[u8]) -> Vec<HeldContent>;
 
 #[derive(Default)]
 pub(super) struct Holdings {
-    /// Rows that changed before this log entry are included.
+    /// The log entry before which all changed rows are included in the index.
     read_to: u64,
     workspaces: HashMap<String, WorkspaceContent>,
 }
@@ -36,7 +36,8 @@ struct WorkspaceContent {
     digests: HashSet<Digest>,
     /// The folders and jobs that were added.
     seen: HashSet<HeldContent>,
-    /// Those of them that are not read yet: nobody has asked, or this controller lacks them so far.
+    /// The folders and jobs in `seen` that are not read yet, because no query has needed them, or this controller does
+    /// not have them so far.
     unread: Vec<HeldContent>,
 }
 
@@ -50,7 +51,8 @@ impl WorkspaceContent {
         }
     }
 
-    /// Reads folders and jobs, the newest first, until all `wanted` digests are found. Leaves those that are not.
+    /// Reads folders and jobs, the newest first, until all `wanted` digests are found. Only those that are not found
+    /// remain in `wanted`.
     fn search(&mut self, wanted: &mut HashSet<Digest>, blobs: &BlobStore, of_job: ContentOfJob) {
         wanted.retain(|digest| !self.digests.contains(digest));
         let mut later = Vec::new();
@@ -86,7 +88,8 @@ impl WorkspaceContent {
 }
 
 impl RunHistory {
-    /// Takes those from `wanted` that are known to belong to one of the workspaces. Reads nothing from the disk.
+    /// Removes the digests from `wanted` that are already known to belong to one of `workspaces`. Reads nothing from
+    /// the disk.
     pub fn take_known_content(&self, workspaces: &[String], wanted: &mut HashSet<Digest>) {
         let holdings = self.holdings();
         for held in workspaces.iter().filter_map(|name| holdings.workspaces.get(name)) {
@@ -94,7 +97,8 @@ impl RunHistory {
         }
     }
 
-    /// Takes those from `wanted` that belong to one of the workspaces. `others` is their content beside that of runs.
+    /// Removes the digests from `wanted` that belong to one of `workspaces`. `others` is the content of workspaces
+    /// other than that of runs.
     ///
     /// # Errors
     /// When the database cannot be read.
@@ -170,7 +174,8 @@ impl RunHistory {
     }
 }
 
-/// The logs and outputs of an attempt. Results that cannot be read have none; the sweep reports them.
+/// Returns the logs and outputs in the encoded `artifacts` of an attempt. Artifacts that cannot be decoded have none;
+/// the sweep reports them.
 fn results(artifacts: &[u8]) -> Vec<HeldContent> {
     let Ok(artifacts) = Artifacts::decode(artifacts) else { return Vec::new() };
     let logs = [&artifacts.stdout, &artifacts.stderr].into_iter().flatten();

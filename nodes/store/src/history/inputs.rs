@@ -14,19 +14,20 @@ use super::labels;
 use super::rows::unpack;
 use crate::BlobStore;
 
-/// The start of an input's key in the table `tags`.
+/// The prefix of an input's key in the table `tags`.
 pub(super) const INPUT_PREFIX: &str = "tidegate.input.";
 /// An SQL condition for the rows of `tags` that are inputs. `/` follows `.`, so this is a range of the primary key.
 pub(super) const IS_INPUT: &str = "(key > 'tidegate.input.' AND key < 'tidegate.input/')";
 
-/// The rows for the `inputs` of a job. Files and directories get none.
+/// Returns the tag rows for the `inputs` of a job. Files and directories get none.
 pub(super) fn derive_tags(inputs: &RawValue) -> Vec<(String, Option<String>)> {
     let inputs: BTreeMap<String, &RawValue> = serde_json::from_str(inputs.get()).unwrap_or_default();
     let to_tag = |(name, value)| Some((format!("{INPUT_PREFIX}{name}"), Some(format_literal(value)?)));
     inputs.into_iter().filter_map(to_tag).collect()
 }
 
-/// Numbers keep their digits, and booleans are spelled as the command receives them.
+/// Returns the text of a literal input, or `None` for other values. Numbers keep their digits, and booleans are spelled
+/// as the command receives them. A text that may contain a password becomes `****`.
 fn format_literal(value: &RawValue) -> Option<String> {
     let json = value.get();
     let text: String = match json {
@@ -41,7 +42,7 @@ fn format_literal(value: &RawValue) -> Option<String> {
     Some(if has_user || has_query { "****".to_owned() } else { text })
 }
 
-/// The literal inputs of a job, sorted by name.
+/// Returns the names and values of the literal inputs of `job`, sorted by name.
 pub(super) fn load_inputs(db: &Connection, job: RunId) -> rusqlite::Result<Vec<(String, String)>> {
     db.prepare_cached(&format!(
         "SELECT substr(key, ?2), coalesce(value, '') FROM tags WHERE run = ?1 AND {IS_INPUT} ORDER BY key"

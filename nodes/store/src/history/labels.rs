@@ -21,7 +21,7 @@ struct BodyFields {
     inputs: Option<Box<RawValue>>,
 }
 
-/// Reads the labels; empty if the specification is not a JSON object.
+/// Reads the labels from the specification `body`. They are empty if it is not a JSON object.
 pub(super) fn read(body: &[u8]) -> RunLabels {
     let Ok(BodyFields { display_name, tags, properties, inputs }) = serde_json::from_slice(body) else {
         return RunLabels::default();

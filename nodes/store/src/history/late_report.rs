@@ -1,4 +1,4 @@
-//! Adds the logs and the start time of a late report to what history has of an attempt.
+//! Adds the logs and the start time of a late report to what history has recorded of an attempt.
 
 use tidegate_scheduler::message::{End, Report};
 use tidegate_wire::artifacts::{Artifacts, StoredLog};
@@ -6,8 +6,8 @@ use tidegate_wire::log_copy::LOG_MAY_BE_TRUNCATED;
 
 use super::AttemptRow;
 
-/// The attempt's report with the longer one of each log. How it ended and its outputs stay, because another attempt may have
-/// taken its place. `None` if nothing changes.
+/// Returns the attempt's report with each log replaced by that of the `late` report where that is longer, or `None` if
+/// nothing changes. How the attempt ended and its outputs are kept, because another attempt may have taken its place.
 pub(super) fn merge(attempt: &AttemptRow, late: &Report) -> Option<Report> {
     let lost = Report {
         fence: attempt.fence,

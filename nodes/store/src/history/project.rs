@@ -2,8 +2,8 @@
 //!
 //! Existing rows are replaced. History must accept every event of the log, or no controller could start again.
 //!
-//! For a statement that can be aborted, SQLite first copies each page that it changes. An error ends the whole transaction here, so the
-//! frequent statements say `OR FAIL` or `OR IGNORE`, which need no copy.
+//! For a statement that can be aborted, SQLite first copies each page that it changes. An error ends the whole
+//! transaction here, so the frequent statements use `OR FAIL` or `OR IGNORE`, which need no copy.
 
 use rusqlite::{Connection, OptionalExtension, params};
 use tidegate_scheduler::command::Submit;
@@ -30,7 +30,8 @@ macro_rules! put_row {
     }};
 }
 
-/// Writes an event. `position` is its number within its log entry. A batch of tracking requests has verdicts.
+/// Writes the rows of `event`, whose number within its log entry is `position`. Returns the verdicts if the event is a
+/// batch of tracking requests.
 pub(super) fn write(db: &Connection, position: u64, event: &Event) -> rusqlite::Result<Option<JudgedBatch>> {
     let at = EventWriter { db, index: event.index, wall: event.wall.0, position };
     match &event.what {
@@ -98,7 +99,7 @@ pub(super) fn write(db: &Connection, position: u64, event: &Event) -> rusqlite::
     Ok(None)
 }
 
-/// The database, and the log entry and time of the event.
+/// The context for writing one event: the database, and the event's log entry and time.
 struct EventWriter<'a> {
     db: &'a Connection,
     index: u64,
@@ -194,7 +195,8 @@ impl EventWriter<'_> {
         self.end_element(slot, ending, Some(report.fence), None)
     }
 
-    /// The result of a run that is never placed is stored as an attempt on no node, so all that reads outputs finds it.
+    /// Records the end of a run that is never placed. Its result is stored as an attempt on no node, so that everything
+    /// that reads outputs finds it.
     fn record_conclusion(&self, slot: Slot, ending: Ending, why: &str, report: &Report) -> SqlResult {
         let mut earlier =
             self.db.prepare_cached("SELECT count(*) FROM attempts WHERE run = ?1 AND fence < ?2")?;
@@ -222,7 +224,7 @@ impl EventWriter<'_> {
         self.note_start(slot, report)
     }
 
-    /// A node's report counts only for an attempt that was on this node.
+    /// Merges a `late` report into its attempt. The report is ignored unless the attempt was on `node`.
     fn record_late_report(&self, node: NodeId, late: &Report) -> SqlResult {
         let query = format!("SELECT {} FROM attempts WHERE fence = ?1 AND node = ?2", rows::ATTEMPT_COLUMNS);
         let key = (integer(late.fence.0), node.0);
@@ -236,7 +238,8 @@ impl EventWriter<'_> {
         self.note_start(attempt.slot, Some(&report))
     }
 
-    /// A run starts with its first command.
+    /// Sets the run's start time from `report`, if that is earlier than the recorded one. A run starts with its first
+    /// command.
     fn note_start(&self, slot: Slot, report: Option<&Report>) -> SqlResult {
         let started = report.map(|report| report.started.0).filter(|started| *started > 0);
         if let Some(started) = started {

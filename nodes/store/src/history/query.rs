@@ -12,7 +12,7 @@ use tidegate_wire::note::NoteKind;
 use super::rows::{self, AttemptRow, RunRow};
 use super::{HistoryError, RunHistory};
 
-/// The largest page, also if the caller requests more rows.
+/// The maximum number of rows in a page, even if the caller requests more.
 pub(super) const PAGE: u32 = 1000;
 
 /// Conditions for listing events.
@@ -38,12 +38,12 @@ pub struct HistoryPage<T> {
 pub struct HistoryCursor(pub(super) u64, pub(super) u64);
 
 impl HistoryCursor {
-    /// The position after a run in a list of runs.
+    /// Returns the position after `run` in a list of runs.
     pub fn after(run: RunId) -> Self {
         Self(run.0, 0)
     }
 
-    /// The run after which a list of runs continues.
+    /// Returns the run after which a list of runs continues.
     pub fn run(self) -> RunId {
         RunId(self.0)
     }
@@ -113,7 +113,7 @@ impl RunHistory {
         self.find_run_where("r.run = ?1", vec![integer(run.0).into()])
     }
 
-    /// The run with this name in this workspace.
+    /// Returns the run called `name` in `workspace`, if there is one.
     ///
     /// # Errors
     /// When the database cannot be read.
@@ -129,7 +129,7 @@ impl RunHistory {
         })?)
     }
 
-    /// A run's specification as submitted.
+    /// Returns the specification of `run` as submitted, or `None` if the run or its blob is missing.
     ///
     /// # Errors
     /// When the database or the blob store cannot be read.
@@ -138,7 +138,7 @@ impl RunHistory {
         Ok(self.inner.blobs.get(&row.submit.digest.into())?)
     }
 
-    /// A run's tags, sorted by key.
+    /// Returns the tags of `run`, sorted by key.
     ///
     /// # Errors
     /// When the database cannot be read.
@@ -150,7 +150,7 @@ impl RunHistory {
         })?)
     }
 
-    /// The attempts of an element, the oldest first.
+    /// Returns the attempts of the element `slot`, the oldest first.
     ///
     /// # Errors
     /// When the database cannot be read.
@@ -164,7 +164,8 @@ impl RunHistory {
         })?)
     }
 
-    /// For each element of a run, its last attempt with this number, or else its accepted one. Sorted by element.
+    /// Returns, for each element of `run`, its last attempt with `number`, or its accepted attempt if `number` is
+    /// `None`. The result is sorted by element.
     ///
     /// # Errors
     /// When the database cannot be read.

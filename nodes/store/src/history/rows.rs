@@ -15,7 +15,7 @@ use tidegate_scheduler::time::WallMicros;
 #[derive(Debug, Clone, PartialEq)]
 pub struct RunRow {
     pub run: RunId,
-    /// The log entry that accepted the run.
+    /// The index of the log entry that accepted the run.
     pub index: u64,
     pub pool: String,
     /// The submission, with an empty `body`; see [`RunHistory::load_body`](super::RunHistory::load_body).
@@ -25,18 +25,18 @@ pub struct RunRow {
     pub submitted: WallMicros,
     /// The earliest start of a command. Known once the attempt has ended.
     pub started: Option<WallMicros>,
-    /// When the last element ended.
+    /// The time at which the last element ended, or `None` until then.
     pub ended: Option<WallMicros>,
-    /// Absent until the run has ended.
+    /// How the run ended, or `None` until it has.
     pub ending: Option<Ending>,
-    /// A user has cancelled the whole run.
+    /// Whether a user has cancelled the whole run.
     pub cancel_requested: bool,
     pub completed: u32,
     pub failed: u32,
     pub canceled: u32,
     /// The report of the accepted attempt; absent for arrays.
     pub report: Option<Report>,
-    /// Why the run ended without an attempt's result; absent for arrays.
+    /// The reason why the run ended without an attempt's result. `None` for arrays.
     pub reason: Option<String>,
 }
 
@@ -45,13 +45,13 @@ pub struct RunRow {
 pub struct ElementRow {
     /// The element's index, from 0.
     pub element: u32,
-    /// The log entry that ended the element.
+    /// The index of the log entry that ended the element.
     pub index: u64,
     pub ended: WallMicros,
     pub ending: Ending,
     /// The attempt whose result was accepted, if any.
     pub fence: Option<Fence>,
-    /// Why the element failed without an attempt's result.
+    /// The reason why the element failed without an attempt's result, if it did.
     pub reason: Option<String>,
 }
 
@@ -60,24 +60,24 @@ pub struct ElementRow {
 pub struct AttemptRow {
     /// The attempt's fencing number.
     pub fence: Fence,
-    /// The log entry that started the attempt.
+    /// The index of the log entry that started the attempt.
     pub index: u64,
     pub slot: Slot,
     /// The number of the attempt, from 1.
     pub attempt: u32,
     pub node: NodeId,
-    /// When the attempt was assigned to its node.
+    /// The time at which the attempt was assigned to its node.
     pub placed: WallMicros,
-    /// When the attempt's end was accepted; absent until then.
+    /// The time at which the attempt's end was accepted, or `None` until then.
     pub ended: Option<WallMicros>,
-    /// Why the attempt's result was not accepted.
+    /// The reason why the attempt's result was not accepted, if it was not.
     pub reason: Option<String>,
     /// The node's report at the end of the attempt.
     pub report: Option<Report>,
 }
 
 impl AttemptRow {
-    /// Whether the attempt is its element's result.
+    /// Returns `true` if the attempt was accepted as its element's result.
     pub fn accepted(&self) -> bool {
         self.ended.is_some() && self.reason.is_none()
     }

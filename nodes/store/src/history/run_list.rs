@@ -15,11 +15,12 @@ use super::query::{HistoryCursor, HistoryPage, PAGE, QueryConditions, integer, p
 use super::rows::{self, RunRow, ending_name};
 use super::{HistoryError, RunHistory};
 
-/// A tag or an experiment is rare if at most this many runs have it. The numbers of these runs are read from its own index.
-/// Otherwise each run of the list is checked.
+/// The maximum number of runs that a rare tag or experiment has. The numbers of these runs are read from its own index.
+/// For one that is not rare, each run of the list is checked.
 const RARE: u32 = 5000;
 
-/// The names of all workspaces, with one index search for each. `SELECT DISTINCT` would read an entry of every run.
+/// The SQL query for the names of all workspaces, with one index search for each. `SELECT DISTINCT` would read an entry
+/// of every run.
 const WORKSPACES: &str = "WITH RECURSIVE known (found) AS (
         SELECT min(workspace) FROM runs
         UNION ALL SELECT (SELECT min(workspace) FROM runs WHERE workspace > found) FROM known WHERE found NOTNULL
@@ -33,13 +34,13 @@ pub struct RunFilter {
     pub pool: Option<String>,
     /// Text in the name or the display name. The case of ASCII letters does not matter.
     pub text: Option<String>,
-    /// How the run ended, in one of these ways; `None` matches runs that have not ended.
+    /// The ways in which a matching run may have ended. An entry `None` matches runs that have not ended.
     pub endings: Vec<Option<Ending>>,
-    /// A tag, with or without its value.
+    /// A tag that the run must have, with or without a required value.
     pub tag: Option<(String, Option<String>)>,
     /// The earliest time of submission.
     pub submitted_from: Option<WallMicros>,
-    /// The submission must be before this time.
+    /// The time before which the run must have been submitted.
     pub submitted_before: Option<WallMicros>,
 }
 
@@ -57,7 +58,7 @@ impl RunHistory {
         self.list_runs_except(|_| false, filter, cursor, limit)
     }
 
-    /// As [`runs`](Self::list_runs), without the runs for which `except` holds.
+    /// Lists runs like [`list_runs`](Self::list_runs), without the runs for which `except` holds.
     ///
     /// # Errors
     /// When the database cannot be read.
@@ -90,7 +91,7 @@ impl RunHistory {
         Ok(page(items, limit, |row| HistoryCursor::after(row.run)))
     }
 
-    /// The numbers of all runs that match the filter, the newest first.
+    /// Returns the numbers of all runs that match `filter`, the newest first.
     ///
     /// # Errors
     /// When the database cannot be read.
@@ -103,7 +104,7 @@ impl RunHistory {
         })?)
     }
 
-    /// For each run that has ended: the microseconds from the start of its first command to its end.
+    /// Returns, for each run that has ended, the microseconds from the start of its first command to its end.
     ///
     /// # Errors
     /// When the database cannot be read.
@@ -114,7 +115,7 @@ impl RunHistory {
         })?)
     }
 
-    /// The runs among `runs` that match the filter, in the same order: up to `limit`, and never more than 1000.
+    /// Returns the runs among `runs` that match `filter`, in the same order: up to `limit`, and never more than 1000.
     ///
     /// # Errors
     /// When the database cannot be read.
@@ -151,7 +152,7 @@ fn run_query(conditions: &str) -> String {
     format!("SELECT {} FROM {} {conditions}", rows::RUN_COLUMNS, rows::RUN_TABLES)
 }
 
-/// A query for the numbers of the matching runs, newest first, with its parameters.
+/// Builds an SQL query for the numbers of the matching runs, newest first, and returns it with its parameters.
 pub(super) fn list_query(
     db: &Connection,
     filter: &RunFilter,
@@ -176,8 +177,8 @@ pub(super) fn list_query(
     Ok((build_endings_query(&filter.endings, &conditions.text), conditions.values))
 }
 
-/// A query for the numbers of runs with these endings, newest first. SQLite merges one sorted list for each ending, and reads
-/// no more of them than the caller takes.
+/// Builds an SQL query for the numbers of runs with these `endings`, newest first. SQLite merges one sorted list for
+/// each ending, and reads no more of them than the caller takes.
 fn build_endings_query(endings: &[Option<Ending>], conditions: &str) -> String {
     let all = [None, Some(Ending::Completed), Some(Ending::Failed), Some(Ending::Canceled)];
     let wanted = all.iter().filter(|ending| endings.is_empty() || endings.contains(ending));
@@ -205,7 +206,7 @@ fn ending_condition(ending: &Option<Ending>) -> String {
     }
 }
 
-/// The conditions of a filter, except for the endings.
+/// Returns the SQL conditions of `filter`, except for the endings.
 fn conditions(filter: &RunFilter) -> QueryConditions {
     let mut conditions = QueryConditions::default();
     for (column, wanted) in
@@ -231,7 +232,8 @@ fn conditions(filter: &RunFilter) -> QueryConditions {
     conditions
 }
 
-/// Writes a query for the runs that meet one condition, and adds its parameters; `None` if the filter lacks the condition.
+/// A function that builds a query for the runs that meet one condition, and adds its parameters. It returns `None` if
+/// the filter does not have that condition.
 type RunSubquery = fn(&RunFilter, &mut QueryConditions) -> Option<String>;
 
 fn build_tag_query(filter: &RunFilter, parameters: &mut QueryConditions) -> Option<String> {

@@ -13,8 +13,8 @@ use super::{HistoryError, RunHistory};
 use crate::cancellation;
 
 impl RunHistory {
-    /// Shows events to `visit`, the newest first, until it returns `false`. Then returns the position after that event.
-    /// [`EventFilter::All`] stands for those of all runs and nodes.
+    /// Calls `visit` for each event, the newest first, until it returns `false`, and then returns the position after
+    /// that event. Here [`EventFilter::All`] means the events of all runs and nodes.
     ///
     /// # Errors
     /// When the database cannot be read.
@@ -56,7 +56,7 @@ impl RunHistory {
         })?)
     }
 
-    /// The runs that have or had an attempt.
+    /// Returns the runs that have or had an attempt.
     ///
     /// # Errors
     /// When the database cannot be read.
@@ -68,7 +68,7 @@ impl RunHistory {
         })?)
     }
 
-    /// Shows the attempts of a run to `visit`, sorted by element, and then the oldest first.
+    /// Calls `visit` for each attempt of `run`, sorted by element, and then the oldest first.
     ///
     /// # Errors
     /// When the database cannot be read.
@@ -99,7 +99,8 @@ impl RunHistory {
         })?)
     }
 
-    /// The newest attempts of the runs in a pool. Only those whose result was not accepted have their reports.
+    /// Returns the newest `limit` attempts of the runs in a pool. Only those whose result was not accepted have their
+    /// reports.
     ///
     /// # Errors
     /// When the database cannot be read.
@@ -121,7 +122,7 @@ impl RunHistory {
             .read(|db| db.prepare_cached(query)?.query_map(values, rows::attempt)?.collect())?)
     }
 
-    /// The last attempt of each failed element of a run: up to `limit`, sorted by element.
+    /// Returns the last attempt of each failed element of `run`: up to `limit`, sorted by element.
     ///
     /// # Errors
     /// When the database cannot be read.
@@ -139,8 +140,8 @@ impl RunHistory {
             .read(|db| db.prepare_cached(&query)?.query_map((run.0, limit), rows::attempt)?.collect())?)
     }
 
-    /// Attempts that ended without a result in this log entry or later, without their reports. Each has the time of its
-    /// element's latest checkpoint.
+    /// Returns the attempts that ended without a result in the log entry `from_entry` or later, without their reports.
+    /// Each comes with the time of its element's latest checkpoint.
     ///
     /// # Errors
     /// When the database cannot be read.

@@ -2,9 +2,12 @@
 
 use crate::sqlite::DatabaseFormat;
 
-/// Every row has the log entry that created it (`log_index`), and rows that can change have the entry that last changed them
-/// (`changed`). Copies find changed rows by these columns. Times are microseconds since 1970 by the leader's clock, except
-/// `started`, which is by the node's clock. `submit`, `report` and `what` are the scheduler's types in MessagePack.
+/// The SQL script that creates the tables of run history.
+///
+/// Every row has the log entry that created it (`log_index`), and rows that can change have the entry that last changed
+/// them (`changed`). Copies find changed rows by these columns. Times are microseconds since 1970 by the leader's
+/// clock, except `started`, which is by the node's clock. `submit`, `report` and `what` are the scheduler's types in
+/// MessagePack.
 ///
 /// Do not edit comments inside of a statement: SQLite stores them in the database.
 const SCHEMA: &str = "
@@ -122,8 +125,8 @@ const SCHEMA: &str = "
     PRAGMA user_version = 3;
 ";
 
-/// Version 1 did not record changes and removed rows. All rows count as changed by the current log entry, so other controllers
-/// copy the whole history.
+/// The SQL script that upgrades the schema from version 1, which did not record changes and removed rows, to version 2.
+/// All rows count as changed by the current log entry, so other controllers copy the whole history.
 const FROM_1_TO_2: &str = "
     ALTER TABLE applied ADD COLUMN floor INTEGER NOT NULL DEFAULT 0;
     ALTER TABLE applied ADD COLUMN needs INTEGER;
@@ -151,7 +154,7 @@ const FROM_1_TO_2: &str = "
     PRAGMA user_version = 2;
 ";
 
-/// Version 2 had no checkpoints.
+/// The SQL script that upgrades the schema from version 2 to 3 by adding the table of checkpoints.
 const FROM_2_TO_3: &str = "
     CREATE TABLE checkpoints (
         run INTEGER NOT NULL,
@@ -166,11 +169,14 @@ const FROM_2_TO_3: &str = "
     PRAGMA user_version = 3;
 ";
 
-/// For lists of runs: sorted by run within each state, with all columns that filters compare. It replaces `runs_going_on`.
-/// One more is for the audit log, and one for all other events, which are rare among its entries.
+/// The SQL script that adds indexes and tables without changing the schema version.
 ///
-/// Then the tables of [tracking](super::tracking). They stay empty until no controller runs an older release, so they need no
-/// new version either. Their times are milliseconds, as MLflow's are.
+/// The index `runs_by_state` serves lists of runs: it is sorted by run within each state, and has all columns that
+/// filters compare. It replaces `runs_going_on`. A second index serves the audit log, and a third one all other events,
+/// which are rare among the audit log's entries.
+///
+/// The script then creates the tables of [tracking](super::tracking). They stay empty until no controller runs an older
+/// release, so they need no new version either. Their times are milliseconds, as MLflow's are.
 const ADDITIONS: &str = "
     CREATE INDEX IF NOT EXISTS runs_by_state
         ON runs (ending, run, workspace, experiment, pool, name, display_name, submitted);
@@ -241,7 +247,8 @@ ON tracked_points (item, metric, attempt, last_time, last_step, first_time, firs
 CREATE INDEX IF NOT EXISTS tracked_points_by_change ON tracked_points (changed);
 ";
 
-/// Commits are not synced, because the log has all events since the last flush.
+/// The schema and settings of the history database. Commits are not synced, because the log has all events since the
+/// last flush.
 pub(super) const FORMAT: DatabaseFormat = DatabaseFormat {
     schema: SCHEMA,
     version: 3,

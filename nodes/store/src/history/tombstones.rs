@@ -3,21 +3,21 @@
 use rusqlite::{Connection, OptionalExtension};
 use tidegate_scheduler::ids::RunId;
 
-/// The most records to keep. A controller that would need older ones must copy the whole history.
+/// The maximum number of removal records to keep. A controller that would need older ones must copy the whole history.
 pub(super) const MAX_RECORDS: u64 = 1_000_000;
 
-/// The removed rows of a run.
+/// The rows that one record in the table `gone` marks as removed.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub(super) enum RemovedRows {
-    /// The end of one element, which was retried.
+    /// The result of one element, which was retried.
     Element(u32),
-    /// The ends of all elements that did not complete, which were retried.
+    /// The results of all elements that did not complete, which were retried.
     NotCompleted,
     /// All rows of the run, which was forgotten.
     Run,
-    /// All rows of a tracked item. Its number stands in place of the run's.
+    /// All rows of a tracked item. The record has the item's row id in place of a run's number.
     Tracked,
-    /// One row of a metric's points, which were withdrawn. The row's id stands in place of the run's.
+    /// One row of a metric's points, which were withdrawn. The record has the row's id in place of a run's number.
     Points,
     /// The checkpoints of the ranks from this one on, which an elastic run no longer has.
     CheckpointsFrom(u32),
@@ -27,7 +27,7 @@ pub(super) enum RemovedRows {
 const CHECKPOINTS_FROM_ZERO: i64 = -1000;
 
 impl RemovedRows {
-    /// The value of the column `gone.element`.
+    /// Returns the value that represents these rows in the column `gone.element`.
     pub(super) fn column(self) -> i64 {
         match self {
             Self::Element(element) => element.into(),
@@ -39,7 +39,7 @@ impl RemovedRows {
         }
     }
 
-    /// Reads the column `gone.element`.
+    /// Parses a value of the column `gone.element`. Returns `None` if the value is unknown.
     pub(super) fn from_column(column: i64) -> Option<Self> {
         match column {
             -1 => Some(Self::NotCompleted),
@@ -61,8 +61,9 @@ pub(super) fn record(db: &Connection, index: u64, run: RunId, rows: RemovedRows)
     Ok(())
 }
 
-/// Removes rows in a copy as the log entry `index` did in the original. This also removes rows that the same entry wrote; the
-/// original sends them after this record. If one element of a range is removed, the rest of the range is sent again.
+/// Removes `rows` in a copy of history, as the log entry `index` did in the original. This also removes rows that the
+/// same entry wrote; the original sends them after the removal record. If one element of a range is removed, the rest
+/// of the range is sent again.
 pub(super) fn replay(db: &Connection, index: i64, run: i64, rows: RemovedRows) -> rusqlite::Result<()> {
     match rows {
         RemovedRows::Element(element) => {
@@ -126,7 +127,8 @@ pub(super) fn drop_tracked(db: &Connection, item: i64) -> rusqlite::Result<()> {
     Ok(())
 }
 
-/// Removes all but the newest `keep` records. The column `applied.floor` gets the newest log entry whose records are missing.
+/// Removes all but the newest `keep` removal records, and sets the column `applied.floor` to the newest log entry whose
+/// records are missing.
 pub(super) fn prune(db: &Connection, keep: u64) -> rusqlite::Result<()> {
     let oldest: Option<i64> = db
         .prepare_cached("SELECT changed FROM gone ORDER BY changed DESC LIMIT 1 OFFSET ?1")?

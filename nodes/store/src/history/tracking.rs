@@ -1,7 +1,9 @@
-//! What runs measured: experiments, tracked runs and logged models, with their metrics, parameters, tags and files.
+//! Stores what runs have measured: experiments, tracked runs and logged models, with their metrics, parameters, tags
+//! and files.
 //!
-//! Requests travel through the log in batches that the core does not read. Each controller's history judges them in the order
-//! of the log, so all come to the same rows and the same verdicts. The controller that sent a batch waits for its own.
+//! Requests pass through the log in batches that the core does not read. Each controller's history validates and
+//! applies them in log order, so all controllers arrive at the same rows and the same verdicts. The controller that
+//! sent a batch waits for the verdicts of its own history.
 
 mod audit;
 mod curve;
@@ -41,12 +43,13 @@ use super::RunHistory;
 /// The number of a batch, and a verdict for each of its requests.
 pub(super) type JudgedBatch = (u64, Vec<TrackingVerdict>);
 
-/// The batches that this controller has sent, with their verdicts once they are written.
+/// The batches that this controller has sent, by number. The value is `None` until the batch is written, and then holds
+/// its verdicts.
 pub(super) type AwaitedVerdicts = Mutex<HashMap<u64, Option<Vec<TrackingVerdict>>>>;
 
 impl RunHistory {
-    /// Joins [encoded](TrackingRequest::encode) requests into a batch for the log. Its verdicts are kept until they are
-    /// [taken](Self::take_verdicts). `number` must be unique in the cluster.
+    /// Joins [encoded](TrackingRequest::encode) requests into a batch for the log, and returns the batch. The batch's
+    /// verdicts are kept until they are [taken](Self::take_verdicts). `number` must be unique in the cluster.
     pub fn begin_batch<'a>(&self, number: u64, requests: impl Iterator<Item = &'a [u8]>) -> Vec<u8> {
         self.verdicts().insert(number, None);
         let mut batch = number.to_le_bytes().to_vec();
@@ -54,12 +57,14 @@ impl RunHistory {
         batch
     }
 
-    /// The verdicts on the requests of a batch. `None` if it was not written here.
+    /// Removes and returns the verdicts on the requests of the batch `number`. Returns `None` if this history has not
+    /// written the batch.
     pub fn take_verdicts(&self, number: u64) -> Option<Vec<TrackingVerdict>> {
         self.verdicts().remove(&number).flatten()
     }
 
-    /// A batch is in the log twice if it was sent to two leaders. The first verdicts count.
+    /// Stores the verdicts of the `judged` batches that this controller awaits. A batch is in the log twice if it was
+    /// sent to two leaders; the first verdicts are kept then.
     pub(super) fn deliver_verdicts(&self, judged: Vec<JudgedBatch>) {
         for (number, verdicts) in judged {
             if let Some(awaited) = self.verdicts().get_mut(&number) {

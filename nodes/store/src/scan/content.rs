@@ -12,7 +12,7 @@ use super::{HashFile, ScanError};
 use crate::Digest;
 use crate::beneath::open_file_at;
 
-/// The digest and size of each file, in the order of `files`.
+/// Hashes `files`, and returns the digest and size of each in the same order. Fails if a file grows beyond `max_bytes`.
 pub(super) fn read(
     root: &OwnedFd,
     folder: &Path,

@@ -1,4 +1,5 @@
-//! Recognises saved logins and private keys. Every reader of a workspace can download what is uploaded, so they stay behind.
+//! Recognises saved logins and private keys. They are left out of uploads, because every reader of a workspace can
+//! download what is uploaded.
 
 use std::collections::BTreeSet;
 use std::fs::File;
@@ -12,10 +13,10 @@ use super::walk::FolderContents;
 use super::{CodeRules, ScanError};
 use crate::beneath::split;
 
-/// The rule that leaves out saved logins and private keys.
+/// The description of the rule that leaves out saved logins and private keys.
 pub const CREDENTIALS: &str = "it contains credentials";
 
-/// Every file below these directories is private.
+/// Directories in which every file counts as a credential.
 const DIRECTORIES: [&str; 10] = [
     "/.ssh/",
     "/.gnupg/",
@@ -29,7 +30,7 @@ const DIRECTORIES: [&str; 10] = [
     "/tidegate/contexts/",
 ];
 
-/// Where well-known programs save their logins.
+/// The path suffixes of the files in which well-known programs save their logins.
 const FILES: [&str; 29] = [
     "/.aws/credentials",
     "/.azure/accessTokens.json",
@@ -62,24 +63,26 @@ const FILES: [&str; 29] = [
     "/rclone.conf",
 ];
 
-/// How the names of secret settings end, as in `HF_TOKEN`.
+/// The suffixes of the names of secret settings, such as `HF_TOKEN`.
 const SECRET_SETTINGS: [&str; 5] = ["_KEY", "TOKEN", "SECRET", "PASSWORD", "CONNECTION_STRING"];
-/// How the tokens of Tidegate, Hugging Face and GitHub begin.
+/// The prefixes of the tokens of Tidegate, Hugging Face and GitHub.
 const TOKEN_PREFIXES: [&str; 6] = ["tgu_", "tgk_", "tdg1.", "hf_", "ghp_", "github_pat_"];
-/// A shorter word with such a prefix is a name.
+/// The minimum length of a token. A shorter word that starts with one of `TOKEN_PREFIXES` counts as a name.
 const MIN_TOKEN_BYTES: usize = 32;
 const PRIVATE_KEY: &str = "PRIVATE KEY-----";
-/// How much is read of a file whose name does not settle the question.
+/// The number of bytes that are read from a file whose name does not show whether it has credentials.
 const INSPECTED_BYTES: u64 = 16 << 10;
 
-/// Whether a directory holds all of the user's files, so that no list of names could make it safe to upload.
+/// Returns `true` if `folder` is `/`, `/home` or the user's home directory. These hold all of the user's files, so no
+/// list of names could make them safe to upload.
 pub fn is_home_or_root(folder: &Path) -> bool {
     let Ok(folder) = folder.canonicalize() else { return false };
     let home = std::env::var_os(env_vars::HOME).and_then(|home| Path::new(&home).canonicalize().ok());
     folder == Path::new("/") || folder == Path::new("/home") || home == Some(folder)
 }
 
-/// Those files of `folder` that contain credentials, except the ones that its ignore file includes by name.
+/// Returns those `files` of `folder` that contain credentials, except the ones that the folder's ignore file includes
+/// by name.
 ///
 /// # Errors
 /// The directory or its ignore file cannot be read.
@@ -102,7 +105,7 @@ pub fn find_credentials(folder: &Path, files: &[&str]) -> Result<BTreeSet<String
     Ok(found)
 }
 
-/// Moves the files with credentials to the ignored ones.
+/// Moves the files with credentials from `contents.files` to `contents.ignored`.
 pub(super) fn leave_out(folder: &Path, contents: &mut FolderContents) -> Result<(), ScanError> {
     let files: Vec<&str> = contents.files.iter().map(|file| file.path.as_str()).collect();
     let private = find_credentials(folder, &files)?;
@@ -112,7 +115,8 @@ pub(super) fn leave_out(folder: &Path, contents: &mut FolderContents) -> Result<
     Ok(())
 }
 
-/// `path` is absolute, so the answer does not depend on which directory is uploaded.
+/// Returns `true` if the file at `path` appears to contain credentials, judging by its path or its first bytes. `path`
+/// is absolute, so the result does not depend on which directory is uploaded.
 fn has_credentials(path: &Path) -> bool {
     let text = path.to_string_lossy();
     if DIRECTORIES.iter().any(|known| text.contains(known)) || FILES.iter().any(|known| text.ends_with(known))
@@ -139,7 +143,8 @@ fn is_key_or_token(text: &str) -> bool {
     is_key || (is_one_token && TOKEN_PREFIXES.iter().any(|prefix| text.starts_with(prefix)))
 }
 
-/// The data directories of servers, which hold the keys of a cluster and the runs of all its workspaces.
+/// Returns the data directories of servers that `files` reveal in `folder`. These directories hold the keys of a
+/// cluster and the runs of all its workspaces.
 fn server_directories(folder: &Path, files: &[&str]) -> Vec<PathBuf> {
     let locked = files.iter().map(|file| split(file)).filter(|(_, name)| *name == "lock");
     let directories = locked.map(|(parent, _)| folder.join(parent));
@@ -158,7 +163,8 @@ fn sets_secret(line: &str) -> bool {
     secret.is_some_and(|secret| !secret.is_empty() && !secret.starts_with('$'))
 }
 
-/// Empty for a file that cannot be read: its upload will fail and say why.
+/// Returns the first `INSPECTED_BYTES` of a file as text. Returns an empty string if the file cannot be read, since its
+/// upload will fail and report the reason.
 fn read_head(path: &Path) -> String {
     let mut bytes = Vec::new();
     let read = File::open(path).and_then(|file| file.take(INSPECTED_BYTES).read_to_end(&mut bytes));

@@ -11,17 +11,18 @@ use crate::beneath::split;
 const CACHES: [&str; 6] =
     ["__pycache__", ".ipynb_checkpoints", ".mypy_cache", ".pytest_cache", ".ruff_cache", ".hypothesis"];
 
-/// An empty folder of this name marks a folder that `tidegate run download` has made. Git and most other tools take no notice
-/// of it.
+/// The name of the empty folder that marks a folder created by `tidegate run download`. Git and most other tools ignore
+/// empty folders.
 pub const DOWNLOAD_MARKER: &str = ".tidegate-download";
-/// The rule that leaves out a directory with that mark.
+/// The description of the rule that leaves out a directory marked with `DOWNLOAD_MARKER`.
 pub const DOWNLOAD: &str = "the download of a run";
-/// The rule that leaves out the folder of `tidegate up --data`, and that of `tidegate backup create`, also an unfinished one.
+/// The description of the rule that leaves out the folder of `tidegate up --data`, and that of
+/// `tidegate backup create`, even an unfinished one.
 pub const DATA_FOLDER: &str = "the data directory or a backup of a server, with its keys";
-/// The rule that leaves out virtual and conda environments.
+/// The description of the rule that leaves out virtual and conda environments.
 pub const VIRTUAL_ENVIRONMENT: &str = "a virtual environment";
 
-/// Why the entry at `path` in the folder `root` is left out by default; none for other entries.
+/// Returns the reason why the entry at `path` in the folder `root` is left out by default, or `None` if it is not.
 pub(super) fn default_ignore(root: &OwnedFd, path: &str, is_folder: bool) -> Option<&'static str> {
     let name = split(path).1;
     // A folder, or a file in a submodule.
@@ -46,7 +47,8 @@ pub(super) fn default_ignore(root: &OwnedFd, path: &str, is_folder: bool) -> Opt
         .then_some(VIRTUAL_ENVIRONMENT)
 }
 
-/// Whether the folder at `path` in `root` is one that code leaves out by default: a cache, a virtual environment or `.git`.
+/// Returns `true` if the folder at `path` in `root` is left out of code by default: a cache, a virtual environment,
+/// `.git`, the download of a run, or a server's data directory or backup.
 pub fn is_recreated(root: &OwnedFd, path: &str) -> bool {
     default_ignore(root, path, true).is_some()
 }

@@ -6,7 +6,7 @@ use std::path::{Path, PathBuf};
 
 use crate::{StoreError, TreeError};
 
-/// Why a folder could not be scanned or stored.
+/// An error from scanning or storing a folder.
 #[derive(Debug, thiserror::Error)]
 pub enum ScanError {
     /// An error of the operating system.
@@ -22,21 +22,21 @@ pub enum ScanError {
     Odd {
         path: PathBuf,
         reason: &'static str,
-        /// The ignore file that could leave it out, if the scan uses ignore files.
+        /// The ignore file that could leave the file out. `None` if the scan uses no ignore files.
         ignore_file: Option<&'static str>,
     },
     #[error("{}: the name {name:?} is not UTF-8; rename it{}", folder.display(), or_ignore_it(*.ignore_file))]
     Name {
         folder: PathBuf,
         name: std::ffi::OsString,
-        /// The ignore file that could leave it out, if the scan uses ignore files.
+        /// The ignore file that could leave the file out. `None` if the scan uses no ignore files.
         ignore_file: Option<&'static str>,
     },
     /// An invalid line in an ignore file.
     #[error("{} line {line}: {reason}", path.display())]
     Pattern {
         path: PathBuf,
-        /// The line, from 1.
+        /// The line number, counted from 1.
         line: usize,
         reason: String,
     },
@@ -47,7 +47,7 @@ pub enum ScanError {
     )]
     TooLarge {
         folder: PathBuf,
-        /// The total size of all files.
+        /// The total size of all files in bytes.
         bytes: u64,
         /// The number of files.
         files: usize,

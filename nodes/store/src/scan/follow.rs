@@ -19,9 +19,9 @@ use crate::tree::{self, MAX_ENTRIES, TreeEntry, TreeError, TreeKind};
 /// A folder whose links are followed.
 struct LinkedFolder<'a> {
     folder: &'a Path,
-    /// The path of `folder` in the scanned folder; empty for that folder.
+    /// The path of `folder` relative to the scanned folder. Empty for the scanned folder itself.
     at: &'a str,
-    /// The resolved paths of this folder and of all folders whose links led here, to detect circles.
+    /// The resolved paths of this folder and of all folders whose links led here, to detect cycles.
     around: Vec<PathBuf>,
     ignored: &'a IgnoreFile,
     /// The result of the ignore rules for this folder.
@@ -105,7 +105,7 @@ impl LinkedFolder<'_> {
 }
 
 impl FolderContents {
-    /// Adds a folder with its contents.
+    /// Adds the subfolder at the path `folder` with its contents `inner`, whose files were reached through a link.
     fn add(&mut self, folder: &str, inner: FolderContents) {
         let within = |path: String| format!("{folder}/{path}");
         self.others.push(TreeEntry { path: folder.to_owned(), kind: TreeKind::Dir });

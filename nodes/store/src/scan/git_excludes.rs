@@ -10,7 +10,8 @@ use super::ScanError;
 
 const MAX_FILE_BYTES: u64 = 1 << 20;
 
-/// The rules of the user's excludes, of the file that the repository's configuration names, and of `info/exclude`.
+/// Returns the combined rules of the user's excludes, of the file that the repository's configuration names, and of
+/// `info/exclude`.
 pub(super) fn read(repository: &Path) -> Result<Gitignore, ScanError> {
     let git = find_git_folder(repository)?;
     let configured = find_configured_excludes(&read_text(&git.join("config"))?);
@@ -32,7 +33,8 @@ pub(super) fn read(repository: &Path) -> Result<Gitignore, ScanError> {
     })
 }
 
-/// In a linked work tree or a submodule, `.git` is a file that names the folder, which may name a common one in turn.
+/// Returns the git folder that holds the configuration of `repository`. In a linked work tree or a submodule, `.git` is
+/// a file that names the folder, which may name a common folder in turn.
 fn find_git_folder(repository: &Path) -> Result<PathBuf, ScanError> {
     let entry = repository.join(".git");
     if entry.is_dir() {
@@ -45,7 +47,8 @@ fn find_git_folder(repository: &Path) -> Result<PathBuf, ScanError> {
     Ok(own.join(read_text(&own.join("commondir"))?.trim()))
 }
 
-/// The value of `core.excludesFile`. No other section has a key of this name.
+/// Returns the value of `core.excludesFile` in the git configuration `config`. Sections are not parsed, because no
+/// other section has a key of this name.
 fn find_configured_excludes(config: &str) -> Option<PathBuf> {
     let mut settings = config.lines().rev().filter_map(|line| line.split_once('='));
     let (_, value) = settings.find(|(key, _)| key.trim().eq_ignore_ascii_case("excludesfile"))?;
@@ -56,7 +59,7 @@ fn find_configured_excludes(config: &str) -> Option<PathBuf> {
     }
 }
 
-/// A file that does not exist is empty.
+/// Reads a file as text. Returns an empty string if the file does not exist.
 fn read_text(path: &Path) -> Result<String, ScanError> {
     let mut bytes = Vec::new();
     let failed = |error| Err(ScanError::io("read git's file", path, "", error));

@@ -1,8 +1,8 @@
-//! Finds the files that git leaves out of a folder.
+//! Finds the files in a folder that git ignores.
 //!
-//! In a repository git itself is asked, so tracked files, `info/exclude` and the user's own excludes count. Where git cannot
-//! answer, the `.gitignore` files of subfolders and of the repository above are applied. If git has failed, so are its
-//! exclude files.
+//! In a repository, git itself is run, so tracked files, `info/exclude` and the user's own excludes are taken into
+//! account. Where git gives no result, the `.gitignore` files of subfolders and of the enclosing repository are
+//! applied. If git has failed, its exclude files are applied too.
 
 use std::cell::RefCell;
 use std::collections::{HashMap, HashSet};
@@ -18,25 +18,25 @@ use tidegate_os::command::exchange_up_to;
 
 use super::{ScanError, git_excludes};
 
-/// Long enough for a large repository on a network file system.
+/// The timeout of `git status`. It is long enough for a large repository on a network file system.
 const GIT_LIMIT: Duration = Duration::from_secs(300);
-/// Git also lists every untracked file.
+/// The maximum size of the output of `git status`. It is large because git also lists every untracked file.
 const MAX_STATUS_BYTES: u64 = 1 << 30;
 
 pub(super) struct GitIgnores {
     /// The scanned folder, without links in its path.
     folder: PathBuf,
     known: RefCell<HashMap<PathBuf, FolderIgnores>>,
-    /// Why the scan could include files that git ignores.
+    /// The error, if any, because of which the scan could include files that git ignores.
     failure: RefCell<Option<ScanError>>,
     warnings: RefCell<Vec<String>>,
 }
 
-/// What one folder says about the paths below it.
+/// The ignore rules that one folder contributes for the paths below it.
 struct FolderIgnores {
     is_repository: bool,
     is_link: bool,
-    /// All that git ignores in the repository; `None` if git cannot tell.
+    /// All paths that git ignores in the repository. `None` if git has given no list.
     listed: Option<HashSet<PathBuf>>,
     patterns: Gitignore,
     /// The repository's exclude files, if git has failed.
@@ -59,7 +59,7 @@ impl GitIgnores {
         self.failure.take().map_or_else(|| Ok(self.warnings.take()), Err)
     }
 
-    /// Whether git ignores `path`, whose folder it does not ignore.
+    /// Returns `true` if git ignores `path`. The parent folder of `path` must not be ignored.
     pub(super) fn has(&self, path: &str, is_folder: bool) -> bool {
         let path = self.folder.join(path);
         let mut known = self.known.borrow_mut();
@@ -121,7 +121,8 @@ impl GitIgnores {
         })
     }
 
-    /// An error is the reason why git has failed.
+    /// Runs `git status` and returns the ignored paths of `repository`. Returns `None` if git has timed out, the scan
+    /// has failed already, or the scanned folder is ignored as a whole. An error is the reason why git has failed.
     fn query_git(&self, repository: &Path) -> io::Result<Option<HashSet<PathBuf>>> {
         if self.failure.borrow().is_some() {
             return Ok(None);

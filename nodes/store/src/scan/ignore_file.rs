@@ -12,29 +12,29 @@ use super::git_ignores::GitIgnores;
 use super::{CodeRules, ScanError};
 use crate::beneath::split;
 
-/// Ignore files by precedence. Only the first one that exists is used.
+/// The names of the ignore files, in order of precedence. Only the first one that exists is used.
 const FILES: [&str; 2] = [AZURE, ".gitignore"];
 /// Azure ML's ignore file. For each file, its client applies the last line that matches the file or one of its parent folders.
 /// So a line with `!` can include a file in an ignored folder again, which is impossible in git.
 const AZURE: &str = ".amlignore";
 
-/// The largest ignore file in bytes. Larger files are refused.
+/// The maximum size of an ignore file in bytes. Larger files are refused.
 const MAX_FILE_BYTES: u64 = 1 << 20;
 
-/// In place of a line's number, if git ignores a path for a reason outside the folder's own file.
+/// A sentinel line number for a path that git ignores for a reason outside the folder's own ignore file.
 const BY_GIT: usize = usize::MAX;
 
-/// The ignore rules of a scan; none if the scan does not use ignore files.
+/// The ignore rules of a scan, or `None` if the scan does not use ignore files.
 pub(super) struct IgnoreFile(Option<Rules>);
 
 struct Rules {
     patterns: Gitignore,
     file: &'static str,
-    /// The number of the last line with each text, from 1.
+    /// For the text of each line, the number of the last line with that text, counted from 1.
     lines: HashMap<String, usize>,
-    /// A line may include files in ignored folders again, so these must be searched.
+    /// Whether a line may include files in ignored folders again, so that those folders must be searched.
     looks_inside: bool,
-    /// Decides in place of `patterns`, except about what is left out by default.
+    /// Git's ignore rules. If present, they apply in place of `patterns`, except to paths that are left out by default.
     git: Option<GitIgnores>,
     /// The paths that the run's command may name.
     named: Vec<PathBuf>,
@@ -44,9 +44,9 @@ struct Rules {
 #[derive(Debug, Clone, Copy, Default, PartialEq, Eq)]
 pub(super) struct IgnoreVerdict {
     pub(super) left_out: bool,
-    /// No line can include anything in this folder again.
+    /// Whether the folder is left out entirely, because no line can include anything in it again.
     pub(super) wholly: bool,
-    /// The line that decided, from 1; 0 for none.
+    /// The number of the deciding line, counted from 1; 0 if no line matched.
     line: usize,
 }
 
@@ -57,11 +57,12 @@ pub struct IgnoredPath {
     pub path: String,
     /// The reason: the line of the ignore file, or a description such as `a cache`.
     pub rule: String,
-    /// Left out by default, not by a line of the ignore file.
+    /// Whether the path is left out by default, rather than by a line of the ignore file.
     pub is_default: bool,
 }
 
-/// Those files of `folder` that its `.amlignore`, or else git's rules, leave out, and warnings about git.
+/// Returns those `files` of `folder` that its `.amlignore`, or else git's rules, leave out, together with warnings
+/// about git.
 ///
 /// # Errors
 /// The ignore file cannot be read, or git does not answer.
@@ -82,7 +83,7 @@ pub fn find_ignored<'a>(folder: &Path, files: &[&'a str]) -> Result<(Vec<&'a str
 }
 
 impl IgnoreFile {
-    /// For scans that do not use ignore files.
+    /// Returns rules that leave nothing out, for scans that do not use ignore files.
     pub(super) fn nothing() -> Self {
         Self(None)
     }
@@ -103,18 +104,21 @@ impl IgnoreFile {
         Ok(read)
     }
 
-    /// Returns warnings about git, or fails if it is not known what git ignores. Call it after all paths have been judged.
+    /// Returns warnings about git, or fails if it is not known what git ignores. Must be called after `judge` has seen
+    /// all paths.
     pub(super) fn check_git(&self) -> Result<Vec<String>, ScanError> {
         self.0.as_ref().and_then(|rules| rules.git.as_ref()).map_or(Ok(Vec::new()), GitIgnores::finish)
     }
 
-    /// Whether a path stays although it is left out by default for this reason: a download that the command names.
+    /// Returns `true` if `path` is kept although `reason` would leave it out by default. This is the case for a
+    /// download that the run's command names.
     pub(super) fn is_needed(&self, path: &str, reason: &str) -> bool {
         reason == DOWNLOAD
             && self.0.iter().flat_map(|rules| &rules.named).any(|named| named.starts_with(path))
     }
 
-    /// Whether a line such as `!keys/test.pem` includes a file. A general pattern does not show that the user meant this file.
+    /// Returns `true` if a line such as `!keys/test.pem` includes the file at `path` by its name. A general pattern
+    /// does not show that the user meant this file.
     pub(super) fn includes_by_name(&self, path: &str) -> bool {
         let Some(rules) = &self.0 else { return false };
         let matched = rules.patterns.matched(path, false);
@@ -171,7 +175,7 @@ impl IgnoreFile {
         Ok(Self(Some(Rules { patterns, file, lines, looks_inside, git: None, named: Vec::new() })))
     }
 
-    /// The name of the ignore file, for messages; none if the scan does not use ignore files.
+    /// Returns the name of the ignore file for messages, or `None` if the scan does not use ignore files.
     pub(super) fn file(&self) -> Option<&'static str> {
         self.0.as_ref().map(|rules| rules.file)
     }

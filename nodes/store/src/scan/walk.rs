@@ -19,7 +19,7 @@ pub(super) struct FoundFile {
     pub(super) path: String,
     pub(super) size: u64,
     pub(super) executable: bool,
-    /// The file was reached through a link that leaves the folder.
+    /// Whether the file was reached through a link that leaves the folder.
     pub(super) followed: bool,
 }
 
@@ -38,7 +38,8 @@ struct Walk<'a> {
     folder: &'a Path,
     /// The folder's path without symbolic links, to recognise absolute links into the folder.
     real: PathBuf,
-    /// The path of `folder` relative to the scanned folder, to which the ignore rules apply; empty for that folder.
+    /// The path of `folder` relative to the scanned folder, to which the ignore rules apply. Empty for the scanned
+    /// folder itself.
     at: &'a str,
     ignored: &'a IgnoreFile,
     unsupported: UnsupportedFiles,
@@ -189,7 +190,8 @@ impl Walk<'_> {
         Ok(())
     }
 
-    /// Makes an absolute target inside the folder relative, so that it is valid wherever the tree is written.
+    /// Converts the absolute `target` of `link` to a relative one, so that it is valid wherever the tree is written.
+    /// Returns `None` if the target is relative already or lies outside the folder.
     fn relative(&self, link: &str, target: &str) -> Option<String> {
         let target = Path::new(target);
         let inside = target.strip_prefix(&self.real).or_else(|_| target.strip_prefix(self.folder)).ok()?;
@@ -229,7 +231,7 @@ impl Walk<'_> {
     }
 }
 
-/// Checks the total size of all files. The error lists the largest ones.
+/// Checks that the total size of `files` is at most `limit` bytes. The error lists the largest files.
 pub(super) fn check_size(
     folder: &Path,
     files: &[FoundFile],

@@ -14,13 +14,14 @@ use std::{ptr, slice};
 use rusqlite::{Connection, OpenFlags, ffi};
 
 const VFS_NAME: &CStr = c"tidegate-checksums";
-/// SQLite's default. A database with another page size gets no checksums.
+/// The page size in bytes, which is SQLite's default. A database with another page size gets no checksums.
 pub(crate) const PAGE_BYTES: usize = 4096;
 const TRAILER_BYTES: usize = 8;
 const SECTOR_BYTES: usize = 512;
-/// The part of the header that ends with the number of reserved bytes.
+/// The length of the part of the database header that ends with the number of reserved bytes.
 const HEADER_BYTES: usize = 21;
-/// With this flag, SQLite reads parts of overflow pages, which could not be checked.
+/// The device capability flag that lets SQLite read parts of overflow pages. It is cleared, because partial pages
+/// cannot be verified.
 const IOCAP_SUBPAGE_READ: c_int = 0x8000;
 /// SQLite's error code for a wrong checksum.
 pub(crate) const IOERR_DATA: c_int = ffi::SQLITE_IOERR | (32 << 8);
@@ -31,12 +32,14 @@ struct ChecksumVfs {
     inner: *mut ffi::sqlite3_vfs,
 }
 
-/// Lies behind the default VFS's own data of an open database file, whose `pMethods` points to it.
+/// The checksum state of an open database file. It is stored after the default VFS's own data, and the file's
+/// `pMethods` points to it.
 #[repr(C)]
 struct ChecksumFile {
     methods: ffi::sqlite3_io_methods,
     inner: ffi::sqlite3_io_methods,
-    /// Once true, this stays true. Until then the header is read again, because another connection may add checksums.
+    /// Whether the file has checksums. Once true, this stays true. Until then the header is read again, because another
+    /// connection may add checksums.
     has_checksums: bool,
 }
 
@@ -47,7 +50,7 @@ pub(crate) fn open(path: &Path, flags: OpenFlags) -> rusqlite::Result<Connection
     Connection::open_with_flags_and_vfs(path, flags, VFS_NAME)
 }
 
-/// Whether the file of a connection from [`open`] has checksums.
+/// Returns `true` if the database file of `db`, a connection from [`open`], has checksums.
 pub(crate) fn has_checksums(db: &Connection) -> rusqlite::Result<bool> {
     let file = find_file(db)?;
     // SAFETY: the file belongs to `db`, which is borrowed and used by one thread.
@@ -66,8 +69,8 @@ pub(crate) fn add_checksums(db: &Connection) -> rusqlite::Result<()> {
     rewritten.and_then(|()| super::checkpoint(db, "TRUNCATE"))
 }
 
-/// Reads `count` pages of the file from the page `first` on, counted from 0, and returns whether more may follow. Nothing may
-/// write to the file meanwhile.
+/// Verifies `count` pages of the file by reading them, starting at the zero-based page `first`. Returns `true` if more
+/// pages may follow. Nothing may write to the file meanwhile.
 pub(crate) fn check_pages(db: &Connection, first: u64, count: u64) -> rusqlite::Result<bool> {
     let file = find_file(db)?;
     let mut page = [0_u8; PAGE_BYTES];
@@ -90,6 +93,8 @@ fn to_result(code: c_int) -> rusqlite::Result<()> {
     }
 }
 
+/// Calls `sqlite3_file_control` with `operation` on the main database file of `db`.
+///
 /// # Safety
 /// `argument` must be what the operation expects.
 unsafe fn control_file(db: &Connection, operation: c_int, argument: *mut c_void) -> rusqlite::Result<()> {
@@ -97,7 +102,7 @@ unsafe fn control_file(db: &Connection, operation: c_int, argument: *mut c_void)
     to_result(unsafe { ffi::sqlite3_file_control(db.handle(), c"main".as_ptr(), operation, argument) })
 }
 
-/// The database file of a connection. Fails unless this module's VFS has opened it.
+/// Returns the database file of a connection. Fails unless this module's VFS has opened the file.
 fn find_file(db: &Connection) -> rusqlite::Result<*mut ffi::sqlite3_file> {
     let mut vfs: *mut ffi::sqlite3_vfs = ptr::null_mut();
     let mut file: *mut ffi::sqlite3_file = ptr::null_mut();
@@ -110,7 +115,8 @@ fn find_file(db: &Connection) -> rusqlite::Result<*mut ffi::sqlite3_file> {
     to_result(if is_ours { ffi::SQLITE_OK } else { ffi::SQLITE_MISUSE }).map(|()| file)
 }
 
-/// If this fails, opening a database fails with SQLite's message that the VFS is unknown.
+/// Registers the checksum VFS with SQLite. If that fails, opening a database fails with SQLite's message that the VFS
+/// is unknown.
 fn register() {
     // SAFETY: the default VFS is never freed, and neither is its copy.
     unsafe {
@@ -161,6 +167,8 @@ unsafe extern "C" fn open_file(
     }
 }
 
+/// Returns the checksum state of `file`.
+///
 /// # Safety
 /// Here and below, `file` must be an open database file from [`open_file`], and used by one thread at a time.
 unsafe fn state_of(file: *mut ffi::sqlite3_file) -> *mut ChecksumFile {
@@ -237,7 +245,8 @@ fn reserves_trailers(header: &[u8]) -> bool {
     header[16..18] == (PAGE_BYTES as u16).to_be_bytes() && usize::from(header[20]) == TRAILER_BYTES
 }
 
-/// The CRC-32 of the content, and the page's number from 1. The number reveals a page that was written to the wrong place.
+/// Computes the trailer of the page at `offset`: the CRC-32 of `content`, and the page's number counted from 1. The
+/// number reveals a page that was written to the wrong place.
 fn compute_trailer(content: &[u8], offset: i64) -> [u8; TRAILER_BYTES] {
     let mut crc = flate2::Crc::new();
     crc.update(content);

@@ -7,11 +7,11 @@ use super::{TreeEntry, TreeKind};
 use crate::beneath::split;
 
 pub(crate) const MAX_ENTRIES: usize = 200_000;
-/// The longest name of a file or folder, in bytes.
+/// The maximum length of the name of a file or folder, in bytes.
 pub(super) const MAX_NAME: usize = 255;
 const MAX_DEPTH: usize = 256;
 
-/// Why a tree is invalid. Long paths are shortened.
+/// The reason why a tree is invalid. Long paths in it are shortened.
 #[derive(Debug, Clone, PartialEq, Eq, thiserror::Error)]
 pub enum TreeError {
     #[error("not a directory snapshot: {0}")]

@@ -5,20 +5,20 @@ use std::collections::HashMap;
 use super::{TreeEntry, TreeKind};
 use crate::beneath::split;
 
-/// The kernel follows at most this many links for one path, and fails for a longer chain.
+/// The maximum number of links that the kernel follows for one path. It fails for a longer chain.
 const MAX_HOPS: usize = 40;
 
-/// The longest path, and the longest link, in bytes.
+/// The maximum length of a path or of a link's target, in bytes.
 pub(super) const MAX_PATH: usize = 4096;
 
-/// The most bytes of paths to look up for all links of a tree together. Real folders need far less; a malicious tree could
-/// take minutes without this limit.
+/// The maximum total bytes of paths to look up for all links of a tree. Real folders need far less; a malicious tree
+/// could take minutes without this limit.
 const MAX_PATH_BYTES: usize = 256 << 20;
 
-/// The path and target of all links that leave the tree or take too long to follow.
+/// Returns the path and target of each link that leaves the tree or takes too long to follow.
 ///
-/// Links are followed as the kernel does, through other links of the tree: if `b` is a link too, `a -> b/..` does not lead to
-/// the folder that contains `b`.
+/// Links are followed as the kernel does, through other links of the tree: if `b` is a link too, `a -> b/..` does not
+/// lead to the folder that contains `b`.
 pub(crate) fn find_escaping(entries: &[TreeEntry]) -> Vec<(&str, &str)> {
     let links: HashMap<&str, &str> = entries
         .iter()
@@ -75,7 +75,7 @@ fn stays_inside(link: &str, target: &str, links: &HashMap<&str, &str>, bytes_lef
     true
 }
 
-/// Whether the target is a relative path that the kernel accepts.
+/// Returns `true` if `target` is a relative path that the kernel accepts.
 fn target_is_plain(target: &str) -> bool {
     !target.is_empty() && target.len() < MAX_PATH && !target.starts_with('/') && !target.contains('\0')
 }

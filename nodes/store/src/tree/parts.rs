@@ -1,11 +1,12 @@
-//! Takes a part out of a folder tree, and puts one in.
+//! Extracts, inserts and removes parts of a folder tree.
 
 use std::collections::BTreeMap;
 
 use super::{FolderTree, TreeEntry, TreeError, TreeKind};
 
 impl FolderTree {
-    /// The folder at `path`, or a folder with the file at `path` and `true`. `None` if no file is there.
+    /// Returns the part at `path` as a tree of its own, with a flag that is `true` if `path` is a file. The tree then
+    /// contains only that file. Returns `None` if there is no file at or below `path`.
     ///
     /// # Errors
     /// When a link leads out of that part.
@@ -24,8 +25,8 @@ impl FolderTree {
         Ok(has_files.then_some((part, is_file)))
     }
 
-    /// This tree with the content of `part` below `path`, or with its only file at `path`. As in a bucket, files with the same
-    /// names are replaced, and others stay.
+    /// Returns a copy of this tree with the content of `part` below `path`, or, if `is_file` is set, with the only file
+    /// of `part` at `path`. As in a bucket, files with the same names are replaced, and others stay.
     ///
     /// # Errors
     /// When a name is invalid, or a file would take the place of a folder that has content.
@@ -48,7 +49,7 @@ impl FolderTree {
         FolderTree::new(all.into_iter().map(|(path, kind)| TreeEntry { path, kind }).collect())
     }
 
-    /// This tree without `path` and what is below it.
+    /// Returns a copy of this tree without `path` and everything below it.
     ///
     /// # Errors
     /// When what is left is no valid tree.

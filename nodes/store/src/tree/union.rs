@@ -1,4 +1,4 @@
-//! Combines the directories that the instances or elements of a run have written, and loses no file.
+//! Merges the directories that the instances or elements of a run have written, without losing any file.
 
 use std::collections::BTreeMap;
 
@@ -6,30 +6,32 @@ use super::check::{MAX_ENTRIES, MAX_NAME};
 use super::{FolderTree, MAX_TREE_BYTES, TreeEntry, TreeError, TreeKind};
 use crate::beneath::split;
 
-/// The encoded size of an entry without its path, rounded up.
+/// The encoded size of an entry without its path, in bytes, rounded up.
 const ENTRY_BYTES: usize = 80;
 
-/// A directory that is being put together from several.
+/// A builder that merges several directory trees into one.
 #[derive(Debug, Default)]
 pub struct TreeUnion {
     entries: BTreeMap<String, TreeKind>,
-    /// What has found its path taken, by that path and its instance. A directory takes its content along.
+    /// The entries whose path was already taken, keyed by that path and their instance. A displaced directory is listed
+    /// together with its content.
     displaced: BTreeMap<(String, u32), Vec<TreeEntry>>,
     count: usize,
     bytes: usize,
 }
 
-/// An instance has written something else to a path than an earlier one.
+/// A conflict in which an instance has written different content to the same path as an earlier instance.
 #[derive(Debug, PartialEq, Eq)]
 pub struct PathClash {
     pub path: String,
     pub instance: u32,
-    /// Where the later instance's file is in the union.
+    /// The path of the later instance's file in the union.
     pub kept_as: String,
 }
 
 impl TreeUnion {
-    /// Adds the files of an instance. Equal files are kept once, and of different ones the first keeps the path.
+    /// Adds the files of an instance. Identical files are kept once. If files at the same path differ, the first one
+    /// keeps the path.
     ///
     /// # Errors
     /// When the union outgrows the limits of a tree.
@@ -64,7 +66,8 @@ impl TreeUnion {
             .try_for_each(|entry| self.insert(format!("{index}/{}", entry.path), &entry.kind))
     }
 
-    /// The whole directory. Displaced files get their names last, so that they take the path of no other file.
+    /// Returns the merged tree and its path conflicts. Displaced files are named last, so that they cannot take the
+    /// path of another file.
     ///
     /// # Errors
     /// When the result is no valid tree.
@@ -81,7 +84,8 @@ impl TreeUnion {
         Ok((FolderTree::new(entries.collect())?, clashes))
     }
 
-    /// The mark follows the extension, so that a loader of `*.safetensors` does not take a second copy for a shard.
+    /// Returns an unused path for the displaced `path` of `instance`, by appending `.instance-N`. The suffix follows
+    /// the extension, so that a loader of `*.safetensors` does not mistake a second copy for a shard.
     fn free_path(&self, path: &str, instance: u32) -> String {
         let name_starts = path.len() - split(path).1.len();
         let mut suffix = format!(".instance-{instance}");
@@ -103,7 +107,8 @@ impl TreeUnion {
         Ok(())
     }
 
-    /// Checks the limits as the union grows, since a run may have thousands of parts of the largest size.
+    /// Counts an entry against the limits of a tree, and fails if it exceeds them. The limits are checked as the union
+    /// grows, since a run may have thousands of parts of the largest size.
     fn reserve(&mut self, path: &str, kind: &TreeKind) -> Result<(), TreeError> {
         self.count += 1;
         self.bytes += path.len() + ENTRY_BYTES;

@@ -1,4 +1,4 @@
-//! Why the provider of a scenario takes VMs away, with the records that its file names.
+//! Converts the eviction settings of a scenario file, and reads the traces that they name.
 
 use crate::error::PlanError;
 use std::fs::File;
@@ -34,7 +34,7 @@ pub(super) fn read(reason: &PlanEvictions, folder: &Path) -> Result<Evictions, P
     })
 }
 
-/// The series with this name, or the only one of the file.
+/// Reads the availability series `name` from the trace at `path`, or the file's only series if `name` is `None`.
 fn read_series(path: &Path, name: Option<&str>) -> Result<Series, PlanError> {
     let file = File::open(path).map_err(|error| PlanError::Read { path: path.to_owned(), error })?;
     let traces = read_spot(BufReader::new(file))
@@ -56,7 +56,7 @@ fn read_series(path: &Path, name: Option<&str>) -> Result<Series, PlanError> {
     })
 }
 
-/// The steps of a record. In its gaps there was no VM.
+/// Converts a recorded availability series into trace steps. A gap in the series means that no VM was available.
 fn steps(series: &Series) -> Vec<TraceStep> {
     let mut steps: Vec<TraceStep> = Vec::new();
     let mut until = 0;

@@ -7,7 +7,7 @@ use tidegate_scheduler::gpu_model::canonical;
 use tidegate_scheduler::time::Millis;
 use tidegate_spec::{PlanBooking, PlanMachines, PlanSpec};
 
-/// Gives the pool with this number the machines that the file lists for it, and gives the scenario their sizes.
+/// Adds the machines that `spec` lists for the pool at index `number` to that pool, and adds their sizes to `scenario`.
 pub(super) fn add_machines(
     scenario: &mut Scenario,
     number: usize,

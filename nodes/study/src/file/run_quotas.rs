@@ -7,7 +7,7 @@ use tidegate_scheduler::gpu_model;
 use tidegate_scheduler::run_quota::QuotaUnit;
 use tidegate_spec::{PlanRunQuota, PlanSpec};
 
-/// Returns the quotas of a file whose pools and sizes are those of `scenario`.
+/// Converts the `run_quotas` of `spec`. `scenario` must have the file's pools and sizes already.
 pub(super) fn read(spec: &PlanSpec, scenario: &Scenario) -> Result<Vec<PlannedRunQuota>, PlanError> {
     let convert = |(at, quota)| {
         convert(quota, scenario)
@@ -16,7 +16,7 @@ pub(super) fn read(spec: &PlanSpec, scenario: &Scenario) -> Result<Vec<PlannedRu
     spec.run_quotas.iter().enumerate().map(convert).collect()
 }
 
-/// An error has the key that is wrong, and what to write instead.
+/// Converts one quota of runs. An error contains the invalid key, and a message on what to write instead.
 fn convert(quota: &PlanRunQuota, scenario: &Scenario) -> Result<PlannedRunQuota, (&'static str, String)> {
     let PlanRunQuota { unit, holder, pool, class, allowance } = quota.clone();
     let unit = parse_quota_unit(&unit).ok_or_else(|| {

@@ -1,4 +1,4 @@
-//! How long nodes took until their first run started, from the history of runs.
+//! Estimates boot times from the history of runs, as the time that nodes took until their first run started.
 
 use super::moment;
 use std::collections::BTreeMap;
@@ -6,19 +6,19 @@ use tidegate_api::{PoolView, RunDetails};
 use tidegate_planner::scenario::Spread;
 use tidegate_scheduler::time::Millis;
 
-/// The shortest and the longest boot are shown, and this many steps of equal probability between them.
+/// The maximum number of equally probable steps between the shortest and the longest boot time of a distribution.
 const STEPS: usize = 10;
 
-/// The time of a node in the history, in microseconds since 1970.
+/// The period in which a node was in use according to history, in microseconds since 1970.
 struct Life {
-    /// When the run came that started first on it.
+    /// The submission time of the run that started first on the node.
     wanted: u64,
     first_start: u64,
     last_end: u64,
 }
 
-/// The boots of a pool as a spread; `None` if the history has none. A node counts only if the pool could request it as
-/// soon as its first run came: otherwise the run had waited for more than the boot.
+/// Returns the distribution of the boot times of `pool`, or `None` if history has none. A node counts only if the pool
+/// could request it as soon as its first run was submitted: otherwise the run had waited for more than the boot.
 pub(super) fn boots(pool: &PoolView, runs: &[RunDetails]) -> Option<Spread> {
     let lives = lives(pool, runs);
     let idle = (pool.idle_time_before_scale_down * 1e6) as u64;

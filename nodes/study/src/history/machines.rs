@@ -10,16 +10,17 @@ use tidegate_scheduler::gpu_model::canonical;
 use tidegate_scheduler::machine::GPU_LABEL;
 use tidegate_scheduler::resources::Resources;
 
-/// Servers of one kind report a little more or less memory. Within this many percent they count as equal.
+/// The difference in memory, in percent, up to which servers count as equal. Servers of one kind report slightly
+/// different amounts.
 const MEMORY_TOLERANCE_PERCENT: u64 = 3;
 
-/// What a node of a static pool offers.
+/// The resources and GPUs that a node of a static pool offers.
 struct NodeHardware {
     capacity: Resources,
     gpus: Vec<PlannedGpu>,
 }
 
-/// Describes the machines of each static pool in a scenario that has the cluster's `pools` already.
+/// Adds the machines of each static pool to `scenario`, which must have the cluster's `pools` already.
 pub(super) fn add_machines(
     client: &Client,
     pools: &[PoolView],
@@ -70,7 +71,8 @@ fn fetch_gpus(client: &Client, pool: &PoolView) -> Result<BTreeMap<String, Vec<P
     }
 }
 
-/// Lists the nodes of a pool as its machines if they differ. Equal nodes stay a number, which a question may change.
+/// Lists `nodes` as the machines of the pool at index `number` if they differ. Equal nodes remain a node count, which a
+/// question may change.
 fn describe_pool(scenario: &mut Scenario, number: usize, mut nodes: Vec<NodeHardware>) {
     nodes.sort_by_key(|node| Reverse((node.capacity.gpu_milli, node.capacity)));
     let (Some(first), Some(of_pool)) = (nodes.first(), scenario.size(&scenario.pools[number].size).cloned())

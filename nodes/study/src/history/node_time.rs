@@ -1,4 +1,4 @@
-//! What a cluster has recorded of the time and the cost of its nodes, for the back-test.
+//! Fetches the node time and cost that a cluster has recorded, for the back-test.
 
 use super::{micros, moment, server_now};
 use crate::error::PlanError;
@@ -11,26 +11,28 @@ use tidegate_planner::back_test::RecordedNodes;
 use tidegate_planner::workload::Workload;
 use tidegate_scheduler::time::Millis;
 
-/// In microseconds, as all moments here.
+/// One day in microseconds, the unit of all times in this module.
 const DAY: u64 = 86_400_000_000;
-/// The most rows of a report of costs.
+/// The maximum number of rows, one for each day, to request in a cost report.
 const MAX_DAYS: usize = 10_000;
-/// The attempts of each further element of a run take a request of their own.
+/// The maximum number of elements beyond the first of each run whose attempts are fetched. Each takes a request of its
+/// own.
 const MAX_ELEMENTS: u64 = 2000;
 
-/// What the time of nodes is found from.
+/// The data from which the recorded node time is computed.
 pub(super) struct NodeTimeSources<'a> {
     pub(super) client: &'a Client,
     pub(super) span: Duration,
     pub(super) workload: &'a Workload,
     pub(super) runs: &'a [RunDetails],
     pub(super) pools: &'a [PoolView],
-    /// A run has its node for this long after its end, as in the simulation.
+    /// The time for which a run keeps its node after it ends, as in the simulation.
     pub(super) pause: Micros,
 }
 
 impl NodeTimeSources<'_> {
-    /// The bill if there is one for these runs, or else the time in which nodes had them. `notes` is told why there is neither.
+    /// Returns the billed node time if there is a bill for these runs, or else the time for which the runs occupied
+    /// nodes. If neither is available, returns `None` and adds the reason to `notes`.
     pub(super) fn fetch_recorded(&self, notes: &mut Vec<String>) -> Result<Option<RecordedNodes>, PlanError> {
         let now = micros(server_now(self.client));
         if let Some(billed) = self.fetch_billed(now)? {
@@ -106,7 +108,7 @@ impl NodeTimeSources<'_> {
     }
 }
 
-/// The time within any of these spans: runs that share a node count once.
+/// Returns the total time covered by the union of `spans`, so that runs that share a node count once.
 fn sum_covered_time(mut spans: Vec<(u64, u64)>) -> u64 {
     spans.sort_unstable();
     let mut total = 0;

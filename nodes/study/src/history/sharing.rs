@@ -1,4 +1,5 @@
-//! How a cluster divides its pools between people: the quota of runs, the rules of pools, and who is exempt from them.
+//! Reads how a cluster shares its pools between users: the quotas of runs, the rules of pools, and who is exempt from
+//! them.
 
 use crate::error::PlanError;
 use serde_json::{Map, Value, json};
@@ -14,7 +15,7 @@ use tidegate_scheduler::run_quota::{QuotaHolder, QuotaUnit, RunQuotaKey};
 use tidegate_scheduler::state::machines::MACHINES_REGION;
 use tidegate_spec::PoolSpec;
 
-/// Returns the options of a pool, which the server lists as its file has them.
+/// Parses the sharing options of `pool`, which the server lists in the format of a pool file.
 pub(super) fn read_options(pool: &PoolView) -> Result<PoolOptions, PlanError> {
     let keys = ["fallback_after", "defaults", "limits", "classes", "yield_after", "defragment"].into_iter();
     let mut given: Map<String, Value> =
@@ -25,8 +26,8 @@ pub(super) fn read_options(pool: &PoolView) -> Result<PoolOptions, PlanError> {
     Ok(PoolSpec::from_json(&file)?.options().clone())
 }
 
-/// Gives a scenario, which has the cluster's `pools` already, the quota of runs and the operators. Returns sentences about
-/// what the plan leaves out.
+/// Adds the cluster's quotas of runs and its operators to `scenario`, which must have the cluster's `pools` already.
+/// Returns notes on what the plan leaves out.
 pub(super) fn add_sharing(
     client: &Client,
     pools: &[PoolView],
@@ -65,14 +66,14 @@ fn is_operator(user: &UserView, pools: &[PoolView]) -> bool {
     pools.iter().any(|pool| find_role(pool) >= Some(RoleName::Operator))
 }
 
-/// An allowance of the cluster, with the pools in which it counts.
+/// A quota allowance of the cluster, with the pools to which it applies.
 struct ClusterQuota<'a> {
     key: RunQuotaKey,
     allowance: Allowance,
     pools: Vec<&'a PoolView>,
 }
 
-/// Adds the quotas that a scenario can express, and returns a sentence for each other one.
+/// Adds to `scenario` the quotas that it can express, and returns a note for each other quota.
 fn add_run_quotas(
     pools: &[PoolView],
     of_runs: &[RunQuotaView],

@@ -1,5 +1,5 @@
-//! How long a node needs between two runs: the first one's results are stored, and the next one's folder is prepared.
-//! A simulated node that needed no time would be ahead of the real one by that much with every run.
+//! Measures the time that a node needs between two runs, to store the first one's results and prepare the next one's
+//! folder. Without this pause, a simulated node would gain that much on the real one with every run.
 
 use super::moment;
 use std::collections::BTreeMap;
@@ -7,7 +7,8 @@ use tidegate_api::RunDetails;
 use tidegate_planner::Micros;
 use tidegate_planner::workload::WorkloadJob;
 
-/// A longer pause has another reason than the change of runs.
+/// The longest pause, in microseconds, that counts as turnaround. A longer one has another cause than the change of
+/// runs.
 const LONGEST: u64 = 60_000_000;
 
 /// The mean pause of nodes between two runs while the second one waited.
@@ -17,7 +18,7 @@ pub(super) struct Turnaround {
     pauses: usize,
 }
 
-/// An attempt on a node, in microseconds since 1970.
+/// The times of one attempt on a node, in microseconds since 1970.
 struct Stay {
     submitted: u64,
     started: u64,
@@ -50,7 +51,7 @@ impl Turnaround {
         Turnaround { pause, pauses: pauses.len() }
     }
 
-    /// Lets each job hold its node for the pause too.
+    /// Extends the run time of each of `jobs` by the pause, so that the job holds its node for that time too.
     pub(super) fn add_to(self, jobs: &mut [WorkloadJob]) {
         jobs.iter_mut().for_each(|job| job.runs = job.runs.after(self.pause));
     }

@@ -15,7 +15,7 @@ fn has_gpus(size: &PricedSize) -> bool {
 }
 
 impl Sizes {
-    /// The sizes of a cloud that suit any program.
+    /// Returns the general-purpose sizes of `cloud`, which suit any program.
     fn list_general_sizes(&self, cloud: &Catalogue) -> Vec<PricedSize> {
         // The list of EC2 has no others.
         let of_ec2 = cloud.sizes().filter(|size| Sizes::is_of_ec2(&size.name));
@@ -25,7 +25,7 @@ impl Sizes {
         all.filter(|size| has_gpus(size) || size.gpu_model.is_none()).collect()
     }
 
-    /// Whether either cloud has GPUs of this name.
+    /// Returns `true` if either cloud has GPUs of the model `name`.
     pub(crate) fn has_gpu_model(&self, name: &str) -> bool {
         let wanted = canonical(name);
         [&self.azure, &self.ec2].into_iter().any(|cloud| {
@@ -34,7 +34,7 @@ impl Sizes {
         })
     }
 
-    /// Both clouds. EC2 comes first if any of these sizes is its own.
+    /// Returns the catalogues of both clouds. EC2 comes first if any size in `in_use` is an EC2 size.
     fn clouds<'a>(&self, mut in_use: impl Iterator<Item = &'a String>) -> [&Catalogue; 2] {
         if in_use.any(|name| Sizes::is_of_ec2(name)) {
             [&self.ec2, &self.azure]
@@ -43,7 +43,8 @@ impl Sizes {
         }
     }
 
-    /// What a value of an option selects: one size, a cloud, or `[CLOUD:]MODEL[:GPUS]` in the first cloud that has it.
+    /// Returns the sizes that `text`, the value of `option`, selects: one size, a cloud, or `[CLOUD:]MODEL[:GPUS]` in
+    /// the first cloud that has it.
     pub(crate) fn select(&self, option: &'static str, text: &str) -> Result<Vec<PricedSize>, PlanError> {
         let unknown = match self.find_by_name(text) {
             Ok(size) => return Ok(vec![size]),
@@ -78,7 +79,8 @@ impl Sizes {
         Err(PlanError::UnknownGpus { option, name: unknown.name, known: Vec::from_iter(known).join(", ") })
     }
 
-    /// What `--sizes` selects. A model of GPU brings along its cloud's sizes without GPUs, for the jobs that need none.
+    /// Returns the sizes that `--sizes` selects. Selecting a GPU model also selects its cloud's sizes without GPUs, for
+    /// the jobs that need none.
     fn resolve_selection(&self, spec: Option<&PlanSpec>) -> Result<Vec<PricedSize>, PlanError> {
         let mut sizes = Vec::new();
         let mut by_model = Vec::new();
@@ -96,7 +98,8 @@ impl Sizes {
         Ok([sizes, by_model].concat())
     }
 
-    /// What can be bought for a trace. A model of GPU that one cloud lacks comes from the other.
+    /// Returns the sizes that can be bought for the trace `workload`. A GPU model that one cloud does not offer comes
+    /// from the other.
     pub(crate) fn for_trace(&self, workload: &Workload) -> Result<Vec<PricedSize>, PlanError> {
         if !self.choices.is_empty() {
             return self.resolve_selection(None);
@@ -123,7 +126,7 @@ impl Sizes {
         Ok(sizes)
     }
 
-    /// What can be bought for the pools of a scenario file or of a cluster.
+    /// Returns the sizes that can be bought for the pools of a scenario file or of a cluster.
     pub(crate) fn for_pools(
         &self,
         spec: Option<&PlanSpec>,
@@ -139,7 +142,8 @@ impl Sizes {
         Ok(in_use.iter().cloned().chain(own).chain(self.list_general_sizes(cloud)).collect())
     }
 
-    /// The `choices` with all their prices. Other sizes in use are there only to tell theirs.
+    /// Returns `choices` as offers with all their prices. The other sizes in `in_use` are included only for their
+    /// prices, and cannot be chosen.
     pub(crate) fn offers(
         &self,
         choices: &[PricedSize],

@@ -1,4 +1,4 @@
-//! A server of one's own as a size: `own:MODEL:GPUS[:CPUS:MEMORY]`.
+//! Parses the description of a server that the user owns, `own:MODEL:GPUS[:CPUS:MEMORY]`, into a size.
 
 use super::Sizes;
 use crate::error::PlanError;
@@ -9,10 +9,10 @@ use tidegate_scheduler::resources::Resources;
 use tidegate_spec::MemorySize;
 
 pub(super) const PREFIX: &str = "own:";
-/// Tells how to name a server, for errors.
+/// The hint in error messages that explains how to describe a server.
 pub(crate) const SPELLING: &str =
     "write a server of your own like `own:H100:8`, or with its vCPUs and memory like `own:H100:8:224:2Ti`";
-/// What a server has for each GPU, unless its name says it.
+/// The default number of vCPUs for each GPU of a server whose description does not give them.
 const VCPU_OF_GPU: u32 = 16;
 const MIB_OF_GPU: u64 = 256 << 10;
 
@@ -43,14 +43,16 @@ pub(crate) fn parse(text: &str) -> Option<PricedSize> {
 }
 
 impl Sizes {
-    /// `place` is what comes before the text on the command line, for an error.
+    /// Parses `text` as an `own:` server, and applies its price from the price file. `place` is what precedes `text` on
+    /// the command line, for the error message.
     pub(crate) fn parse_own_server(&self, place: &str, text: &str) -> Result<PricedSize, PlanError> {
         parse(text)
             .map(|size| self.with_given_price(size))
             .ok_or_else(|| PlanError::OwnServer(format!("{place} {text}")))
     }
 
-    /// What such a server costs in each hour of its life, if the price file says it.
+    /// Returns the hourly cost of owning a server of `size` over its lifetime, or `None` if the price file has no price
+    /// for it.
     pub(crate) fn price_of_owning(&self, size: &PricedSize) -> Option<u64> {
         let (_, price) = self.prices.iter().find(|(name, _)| name.eq_ignore_ascii_case(&size.name))?;
         price.owned.or(price.dedicated)

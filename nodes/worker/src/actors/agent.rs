@@ -39,12 +39,12 @@ use crate::{
     threads::FileThreads,
 };
 
-/// How often timeouts and disk space are checked.
+/// The interval at which timeouts and disk space are checked.
 const TICK: Duration = Duration::from_secs(1);
-/// How long phase changes and deletions are held back, so that several of them go at once.
+/// The time for which phase changes and deletions are delayed, so that they can be batched.
 const BATCH_DELAY: Duration = Duration::from_millis(20);
 
-/// What the [`AgentActor`] is made from.
+/// The values from which an [`AgentActor`] is constructed.
 pub(crate) struct AgentParts {
     pub(crate) attempts: Attempts,
     pub(crate) clock: AgentClock,
@@ -55,7 +55,7 @@ pub(crate) struct AgentParts {
     /// Whether the node is a rented VM.
     pub(crate) is_vm: bool,
     pub(crate) renew: RenewCertificates,
-    /// Receives the result when this process must end.
+    /// The channel on which the result is sent when this process must exit.
     pub(crate) exit: oneshot::Sender<Result<ExitReason, WorkerError>>,
 }
 
@@ -68,7 +68,7 @@ pub(crate) struct AgentActor {
     pub(super) link: Addr<ControllerLinksActor>,
     exit: Option<oneshot::Sender<Result<ExitReason, WorkerError>>>,
     pub(super) checks: SharedChecks,
-    /// False for a local node.
+    /// Whether the node belongs to a machine that joined with a token. `false` for a local node.
     pub(super) is_machine: bool,
     /// Whether the node is a rented VM on which this agent has seen no command run.
     pub(super) is_unused_vm: bool,
@@ -78,23 +78,24 @@ pub(crate) struct AgentActor {
     renew: RenewCertificates,
     pub(super) health: MachineHealth,
     pub(super) operator_check: Option<Arc<OperatorCheck>>,
-    /// Attempts that were not started because a health check failed, until the leader has acknowledged them.
+    /// Attempts that were not started because a health check failed, each with the problem. An entry is kept until the
+    /// leader has acknowledged the attempt.
     pub(super) refused: Vec<(Fence, String)>,
     pub(super) setup: tokio::sync::watch::Sender<Setup>,
-    /// Takes orders to the keeper, while one is connected.
+    /// The channel for orders to the keeper, or `None` while no keeper is connected.
     pub(super) orders: Option<mpsc::UnboundedSender<Arc<ToKeeper>>>,
     /// Process id of the keeper.
     pub(super) keeper_pid: Option<u32>,
-    /// The keeper is to be replaced when no run needs it.
+    /// Whether the keeper must be replaced once no run needs it.
     keeper_is_outdated: bool,
-    /// Which limits are enforced, as a sentence for display.
+    /// A sentence for display that states which resource limits are enforced.
     pub(super) confinement: String,
     pub(super) limits_memory: bool,
     /// A sender for each preparation in progress, which cancels it.
     pub(super) preparing: HashMap<Fence, oneshot::Sender<()>>,
     /// The running attempts that are being watched. Dropping a sender ends the watch.
     pub(super) watched: HashMap<Fence, oneshot::Sender<()>>,
-    /// What the node and its attempts use. Set when the agent starts.
+    /// The latest resource usage of the node and its attempts. `None` until the agent has started.
     pub(super) sample: Option<LatestSample>,
     to_remove: Vec<Fence>,
     report_scheduled: bool,
@@ -161,7 +162,7 @@ impl AgentActor {
         }
     }
 
-    /// Lets this process end with `result`.
+    /// Signals this process to exit with `result`.
     pub(super) fn exit(&mut self, result: Result<ExitReason, WorkerError>) {
         if let Some(exit) = self.exit.take()
             && exit.send(result).is_err()
@@ -170,7 +171,8 @@ impl AgentActor {
         }
     }
 
-    /// Sends a message to the leader. Without a leader nothing is lost: a new one asks for all attempts.
+    /// Sends `message` to the leader, or drops it if there is none. Nothing is lost, because a new leader requests the
+    /// state of all attempts.
     pub(super) fn send_to_leader(&self, message: FromNode) {
         if let Some(link) = self.attempts.leaders_link() {
             self.link.do_send(SendToLeader { link, message });
@@ -262,7 +264,7 @@ pub(super) enum AgentEvent {
         link: LinkId,
         messages: Vec<ToNode>,
     },
-    /// A link to a controller has closed. The controller was last heard `silence` ago.
+    /// A link to a controller has closed. `silence` is the time since the last message from that controller.
     LinkLost {
         link: LinkId,
         silence: Millis,
@@ -278,14 +280,14 @@ pub(super) enum AgentEvent {
     Removed(Vec<Fence>),
     /// The health checks of the machine are done.
     Checked {
-        /// Why no run can start here.
+        /// The reason why no run can start on this node, or `None` if the checks passed.
         problem: Option<String>,
     },
-    /// The GPUs have been measured, so their foreign use may have changed.
+    /// The GPUs have been measured, so their use by other processes may have changed.
     GpusMeasured,
     /// The result of the operator's health check may have changed.
     OperatorChecked,
-    /// An attempt does not start because a health check fails.
+    /// An attempt was not started because a health check failed.
     Rejected {
         fence: Fence,
         problem: String,
@@ -301,9 +303,9 @@ pub(super) enum AgentEvent {
         fence: Fence,
         progress: Progress,
     },
-    /// All stalls of the node, as of the latest reading.
+    /// All stalled attempts on the node, as of the latest reading.
     Stalls(Vec<StallReport>),
-    /// A mount of a command has died.
+    /// A data mount of the attempt's command has failed.
     LostData(Fence),
     /// A checkpoint of a command is in the store.
     Saved {
@@ -402,7 +404,8 @@ impl AgentActor {
         }
     }
 
-    /// Ends a keeper of an earlier release or of another user, once no run needs it. The next one is then started as usual.
+    /// Shuts down a keeper that is from an earlier release or runs as another user, once no run needs it. A new keeper
+    /// is then started as usual.
     fn replace_keeper(&mut self, now: Moment) {
         if self.keeper_is_outdated && self.orders.is_some() && !self.attempts.has_live() {
             tracing::info!("replacing the keeper, which is older than this agent or runs as another user");
@@ -417,7 +420,8 @@ impl AgentActor {
     }
 }
 
-/// Asks whether an attempt has ended, so that nothing writes its logs any more; `None` if it is not on this node.
+/// A query whether an attempt has ended, so that its logs are no longer written to. The reply is `None` if the attempt
+/// is not on this node.
 #[derive(Message)]
 #[rtype(result = "Option<bool>")]
 pub(super) struct IsOver(pub(super) Fence);
@@ -430,7 +434,7 @@ impl Handler<IsOver> for AgentActor {
     }
 }
 
-/// Asks for the attempts whose logs are not stored yet.
+/// A query for the attempts whose logs are not stored yet.
 #[derive(Message)]
 #[rtype(result = "PrintingAttempts")]
 pub(super) struct ListPrinting;
@@ -448,7 +452,7 @@ impl Handler<ListPrinting> for AgentActor {
     }
 }
 
-/// Asks for the command of an attempt, to start another one beside it.
+/// A query for the running command of an attempt, in order to start another command alongside it.
 #[derive(Message)]
 #[rtype(result = "Result<RunningCommand, EnterRefusal>")]
 pub(super) struct FindCommand(pub(super) Fence);
@@ -492,7 +496,7 @@ impl Handler<CloudNotice> for AgentActor {
     }
 }
 
-/// Ends this process, but neither the keeper nor the runs.
+/// A message that ends this process, but neither the keeper nor the runs.
 #[derive(Message)]
 #[rtype(result = "()")]
 pub(crate) struct Terminate;
@@ -505,16 +509,16 @@ impl Handler<Terminate> for AgentActor {
     }
 }
 
-/// Why a worker has ended without an error.
+/// The reason why a worker exited without an error.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub enum ExitReason {
     /// A controller has released the node: all runs were stopped, and all files deleted.
     Left,
-    /// There was no leader for a long time, and no live run. Results that are not acknowledged are still in the folder.
+    /// There was no leader for a long time, and no live run. Unacknowledged results remain in the folder.
     NoController,
-    /// SIGTERM or SIGINT: only this process ends, and the runs go on.
+    /// The process received SIGTERM or SIGINT. Only this process exits; the runs continue.
     Terminated,
 }
 
-/// Gets new certificates for all nodes of a machine. It must not block.
+/// A callback that obtains new certificates for all nodes of a machine. It must not block.
 pub type RenewCertificates = Arc<dyn Fn() + Send + Sync>;

@@ -2,27 +2,29 @@
 
 use std::time::{Duration, Instant};
 
-/// After a reboot, a machine is refused until its old link has timed out. So it retries quickly for this long.
+/// The time after the first refusal during which the machine retries quickly. After a reboot, a machine is refused
+/// until its old link has timed out.
 const REBOOT: Duration = Duration::from_secs(10);
-/// The pause between attempts during [`REBOOT`].
+/// The delay between connection attempts during [`REBOOT`].
 const REBOOT_PAUSE: Duration = Duration::from_secs(1);
-/// A copy dials rarely, so that the first machine is connected again before it, whichever controller restarts.
+/// The delay between connection attempts after `REBOOT` has passed. A copy dials rarely, so that the original machine
+/// reconnects first whenever a controller restarts.
 const PAUSE: Duration = Duration::from_secs(60);
 
-/// Refusals since the last link that a controller accepted.
+/// Tracks the refusals since a controller last accepted a link.
 #[derive(Debug, Default)]
 pub(super) struct CopyRefusals {
     first: Option<Instant>,
 }
 
 impl CopyRefusals {
-    /// Notes a refusal. Returns the pause before the next attempt, in addition to the dialer's own.
+    /// Records a refusal. Returns the delay before the next attempt, in addition to the dialer's own.
     pub(super) fn record_refusal(&mut self, now: Instant) -> Duration {
         let first = *self.first.get_or_insert(now);
         if now.duration_since(first) < REBOOT { REBOOT_PAUSE } else { PAUSE }
     }
 
-    /// Notes a link that a controller accepted.
+    /// Records that a controller accepted a link, which resets the back-off.
     pub(super) fn record_accepted(&mut self) {
         self.first = None;
     }

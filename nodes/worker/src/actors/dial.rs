@@ -1,4 +1,5 @@
-//! Connects to the controller at one address again and again, and passes on its messages until the link closes.
+//! Connects to the controller at one address, forwards its messages to the agent, and reconnects whenever the link
+//! closes.
 
 use std::{
     net::SocketAddr,
@@ -36,16 +37,16 @@ use crate::{
     stalls::stacks,
 };
 
-/// Most messages taken from the link at once.
+/// The maximum number of messages read from the link at once.
 const BATCH_MESSAGES: usize = 512;
 
-/// Keeps a link to the controller at one address.
+/// Maintains a link to the controller at one address.
 pub(super) struct ControllerDialer {
     pub(super) address: SocketAddr,
     pub(super) endpoint: Endpoint,
-    /// A link is given up after this time without a message.
+    /// The idle timeout: a link is closed after this time without a message.
     pub(super) idle: Duration,
-    /// Spreads the connection attempts of different nodes over time.
+    /// The seed for the jitter that spreads the connection attempts of different nodes over time.
     pub(super) seed: u64,
     pub(super) node: WorkerFolder,
     pub(super) agent: Addr<AgentActor>,
@@ -53,7 +54,8 @@ pub(super) struct ControllerDialer {
 }
 
 impl ControllerDialer {
-    /// Connects until the other end of `wanted` is dropped. The code that drops it must also close the open link.
+    /// Connects and reconnects until the sender of `wanted` is dropped. The code that drops the sender must also close
+    /// the open link.
     pub(super) async fn run(self, mut wanted: watch::Receiver<()>) {
         let address = self.address;
         let policy = DialPolicy::new(self.seed);
@@ -104,7 +106,7 @@ impl ControllerDialer {
         }
     }
 
-    /// Passes on the messages of a controller until the link closes. Returns why it has closed.
+    /// Forwards the controller's messages to the agent until `link` closes, and returns the reason for the close.
     async fn listen(&self, id: LinkId, link: &Link) -> Option<CloseReason> {
         let mut messages: Vec<ToNode> = Vec::new();
         let error = loop {
@@ -131,7 +133,7 @@ impl ControllerDialer {
     }
 }
 
-/// Answers a controller's requests until the link closes, whether it leads or not.
+/// Serves a controller's bulk requests until `link` closes, whether or not that controller is the leader.
 async fn serve_bulk(link: Link, node: WorkerFolder, agent: Addr<AgentActor>) {
     loop {
         match link.accept_bulk::<BulkRequest>().await {

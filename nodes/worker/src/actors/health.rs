@@ -1,4 +1,4 @@
-//! Repeats the health checks of a node, and reports them.
+//! Runs a node's health checks periodically, and reports the results.
 
 use std::{sync::Arc, time::Duration};
 
@@ -21,20 +21,21 @@ use crate::{
     threads::run_detached,
 };
 
-/// How often a node is checked.
+/// The interval between health checks of a healthy node.
 const INTERVAL: Duration = Duration::from_secs(60);
-/// How often a machine is checked while something is wrong, or while runs with GPUs fail.
+/// The interval between health checks of a machine while a check fails, or while runs with GPUs fail.
 const RECHECK: Duration = Duration::from_secs(10);
-/// The same for a local node, whose checks cost next to nothing.
+/// The interval between health checks of a local node while a check fails. It is shorter than `RECHECK` because these
+/// checks cost almost nothing.
 const LOCAL_RECHECK: Duration = Duration::from_secs(2);
 
-/// The checks, which also run after each attempt that could not start.
+/// The node's health checks, shared because they also run after each attempt that could not start.
 pub(super) type SharedChecks = Arc<tokio::sync::Mutex<HealthChecks>>;
 
-/// What the agent knows about its node.
+/// The result of the node's latest health check.
 #[derive(Debug)]
 pub(super) enum MachineHealth {
-    /// The first check is not done.
+    /// The first check has not finished.
     Unknown,
     Checked {
         problem: Option<String>,
@@ -42,7 +43,7 @@ pub(super) enum MachineHealth {
 }
 
 impl AgentActor {
-    /// Checks the node until the agent ends.
+    /// Spawns a task that checks the node's health periodically until the agent stops.
     pub(super) fn watch_health(&self, agent: Addr<AgentActor>) {
         let checks = self.checks.clone();
         let operator = self.operator_check.clone();
@@ -95,8 +96,8 @@ pub(super) async fn check_before(
 }
 
 impl AgentActor {
-    /// A future that waits for the setup command; `None` if there is no need. The leader assigns runs to a node that a
-    /// provider made without waiting for its setup.
+    /// Returns a future that waits for the setup command to finish, or `None` if there is no need to wait. The leader
+    /// assigns runs to a node created by a provider without waiting for the node's setup.
     pub(super) fn await_setup(&self) -> Option<impl Future<Output = Result<(), PreparationFailure>> + use<>> {
         let must_wait = !self.is_machine && self.setup.borrow().problem().is_some();
         let mut setup = must_wait.then(|| self.setup.subscribe())?;
@@ -109,7 +110,7 @@ impl AgentActor {
         })
     }
 
-    /// The leader has acknowledged these attempts, so their refusals need no longer be reported.
+    /// Stops reporting the refusals of the attempts `fences`, which the leader has acknowledged.
     pub(super) fn forget_refusals(&mut self, fences: &[Fence], wall: WallMicros) {
         let before = self.refused.len();
         self.refused.retain(|(fence, _)| !fences.contains(fence));
@@ -118,7 +119,8 @@ impl AgentActor {
         }
     }
 
-    /// Whether the node must not connect yet: without runs it is first checked, so that none starts on a broken machine.
+    /// Returns `true` if the node must not connect yet. An idle node is checked first, so that no run starts on a
+    /// broken machine.
     pub(super) fn awaits_check(&self, is_idle: bool) -> bool {
         is_idle && matches!(self.health, MachineHealth::Unknown)
     }
@@ -135,7 +137,7 @@ impl AgentActor {
         }
     }
 
-    /// Sends the records of the node's GPUs. The leader logs them only if they have changed.
+    /// Sends the records of the node's GPUs to the leader, which logs them only if they have changed.
     pub(super) fn report_gpus(&self) {
         if let Some(records) = self.preparer.base.gpus().collect_records() {
             self.send_to_leader(FromNode::Say(FromWorker::Gpus(records)));
@@ -160,7 +162,8 @@ impl AgentActor {
         self.send_to_leader(FromNode::Say(FromWorker::Health { problem, clock }));
     }
 
-    /// Executes the setup command of the pool, which each controller names when it is connected.
+    /// Runs the pool's setup command, unless it is running or has already run. Every controller sends the command when
+    /// the node connects.
     pub(super) fn set_up(&mut self, command: String, agent: Addr<AgentActor>) {
         if *self.setup.borrow() != Setup::None {
             return;

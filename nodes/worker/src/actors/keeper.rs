@@ -1,4 +1,5 @@
-//! The connection to the keeper: finds or starts it, asks for its attempts, and passes on its messages.
+//! Maintains the connection to the keeper: finds or starts the keeper, requests its list of attempts, and forwards its
+//! messages to the agent.
 
 use std::{cell::Cell, path::PathBuf, rc::Rc, sync::Arc, time::Duration};
 
@@ -14,10 +15,11 @@ use tokio::{sync::mpsc, time};
 use super::agent::{AgentActor, AgentEvent};
 use crate::keeper_client::{KeeperClientError, KeeperHandle, KeeperLaunch, KeeperSendError, KeeperSender};
 
-/// Pauses between two attempts to connect to a keeper or to start one, after the first connection.
+/// The first delay between two attempts to connect to a keeper or to start one. Retries happen only after a first
+/// connection has succeeded.
 const FIRST_PAUSE: Duration = Duration::from_millis(50);
 const LONGEST_PAUSE: Duration = Duration::from_secs(5);
-/// Most messages passed on at once.
+/// The maximum number of keeper messages that are forwarded to the agent in one batch.
 const BATCH_MESSAGES: usize = 512;
 
 /// Where the keeper is, and how to start it.
@@ -25,11 +27,11 @@ const BATCH_MESSAGES: usize = 512;
 pub(crate) struct KeeperLocation {
     pub(crate) folder: PathBuf,
     pub(crate) launch: KeeperLaunch,
-    /// The node is leaving the cluster: no keeper must be started any more.
+    /// Set when the node is leaving the cluster, after which no keeper may be started.
     pub(crate) leaving: Rc<Cell<bool>>,
 }
 
-/// A keeper that takes orders.
+/// A connection to a running keeper: the channel for orders, and what the keeper supports.
 pub(super) struct KeeperOrders {
     pub(super) sender: mpsc::UnboundedSender<Arc<ToKeeper>>,
     /// Process id of the keeper.
@@ -37,7 +39,8 @@ pub(super) struct KeeperOrders {
     pub(super) confinement: String,
     pub(super) limits_memory: bool,
     pub(super) freezes: bool,
-    /// It is of an earlier release, or runs as another user than this agent. Another one must replace it when no run needs it.
+    /// Whether the keeper is of an earlier release, or runs as another user than this agent. An outdated keeper must be
+    /// replaced when no run needs it.
     pub(super) is_outdated: bool,
 }
 
@@ -97,7 +100,8 @@ async fn relay_messages(handle: KeeperHandle, agent: &Addr<AgentActor>) {
     }
 }
 
-/// All attempts that the keeper has, and the messages that arrived between them.
+/// Requests the list of all attempts from the keeper. Returns the list and the other messages that arrived in the
+/// meantime, or `None` if the connection fails.
 async fn list(
     orders: &KeeperSender,
     messages: &mut mpsc::Receiver<FromKeeper>,

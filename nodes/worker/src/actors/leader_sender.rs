@@ -42,7 +42,8 @@ impl LeaderSender {
         }
     }
 
-    /// Drops the messages that are still queued: a new leader asks for all attempts itself.
+    /// Aborts the sending task and drops the messages that are still queued. This is safe because a new leader requests
+    /// all attempts itself.
     pub(super) fn abort(self) {
         self.sending.abort();
     }

@@ -12,12 +12,13 @@ use crate::{
     ExitReason, WorkerError, folder::WorkerFolder, keeper_client::KeeperHandle, threads::FileThreads,
 };
 
-/// How long the keeper may take to exit, beyond the longest grace period of its runs.
+/// How long to wait for the keeper to exit, in addition to the longest grace period of its runs.
 const KEEPER_EXIT_TIMEOUT: Duration = Duration::from_secs(30);
 /// How often to check whether the keeper has exited.
 const POLL: Duration = Duration::from_millis(10);
 
-/// Leaves the cluster. With `keep_results`, ends that no controller has acknowledged stay on disk.
+/// Leaves the cluster. If `keep_results` is `true`, the results of ended attempts that no controller has acknowledged
+/// stay on disk.
 pub(super) fn leave_cluster(agent: &mut AgentActor, keep_results: bool, ctx: &mut Context<AgentActor>) {
     let keep_runs = keep_results && agent.attempts.count_undelivered() > 0;
     let timeout = Duration::from_millis(agent.attempts.longest_grace().0) + KEEPER_EXIT_TIMEOUT;
@@ -40,8 +41,10 @@ pub(super) fn leave_cluster(agent: &mut AgentActor, keep_results: bool, ctx: &mu
     ctx.spawn(leaving.into_actor(agent).map(move |cleared, agent, _| agent.exit(cleared.map(|()| reason))));
 }
 
-/// Waits until the keeper's process has ended: it removes its socket and its cgroups last. `stopping_pid` is the process id
-/// of a keeper that already has the order to shut down. Without it, a keeper that is running gets the order now.
+/// Waits until the keeper's process has ended, because the keeper removes its socket and its cgroups last.
+///
+/// `stopping_pid` is the process id of a keeper that has already been ordered to shut down. If it is `None`, the order
+/// is first sent to the running keeper, if there is one.
 async fn wait_for_keeper(stopping_pid: Option<u32>, location: &KeeperLocation, timeout: Duration) {
     let mut connected = None;
     if stopping_pid.is_none() {
@@ -61,7 +64,8 @@ async fn wait_for_keeper(stopping_pid: Option<u32>, location: &KeeperLocation, t
     }
 }
 
-/// Waits until the keeper with this process id has ended.
+/// Waits until the process with the id `keeper` has ended. Logs an error and returns if that takes longer than
+/// `timeout`.
 pub(crate) async fn wait_for_end(keeper: u32, timeout: Duration) {
     let Some(pid) = Pid::from_raw(keeper.cast_signed()) else { return };
     let deadline = Instant::now() + timeout;
@@ -73,7 +77,8 @@ pub(crate) async fn wait_for_end(keeper: u32, timeout: Duration) {
     }
 }
 
-/// Reaps the keeper first: if it is our child, it stays a zombie until then, and would look alive.
+/// Returns `true` if the process `pid` is still running. Tries to reap the process first, because a child that has
+/// exited stays a zombie until then and would appear to be alive.
 fn is_running(pid: Pid) -> bool {
     let has_ended = waitpid(Some(pid), WaitOptions::NOHANG).is_ok_and(|ended| ended.is_some());
     !has_ended && test_kill_process(pid).is_ok()

@@ -21,27 +21,28 @@ use crate::{
 const HEARTBEAT: Duration = Duration::from_secs(1);
 /// How often the address file is read.
 const READ_INTERVAL: Duration = Duration::from_secs(2);
-/// How long the last messages may take when the node leaves the cluster.
+/// The timeout for sending the last messages when the node leaves the cluster.
 const LEAVE_TIMEOUT: Duration = Duration::from_secs(2);
 /// The reason given to controllers when the node leaves.
 const LEAVE_REASON: &str = "the node leaves the cluster";
 
-/// What the actor needs to connect to controllers.
+/// The settings and channels that `ControllerLinksActor` needs to connect to controllers.
 pub(crate) struct DialSettings {
     pub(crate) endpoint: Endpoint,
     /// The file with the addresses of the controllers.
     pub(crate) addresses: PathBuf,
     pub(crate) certificates: CertificateFiles,
-    /// A link is given up after this time without a message.
+    /// The idle timeout: a link is closed after this long without a message.
     pub(crate) idle: Duration,
-    /// Spreads the connection attempts of different nodes over time.
+    /// The random seed that spreads the connection attempts of different nodes over time.
     pub(crate) seed: u64,
-    /// Tells transfers which link is the leader's.
+    /// Publishes the link to the leader, for transfers. The value is `None` while there is no leader.
     pub(crate) current: watch::Sender<Option<LeaderLink>>,
-    /// Tells the requests of runs which links are open, the leader's first.
+    /// Publishes all open links, the leader's first, for the requests that runs make.
     pub(crate) all: watch::Sender<Vec<Link>>,
     pub(crate) node: WorkerFolder,
-    /// The address at which other nodes reach this one, if it differs from the one that the leader's link uses.
+    /// The address at which other nodes reach this node, if it differs from the address that the link to the leader
+    /// uses.
     pub(crate) reachable: Option<String>,
     pub(crate) has_joined: bool,
 }
@@ -50,7 +51,7 @@ pub(crate) struct ControllerLinksActor {
     dialing: DialSettings,
     agent: Addr<AgentActor>,
     dial_state: DialState,
-    /// One dialer for each address. To drop a sender ends its dialer.
+    /// One dialer task for each controller address. Dropping a sender ends its dialer.
     dialers: BTreeMap<SocketAddr, watch::Sender<()>>,
     /// Number of dialers started so far.
     dialers_started: u64,
@@ -60,7 +61,7 @@ pub(crate) struct ControllerLinksActor {
     sender: Option<LeaderSender>,
     /// The error found when the address file was last read, so that each error is logged once.
     file_error: Option<String>,
-    /// The address that the leader was told last.
+    /// The address of this node that was last reported to the leader.
     reported: Option<String>,
     /// Stands in for GPU records while the leader is of an earlier release.
     gpu_fallback: GpuFaultFallback,
@@ -135,7 +136,7 @@ impl ControllerLinksActor {
         self.dialers.insert(address, keep);
     }
 
-    /// Sends messages on this link from now on; with `None`, on no link.
+    /// Switches to the link `id` for all further messages to the leader. If `id` is `None`, no messages are sent.
     fn send_on(&mut self, id: Option<LinkId>) {
         if let Some(previous) = self.sender.take() {
             previous.abort();
@@ -174,7 +175,7 @@ impl Actor for ControllerLinksActor {
     }
 }
 
-/// Start connecting to controllers.
+/// A request to start connecting to controllers.
 #[derive(Message)]
 #[rtype(result = "()")]
 pub(super) struct StartDialing;
@@ -190,7 +191,7 @@ impl Handler<StartDialing> for ControllerLinksActor {
     }
 }
 
-/// The leader has said where the controllers are.
+/// The controller addresses that the leader has sent.
 #[derive(Message)]
 #[rtype(result = "()")]
 pub(super) struct UseControllers(pub(super) Vec<String>);
@@ -206,7 +207,7 @@ impl Handler<UseControllers> for ControllerLinksActor {
     }
 }
 
-/// A link to a controller is open. The reply is the link's number.
+/// A notification that a link to a controller has opened. The reply is the `LinkId` assigned to the link.
 #[derive(Message)]
 #[rtype(result = "LinkId")]
 pub(super) struct LinkOpened {
@@ -249,7 +250,7 @@ impl Handler<LinkClosed> for ControllerLinksActor {
     }
 }
 
-/// Send messages on this link from now on.
+/// A request to send all further messages for the leader on the given link.
 #[derive(Message)]
 #[rtype(result = "()")]
 pub(super) struct Follow(pub(super) LinkId);
@@ -262,7 +263,7 @@ impl Handler<Follow> for ControllerLinksActor {
     }
 }
 
-/// Tell the leader at which address other nodes reach this one.
+/// A request to report to the leader the address at which other nodes reach this node.
 #[derive(Message)]
 #[rtype(result = "()")]
 pub(super) struct ReportAddress;
@@ -338,7 +339,7 @@ impl Handler<SendToLeader> for ControllerLinksActor {
     }
 }
 
-/// Send the remaining messages, close all links, and connect no more.
+/// A request to send the remaining messages, close all links, and stop connecting.
 #[derive(Message)]
 #[rtype(result = "()")]
 pub(super) struct CloseLinks;

@@ -17,7 +17,7 @@ use crate::{
     attempts::Finish, checkpoint, folder::ignore_absent, prepare::Preparer, threads::spawn_blocking,
 };
 
-/// What is needed to review one attempt.
+/// The state needed to decide whether the node or the run caused an attempt's failure to start.
 pub(super) struct StartReview {
     checks: SharedChecks,
     preparer: Arc<Preparer>,
@@ -26,7 +26,8 @@ pub(super) struct StartReview {
 }
 
 impl AgentActor {
-    /// Returns the review that an attempt needs before it is finished, if any.
+    /// Returns the review that must run before an attempt that failed to start is finished. Returns `None` if the
+    /// attempt did not fail to start.
     pub(super) fn begin_review(&mut self, finish: &Finish, agent: &Addr<AgentActor>) -> Option<StartReview> {
         self.is_unused_vm &= !finish.ending.has_started() && self.watched.is_empty();
         let has_failed = matches!(finish.ending.end, End::System { .. } | End::CannotStart { .. });
@@ -40,7 +41,8 @@ impl AgentActor {
 }
 
 impl StartReview {
-    /// Checks the node, tells the agent the result, and corrects the attempt's end.
+    /// Runs the node's health checks, sends the result to the agent, and corrects the attempt's end in `finish`
+    /// accordingly.
     pub(super) async fn run(self, finish: &mut Finish) {
         let fence = finish.assignment.fence;
         let preparer = self.preparer.clone();
@@ -74,7 +76,7 @@ impl StartReview {
     }
 }
 
-/// Frees the disk space that an attempt has taken for its start. Blocks.
+/// Deletes the files that were created to start an attempt, to free their disk space. This function blocks.
 fn delete_files(preparer: &Preparer, finish: &mut Finish) -> io::Result<()> {
     let fence = finish.assignment.fence;
     let folder = preparer.node.attempt(fence);

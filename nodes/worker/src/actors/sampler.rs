@@ -1,6 +1,7 @@
-//! Takes the node's samples at intervals, and sends them to each controller that asks.
+//! Samples the node's resource usage at intervals, and streams the samples to each controller that requests them.
 //!
-//! A command is measured once it has run for a second. Nothing is done when one starts, so short runs cost nothing.
+//! A command is measured once it has run for a second. Nothing is done when a command starts, so short runs cost
+//! nothing.
 
 use std::{
     io,
@@ -29,12 +30,14 @@ use crate::{
 
 const INTERVAL: Duration = Duration::from_secs(1);
 const FIRST_READING_MICROS: u64 = 1_000_000;
-/// The interval without a command to measure.
+/// The sampling interval while there is no command to measure.
 const IDLE_INTERVAL: Duration = Duration::from_secs(5);
-/// The intervals of `nvidia-smi`, while the GPUs are in use and while they are idle.
+/// The interval between calls of `nvidia-smi` while the GPUs are in use. `IDLE_GPU_INTERVAL` applies while they are
+/// idle.
 const GPU_INTERVAL: Duration = Duration::from_secs(2);
 const IDLE_GPU_INTERVAL: Duration = Duration::from_secs(10);
-/// How long the GPUs count as in use after any program has opened or closed their driver. It takes its memory only later.
+/// How long the GPUs count as in use after any program has opened or closed their driver. A program allocates GPU
+/// memory only some time after it opens the driver.
 const GPU_ACTIVITY_LASTS: Duration = Duration::from_secs(30);
 const VITALS_INTERVAL: Duration = Duration::from_secs(10);
 const SAVE_INTERVAL: Duration = Duration::from_secs(10);
@@ -45,7 +48,7 @@ const LONGEST_PAUSE: Duration = Duration::from_secs(15);
 /// The latest sample of the node.
 pub(super) type LatestSample = watch::Receiver<Arc<NodeSample>>;
 
-/// How long a call of `nvidia-smi` took, and its answer.
+/// The duration of a call of `nvidia-smi`, and its result.
 type TimedGpuResult = (Duration, Result<Vec<QueriedGpu>, GpuProbeError>);
 
 /// The paths from which the node's vitals are read.
@@ -55,32 +58,32 @@ struct VitalsFiles {
     identity: PathBuf,
 }
 
-/// What the agent knows that the sampler needs.
+/// The information that the sampler needs from the agent.
 struct SamplingTargets {
     commands: Vec<MeasuredCommand>,
     watched: Vec<WatchedCommand>,
-    /// Why the memory of runs is not limited, if it is not.
+    /// The reason why the memory of runs is not limited, or `None` if it is limited.
     unlimited: Option<String>,
 }
 
-/// Calls `nvidia-smi` in the background, because a broken driver lets it hang.
+/// A poller that calls `nvidia-smi` in the background, because the program can hang if the driver is broken.
 struct GpuPoller {
     node: NodeGpus,
     /// How many GPUs the node offers.
     offered: usize,
     /// Whether the machine has GPUs, which runs may use without holding them.
     sees_gpus: bool,
-    /// The call under way, with the attempts that ran when it began.
+    /// The call in progress, with the fencing numbers of the attempts that were running when it started.
     call: Option<(Vec<u64>, JoinHandle<TimedGpuResult>)>,
-    /// When the last call began, and how long it took.
+    /// The start time and the duration of the last call.
     last: Option<(Instant, Duration)>,
-    /// How many programs had the driver open at the last look.
+    /// The number of programs that had the GPU driver open at the last poll.
     driver_users: u64,
     active_until: Instant,
 }
 
 impl GpuPoller {
-    /// Gives the meter an answer if there is one, and begins the next call if it is due.
+    /// Passes the result of a finished `nvidia-smi` call to `meter`, and starts the next call if it is due.
     async fn poll(&mut self, meter: &mut NodeMeter, commands: &[MeasuredCommand], agent: &Addr<AgentActor>) {
         if let Some((fences, call)) = self.call.take_if(|(_, call)| call.is_finished())
             && let Ok((took, result)) = call.await
@@ -147,7 +150,8 @@ impl AgentActor {
         });
     }
 
-    /// What an attempt that has just ended has used; `None` if it was too short.
+    /// Returns the resource usage of an attempt that has just ended, or `None` if the attempt was too short to be
+    /// sampled.
     pub(super) fn final_usage(&self, finish: &Finish) -> Option<AttemptUsage> {
         let mut usage = self.sample.as_ref()?.borrow().attempts.get(&finish.assignment.fence.0)?.clone();
         // The kernel's peak includes spikes between two readings. Small values are ignored, because a command inherits the
@@ -250,7 +254,8 @@ pub(super) async fn send_samples(
     }
 }
 
-/// Asks for the commands to measure, and why their memory is not limited; `None` until the keeper has said which ones run.
+/// A request for the commands to measure, and the reason why their memory is not limited, if any. The reply is `None`
+/// until the keeper has listed the running commands.
 #[derive(Message)]
 #[rtype(result = "Option<SamplingTargets>")]
 struct ListMeasured;

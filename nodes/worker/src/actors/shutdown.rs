@@ -1,4 +1,4 @@
-//! Follows a request to stop all runs because the machine shuts down.
+//! Handles a request to stop all runs because the machine is shutting down.
 
 use std::time::{Duration, Instant};
 
@@ -7,7 +7,8 @@ use tidegate_scheduler::time::{Millis, Moment};
 use super::agent::AgentActor;
 use crate::shutdown::{SHUTDOWN_TIMEOUT, ShutdownRequest};
 
-/// If this process still runs so long after the request has ended, the machine has not shut down.
+/// How long after the end of a shutdown request the agent, if it is still running, concludes that the machine did not
+/// shut down.
 const RESUME_AFTER: Duration = Duration::from_secs(60);
 
 /// A shutdown that is under way.
@@ -18,7 +19,8 @@ pub(super) struct PendingShutdown {
 }
 
 impl AgentActor {
-    /// Begins, confirms or gives up a shutdown. Call this about once a second.
+    /// Polls the shutdown request, and starts, confirms or cancels the shutdown accordingly. Call this about once a
+    /// second.
     pub(super) fn follow_shutdown(&mut self, now: Moment) {
         if let Some(request) = ShutdownRequest::find(self.preparer.node.root())
             && self.shutdown.replace(PendingShutdown { request, last_held: Instant::now() }).is_none()

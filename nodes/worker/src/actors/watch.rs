@@ -20,7 +20,8 @@ use tidegate_os::locked;
 /// How often an attempt is checked.
 const CHECK_INTERVAL: Duration = Duration::from_millis(500);
 
-/// The progress that an attempt reports. Blocks.
+/// Reads the progress that an attempt reports in its progress file. Returns `None` if there is none or it cannot be
+/// read. This function blocks.
 fn read_progress(folder: &AttemptFolder) -> Option<Progress> {
     let acting = folder.act_as_owner().inspect_err(|error| tracing::warn!(%error, "cannot check an attempt"));
     acting.ok().and_then(|_acting| progress::read(&folder.progress()))

@@ -1,4 +1,5 @@
-//! Work on attempts outside of the agent's actor: on threads for files, or in tasks that wait for the network.
+//! Runs the work on attempts that must not block the agent's actor: file operations on threads, and network operations
+//! in tasks.
 
 use std::{
     any::Any,
@@ -37,9 +38,9 @@ use crate::{
     threads::{FileThreads, spawn_blocking},
 };
 
-/// How often contents are fetched if the cache drops them before they are used.
+/// The maximum number of times that contents are fetched, in case the cache evicts them before they are used.
 const FETCHES: usize = 3;
-/// How many attempts may send large contents at the same time.
+/// The semaphore that limits how many attempts upload large contents at the same time.
 static UPLOADS: Semaphore = Semaphore::const_new(4);
 
 impl AgentActor {
@@ -88,7 +89,8 @@ impl AgentActor {
         }
     }
 
-    /// Begins to watch attempts that run now. It is called once a tick, so most short runs are never watched.
+    /// Starts a watcher task for each running attempt that has none yet. This is called once per tick, so most short
+    /// runs are never watched.
     pub(super) fn watch_running(&mut self, agent: &Addr<AgentActor>) {
         self.preparer.checkpoints.remove_idle_directories();
         for (assignment, ..) in self.attempts.commands() {
@@ -112,8 +114,8 @@ impl AgentActor {
         }
     }
 
-    /// Writes the notice file that tells a command to stop. This blocks, because the file must exist before the signal is
-    /// sent.
+    /// Writes the notice file that requests a command to stop. This blocks, because the file must exist before the
+    /// signal is sent.
     pub(super) fn notify(&self, fence: Fence, notice: Notice) {
         let _span = self.attempts.span(fence).entered();
         let folder = self.preparer.node.attempt(fence);
@@ -123,7 +125,8 @@ impl AgentActor {
         }
     }
 
-    /// If an order changes a time limit, tells the attempt's launcher too, which signals a batch script before that limit.
+    /// Writes the new time limit to a file for the attempt's launcher, if `order` changes the limit. The launcher
+    /// signals a batch script before that limit is reached.
     pub(super) fn send_time_limit(&self, order: &ToKeeper) {
         let ToKeeper::Timeout { fence, timeout_ms } = order else { return };
         let folder = self.preparer.node.attempt(Fence(*fence));
@@ -164,7 +167,8 @@ impl AgentActor {
         actix::spawn(finishing.in_current_span());
     }
 
-    /// Deletes the files of ended attempts early. A controller on the same disk may need their space to accept the reports.
+    /// Deletes the files of ended attempts before their reports are acknowledged. A controller on the same disk may
+    /// need the space to accept the reports.
     pub(super) fn purge_ended(&mut self) {
         for (assignment, parcel) in self.attempts.list_ended() {
             if !self.purged.insert(assignment.fence) {
@@ -182,7 +186,7 @@ impl AgentActor {
         }
     }
 
-    /// Sends a report that is only on disk.
+    /// Reads an attempt's report from disk and sends it to the leader. Used for reports that are not kept in memory.
     pub(super) fn deliver_file(&self, fence: Fence) {
         // Without a leader there is nothing to do: the next one asks for the report.
         let Some(leader) = self.attempts.leaders_link() else { return };
@@ -259,7 +263,10 @@ async fn prepare_unless_canceled(
     Err(cache_too_small())
 }
 
-/// Every preparation must report a result. Otherwise its attempt could not even be canceled, and would hold a slot forever.
+/// Awaits `preparing`, and converts a panic into a `PreparationFailure`.
+///
+/// Every preparation must report a result. Otherwise its attempt could not even be cancelled, and would hold a slot
+/// forever.
 async fn fail_on_panic(
     preparing: impl Future<Output = Result<Prepared, PreparationFailure>>,
 ) -> Result<Prepared, PreparationFailure> {
@@ -281,7 +288,7 @@ fn system(reason: String) -> PreparationFailure {
     PreparationFailure { end: End::System { reason }, record: None }
 }
 
-/// What is needed to finish one attempt.
+/// The state needed to store the results of one attempt and make its report.
 struct AttemptFinisher {
     /// The operator's check, if the attempt's command has started.
     check: Option<(Arc<OperatorCheck>, tokio::runtime::Handle)>,
@@ -373,7 +380,7 @@ impl AttemptFinisher {
     }
 }
 
-/// A bug that the work on one attempt triggers must end that attempt, and no other.
+/// Runs `work`, and returns a panic as an error, so that a bug triggered by one attempt ends only that attempt.
 fn catch_panic<T>(work: impl FnOnce() -> T) -> Result<T, CaughtPanic> {
     catch_unwind(AssertUnwindSafe(work)).map_err(CaughtPanic)
 }

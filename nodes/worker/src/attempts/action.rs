@@ -1,4 +1,4 @@
-//! The actions that the attempts ask for, and their results.
+//! The actions that `Attempts` requests from its driver, and the types of their results.
 
 use std::sync::Arc;
 
@@ -14,22 +14,23 @@ use tidegate_wire::note::{Note, NoteKinds};
 use super::LinkId;
 use crate::contract::Notice;
 
-/// What the driver must do.
+/// An action that the driver of `Attempts` must carry out.
 #[derive(Debug)]
 pub(crate) enum Action {
-    /// Make an attempt's folder, with everything that its command needs. Always answered by `on_prepared`.
+    /// Create an attempt's folder, with everything that its command needs. The driver must always call `on_prepared`
+    /// with the result.
     Prepare(Arc<Assignment>),
-    /// Cancel a preparation. It is answered nevertheless.
+    /// Cancel a preparation. The driver must still call `on_prepared` for it.
     CancelPreparing(Fence),
     /// Send an order to the keeper.
     Order(Arc<ToKeeper>),
-    /// Write the notice file that tells an attempt's command to stop.
+    /// Write the notice file that requests an attempt's command to stop.
     Notify(Fence, Notice),
     /// Read the stacks of a stalled attempt, and keep them with its logs.
     KeepStacks(Fence),
-    /// Store what an attempt left behind, and make its report. Always answered by `on_finished`.
+    /// Store an attempt's results, and make its report. The driver must always call `on_finished` with the report.
     Finish(Box<Finish>),
-    /// Send messages on this link from now on: its controller leads.
+    /// Send all further messages on this link, because its controller is the leader.
     Follow(LinkId),
     /// Send a message to the leader.
     Send(FromWorker),
@@ -37,15 +38,16 @@ pub(crate) enum Action {
     Deliver(Parcel),
     /// Send the report that is stored in the attempt's folder to the leader.
     DeliverFile(Fence),
-    /// Call `on_report_phases` in a moment.
+    /// Call `on_report_phases` after a short delay.
     ReportPhasesSoon,
     /// Call `on_lease_check` after this time.
     CheckLease { after: Millis },
-    /// Delete an attempt's folder; answered by `on_removed`.
+    /// Delete an attempt's folder, then call `on_removed`.
     Remove(Fence),
     /// Stop everything and end this process.
     Leave {
-        /// No controller ordered this: ends that are not acknowledged stay on disk for a later agent.
+        /// Whether unacknowledged results stay on disk for a later agent. Set if no controller ordered the node to
+        /// leave.
         keep_results: bool,
     },
 }
@@ -62,9 +64,9 @@ pub(crate) struct Prepared {
 /// Why an attempt could not be prepared.
 #[derive(Debug)]
 pub(crate) struct PreparationFailure {
-    /// How the attempt ends because of that.
+    /// The end that is reported for the attempt as a result of the failure.
     pub(crate) end: End,
-    /// The record, if the preparation came that far.
+    /// The attempt's record, or `None` if the preparation failed before creating it.
     pub(crate) record: Option<Arc<AttemptRecord>>,
 }
 
@@ -74,14 +76,14 @@ pub(crate) struct AttemptEnding {
     pub(crate) end: End,
     /// Whether the command exited with a code, even after a stop request. If not, it may have been killed mid-write.
     pub(crate) returned: bool,
-    /// Zero if the command never started.
+    /// The time at which the command started, or zero if it never started.
     pub(crate) started: WallMicros,
     pub(crate) ended: WallMicros,
     pub(crate) cpu_micros: u64,
     pub(crate) max_rss_kib: u64,
-    /// Whether a log grew past its limit and lost its middle.
+    /// Whether a log grew past its size limit, so that its middle was dropped.
     pub(crate) log_cut: bool,
-    /// The kernel has killed one of its processes for lack of memory.
+    /// Whether the kernel's out-of-memory killer has killed a process of the attempt.
     pub(crate) oom_killed: bool,
     /// Whether the same report can be made again from the keeper and the attempt's folder.
     pub(crate) is_reproducible: bool,
@@ -92,7 +94,7 @@ impl AttemptEnding {
         self.started.0 > 0
     }
 
-    /// The end of an attempt whose command never ran.
+    /// Creates the ending of an attempt whose command never ran.
     pub(super) fn early(end: End, now: WallMicros) -> Self {
         Self {
             end,
@@ -118,26 +120,26 @@ pub(crate) enum SpaceAtEnd {
     Exhausted,
 }
 
-/// What a report is made from.
+/// The input from which an ended attempt's report is made.
 #[derive(Debug, Clone)]
 pub(crate) struct Finish {
     pub(crate) assignment: Arc<Assignment>,
-    /// `None` if the attempt was not prepared.
+    /// The attempt's record, or `None` if the attempt was not prepared.
     pub(crate) record: Option<Arc<AttemptRecord>>,
     pub(crate) ending: AttemptEnding,
-    /// Whether its last checkpoint is stored.
+    /// Whether the attempt's last checkpoint is to be stored.
     pub(crate) keeps_checkpoint: bool,
-    /// Whether a check found the node's disk full during the attempt. If so, `notes` says that already.
+    /// Whether a check found the node's disk full during the attempt. If so, `notes` already has a note about it.
     pub(crate) disk_was_full: bool,
-    /// Filled in while the attempt is finished.
+    /// The disk space left at the attempt's end. Filled in while the attempt is being finished.
     pub(crate) space: SpaceAtEnd,
-    /// Whether it was stopped by the shutdown of its machine, as far as this agent knows.
+    /// Whether the attempt was stopped by the shutdown of its machine, as far as this agent knows.
     pub(crate) was_shut_down: bool,
-    /// Notes for the user. Finishing the attempt adds its own.
+    /// Notes for the user. More are added while the attempt is being finished.
     pub(crate) notes: Vec<Note>,
     /// The outputs that could not be uploaded to their datastores. Filled in while the attempt is finished.
     pub(crate) unsent: Vec<crate::data::UnsentOutput>,
-    /// What it has read from datastores. Also filled in while the attempt is finished.
+    /// The inputs that the attempt has read from datastores. Filled in while the attempt is being finished.
     pub(crate) inputs: Vec<tidegate_wire::artifacts::ObservedInput>,
 }
 
@@ -148,7 +150,8 @@ pub(crate) struct Parcel {
     pub(crate) blobs: Vec<serde_bytes::ByteBuf>,
 }
 
-/// What is written to disk before an attempt's command starts: all that a later agent needs to finish the attempt.
+/// The record that is written to disk before an attempt's command starts. It has all that a later agent needs to finish
+/// the attempt.
 #[derive(Debug, Clone, PartialEq, Serialize, Deserialize)]
 pub(crate) struct AttemptRecord {
     pub(crate) assignment: Assignment,
@@ -163,19 +166,22 @@ pub(crate) struct AttemptRecord {
     pub(crate) notes: Vec<String>,
     #[serde(default)]
     pub(crate) note_kinds: NoteKinds,
-    /// False if an earlier release prepared it: then its code cannot be told from what it has written.
+    /// Whether the attempt's code files are known. `false` if an earlier release prepared the attempt, in which case
+    /// its code cannot be distinguished from the files that it has written.
     #[serde(default)]
     pub(crate) knows_code_files: bool,
-    /// What the user should know about the path of the checkpoint directory, once the command saves there.
+    /// A warning about the path of the checkpoint directory, which is shown to the user once the command saves there.
     #[serde(default)]
     pub(crate) checkpoint_caveat: Option<String>,
-    /// `None` if an earlier release prepared it: then it is not watched for stalls.
+    /// The purpose of the run. `None` if an earlier release prepared the attempt, in which case it is not watched for
+    /// stalls.
     #[serde(default)]
     pub(crate) purpose: Option<tidegate_spec::RunPurpose>,
-    /// The checkpoint directory was lent to it at the run's stable path, and not moved there from its folder.
+    /// Whether the checkpoint directory was lent to the attempt at the run's stable path, and not moved there from the
+    /// attempt's folder.
     #[serde(default)]
     pub(crate) has_lent_directory: bool,
-    /// The job's key of this name.
+    /// The value of the job's `stall_ignores_output` key.
     #[serde(default)]
     pub(crate) stall_ignores_output: bool,
 }

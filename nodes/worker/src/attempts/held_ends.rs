@@ -1,13 +1,14 @@
-//! Batches the reports of ended attempts, and holds back those of phases, while the node's processors are busy starting others.
+//! Batches the reports of ended attempts, and delays the reports of phases, while the node's CPUs are busy starting
+//! other attempts.
 //!
-//! Each message of ends costs the controllers two synced log entries, however many ends it has. A slot stays unused while its end is
-//! held, which costs nothing as long as other attempts wait for a processor.
+//! Each message of ends costs the controllers two synced log entries, however many ends it has. A slot stays unused
+//! while its end is held, which costs nothing as long as other attempts are waiting for a CPU.
 
 use super::{Action, AttemptStage, Attempts, Fence, Parcel};
 
-/// This many starting attempts per processor keep the node busy until the leader sends more.
+/// The number of starting attempts per CPU core that keeps the node busy until the leader sends more.
 const STARTING_PER_CORE: usize = 4;
-/// A busy node reports a phase only once it has lasted this long. Short runs have ended by then.
+/// The minimum time that a phase must have lasted before a busy node reports it. Short runs have ended by then.
 const BRIEF_PHASE_MICROS: u64 = 200_000;
 
 impl Attempts {
@@ -21,7 +22,7 @@ impl Attempts {
         }
     }
 
-    /// Takes the attempts whose phase is reported now.
+    /// Removes and returns the attempts whose phase is due to be reported now.
     pub(super) fn take_due_phases(&mut self) -> Vec<Fence> {
         let is_busy = self.is_busy();
         let mut due = Vec::new();
@@ -36,7 +37,7 @@ impl Attempts {
         due
     }
 
-    /// Whether the processors have more than enough attempts to start.
+    /// Returns `true` if more than `STARTING_PER_CORE` attempts per CPU core are starting.
     fn is_busy(&self) -> bool {
         self.starts_more_than(STARTING_PER_CORE * self.settings.cores)
     }

@@ -10,7 +10,8 @@ use super::{
 };
 
 impl Attempts {
-    /// The keeper is connected, and `list` has all its attempts. Corrects what was lost between the keeper and the agent.
+    /// Handles a new connection to the keeper. Reconciles the agent's attempts with `list`, which has all the keeper's
+    /// attempts, to make up for messages lost between the two.
     pub(crate) fn on_keeper_up(&mut self, now: Moment, list: Vec<AttemptStatus>) {
         self.now = now;
         self.keeper_ready = true;
@@ -34,7 +35,7 @@ impl Attempts {
         self.clear_unknown(list);
     }
 
-    /// The connection to the keeper has ended. The driver connects again, or starts another keeper.
+    /// Handles the loss of the connection to the keeper. The driver reconnects, or starts another keeper.
     pub(crate) fn on_keeper_down(&mut self, now: Moment) {
         self.now = now;
         self.keeper_ready = false;

@@ -1,29 +1,29 @@
-//! Finds out which of the links to controllers is the leader's.
+//! Tracks which of the links to controllers is the leader's.
 //!
-//! A node is connected to every controller. A new leader asks it to attach, and says in which term it leads. From then on
-//! the link on which it asked is the current one, and gets all messages of the node. Terms never repeat, so a leader that
-//! was deposed and does not know it yet is recognized by its lower term.
+//! A node is connected to every controller. A new leader sends the node an attach request with its Raft term. From then
+//! on, the link on which the request arrived is the current one, and gets all messages of the node. Terms never repeat,
+//! so a leader that was deposed and does not know it yet is recognised by its lower term.
 
-/// Numbers the links of an agent in the order in which they were opened.
+/// The id of a link to a controller. An agent numbers its links in the order in which they were opened.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, PartialOrd, Ord)]
 pub(crate) struct LinkId(pub(crate) u64);
 
 /// The controller that the node follows.
 #[derive(Debug, Default)]
 pub(super) struct AgentsLeader {
-    /// The highest term seen so far. It outlives its link.
+    /// The highest Raft term seen so far. It is kept after the leader's link has closed.
     term: u64,
     current: Option<LinkId>,
 }
 
-/// What to do about a controller that says it leads.
+/// The verdict on a controller's claim to be the leader.
 #[derive(Debug, PartialEq, Eq)]
 pub(super) enum LeaderClaim {
-    /// It is a new leader: its link is now the current one.
+    /// The controller is a new leader, and its link is now the current one.
     Follow,
-    /// It is already the leader, and asks again.
+    /// The controller is already the leader, and has repeated its attach request.
     Again,
-    /// It led once, but another controller has led since.
+    /// The controller led in an earlier term, but another controller has led since.
     Stale {
         /// The highest term seen so far.
         highest: u64,
@@ -31,7 +31,8 @@ pub(super) enum LeaderClaim {
 }
 
 impl AgentsLeader {
-    /// The controller on this link says that it leads in `term`.
+    /// Handles the claim of the controller on `link` to lead in `term`. Makes `link` the current link unless the claim
+    /// is stale.
     pub(super) fn on_attach(&mut self, link: LinkId, term: u64) -> LeaderClaim {
         if term < self.term {
             return LeaderClaim::Stale { highest: self.term };
@@ -40,12 +41,12 @@ impl AgentsLeader {
         if self.current.replace(link) == Some(link) { LeaderClaim::Again } else { LeaderClaim::Follow }
     }
 
-    /// This link has closed. Returns whether it was the current one.
+    /// Handles the closing of `link`. Returns `true` if it was the leader's link.
     pub(super) fn on_lost(&mut self, link: LinkId) -> bool {
         self.current.take_if(|current| *current == link).is_some()
     }
 
-    /// The leader's link, if there is one.
+    /// Returns the link to the leader, or `None` if there is no leader.
     pub(super) fn current(&self) -> Option<LinkId> {
         self.current
     }

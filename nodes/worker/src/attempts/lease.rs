@@ -1,9 +1,10 @@
 //! The lease of this machine, without which leased attempts must not run.
 //!
-//! Leased attempts start elsewhere once the leader has not heard this machine for `lost_after`. Hearing the leader proves
-//! nothing, because a network can fail in one direction. So the lease starts when the agent sent the last request that the
-//! leader has answered. The keeper gets each new lease too. At its end, the keeper freezes the attempts that it names, and
-//! stops the others unless this agent has done so.
+//! Leased attempts start elsewhere once the leader has received nothing from this machine for `lost_after`. Receiving
+//! messages from the leader proves nothing, because a network can fail in one direction. So the lease starts at the
+//! time when the agent sent the last request that the leader has responded to. The keeper gets each new lease too. When
+//! the lease ends, the keeper freezes the attempts that the lease names, and stops the others unless this agent has
+//! done so.
 
 use std::sync::Arc;
 
@@ -13,9 +14,9 @@ use super::{
     Action, AttemptStage, Attempts, Fence, FromWorker, Millis, Moment, OnDisconnect, StopReason, ToKeeper,
 };
 
-/// The lease ends a twentieth of `lost_after` early: killed processes take a moment to die, and clocks drift.
+/// The lease ends `lost_after / MARGIN_DIVISOR` early, because killed processes take a moment to die, and clocks drift.
 const MARGIN_DIVISOR: u64 = 20;
-/// At the end of a lease, a grace period takes at most a quarter of `lost_after`.
+/// At the end of a lease, a grace period lasts at most `lost_after / GRACE_DIVISOR`.
 const GRACE_DIVISOR: u64 = 4;
 /// An idle node reuses its old lease only if this many grace periods still fit into it.
 const MIN_GRACE_PERIODS_LEFT: u64 = 3;
@@ -25,19 +26,21 @@ impl Attempts {
         self.known.values().any(|attempt| attempt.assignment.is_leased && attempt.stage.is_live())
     }
 
-    /// Whether leased attempts may start: the lease must still have room for the longest grace period.
+    /// Returns `true` if leased attempts may start, which requires enough time left on the lease for the longest grace
+    /// period.
     pub(super) fn has_lease(&self) -> bool {
         self.lease.is_some_and(|lease| self.now.elapsed.0 < lease.stop_ms(u64::MAX))
     }
 
-    /// Asks the leader to renew the lease, if an attempt needs one.
+    /// Sends a lease renewal request to the leader, if an attempt needs a lease.
     pub(super) fn request_lease(&mut self) {
         if self.needs_lease() {
             self.send(FromWorker::Renew { sent: self.now.elapsed });
         }
     }
 
-    /// Asks for a lease when the first leased attempt is assigned. While others are live, each tick renews the lease anyway.
+    /// Requests a lease when the first leased attempt is assigned. Does nothing while other leased attempts are live,
+    /// because each tick then renews the lease anyway.
     pub(super) fn request_first_lease(&mut self) {
         if self.needs_lease() {
             return;
@@ -68,7 +71,7 @@ impl Attempts {
         self.check_lease();
     }
 
-    /// Passes the lease on to the keeper, which must have it before it starts a leased attempt.
+    /// Sends the lease to the keeper, which must have it before it starts a leased attempt.
     pub(super) fn order_lease(&mut self) {
         if let Some(lease) = self.lease.filter(|_| self.keeper_ready) {
             let order = if self.keeper_freezes {
@@ -80,12 +83,12 @@ impl Attempts {
         }
     }
 
-    /// Says whether the keeper can freeze attempts. Call it before `on_keeper_up`.
+    /// Records whether the keeper can freeze attempts. Call this before `on_keeper_up`.
     pub(crate) fn set_keeper_freezes(&mut self, can: bool) {
         self.keeper_freezes = can;
     }
 
-    /// [`Action::CheckLease`] has asked for this call.
+    /// Runs the lease check that was scheduled by [`Action::CheckLease`].
     pub(crate) fn on_lease_check(&mut self, now: Moment) {
         self.now = now;
         self.next_lease_check = None;

@@ -11,7 +11,8 @@ use super::{
 use crate::contract::{Notice, NoticeReason};
 
 impl Attempts {
-    /// The provider takes the node away after `notice`.
+    /// Handles the notice that the provider evicts the node after the duration `notice`. Gives notice to all running
+    /// attempts.
     pub(super) fn on_evicted(&mut self, notice: Millis) {
         let until = self.now.elapsed.after(notice);
         self.evicted_at = Some(self.evicted_at.map_or(until, |known| known.min(until)));
@@ -29,7 +30,8 @@ impl Attempts {
         }
     }
 
-    /// The cloud has told this VM that it is evicted. The runs learn it first, whether or not a leader is heard.
+    /// Handles an eviction notice that came directly from the cloud. The runs are notified before the leader, whether
+    /// or not a leader is connected.
     pub(crate) fn on_cloud_notice(&mut self, now: Moment, notice: Millis) {
         self.now = now;
         self.must_report_eviction = true;
@@ -46,8 +48,8 @@ impl Attempts {
         }
     }
 
-    /// The time between SIGTERM and SIGKILL for an attempt. If the node is taken away, a quarter of its remaining time is kept
-    /// for storing what the command saves until then.
+    /// Returns the time between SIGTERM and SIGKILL for `attempt`. If the node is being evicted, a quarter of its
+    /// remaining time is reserved for storing what the command saves until then.
     fn grace(&self, attempt: &AgentAttempt) -> Millis {
         let evicted = self
             .evicted_at
@@ -78,7 +80,8 @@ impl Attempts {
         }
     }
 
-    /// Passes a new time limit on. For an attempt that does not run yet, the leader sends it again once it does.
+    /// Forwards an attempt's new time limit to the keeper. Does nothing if the attempt is not running yet: the leader
+    /// sends the limit again once it is.
     pub(super) fn on_time_limit(&mut self, fence: Fence, limit: Millis) {
         let runs =
             self.known.get(&fence).is_some_and(|attempt| matches!(attempt.stage, AttemptStage::Running));
@@ -107,7 +110,7 @@ impl Attempts {
 }
 
 impl StopReason {
-    /// The reason that the notice file gives.
+    /// Returns the reason to write to the notice file.
     pub(super) fn notice_reason(self) -> NoticeReason {
         match self {
             StopReason::Requested(cause) => cause.into(),
@@ -117,8 +120,10 @@ impl StopReason {
     }
 }
 
-/// The end of an attempt whose command has exited. If the command ended by itself after a notice that another attempt will
-/// continue, it counts as stopped and not as finished: it may have read the notice before the signal came.
+/// Converts the exit status of a command into the ending of its attempt.
+///
+/// If the command exited by itself after a notice that another attempt will continue, it counts as stopped and not as
+/// finished: it may have read the notice before the signal came.
 pub(super) fn classify_exit(exit: Exit, noticed: Option<(NoticeReason, WallMicros)>) -> AttemptEnding {
     let killed = |signal| End::Signaled { signal, out_of_memory: true };
     let obeyed = noticed.is_some_and(|(why, at)| why.will_be_resumed() && exit.ended_unix_us >= at.0);

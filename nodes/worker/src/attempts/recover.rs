@@ -7,9 +7,9 @@ use super::{AgentAttempt, Assignment, AttemptRecord, AttemptStage, Attempts, Fen
 /// An attempt that was found on disk.
 #[derive(Debug)]
 pub(crate) enum RecoveredAttempt {
-    /// It was prepared; the keeper knows whether it was started.
+    /// The attempt was prepared. The keeper knows whether it was started.
     Prepared(Box<AttemptRecord>),
-    /// It has ended, and its report is in its folder.
+    /// The attempt has ended, and its report is in its folder.
     Reported(Box<Assignment>),
 }
 

@@ -1,4 +1,5 @@
-//! What running attempts report: progress and checkpoints. The leader is told at once, and each new leader again.
+//! Reports the progress and the checkpoints of running attempts. They are sent to the leader at once, and again to each
+//! new leader.
 
 use tidegate_scheduler::{
     gpus::Devices,
@@ -10,13 +11,13 @@ use tidegate_scheduler::{
 use super::{Action, AttemptStage, Attempts, Fence, FromWorker, Moment, stage::AgentAttempt};
 
 impl Attempts {
-    /// The attempts whose command runs.
+    /// Returns the attempts whose command is running.
     pub(crate) fn running(&self) -> impl Iterator<Item = Fence> + '_ {
         let running = self.known.iter().filter(|(_, attempt)| matches!(attempt.stage, AttemptStage::Running));
         running.map(|(fence, _)| *fence)
     }
 
-    /// The commands that run, each with its process id and its start.
+    /// Returns the assignment, process id and start time of each running command.
     pub(crate) fn commands(&self) -> impl Iterator<Item = (&Assignment, u32, WallMicros)> {
         let running = self.known.values().filter(|attempt| matches!(attempt.stage, AttemptStage::Running));
         running.filter_map(|attempt| Some((&*attempt.assignment, attempt.pid?, attempt.since)))
@@ -28,7 +29,7 @@ impl Attempts {
         live.fold(Devices::NONE, |held, attempt| held.union(attempt.assignment.devices))
     }
 
-    /// A command has reported its progress.
+    /// Records the progress that a command has reported, and sends it to the leader.
     pub(crate) fn on_progress(&mut self, now: Moment, fence: Fence, progress: Progress) {
         self.now = now;
         if let Some(attempt) = self.known.get_mut(&fence).filter(|attempt| attempt.stage.is_live()) {
@@ -37,7 +38,7 @@ impl Attempts {
         }
     }
 
-    /// A checkpoint of a command is in the store.
+    /// Records that a checkpoint of an attempt has been stored, and reports it to the leader.
     pub(crate) fn on_saved(&mut self, now: Moment, fence: Fence, content: ContentId) {
         self.now = now;
         if let Some(attempt) = self.known.get_mut(&fence) {
@@ -47,7 +48,8 @@ impl Attempts {
         }
     }
 
-    /// The controllers have recorded a checkpoint in their log: it need not be reported again.
+    /// Handles the confirmation that the controllers have recorded a checkpoint in their log, so that it is not
+    /// reported again.
     pub(super) fn on_kept(&mut self, fence: Fence, content: ContentId) {
         if let Some(attempt) = self.known.get_mut(&fence)
             && attempt.saved == Some(content)
@@ -69,7 +71,8 @@ impl Attempts {
 }
 
 impl AgentAttempt {
-    /// What a new leader is told about the attempt before its end.
+    /// Returns the checkpoint and progress messages of this attempt that must be repeated to a new leader, ahead of the
+    /// report of its end.
     pub(super) fn collect_repeated_reports(&self, fence: Fence) -> impl Iterator<Item = FromWorker> + use<> {
         let saved = self.saved.map(|content| FromWorker::Checkpoint { fence, content });
         let progress = self.progress.clone().filter(|_| self.stage.is_live());

@@ -6,7 +6,8 @@ use super::{AttemptStage, Attempts, Fence, Millis, Moment, StopReason};
 const LEADER_TIMEOUT: Millis = Millis::seconds(20);
 
 impl Attempts {
-    /// The machine's processes are killed after `left`. No attempt is prepared any more.
+    /// Handles a shutdown that kills the machine's processes after `left`. Stops all live attempts, and prepares no
+    /// more.
     pub(crate) fn on_shutdown(&mut self, now: Moment, left: Millis) {
         self.now = now;
         self.shutdown_at = Some(now.elapsed.after(left));
@@ -24,7 +25,7 @@ impl Attempts {
         }
     }
 
-    /// Whether all commands have ended, and the controllers have their results or cannot be reached.
+    /// Returns `true` if all commands have ended, and the controllers either have their results or cannot be reached.
     pub(crate) fn is_ready_for_shutdown(&self, now: Moment) -> bool {
         let is_cut_off =
             self.leader.current().is_none() && now.elapsed.since(self.last_seen) >= LEADER_TIMEOUT;
@@ -38,7 +39,7 @@ impl Attempts {
         })
     }
 
-    /// The machine has not shut down after all.
+    /// Handles the cancellation of a shutdown, and resumes preparing attempts.
     pub(crate) fn on_shutdown_canceled(&mut self, now: Moment) {
         self.now = now;
         self.shutdown_at = None;

@@ -18,29 +18,31 @@ use super::{
 };
 use crate::contract::NoticeReason;
 
-/// How long after a thaw the failure of a gang is blamed on the freeze. PyTorch waits up to half an hour for another rank.
+/// The time after a thaw, in milliseconds, during which the failure of a gang is blamed on the freeze. PyTorch waits up
+/// to half an hour for another rank.
 const THAW_BLAME_MS: u64 = 3_600_000;
 
 #[derive(Debug)]
 pub(super) enum AttemptStage {
-    /// Waits until fewer others are being prepared.
+    /// The attempt is waiting until fewer other attempts are being prepared.
     Waiting,
-    /// Its folder is being made.
+    /// The attempt's folder is being created.
     Preparing,
-    /// The keeper has the order to start it, or gets it once it is connected.
+    /// The start order has been sent to the keeper, or will be sent once the keeper is connected.
     Starting(Arc<ToKeeper>),
-    /// Found on disk; the keeper will say whether it runs.
+    /// The attempt was found on disk, and the keeper has yet to report whether it is running.
     Recovered,
     Running,
-    /// Its results are being stored.
+    /// The attempt's results are being stored.
     Finalizing,
-    /// It has a report, which is not acknowledged yet.
+    /// The attempt has a report, which is not acknowledged yet.
     Ended(ReportLocation),
-    /// Acknowledged, or never started; its folder is being deleted. If it was assigned again meanwhile, it then starts anew.
+    /// The attempt was acknowledged or never started, and its folder is being deleted. Holds the new assignment if the
+    /// attempt was assigned again meanwhile, in which case it starts anew afterwards.
     Removing(Option<Arc<Assignment>>),
 }
 
-/// Where a report is until it is acknowledged.
+/// The place where a report is kept until it is acknowledged.
 #[derive(Debug)]
 pub(super) enum ReportLocation {
     Memory(Parcel),
@@ -50,13 +52,13 @@ pub(super) enum ReportLocation {
 /// Why an attempt is being stopped.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub(super) enum StopReason {
-    /// A controller ordered it.
+    /// A controller ordered the stop.
     Requested(StopCause),
-    /// No leader was heard for a few seconds, and the run has `on_disconnect: stop`.
+    /// No message was received from a leader for a few seconds, and the run has `on_disconnect: stop`.
     Unheard,
     /// No leader has renewed the lease of this machine, and the run may soon start elsewhere.
     LeaseEnds,
-    /// The machine shuts down.
+    /// The machine is shutting down.
     Shutdown,
 }
 
@@ -64,29 +66,30 @@ pub(super) enum StopReason {
 pub(super) struct AgentAttempt {
     pub(super) assignment: Arc<Assignment>,
     pub(super) stage: AttemptStage,
-    /// When it entered the stage.
+    /// The time at which the attempt entered its current phase.
     pub(super) since: WallMicros,
     pub(super) stopping: Option<StopReason>,
-    /// The reason in its notice file, and when that was written.
+    /// The reason in the attempt's notice file and the time at which the file was written, or `None` if no notice was
+    /// given.
     pub(super) noticed: Option<(NoticeReason, WallMicros)>,
-    /// The progress that its command reported last.
+    /// The progress that the attempt's command reported last.
     pub(super) progress: Option<Progress>,
-    /// Its newest checkpoint, until a leader has acknowledged it.
+    /// The attempt's newest checkpoint. Reset to `None` once a leader has acknowledged it.
     pub(super) saved: Option<ContentId>,
-    /// The controllers have given it up, so they take no checkpoint of it.
+    /// Whether the controllers have given up on the attempt, and so accept no checkpoint from it.
     pub(super) is_superseded: bool,
     pub(super) record: Option<Arc<AttemptRecord>>,
     pub(super) rule_times: RuleTimes,
     pub(super) disk_full: bool,
-    /// How long it was frozen, which the keeper reports when the command has ended.
+    /// How long the attempt was frozen. The keeper reports this when the command has ended.
     pub(super) frozen: Option<FrozenTime>,
-    /// Process id of its command, once that was started.
+    /// The process id of the attempt's command, or `None` until the command has started.
     pub(super) pid: Option<u32>,
-    /// Puts the run and the fence on each log line about the attempt.
+    /// The tracing span that adds the run and the fence to each log line about the attempt.
     pub(super) span: Span,
 }
 
-/// A span that puts the run's name and the fence on each log line about an attempt.
+/// Creates a tracing span that adds the run's name and the fence to each log line about an attempt.
 pub(crate) fn attempt_span(assignment: &Assignment) -> Span {
     // A span of a lower level would be filtered out of warnings and errors.
     tracing::error_span!(parent: None, "attempt", run = %assignment.run, fence = %assignment.fence)
@@ -112,7 +115,7 @@ impl AgentAttempt {
         }
     }
 
-    /// Moves on to a stage that begins a new phase, whose start the controllers record.
+    /// Enters a stage that starts a new phase, and records `now` as the start time that is reported to the controllers.
     pub(super) fn enter(&mut self, stage: AttemptStage, now: WallMicros) {
         self.set_stage(stage);
         self.since = now;
@@ -123,7 +126,8 @@ impl AgentAttempt {
         self.stage = stage;
     }
 
-    /// Whether its last checkpoint is stored: for a later attempt, a retry, or as a result.
+    /// Returns `true` if the attempt's last checkpoint should be stored after `end`: for a later attempt, for a retry,
+    /// or as a result.
     pub(super) fn keeps_checkpoint(&self, end: &End) -> bool {
         !matches!(end, End::CannotStart { .. })
             && self.stopping != Some(StopReason::Requested(StopCause::Superseded))
@@ -140,7 +144,7 @@ impl AgentAttempt {
         }
     }
 
-    /// Notes for the user about the attempt.
+    /// Returns the notes for the user about the attempt.
     pub(super) fn notes(&self, ending: &AttemptEnding) -> Vec<Note> {
         let mut notes = self.record.as_ref().map(|record| record.restore_notes()).unwrap_or_default();
         if self.stopping == Some(StopReason::Unheard) {
@@ -178,7 +182,7 @@ impl AgentAttempt {
 }
 
 impl AttemptStage {
-    /// The name for logs. `Debug` would also print a whole command or report.
+    /// Returns the stage's name for logs. `Debug` would also print a whole command or report.
     pub(super) fn name(&self) -> &'static str {
         match self {
             AttemptStage::Waiting => "waiting",
@@ -193,7 +197,7 @@ impl AttemptStage {
         }
     }
 
-    /// The phase that controllers are told; `None` once they have acknowledged the end.
+    /// Returns the phase to report to the controllers, or `None` once they have acknowledged the end.
     pub(super) fn phase(&self) -> Option<Phase> {
         match self {
             AttemptStage::Waiting | AttemptStage::Preparing => Some(Phase::Preparing),
@@ -204,12 +208,12 @@ impl AttemptStage {
         }
     }
 
-    /// Whether its report was made.
+    /// Returns `true` if the attempt's report has been made.
     pub(super) fn is_over(&self) -> bool {
         matches!(self, AttemptStage::Ended(_) | AttemptStage::Removing(_))
     }
 
-    /// Whether the command runs, or is still to run.
+    /// Returns `true` if the command is running or has yet to run.
     pub(super) fn is_live(&self) -> bool {
         match self {
             AttemptStage::Waiting
@@ -222,7 +226,7 @@ impl AttemptStage {
         }
     }
 
-    /// Whether the command may be writing files, or its results are being stored.
+    /// Returns `true` if the command may be writing files, or its results are being stored.
     pub(super) fn uses_disk(&self) -> bool {
         matches!(
             self,

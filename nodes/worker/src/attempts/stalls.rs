@@ -1,4 +1,4 @@
-//! Says which commands are watched for stalls, and tells the leader when a stall begins or ends.
+//! Selects the commands that are watched for stalls, and notifies the leader when a stall starts or ends.
 
 use tidegate_scheduler::stall::StallReport;
 use tidegate_spec::RunPurpose;
@@ -6,7 +6,7 @@ use tidegate_spec::RunPurpose;
 use super::{AttemptStage, Attempts, Fence, FromWorker, Millis, stage::AgentAttempt};
 use crate::stalls::WatchedCommand;
 
-/// The `after` of the rules `on_stall` and `on_idle_gpus` that apply to an attempt.
+/// The `after` durations of the `on_stall` and `on_idle_gpus` rules that apply to an attempt.
 #[derive(Debug, Clone, Copy, Default)]
 pub(super) struct RuleTimes {
     pub(super) no_progress: Option<Millis>,
@@ -14,7 +14,8 @@ pub(super) struct RuleTimes {
 }
 
 impl Attempts {
-    /// Sets `workers.stall_after`. Leaders of earlier releases do not send it, and are not told of stalls.
+    /// Sets `workers.stall_after`. Leaders of earlier releases do not send this setting, and stalls are not reported to
+    /// them.
     pub(crate) fn set_stall_after(&mut self, after: Millis) {
         if self.stall_after.replace(after).is_none() {
             self.report_stalls();
@@ -50,7 +51,7 @@ impl Attempts {
             .collect()
     }
 
-    /// Takes the stalls that the latest reading has found.
+    /// Records the stalls that the latest reading has found, and reports them to the leader if they have changed.
     pub(crate) fn on_stalls(&mut self, stalls: Vec<StallReport>) {
         let key = |stall: &StallReport| (stall.fence, stall.kind);
         let has_changed =
@@ -61,7 +62,8 @@ impl Attempts {
         }
     }
 
-    /// A restarted agent says nothing before its first reading: an empty list would end the stalls that go on.
+    /// Sends the current stalls to the leader. Sends nothing before the first reading, because an empty list from a
+    /// restarted agent would end the stalls that are still ongoing.
     pub(super) fn report_stalls(&mut self) {
         if let Some(stalls) = self.stalls.clone().filter(|_| self.stall_after.is_some()) {
             self.send(FromWorker::Stalls(stalls));

@@ -1,7 +1,8 @@
-//! Keeps the contents of checkpoints in a datastore, as `RUN/RANK/ATTEMPT-DIGEST`. The controllers get only their list.
+//! Stores the contents of checkpoints in a datastore, as `RUN/RANK/ATTEMPT-DIGEST`. The controllers get only the list
+//! of those contents.
 //!
-//! An attempt writes only names with its own number, and deletes none with a higher one. So one that was superseded cannot harm
-//! its successor. Each call has a thread of its own, since a store may hang.
+//! An attempt writes only names with its own number, and deletes none with a higher one. So an attempt that was
+//! superseded cannot harm its successor. Each call runs on a thread of its own, since a store may hang.
 
 use std::{
     collections::{BTreeMap, BTreeSet},
@@ -38,7 +39,7 @@ use crate::{
 pub(super) struct CheckpointDatastore {
     /// The job's `checkpoint_store`.
     pub(super) root: RemotePath,
-    /// The directory of the instance below it.
+    /// The directory of this instance, relative to `root`.
     directory: String,
     /// The directories of ranks that an elastic run no longer has. Rank 0 cleans them up.
     #[serde(default)]
@@ -51,7 +52,7 @@ pub(super) struct CheckpointDatastore {
 }
 
 impl CheckpointDatastore {
-    /// `None` if the job's checkpoints go to the controllers.
+    /// Returns the checkpoint datastore of an attempt, or `None` if the job's checkpoints go to the controllers.
     pub(super) async fn of(
         preparer: &Preparer,
         job: &CommandJob,
@@ -91,17 +92,17 @@ impl CheckpointDatastore {
         self.departed = departed.map(|rank| format!("{run}/{rank}")).collect();
     }
 
-    /// The name under which this attempt stores a content.
+    /// Returns the name under which this attempt stores the content with `digest`.
     pub(super) fn name_of(&self, digest: Digest) -> String {
         format!("{}-{}", self.attempt, digest.hex())
     }
 
-    /// The path of that name below the root.
+    /// Returns the path of the object `name` in this instance's directory, relative to `root`.
     pub(super) fn object(&self, name: &str) -> String {
         format!("{}/{name}", self.directory)
     }
 
-    /// The path below the root of the directory that the instances of a run can share.
+    /// Returns the path of the directory that the instances of a run can share, relative to `root`.
     pub(super) fn shared_directory(&self) -> String {
         format!("{}/shared", self.directory.split('/').next().unwrap_or_default())
     }
@@ -110,8 +111,8 @@ impl CheckpointDatastore {
         object.split('/').nth(1) == Some("shared")
     }
 
-    /// Creates the shared directory if it is missing, and returns its path on this machine. `None` if the datastore is no
-    /// directory of the machine.
+    /// Creates the shared directory if it is missing, and returns its path on this machine. Returns `None` if the
+    /// datastore is not a directory on this machine.
     pub(super) async fn open_shared_directory(
         &self,
         preparer: &Preparer,
@@ -127,13 +128,15 @@ impl CheckpointDatastore {
         Ok(run_detached(open).await??.map(|(_, path)| path))
     }
 
-    /// Whether a path below the root belongs to another run, which may delete it.
+    /// Returns `true` if `object`, a path relative to `root`, belongs to another run, which may delete it.
     pub(super) fn is_foreign(&self, object: &str) -> bool {
         object.split('/').next() != self.directory.split('/').next()
     }
 
-    /// The credentials for the datastore. The leader is asked every time, even if no secret is needed: its refusal keeps a
-    /// superseded attempt from writing.
+    /// Fetches the credentials for the datastore from the leader.
+    ///
+    /// The request is sent every time, even if no secret is needed, because the leader's refusal keeps a superseded
+    /// attempt from writing.
     async fn access(&self, preparer: &Preparer, fence: Fence) -> Result<RemoteAccess, CheckpointError> {
         let names = self.root.store.secrets();
         let values = preparer.remote.fetch_secrets(fence, &names).await?;
@@ -167,7 +170,8 @@ impl CheckpointDatastore {
             .await??)
     }
 
-    /// Deletes what an acknowledged record does not name, including what lost attempts have left.
+    /// Deletes this instance's objects that the acknowledged `record` does not refer to, including those that lost
+    /// attempts have left.
     pub(super) async fn delete_unused(
         &mut self,
         preparer: &Preparer,
@@ -209,7 +213,7 @@ impl CheckpointDatastore {
         })
     }
 
-    /// Fetches and checks the contents of a save. In the result they are named by their digests.
+    /// Downloads and verifies the contents of `save`. In the returned directory, each file is named by its digest.
     pub(super) async fn download(
         &self,
         preparer: &Preparer,

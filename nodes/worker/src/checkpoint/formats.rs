@@ -1,4 +1,4 @@
-//! What the content of a file says about it: that it lacks its end, or that it is a database or a log.
+//! Inspects the content of a file to detect whether it is truncated, or whether it is a database or a log.
 
 use std::{os::unix::fs::FileExt, path::Path};
 
@@ -6,13 +6,13 @@ use serde_json::Value;
 
 use crate::link::open_log;
 
-/// The most bytes of JSON that are read from a file.
+/// The maximum number of bytes of JSON that are read from a file.
 const JSON_BYTES: u64 = 16 << 20;
-/// The last record of a ZIP file, with the longest comment.
+/// The size in bytes of the end record of a ZIP file, with the longest possible comment.
 const ZIP_END_BYTES: u64 = 22 + 0xffff;
 const TENSOR_EXTENSIONS: [&str; 7] = ["pkl", "pickle", "pt", "pth", "ckpt", "safetensors", "npz"];
 const SQLITE_HEADER: &[u8; 16] = b"SQLite format 3\0";
-/// How many of its last bytes show whether a file is text.
+/// The number of bytes at the end of a file that are inspected to decide whether it is text.
 const TEXT_BYTES: u64 = 512;
 
 pub(super) fn has_tensor_extension(path: &str) -> bool {
@@ -24,7 +24,7 @@ pub(super) fn is_sqlite(place: &Path) -> bool {
     open_log(place).and_then(|file| file.read_exact_at(&mut start, 0)).is_ok() && start == *SQLITE_HEADER
 }
 
-/// Whether a file ends with a whole line of text, as a log does.
+/// Returns `true` if the file at `place` ends with a complete line of text, as a log does.
 pub(super) fn ends_with_line(place: &Path) -> bool {
     let read_end = || {
         let file = open_log(place).ok()?;
@@ -36,7 +36,10 @@ pub(super) fn ends_with_line(place: &Path) -> bool {
     read_end().is_some_and(|end| end.ends_with(b"\n") && end.iter().all(|byte| *byte > 6))
 }
 
-/// Whether the file with this name is whole, if its format tells. `torch.save` and NumPy write ZIP files.
+/// Returns whether the file at `place` is complete, judging by its content and the extension of `name`. Returns `None`
+/// if the format does not show this, or the file cannot be read.
+///
+/// `torch.save` and NumPy write ZIP files.
 pub(super) fn is_whole(place: &Path, name: &str) -> Option<bool> {
     let file = open_log(place).ok()?;
     let size = file.metadata().ok()?.len();

@@ -1,7 +1,7 @@
-//! Stops the processes of a command for a moment, so that its files rest.
+//! Briefly stops the processes of a command, so that its files do not change.
 //!
-//! Signals work without cgroups and with a keeper of any release. A snapshot is verified whether or not the command is frozen,
-//! so a process that is missed, or continued by someone else, cannot spoil it.
+//! Signals work without cgroups and with a keeper of any release. A snapshot is verified whether or not the command is
+//! frozen, so a process that is missed, or continued by someone else, cannot corrupt the snapshot.
 
 use std::{
     io::{self, Write},
@@ -19,11 +19,12 @@ use rustix::{
 use tidegate_keeper::{procfs, terminate::find_process_family};
 use tidegate_os::search_path::shell_program;
 
-/// Continues the processes on its input once that is closed, which also happens if the agent dies. The last one comes first, so
-/// that a shell with job control never sees a stopped child.
+/// A shell script that reads process ids from its standard input, and sends them SIGCONT once the input is closed,
+/// which also happens if the agent dies. The processes are continued in reverse order, so that a shell with job control
+/// never sees a stopped child.
 const GUARD: &str =
     r#"while read -r pid; do all="$pid $all"; done; for pid in $all; do kill -CONT "$pid"; done"#;
-/// How often to look for processes that were started while others were being stopped.
+/// The maximum number of scans for processes that were started while others were being stopped.
 const MAX_ROUNDS: usize = 10;
 const MPI_LAUNCHERS: [&str; 4] = ["mpirun", "mpiexec", "orterun", "prterun"];
 
@@ -51,7 +52,8 @@ pub(super) fn run_frozen<T>(command: u32, deadline: Instant, work: impl FnOnce()
     result
 }
 
-/// Stops parents before their children, and tells the guard of each process before it is stopped.
+/// Stops the process `command` and its descendants, parents before children. Writes each process id to `guard` before
+/// stopping that process.
 fn stop_family(command: u32, guard: &mut impl Write) -> io::Result<()> {
     let mut seen: Vec<Pid> = Vec::new();
     for _ in 0..MAX_ROUNDS {
@@ -76,7 +78,10 @@ fn stop_family(command: u32, guard: &mut impl Write) -> io::Result<()> {
     Ok(())
 }
 
-/// What a person or a debugger has stopped must stay so. Open MPI's launcher would print a line for each SIGCONT.
+/// Returns `true` if the process must be left out of a freeze.
+///
+/// A process that a person or a debugger has stopped must stay stopped. MPI launchers are left out too, because Open
+/// MPI's would print a line for each SIGCONT.
 fn is_spared(pid: Pid) -> bool {
     let stat = procfs::read_text(pid.as_raw_nonzero().get(), "stat").unwrap_or_default();
     let (head, fields) = stat.rsplit_once(") ").unwrap_or_default();

@@ -16,7 +16,7 @@ use tidegate_os::locked;
 
 use crate::folder::{ignore_absent, make};
 
-/// A directory that no run has taken for this long is deleted.
+/// How long an idle directory is kept for another run before it is deleted.
 const MAX_IDLE: Duration = Duration::from_secs(2);
 
 #[derive(Debug)]
@@ -27,7 +27,8 @@ struct IdleDirectory {
 }
 
 impl IdleDirectory {
-    /// If the report of a success is lost, another attempt of that run may put its own directory at the path.
+    /// Returns `true` if the directory at `path` is still the same inode. If the report of a success is lost, another
+    /// attempt of that run may put its own directory at the path.
     fn is_in_place(&self) -> bool {
         fs::symlink_metadata(&self.path).is_ok_and(|found| found.ino() == self.inode)
     }
@@ -45,7 +46,7 @@ impl IdleDirectory {
 pub(super) struct IdleDirectories(Mutex<Vec<IdleDirectory>>);
 
 impl IdleDirectories {
-    /// Puts an empty directory at a path. Fails if something is there.
+    /// Puts an empty directory at `path`, reusing an idle one if possible. Fails if `path` already exists.
     pub(super) fn lend(&self, path: &Path) -> io::Result<()> {
         let idle = locked(&self.0).pop();
         if let Some(idle) = idle.filter(IdleDirectory::is_in_place) {
@@ -57,7 +58,8 @@ impl IdleDirectories {
         make(path)
     }
 
-    /// Keeps a directory for the next run if it is as it was lent. Returns whether it is.
+    /// Keeps the directory at `path` for the next run if it is unchanged since it was lent. Returns `true` if it was
+    /// kept.
     pub(super) fn keep_if_untouched(&self, path: PathBuf) -> bool {
         let Ok(found) = fs::symlink_metadata(&path) else { return false };
         let is_untouched = found.mode() == libc::S_IFDIR | 0o700

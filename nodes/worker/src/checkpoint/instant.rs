@@ -1,7 +1,8 @@
 //! Takes a snapshot of the checkpoint directory as it was at one instant.
 //!
-//! It lists the directory, captures the files that are not stored yet, and lists it again. If both listings are equal, the
-//! directory was like that in between. Otherwise it tries again, and at last while the command is frozen.
+//! The directory is listed, the files that are not stored yet are captured, and the directory is listed again. If both
+//! listings are equal, the directory did not change in between. Otherwise the snapshot is retried, as a last resort
+//! while the command is frozen.
 
 use std::{
     collections::{BTreeMap, BTreeSet},
@@ -24,25 +25,28 @@ use super::{
 };
 use crate::attempts::AttemptEnding;
 
-/// How often a snapshot is tried while the command runs freely.
+/// The maximum number of tries for a snapshot without freezing the command.
 const FREE_TRIES: usize = 5;
 /// The longest time for which a command is frozen.
 pub(super) const MAX_FREEZE: Duration = Duration::from_secs(3);
 /// The pause after a freeze is this many times as long as the freeze.
 const FREEZE_PAUSE: u32 = 20;
 const PAUSE_AFTER_FAILED_FREEZE: Duration = Duration::from_secs(600);
-/// Two writes within one tick of the kernel's clock get the same time, so a file is captured only once its time is older.
+/// A bound on one tick of the kernel's clock. Two writes within one tick get the same timestamp, so a file is captured
+/// only once its timestamp is older than this.
 const TICK: Duration = Duration::from_millis(12);
-/// Larger files are linked if possible, because a copy would take their space again.
+/// The maximum size of a file that is captured by copying. Larger files are linked if possible, because a copy would
+/// double their disk usage.
 const MAX_COPIED_BYTES: u64 = 4 << 20;
 
 /// A verified listing, its snapshot, and the path of a file that may be unfinished.
 pub(super) type TakenInstant = (DirectoryListing, Snapshot, Option<String>);
 
-/// The tries for one snapshot. Each keeps the files that the earlier ones have captured.
+/// The state shared by the tries for one snapshot. Each try keeps the files that the earlier ones have captured.
 struct InstantTries {
     snapshot: Snapshot,
-    /// The command whose open files show a save in progress; `None` if it is unknown, or has ended.
+    /// The process id of the command, whose open files show a save in progress. `None` if it is unknown, or the command
+    /// has ended.
     command: Option<u32>,
     /// Whether a save in progress is a reason to take no snapshot now.
     waits_for_saves: bool,
@@ -57,7 +61,8 @@ enum TryOutcome {
 }
 
 impl CheckpointSaver {
-    /// Takes a snapshot while the command runs; `None` if this is no good moment.
+    /// Takes a snapshot while the command runs. Returns `None` if no consistent snapshot can be taken now, as during a
+    /// save.
     pub(super) fn take_instant(
         &mut self,
         command: Option<u32>,
@@ -171,7 +176,7 @@ impl CheckpointSaver {
         Ok(TryOutcome::Verified(listing))
     }
 
-    /// The stamps of the entries that the newest save has.
+    /// Returns the stamps of the entries in the newest save.
     fn list_stored(&self) -> FileStamps {
         let entries = self.ledger.record.all().take(1).flat_map(|save| &save.entries);
         let paths: BTreeSet<&String> = entries.map(|entry| &entry.path).collect();

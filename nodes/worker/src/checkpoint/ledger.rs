@@ -1,4 +1,5 @@
-//! What an attempt has stored so far. It is in the attempt's folder, so a later agent goes on from it.
+//! The ledger of what an attempt has stored so far. It is kept in the attempt's folder, so that a later agent can
+//! continue from it.
 
 use std::{fs, io, path::PathBuf};
 
@@ -20,22 +21,22 @@ use crate::{
 #[derive(Debug, Clone, Default, Serialize, Deserialize)]
 pub(super) struct CheckpointLedger {
     pub(super) record: CheckpointRecord,
-    /// The record as the controllers know it; `None` until the attempt has stored one.
+    /// The content id by which the controllers know `record`. `None` until the attempt has stored a record.
     pub(super) content: Option<ContentId>,
-    /// The files of the record's newest save. One that still has its stamp is not read again.
+    /// The stamps of the files in the record's newest save. A file whose stamp is unchanged is not read again.
     pub(super) stamps: FileStamps,
     pub(super) datastore: Option<CheckpointDatastore>,
     #[serde(default)]
     pub(super) working_copy: Option<WorkingCopy>,
     #[serde(default)]
     pub(super) times: SaveTimes,
-    /// Top-level names that start with a dot are stored too.
+    /// Whether top-level names that start with a dot are stored too.
     #[serde(default)]
     pub(super) keeps_hidden: bool,
-    /// All instances use one directory in the datastore, so nothing is restored into it.
+    /// Whether all instances use one shared directory in the datastore, in which case nothing is restored into it.
     #[serde(default)]
     pub(super) is_shared: bool,
-    /// That directory, for the one instance that records it.
+    /// The path of the shared directory. Set only for the one instance that records that directory.
     #[serde(default)]
     pub(super) shared_directory: Option<PathBuf>,
     /// What the entries of an elastic run note about this instance.
@@ -57,7 +58,7 @@ impl CheckpointLedger {
             if assignment.gang.is_some() && !self.is_shared { assignment.count } else { 1 };
     }
 
-    /// Encodes the record, and adds it to what is sent to the controllers.
+    /// Encodes the record, adds its blobs to `contents` for upload to the controllers, and sets `content` to its id.
     pub(super) fn seal(
         &mut self,
         assignment: &Assignment,

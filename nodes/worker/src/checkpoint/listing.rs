@@ -18,13 +18,13 @@ use crate::folder::AttemptFolder;
 /// The stamp of each entry, by its path in a save.
 pub(super) type FileStamps = BTreeMap<String, FileStamp>;
 
-/// Tells one version of an entry from another.
+/// The metadata that distinguishes one version of a directory entry from another.
 #[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
 pub(super) struct FileStamp {
     pub(super) kind: StampKind,
     pub(super) inode: u64,
     pub(super) size: u64,
-    /// Nanoseconds since 1970.
+    /// The modification time, in nanoseconds since the Unix epoch.
     pub(super) modified: i64,
 }
 
@@ -37,7 +37,7 @@ pub(super) enum StampKind {
     Link {
         target: String,
     },
-    /// A socket, a pipe or a device, or its name is not UTF-8.
+    /// A socket, a pipe, a device, or an entry whose name is not UTF-8.
     Unsupported,
 }
 
@@ -60,7 +60,7 @@ impl FileStamp {
         matches!(self.kind, StampKind::File { .. })
     }
 
-    /// Whether an open file is still the version that has this stamp.
+    /// Returns `true` if `found`, the metadata of an open file, still describes the version that has this stamp.
     pub(super) fn matches(&self, found: &Metadata) -> bool {
         (self.inode, self.size, self.modified) == (found.ino(), found.size(), read_modified(found))
     }
@@ -70,20 +70,23 @@ fn read_modified(found: &Metadata) -> i64 {
     found.mtime().saturating_mul(1_000_000_000).saturating_add(found.mtime_nsec())
 }
 
-/// How long ago a file time was; `None` if it is in the future.
+/// Returns the time elapsed since `modified`, a file time in nanoseconds since the Unix epoch. Returns `None` if it is
+/// in the future.
 pub(super) fn measure_age(modified: i64) -> Option<Duration> {
     SystemTime::now().duration_since(UNIX_EPOCH + Duration::from_nanos(modified.max(0).cast_unsigned())).ok()
 }
 
-/// The checkpoint directory and the working copy. If two listings are equal, nothing has changed between them.
+/// A listing of the checkpoint directory and the working copy. If two listings are equal, nothing has changed between
+/// them.
 #[derive(Debug, Default)]
 pub(super) struct DirectoryListing {
     pub(super) stamps: FileStamps,
-    /// The modification time of the directory itself, which shows that a top-level name has come or gone.
+    /// The modification time of the directory itself, in nanoseconds since the Unix epoch. It changes when a top-level
+    /// name is added or removed.
     pub(super) modified: i64,
     /// The top-level names that are skipped, with their modification times.
     pub(super) hidden: Vec<(String, i64)>,
-    /// Names the files of the working copy that are left out.
+    /// Notes for the user that name the files of the working copy that are left out.
     pub(super) notes: Vec<String>,
 }
 
@@ -148,7 +151,8 @@ fn add_entry(place: &Path, path: String, stamps: &mut FileStamps) -> io::Result<
     Ok(())
 }
 
-/// The command deletes and replaces entries while they are listed.
+/// Ignores the error for an entry that no longer exists, because the command deletes and replaces entries while they
+/// are listed.
 fn ignore_vanished(result: io::Result<()>) -> io::Result<()> {
     match result {
         Err(error) if matches!(error.kind(), io::ErrorKind::NotFound | io::ErrorKind::NotADirectory) => {
@@ -159,12 +163,12 @@ fn ignore_vanished(result: io::Result<()>) -> io::Result<()> {
 }
 
 impl CheckpointLedger {
-    /// Where the agent finds the checkpoint directory.
+    /// Returns the path at which the agent finds the checkpoint directory.
     pub(super) fn directory(&self, folder: &AttemptFolder) -> PathBuf {
         self.shared_directory.clone().unwrap_or_else(|| folder.checkpoint())
     }
 
-    /// Where an entry of a save is on the node.
+    /// Returns the location on this node of the entry that has `path` in a save.
     pub(super) fn resolve(&self, folder: &AttemptFolder, path: &str) -> PathBuf {
         if let Some(rest) = path.strip_prefix(WORKING_COPY) {
             return folder.work().join(rest);

@@ -31,11 +31,11 @@ use crate::{
 #[derive(Debug)]
 pub(super) struct NewSave {
     pub(super) snapshot: Snapshot,
-    /// The ledger once it is stored.
+    /// The ledger as it will be once this save is stored.
     pub(super) ledger: CheckpointLedger,
-    /// What goes to the controllers.
+    /// The contents to upload to the controllers.
     pub(super) contents: UploadContents,
-    /// The directory with what goes to the datastore.
+    /// The directory with the files to upload to the datastore, or `None` if there are none.
     pub(super) objects: Option<PathBuf>,
 }
 
@@ -133,7 +133,8 @@ impl CheckpointSaver {
         Ok(entries)
     }
 
-    /// The relative form of a link that leads into its own directory by an absolute path.
+    /// Converts the absolute `target` of the symbolic link at `path` into a relative one. Returns `None` unless the
+    /// target is inside the saved directory that contains the link.
     fn make_relative(&self, path: &str, target: &str) -> Option<String> {
         let (mut roots, link) = match path.splitn(3, '/').collect::<Vec<_>>()[..] {
             [OUTPUTS, name, link] => (vec![self.folder.output(name)], link),
@@ -188,7 +189,8 @@ impl NewSave {
         Ok(HashedFile { method: file.method, source, digest, size })
     }
 
-    /// Adds a content to what is sent, unless it is `stored`. Returns its path in the datastore, if it goes there.
+    /// Adds a file's content to the upload, unless it is already in `stored`. Returns the content's path in the
+    /// datastore, or `None` if it goes to the controllers.
     fn add(
         &mut self,
         path: &str,
@@ -225,7 +227,7 @@ impl NewSave {
         self.ledger.record.saves.first().is_some_and(|save| matches!(save.status, SaveStatus::Declared(_)))
     }
 
-    /// Fails if a file no longer has the content that was read.
+    /// Checks that the snapshot is still valid, and fails if a file no longer has the content that was read.
     pub(super) fn check(&self) -> Result<(), CheckpointError> {
         self.snapshot
             .find_overwritten()

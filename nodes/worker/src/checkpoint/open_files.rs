@@ -12,7 +12,7 @@ pub(super) enum WriteAccess {
     ReadWrite,
 }
 
-/// Returns the open files on this device, by their inodes.
+/// Returns the files on `device` that the process `command` and its descendants have open for writing, keyed by inode.
 pub(super) fn list_open_files(command: u32, device: u64) -> io::Result<BTreeMap<u64, WriteAccess>> {
     let mut open = BTreeMap::new();
     for process in find_process_family(command.cast_signed(), Vec::new())? {

@@ -34,12 +34,12 @@ use crate::{
     link::open_log,
 };
 
-/// Every user can make this directory, and it is on a disk.
+/// The parent of the stable checkpoint paths. Every user can create this directory, and it is on a disk.
 const SHARED: &str = "/var/tmp/tidegate-checkpoints";
 const HOLDER: &str = ".holder";
 /// How long an attempt waits for the path while the node of its predecessor is being removed.
 const WAIT_FOR_PATH: Duration = Duration::from_secs(3);
-/// A directory without a holder is left over from an agent that was killed, once it is this old.
+/// The age at which a directory without a holder counts as left over from an agent that was killed.
 const MAX_UNHELD_AGE: Duration = Duration::from_secs(86_400);
 const CONSEQUENCE: &str =
     "so a library that compares paths, such as Lightning, may forget its best checkpoint";
@@ -47,11 +47,11 @@ const CONSEQUENCE: &str =
 /// Where a command finds its checkpoint directory.
 pub(crate) struct CheckpointPlace {
     pub(crate) path: PathBuf,
-    /// What the launcher must mount for that.
+    /// The mount that the launcher must set up to make the directory appear at `path`, if any.
     pub(crate) mount: Option<CheckpointMount>,
     /// A warning for the user if the path is only a link, or may differ in the next attempt.
     pub(crate) caveat: Option<String>,
-    /// The directory at the path is not the one in the attempt's folder, and has no holder yet.
+    /// Whether the directory at `path` is lent: it is not the one from the attempt's folder, and has no holder yet.
     pub(crate) is_lent: bool,
 }
 
@@ -60,7 +60,7 @@ impl CheckpointPlace {
         Self { path, mount: None, caveat: None, is_lent: false }
     }
 
-    /// The launcher shows `directory` at `path`.
+    /// Creates a place for which the launcher makes `directory` appear at `path`.
     pub(super) fn by_launcher(directory: PathBuf, path: PathBuf) -> Self {
         Self { mount: Some(CheckpointMount { directory, path: path.clone() }), ..Self::at(path) }
     }
@@ -70,9 +70,9 @@ impl CheckpointPlace {
 pub(crate) struct CheckpointPaths {
     cluster: String,
     node: WorkerFolder,
-    /// The directory of the paths that commands get.
+    /// The parent directory of the paths that commands get.
     shown: PathBuf,
-    /// Where directories are moved to: `shown`, unless that is on another file system.
+    /// The directory into which checkpoint directories are moved: `shown`, unless that is on another file system.
     home: PathBuf,
     /// A lock on `shown`, which keeps systemd-tmpfiles from deleting old files below it.
     _lock: Option<File>,
@@ -81,7 +81,8 @@ pub(crate) struct CheckpointPaths {
 }
 
 impl CheckpointPaths {
-    /// `machine` is a directory that the nodes of this machine share.
+    /// Chooses the parent directories of the checkpoint paths, and spawns a thread that deletes what lost nodes have
+    /// left there. `machine` is a directory that the nodes of this machine share.
     pub(super) fn open(node: &WorkerFolder, machine: &Path, cluster: &str) -> Self {
         let candidates = [SHARED.to_owned(), format!("{SHARED}-{}", geteuid().as_raw())].map(PathBuf::from);
         let (shown, lock) =
@@ -105,7 +106,7 @@ impl CheckpointPaths {
         }
     }
 
-    /// The paths by which a command may know its checkpoint directory.
+    /// Returns the paths by which a command may know its checkpoint directory.
     pub(super) fn aliases(&self, assignment: &Assignment) -> Vec<PathBuf> {
         let name = stable_name(&self.cluster, assignment);
         let real = self.home.canonicalize().ok();
@@ -181,7 +182,7 @@ impl CheckpointPaths {
         ))
     }
 
-    /// The paths by which the command of an attempt may have named its directory.
+    /// Returns the paths by which the command of an attempt may have referred to its checkpoint directory.
     pub(crate) fn list_paths(&self, assignment: &Assignment) -> [PathBuf; 2] {
         let name = stable_name(&self.cluster, assignment);
         [self.shown.join(&name), self.home.join(name)]
@@ -216,14 +217,16 @@ impl CheckpointPaths {
         move_there().or_else(|error| fs::remove_file(&holder).and(Err(error)))
     }
 
-    /// The name of an attempt's directory, if it was moved.
+    /// Returns the stable name of an attempt's checkpoint directory, or `None` unless the directory was moved out and
+    /// this attempt is its holder.
     fn find_held_name(&self, assignment: &Assignment, folder: &AttemptFolder) -> Option<String> {
         let name = stable_name(&self.cluster, assignment);
         let inode = |path: PathBuf| fs::symlink_metadata(path).ok().map(|found| (found.dev(), found.ino()));
         (inode(self.holder(&name))? == inode(folder.assignment())?).then_some(name)
     }
 
-    /// Lets the agent find a moved or lent directory in the attempt's folder. Short runs end before they need this.
+    /// Creates a symbolic link in the attempt's folder to its moved or lent checkpoint directory, so that the agent can
+    /// find the directory. Short runs end before they need this.
     pub(crate) fn link_back(&self, assignment: &Assignment, folder: &AttemptFolder) {
         let link = || {
             if self.find_held_name(assignment, folder).is_none() && folder.read_record()?.has_lent_directory {
@@ -241,8 +244,8 @@ impl CheckpointPaths {
         }
     }
 
-    /// Moves the directory of a command that has ended back into the attempt's folder, and leaves the path to the next attempt.
-    /// Returns true if the command has succeeded without touching a lent directory.
+    /// Moves the checkpoint directory of a command that has ended back into the attempt's folder, and frees the path
+    /// for the next attempt. Returns `true` if the command has succeeded without touching a lent directory.
     pub(super) fn release(&self, finish: &Finish, folder: &AttemptFolder) -> io::Result<bool> {
         let name = stable_name(&self.cluster, &finish.assignment);
         let directory = self.home.join(&name);
@@ -268,7 +271,7 @@ impl CheckpointPaths {
         Ok(false)
     }
 
-    /// Takes a name for an attempt, unless another one has it.
+    /// Makes the attempt in `folder` the holder of `name`. Fails if another attempt holds it.
     fn hold(&self, name: &str, folder: &AttemptFolder) -> io::Result<()> {
         let link = || fs::hard_link(folder.assignment(), self.holder(name));
         if link().is_ok() {
@@ -281,8 +284,8 @@ impl CheckpointPaths {
         link()
     }
 
-    /// Whether the launcher can mount here, which is tried once. It cannot in most containers, or if user namespaces are
-    /// disabled.
+    /// Returns `true` if the launcher can create mounts on this machine, which is tested once and cached. Mounting
+    /// fails in most containers, or if user namespaces are disabled.
     fn can_mount(&self) -> bool {
         let scratch = self.node.root().join("mount-check");
         let try_launcher = || {
@@ -305,15 +308,16 @@ impl CheckpointPaths {
     }
 }
 
-/// Whether an instance with a lower rank is on the same machine. That one gets the path, because rank 0 is the one that
-/// writes it into checkpoints.
+/// Returns `true` if an instance with a lower rank is on the same machine. That instance gets the stable path, because
+/// rank 0 is the one that writes the path into checkpoints.
 fn shares_machine_with_lower_rank(assignment: &Assignment) -> bool {
     let split =
         assignment.gang.as_ref().and_then(|gang| gang.addresses.split_at_checked(rank(assignment) as usize));
     split.is_some_and(|(lower, rest)| rest.first().is_some_and(|own| lower.contains(own)))
 }
 
-/// Opens a directory that is like `/tmp`. Its owner could replace what is in it, so that must be root or this user.
+/// Opens a world-writable, sticky directory like `/tmp`, creating it if necessary. Fails unless the owner is root or
+/// this user, because the owner could replace what is in it.
 fn open_shared(path: &Path) -> io::Result<File> {
     let _exists = make(path);
     let directory =
@@ -365,7 +369,7 @@ fn remove_if_unheld(directory: &Path) -> io::Result<()> {
     }
 }
 
-/// Whether a live process was given this path as its checkpoint directory. If the processes cannot be listed, one may have been.
+/// Returns `true` if a live process was given `path` as its checkpoint directory, or if the processes cannot be listed.
 fn is_in_use(path: &Path) -> bool {
     let uses_path = |process: &procfs::ProcfsProcess| {
         procfs::environment_variable(process.pid, env_vars::TIDEGATE_CHECKPOINT_DIR)

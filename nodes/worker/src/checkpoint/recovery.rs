@@ -1,7 +1,7 @@
-//! Sends a run back by one checkpoint if it cannot resume from its latest.
+//! Rolls a run back by one checkpoint if it cannot resume from its latest.
 //!
-//! The core knows nothing of this. The attempt stores a record that makes every instance choose the other checkpoint, and is then
-//! given back, which costs no retry.
+//! The core knows nothing of this. The attempt stores a record that makes every instance choose the other checkpoint,
+//! and is then given back, which costs no retry.
 
 use tidegate_keeper::strict_script::{ScriptOutcome, ScriptState};
 use tidegate_scheduler::message::End;
@@ -11,21 +11,22 @@ use tidegate_wire::note::Note;
 use super::saver::CheckpointSaver;
 use crate::{attempts::Finish, data::UNSENT};
 
-/// A command that fails within this time may have failed to load its checkpoint.
+/// The time in microseconds within which a command's failure may mean that it could not load its checkpoint.
 const EARLY_FAILURE_US: u64 = 600_000_000;
 
-/// What follows from a failure soon after a resume.
+/// The response to a failure soon after a run has resumed from a checkpoint.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub(super) enum ResumeRecovery {
     GoBack,
-    /// The attempt had gone back, so the newer checkpoint was not the cause.
+    /// Return to the newer checkpoint: the attempt had already rolled back, so that checkpoint was not the cause.
     Return,
-    /// The checkpoint is unlikely to be the cause, or there is no other.
+    /// Only advise the user: the checkpoint is unlikely to be the cause, or there is no other.
     Advise,
 }
 
 impl ResumeRecovery {
-    /// `None` unless the attempt has resumed, and has failed early and before it saved.
+    /// Chooses the recovery for a finished attempt. Returns `None` unless the attempt resumed from a checkpoint, and
+    /// failed early and before it saved.
     pub(super) fn choose(saver: &CheckpointSaver, finish: &Finish) -> Option<Self> {
         let Finish { ending, assignment, .. } = finish;
         let record = &saver.ledger.record;
@@ -48,7 +49,8 @@ impl ResumeRecovery {
         }
     }
 
-    /// Changes the end of the attempt and tells the user, once the record that the recovery needs is stored.
+    /// Adjusts the attempt's end in `finish` for this recovery, and returns a note for the user. Call this once the
+    /// record that the recovery needs is stored.
     pub(super) fn apply(self, record: &CheckpointRecord, finish: &mut Finish) -> Note {
         let run = &finish.assignment.run;
         Note::detail(match self {

@@ -49,7 +49,7 @@ pub(crate) struct FetchedCheckpoint {
     cache: Option<BlobStore>,
     /// The directory that holds the files downloaded from the datastore.
     downloaded: Option<ScratchDirectory>,
-    /// The directory that all instances share, if the job asks for one.
+    /// The directory that all instances share, if the job requests one.
     shared: Option<PathBuf>,
     notes: Vec<Note>,
 }
@@ -121,7 +121,7 @@ impl FetchedCheckpoint {
         Ok(())
     }
 
-    /// Changes to the previous checkpoint, if the latest cannot be fetched because it is damaged.
+    /// Falls back to the previous checkpoint, if the latest cannot be fetched because it is damaged.
     async fn fall_back(
         &mut self,
         preparer: &Preparer,
@@ -214,7 +214,8 @@ impl FetchedCheckpoint {
         Ok(())
     }
 
-    /// Makes the entries of the shared directory those of rank 0 alone. Inherited ones would count as deleted by the others.
+    /// Assigns the entries of the shared directory to rank 0 alone, and marks them as not inherited. Inherited entries
+    /// would count as deleted by the other ranks.
     fn assign_shared_entries(&mut self, rank: u32) {
         for save in &mut self.ledger.record.earlier {
             save.entries.retain(|entry| rank == 0 || !entry.is_in_directory());
@@ -225,7 +226,8 @@ impl FetchedCheckpoint {
         }
     }
 
-    /// What is written to the node before the command starts.
+    /// Returns the part of the checkpoint that is written to the node before the command starts, or `None` if there is
+    /// no checkpoint.
     fn select_restored(&self) -> Option<CheckpointSave> {
         let mut save = self.ledger.record.earlier.first()?.clone();
         save.entries.retain(|entry| self.shared.is_none() || !entry.is_in_directory());
@@ -358,7 +360,7 @@ impl FetchedCheckpoint {
     }
 }
 
-/// Notes in the ledger which files are those of the checkpoint, so that they are not read again.
+/// Records the stamps of the restored files in `ledger`, so that those files are not read again.
 fn stamp_restored_files(
     ledger: &mut CheckpointLedger,
     folder: &AttemptFolder,
@@ -398,7 +400,8 @@ async fn read_record(
     Ok(CheckpointRecord::decode(&tree, description.as_deref(), rank)?)
 }
 
-/// Whether a content of a checkpoint is gone or wrong, so that another try would not help.
+/// Returns `true` if `error` means that a content of a checkpoint is missing or corrupt, so that a retry would not
+/// help.
 fn is_damage(error: &CheckpointError) -> bool {
     use BlobTransferError::{Lost, Missing, Store, WrongContent};
     match error {

@@ -1,4 +1,4 @@
-//! Decides when the checkpoint directory is stored. Its calls block.
+//! Decides when the checkpoint directory is stored. The functions in this module block.
 
 use std::{
     collections::{BTreeMap, BTreeSet},
@@ -35,7 +35,7 @@ use crate::{
 const LOG_INTERVAL: Duration = Duration::from_secs(10);
 /// A program that has written no state for this long is probably not between two files of a save.
 const QUIET: Duration = Duration::from_millis(500);
-/// A hidden entry that is this old is no draft.
+/// The age at which a hidden entry no longer counts as a temporary draft.
 const DRAFT_LIFETIME: Duration = Duration::from_secs(5);
 /// A working directory may hold a whole data set, so the pause after a scan is this many times as long as the scan.
 const SCAN_PAUSE: u32 = 10;
@@ -43,13 +43,13 @@ const MAX_NOTES: usize = 20;
 const MAX_HIDDEN_NAMES: usize = 10;
 const STATE: &[SavedRole] = &[SavedRole::State];
 const ALWAYS_OPEN: &[SavedRole] = &[SavedRole::Log, SavedRole::Database];
-/// What counts as the program's work, for its progress and its goodput.
+/// The roles of the files that count as the program's work, for its progress and its goodput.
 const WORK: &[SavedRole] = &[SavedRole::State, SavedRole::Database];
 
 #[derive(Debug)]
 pub(super) struct CheckpointSaver {
     pub(super) ledger: CheckpointLedger,
-    /// What the user was told, by its topic.
+    /// The warnings already given to the user, keyed by topic.
     pub(super) notes: BTreeMap<String, Note>,
     pub(super) timer: SaveTimer,
     pub(super) folder: AttemptFolder,
@@ -63,14 +63,14 @@ pub(super) struct CheckpointSaver {
     pub(super) overwritten: BTreeSet<String>,
     /// The command is not frozen again before this moment.
     pub(super) freeze_due: Instant,
-    /// The files as of the last check that left nothing to store.
+    /// The stamps of the files at the last check that left nothing to store.
     handled: FileStamps,
     had_new_state: bool,
     logs_due: Instant,
     scan_due: Instant,
-    /// The time of the latest marker, until the save that it declares is stored.
+    /// The modification time of the latest marker file. Reset to `None` once the save that it declares is stored.
     declared_at: Option<i64>,
-    /// The program has changed its files before a snapshot of its latest declared save was taken.
+    /// Whether the program changed its files before a snapshot of its latest declared save was taken.
     has_missed_declaration: bool,
     named_hidden: BTreeSet<String>,
 }
@@ -106,7 +106,8 @@ impl CheckpointSaver {
         })
     }
 
-    /// Tells the user at once, in the run's standard error, but only once for each topic.
+    /// Writes `note` to the run's standard error immediately, unless a warning on `topic` has already been given or
+    /// there are `MAX_NOTES` of them.
     pub(super) fn warn_once(&mut self, topic: &str, note: Note) {
         if self.notes.len() < MAX_NOTES && !self.notes.contains_key(topic) {
             self.log(&note.text);
@@ -121,7 +122,7 @@ impl CheckpointSaver {
         }
     }
 
-    /// Notes that a save is stored.
+    /// Records that a save has been stored: adopts its `ledger`, and writes the ledger to disk.
     pub(super) fn commit(&mut self, ledger: CheckpointLedger) -> io::Result<()> {
         self.mark_handled(ledger.stamps.clone());
         self.ledger = ledger;
@@ -141,8 +142,8 @@ impl CheckpointSaver {
         self.had_new_state = false;
     }
 
-    /// Whether this is not rank 0. Such an instance resumes from the checkpoint of rank 0, so its outputs are stored even if
-    /// it saves nothing itself.
+    /// Returns `true` if the attempt's rank is not 0. Such an instance resumes from the checkpoint of rank 0, so its
+    /// outputs are stored even if it saves nothing itself.
     fn is_secondary_rank(&self) -> bool {
         rank(&self.attempt.assignment) > 0
     }
@@ -184,7 +185,7 @@ impl CheckpointSaver {
         self.make_save(snapshot, status, None)
     }
 
-    /// Makes the save of a command that has ended, which is simply all that it has left.
+    /// Makes the final save of a command that has ended, which consists of all the files that the command has left.
     pub(super) fn save_final(&mut self, ending: &AttemptEnding) -> Result<Option<NewSave>, CheckpointError> {
         let has_succeeded = ending.end == End::Succeeded;
         // The working directory is now among the results. Only a gang may still start again.
@@ -221,7 +222,7 @@ impl CheckpointSaver {
         }
     }
 
-    /// Makes a record that has the next attempt resume from another checkpoint.
+    /// Makes a record that marks the resume as failed, so that the next attempt resumes from another checkpoint.
     pub(super) fn save_failure(&mut self) -> Result<Option<NewSave>, CheckpointError> {
         let _acting = self.folder.act_as_owner()?;
         let mut new = NewSave::new(Snapshot::new(self.folder.linked())?, self.ledger.clone());
@@ -230,7 +231,8 @@ impl CheckpointSaver {
         Ok(Some(new))
     }
 
-    /// Builds the save for a snapshot; `None` if it would lose stored state. `end` is how the command ended, if it has.
+    /// Builds the save for `snapshot`. Returns `None` if the save would lose stored state. `end` is how the command
+    /// ended, or `None` while it runs.
     fn make_save(
         &mut self,
         snapshot: Snapshot,
@@ -262,7 +264,8 @@ impl CheckpointSaver {
         DirectoryListing::read(&self.folder, &self.ledger)
     }
 
-    /// Times the program's writes, and names what is left out. Hidden entries are named once they are `min_age` old.
+    /// Records the timing of the program's writes, and warns the user about entries that are left out. Hidden entries
+    /// are reported once they are `min_age` old.
     fn observe(&mut self, listing: &DirectoryListing, min_age: Duration) {
         let work = self.writes.select(&listing.stamps, WORK);
         self.timer.observe(work, &self.ledger.stamps, &|path| self.ledger.resolve(&self.folder, path));
@@ -291,7 +294,7 @@ impl CheckpointSaver {
         self.named_hidden.extend(names);
     }
 
-    /// Whether a snapshot is worth taking now.
+    /// Returns `true` if a snapshot is worth taking now.
     fn is_due(&mut self, stamps: &FileStamps) -> io::Result<bool> {
         let differs =
             |stamps, roles| !self.writes.select(stamps, roles).eq(self.writes.select(&self.handled, roles));
@@ -332,7 +335,8 @@ impl CheckpointSaver {
         Ok(marker)
     }
 
-    /// Tells a program that waits for its marker to go on. A marker that it has renewed meanwhile stays.
+    /// Removes the marker file, which lets a program that waits for this continue. The marker stays if its time differs
+    /// from `seen`, because the program has then renewed it.
     fn remove_marker(&self, seen: Option<i64>) -> Result<(), CheckpointError> {
         let marker = self.folder.checkpoint_marker();
         if seen.is_some() && FileStamp::of(&marker).ok().map(|stamp| stamp.modified) == seen {
@@ -341,7 +345,8 @@ impl CheckpointSaver {
         Ok(())
     }
 
-    /// Whether the listing shows the directory as the program has declared it. Forgets a declaration that it has outlived.
+    /// Returns `true` if `listing` shows the directory as it was when the program declared its save complete. Discards
+    /// the declaration if the directory has changed since.
     fn check_declaration(&mut self, listing: &DirectoryListing) -> bool {
         let Some(declared_at) = self.declared_at else { return false };
         // The times of directories show deletions, unless the journal of a database keeps changing them.
@@ -363,7 +368,8 @@ impl CheckpointSaver {
         false
     }
 
-    /// The number of saves that the program has declared, if its latest is one of them. Only declared saves are used then.
+    /// Returns the number of saves that the program has declared, or `None` if its latest save was not declared. While
+    /// this is `Some`, only declared saves are used.
     fn count_declarations(&self) -> Option<u32> {
         match self.ledger.record.all().next()?.status {
             SaveStatus::Declared(count) if !self.has_missed_declaration => Some(count),

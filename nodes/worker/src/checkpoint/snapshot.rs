@@ -1,4 +1,4 @@
-//! Holds versions of files in a directory of ours, so that they can be stored while their command goes on.
+//! Captures versions of files in a private directory, so that they can be stored while their command keeps running.
 
 use std::{
     collections::BTreeMap,
@@ -17,7 +17,8 @@ use crate::{
     link::open_log,
 };
 
-/// A copy is abandoned after this many bytes if its source has changed or its time is up.
+/// The chunk size for copies, in bytes. After each chunk, a copy is abandoned if its source has changed or its deadline
+/// has passed.
 const CHUNK_BYTES: u64 = 16 << 20;
 
 /// A directory that is deleted on drop.
@@ -42,7 +43,7 @@ impl Drop for ScratchDirectory {
 /// How a snapshot holds a version of a file.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub(super) enum CaptureMethod {
-    /// A clone where the file system has them, and otherwise a copy.
+    /// A clone if the file system supports cloning, and otherwise a copy.
     Copy,
     /// A hard link, which survives a rename or a deletion. The snapshot is abandoned if the file is overwritten.
     Link,
@@ -76,8 +77,8 @@ impl Snapshot {
         })
     }
 
-    /// Captures the version of a file that has this stamp, unless an earlier try has. Returns false if that version is gone,
-    /// or the deadline has passed.
+    /// Captures the version of a file that `wanted` describes, unless an earlier try has done so. Returns `false` if
+    /// that version is gone, or `deadline` has passed.
     pub(super) fn capture(
         &mut self,
         path: &str,
@@ -113,7 +114,7 @@ impl Snapshot {
         }
     }
 
-    /// The first file that is held without a copy, and was written to since it was captured.
+    /// Returns the path of the first file that is held without a copy and was written to since it was captured, if any.
     pub(super) fn find_overwritten(&self) -> Option<&str> {
         let is_overwritten = |file: &CapturedFile| {
             matches!(file.method, CaptureMethod::Link | CaptureMethod::InPlace)

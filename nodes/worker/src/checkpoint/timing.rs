@@ -7,14 +7,15 @@ use tidegate_wire::usage::SaveTimes;
 
 use super::listing::{FileStamp, FileStamps};
 
-/// Files that are written with a shorter gap belong to one save.
+/// The maximum gap, in microseconds, between the writes of files that belong to one save.
 const GAP_MICROS: u64 = 500_000;
 
 #[derive(Debug, Default)]
 pub(super) struct SaveTimer {
-    /// When the program began to write each file that is not stored yet.
+    /// The time at which the program started to write each file that is not stored yet, in microseconds since the Unix
+    /// epoch.
     started_at: BTreeMap<String, u64>,
-    /// The end of the last save that was counted.
+    /// The end of the last save that was counted, in microseconds since the Unix epoch.
     counted_to: u64,
     pub(super) last_write: WallMicros,
 }
@@ -23,7 +24,7 @@ fn modified(stamp: &FileStamp) -> u64 {
     stamp.modified.max(0).cast_unsigned() / 1000
 }
 
-/// The initial times of an attempt that resumes from the `restored` files.
+/// Returns the initial `SaveTimes` of an attempt that resumes from the `restored` files.
 pub(super) fn at_start<'a>(restored: impl Iterator<Item = (&'a String, &'a FileStamp)>) -> SaveTimes {
     let files = restored.filter(|(_, stamp)| stamp.is_file());
     let newest = files.map(|(_, stamp)| modified(stamp)).max();
@@ -31,7 +32,7 @@ pub(super) fn at_start<'a>(restored: impl Iterator<Item = (&'a String, &'a FileS
 }
 
 impl SaveTimer {
-    /// Notes the files that differ from the `stored` ones. Blocks.
+    /// Records the write times of the files in `found` that differ from the `stored` ones. This function blocks.
     pub(super) fn observe<'a>(
         &mut self,
         found: impl Iterator<Item = (&'a String, &'a FileStamp)>,
@@ -55,7 +56,7 @@ impl SaveTimer {
         }
     }
 
-    /// Adds the time in which the files of a stored save were written.
+    /// Adds the time spent writing the files of a stored save to `times`.
     pub(super) fn count(&mut self, saved: &FileStamps, times: &mut SaveTimes) {
         let is_saved = |path: &String, started: &mut u64| {
             saved.get(path).is_some_and(|stamp| modified(stamp) >= *started)

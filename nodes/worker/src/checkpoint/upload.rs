@@ -25,12 +25,13 @@ use crate::{attempts::Finish, data::UNSENT, prepare::Preparer, threads::spawn_bl
 /// How often an upload checks that its linked files are unchanged.
 const CHECK_INTERVAL: Duration = Duration::from_secs(1);
 const RETRY_AFTER: Duration = Duration::from_secs(3);
-/// How long the deletion of old files in a datastore waits for the controllers. The next save makes up for it.
+/// How long to wait for the controllers to acknowledge a save before old files in a datastore are deleted. After a
+/// timeout, the deletion is left to the next save.
 const ACKNOWLEDGE_WITHIN: Duration = Duration::from_secs(10);
-/// The topic of the note that saves fail.
+/// The topic of the warning that saves are failing.
 const FAILING: &str = "failing";
 
-/// Reports a stored checkpoint to the controllers.
+/// A callback that reports a stored checkpoint to the controllers.
 type Announce<'a> = dyn Fn(ContentId) + Send + Sync + 'a;
 
 /// Exclusive access to an attempt's saver.
@@ -42,7 +43,8 @@ struct SaverTurn<'a> {
     announce: &'a Announce<'a>,
 }
 
-/// Stores what the command saves, until the other end of `ended` is dropped. A save that is on its way is completed.
+/// Stores what the command saves, until the sender of `ended` is dropped. An upload that is in progress then is still
+/// completed.
 pub(crate) fn store_while_running(
     preparer: Arc<Preparer>,
     fence: Fence,
@@ -82,7 +84,8 @@ pub(crate) fn store_while_running(
     }
 }
 
-/// Takes the directory back from a command that has ended. Returns whether [`store_last`] must be called. Blocks.
+/// Moves the checkpoint directory of a command that has ended back into the attempt's folder. Returns `true` if
+/// [`store_last`] must be called. This function blocks.
 pub(crate) fn take_back(preparer: &Preparer, finish: &mut Finish) -> bool {
     let fence = finish.assignment.fence;
     let folder = preparer.node.attempt(fence);
@@ -106,7 +109,7 @@ pub(crate) fn take_back(preparer: &Preparer, finish: &mut Finish) -> bool {
         && (has_entries() || folder.ledger().exists() || rank(&finish.assignment) > 0 && has_outputs())
 }
 
-/// Stores what a command has left in its checkpoint directory, and adds notes.
+/// Stores what a command has left in its checkpoint directory, and adds notes for the user to `finish`.
 pub(crate) async fn store_last(preparer: &Arc<Preparer>, finish: &mut Finish, announce: &Announce<'_>) {
     let fence = finish.assignment.fence;
     let attempt = preparer.checkpoints.attempt(fence);
@@ -150,7 +153,7 @@ pub(crate) async fn store_last(preparer: &Arc<Preparer>, finish: &mut Finish, an
 type MakeSave = Box<dyn FnOnce(&mut CheckpointSaver) -> Result<Option<NewSave>, CheckpointError> + Send>;
 
 impl SaverTurn<'_> {
-    /// Works with the saver on another thread.
+    /// Runs `work` with the saver on a blocking thread, and returns its result.
     async fn with<T: Send + 'static>(
         &mut self,
         work: impl FnOnce(&mut CheckpointSaver) -> Result<T, CheckpointError> + Send + 'static,

@@ -1,5 +1,5 @@
-//! Lets the working directory of a batch script last through attempts, as on Slurm's shared disk. What the script has written
-//! there is a part of each save, and is laid over the code of the next attempt.
+//! Preserves the working directory of a batch script across attempts, as on Slurm's shared disk. What the script has
+//! written there is a part of each save, and is laid over the code of the next attempt.
 
 use std::{fs, io, path::Path};
 
@@ -18,7 +18,7 @@ use crate::{
     job::JobPlan,
 };
 
-/// Tells which files of the working directory are saved: those that would be the run's results.
+/// The rules that select which files of the working directory are saved: those that would be the run's results.
 #[derive(Debug, Clone, Serialize, Deserialize)]
 pub(super) struct WorkingCopy {
     code: CodeFiles,
@@ -26,7 +26,8 @@ pub(super) struct WorkingCopy {
 }
 
 impl WorkingCopy {
-    /// `None` unless the job is a batch script that works in a copy of its code.
+    /// Returns the working copy of an attempt, or `None` unless the job is a batch script that works in a copy of its
+    /// code.
     pub(super) fn of(
         job: &JobPlan,
         assignment: &Assignment,
@@ -38,7 +39,8 @@ impl WorkingCopy {
         Ok(Some(Self { code: folder.read_code_files()?, keep_bytes: assignment.settings.keep_bytes }))
     }
 
-    /// Lists the files by their paths in a save. Notes name those that are left out.
+    /// Lists the files of the working directory `work` that are saved, keyed by their paths in a save. Adds to `notes`
+    /// which files are left out.
     pub(super) fn scan(&self, work: &Path, notes: &mut Vec<String>) -> io::Result<FileStamps> {
         let mut stamps = FileStamps::new();
         for kept in KEPT_FOLDERS {
@@ -57,7 +59,8 @@ impl WorkingCopy {
         Ok(stamps.into_iter().map(|(path, stamp)| (format!("{WORKING_COPY}{path}"), stamp)).collect())
     }
 
-    /// Keeps the restored files of other instances out of this one's results, where they could hide newer versions.
+    /// Marks the restored files of other instances as code, to keep them out of this instance's results, where they
+    /// could hide newer versions.
     pub(super) fn disown_others(
         &self,
         save: &CheckpointSave,
@@ -75,7 +78,8 @@ impl WorkingCopy {
     }
 }
 
-/// Removes the files of the code that a saved tree replaces. A directory precedes its entries, so no link is followed.
+/// Removes the code files in `place` that the tree `saved` replaces. A directory precedes its entries, so no link is
+/// followed.
 pub(super) fn remove_replaced_files(saved: &FolderTree, place: &Path) -> io::Result<()> {
     saved.entries().iter().try_for_each(|entry| {
         let path = place.join(&entry.path);

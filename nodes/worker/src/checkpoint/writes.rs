@@ -17,10 +17,11 @@ use super::{
 };
 use crate::attempts::AttemptEnding;
 
-/// A save is waited for this long, and a second more for each MiB that it has written.
+/// The base time to wait for a save in progress. One second is added for each MiB that the save has written.
 const MIN_WAIT: Duration = Duration::from_secs(30);
 const MAX_WAIT: Duration = Duration::from_secs(600);
-/// A command that was killed may have been writing the files that it modified this shortly before.
+/// The time before a command's end, in nanoseconds, within which a modified file may still have been in the middle of a
+/// write when the command was killed.
 const LATE_NANOS: i64 = 1_000_000_000;
 const SQLITE_SUFFIXES: [&str; 3] = ["-journal", "-wal", "-shm"];
 
@@ -36,21 +37,21 @@ pub(super) struct ChangedFile<'a> {
 pub(super) enum WriteVerdict {
     AtRest,
     InProgress,
-    /// The wait for the file with this path has lasted too long.
+    /// The wait for the file with this path has timed out.
     Overdue(String),
 }
 
 #[derive(Debug)]
 struct AwaitedSave {
     since: Instant,
-    /// The files that have been open at every check since then, with their latest stamps.
+    /// The files that have been open at every check from `since` on, with their latest stamps.
     open: BTreeMap<String, (FileStamp, WriteAccess)>,
 }
 
 /// What is known about how a program writes its files.
 #[derive(Debug, Default)]
 pub(super) struct WriteWatch {
-    /// The logs and databases that are known by their use, and not by their names.
+    /// The roles of the logs and databases that were recognised by how they are used, and not by their names.
     roles: BTreeMap<String, SavedRole>,
     awaited: Option<AwaitedSave>,
 }
@@ -72,7 +73,7 @@ impl WriteWatch {
         self.observed_role(path).unwrap_or_else(|| SavedRole::of(path))
     }
 
-    /// The entries that have one of these roles, without directories.
+    /// Returns the entries of `stamps` that have one of `roles`, excluding directories.
     pub(super) fn select<'a>(
         &'a self,
         stamps: &'a FileStamps,
@@ -83,7 +84,8 @@ impl WriteWatch {
         })
     }
 
-    /// Judges the changed files of a running command. `open` has the files that it has open for writing, by their inodes.
+    /// Decides from the `changed` files of a running command whether a save is in progress. `open` has the files that
+    /// the command has open for writing, keyed by inode.
     pub(super) fn judge(
         &mut self,
         changed: &[ChangedFile<'_>],
@@ -146,8 +148,10 @@ impl WriteWatch {
         known.or(is_log.then_some(SavedRole::Log))
     }
 
-    /// Finds a file that the end of a command has cut off. All files are closed by now, complete or not, so this needs clear
-    /// evidence: a wrong guess would discard the save at a notice, whereas a run recovers by itself from a missed one.
+    /// Returns the path of a file that the end of a command has cut off, if there is one.
+    ///
+    /// All files are closed by now, complete or not, so this needs clear evidence: a wrong guess would discard the save
+    /// made in response to a notice, whereas a run recovers by itself from a cut file that was missed.
     pub(super) fn find_cut_file(
         &mut self,
         changed: &[ChangedFile<'_>],
@@ -179,7 +183,8 @@ fn is_truncated(file: &ChangedFile<'_>) -> bool {
     is_whole(&file.place, file.path) == Some(false)
 }
 
-/// A working directory also has files that are unrelated to any save.
+/// Returns `true` if the file at `path` may belong to a save. A working directory also has files that are unrelated to
+/// any save.
 fn may_be_part_of_save(path: &str) -> bool {
     !path.starts_with(WORKING_COPY) || step_directory(path).is_some() || has_tensor_extension(path)
 }

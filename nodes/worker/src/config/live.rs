@@ -1,4 +1,4 @@
-//! The keys of an agent's file that the leader replaces while the agent runs.
+//! The keys of an agent's configuration that the leader can replace while the agent runs.
 
 use super::{MappedEnvironment, WorkerConfig, default_log_limit};
 use std::collections::BTreeMap;
@@ -25,8 +25,10 @@ impl LiveConfig {
         }
     }
 
-    /// Applies the leader's settings. On a machine that joined they go on top of the file, which its owner may have edited.
-    /// The file of a local node only has older values of the leader, and is ignored.
+    /// Combines the configuration `file` with the leader's settings.
+    ///
+    /// On a machine that joined, the leader's settings are applied on top of the file, which the machine's owner may
+    /// have edited. The file of a local node only has older values from the leader, and is ignored.
     pub(crate) fn merge(
         file: &WorkerConfig,
         from_leader: &NodeConfiguration,

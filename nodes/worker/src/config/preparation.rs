@@ -1,4 +1,4 @@
-//! Which environments a node makes for runs.
+//! The settings that control which environments a node builds for runs.
 
 use std::path::PathBuf;
 
@@ -10,9 +10,9 @@ use tidegate_spec::OutsideAccess;
 #[derive(Debug, Clone, Default, PartialEq, Eq, Serialize, Deserialize)]
 #[serde(default, deny_unknown_fields)]
 pub struct PreparationSettings {
-    /// Make the conda environments and Python packages that jobs name.
+    /// Whether to build the conda environments and install the Python packages that jobs name.
     pub conda: bool,
-    /// Run commands in the container images that jobs name.
+    /// Whether to run commands in the container images that jobs name.
     pub containers: bool,
     /// The program that makes conda environments. Default: `micromamba`, `mamba` or `conda` in `PATH`.
     #[serde(skip_serializing_if = "Option::is_none")]
@@ -20,7 +20,7 @@ pub struct PreparationSettings {
     /// The program that fetches and builds images. Default: `podman` or `docker` in `PATH`.
     #[serde(skip_serializing_if = "Option::is_none")]
     pub container_program: Option<PathBuf>,
-    /// MiB that environments, images and fetched contents may take together on a machine.
+    /// The maximum MiB that environments, images and fetched contents may take together on a machine.
     #[serde(skip_serializing_if = "Option::is_none")]
     pub limit_mib: Option<u64>,
     /// A folder that all machines have at this path, for downloaded packages and images.

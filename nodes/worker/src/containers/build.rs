@@ -22,10 +22,11 @@ use super::{
 use crate::environments::EnvironmentUser;
 
 const MAX_DOCKERFILE_BYTES: u64 = 1 << 20;
-/// How many pairs of run and tag a node remembers.
+/// The maximum number of entries in `RequestedTags`.
 const REMEMBERED_TAGS: usize = 1000;
 
-/// The tags that a node has looked up in their registries, by run. The elements of an array ask once: registries limit requests.
+/// The pairs of run and image tag that a node has looked up in a registry. The elements of an array share one lookup,
+/// because registries limit requests.
 #[derive(Debug, Default)]
 pub(super) struct RequestedTags(Mutex<BTreeSet<(RunId, ImageName)>>);
 
@@ -39,7 +40,7 @@ impl RequestedTags {
     }
 }
 
-/// Builds one image for an attempt.
+/// The context for building one image for an attempt.
 pub(super) struct ImageBuild<'a> {
     pub(super) engine: &'a ImageEngine,
     pub(super) outside: &'a OutsideAccess,
@@ -50,8 +51,8 @@ pub(super) struct ImageBuild<'a> {
 }
 
 impl ImageBuild<'_> {
-    /// Builds the image, unless the engine has it, and returns it with its name. The last part of `build.path` tells folders with
-    /// other files apart.
+    /// Builds the image, unless the engine already has it, and returns its name and the image. The last component of
+    /// `build.path` distinguishes build contexts with different files.
     pub(super) async fn run(&self, build: Option<&Build>) -> Result<(String, EngineImage), End> {
         let Self { engine, folder, requester: EnvironmentUser { log, logins, .. }, .. } = *self;
         let build =
@@ -96,7 +97,8 @@ impl ImageBuild<'_> {
         Ok((name.clone(), EngineImage { facts, own_names: vec![name] }))
     }
 
-    /// The id of an image that the Dockerfile names, if the engine has it and the requester may use it.
+    /// Returns the id of the image `name` from the Dockerfile, fetching the image first if `is_fetched` is set. Returns
+    /// `None` if the engine does not have the image, and fails if the requester may not use it.
     async fn find_base_image(&self, name: &ImageName, is_fetched: bool) -> Result<Option<String>, End> {
         let Self { engine, folder, requester, .. } = *self;
         let facts = if is_fetched {
@@ -114,7 +116,8 @@ impl ImageBuild<'_> {
     }
 }
 
-/// Reads a file of the user's folder. The agent may be root, so links must not lead out of it.
+/// Reads the file `name` in the user's build context. Fails if a link leads out of `context`, because the agent may be
+/// root.
 fn read_in(context: &Path, name: &str) -> std::io::Result<String> {
     let file = context.join(name).canonicalize()?;
     if !file.starts_with(context.canonicalize()?) {
@@ -126,7 +129,8 @@ fn read_in(context: &Path, name: &str) -> std::io::Result<String> {
     Ok(String::from_utf8_lossy(&fs::read(file)?).into_owned())
 }
 
-/// Writes the changed Dockerfile beside the user's folder, where no `COPY` takes it, with the ignore file that has its name.
+/// Writes the rewritten Dockerfile `text` next to the build context, where no `COPY` can include it, and returns its
+/// path. The Dockerfile's own ignore file, if any, is copied along with it.
 fn write_copy(context: &Path, written: &str, text: &str, digits: &str) -> Result<PathBuf, End> {
     let file = context.with_file_name(format!("{digits}.Dockerfile"));
     let write = || {

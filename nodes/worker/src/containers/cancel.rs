@@ -14,7 +14,8 @@ use tokio::{
     time::{sleep, timeout},
 };
 
-/// How long the engine has to clean up. docker's steps belong to its daemon, which ends them when the client is gone.
+/// How long the engine is given to clean up. docker's steps belong to its daemon, which ends them when the client is
+/// gone.
 const CLEANUP_TIMEOUT: Duration = Duration::from_secs(10);
 const POLL: Duration = Duration::from_millis(100);
 

@@ -1,7 +1,8 @@
-//! Finds the images that a Dockerfile names, and puts their full or local names in their place. All else stays as it is.
+//! Finds the images that a Dockerfile names, and replaces them with their full or local names. Everything else stays as
+//! it is.
 //!
-//! The engines cannot do that for us: podman has no default registry, and `--build-context` is missing from podman 3 and from
-//! docker without BuildKit.
+//! The engines cannot do that for us: podman has no default registry, and `--build-context` is missing from podman 3
+//! and from docker without BuildKit.
 
 mod syntax;
 
@@ -12,12 +13,12 @@ use tidegate_spec::{ImageName, OutsideAccess, OutsideForbidden};
 use super::images::own_architecture;
 use syntax::{Instruction, expand, instructions, tokenize};
 
-/// A Dockerfile as the engine gets it.
+/// A Dockerfile with its image names resolved, as it is passed to the engine.
 #[derive(Debug)]
 pub(super) struct Dockerfile {
     pub(super) text: String,
-    /// Its images, and whether each is fetched before the build. Those for other processors are left to the engine, and so are
-    /// those of stages that the last one does not use.
+    /// The images that the Dockerfile names, and whether each is fetched before the build. Images for other CPU
+    /// architectures are left to the engine, and so are those of stages that the last stage does not use.
     pub(super) images: BTreeMap<ImageName, bool>,
 }
 
@@ -39,7 +40,7 @@ struct ImageMention<'a> {
     place: Range<usize>,
     /// The name, with its variables expanded.
     name: String,
-    /// The number of the stage in which it stands.
+    /// The index of the stage that contains the instruction.
     stage: usize,
     is_base: bool,
     is_native: bool,
@@ -92,7 +93,7 @@ impl Dockerfile {
     }
 }
 
-/// The variables that a build has without `ARG`.
+/// Returns the predefined platform variables, which a build has without `ARG`.
 fn platform_variables() -> BTreeMap<String, String> {
     let own = own_architecture();
     let values = [("PLATFORM", format!("linux/{own}")), ("OS", "linux".to_owned()), ("ARCH", own.to_owned())];
@@ -100,7 +101,8 @@ fn platform_variables() -> BTreeMap<String, String> {
     of("BUILD").into_iter().chain(of("TARGET")).collect()
 }
 
-/// What `FROM`, `COPY --from` and `RUN --mount=from=` name, and the name of each stage.
+/// Returns the images and stages that `FROM`, `COPY --from` and `RUN --mount=from=` refer to, and the name of each
+/// stage.
 fn mentions(instructions: &[Instruction]) -> (Vec<ImageMention<'_>>, Vec<Option<&str>>) {
     let mut all = Vec::new();
     let mut stages = Vec::new();
@@ -160,7 +162,8 @@ fn mentions(instructions: &[Instruction]) -> (Vec<ImageMention<'_>>, Vec<Option<
     (all, stages)
 }
 
-/// The image or stage in `--from=NAME` or `--mount=type=bind,from=NAME`, with its position.
+/// Returns the offset and the name of the image or stage in `flag`, if it has the form `--from=NAME` or
+/// `--mount=type=bind,from=NAME`.
 fn source_in(flag: &str) -> Option<(usize, &str)> {
     let (before, rest) = ["--from=", "--mount=from=", ",from="]
         .into_iter()

@@ -11,12 +11,14 @@ use serde_json::Value;
 use tidegate_launch::container::GpuDriver;
 use tidegate_os::command::run_with_timeout;
 
-/// Where `nvidia-ctk cdi generate` writes. Files that are made at each boot come first.
+/// The directories to which `nvidia-ctk cdi generate` writes. The one whose files are generated at each boot comes
+/// first.
 const CDI_FOLDERS: [&str; 2] = ["/var/run/cdi", "/etc/cdi"];
 const CDI_KIND: &str = "nvidia.com/gpu";
 const MODPROBE: Duration = Duration::from_secs(15);
 
-/// The driver as the node's CDI file describes it; `None` if it has no file that fits. Blocks.
+/// Loads the NVIDIA driver's unified memory module if needed, and returns the driver as the node's CDI file describes
+/// it. Returns `None` if the node has no suitable CDI file. This function blocks.
 pub(crate) fn ready_driver() -> Option<GpuDriver> {
     load_unified_memory();
     let files = CDI_FOLDERS.iter().flat_map(|folder| {

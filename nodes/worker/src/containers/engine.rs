@@ -1,4 +1,4 @@
-//! podman or docker: fetches, builds and unpacks images.
+//! Runs podman or docker to fetch, build and unpack images.
 
 use std::{
     io::{self, Write},
@@ -21,7 +21,7 @@ use tokio::{
 use super::{cancel::RunningBuild, login::LoginFile, short_digest};
 use crate::environments::{LINE_BYTES, PreparationLog, last_lines};
 
-/// How much of the end of its output an error shows.
+/// The number of lines at the end of the engine's output that an error message includes.
 const SHOWN_LINES: usize = 6;
 
 #[derive(Debug, Clone)]
@@ -29,11 +29,11 @@ pub(super) struct ImageEngine {
     program: PathBuf,
 }
 
-/// What an engine says about an image that it has.
+/// The output of `image inspect` for an image that the engine has.
 #[derive(Debug, Deserialize)]
 #[serde(rename_all = "PascalCase")]
 pub(super) struct ImageFacts {
-    /// Identifies the content, whatever the image is called.
+    /// The image's id, which identifies its content regardless of its name.
     pub(super) id: String,
     /// The image's digest in its registry, as podman reports it.
     #[serde(default)]
@@ -63,24 +63,25 @@ struct ImageSettings {
 }
 
 impl ImageFacts {
-    /// The digest for `NAME@DIGEST`, or the image's id if it is in no registry.
+    /// Returns the digest for `NAME@DIGEST`, or the image's id if the image is in no registry.
     pub(super) fn digest(&self) -> String {
         let named = self.repo_digests.iter().flatten().find_map(|name| Some(name.split_once('@')?.1));
         let digest = self.digest.as_deref().filter(|digest| !digest.is_empty()).or(named);
         digest.map_or_else(|| format!("sha256:{}", self.id_digits()), str::to_owned)
     }
 
-    /// The id without the prefix `sha256:`, which only docker adds.
+    /// Returns the image's id without the prefix `sha256:`, which only docker adds.
     pub(super) fn id_digits(&self) -> &str {
         self.id.rsplit(':').next().unwrap_or_default()
     }
 
-    /// What the image says with `USER`; empty if nothing.
+    /// Returns the image's `USER` setting, or an empty string if it has none.
     pub(super) fn user(&self) -> &str {
         self.config.as_ref().and_then(|config| config.user.as_deref()).unwrap_or_default()
     }
 
-    /// The variable that tells an instance of a deployment the image's entry point and working directory.
+    /// Returns the environment variable that passes the image's entry point and working directory to an instance of a
+    /// deployment.
     pub(super) fn start_variable(&self) -> (String, String) {
         let config = self.config.as_ref();
         let args =
@@ -118,7 +119,7 @@ pub(super) enum ImageEngineError {
 }
 
 impl ImageEngine {
-    /// The program of the settings, or the first one in `PATH`.
+    /// Returns the engine at the path `setting`, or else the first one found in `PATH`.
     pub(super) fn find(setting: Option<&Path>) -> Result<Self, End> {
         if let Some(program) = setting {
             return Ok(Self { program: program.to_owned() });
@@ -131,7 +132,7 @@ impl ImageEngine {
         Ok(Self { program })
     }
 
-    /// Its name, for people.
+    /// Returns the file name of the engine's program, for messages.
     pub(super) fn name(&self) -> String {
         self.program.file_name().unwrap_or_default().to_string_lossy().into_owned()
     }
@@ -146,7 +147,7 @@ impl ImageEngine {
         ImageEngineError::CannotStart { program: self.program.clone(), error }
     }
 
-    /// What the engine knows about an image; `None` if it does not have it.
+    /// Returns the engine's information about `image`, or `None` if the engine does not have that image.
     pub(super) async fn inspect(&self, image: &str) -> Result<Option<ImageFacts>, ImageEngineError> {
         let output = self.command(&["image", "inspect", image]).stdout(Stdio::piped()).output().await;
         let output = output.map_err(|error| self.cannot_start(error))?;
@@ -164,7 +165,7 @@ impl ImageEngine {
         Ok(facts.into_iter().next())
     }
 
-    /// Executes a step that may take long. All that it prints goes to the log at once.
+    /// Runs the engine with `arguments`, for a step that may take long. All output is written to `log` as it arrives.
     pub(super) async fn execute(
         &self,
         arguments: &[&str],
@@ -227,7 +228,7 @@ impl ImageEngine {
         }
     }
 
-    /// Writes the files of an image into `root`, which exists.
+    /// Unpacks the files of `image` into the existing directory `root`.
     pub(super) async fn unpack(&self, image: &str, root: &Path) -> Result<(), ImageEngineError> {
         let container = format!("tidegate-{}", short_digest(root.as_os_str().as_encoded_bytes()));
         // An interrupted unpacking may have left the container. Usually there is none, which some engines report as an error.
@@ -278,7 +279,7 @@ impl ImageEngine {
     }
 }
 
-/// The last lines of a program's errors.
+/// Returns the last `SHOWN_LINES` lines of a program's standard error.
 fn stderr_tail(output: &Output) -> String {
     last_lines(&String::from_utf8_lossy(&output.stderr), SHOWN_LINES)
 }

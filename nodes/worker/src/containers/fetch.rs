@@ -33,7 +33,7 @@ pub(super) struct EngineImage {
     pub(super) own_names: Vec<String>,
 }
 
-/// Fetches one image for an attempt.
+/// The context for fetching one image for an attempt.
 pub(super) struct ImageFetch<'a> {
     pub(super) engine: &'a ImageEngine,
     pub(super) name: &'a ImageName,
@@ -79,7 +79,7 @@ impl ImageFetch<'_> {
         Ok(newer)
     }
 
-    /// Fetches an image that the engine lacks. The caller holds the image's lock.
+    /// Fetches an image that the engine does not have. The caller must hold the image's lock.
     async fn fetch(&self) -> Result<EngineImage, End> {
         let name = self.name;
         let engine = self.engine.name();
@@ -129,14 +129,15 @@ impl ImageFetch<'_> {
         }
     }
 
-    /// The image's archive in the shared folder. Only names with a digest are shared, since a tag may differ between
-    /// machines.
+    /// Returns the path of the image's archive in the shared folder, or `None` if the image is not shared. Only names
+    /// with a digest are shared, since a tag may differ between machines.
     fn shared_file(&self) -> Option<PathBuf> {
         let folder = self.shared_folder.filter(|_| self.name.digest.is_some())?;
         Some(folder.join("images").join(self.shared_key()).with_extension("tar"))
     }
 
-    /// The tag of a shared image. `save` and `load` preserve tags, but not digests.
+    /// Returns the tag under which the image is shared. A tag is needed because `save` and `load` preserve tags, but
+    /// not digests.
     fn shared_name(&self) -> String {
         format!("localhost/tidegate-shared:{}", self.shared_key())
     }
@@ -145,7 +146,8 @@ impl ImageFetch<'_> {
         short_digest(format!("{} {}", self.name, std::env::consts::ARCH).as_bytes())
     }
 
-    /// Returns whether another machine has shared the image, and the engine has it now.
+    /// Loads the image from the shared folder into the engine. Returns `true` if another machine had shared the image
+    /// and it was loaded.
     async fn load_shared(&self) -> bool {
         let Some(file) = self.shared_file().filter(|file| file.is_file()) else { return false };
         let log = self.requester.log;
@@ -155,7 +157,8 @@ impl ImageFetch<'_> {
         loaded.inspect_err(|_printed| log.line(&format!("{file} cannot be loaded"))).is_ok()
     }
 
-    /// The run does not need the shared copy, so a failure is only logged.
+    /// Saves the image to the shared folder for other machines. The run does not need the shared copy, so a failure is
+    /// only logged.
     async fn share(&self, fingerprint: Option<&str>) {
         let Some(file) = self.shared_file() else { return };
         let log = self.requester.log;
@@ -178,12 +181,13 @@ impl ImageFetch<'_> {
     }
 }
 
-/// The file with the fingerprint of the login with which a shared image was fetched.
+/// Returns the path of the file that holds the fingerprint of the login with which the image in `shared` was fetched.
 fn private_marker(shared: &Path) -> PathBuf {
     shared.with_extension("private")
 }
 
-/// Waits until no other process of this machine fetches or builds the same image. Dropping the file releases the lock.
+/// Locks `image`, waiting until no other process of this machine fetches or builds it. Dropping the returned file
+/// releases the lock.
 pub(super) async fn lock_image(folder: &Path, image: &ImageName, log: &PreparationLog) -> Result<File, End> {
     let lock = folder.join(short_digest(image.to_string().as_bytes())).with_extension("fetching");
     let folder = folder.to_owned();

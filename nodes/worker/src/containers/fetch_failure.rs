@@ -17,7 +17,7 @@ const REFUSALS: [&str; 8] = [
     "forbidden",
 ];
 const ABSENCES: [&str; 4] = ["manifest unknown", "not found", "name unknown", "repository name not known"];
-/// Errors of the network, and of a registry that is busy or broken.
+/// Fragments of the error messages for network failures, and for a registry that is busy or broken.
 const TRANSIENT: [&str; 14] = [
     "connection refused",
     "connection reset",
@@ -35,7 +35,7 @@ const TRANSIENT: [&str; 14] = [
     "service unavailable",
 ];
 
-/// Whether another try may succeed.
+/// Returns `true` if the engine's output `printed` ends with a transient error, so that a retry may succeed.
 pub(super) fn is_transient(printed: &str) -> bool {
     // Earlier lines may report errors from which the engine has recovered.
     let last = printed.lines().last().unwrap_or_default().to_lowercase();
@@ -46,8 +46,8 @@ pub(super) fn is_refusal(printed: &str) -> bool {
     REFUSALS.iter().any(|text| printed.to_lowercase().contains(text))
 }
 
-/// The message for a failed pull. `had_login` says whether the workspace has a secret for the registry, and `folder` is where
-/// images are unpacked.
+/// Returns the message for the user about a failed pull. `had_login` is whether the workspace has a secret for the
+/// registry, and `folder` is where images are unpacked.
 pub(super) fn explain(
     name: &ImageName,
     engine: &str,
@@ -86,7 +86,7 @@ pub(super) fn explain(
     format!("{engine} cannot fetch the image {name}: {printed}")
 }
 
-/// Whether the engine has failed to inspect an image because it does not have it.
+/// Returns `true` if the output of a failed `image inspect` shows that the engine does not have the image.
 pub(super) fn is_absent(printed: &str) -> bool {
     ["not known", "no such image"].iter().any(|text| printed.to_lowercase().contains(text))
 }

@@ -14,13 +14,13 @@ const DEFAULT_PATH: &str = "/usr/local/sbin:/usr/local/bin:/usr/sbin:/usr/bin:/s
 /// An image that is ready on this machine.
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub(crate) struct PreparedImage {
-    /// What users are shown: the image with its digest.
+    /// The name shown to users: the image with its digest.
     pub(crate) name: String,
-    /// The folder that its commands see as `/`.
+    /// The folder that commands in the image see as `/`.
     pub(crate) root: PathBuf,
     /// Environment variables that the image sets. `PATH` is always among them, and ends with the folder of `tidegate`.
     pub(crate) variables: Vec<(String, String)>,
-    /// The ids of the user that it names with `USER`, and of that user's group; `None` for root.
+    /// The ids of the user that the image names with `USER`, and of that user's group. `None` for root.
     pub(crate) user: Option<(u32, u32)>,
 }
 
@@ -33,7 +33,8 @@ impl PreparedImage {
         Self { name, root, variables, user: None }
     }
 
-    /// Takes over what the image says with `USER`. As in the engines, `HOME` is that user's unless the image sets it.
+    /// Applies the image's `USER` setting, given in `written`. As in the engines, `HOME` is that user's home unless the
+    /// image sets it.
     pub(super) fn with_user(mut self, written: &str) -> Self {
         let ImageUser { ids, home } = ImageUser::find(&self.root, written);
         if !self.variables.iter().any(|(name, value)| name == env_vars::HOME && !value.is_empty()) {
@@ -42,7 +43,8 @@ impl PreparedImage {
         Self { user: ids, ..self }
     }
 
-    /// The command line for a command of a job. The image's own start program is not used, as on Azure ML.
+    /// Returns the command line that runs a job's `command` in the image's shell. The image's own entry point is not
+    /// used, as on Azure ML.
     ///
     /// # Errors
     ///
@@ -57,9 +59,10 @@ impl PreparedImage {
         })
     }
 
-    /// The variables that replace the host's, by rising precedence: those of the image, of a virtual or conda environment,
-    /// and of the run's Unix user except for `HOME`. `activate` gets the image's `PATH`, and returns the environment's
-    /// variables.
+    /// Returns the environment variables that replace the host's, in order of rising precedence: those of the image, of
+    /// a virtual or conda environment, and of the run's Unix user except for `HOME`.
+    ///
+    /// `activate` is called with the image's `PATH`, and returns the variables of the virtual or conda environment.
     pub(crate) fn variables(
         &self,
         activate: impl FnOnce(&str) -> Vec<(String, String)>,

@@ -32,7 +32,7 @@ use crate::{
 #[derive(Debug)]
 pub(crate) struct Images {
     settings: PreparationSettings,
-    /// Each image is unpacked into a folder in here.
+    /// The directory that has a folder for each unpacked image.
     folder: PathBuf,
     /// The prepared images whose names have a digest, and so can never mean another image.
     known: Mutex<BTreeMap<ImageName, PreparedImage>>,
@@ -44,8 +44,8 @@ impl Images {
         Self { settings, folder, known: Mutex::default(), requested: RequestedTags::default() }
     }
 
-    /// The image that an environment names or builds. It is fetched or built first if necessary. Dropping the future cancels that.
-    /// `build.path` must be a folder of this machine.
+    /// Returns the image that `environment` names or builds, fetching or building it first if necessary. Dropping the
+    /// future cancels that work. `build.path` must be a folder of this machine.
     ///
     /// # Errors
     ///
@@ -155,17 +155,18 @@ impl Images {
     }
 }
 
-/// Whether the files of an image are all there. They are deleted when the disk is needed for others.
+/// Returns `true` if the image at `root` is completely unpacked. An image's files are deleted when their disk space is
+/// needed for others.
 fn is_complete(root: &Path) -> bool {
     root.with_file_name(".ready").exists()
 }
 
-/// The file with [`EngineImage::own_names`] of an unpacked image.
+/// Returns the path of the file that stores the [`EngineImage::own_names`] of the image unpacked in `folder`.
 fn own_names_file(folder: &Path) -> PathBuf {
     folder.with_extension("names")
 }
 
-/// The kind of this machine's processors, as images name it.
+/// Returns this machine's CPU architecture as images name it, such as `amd64`.
 pub(super) fn own_architecture() -> &'static str {
     match std::env::consts::ARCH {
         "x86_64" => "amd64",

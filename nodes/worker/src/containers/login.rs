@@ -36,7 +36,8 @@ pub(super) struct LoginFile {
 }
 
 impl LoginFile {
-    /// The logins that the workspace has for the registries of these images. `None` if it has none: then those of the node count.
+    /// Fetches the workspace's logins for the registries of `images`, and writes them to a file. Returns `None` if the
+    /// workspace has none, in which case the node's own logins apply.
     pub(super) async fn fetch(
         source: Option<LoginSource<'_>>,
         images: &[ImageName],
@@ -63,7 +64,7 @@ impl LoginFile {
         Ok(Some(file))
     }
 
-    /// A digest that identifies these logins.
+    /// Returns a digest that identifies these logins.
     pub(super) fn fingerprint(&self) -> &str {
         &self.fingerprint
     }
@@ -84,7 +85,7 @@ impl LoginFile {
         fs::write(self.folder.join("config.json"), settings.to_string())
     }
 
-    /// The variables by which podman and docker find the logins.
+    /// Returns the environment variables by which podman and docker find the logins.
     pub(super) fn variables(&self) -> [(&'static str, PathBuf); 2] {
         [
             (env_vars::REGISTRY_AUTH_FILE, self.folder.join("config.json")),
@@ -101,7 +102,7 @@ impl Drop for LoginFile {
     }
 }
 
-/// The registry's key in `config.json`. For Docker Hub, docker expects a legacy URL.
+/// Returns the key of `registry` in `config.json`. For Docker Hub, docker expects a legacy URL.
 fn key_of(registry: &str) -> &str {
     if registry == "docker.io" { "https://index.docker.io/v1/" } else { registry }
 }

@@ -25,7 +25,8 @@ pub(super) struct ImageLogins {
 }
 
 impl ImageLogins {
-    /// `place` is where the image is unpacked. The file stays when that is deleted, because the engine may keep the image.
+    /// Returns the logins of the image that is unpacked in `place`. Their file stays when `place` is deleted, because
+    /// the engine may keep the image.
     pub(super) fn of(place: &Path) -> Self {
         Self { file: place.with_extension("logins") }
     }
@@ -40,7 +41,8 @@ impl ImageLogins {
         written.map_err(|error| self.failed(&error))
     }
 
-    /// Refuses a private image, unless its registry gives it to the requester's workspace.
+    /// Checks that the requester may use the image. A private image is refused unless its registry lets the requester's
+    /// workspace pull it.
     pub(super) async fn admit(
         &self,
         engine: impl FnOnce() -> Result<ImageEngine, End>,

@@ -16,7 +16,7 @@ use crate::environments::PreparationLog;
 /// The pauses before the retries after a transient error. podman also retries within each pull.
 const PAUSES: [Duration; 2] = [Duration::from_secs(2), Duration::from_secs(10)];
 
-/// Gets an image from its registry. `folder` is where the machine unpacks images.
+/// Pulls an image from its registry, retrying after transient errors. `folder` is where the machine unpacks images.
 pub(super) async fn pull(
     engine: &ImageEngine,
     name: &ImageName,
@@ -38,8 +38,8 @@ pub(super) async fn pull(
     }
 }
 
-/// Pulls with the workspace's login, and with the node's own if the registry refuses that: it may have expired while the run
-/// waited.
+/// Pulls an image with the workspace's login. If the registry refuses that login, which may have expired while the run
+/// waited, tries again with the node's own.
 pub(super) async fn pull_once(
     engine: &ImageEngine,
     name: &ImageName,

@@ -7,13 +7,14 @@ const MAX_FILE_BYTES: u64 = 1 << 20;
 /// The user of an image, as its `/etc/passwd` describes it.
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub(super) struct ImageUser {
-    /// Its number and that of its group, unless it is root or unknown.
+    /// The user id and group id, or `None` if the user is root or unknown.
     pub(super) ids: Option<(u32, u32)>,
     pub(super) home: String,
 }
 
 impl ImageUser {
-    /// `written` is `USER` or `USER:GROUP`, by name or number, or empty for root. The image's files are in `root`.
+    /// Looks up a user in the image whose files are in `root`. `written` is `USER` or `USER:GROUP`, by name or number,
+    /// or empty for root.
     pub(super) fn find(root: &Path, written: &str) -> Self {
         let user = written.split(':').next().filter(|user| !user.is_empty()).unwrap_or("0");
         let users = read_passwd(root).unwrap_or_default();

@@ -1,4 +1,5 @@
-//! The notice file: it tells a command that it must stop, why, and how soon. It is there before SIGTERM comes.
+//! The notice file, which notifies a command that it must stop, why, and how soon. The file is written before SIGTERM
+//! is sent.
 
 use std::{
     io::{self, Read},
@@ -11,11 +12,11 @@ use tidegate_scheduler::{message::StopCause, time::Millis};
 /// Why a command must stop.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub(crate) enum NoticeReason {
-    /// The provider takes the node away, or its machine shuts down.
+    /// The provider is evicting the node, or the node's machine is shutting down.
     Evicted,
     /// A run that is more entitled needs the node.
     Preempted,
-    /// Another member of its gang ended early.
+    /// Another member of the attempt's gang ended early.
     Gang,
     /// The run was canceled.
     Canceled,
@@ -23,7 +24,7 @@ pub(crate) enum NoticeReason {
     Superseded,
     /// The node leaves the cluster.
     Leaving,
-    /// No leader is heard, and the run has `on_disconnect: stop` or may soon start elsewhere.
+    /// No leader can be reached, and the run has `on_disconnect: stop` or may soon start elsewhere.
     Disconnected,
     /// A rule for stalls or idle GPUs stops the run.
     Stalled,
@@ -51,7 +52,7 @@ impl NoticeReason {
         }
     }
 
-    /// Whether another attempt continues where this one stops, however its command ends.
+    /// Returns `true` if another attempt continues where the stopped attempt leaves off, however its command ends.
     pub(crate) fn will_be_resumed(self) -> bool {
         match self {
             NoticeReason::Evicted
@@ -89,7 +90,7 @@ impl Notice {
         format!("{{\"why\":\"{}\",\"seconds\":{}}}\n", self.why.as_str(), self.left.0 / 1000)
     }
 
-    /// Whether the file exists and gives another reason than `why`.
+    /// Returns `true` if the notice file at `path` exists and does not give `why` as its reason.
     pub(crate) fn has_other_reason(path: &Path, why: NoticeReason) -> bool {
         crate::link::open_log(path).is_ok_and(|file| {
             let notice = serde_json::from_reader::<_, serde_json::Value>(io::BufReader::new(file.take(1024)));

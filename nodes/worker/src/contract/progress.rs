@@ -11,12 +11,12 @@ use rustix::fs::OFlags;
 use tidegate_os::atomic_file::{self, Durability, SHARED};
 use tidegate_scheduler::message::Progress;
 
-/// Most bytes of the file that are read.
+/// The maximum number of bytes that are read from the progress file.
 const MAX_BYTES: u64 = 4096;
-/// Most characters of the message that are kept.
+/// The maximum number of characters that are kept of a progress message.
 const MESSAGE: usize = 200;
 
-/// Parses a line such as `40% epoch 4`: a percentage and a message. `None` if the text is something else.
+/// Parses a line such as `40% epoch 4`: a percentage and a message. Returns `None` if `text` has another form.
 pub fn parse(text: &str) -> Option<Progress> {
     let (percent, message) = text.lines().next()?.split_once('%')?;
     let percent: f64 = percent.trim().parse().ok()?;
@@ -36,7 +36,7 @@ pub fn write(path: &Path, progress: &Progress) -> io::Result<()> {
     atomic_file::write(path, line, SHARED, Durability::Unsynced)
 }
 
-/// Reads the progress file; `None` if it is missing, or something else is in its place.
+/// Reads the progress file at `path`. Returns `None` if it is missing, is not a regular file, or cannot be parsed.
 pub(crate) fn read(path: &Path) -> Option<Progress> {
     let mut options = OpenOptions::new();
     // Follow no link, and do not wait for a pipe that has no writer.

@@ -1,4 +1,4 @@
-//! What the transfer process is doing: for the run's log, for the agent, and for the thread that notices when it hangs.
+//! Tracks what the transfer process is doing: for the run's log, for the agent, and for the thread that detects hangs.
 
 use std::{
     fs::File,
@@ -24,7 +24,8 @@ pub(super) struct TransferActivity {
     pub(super) folder: TransferFolder,
     status: Mutex<TransferStatus>,
     timeout: Mutex<Duration>,
-    /// The step under way, and until when it must show a sign of life.
+    /// The description of the current step, and the deadline by which the step must show progress. `None` between
+    /// steps.
     step: Mutex<Option<(String, Instant)>>,
 }
 
@@ -73,7 +74,8 @@ impl TransferActivity {
         self.change(|status| status.add_note(note));
     }
 
-    /// Whether the command was told to stop. The notice of an eviction may come long before that.
+    /// Returns `true` if the notice file shows that the command is being stopped. An eviction notice does not count,
+    /// because it may come long before the stop.
     pub(super) fn is_stopped(&self) -> bool {
         // The run could have replaced the file by a link or a pipe.
         let file = File::options()
@@ -84,7 +86,7 @@ impl TransferActivity {
             .is_ok_and(|text| !text.contains("evicted"))
     }
 
-    /// How long a store may be silent.
+    /// Returns how long a store may go without responding.
     pub(super) fn timeout(&self) -> Duration {
         *locked(&self.timeout)
     }
@@ -94,7 +96,8 @@ impl TransferActivity {
         *locked(&self.timeout) = limited;
     }
 
-    /// Begins a step, which counts as hanging if it is silent for `times` the timeout of a store.
+    /// Starts the step `what`, which counts as hanging if it shows no progress for `times` the store timeout, plus a
+    /// margin.
     pub(super) fn begin(&self, what: String, times: u32) {
         // The store's own limit comes first, and has the better message.
         let limit = self.timeout() * times + Duration::from_secs(10);
@@ -110,7 +113,8 @@ impl TransferActivity {
         locked(&self.step).take_if(|(_, until)| *until < Instant::now()).map(|(what, _)| what)
     }
 
-    /// Begins a step that reports its progress. `total`: what it has to move, if that is known.
+    /// Starts the step `what`, and returns a callback to which the step reports its progress. `total` is the amount to
+    /// transfer, if known.
     pub(super) fn progress(&self, what: String, total: Option<Moved>) -> impl FnMut(Moved) + use<'_> {
         self.begin(what.clone(), 1);
         let mut logged_at = Instant::now();

@@ -1,7 +1,9 @@
-//! Downloads, which the nodes of a machine share. They lie beside the environments, and count against the same limit.
+//! The cache of downloads that the nodes of a machine share. It is stored next to the environments, and counts against
+//! the same limit.
 //!
-//! An entry is named `data-SOURCE-LISTING` by two digests, and has `files/`, their `stamps` and the `listing`. No run sees it: each
-//! gets a view. A run of the agent's own user can write through the links of its view, so an entry is checked before each use.
+//! An entry is named `data-SOURCE-LISTING` by two digests, and has `files/`, their `stamps` and the `listing`. No run
+//! sees an entry directly: each gets a view. A run of the agent's own user can write through the links of its view, so
+//! an entry is checked before each use.
 
 use std::{
     collections::HashSet,
@@ -33,7 +35,8 @@ use crate::{
 };
 
 const PREFIX: &str = "data-";
-/// Part of the name of an entry. Entries of earlier releases have no stamps, and may still be in use.
+/// The version of the layout of cache entries, which is hashed into their names. Entries of earlier releases have no
+/// stamps, and may still be in use.
 const LAYOUT: u8 = 2;
 /// An interrupted download is deleted after this time.
 const ABANDONED_AFTER: Duration = Duration::from_secs(24 * 3600);
@@ -46,7 +49,7 @@ fn short_digest(value: &impl serde::Serialize) -> io::Result<String> {
 pub(super) struct CachedDownload {
     pub(super) files: PathBuf,
     pub(super) stamps: DownloadStamps,
-    /// Whether files came from the store just now.
+    /// Whether any files had to be downloaded from the store for this request.
     pub(super) is_new: bool,
 }
 
@@ -107,7 +110,7 @@ pub(super) fn fetch(
     }
 }
 
-/// Completes an entry. Returns how many bytes it lacked.
+/// Adds the missing files to the cache entry `entry`. Returns the number of bytes that were missing.
 fn fill(
     activity: &TransferActivity,
     item: &TransferItem,
@@ -161,7 +164,8 @@ fn fill(
     Ok(missing.bytes)
 }
 
-/// Makes files read-only, and deletes the leftovers of interrupted downloads. Returns the disk space that the rest takes.
+/// Makes the `listed` files below `folder` read-only, and deletes the leftovers of interrupted downloads. Returns the
+/// disk space that the remaining files take, in bytes.
 fn seal(folder: &Path, listed: &HashSet<PathBuf>) -> io::Result<u64> {
     let mut bytes = 0;
     fs::set_permissions(folder, fs::Permissions::from_mode(0o755))?;
@@ -194,7 +198,7 @@ fn list_entries(cache: &Path, prefix: &str) -> io::Result<Vec<PathBuf>> {
 /// The space on a disk that holds a cache.
 pub(super) struct CacheDisk {
     pub(super) free_bytes: u64,
-    /// What caches leave free for runs: a tenth of the disk.
+    /// The space that caches leave free for runs: a tenth of the disk.
     pub(super) reserved_bytes: u64,
 }
 
@@ -206,7 +210,7 @@ pub(super) fn read_disk_space(folder: &Path) -> io::Result<CacheDisk> {
     })
 }
 
-/// Deletes the downloads that were unused for longest until these bytes fit.
+/// Deletes the least recently used downloads until there is space for `bytes`.
 fn free_up_space(activity: &TransferActivity, bytes: u64) -> Result<(), TransferFailure> {
     let cache = &activity.plan.cache;
     let ours = list_entries(cache, PREFIX)?;

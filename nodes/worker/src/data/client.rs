@@ -1,4 +1,5 @@
-//! The agent's side: starts the transfer process of an attempt, gives it orders, and reads its status.
+//! The agent's client for the transfer process of an attempt: starts the process, sends it orders, and reads its
+//! status.
 
 use std::{
     fs::{self, File},
@@ -37,9 +38,10 @@ use crate::{
 
 const POLL: Duration = Duration::from_millis(50);
 const WATCH: Duration = Duration::from_millis(500);
-/// How often a running attempt asks whether its secrets were replaced.
+/// How often the secrets of a running attempt are fetched again, in case they were replaced.
 const SECRETS_INTERVAL: Duration = Duration::from_secs(15);
-/// The exit code of a command whose files have not arrived, or whose mount can never be read: `EX_IOERR`.
+/// The exit code reported for a command whose files could not be uploaded, or whose mount can never be read:
+/// `EX_IOERR`.
 pub(crate) const UNSENT: i32 = 74;
 const DIED: &str = "the process that moves the run's data has died";
 
@@ -50,7 +52,8 @@ fn transfer_folder(preparer: &Preparer, fence: Fence) -> TransferFolder {
     TransferFolder(preparer.environments.folder().join(format!("transfers/{node}-{}", fence.0)))
 }
 
-/// Waits until the inputs are there, the mounts work and the outputs can be written. The work goes on if this is dropped.
+/// Stages an attempt's data, and waits until the inputs are there, the mounts work and the outputs can be written. The
+/// staging continues if the future is dropped.
 pub(crate) async fn stage(
     preparer: &Preparer,
     assignment: &Assignment,
@@ -117,7 +120,8 @@ pub(crate) async fn stage(
     Err(record_failure(preparer, assignment.fence, failure))
 }
 
-/// Notes how much space the transfer lacked, if any, and returns how the attempt ends.
+/// Records how much disk space a failed transfer would have needed, if that was the cause, and returns how the attempt
+/// ends.
 fn record_failure(preparer: &Preparer, fence: Fence, failure: TransferFailure) -> End {
     let TransferFailure { reason, is_lasting, needed_bytes } = failure;
     if let Some(bytes) = needed_bytes {
@@ -188,7 +192,8 @@ fn items(job: &CommandJob, data: &RemoteData, run: &str) -> Vec<TransferItem> {
     outputs.chain(mounts).chain(inputs).collect()
 }
 
-/// The machine's rclone, or else one from conda-forge, which the node makes as it makes any environment.
+/// Returns the path of the machine's rclone. If there is none, installs one from conda-forge in the same way as any
+/// environment.
 pub(crate) async fn ensure_rclone(preparer: &Preparer, log: &PreparationLog) -> Result<PathBuf, End> {
     let system =
         |error: &dyn std::error::Error| End::System { reason: format!("cannot get rclone: {error}") };
@@ -269,7 +274,8 @@ async fn send_order(preparer: &Preparer, folder: &TransferFolder, order: Transfe
     spawn_blocking(move || send(program, &folder, &order)).await?
 }
 
-/// Sends an order to the transfer process. If none is running, starts one, which resumes from the files of the last. Blocks.
+/// Sends an order to the transfer process. If none is running, starts one, which resumes from the files of the previous
+/// process. This function blocks.
 fn send(program: PathBuf, folder: &TransferFolder, order: &TransferOrder) -> io::Result<()> {
     let mut orders = match open_orders(folder) {
         Err(error) if error.raw_os_error() == Some(libc::ENXIO) => {
@@ -306,7 +312,7 @@ async fn wait(
     }
 }
 
-/// While the command runs: passes new secrets on, and returns if a mount is lost.
+/// Forwards new secrets to the transfer process while the command runs. Returns only if a mount is lost.
 pub(crate) async fn watch(preparer: &Preparer, fence: Fence) {
     let folder = transfer_folder(preparer, fence);
     if !folder.orders().exists() {
@@ -342,7 +348,7 @@ pub(crate) async fn watch(preparer: &Preparer, fence: Fence) {
     }
 }
 
-/// Whether an attempt has data for which [`finish`] must be called.
+/// Returns `true` if the attempt has staged data, for which [`finish`] must be called.
 pub(crate) fn is_staged(preparer: &Preparer, finish: &Finish) -> bool {
     let parsed = preparer.bodies().get(&finish.assignment.body);
     let may_have_data =
@@ -402,7 +408,8 @@ pub(crate) async fn finish(preparer: &Preparer, finish: &mut Finish) {
     finish.inputs = status.inputs;
 }
 
-/// Lets the process of an attempt, if it has one, detach its mounts, delete its files and end. Blocks.
+/// Orders the transfer process of an attempt, if it has one, to detach its mounts, delete its files and exit. This
+/// function blocks.
 pub(crate) fn release(preparer: &Preparer, fence: Fence) {
     let program = preparer.node.programs().join("tidegate");
     let folder = transfer_folder(preparer, fence);

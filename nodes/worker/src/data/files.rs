@@ -1,4 +1,5 @@
-//! The files by which an agent and the transfer process of an attempt talk. The two may be of different releases.
+//! The files through which an agent and the transfer process of an attempt communicate. The two may be of different
+//! releases.
 //!
 //! ```text
 //! ENVIRONMENTS/transfers/NODE-FENCE/
@@ -23,10 +24,11 @@ use tidegate_spec::{AllowedPlaces, RemotePath};
 use tidegate_wire::artifacts::ObservedInput;
 use tidegate_wire::note::{Note, NoteKinds};
 
-/// In [`TransferStatus::paths`], the folder with the mounts of the pool and the job. No input has this name.
+/// The key in [`TransferStatus::paths`] of the folder with the mounts of the pool and the job. No input can have this
+/// name.
 pub(crate) const MOUNTS: &str = "mounts.";
 
-/// The key of an output in [`TransferStatus::paths`].
+/// Returns the key of the output `name` in [`TransferStatus::paths`].
 pub(crate) fn output_key(name: &str) -> String {
     format!("outputs.{name}")
 }
@@ -34,7 +36,7 @@ pub(crate) fn output_key(name: &str) -> String {
 #[derive(Debug, Clone, Serialize, Deserialize)]
 pub(super) struct TransferPlan {
     pub(super) items: Vec<TransferItem>,
-    /// What the run is told before its command starts.
+    /// The warnings that the run gets before its command starts.
     #[serde(default)]
     pub(super) warnings: Vec<String>,
     pub(super) allowed: AllowedPlaces,
@@ -48,7 +50,7 @@ pub(super) struct TransferPlan {
     pub(super) keep_free_bytes: u64,
     /// Where the machine keeps downloads.
     pub(super) cache: PathBuf,
-    /// The attempt's folder, standard error and notice file.
+    /// The attempt's folder. `log` and `notice` are the paths of the attempt's standard error and notice file.
     pub(super) attempt: PathBuf,
     pub(super) log: PathBuf,
     pub(super) notice: PathBuf,
@@ -63,7 +65,7 @@ pub(super) struct TransferItem {
     pub(super) is_written: bool,
     /// Whether the source must be a file or a directory; `None` if either will do.
     pub(super) is_file: Option<bool>,
-    /// The command gets only the files that the MLTable names.
+    /// Whether the command gets only the files that the item's MLTable names.
     pub(super) is_evaluated: bool,
 }
 
@@ -82,12 +84,12 @@ pub(super) enum ItemMode {
 }
 
 impl TransferItem {
-    /// Unique among the items of an attempt.
+    /// Returns a key that is unique among the items of an attempt.
     pub(super) fn key(&self) -> String {
         format!("{:?}-{}", self.role, self.name)
     }
 
-    /// How messages name it.
+    /// Returns the item's role and name, as shown in messages.
     pub(super) fn title(&self) -> String {
         format!("{} `{}`", format!("{:?}", self.role).to_lowercase(), self.name)
     }
@@ -100,7 +102,8 @@ pub(super) type StoreSecrets = BTreeMap<String, String>;
 pub(super) enum TransferOrder {
     /// The secrets of the datastores. The first such order starts the staging, and later ones replace the secrets.
     Secrets(StoreSecrets),
-    /// The command has ended. Without secrets the attempt was given up, and writes no more.
+    /// The command has ended. Carries the current secrets, or `None` if the attempt was superseded and must write
+    /// nothing more.
     Finish(Option<StoreSecrets>),
     Release,
 }
@@ -110,27 +113,27 @@ pub(super) enum TransferOrder {
 pub(crate) struct TransferStatus {
     pub(super) is_ready: bool,
     pub(super) is_done: bool,
-    /// What the command gets for each input and output.
+    /// The path or URL that the command gets for each input and output, by key.
     pub(crate) paths: Vec<(String, String)>,
-    /// What a container must see.
+    /// The paths that a container must be able to read. `writable` has those that it may also write.
     pub(crate) read_only: Vec<PathBuf>,
     pub(crate) writable: Vec<PathBuf>,
     /// Where the files of the inputs are, with links resolved.
     pub(super) input_places: Vec<PathBuf>,
     pub(super) notes: Vec<String>,
     pub(super) note_kinds: NoteKinds,
-    /// Why the command cannot start, or cannot go on.
+    /// The reason why the command cannot start or cannot continue, if any.
     pub(super) failure: Option<TransferFailure>,
-    /// Why files that the command has written have not arrived.
+    /// The reasons why files that the command has written were not uploaded.
     pub(super) unsent: Vec<String>,
-    /// The keys of the items whose files have all arrived.
+    /// The keys of the items whose files have all been uploaded.
     pub(super) arrived: Vec<String>,
-    /// By the key of an item, the folder of its files in the cache of its mount.
+    /// The folder of each item's files within the cache of its mount, by the item's key.
     pub(super) cached_below: BTreeMap<String, PathBuf>,
     /// Whether cleaning up must keep the outputs: true from the command's end until all of them are uploaded.
     pub(super) keeps_outputs: bool,
     pub(super) inputs: Vec<ObservedInput>,
-    /// Only the last check of the inputs is left, so a store that hangs no longer fails the attempt.
+    /// Whether only the final check of the inputs is left. If so, a store that hangs no longer fails the attempt.
     pub(super) is_checking_inputs: bool,
 }
 
@@ -143,7 +146,7 @@ impl TransferStatus {
 #[derive(Debug, Clone, Serialize, Deserialize)]
 pub(super) struct TransferFailure {
     pub(super) reason: String,
-    /// Another attempt would fail in the same way.
+    /// Whether the failure is permanent, so that another attempt would fail in the same way.
     pub(super) is_lasting: bool,
     /// The free disk space that the transfer would have needed, if that is why it failed.
     #[serde(default)]
@@ -184,12 +187,12 @@ impl TransferFolder {
         self.0.join("orders")
     }
 
-    /// A hard link to the attempt's standard error, which survives a restart of the agent.
+    /// Returns the path of a hard link to the attempt's standard error. The link survives a restart of the agent.
     pub(super) fn log(&self) -> PathBuf {
         self.0.join("log")
     }
 
-    /// Exists while the process cleans up.
+    /// Returns the path of the marker file that exists while the transfer process cleans up.
     pub(super) fn released(&self) -> PathBuf {
         self.0.join("released")
     }
@@ -202,18 +205,18 @@ impl TransferFolder {
         self.0.join("outputs")
     }
 
-    /// Where the item's files are copied to or from.
+    /// Returns the local path to which the files of `item` are downloaded, or from which they are uploaded.
     pub(super) fn place(&self, item: &TransferItem) -> PathBuf {
         if item.is_written { self.outputs() } else { self.inputs() }.join(item.key())
     }
 
-    /// The cache of the item's mount.
+    /// Returns the cache directory for the mount of `item`.
     pub(super) fn cache(&self, item: &TransferItem) -> PathBuf {
         // The name of a mount may contain dots.
         self.place(item).with_added_extension("cache")
     }
 
-    /// What an input is compared with after the command.
+    /// Returns the path of the baseline file with which the input `item` is compared after the command.
     pub(super) fn baseline(&self, item: &TransferItem) -> PathBuf {
         self.place(item).with_added_extension("baseline")
     }

@@ -46,7 +46,7 @@ impl MountFolder {
         open_to_user(&self.0, plan)
     }
 
-    /// The folder that contains the mounts of the pool and of the job.
+    /// Returns the folder that contains the mounts of the pool and of the job.
     pub(super) fn named(&self) -> PathBuf {
         self.0.join("mounts")
     }
@@ -59,7 +59,7 @@ impl MountFolder {
         if item.role == ItemRole::Mount { self.named().join(&item.name) } else { self.0.join(item.key()) }
     }
 
-    /// Where the whole export of an NFS server is.
+    /// Returns the mount point of the whole NFS export that contains `item`.
     pub(super) fn export(&self, item: &TransferItem) -> PathBuf {
         self.0.join(format!("{}.nfs", item.key()))
     }
@@ -87,19 +87,19 @@ impl MountFolder {
     }
 }
 
-/// Lets the run's user pass a folder, but not change it.
+/// Lets the run's user traverse `folder`, but not change it.
 pub(super) fn open_to_user(folder: &Path, plan: &TransferPlan) -> io::Result<()> {
     let Some(user) = &plan.user else { return Ok(()) };
     chown(folder, None, Some(user.group))?;
     fs::set_permissions(folder, fs::Permissions::from_mode(0o710))
 }
 
-/// Whether something is mounted at `point`. This reads the mount table, since the mount itself may hang.
+/// Returns `true` if something is mounted at `point`. This reads the mount table, since the mount itself may hang.
 pub(super) fn is_mounted(point: &Path) -> bool {
     list_mounts_below(point).is_ok_and(|mounts| mounts.iter().any(|mount| mount == point))
 }
 
-/// Why rclone cannot mount on this machine, if that is so.
+/// Returns the reason why rclone cannot mount on this machine, or `None` if FUSE is available.
 pub(super) fn diagnose_fuse() -> Option<String> {
     if let Err(error) = File::options().read(true).write(true).open("/dev/fuse") {
         return Some(format!("/dev/fuse cannot be opened ({error})"));
@@ -132,7 +132,8 @@ fn detach(point: &Path, is_lazy: bool) -> Result<(), TransferFailure> {
     run(Command::new("fusermount3").arg(if is_lazy { "-uz" } else { "-u" }).arg(point))
 }
 
-/// Unmounts what a command of the operator has mounted. That tells whether its files have arrived.
+/// Unmounts what a command of the operator has mounted. The result shows whether the files written to the mount have
+/// been uploaded.
 pub(super) fn end_command_mount(
     plan: &TransferPlan,
     item: &TransferItem,
@@ -158,7 +159,8 @@ pub(super) fn run_operator_command(
     run(command.args(arguments).arg(point))
 }
 
-/// Runs a program that mounts or unmounts. It prints to a file, since a daemon that it leaves would keep a pipe open.
+/// Runs a program that mounts or unmounts. Its output is captured in a file, since a daemon that it leaves behind would
+/// keep a pipe open.
 pub(super) fn run(command: &mut Command) -> Result<(), TransferFailure> {
     let program = command.get_program().display().to_string();
     let mut printed = File::from(memfd_create("printed", MemfdFlags::CLOEXEC).map_err(io::Error::from)?);

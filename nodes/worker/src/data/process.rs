@@ -27,7 +27,8 @@ const TICK: Duration = Duration::from_millis(200);
 /// recreates it when the leader repeats the assignment.
 const ORPHANED_AFTER: Duration = Duration::from_secs(120);
 
-/// Serves the attempt whose transfer folder this is, until it is released. `is_released`: only cleans up.
+/// Runs the transfer process for the attempt whose transfer folder is `folder`, until the agent releases the attempt.
+/// If `is_released` is `true`, only cleans up.
 ///
 /// # Errors
 ///
@@ -116,7 +117,8 @@ fn supervise(activity: &TransferActivity) -> io::Result<Infallible> {
     Err(release(&activity.folder))
 }
 
-/// Executes the clean-up in place of this process. That ends all threads, even one that hangs, and their child processes.
+/// Replaces this process, by `exec`, with one that cleans up. That ends all threads, even one that hangs, and their
+/// child processes. Returns only if `exec` fails.
 fn release(folder: &TransferFolder) -> io::Error {
     let _is_gone = fs::File::create(folder.released());
     tidegate_remote::abort_uploads();

@@ -65,7 +65,7 @@ impl<'a> DataStaging<'a> {
         Ok(MountFolder::of(&self.activity.folder)?)
     }
 
-    /// A folder of the item on the node's disk.
+    /// Returns the folder of `item` on the node's disk.
     fn place(&self, item: &TransferItem) -> PathBuf {
         self.activity.folder.place(item)
     }
@@ -201,7 +201,8 @@ impl<'a> DataStaging<'a> {
         Ok(Remote::open(&RemotePath { store: RemoteStore::Folder { root }, ..item.source.clone() }, &access)?)
     }
 
-    /// A mount of a mistyped prefix, or with a wrong key, would succeed. So each source is listed first.
+    /// Lists the source of `item`, and checks it against the job. Each source is listed first, because a mount of a
+    /// mistyped prefix, or with a wrong key, would succeed.
     fn list(&self, item: &TransferItem, remote: &Remote, can_mount: bool) -> Staged<RemoteListing> {
         let RemotePath { address, listing: recorded, .. } = &item.source;
         let listing = self.observe(item, remote, can_mount && recorded.is_none() && !item.is_evaluated)?;
@@ -227,7 +228,7 @@ impl<'a> DataStaging<'a> {
         if item.is_evaluated { self.evaluate(item, listing) } else { Ok(listing) }
     }
 
-    /// Remembers where links into an input lead.
+    /// Records the canonical form of `path` if `item` is an input, so that links into the input can be recognised.
     fn note_input_place(&self, item: &TransferItem, path: &Path) -> Staged<()> {
         if item.role == ItemRole::Input && item.mode != ItemMode::Direct {
             let real = self.access.act().and_then(|_acting| path.canonicalize())?;
@@ -236,7 +237,7 @@ impl<'a> DataStaging<'a> {
         Ok(())
     }
 
-    /// Lets a container see a path.
+    /// Adds `path` to the paths that a container sees, and returns it.
     fn show(&self, path: PathBuf) -> PathBuf {
         self.activity.change(|status| status.writable.push(path.clone()));
         path
@@ -251,8 +252,8 @@ impl<'a> DataStaging<'a> {
         Ok(output_path(item, &self.show(place)))
     }
 
-    /// Gives the command a folder of this machine. Root bind-mounts the very folder that was checked, read-only unless it is
-    /// written.
+    /// Makes a folder of this machine available to the command, and returns its path. As root, bind-mounts the very
+    /// folder that was checked, read-only unless `item` is written.
     fn show_folder(
         &self,
         item: &TransferItem,
@@ -368,7 +369,7 @@ impl<'a> DataStaging<'a> {
         self.probe(point)
     }
 
-    /// Lists a mount as the run's user.
+    /// Checks that the run's user can list the mount at `point`, and makes the mount visible to a container.
     fn probe(&self, point: PathBuf) -> Staged<PathBuf> {
         let listed = self.access.act().and_then(|_acting| fs::read_dir(&point)?.next().transpose());
         listed.map_err(|error| {
@@ -383,7 +384,8 @@ impl<'a> DataStaging<'a> {
         lost.map_or(Ok(()), |item| Err(died(item, "its process was killed")))
     }
 
-    /// Ends a mount whose store is silent, since a process that waits for it cannot even be killed.
+    /// Ends a mount whose store has stopped responding, and fails. A process that waits for such a mount cannot even be
+    /// killed.
     pub(super) fn check_stores(&mut self) -> Staged<()> {
         for at in 0..self.by_rclone.len() {
             if let Err(fault) = self.by_rclone[at].rclone.check_downloads() {
@@ -453,7 +455,7 @@ impl<'a> DataStaging<'a> {
         }
     }
 
-    /// Ends rclone. What has not arrived stays in the caches.
+    /// Stops the rclone processes of all mounts. Files that have not been uploaded stay in the caches.
     pub(super) fn end_mounts(&mut self) {
         self.by_rclone.clear();
     }
@@ -463,7 +465,7 @@ fn died(item: &TransferItem, how: &str) -> TransferFailure {
     TransferFailure::transient(format!("the mount of {} has died: {how}", item.source.address)).of(item)
 }
 
-/// Where the command writes an output that is uploaded from `place`.
+/// Returns the path at which the command writes the output `item`, which is uploaded from `place`.
 fn output_path(item: &TransferItem, place: &Path) -> PathBuf {
     let name = Path::new(&item.source.path).file_name().filter(|_| item.is_file == Some(true));
     name.map_or(place.to_owned(), |name| place.join(plain_name(&name.to_string_lossy())))

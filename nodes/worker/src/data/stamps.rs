@@ -1,4 +1,4 @@
-//! Notices that a run has written through a hard link to a file of the download cache.
+//! Detects that a run has written through a hard link to a file of the download cache.
 
 use std::{collections::BTreeMap, fs, io, os::unix::fs::MetadataExt, path::Path};
 
@@ -7,7 +7,7 @@ use tidegate_remote::RemoteListing;
 
 use super::files;
 
-/// A file as it was after its download. The change time is of no use, since each new link sets it.
+/// The metadata of a file just after its download. The change time is of no use, since each new link sets it.
 #[derive(Clone, Copy, PartialEq, Eq, Serialize, Deserialize)]
 struct DownloadStamp {
     inode: u64,
@@ -29,7 +29,8 @@ impl DownloadStamp {
 pub(super) struct DownloadStamps(BTreeMap<String, DownloadStamp>);
 
 impl DownloadStamps {
-    /// If the record is missing or damaged, no file counts as intact.
+    /// Reads the stamps of the cache entry `entry`. If their file is missing or damaged, returns no stamps, so that no
+    /// file counts as intact.
     pub(super) fn read(entry: &Path) -> Self {
         files::read(&entry.join("stamps")).unwrap_or_default()
     }
@@ -63,7 +64,7 @@ impl DownloadStamps {
         Ok(damaged)
     }
 
-    /// Takes over the stamp of a file that was linked from another entry.
+    /// Copies the stamp of `path` from `other`, for a file that was linked from another entry.
     pub(super) fn inherit(&mut self, other: &Self, path: &str) {
         self.0.extend(other.0.get(path).map(|stamp| (path.to_owned(), *stamp)));
     }
@@ -77,7 +78,8 @@ impl DownloadStamps {
         Ok(())
     }
 
-    /// The files of a run's view that are still shared with other runs, and that one of them has written to.
+    /// Returns the paths of the files in a run's `view` that are still shared with other runs, and that one of those
+    /// runs has written to.
     pub(super) fn find_written_files(&self, view: &Path) -> Vec<String> {
         let is_written = |(path, before): &(&String, &DownloadStamp)| {
             DownloadStamp::of(&view.join(path)).is_ok_and(|now| {

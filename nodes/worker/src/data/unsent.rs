@@ -9,16 +9,16 @@ use tidegate_remote::list_unsent_files;
 
 use super::files::{TransferFolder, TransferStatus};
 
-/// What is left on the node of one output or mount.
+/// The files of one output or mount that were not uploaded and are left on the node.
 #[derive(Debug, Clone)]
 pub(crate) struct UnsentOutput {
-    /// Its name among the outputs of the run.
+    /// The name under which the files appear among the outputs of the run.
     pub(crate) name: String,
     pub(crate) folder: PathBuf,
     /// If the folder is a mount's cache, the complete files that await their upload. The cache also has files that were only
     /// read.
     pub(crate) cached: Option<Vec<String>>,
-    /// Changed files of which the cache has only parts.
+    /// The number of changed files of which the cache has only parts.
     pub(crate) in_parts: usize,
 }
 

@@ -11,16 +11,16 @@ use std::{
 
 use tidegate_os::env_vars;
 
-/// Notes all variables before and after the scripts of the packages.
+/// A shell script that records all variables before and after it sources the activation scripts of the packages.
 pub(super) const SCRIPT: &str = r#"env -0 > before
 for script in "$CONDA_PREFIX"/etc/conda/activate.d/*.sh; do . "$script"; done
 env -0 > after"#;
-/// Largest list of variables that is read.
+/// The maximum size of a list of variables that is read, in bytes.
 const MAX_BYTES: u64 = 256 << 10;
 /// Variables that the shell or the node sets, and that are not taken from an activation.
 const IGNORED: [&str; 5] = [env_vars::PATH, env_vars::PWD, "OLDPWD", "SHLVL", "_"];
 
-/// Whether packages of an environment have scripts for its activation.
+/// Returns `true` if any package in `environment` has an activation script.
 pub(super) fn has_scripts(environment: &Path) -> bool {
     let scripts = fs::read_dir(environment.join("etc/conda/activate.d"));
     scripts.is_ok_and(|mut scripts| {
@@ -40,7 +40,7 @@ pub(super) fn keep(found: &Path, environment: &Path) -> io::Result<()> {
     fs::write(kept(environment), serde_json::to_vec(&set)?)
 }
 
-/// The variables that were kept for an environment.
+/// Returns the activation variables that `keep` has stored for `environment`, or an empty map if there are none.
 pub(super) fn variables(environment: &Path) -> BTreeMap<String, String> {
     let text = fs::read(kept(environment)).unwrap_or_default();
     serde_json::from_slice(&text).unwrap_or_default()

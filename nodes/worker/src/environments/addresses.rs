@@ -2,7 +2,7 @@
 
 use tidegate_spec::{OutsideAccess, OutsideForbidden};
 
-/// The mirror of an address, or the address itself. Local files are always allowed.
+/// Returns the mirror of `address`, or the address itself. Local files are always allowed.
 pub(super) fn resolve(address: &str, outside: &OutsideAccess) -> Result<String, OutsideForbidden> {
     if address.starts_with('/') || address.starts_with("file:") {
         Ok(address.to_owned())
@@ -11,7 +11,7 @@ pub(super) fn resolve(address: &str, outside: &OutsideAccess) -> Result<String, 
     }
 }
 
-/// Replaces all URLs in a text.
+/// Replaces all URLs in `text` with their mirrors. Fails if `outside` forbids one of them.
 pub(super) fn resolve_all(text: &str, outside: &OutsideAccess) -> Result<String, OutsideForbidden> {
     const ENDS: [char; 9] = ['"', '\'', '<', '>', ',', ';', ')', ']', '}'];
     let mut resolved = String::new();

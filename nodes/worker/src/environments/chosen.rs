@@ -10,7 +10,7 @@ use crate::containers::PreparedImage;
 /// The name that users are shown for a run without an environment.
 pub const HOST_PROGRAMS: &str = "the host's own programs";
 
-/// Activates the environment in its first argument, and executes the other arguments.
+/// A shell script that activates the environment named by its first argument, and executes the other arguments.
 const ACTIVATE: &str = r#"
 activate() { for script in "$CONDA_PREFIX"/etc/conda/activate.d/*.sh; do [ ! -r "$script" ] || . "$script"; done; }
 if [ -d "$1/conda-meta" ]; then
@@ -37,13 +37,13 @@ pub(crate) struct ChosenEnvironment {
     pub(crate) venv: Option<PathBuf>,
     /// The environment that the job names by its path. The agent may be root, so only the run's own process looks into it.
     pub(super) users_path: Option<PathBuf>,
-    /// The image in which the command runs; `None`: on the host.
+    /// The image in which the command runs, or `None` if it runs on the host.
     pub(crate) image: Option<PreparedImage>,
-    /// The virtual environment of one run above `venv`, if the run has no overlay.
+    /// The run's own virtual environment, layered on `venv`. Used if the run has no overlay.
     pub(crate) layer: Option<PathBuf>,
     /// The package of a project, which each run installs from its own code.
     pub(crate) own_package: Option<OwnPackage>,
-    /// The variables that it sets, other than `PATH`.
+    /// The variables that the environment sets, other than `PATH`.
     pub(super) sets: Vec<(String, String)>,
 }
 
@@ -52,7 +52,7 @@ impl ChosenEnvironment {
         Self { name: HOST_PROGRAMS.to_owned(), note, ..Self::default() }
     }
 
-    /// A virtual environment of the node's table.
+    /// Creates a `ChosenEnvironment` for a virtual environment from the node's table of environments.
     pub(super) fn from_venv(name: String, venv: PathBuf) -> Self {
         let sets = vec![(env_vars::VIRTUAL_ENV.to_owned(), venv.display().to_string())];
         Self { name, venv: Some(venv), sets, ..Self::default() }
@@ -62,7 +62,8 @@ impl ChosenEnvironment {
         Self { name: path.display().to_string(), users_path: Some(path.to_owned()), ..Self::default() }
     }
 
-    /// A prefix for the command line that activates an environment which the job names by its path; empty for others.
+    /// Returns the prefix for the command line that activates an environment which the job names by its path. The
+    /// prefix is empty for other environments.
     pub(crate) fn build_activation(&self) -> Vec<String> {
         let Some(path) = &self.users_path else { return Vec::new() };
         [shell_program(), "-c", ACTIVATE, "tidegate-activate", &path.to_string_lossy()]
@@ -70,7 +71,7 @@ impl ChosenEnvironment {
             .into()
     }
 
-    /// The variables that it adds to a command's, given the node's own `PATH`.
+    /// Returns the variables that this environment adds to those of a command. `path` is the node's own `PATH`.
     pub(crate) fn variables(&self, path: &str) -> Vec<(String, String)> {
         let mut variables = self.image.as_ref().map(|image| image.variables.clone()).unwrap_or_default();
         if let Some(venv) = self.venv.as_ref().or(self.users_path.as_ref()) {

@@ -9,29 +9,29 @@ use super::addresses::resolve_all;
 /// The packages that conda installs with every Python.
 const WITH_PYTHON: [&str; 3] = ["pip", "setuptools", "wheel"];
 
-/// What a conda file asks for.
+/// The channels, packages and variables that a conda file specifies.
 #[derive(Debug, Clone, Default, PartialEq, Eq, Serialize)]
 pub(super) struct CondaFileContent {
     pub(super) channels: Vec<String>,
-    /// Packages of the channels, such as `numpy>=1.2`.
+    /// The conda packages to install from the channels, such as `numpy>=1.2`.
     pub(super) packages: Vec<String>,
-    /// Lines of a requirements file.
+    /// The packages for pip, as lines of a requirements file.
     pub(super) pip: Vec<String>,
-    /// The lines are Tidegate's own and no user's, so the faster `uv` may install them.
+    /// Whether the `pip` lines are Tidegate's own and not a user's, so that the faster `uv` may install them.
     pub(super) is_curated: bool,
     /// Environment variables for commands.
     #[serde(skip)]
     pub(super) variables: Vec<(String, String)>,
 }
 
-/// A Python that needs no conda.
+/// A Python installation that can be made without conda.
 #[derive(Debug, Clone, Default, PartialEq, Eq)]
 pub(super) struct PlainPython {
-    /// A version such as `3.10` or `>=3.9`.
+    /// The Python version, such as `3.10` or `>=3.9`, or `None` for any version.
     pub(super) version: Option<String>,
-    /// The tools that the file names beside it, such as `pip==20.3.4`.
+    /// The packaging tools that the conda file names in addition to Python, such as `pip==20.3.4`.
     pub(super) tools: Vec<String>,
-    /// The tools that conda would bring unasked.
+    /// The packaging tools that conda would install by default.
     pub(super) default_tools: Vec<&'static str>,
 }
 
@@ -47,7 +47,8 @@ pub(super) enum CondaFileError {
 }
 
 impl CondaFileContent {
-    /// A conda file that installs this Python, and these packages by pip.
+    /// Creates the content of a conda file that installs Python with the version constraint `python`, and `packages` by
+    /// pip.
     pub(super) fn from_index(python: &str, packages: &[&str]) -> Self {
         Self {
             is_curated: true,
@@ -82,7 +83,7 @@ impl CondaFileContent {
         Ok(read)
     }
 
-    /// Replaces outside addresses in the lines for pip by local ones.
+    /// Replaces the external URLs in the lines for pip with their local mirrors.
     pub(super) fn with_local_addresses(mut self, outside: &OutsideAccess) -> Result<Self, OutsideForbidden> {
         for line in &mut self.pip {
             *line = resolve_all(without_comment(line), outside)?;
@@ -91,7 +92,7 @@ impl CondaFileContent {
         Ok(self)
     }
 
-    /// The Python of the file, if it asks for nothing that only conda has.
+    /// Returns the equivalent `PlainPython`, or `None` if the file requires something that only conda has.
     pub(super) fn without_conda(&self) -> Option<PlainPython> {
         let mut found = PlainPython::default();
         // A `requirements.txt` has this form, and gets what `python -m venv` gives.
@@ -127,7 +128,8 @@ fn without_comment(line: &str) -> &str {
     line[..end.unwrap_or(line.len())].trim()
 }
 
-/// The name of a conda package, and its version in the form of pip; `None` if pip has no such form.
+/// Splits a conda package specification into its name and its version in pip's syntax. Returns `None` if pip cannot
+/// express the version.
 fn pip_version(package: &str) -> Option<(&str, String)> {
     let is_name = |c: char| c.is_ascii_alphanumeric() || matches!(c, '-' | '_' | '.');
     let (name, version) = package.split_at(package.find(|c: char| !is_name(c)).unwrap_or(package.len()));
@@ -150,7 +152,7 @@ fn pip_version(package: &str) -> Option<(&str, String)> {
     ))
 }
 
-/// The same version in the form in which `uv` finds a Python.
+/// Converts a version in pip's syntax to the form in which `uv` finds a Python.
 fn python_version(version: &str) -> String {
     version.strip_prefix("==").map_or(version, |exact| exact.trim_end_matches(".*")).to_owned()
 }

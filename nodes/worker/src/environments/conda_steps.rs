@@ -1,4 +1,4 @@
-//! The steps of a conda program.
+//! The build steps that run a conda program.
 
 use std::path::Path;
 
@@ -18,7 +18,7 @@ use super::{
 
 /// The channel of a machine that has configured none.
 const DEFAULT_CHANNEL: &str = "conda-forge";
-/// In a file's channels, it turns those of the machine off.
+/// The entry in a conda file's channels that turns off the machine's channels.
 const NO_DEFAULTS: &str = "nodefaults";
 /// Prints the version of glibc as the last word of its first line, if that is the C library.
 const GLIBC: &str = "getconf GNU_LIBC_VERSION || ldd --version || for file in /lib*/libc.so.6 /lib/*/libc.so.6; do $file && break; done";
@@ -94,7 +94,7 @@ impl EnvironmentBuilder<'_> {
         Ok(order)
     }
 
-    /// The channels that the program is configured for, or else the usual one.
+    /// Returns the channels that the machine's conda program is configured for, or else the default channel.
     async fn query_machine_channels(&self, content: &CondaFileContent) -> Result<Vec<String>, BuildError> {
         // micromamba and mamba 2 know the first form, conda knows the second.
         for question in [["list", "channels", "--sources"].as_slice(), &["--show", "channels"]] {
@@ -140,8 +140,8 @@ impl EnvironmentBuilder<'_> {
         self.run(&format!("{name} create"), create.args(["--"]).args(&order.packages)).await
     }
 
-    /// The step that runs the conda program, inside the image if it starts there. Otherwise, as for `conda` without its
-    /// Python, it runs on the host and is told the image's glibc version.
+    /// Returns the step that runs the conda program, inside the image if the program starts there. Otherwise, as for
+    /// `conda` without its Python, the program runs on the host and is given the image's glibc version.
     async fn choose_conda_step(&self) -> Result<BuildStep, BuildError> {
         let on_host = BuildStep::new(self.conda()?).on_host();
         let inside = BuildStep::new(real_path(self.conda()?));

@@ -13,7 +13,8 @@ use super::{
 };
 
 impl NodeEnvironments {
-    /// Notes that an attempt uses what was made for it. Returns whether all of that is still there. Blocks.
+    /// Records that `attempt` uses the environment and the image of `chosen`. Returns `false` if either has been
+    /// deleted. This function blocks.
     pub(crate) fn note_use(&self, chosen: &ChosenEnvironment, attempt: &Path) -> io::Result<bool> {
         let of_image = chosen.image.as_ref().map(|image| &image.root);
         for made in chosen.venv.iter().chain(of_image) {
@@ -31,7 +32,7 @@ impl NodeEnvironments {
         Ok(true)
     }
 
-    /// Notes how much space downloaded packages take.
+    /// Measures the disk space that the packages in `downloads` take, and records it in the folder's marker file.
     pub(super) async fn measure(&self, downloads: PathBuf) -> Result<(), BuildError> {
         let measure = move || {
             if downloads.is_dir() {
@@ -43,7 +44,8 @@ impl NodeEnvironments {
         on_thread("measure the downloaded packages", measure).await
     }
 
-    /// Deletes what was unused for longest until the rest is within the limit. Blocks.
+    /// Deletes the least recently used environments, images and contents until the rest is within `limit_mib`. This
+    /// function blocks.
     pub(crate) fn shrink(&self, contents: Option<&BlobStore>) -> io::Result<()> {
         let Some(limit) = self.settings.limit_mib.map(|limit| limit << 20) else { return Ok(()) };
         let mut made = list_made_folders(&self.folder)?;

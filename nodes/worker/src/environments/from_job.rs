@@ -27,17 +27,17 @@ use super::{
 };
 use crate::{containers::PreparedImage, folder::make_traversable};
 
-/// What users are shown for an environment without a name.
+/// The name that users are shown for an environment without a name.
 pub(super) const NAMELESS: &str = "the packages of the job";
 
-/// The packages of an environment that Azure ML offers under a name of its own.
+/// Returns the recipe for `wanted` if it names one of the environments that Azure ML offers under its own names.
 fn azure_packages(wanted: &EnvironmentRef) -> Option<Recipe> {
     let found = azure_environment(wanted)?;
     Some(Recipe::of(Described::Conda(CondaFileContent::from_index(found.python, found.packages))))
 }
 
 impl NodeEnvironments {
-    /// The environment that a job describes, and that the node's table does not have.
+    /// Resolves an environment that a job describes and that is not in the node's table, building it if necessary.
     pub(super) async fn resolve_described(
         &self,
         wanted: &EnvironmentRef,
@@ -185,10 +185,11 @@ impl NodeEnvironments {
         Ok(ChosenEnvironment { venv: Some(place), ..chosen })
     }
 
-    /// Makes an environment unless it is there, and returns its folder and its key. Each Unix user has environments of its own, since
-    /// the user who makes one could change it.
+    /// Builds an environment unless it exists, and returns its folder and its key. Each Unix user has separate
+    /// environments, since the user who builds one could change it.
     ///
-    /// One that is made `again` gets a new folder, since runs may use the old one. A file beside the first folder names the newest.
+    /// `again` is the name of a run that requests a rebuild. A rebuilt environment gets a new folder, since runs may
+    /// still use the old one. A file next to the first folder names the newest.
     pub(super) async fn make(
         &self,
         name: &str,
@@ -235,7 +236,7 @@ impl NodeEnvironments {
     }
 }
 
-/// What users are shown as the environment's name.
+/// Returns the name that users are shown for the environment `wanted`.
 fn display_name(wanted: &EnvironmentRef) -> String {
     let is_named = |key: &String| match wanted {
         EnvironmentRef::Reference(_) => true,

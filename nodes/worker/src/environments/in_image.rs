@@ -43,19 +43,19 @@ const HOST_ONLY: [&str; 9] = [
 #[derive(Debug)]
 pub(super) struct BuildImage<'a> {
     pub(super) image: &'a PreparedImage,
-    /// The program `tidegate`.
+    /// The path of the `tidegate` program, which launches each step inside the image.
     pub(super) launcher: PathBuf,
 }
 
-/// Resolves the links in a program's path, since an image would lack their targets. A link with another file name is kept,
-/// because a program may act on its name.
+/// Resolves the symbolic links in a program's path, since their targets would be missing in an image. A link whose
+/// target has another file name is kept, because a program may act on its name.
 pub(super) fn real_path(program: &Path) -> PathBuf {
     let real = program.canonicalize().ok().filter(|real| real.file_name() == program.file_name());
     real.unwrap_or_else(|| program.to_owned())
 }
 
 impl NodeEnvironments {
-    /// Keeps the disk limit from deleting the image during the build.
+    /// Marks `image` as in use by the attempt, so that it is not deleted during the build to meet the disk limit.
     pub(super) fn keep_image(
         &self,
         image: Option<&PreparedImage>,
@@ -71,7 +71,7 @@ impl NodeEnvironments {
 }
 
 impl EnvironmentBuilder<'_> {
-    /// The agent's own files for a step in the image.
+    /// Returns the scratch directory for the agent's own files for a step in the image.
     pub(super) fn scratch(&self) -> PathBuf {
         self.place.with_extension("scratch")
     }
@@ -95,7 +95,8 @@ impl EnvironmentBuilder<'_> {
         files.write_plan(&plan).map(drop)
     }
 
-    /// The launcher for the plan that was written last. It takes the rights of the run's user itself.
+    /// Returns the command that starts the launcher with the plan that was written last. The launcher switches to the
+    /// run's user itself.
     pub(super) fn command_in(&self, build: &BuildImage<'_>, step: &BuildStep) -> Command {
         let scratch = self.scratch();
         let files = ContainerFiles { agent: &scratch, run: &self.files };
@@ -111,8 +112,10 @@ impl EnvironmentBuilder<'_> {
         command
     }
 
-    /// What a step sees of the host: the environments, its program, and the settings, caches and local copies of packages. The launcher
-    /// opens these as root, so a job names none of them unless it has the rights of the agent.
+    /// Returns the host paths that `step` sees inside the image: the environments, its program, and the settings,
+    /// caches and local copies of packages.
+    ///
+    /// The launcher opens these paths as root, so a job cannot name any of them unless it has the rights of the agent.
     fn list_shared_paths(&self, step: &BuildStep) -> Vec<PathBuf> {
         // These come from files that the run's user may have written.
         let indexes =

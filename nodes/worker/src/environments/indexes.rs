@@ -1,5 +1,5 @@
-//! The indexes of Python packages that a machine is set up for. pip and `uv` each have their own files and variables for them; one
-//! that is not set up gets the indexes of the other.
+//! Reads the Python package indexes that a machine is configured for. pip and `uv` each have their own files and
+//! variables for them, and a program that is not configured gets the indexes of the other.
 
 use std::{
     collections::BTreeMap,
@@ -10,10 +10,10 @@ use std::{
 use tidegate_os::{env_vars, unix_user::UnixAccount};
 use toml::{Table, Value};
 
-/// A longer file is no configuration.
+/// The maximum size of a configuration file of pip or `uv`, in bytes.
 const MAX_BYTES: u64 = 1 << 20;
 
-/// The variables that each program lacks.
+/// The environment variables that give each of pip and `uv` the indexes that only the other is configured for.
 #[derive(Debug, Default, PartialEq, Eq)]
 pub(super) struct MachineIndexes {
     pub(super) for_pip: Vec<(String, String)>,
@@ -28,7 +28,7 @@ pub(super) struct PackageIndexes {
     extra: Option<String>,
 }
 
-/// The value of a variable that may be set several times.
+/// Returns the last value of `name` in `variables`, or `None` if it is unset or empty.
 pub(super) fn value<'a>(variables: &'a [(String, String)], name: &str) -> Option<&'a str> {
     variables
         .iter()
@@ -38,7 +38,8 @@ pub(super) fn value<'a>(variables: &'a [(String, String)], name: &str) -> Option
 }
 
 impl MachineIndexes {
-    /// Reads the files that the programs would read with these variables and as this user. Blocks.
+    /// Reads the configuration files that pip and `uv` would read with `variables` and as the user `account`. This
+    /// function blocks.
     pub(super) fn read(variables: &[(String, String)], account: Option<&UnixAccount>) -> Self {
         // Read as the user, who may have linked to files of root. If switching fails, the build will fail to start anyway.
         let Ok(_acting) = account.map(|account| account.as_file_user().act()).transpose() else {
@@ -103,7 +104,8 @@ impl PackageIndexes {
         }
     }
 
-    /// Variables for the indexes that only `other` has. `names` are those for the default index and for the additional ones.
+    /// Returns the variables that set the indexes which only `other` has. `names` are the variable names for the
+    /// default index and for the additional ones.
     fn missing_variables(&self, other: &Self, names: [&str; 2]) -> Vec<(String, String)> {
         // uv also takes `NAME=URL`.
         fn address(index: &str) -> &str {
@@ -124,7 +126,8 @@ fn text(file: &Path) -> Option<String> {
     fs::read_to_string(file).ok()
 }
 
-/// The values of pip's files by `SECTION.KEY`. A later file wins, and an indented line continues a value.
+/// Parses the texts of pip's configuration files into a map keyed by `SECTION.KEY`. A later file wins, and an indented
+/// line continues a value.
 fn pip_settings(files: impl Iterator<Item = String>) -> BTreeMap<String, String> {
     let mut settings = BTreeMap::<String, String>::new();
     for text in files {

@@ -15,18 +15,20 @@ use tidegate_os::{closed_folders::remove_folder, env_vars, unix_user::UnixAccoun
 
 use super::{BuildError, ChosenEnvironment, EnvironmentUser, NodeEnvironments, once::on_thread};
 
-/// Python executes this line of a `.pth` file when it starts. Programs such as `pip` and `torchrun` name the shared environment's
-/// Python in their first line; the layer's Python takes its place. A program that only embeds Python is left alone.
+/// The line of a `.pth` file, executed when Python starts, that switches to the layer's Python. This is needed because
+/// programs such as `pip` and `torchrun` name the shared environment's Python in their first line. A program that only
+/// embeds Python is left alone.
 const TO_LAYER: &str = "import os, sys; layer = os.environ.get('TIDEGATE_LAYER', '') + '/bin/python'; \
     layer != '/bin/python' and sitedir.startswith(sys.prefix + '/') and os.path.dirname(sys.executable) != os.path.dirname(layer) \
     and os.path.exists(layer) and os.path.samefile('/proc/self/exe', layer) \
     and os.execv(layer, [layer] + open('/proc/self/cmdline', 'rb').read().split(b'\\0')[1:-1])\n";
-/// A stub for an environment without pip. The next pip in `PATH` would install into the machine's Python.
+/// A stub `pip` script for an environment without pip. Without it, the next pip in `PATH` would install into the
+/// machine's Python.
 const NO_PIP: &str =
     "#!/bin/sh\necho 'tidegate: this environment has no pip; add `pip` to its packages' >&2\nexit 127\n";
 
 impl NodeEnvironments {
-    /// Whether this node can mount overlays. The first call tries it, and blocks.
+    /// Returns `true` if this node can mount overlays. The first call tests this, and blocks.
     fn can_overlay(&self) -> bool {
         *self.can_overlay.get_or_init(|| {
             let scratch = self.node.join("overlay");
@@ -37,7 +39,7 @@ impl NodeEnvironments {
         })
     }
 
-    /// The last step of a build: from now on the environment does not change.
+    /// Seals the environment in `place`, as the last step of a build. From then on the environment does not change.
     pub(super) async fn seal(
         &self,
         place: &Path,
@@ -66,7 +68,8 @@ impl NodeEnvironments {
         on_thread("protect the environment", seal).await
     }
 
-    /// The environment that was made, if the launcher lays an overlay on it for a run of this user. Blocks.
+    /// Returns the path of the built environment of `chosen` if the launcher mounts an overlay on it for a run of
+    /// `account`, and otherwise `None`. This function blocks.
     pub(crate) fn overlaid<'a>(
         &self,
         chosen: &'a ChosenEnvironment,
@@ -79,7 +82,8 @@ impl NodeEnvironments {
         (chosen.image.is_some() || is_own && self.can_overlay()).then_some(venv)
     }
 
-    /// The environment with a new layer in the folder `files` of a run, if it needs one. Blocks.
+    /// Creates a layer in the run's folder `files`, and returns `chosen` with that layer. Returns `None` if the run
+    /// needs no layer. This function blocks.
     pub(crate) fn with_layer(
         &self,
         chosen: &ChosenEnvironment,
@@ -104,7 +108,8 @@ impl NodeEnvironments {
     }
 }
 
-/// Where an environment has the packages of Python 3, such as `lib/python3.12/site-packages`.
+/// Returns the relative path of the Python 3 packages in `environment`, such as `lib/python3.12/site-packages`, or
+/// `None` if there is none.
 fn site_packages(environment: &Path) -> Option<PathBuf> {
     let folders = fs::read_dir(environment.join("lib")).ok()?.flatten();
     // Conda also has a link `python3.1`.

@@ -12,30 +12,30 @@ use tokio::io::{AsyncBufReadExt, AsyncRead, AsyncReadExt, BufReader};
 
 use crate::folder::make;
 
-/// A longer line of a program is copied in pieces.
+/// The maximum length of a line of a program's output, in bytes. A longer line is copied in chunks.
 pub(crate) const LINE_BYTES: u64 = 64 << 10;
-/// The most bytes of a program's output that an error quotes.
+/// The maximum number of bytes of a program's output that an error quotes.
 const SHOWN_BYTES: usize = 2000;
 
-/// A file to which preparations append what they do, and what their programs print. It is made when something is written, so a run
-/// that finds everything prepared has none.
+/// A file to which preparations append what they do, and what their programs print. The file is created on the first
+/// write, so a run that finds everything prepared has none.
 #[derive(Debug, Clone)]
 pub(crate) struct PreparationLog {
     path: PathBuf,
 }
 
 impl PreparationLog {
-    /// The log at a path in the attempt's folder, which may not exist yet.
+    /// Creates a log at `path` in the attempt's folder, which may not exist yet.
     pub(crate) fn new(path: PathBuf) -> Self {
         Self { path }
     }
 
-    /// The folder of the attempt.
+    /// Returns the attempt's folder, which contains the log.
     pub(crate) fn folder(&self) -> &Path {
         self.path.parent().unwrap_or(&self.path)
     }
 
-    /// The file, for the output of a program.
+    /// Opens the log file for appending, as for the output of a program. Creates the file and its folder if necessary.
     pub(crate) fn open(&self) -> io::Result<File> {
         if let Some(folder) = self.path.parent() {
             match make(folder) {
@@ -46,7 +46,7 @@ impl PreparationLog {
         OpenOptions::new().append(true).create(true).mode(0o600).open(&self.path)
     }
 
-    /// Appends a line for people, marked as one that no program has printed.
+    /// Appends a message for the user, marked as `[tidegate: ...]` to distinguish it from a program's output.
     pub(crate) fn line(&self, text: &str) {
         let text = hide_passwords(text);
         tracing::debug!("{text}");
@@ -68,7 +68,8 @@ impl PreparationLog {
         Ok(())
     }
 
-    /// What was printed since the log had this length, without its beginning if it is longer than `max_bytes` bytes.
+    /// Returns what was written after the log had `length` bytes. If that is longer than `max_bytes`, returns only its
+    /// end.
     pub(crate) fn end_since(&self, length: u64, max_bytes: u64) -> io::Result<String> {
         let mut file = File::open(&self.path)?;
         let from = length.max(file.metadata()?.len().saturating_sub(max_bytes));
@@ -79,7 +80,7 @@ impl PreparationLog {
     }
 }
 
-/// The last `count` lines of a program's output that are not empty, shortened to fit into an error.
+/// Returns the last `count` non-empty lines of a program's output, shortened to fit into an error.
 pub(crate) fn last_lines(text: &str, count: usize) -> String {
     let lines: Vec<&str> = text.lines().map(str::trim_end).filter(|line| !line.is_empty()).collect();
     let lines = lines[lines.len().saturating_sub(count)..].join("\n");

@@ -26,7 +26,7 @@ fn agent_variables() -> impl Iterator<Item = (String, String)> {
 }
 
 impl NodeEnvironments {
-    /// The builder of an environment in the folder `place`.
+    /// Creates the builder for an environment in the folder `place`.
     pub(super) fn maker<'a>(
         &'a self,
         name: &'a str,
@@ -61,8 +61,8 @@ impl NodeEnvironments {
         }
     }
 
-    /// Has a rented VM download `uv`, unless it has done so. All users will execute it, so this takes the rights and the
-    /// settings of the agent, and none of the run.
+    /// Downloads `uv` on a rented VM, unless that has already happened. All users will execute the program, so the
+    /// download runs with the rights and the settings of the agent, and none of the run's.
     pub(super) async fn install_uv(&self, maker: &mut EnvironmentBuilder<'_>) -> Result<(), BuildError> {
         let needs_conda =
             matches!(&maker.recipe.content, Described::Conda(content) if content.without_conda().is_none());
@@ -86,7 +86,8 @@ impl NodeEnvironments {
         installed
     }
 
-    /// Adds the variables of a job's build. Also returns the folder of downloads, if that counts against the node's limit.
+    /// Adds the variables for a job's build to `variables`, and returns them. Also returns the folder of downloads, if
+    /// that counts against the node's limit.
     fn for_job(
         &self,
         mut variables: Vec<(String, String)>,
@@ -119,7 +120,10 @@ impl NodeEnvironments {
         (variables, downloads)
     }
 
-    /// The folder in which machines share downloaded packages. Each Unix user has one, since its packages could be changed there.
+    /// Creates the folder in which machines share downloaded packages, and returns its path. Returns `None` if no
+    /// shared folder is configured or it cannot be used.
+    ///
+    /// Each Unix user has a separate folder, since the user's packages could be changed there.
     fn ensure_shared_downloads(&self, requester: EnvironmentUser<'_>) -> Option<PathBuf> {
         let shared = self.settings.shared_folder.as_ref()?;
         let owner = requester.account.map(|account| (account.rights.user, account.rights.group));
@@ -134,7 +138,8 @@ impl NodeEnvironments {
     }
 }
 
-/// Makes a folder for one user. Its parent is not made: if that is missing, the shared disk is not mounted.
+/// Creates a folder that only `owner` can access, or only the agent's user for `None`. The parent is not created: if it
+/// is missing, the shared disk is not mounted.
 pub(crate) fn make_private(folder: &Path, owner: Option<(u32, u32)>) -> io::Result<()> {
     match DirBuilder::new().mode(0o700).create(folder) {
         Err(error) if error.kind() == io::ErrorKind::AlreadyExists => {

@@ -1,8 +1,8 @@
 //! Builds a folder once per machine, however many runs need it.
 //!
-//! A lock file lies beside the folder. It is held while the folder is built or deleted, and lists the attempts that use it. A
-//! mark in the folder says that it is complete. The mark's modification time is the last use, and its text is the folder's
-//! size.
+//! A lock file lies next to the folder. It is held while the folder is built or deleted, and lists the attempts that
+//! use the folder. A marker file in the folder shows that it is complete. The marker's modification time is the last
+//! use, and its text is the folder's size.
 
 use std::{
     fs::{self, DirBuilder, File, OpenOptions},
@@ -18,10 +18,10 @@ use tidegate_os::closed_folders::remove_folder;
 use super::{BuildError, PreparationLog};
 use crate::threads::spawn_blocking;
 
-/// Largest part of a lock file that is read.
+/// The maximum number of bytes that are read from a lock file.
 const LOCK_MAX_BYTES: u64 = 1 << 20;
 
-/// Whether a folder is complete.
+/// Returns `true` if `folder` has been built completely.
 pub(crate) fn is_ready(folder: &Path) -> bool {
     marker_path(folder).exists()
 }
@@ -34,8 +34,10 @@ fn lock_file(folder: &Path) -> PathBuf {
     folder.with_extension("lock")
 }
 
-/// Makes `folder` by `build`, unless it is complete. Several calls at once, also in other processes, wait for one build. The mark
-/// that says that the folder is complete is written last, so what a cut build has left is made again.
+/// Builds `folder` by awaiting `build`, unless the folder is already complete.
+///
+/// Concurrent calls, also in other processes, wait for a single build. The marker file is written last, so what an
+/// interrupted build has left is built again.
 pub(crate) async fn make_once(
     folder: &Path,
     log: &PreparationLog,
@@ -62,7 +64,8 @@ pub(crate) async fn make_once(
     Ok(())
 }
 
-/// Where a build that failed says why, for the runs that wait for it.
+/// Returns the path of the file in which a failed build of `folder` records its error, for the runs that wait for the
+/// build.
 fn failure_file(folder: &Path) -> PathBuf {
     folder.with_extension("failed")
 }
@@ -74,14 +77,15 @@ fn note_failure(folder: &Path, error: &BuildError) {
     }
 }
 
-/// Shows that a run has waited for another's build, and holds the time of the last failure before that.
+/// A token that shows that a run has waited for another run's build. Holds the time of the last failure before the
+/// wait, if any.
 struct WaitedForBuild(Option<SystemTime>);
 
 fn last_failure(folder: &Path) -> Option<SystemTime> {
     fs::metadata(failure_file(folder)).and_then(|file| file.modified()).ok()
 }
 
-/// Why the build failed for which a run has waited.
+/// Returns the error of the build for which a run has waited, or `None` if no failure was recorded during the wait.
 fn failure_after(folder: &Path, waited: WaitedForBuild) -> Option<BuildError> {
     let text = last_failure(folder).filter(|failed| Some(*failed) != waited.0);
     let text = text.and_then(|_| fs::read_to_string(failure_file(folder)).ok())?;
@@ -89,7 +93,8 @@ fn failure_after(folder: &Path, waited: WaitedForBuild) -> Option<BuildError> {
     Some(BuildError::Refused { step: step.to_owned(), last_lines: last_lines.to_owned() })
 }
 
-/// Takes the lock in a thread of its own: another build may hold it for minutes. Also returns whether it had to wait.
+/// Locks `folder` on a separate thread, because another build may hold the lock for minutes. Returns the lock file, and
+/// a `WaitedForBuild` if the call had to wait.
 async fn lock(folder: PathBuf, log: PreparationLog) -> Result<(File, Option<WaitedForBuild>), BuildError> {
     on_thread("lock the directory of environments", move || {
         let place = folder.parent().unwrap_or(Path::new("/"));
@@ -126,8 +131,8 @@ pub(super) fn keep(folder: &Path) -> io::Result<File> {
     Ok(file)
 }
 
-/// Notes that an attempt uses a folder, which is kept until the attempt's own folder is gone. Returns whether the folder is still
-/// there. Blocks.
+/// Records that `attempt` uses `folder`, which is then kept until the attempt's own folder is gone. Returns `false` if
+/// `folder` has been deleted. This function blocks.
 pub(crate) fn note_use(folder: &Path, attempt: &Path) -> io::Result<bool> {
     let mut file = open_lock(folder)?;
     flock(&file, FlockOperation::LockExclusive)?;
@@ -144,7 +149,7 @@ pub(crate) fn note_use(folder: &Path, attempt: &Path) -> io::Result<bool> {
     Ok(true)
 }
 
-/// The attempts that use the folder of a lock file.
+/// Returns the folders of the attempts that the lock file `file` lists as users, without those that no longer exist.
 fn read_users(file: &mut File) -> io::Result<Vec<PathBuf>> {
     let mut text = String::new();
     file.seek(SeekFrom::Start(0))?;
@@ -152,8 +157,11 @@ fn read_users(file: &mut File) -> io::Result<Vec<PathBuf>> {
     Ok(text.lines().map(PathBuf::from).filter(|attempt| attempt.exists()).collect())
 }
 
-/// Deletes a folder, unless an attempt uses it or it is being made. Returns whether it did. `first` deletes what it is made
-/// from, so that no run begins to make it again from that. Blocks.
+/// Deletes `folder`, unless an attempt uses it or it is being built. Returns `true` if it was deleted. This function
+/// blocks.
+///
+/// `first` is called beforehand to delete the source that the folder is built from, so that no run starts to rebuild
+/// the folder from that source.
 pub(crate) fn remove_unused(folder: &Path, first: impl FnOnce() -> io::Result<()>) -> io::Result<bool> {
     let mut file = open_lock(folder)?;
     if !try_lock(&file)? || !is_ready(folder) || !read_users(&mut file)?.is_empty() {
@@ -166,16 +174,16 @@ pub(crate) fn remove_unused(folder: &Path, first: impl FnOnce() -> io::Result<()
     Ok(true)
 }
 
-/// A complete folder.
+/// A folder that has been built completely, with its last use and its size.
 #[derive(Debug, PartialEq, Eq)]
 pub(crate) struct MadeFolder {
     pub(crate) path: PathBuf,
-    /// When it was last used, in seconds since 1970.
+    /// The time of the folder's last use, in seconds since the Unix epoch.
     pub(crate) used: u64,
     pub(crate) bytes: u64,
 }
 
-/// All complete folders in a place. Blocks.
+/// Lists all complete folders in the directory `place`. This function blocks.
 pub(crate) fn list_made_folders(place: &Path) -> io::Result<Vec<MadeFolder>> {
     let entries = match fs::read_dir(place) {
         Err(error) if error.kind() == io::ErrorKind::NotFound => return Ok(Vec::new()),
@@ -196,19 +204,20 @@ pub(crate) fn list_made_folders(place: &Path) -> io::Result<Vec<MadeFolder>> {
     Ok(made)
 }
 
-/// The size that the folder's mark records. Earlier releases recorded none, so their folders are measured.
+/// Returns the size in bytes that the folder's marker file records. Earlier releases recorded none, so their folders
+/// are measured.
 fn read_recorded_bytes(folder: &Path) -> io::Result<u64> {
     fs::read_to_string(marker_path(folder))?.trim().parse().or_else(|_| measure_bytes(folder, false))
 }
 
-/// Marks a folder as complete.
+/// Marks `folder` as complete, and records its size `bytes` in the marker file.
 pub(crate) fn write_marker(folder: &Path, bytes: u64) -> io::Result<()> {
     let mut file = open_marker(folder)?;
     file.set_len(0)?;
     file.write_all(bytes.to_string().as_bytes())
 }
 
-/// Opens the mark, but not through a link that the folder's owner has put in its place.
+/// Opens the marker file for writing, but not through a link that the folder's owner has put in its place.
 fn open_marker(folder: &Path) -> io::Result<File> {
     let mut options = OpenOptions::new();
     options
@@ -220,7 +229,7 @@ fn open_marker(folder: &Path) -> io::Result<File> {
         .open(marker_path(folder))
 }
 
-/// The disk space of a folder. With `only_own`, hard-linked files do not count.
+/// Returns the disk space that `folder` takes, in bytes. If `only_own` is `true`, hard-linked files do not count.
 pub(crate) fn measure_bytes(folder: &Path, only_own: bool) -> io::Result<u64> {
     let mut sum = 0;
     for entry in fs::read_dir(folder)? {

@@ -13,7 +13,7 @@ use super::NodeEnvironments;
 use crate::threads::spawn_blocking;
 
 const NVIDIA_SMI: Duration = Duration::from_secs(15);
-/// Stands for the CUDA version of a driver that does not report one. Conda then detects it by itself.
+/// The placeholder for the CUDA version of a driver that does not report one. Conda then detects the version by itself.
 pub(super) const UNKNOWN_CUDA: &str = "unknown";
 
 impl NodeEnvironments {
@@ -23,7 +23,7 @@ impl NodeEnvironments {
         live.conda || (live.packages && wanted.needs_only_uv() && has_installer())
     }
 
-    /// Whether `venv` and pip build this environment, because the node has no better tool.
+    /// Returns `true` if `wanted` is built with `venv` and pip, because the node has no better tool.
     pub(super) fn needs_venv(&self, wanted: &EnvironmentRef) -> bool {
         let has_conda = || find_tool(self.settings.conda_program.as_deref(), &CONDA_PROGRAMS).is_some();
         wanted.allows_venv() && find_uv(self.uv.as_deref()).is_none() && !(self.live().conda && has_conda())
@@ -41,7 +41,8 @@ impl NodeEnvironments {
             .filter(|_| self.live().conda)
     }
 
-    /// The version of CUDA for conda packages: that of the driver if runs see GPUs, and else none.
+    /// Returns the CUDA version for conda packages: that of the driver if runs see GPUs, and otherwise an empty string.
+    /// `CONDA_OVERRIDE_CUDA` takes precedence.
     pub(super) async fn detect_cuda(&self) -> &str {
         let own = self
             .passed
@@ -68,7 +69,8 @@ fn query_driver() -> String {
     }
 }
 
-/// The version in the table that `nvidia-smi` prints: `CUDA Version: 12.4`, and from driver 610 on `CUDA UMD Version: 13.3`.
+/// Extracts the CUDA version from the table that `nvidia-smi` prints: `CUDA Version: 12.4`, and from driver 610 on
+/// `CUDA UMD Version: 13.3`.
 fn cuda_version(text: &str) -> Option<&str> {
     let (_, rest) = text.split_once("CUDA UMD Version:").or_else(|| text.split_once("CUDA Version:"))?;
     let version = rest.trim_start().split(|c: char| !c.is_ascii_digit() && c != '.').next()?;

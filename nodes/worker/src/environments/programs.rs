@@ -15,12 +15,12 @@ use tokio::process::{Child, Command};
 
 use super::{BuildError, PreparationLog, last_lines};
 
-/// How much of the end of a program's output an error shows.
+/// The number of lines at the end of a program's output that an error includes.
 const SHOWN_LINES: usize = 12;
 const READ_BYTES: u64 = 64 << 10;
 /// How long output is read after a program has ended. A process that it left behind may never close the pipe.
 const LAST_OUTPUT: Duration = Duration::from_secs(2);
-/// How long to wait before each further try after a network error.
+/// The delays before the retries after a network error.
 pub(super) const PAUSES: [Duration; 3] =
     [Duration::from_secs(5), Duration::from_secs(15), Duration::from_secs(45)];
 /// Phrases, in lower case, by which programs report network errors.
@@ -45,20 +45,20 @@ const NETWORK_ERRORS: [&str; 14] = [
 #[derive(Debug)]
 pub(super) struct Programs<'a> {
     pub(super) log: &'a PreparationLog,
-    /// All their variables. Of two with one name, the later holds.
+    /// All environment variables of the programs. If a name occurs twice, the later value wins.
     pub(super) variables: Vec<(String, String)>,
-    /// The user with whose rights they execute; `None`: that of the agent.
+    /// The user that the programs run as, or `None` for the agent's user.
     pub(super) user: Option<RunUser>,
     pub(super) pauses: &'a [Duration],
 }
 
 impl Programs<'_> {
-    /// A program in a folder, with everything but its arguments.
+    /// Returns a command that runs `program` in `folder`, with everything set up but its arguments.
     pub(super) fn command(&self, program: &Path, folder: &Path) -> Command {
         self.command_as(self.user.clone(), program, folder)
     }
 
-    /// Like [`Self::command`], but run as `user`, or as the agent for `None`.
+    /// Returns a command like [`Self::command`] does, but one that runs as `user`, or as the agent for `None`.
     pub(super) fn command_as(&self, user: Option<RunUser>, program: &Path, folder: &Path) -> Command {
         let mut command = Command::new(program);
         command.env_clear().envs(self.variables.iter().map(|(name, value)| (name, value)));
@@ -73,7 +73,7 @@ impl Programs<'_> {
         command
     }
 
-    /// Runs a step of a build to its end. Network errors are tried again.
+    /// Runs a step of a build to completion, retrying after network errors.
     pub(super) async fn run(&self, step: &str, command: impl Fn() -> Command) -> Result<(), BuildError> {
         let mut pauses = self.pauses.iter();
         loop {
@@ -122,7 +122,7 @@ impl Programs<'_> {
     }
 }
 
-/// A program with all that it has started. If the build is canceled, all of them are killed.
+/// A running program and all processes that it has started. If the build is cancelled, all of them are killed.
 struct ProgramGroup(Option<Child>);
 
 impl ProgramGroup {

@@ -22,10 +22,13 @@ pub(super) const SETTINGS: &str = ".project";
 /// A script that copies the project's settings to the folder that is its argument.
 pub(super) const KEEP_SETTINGS: &str =
     r#"mkdir -m 700 "$1" && cp pyproject.toml "$1" && { [ ! -e uv.toml ] || cp uv.toml "$1"; }"#;
-/// The most folders of a run's code in which its project is looked for.
+/// The maximum number of folders of a run's code that are searched for its project.
 const MAX_FOLDERS: usize = 2000;
-/// Its arguments are `uv`, the settings, Python, the project, and the command. A package that cannot be built does not end the run:
-/// some backends need the repository itself, which is not uploaded, and the command may not import the package.
+/// A shell script that installs the project's own package, and then executes the command. Its arguments are `uv`, the
+/// settings, Python, the project, and the command.
+///
+/// A package that cannot be built does not end the run: some backends need the repository itself, which is not
+/// uploaded, and the command may not import the package.
 const INSTALL: &str = r#"
 (eval "$TIDEGATE_PROJECT_SETTINGS"; exec "$1" pip install --quiet --no-deps --no-sources --directory "$2" --python "$3" --editable "$4") >&2 ||
   echo "tidegate: the project's own package cannot be installed, so the command starts without it" >&2
@@ -61,7 +64,7 @@ pub(super) fn for_uv(pyproject: &str, is_unlocked: bool) -> Result<String, Pypro
     Ok(toml::to_string(&content)?)
 }
 
-/// A value of a project's file.
+/// Returns the value at the path `keys` in the text of a `pyproject.toml`, if there is one.
 fn find(pyproject: &str, keys: &[&str]) -> Option<Value> {
     let whole = Value::Table(pyproject.parse().ok()?);
     keys.iter().try_fold(&whole, |table, key| table.get(*key)).cloned()
@@ -81,7 +84,8 @@ pub(super) fn has_own_index(recipe: &Recipe) -> bool {
         .is_some_and(|settings| PackageIndexes::from_uv(settings).default.is_some())
 }
 
-/// The project's Python as a conda file; `None` if it is of a kind that only `uv` has, such as `pypy@3.10`.
+/// Returns a conda file that installs the project's Python, or `None` if that Python is of a kind that only `uv` has,
+/// such as `pypy@3.10`.
 pub(super) fn python_for_conda(pyproject: &str, recipe: &Recipe) -> Option<CondaFileContent> {
     let pinned = recipe.files.get(".python-version").and_then(|text| text.split_whitespace().next());
     let version =
@@ -95,7 +99,8 @@ pub(super) fn python_for_conda(pyproject: &str, recipe: &Recipe) -> Option<Conda
     Some(CondaFileContent { packages: vec![format!("python{version}")], ..CondaFileContent::default() })
 }
 
-/// A project without lock file as a conda file, for a node without `uv`.
+/// Converts a project without a lock file to a conda file, for a node without `uv`. Returns `None` if the recipe cannot
+/// be converted.
 pub(super) fn as_conda_file(recipe: &Recipe) -> Option<CondaFileContent> {
     let Described::Project { pyproject, lock } = &recipe.content else { return None };
     let python = python_for_conda(pyproject, recipe).filter(|_| lock.is_empty())?;
@@ -110,7 +115,7 @@ pub(crate) struct OwnPackage {
     pub(crate) name: String,
     pub(crate) uv: PathBuf,
     settings: PathBuf,
-    /// Commands of a shell that set the machine's variables for `uv`. They may have passwords.
+    /// Shell commands that export the machine's variables for `uv`. They may contain passwords.
     variables: String,
 }
 
@@ -120,7 +125,7 @@ impl fmt::Debug for OwnPackage {
     }
 }
 
-/// The project's own package, if `uv` takes the project for one.
+/// Returns the project's own package, or `None` if `uv` does not treat the project as a package.
 pub(super) fn own_package(pyproject: &str, maker: &EnvironmentBuilder<'_>) -> Option<OwnPackage> {
     let is_package = find(pyproject, &["tool", "uv", "package"]).and_then(|value| value.as_bool());
     if !is_package.unwrap_or_else(|| find(pyproject, &["build-system"]).is_some()) {
@@ -144,7 +149,8 @@ pub(super) fn own_package(pyproject: &str, maker: &EnvironmentBuilder<'_>) -> Op
 }
 
 impl OwnPackage {
-    /// The folder of the project in a run's code: the one nearest to the top whose `pyproject.toml` has its name. Blocks.
+    /// Returns the project's folder in a run's `code`: the one nearest to the top whose `pyproject.toml` has this
+    /// package's name. Returns `None` if none is found. This function blocks.
     pub(crate) fn find_in(&self, code: &Path) -> Option<PathBuf> {
         let mut folders = VecDeque::from([code.to_owned()]);
         for _ in 0..MAX_FOLDERS {
@@ -171,7 +177,8 @@ impl OwnPackage {
         None
     }
 
-    /// A prefix for the command line that installs the package in `project` into `venv`, and the variable that it needs.
+    /// Returns a prefix for the command line that installs the package in `project` into `venv`, and the environment
+    /// variable that the prefix needs.
     pub(crate) fn installer(
         &self,
         shell: &str,

@@ -13,8 +13,9 @@ use super::{
     steps::{BuildStep, EnvironmentBuilder, LIST, require_program},
 };
 
-/// Copies the wheels that `ensurepip` would install into the folder `seed`, and prints their names. `uv` installs them in a tenth
-/// of the time, but refuses the archives of some distributions unless they are packed anew.
+/// A Python script that copies the wheels that `ensurepip` would install into the folder `seed`, and prints their
+/// names. `uv` installs them in a tenth of the time, but refuses the archives of some distributions unless they are
+/// packed anew.
 const SEED: &str = r#"
 import ensurepip, glob, os, sys, sysconfig, zipfile
 names = ["pip", "setuptools"] if sys.argv[1] == "venv" and sys.version_info < (3, 12) else ["pip"]
@@ -42,7 +43,8 @@ impl EnvironmentBuilder<'_> {
         self.offer_pip().await
     }
 
-    /// Conda is needed only for its own packages, or for a Python that `uv` does not find.
+    /// Builds the environment of a conda file. Conda is used only for its own packages, or for a Python that `uv` does
+    /// not find.
     pub(super) async fn build_conda_file(&self, content: &CondaFileContent) -> Result<(), BuildError> {
         let (Some(python), Some(uv)) = (content.without_conda(), &self.uv) else {
             return self.build_with_conda(content, self.resolve_conda_order(content).await?).await;
@@ -95,14 +97,14 @@ impl EnvironmentBuilder<'_> {
         self.run("pip install", pip.args(["--src"]).path(&self.place.join("src"))).await
     }
 
-    /// `pip install` in the environment, with the machine's indexes.
+    /// Returns a step that runs `pip install` in the environment, with the machine's indexes.
     pub(super) fn build_pip_step(&self) -> BuildStep {
         let mut pip = self.inside(self.python()).args(["-m", "pip", "install", "--no-input"]);
         pip.variables.extend(self.indexes.for_pip.iter().cloned());
         pip.args(["--disable-pip-version-check", "--progress-bar=off"])
     }
 
-    /// `uv`, with the machine's indexes unless a project has a default of its own.
+    /// Returns a step that runs `uv`, with the machine's indexes unless the project has a default index of its own.
     pub(super) fn build_uv_step(&self) -> Result<BuildStep, BuildError> {
         let mut step = BuildStep::new(real_path(require_program(self.uv.as_deref(), "uv")?));
         if !project::has_own_index(self.recipe) {
@@ -115,7 +117,8 @@ impl EnvironmentBuilder<'_> {
         self.place.join("bin/python")
     }
 
-    /// Whether `uv` finds a Python without a download. Without a version it looks for that of the project.
+    /// Returns `true` if `uv` finds a Python of `version` without a download. If `version` is `None`, `uv` looks for
+    /// the project's Python.
     async fn has_python(&self, version: Option<&str>) -> Result<bool, BuildError> {
         let find = self.build_uv_step()?.args(["python", "find", "--system", "--no-python-downloads"]);
         Ok(self.capture_output(find.args(version)).await?.is_some())
@@ -131,7 +134,8 @@ impl EnvironmentBuilder<'_> {
         Ok(self.build_uv_step()?.args(["pip", "install", "--python"]).path(python))
     }
 
-    /// Runs cannot keep bytecode in the environment, so it is compiled now.
+    /// Installs packages with `uv pip install`. Their bytecode is compiled now, because runs cannot keep bytecode in
+    /// the environment.
     async fn install_by_uv(
         &self,
         arguments: impl IntoIterator<Item = impl AsRef<str>>,
@@ -160,7 +164,8 @@ impl EnvironmentBuilder<'_> {
         }
     }
 
-    /// Installs the pip that comes with Python, and for `venv` all that `python -m venv` would. Returns whether there is one.
+    /// Installs the pip that comes with Python and, if `like` is `venv`, everything else that `python -m venv` would.
+    /// Returns `true` if pip was installed.
     async fn seed(&self, like: &str) -> Result<bool, BuildError> {
         let copy = BuildStep::new(self.python()).args(["-I", "-c", SEED, like]);
         let Some(names) = self.capture_output(copy).await? else { return Ok(false) };
@@ -168,7 +173,7 @@ impl EnvironmentBuilder<'_> {
         Ok(self.capture_output(install.args(["--find-links=seed"]).args(names.lines())).await?.is_some())
     }
 
-    /// Installs tools that the user has not asked for. A failure is logged, and the build continues.
+    /// Installs `tools` that the user has not requested. A failure is logged, and the build continues.
     pub(super) async fn install_optional(
         &self,
         installer: BuildStep,

@@ -1,4 +1,4 @@
-//! What an environment is made of, and what identifies it.
+//! The recipe of an environment: its contents, and the key that identifies it.
 
 use std::{collections::BTreeMap, path::PathBuf};
 
@@ -7,20 +7,21 @@ use tidegate_store::Digest;
 
 use super::conda_file::CondaFileContent;
 
-/// Characters of a digest in the name of a folder.
+/// The number of characters of a digest that are used in the name of a folder.
 const DIGEST_CHARS: usize = 16;
 
-/// What an environment is made of. Its JSON identifies the environment: a change in it means that all nodes make theirs again.
+/// The description of everything that an environment is built from. Its JSON identifies the environment, so a change in
+/// the JSON makes all nodes rebuild their environments.
 #[derive(Debug, Clone, PartialEq, Eq, Serialize)]
 pub(super) struct Recipe {
     pub(super) content: Described,
     /// The texts of further files for pip or `uv`, by name.
     pub(super) files: BTreeMap<String, String>,
-    /// For packages of conda, the version of CUDA that the node's driver offers; empty without GPUs.
+    /// The CUDA version that the node's driver supports, for conda packages. Empty without GPUs.
     pub(super) cuda: String,
-    /// The unpacked image in which it is made, whose path has the image's id.
+    /// The unpacked image in which the environment is built. The path contains the image's id.
     pub(super) image: Option<PathBuf>,
-    /// The Python whose `venv` builds it in place of uv.
+    /// The Python whose `venv` builds the environment in place of `uv`.
     #[serde(skip_serializing_if = "Option::is_none")]
     pub(super) venv_python: Option<PathBuf>,
 }
@@ -46,7 +47,7 @@ impl Recipe {
         Self { content, files: BTreeMap::new(), cuda: String::new(), image: None, venv_python: None }
     }
 
-    /// The name of the environment's folder.
+    /// Returns the digest of the recipe, which names the environment's folder.
     pub(super) fn key(&self) -> String {
         // Only a path that is no text would fail.
         let text = serde_json::to_string(self).unwrap_or_else(|_| format!("{self:?}"));

@@ -10,9 +10,9 @@ use crate::containers::LoginSource;
 /// The attempt and the user that need an environment.
 #[derive(Debug, Clone, Copy)]
 pub(crate) struct EnvironmentUser<'a> {
-    /// The log of the attempt that needs it.
+    /// The log of the attempt that needs the environment.
     pub(crate) log: &'a PreparationLog,
-    /// The Unix user of the run; `None`: that of the agent.
+    /// The Unix user of the run, or `None` for the agent's user.
     pub(crate) account: Option<&'a UnixAccount>,
     pub(crate) logins: Option<LoginSource<'a>>,
 }

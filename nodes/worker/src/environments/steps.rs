@@ -22,13 +22,13 @@ use super::{
 };
 use crate::folder::make;
 
-/// The list for pip or `uv`, in the folder in which they run.
+/// The name of the requirements file for pip or `uv`, in the folder in which they run.
 pub(super) const LIST: &str = "requirements.txt";
 
 /// The build of one environment.
 #[derive(Debug)]
 pub(super) struct EnvironmentBuilder<'a> {
-    /// What users are shown.
+    /// The environment's name, as shown to users.
     pub(super) name: &'a str,
     pub(super) recipe: &'a Recipe,
     /// The folder to make.
@@ -40,7 +40,7 @@ pub(super) struct EnvironmentBuilder<'a> {
     pub(super) conda: Option<PathBuf>,
     pub(super) outside: &'a OutsideAccess,
     pub(super) indexes: MachineIndexes,
-    /// Where the programs run; `None`: on the host.
+    /// The image in which the programs run, or `None` if they run on the host.
     pub(super) image: Option<BuildImage<'a>>,
     /// Where the programs cache their downloads; `None` for their own defaults.
     pub(super) downloads: Option<PathBuf>,
@@ -55,7 +55,7 @@ pub(super) struct BuildStep {
     pub(super) arguments: Vec<String>,
     /// Variables in addition to those that all steps get.
     pub(super) variables: Vec<(String, String)>,
-    /// Whether it runs on the host even if there is an image.
+    /// Whether the step runs on the host even if there is an image.
     pub(super) is_on_host: bool,
 }
 
@@ -84,7 +84,7 @@ impl BuildStep {
 }
 
 impl EnvironmentBuilder<'_> {
-    /// Makes the environment, whose folder does not exist.
+    /// Builds the environment. Its folder must not exist yet.
     pub(super) async fn make(&self) -> Result<(), BuildError> {
         let _downloads = match self.downloads.clone() {
             Some(downloads) => {
@@ -132,7 +132,7 @@ impl EnvironmentBuilder<'_> {
         all.try_for_each(|path| chown(path, Some(user.user), Some(user.group)))
     }
 
-    /// The first line of the run's log.
+    /// Writes the first line of the run's log, which names the `program` that builds the environment.
     pub(super) fn announce(&self, program: &Path) {
         let program = program.file_name().unwrap_or_default().display();
         let name = if self.name == NAMELESS { String::new() } else { format!(" `{}`", self.name) };
@@ -145,7 +145,7 @@ impl EnvironmentBuilder<'_> {
         self.programs.run(title, || self.command(&step)).await
     }
 
-    /// What a step prints, if it succeeds. The log gets nothing.
+    /// Runs `step`, and returns its standard output, or `None` if it fails. Nothing is written to the log.
     pub(super) async fn capture_output(&self, step: BuildStep) -> Result<Option<String>, BuildError> {
         self.prepare(&step)?;
         let output = self.command(&step).stderr(Stdio::null()).output().await.ok();
@@ -172,7 +172,7 @@ impl EnvironmentBuilder<'_> {
         command
     }
 
-    /// A step that runs with the environment activated.
+    /// Returns a step that runs `program` with the environment activated.
     pub(super) fn inside(&self, program: impl Into<PathBuf>) -> BuildStep {
         let variables = self.image.as_ref().map_or(&self.programs.variables, |build| &build.image.variables);
         let path = value(variables, env_vars::PATH).unwrap_or("/usr/bin:/bin");
@@ -187,7 +187,7 @@ impl EnvironmentBuilder<'_> {
     }
 }
 
-/// The program, or the error that says how to get `default_name`.
+/// Returns `program`, or, if it is `None`, an error that explains how to get the program `default_name`.
 pub(super) fn require_program<'a>(
     program: Option<&'a Path>,
     default_name: &str,

@@ -34,10 +34,10 @@ const OF_ACTIVE_ENVIRONMENT: [&str; 5] = [
     "CONDA_PROMPT_MODIFIER",
     env_vars::UV_PROJECT_ENVIRONMENT,
 ];
-/// Where `uv` gets a Python that the machine does not have.
+/// The URL from which `uv` downloads a Python that the machine does not have.
 const PYTHONS: &str = "https://github.com/astral-sh/python-build-standalone/releases/download";
 
-/// The variables for builds of packages that a job names.
+/// Returns those of the variables in `all` that are passed to builds of packages that a job names.
 pub(super) fn filter_machine_variables(all: impl Iterator<Item = (String, String)>) -> Vec<(String, String)> {
     let is_passed = |name: &str| {
         let begins = PASSED_PREFIXES.iter().any(|beginning| name.starts_with(beginning));
@@ -46,7 +46,8 @@ pub(super) fn filter_machine_variables(all: impl Iterator<Item = (String, String
     all.filter(|(name, _)| is_passed(name)).collect()
 }
 
-/// Lets `uv` get a Python only from where the configuration allows it.
+/// Returns the variable that lets `uv` download a Python only from where `outside` allows it, or `None` if the default
+/// source is allowed.
 pub(super) fn for_pythons(outside: &OutsideAccess) -> Option<(String, String)> {
     let set = |name: &str, value: String| Some((name.to_owned(), value));
     match outside.resolve(PYTHONS) {

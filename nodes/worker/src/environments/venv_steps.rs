@@ -9,8 +9,8 @@ use super::{
     steps::{BuildStep, EnvironmentBuilder},
 };
 
-/// Prints the path of this Python if it can create an environment with pip, and has the version in its argument, such as `3.10`
-/// or `>=3.9,<3.13`. Debian ships `ensurepip` in a separate package.
+/// A Python script that prints the path of its interpreter if that can create an environment with pip, and has the
+/// version in the script's argument, such as `3.10` or `>=3.9,<3.13`. Debian ships `ensurepip` in a separate package.
 const PROBE: &str = r#"
 import ensurepip, operator, re, sys, venv
 tests = {"==": operator.eq, "!=": operator.ne, ">=": operator.ge, "<=": operator.le, ">": operator.gt, "<": operator.lt}
@@ -41,7 +41,8 @@ pub(super) enum VenvUnusable {
 }
 
 impl NodeEnvironments {
-    /// Finds a Python in `PATH` whose `venv` can build the recipe. It is asked with the rights and variables of the build.
+    /// Finds a Python in `PATH` whose `venv` can build `recipe`. Each candidate is probed with the rights and variables
+    /// of the build.
     pub(super) async fn find_venv_python(
         &self,
         recipe: &Recipe,
@@ -64,7 +65,8 @@ impl NodeEnvironments {
     }
 }
 
-/// The names under which `PATH` may have a Python of this version: `python3`, and `python3.10` if the version mentions 3.10.
+/// Returns the names under which `PATH` may have a Python of `version`: `python3`, and `python3.10` if the version
+/// mentions 3.10.
 fn list_python_names(version: &str) -> Vec<String> {
     let minors = version.split(',').filter_map(|clause| {
         let rest = clause.trim_start_matches(|c: char| !c.is_ascii_digit()).strip_prefix("3.")?;

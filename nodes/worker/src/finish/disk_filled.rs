@@ -1,7 +1,8 @@
-//! Runs that filled the disk with their results.
+//! Handles runs that have filled the disk with their results.
 //!
-//! On the disk of a controller, the results would wait for the space that they occupy, so they are stored without a copy. If
-//! they cannot be stored, another attempt would do the same again. So the run has failed, and only the ends of its logs are kept.
+//! On the disk of a controller, the results would wait for the space that they occupy, so they are stored without a
+//! copy. If they cannot be stored, another attempt would do the same again. So the run has failed, and only the ends of
+//! its logs are kept.
 
 use std::{fs, io};
 
@@ -21,11 +22,11 @@ use crate::{
     prepare::Preparer,
 };
 
-/// Where a checkpoint directory that cannot be copied goes, in the working directory.
+/// The path, relative to the working directory, to which a checkpoint directory is moved if it cannot be copied.
 const MOVED_CHECKPOINT: &str = "outputs/unstored-checkpoint";
-/// A smaller checkpoint can be copied into the space that was set aside.
+/// The size in bytes below which a checkpoint can be copied into the reserved space.
 const COPIED_BYTES: u64 = 4 << 20;
-/// How much of each log is kept. It is sent with the report.
+/// The number of bytes of each log that are kept and sent with the report.
 const LOG_BYTES: u64 = 64 << 10;
 
 /// Makes space for the results of a run that has filled the disk which its node shares with a controller. Returns whether its
@@ -53,7 +54,8 @@ pub(crate) fn release_space(preparer: &Preparer, finish: &mut Finish, has_checkp
     has_checkpoint && !(finish.disk_was_full && keep_checkpoint_as_output(preparer, &folder, finish))
 }
 
-/// A checkpoint is stored as a copy, for which there is no space. Returns whether the directory was moved among the outputs.
+/// Moves the checkpoint directory among the outputs, because a checkpoint is stored as a copy, for which there is no
+/// space. Returns `true` if the directory was moved.
 fn keep_checkpoint_as_output(preparer: &Preparer, folder: &AttemptFolder, finish: &mut Finish) -> bool {
     let parsed = preparer.bodies().get(&finish.assignment.body);
     let uses_datastore = parsed.is_some_and(|job| {

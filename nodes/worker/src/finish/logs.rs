@@ -1,4 +1,4 @@
-//! A log as it is stored: the whole file, or its start and its end if it grew past its limit.
+//! Collects a log for storage: the whole file, or its start and its end if it grew past its limit.
 
 use std::{
     fs::File,
@@ -58,13 +58,15 @@ pub(super) fn collect(
     Ok(Some(StoredLog { digest, kept, written }))
 }
 
-/// Reads parts of a file. Returns their digest, how many bytes they have, and where to read them again.
+/// Hashes `parts` of the file at `path`. Returns their digest, their size in bytes, and the source from which to read
+/// them again.
 fn stream(path: &Path, parts: Vec<FilePart>) -> io::Result<(Digest, u64, ContentSource)> {
     let (digest, kept) = hash_reader(&mut open_parts(path, &parts, 0)?)?;
     Ok((digest, kept, ContentSource::File(path.to_owned(), parts)))
 }
 
-/// The remaining parts of a log past its limit: all but its holes. On a file system without holes, its start and its end.
+/// Returns the parts that remain of a log that grew past `limit`: all but its holes. On a file system without holes,
+/// returns the log's start and end.
 fn find_parts(file: &File, len: u64, limit: u64) -> io::Result<Vec<FilePart>> {
     let mut parts = Vec::new();
     let mut at = 0;
@@ -99,7 +101,7 @@ fn ends(len: u64, limit: u64) -> Vec<FilePart> {
     ]
 }
 
-/// Like [`collect`], but takes no more than `limit` bytes: half from the start and half from the end.
+/// Adds a log like [`collect`] does, but takes no more than `limit` bytes: half from the start and half from the end.
 pub(super) fn collect_ends(
     path: &Path,
     limit: u64,

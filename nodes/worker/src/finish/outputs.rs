@@ -11,7 +11,7 @@ use crate::{
     link::{ContentSource, UploadContents},
 };
 
-/// The files of a folder make no valid tree.
+/// The error for a folder whose files do not form a valid tree.
 #[derive(Debug, thiserror::Error)]
 pub(crate) enum FolderNotKept {
     #[error("outputs/ and logs/ were not kept: {0}")]
@@ -20,7 +20,7 @@ pub(crate) enum FolderNotKept {
     Named { shown: String, error: TreeError },
 }
 
-/// Which of `outputs` and `logs` are not empty.
+/// Returns those of the folders `outputs` and `logs` that are not empty.
 pub(super) fn not_empty(folder: &AttemptFolder, notes: &mut Vec<Note>) -> Vec<&'static str> {
     let mut rest = Vec::new();
     for kept in KEPT_FOLDERS {
@@ -78,7 +78,8 @@ pub(super) fn collect_default(
     Ok(Some(add_blob(tree.encode(), contents)))
 }
 
-/// The MLflow store that has this file, if the file describes a run there or is its database.
+/// Returns the path of the MLflow store that contains the file at `path`, if the file describes a run there or is the
+/// store's database.
 fn mlflow_store(path: &str) -> Option<&str> {
     let Some(run) = path.strip_suffix("/meta.yaml") else {
         return Path::new(path).ends_with("mlflow.db").then_some(path);
@@ -103,7 +104,8 @@ pub(super) fn collect_named(
     Ok(add_blob(tree.encode(), contents))
 }
 
-/// Adds the files of a folder, and returns its tree. Errors and notes call it `shown`.
+/// Adds the files of the folder at `path` to `contents`, and returns its tree. `shown` is the folder's name in errors
+/// and notes.
 pub(super) fn collect_folder_tree(
     path: &Path,
     shown: &str,

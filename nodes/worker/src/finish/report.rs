@@ -20,15 +20,16 @@ use crate::{
     prepare::Preparer,
 };
 
-/// Reports with more content than this are not kept in memory until they are acknowledged.
+/// The maximum bytes of content of a report that is kept in memory until it is acknowledged.
 const KEPT_BYTES: u64 = 4 << 10;
 /// The largest log that is read with [`Effort::Light`].
 const LIGHT_BYTES: u64 = 64 << 10;
-/// A run that wrote less than this was not affected by a full disk.
+/// The minimum number of bytes that a run must have written to count as affected by a full disk.
 const AFFECTED_BYTES: u64 = 64 << 10;
-/// A run that wrote less than this did not fill the disk: others did.
+/// The minimum number of bytes that a run must have written to count as the cause of a full disk.
 pub(super) const FILLED_BYTES: u64 = 32 << 20;
-/// A shorter command cannot have stalled, so it is spared the search for its stacks.
+/// The minimum duration, in microseconds, of a command that can have stalled. For a shorter command, the search for its
+/// stacks is skipped.
 const WATCHED_MICROS: u64 = 1_000_000;
 
 /// The results of an attempt, collected but not stored.
@@ -38,9 +39,9 @@ pub(crate) struct CollectedResults {
     pub(crate) artifacts: Artifacts,
     pub(crate) contents: UploadContents,
     pub(crate) notes: Vec<Note>,
-    /// A log was too large for [`Effort::Light`].
+    /// Whether a log was too large for [`Effort::Light`].
     too_much: bool,
-    /// The disk was full at the end of the attempt, and would not have been without its results.
+    /// Whether the disk was full at the end of the attempt, and would not have been without the attempt's results.
     pub(super) has_filled_disk: bool,
 }
 
@@ -48,7 +49,7 @@ pub(crate) struct CollectedResults {
 #[derive(Debug)]
 pub(crate) struct FinishedReport {
     pub(crate) parcel: Parcel,
-    /// Whether it was written to the attempt's folder.
+    /// Whether the report was written to the attempt's folder.
     pub(crate) on_disk: bool,
 }
 
@@ -68,7 +69,7 @@ impl CollectedResults {
         self.finish.assignment.clone()
     }
 
-    /// Whether the contents are small enough to be sent with the report.
+    /// Returns `true` if the contents are small enough to be sent with the report.
     pub(crate) fn is_small(&self) -> bool {
         self.contents.bytes() <= INLINE_BYTES as u64
     }
@@ -193,7 +194,8 @@ impl CollectedResults {
         }
     }
 
-    /// The transfer process has dealt with inputs from datastores, while they were mounted.
+    /// Replaces the links from the attempt's outputs to its inputs and other files with those files. The transfer
+    /// process has already done this for inputs from datastores, while they were mounted.
     fn replace_input_links(&mut self, folder: &AttemptFolder, checkpoint_paths: &[PathBuf]) {
         let links = InputLinks {
             files: folder.files(),
@@ -265,7 +267,8 @@ impl CollectedResults {
         }
     }
 
-    /// Turns the end into a failure of the system, because the results cannot be stored.
+    /// Discards the results and changes the attempt's end to a system failure with `reason`, because the results cannot
+    /// be stored.
     pub(super) fn fail(&mut self, reason: String) {
         let Artifacts { environment, confinement, inputs, .. } = std::mem::take(&mut self.artifacts);
         self.artifacts = Artifacts { environment, confinement, inputs, ..Artifacts::default() };
@@ -275,7 +278,8 @@ impl CollectedResults {
     }
 }
 
-/// The report of an attempt whose results could not be collected because of a bug in the worker.
+/// Returns empty results with a system failure, for an attempt whose results could not be collected because of a bug in
+/// the worker.
 pub(crate) fn without_results(finish: Box<Finish>, fault: &str) -> CollectedResults {
     let mut found = CollectedResults::new(finish, Artifacts::default());
     found.fail(format!("cannot collect the results of the run: {fault}"));

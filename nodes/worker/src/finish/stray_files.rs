@@ -1,4 +1,5 @@
-//! Finds what a command has written in its working folder beside `outputs` and `logs`: to keep it, or to say that it is lost.
+//! Finds the files that a command has written in its working folder outside `outputs` and `logs`, in order to keep them
+//! or to report them as lost.
 
 use std::{
     cmp::Reverse,
@@ -14,9 +15,10 @@ use tidegate_store::{CodeFiles, is_recreated};
 
 use crate::folder::{KEPT_FOLDERS, ignore_absent};
 
-/// More files than this are a data set that the run has unpacked, and would take long to store.
+/// The maximum number of files that are kept. More than this are a data set that the run has unpacked, and would take
+/// long to store.
 const MAX_FILES: usize = 10_000;
-/// A note names this many files and folders.
+/// The maximum number of files and folders that a note names.
 const NAMED: usize = 5;
 
 struct WrittenFile {
@@ -25,7 +27,8 @@ struct WrittenFile {
     written: (i64, i64),
 }
 
-/// The paths of the files to keep within `keep_bytes`. A note names the others. Blocks.
+/// Returns the paths of the files to keep, newest first and within `keep_bytes` in total. Adds a note that names the
+/// others. This function blocks.
 pub(crate) fn select(
     work: &Path,
     code: &CodeFiles,
@@ -67,7 +70,8 @@ pub(crate) fn select(
     kept
 }
 
-/// All files and links that did not come with the code as they are now, except for caches and virtual environments.
+/// Returns all files and links in `work` that are new or differ from the run's code, except for caches and virtual
+/// environments.
 fn find(work: &Path, code: &CodeFiles, notes: &mut Vec<String>) -> Vec<WrittenFile> {
     let mut files = Vec::new();
     let mut folders = vec![String::new()];
@@ -109,7 +113,8 @@ fn find(work: &Path, code: &CodeFiles, notes: &mut Vec<String>) -> Vec<WrittenFi
     files
 }
 
-/// The largest of the top-level names, such as `` `model.pt` (2.0 MiB), `runs/` (3 files, 1.5 KiB) ``.
+/// Formats the largest top-level names of `files` for a note, such as
+/// `` `model.pt` (2.0 MiB), `runs/` (3 files, 1.5 KiB) ``.
 fn names(files: &[WrittenFile]) -> String {
     #[derive(Default)]
     struct TopLevelTotal<'a> {

@@ -1,7 +1,7 @@
 //! Selects what can be kept of a folder: all of it, or else as much as fits and can be read.
 //!
-//! A folder is first scanned as a whole. If it cannot be kept whole, its entries are added one by one in the same way, files
-//! before folders, so that files near the top are kept first. Notes say what was left out, and why.
+//! A folder is first scanned as a whole. If it cannot be kept whole, its entries are added one by one in the same way,
+//! files before folders, so that files near the top are kept first. Notes report what was left out, and why.
 
 use std::{
     collections::BTreeSet,
@@ -21,7 +21,8 @@ use crate::{
     link::{ContentSource, FilePart, UploadContents, open_log},
 };
 
-/// The limits of a tree. Some of its entries are reserved for the folders above.
+/// The maximum number of entries that are collected: the limit of a tree, less some that are reserved for the parent
+/// folders. `DEPTH` and `PATH_BYTES` are a tree's other limits.
 const MAX_COLLECTED_ENTRIES: usize = 200_000 - 10;
 const DEPTH: usize = 256;
 const PATH_BYTES: usize = 4096;
@@ -29,10 +30,11 @@ const PATH_BYTES: usize = 4096;
 const ENTRY_BYTES: usize = 80;
 /// At most this many left-out files are named.
 const NAMED_MAX: usize = 20;
-/// At most this many files and folders that a run made unreadable are opened again, one by one.
+/// The maximum number of files and folders that are made readable again, one by one, after a run has made them
+/// unreadable.
 const OPENED_MAX: usize = 1000;
 
-/// The entries found so far, by their paths in the tree to be made.
+/// A builder that collects the entries of a tree, and records which files were left out.
 #[derive(Debug, Default)]
 pub(super) struct TreeCollector {
     entries: Vec<TreeEntry>,
@@ -40,7 +42,8 @@ pub(super) struct TreeCollector {
     left_out: Vec<String>,
     /// How many files were left out beyond those that `left_out` names.
     more: usize,
-    /// What was left out of its own folder, and why. A link among these may lead to another part of the tree.
+    /// The paths that were left out of their own folder, each with the reason. A link among these may still be kept if
+    /// it leads to another part of the tree.
     undecided: Vec<(String, String)>,
 }
 
@@ -118,12 +121,12 @@ impl TreeCollector {
         self.entries
     }
 
-    /// Adds an entry for the folder itself. The top of a tree has none.
+    /// Adds an entry for the folder at `path`, without its contents. The top of a tree has no entry.
     pub(super) fn add_folder(&mut self, path: &str) {
         self.push(path.to_owned(), TreeKind::Dir);
     }
 
-    /// Whether the whole folder can be added at `path` within the tree's limits.
+    /// Returns `true` if the whole folder `scanned` can be added at `path` within the tree's limits.
     fn fits(&self, scanned: &ScannedFolder, path: &str) -> bool {
         let entries = scanned.tree.entries();
         let bytes = entries.iter().map(|entry| path.len() + entry.path.len() + ENTRY_BYTES).sum::<usize>();
@@ -198,7 +201,7 @@ fn join(path: &str, name: &str) -> String {
     if path.is_empty() { name.to_owned() } else { format!("{path}/{name}") }
 }
 
-/// Why a tree cannot hold this path, if it cannot.
+/// Returns the reason why a tree cannot hold `path`, or `None` if it can.
 fn obstacle(path: &str) -> Option<&'static str> {
     match path {
         _ if path.len() > PATH_BYTES => Some("its path is longer than 4096 bytes"),
@@ -244,7 +247,8 @@ fn read_entry(place: &Path, contents: &mut UploadContents) -> Result<TreeKind, E
     Ok(TreeKind::File { digest, size, executable: found.mode() & 0o100 != 0 })
 }
 
-/// Scans a folder. If the command made something unreadable, it is opened again, since its files belong to us.
+/// Scans the folder at `place`. Entries that the command has made unreadable are made readable again, since the files
+/// belong to the current user.
 fn scan(place: &Path, contents: &UploadContents) -> Result<ScannedFolder, ScanError> {
     let options = ScanOptions::output(u64::MAX);
     let scan_once = || {

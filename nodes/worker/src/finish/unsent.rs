@@ -8,7 +8,8 @@ use tidegate_wire::note::Note;
 use super::{outputs::add_blob, report::CollectedResults, stray_files::size, tree_collector::TreeCollector};
 use crate::{data::UnsentOutput, environments::once};
 
-/// What goes to a datastore can be far more than controllers have room for. `keep_files` replaces this limit.
+/// The default limit on the unsent outputs that are stored, in bytes. What goes to a datastore can be far more than the
+/// controllers have space for. `keep_files` replaces this limit.
 const KEEP_BYTES: u64 = 10 << 30;
 
 impl CollectedResults {

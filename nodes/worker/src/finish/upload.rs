@@ -13,7 +13,8 @@ use crate::{
 
 /// How long the results of a run wait for controllers that have disk space.
 const SPACE_TIMEOUT: Duration = Duration::from_secs(24 * 3600);
-/// How long one try lasts. A full leader gives its leadership away within this time, if another controller has space.
+/// How long one try waits for disk space. A leader with a full disk transfers its leadership within this time, if
+/// another controller has space.
 const TRY_TIMEOUT: Duration = Duration::from_secs(15);
 
 /// Stores contents that are too large to go with the report.

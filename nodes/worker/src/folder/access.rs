@@ -1,7 +1,8 @@
 //! Lets other users reach their runs in the node's folder, and nothing else.
 //!
-//! They can traverse the folders of the node and of an attempt, but not list them. All other files there have private modes.
-//! The agent does not change the folders above the node's: if one is closed, the run cannot start, and the reason names it.
+//! Those users can traverse the folders of the node and of an attempt, but not list them. All other files there have
+//! private modes. The agent does not change the folders above the node's: if one is closed, the run cannot start, and
+//! the reason names it.
 
 use std::{
     fs, io,
@@ -13,7 +14,7 @@ use tidegate_os::unix_user::FileUser;
 
 use super::{AttemptFolder, WorkerFolder};
 
-/// Everyone may traverse the folder, but only its owner may list it.
+/// The mode of a folder that everyone may traverse, but only its owner may list.
 const TRAVERSABLE: u32 = 0o711;
 /// The permission bits of the group and of other users.
 const GROUP_AND_OTHERS: u32 = 0o077;
@@ -66,7 +67,8 @@ pub(crate) fn give(folder: &Path, user: &FileUser) -> io::Result<()> {
     set_owner(folder, user)
 }
 
-/// Leaves an entry alone that has this owner already, because even an idle `chown` renews its change time.
+/// Sets the owner of `path` to `user`. Skips an entry that already has this owner, because even a `chown` that changes
+/// nothing updates the change time.
 fn set_owner(path: &Path, user: &FileUser) -> io::Result<()> {
     let found = fs::symlink_metadata(path)?;
     if (found.uid(), found.gid()) == (user.user, user.group) {
@@ -75,7 +77,7 @@ fn set_owner(path: &Path, user: &FileUser) -> io::Result<()> {
     lchown(path, Some(user.user), Some(user.group))
 }
 
-/// The first folder on the way to a file that the user may not pass. `None`: the user can reach the file.
+/// Returns the first ancestor of `path` that `user` may not traverse, or `None` if the user can reach `path`.
 pub(crate) fn find_closed_folder(path: &Path, user: &FileUser) -> io::Result<Option<PathBuf>> {
     let path = path.canonicalize()?;
     let mut folders: Vec<&Path> = path.ancestors().collect();

@@ -23,12 +23,12 @@ const ENTRIES: [&str; 6] = ["assignment", "checkpoint", "stderr", "stdout", "tmp
 /// The folders in an attempt's folder, with their entries. Each comes before those in it.
 const FOLDERS: [(&str, &[&str]); 5] =
     [("wd", &KEPT_FOLDERS), ("tmp", &[]), ("checkpoint", &[]), ("wd/outputs", &[]), ("wd/logs", &[])];
-/// Two changes within one tick of the kernel's clock get the same time, so a stamp is trusted only once it is this old.
+/// The age from which a stamp is trusted. Two changes within one tick of the kernel's clock get the same time.
 const TICK: Duration = Duration::from_millis(50);
-/// The same on file systems that store whole seconds.
+/// The equivalent of `TICK` on file systems that store times in whole seconds.
 const COARSE_TICK: Duration = Duration::from_secs(3);
 
-/// The stamps of [`FOLDERS`], as far as they have one.
+/// The stamp of each of the [`FOLDERS`], or `None` for a folder that has none yet.
 #[derive(Debug, Clone, Copy, Default)]
 pub(super) struct FolderStamps([Option<FolderStamp>; FOLDERS.len()]);
 
@@ -44,14 +44,15 @@ impl FolderStamp {
         Self { inode: found.st_ino, changed }
     }
 
-    /// Whether any change from `now` on gives another stamp.
+    /// Returns `true` if the stamp is old enough that any change from `now` on gives another stamp.
     fn is_settled(&self, now: Duration) -> bool {
         self.changed + if self.changed.subsec_nanos() == 0 { COARSE_TICK } else { TICK } < now
     }
 }
 
 impl FolderStamps {
-    /// Whether `wd`, `outputs` or `logs`, which is at this path, still has its stamp, and so is as it was made.
+    /// Returns `true` if the folder `kept` (`wd`, `outputs` or `logs`) at `path` still has its stamp, and so is as it
+    /// was created.
     pub(super) fn is_unchanged(&self, kept: &str, path: &Path) -> bool {
         let mut all = FOLDERS.iter().zip(self.0);
         let known =
@@ -69,7 +70,8 @@ pub(super) struct UntouchedFolder {
 }
 
 impl UntouchedFolder {
-    /// `None` if the run has changed the folder. `stamps` are those from before the run.
+    /// Checks the attempt folder `root`, and returns `None` if the run has changed it. `stamps` are those from before
+    /// the run.
     pub(super) fn check(root: &Path, mut stamps: FolderStamps) -> io::Result<Option<Self>> {
         let now = SystemTime::now().duration_since(UNIX_EPOCH).unwrap_or_default();
         let owner = rustix::process::geteuid().as_raw();
@@ -113,7 +115,8 @@ impl UntouchedFolder {
     }
 }
 
-/// Whether a folder has exactly these entries, and no attributes that a run may have set, such as an access list.
+/// Returns `true` if `folder` has exactly the entries `names`, and no extended attributes that a run may have set, such
+/// as an access control list.
 fn has_only(folder: &OwnedFd, names: &[&str]) -> io::Result<bool> {
     let mut attributes = [0; 256];
     let has_attributes = match flistxattr(folder, &mut attributes[..]) {
@@ -142,7 +145,7 @@ fn lists_only(folder: &OwnedFd, names: &[&str]) -> io::Result<bool> {
     Ok(left == 0)
 }
 
-/// Whether a folder has exactly these entries.
+/// Returns `true` if the folder at `path` has exactly the entries `names`.
 ///
 /// # Errors
 ///

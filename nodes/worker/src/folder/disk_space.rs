@@ -1,4 +1,4 @@
-//! Free disk space.
+//! Measures free disk space, and the disk usage of folders.
 
 use std::{
     fmt, fs, io,
@@ -39,12 +39,12 @@ impl DiskSpace {
         self.free_bytes
     }
 
-    /// The size of the file system.
+    /// Returns the size of the file system, in bytes.
     pub(crate) fn total_bytes(&self) -> u64 {
         self.total_bytes
     }
 
-    /// Whether the disk counts as full.
+    /// Returns `true` if the disk counts as full, because less than `FULL_BYTES` is free.
     pub(crate) fn is_exhausted(&self) -> bool {
         self.free_bytes < FULL_BYTES
     }
@@ -53,12 +53,12 @@ impl DiskSpace {
         self.free_bytes < LOW_BYTES
     }
 
-    /// Whether too few inodes are left for the files of a run.
+    /// Returns `true` if too few inodes are left for the files of a run.
     pub(crate) fn is_short_of_inodes(&self) -> bool {
         self.is_short_of_inodes
     }
 
-    /// Whether less than `bytes` are free.
+    /// Returns `true` if less than `bytes` are free.
     pub(crate) fn is_less_than(&self, bytes: u64) -> bool {
         self.free_bytes < bytes
     }

@@ -16,16 +16,16 @@ use tidegate_os::closed_folders::remove_folder;
 
 use super::{DiskSpace, KEPT_FOLDERS};
 
-/// No output can have more entries, or deeper directories.
+/// The maximum number of entries that an output can have. `MAX_DEPTH` is the maximum depth of its directories.
 const MAX_ENTRIES: usize = 200_000;
 const MAX_DEPTH: usize = 256;
-/// A copy reports progress after so many bytes.
+/// The number of bytes that are copied between two progress reports.
 const CHUNK_BYTES: u64 = 4 << 20;
-/// A link stays until its copy is complete.
+/// The temporary name of a copy in progress. The link that the copy replaces stays until the copy is complete.
 const PARTIAL: &str = ".tidegate-linked";
 /// The directories of an attempt in which its command writes.
 const WRITTEN: [&str; 4] = ["wd", "tmp", "checkpoint", "named"];
-/// So many links in a row are followed through the path that the checkpoint directory had.
+/// The maximum number of consecutive links that are followed through the path that the checkpoint directory had.
 const MAX_HOPS: usize = 8;
 
 #[derive(Debug, thiserror::Error)]
@@ -39,19 +39,20 @@ pub(crate) struct LinkNotCopied {
 pub(crate) struct InputLinks<'a> {
     /// The directory with the attempt's `wd`, `inputs` and `named`.
     pub(crate) files: &'a Path,
-    /// Inputs from datastores, and outputs that are uploaded to them. Their links were resolved before the command could
-    /// change any.
+    /// The paths of inputs from datastores. `other_outputs` has the outputs that are uploaded to datastores. The links
+    /// in these paths were resolved before the command could change any.
     pub(crate) other_inputs: &'a [PathBuf],
     pub(crate) other_outputs: &'a [PathBuf],
     /// The paths at which the command has seen its checkpoint directory, which is back in `files` by now.
     pub(crate) checkpoint_paths: &'a [PathBuf],
     pub(crate) keep_free_bytes: u64,
-    /// Called whenever the work has advanced.
+    /// A callback that is called whenever the work makes progress.
     pub(crate) progress: &'a dyn Fn(),
 }
 
 impl InputLinks<'_> {
-    /// Blocks. It passes over directories that cannot be read, since storing the outputs reports those.
+    /// Replaces the links in the outputs that lead to the attempt's inputs or other files with those files. Skips
+    /// directories that cannot be read, since storing the outputs reports those. This function blocks.
     pub(crate) fn replace(&self) -> Result<(), LinkNotCopied> {
         let Ok(files) = self.files.canonicalize() else { return Ok(()) };
         let kept = KEPT_FOLDERS.map(|kept| files.join("wd").join(kept));
@@ -77,7 +78,8 @@ impl InputLinks<'_> {
         Ok(())
     }
 
-    /// Sorted, so that links to other links always give the same result.
+    /// Returns the symbolic links below `output`. They are sorted, so that links to other links always give the same
+    /// result.
     fn links_below(&self, output: &Path) -> Vec<PathBuf> {
         let mut links = Vec::new();
         let mut directories = vec![output.to_owned()];
@@ -106,10 +108,10 @@ fn path_of(opened: &File) -> PathBuf {
     format!("/proc/self/fd/{}", opened.as_raw_fd()).into()
 }
 
-/// The work for one link.
+/// The state for replacing one link with a copy of its target.
 struct InputCopy<'a> {
     links: &'a InputLinks<'a>,
-    /// The attempt's directory, without links.
+    /// The canonical path of the attempt's directory.
     files: &'a Path,
     link: &'a Path,
     entries: usize,
@@ -118,7 +120,8 @@ struct InputCopy<'a> {
 }
 
 impl InputCopy<'_> {
-    /// A link that leads into `same_output` is stored as a link, so it stays.
+    /// Replaces the link with a copy of its target. A link that leads into `same_output` stays, because it can be
+    /// stored as a link.
     fn replace(&mut self, same_output: &[PathBuf]) -> io::Result<()> {
         let link = self.link;
         let leaves = |input: &LinkedInput| !same_output.iter().any(|output| input.real.starts_with(output));
@@ -154,7 +157,7 @@ impl InputCopy<'_> {
         path
     }
 
-    /// Whether the path, which has no links, is part of an input or of what the command has written.
+    /// Returns `true` if the canonical path `real` is part of an input or of what the command has written.
     fn is_of_run(&self, real: &Path) -> bool {
         let is_written = WRITTEN
             .iter()
@@ -164,7 +167,8 @@ impl InputCopy<'_> {
             || self.links.other_inputs.iter().any(|input| real.starts_with(input))
     }
 
-    /// `None` if the path leads to no file or directory of the run, or to one whose copy would contain itself.
+    /// Opens the target of `path`. Returns `None` if that is not a file or directory of the run, or is one whose copy
+    /// would contain itself.
     fn open(&self, path: &Path) -> io::Result<Option<LinkedInput>> {
         (self.links.progress)();
         let path = self.follow_checkpoint_links(path);

@@ -1,18 +1,18 @@
-//! Makes the targets of symbolic links relative, so that they hold wherever their directory is.
+//! Makes the targets of symbolic links relative, so that the links stay valid wherever their directory is.
 
 use std::{
     ffi::OsStr,
     path::{Path, PathBuf},
 };
 
-/// The relative target for the link at `path` in `root`; `None` if the link dangles or leads out of `root`.
+/// Returns the relative target for the link at `path` in `root`, or `None` if the link dangles or leads out of `root`.
 pub(crate) fn relative_target(root: &Path, path: &Path) -> Option<PathBuf> {
     let target = root.join(path).canonicalize().ok()?;
     let inside = target.strip_prefix(root.canonicalize().ok()?).ok()?;
     relative_path(inside, path)
 }
 
-/// The relative path from a link at `path` to `inside`. Both arguments are relative to the same directory.
+/// Returns the relative path from a link at `path` to `inside`. Both arguments are relative to the same directory.
 pub(crate) fn relative_path(inside: &Path, path: &Path) -> Option<PathBuf> {
     let folder = path.parent()?;
     let shared = folder.iter().zip(inside).take_while(|(one, other)| one == other).count();

@@ -17,7 +17,7 @@ use tidegate_store::Digest;
 
 /// Where links are made. `/tmp` comes last, since reboots empty it.
 const PLACES: [&str; 2] = ["/var/tmp", "/tmp"];
-/// Bytes of the folder's digest in the link's name.
+/// The number of bytes of the folder's digest that are used in the link's name.
 const NAME_BYTES: usize = 6;
 
 /// A link with a plain name to a folder without one.
@@ -31,12 +31,13 @@ fn is_plain(c: char) -> bool {
     c.is_alphanumeric() || "._-+=,@%~".contains(c)
 }
 
-/// The name with `_` in place of each character that a shell may interpret.
+/// Returns `name` with `_` in place of each character that a shell may interpret.
 pub(crate) fn plain_name(name: &str) -> String {
     name.chars().map(|c| if is_plain(c) { c } else { '_' }).collect()
 }
 
-/// A plain path to the same folder, with the link that it uses, if it needs one. If no link can be made, the path stays.
+/// Returns a path to the folder `root` that needs no quotes, and the link that this path uses, if it needs one. If no
+/// link can be created, returns `root` unchanged.
 pub(super) fn plain_path(root: PathBuf) -> (PathBuf, Option<PlainLink>) {
     plain_path_by(root, &PLACES.map(Path::new))
 }
@@ -64,7 +65,8 @@ fn plain_path_by(root: PathBuf, places: &[&Path]) -> (PathBuf, Option<PlainLink>
     (root, None)
 }
 
-/// The same name for the same folder and user, so that paths stay valid after a restart.
+/// Returns the name of the link to `target`. The name depends only on the folder and the user, so that paths stay valid
+/// after a restart.
 fn link_name(target: &Path) -> String {
     let digest = Digest::of(target.as_os_str().as_bytes());
     let digits: String =
@@ -90,7 +92,7 @@ impl PlainLink {
         self.existing().map(drop).ok_or_else(|| io::ErrorKind::AlreadyExists.into())
     }
 
-    /// The path of the link, if it is there and is ours.
+    /// Returns the path of the link, if it exists, belongs to this user and has the right target.
     pub(super) fn existing(&self) -> Option<&Path> {
         let is_ours = fs::symlink_metadata(&self.place).ok()?.uid() == rustix::process::geteuid().as_raw()
             && fs::read_link(&self.place).ok()? == self.target;

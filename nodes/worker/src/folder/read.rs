@@ -25,7 +25,7 @@ pub(crate) struct StoredReport {
 }
 
 impl AttemptFolder {
-    /// Writes what a later agent needs. The command may start only after that.
+    /// Writes the record that a later agent needs to finish the attempt. The command may start only after that.
     pub(crate) fn write_record(&self, record: &AttemptRecord) -> io::Result<()> {
         // An interrupted write leaves an invalid record, which is harmless, since the command has not started. The file is
         // not truncated, because some file systems would then flush it at once. The tail of an older, longer record is never
@@ -43,7 +43,8 @@ impl AttemptFolder {
         atomic_file::write(&self.root.join(CODE_FILES), encode(code)?, PRIVATE, Durability::Unsynced)
     }
 
-    /// The files of the run's code as they were before its command; none if it has no code.
+    /// Reads the list of the run's code files as they were before its command. The list is empty if the run has no
+    /// code.
     pub(crate) fn read_code_files(&self) -> io::Result<CodeFiles> {
         match decode(&self.root.join(CODE_FILES)) {
             Err(error) if error.kind() == io::ErrorKind::NotFound => Ok(CodeFiles::default()),
@@ -63,7 +64,7 @@ pub(crate) fn read_report(folder: &AttemptFolder) -> io::Result<StoredReport> {
 }
 
 impl WorkerFolder {
-    /// The attempts that an earlier agent left. Incomplete attempts and spare folders are deleted.
+    /// Returns the attempts that an earlier agent left on disk. Deletes incomplete attempts and spare folders.
     pub(crate) fn recover(&self) -> io::Result<Vec<(Fence, RecoveredAttempt)>> {
         match fs::remove_dir_all(self.spare()) {
             Err(error) if error.kind() != io::ErrorKind::NotFound => return Err(error),
@@ -105,7 +106,7 @@ fn recover(folder: &AttemptFolder, fence: Fence) -> io::Result<Option<RecoveredA
     Ok(None)
 }
 
-/// Writes the names of the fields too, so that agents of other versions can read the file.
+/// Serializes `value` as MessagePack with the names of the fields, so that agents of other versions can read the file.
 fn encode<T: Serialize>(value: &T) -> io::Result<Vec<u8>> {
     rmp_serde::to_vec_named(value).map_err(io::Error::other)
 }

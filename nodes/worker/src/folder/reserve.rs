@@ -17,12 +17,13 @@ use crate::WorkerConfig;
 
 const RESERVE_BYTES: u64 = 40 << 20;
 
-/// The file that occupies the space. All local nodes of a controller share it.
+/// The file that occupies the reserved disk space. All local nodes of a controller share it.
 #[derive(Debug, Clone)]
 pub(crate) struct ResultsReserve(PathBuf);
 
 impl ResultsReserve {
-    /// `None` for a machine that joined, whose results go to another disk.
+    /// Returns the reserve of the node with `config`, or `None` for a machine that joined, whose results go to another
+    /// disk.
     pub(crate) fn of(config: &WorkerConfig) -> Option<Self> {
         let shared = config.environments_folder.as_ref().filter(|_| !config.joined)?;
         Some(Self(shared.with_file_name("results.reserve")))

@@ -1,6 +1,7 @@
-//! Notices that a run has written to a file of an input that several runs share through hard links.
+//! Detects that a run has written to a file of an input that several runs share through hard links.
 //!
-//! The attempt keeps a link of its own to each such file, since its command may delete or replace the one that it was given.
+//! The attempt keeps a link of its own to each such file, since its command may delete or replace the one that it was
+//! given.
 
 use std::{
     collections::{BTreeMap, BTreeSet},
@@ -81,7 +82,7 @@ impl SharedInputs {
         Ok(digests)
     }
 
-    /// Keeps the list for whichever agent finishes the attempt.
+    /// Writes the list to the attempt's folder, for whichever agent finishes the attempt.
     pub(crate) fn write(&self, folder: &AttemptFolder) -> io::Result<()> {
         if self.0.is_empty() {
             return Ok(());

@@ -28,7 +28,7 @@ const MAX_SPARE_FOLDERS: usize = 256;
 
 #[derive(Debug, Default)]
 pub(super) struct SpareFolders {
-    /// The numbers of the spare folders.
+    /// The number and the stamps of each spare folder that is available.
     free: Mutex<Vec<(u64, FolderStamps)>>,
     next: AtomicU64,
     /// The folders of attempts that were spare ones. The key is the bytes of the path, which are faster to hash.
@@ -58,7 +58,7 @@ impl SpareFolders {
         }
     }
 
-    /// The stamps of an attempt's folder, if that was a spare one.
+    /// Returns the stamps of an attempt's folder, or `None` if that was not made from a spare one.
     pub(super) fn stamps(&self, folder: &AttemptFolder) -> Option<FolderStamps> {
         locked(&self.taken).get(folder.root().as_os_str()).copied()
     }

@@ -28,7 +28,8 @@ fn links(runs: &Path) -> impl Iterator<Item = PlainLink> {
 }
 
 impl AttemptFolder {
-    /// The short path of the temporary folder. Makes the link if it is missing; `None` if that fails.
+    /// Returns the short path of the attempt's temporary folder, creating the link if it is missing. Returns `None` if
+    /// that fails.
     pub(crate) fn temporary_link(&self) -> Option<PathBuf> {
         let runs = self.root.parent()?;
         let temporary = self.temporary();

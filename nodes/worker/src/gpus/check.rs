@@ -24,14 +24,15 @@ use crate::{
     threads::run_detached,
 };
 
-/// After an update, the files of the driver differ from the loaded one until the machine is started again.
+/// The advice that is appended to messages about a failing driver. After an update, the driver's files differ from the
+/// loaded driver until the machine is rebooted.
 pub(super) const ADVICE: &str = "start the machine anew if its driver was updated";
 const NO_FABRIC: &str = "Fabric Manager has not registered it; check `systemctl status nvidia-fabricmanager`";
 /// How long a new VM waits for Fabric Manager, which may start after the agent. A VM that fails its first check is replaced.
 const FABRIC_WAIT: Duration = Duration::from_secs(180);
 const FABRIC_POLL: Duration = Duration::from_secs(5);
 
-/// What follows from a fault that the check finds.
+/// The kind of node that is checked, which determines whether a GPU fault stops it.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub(crate) enum GpuCheckScope {
     /// A local node only reports its records, because its size may name GPUs that its machine does not have.
@@ -51,12 +52,13 @@ pub(crate) struct GpuCheck {
 }
 
 impl GpuCheck {
-    /// Returns whether a run with GPUs has failed since the last check.
+    /// Returns `true` if a run with GPUs has failed since the last check.
     pub(crate) fn is_suspect(&self) -> bool {
         self.gpus.lock_inventory().is_suspect
     }
 
-    /// Updates the node's records. Returns why no run at all can start here.
+    /// Checks the GPUs, and updates the node's records. Returns the reason why no run at all can start on this node, or
+    /// `None` if runs can start.
     pub(crate) async fn check(self) -> Option<String> {
         if self.gpus.offered == 0 {
             return None;
@@ -164,7 +166,8 @@ impl GpuCheck {
         }
     }
 
-    /// Starts CUDA with all GPUs that have no other fault. If that fails, it tries each alone to find the broken ones.
+    /// Tries to start CUDA with all GPUs that have no other fault. If that fails, tries each GPU alone to find the
+    /// broken ones.
     fn try_cuda(&self, own: &GpuList, is_sound: &dyn Fn(&ListedGpu) -> bool) {
         let is_candidate = |gpu: &ListedGpu| !gpu.is_missing && is_sound(gpu);
         let candidates = own.iter().enumerate().filter(|(_, gpu)| is_candidate(gpu));
@@ -194,7 +197,8 @@ impl GpuCheck {
         }
     }
 
-    /// Opens the device files as a program would, on machines without `nvidia-smi`.
+    /// Opens the GPU device files as a program would, on machines without `nvidia-smi`. Returns a description of the
+    /// problem, if there is one.
     fn try_files(&self) -> Option<String> {
         if self.scope == GpuCheckScope::LocalNode {
             return None;
@@ -208,7 +212,8 @@ impl GpuCheck {
         }
     }
 
-    /// If it is unknown which device is missing, the numbers of all are in doubt.
+    /// Returns a description of the problem if only `found` devices are usable and more are expected. If it is unknown
+    /// which device is missing, the numbers of all are in doubt.
     fn describe_shortfall(&self, found: usize) -> Option<String> {
         let wanted = self.gpus.present.max(self.gpus.offered);
         let accelerator = self.gpus.limits.accelerator.as_ref();
@@ -247,7 +252,7 @@ fn judge_nvidia_gpu(details: Option<&SmiDetails>, cuda: CudaStart) -> GpuHealth 
     }
 }
 
-/// Sets the UUID and the model of a record. What the driver no longer tells stays as it was.
+/// Sets the UUID and the model of `record` from `gpu`. A value that the driver no longer reports stays unchanged.
 pub(super) fn fill_identity(record: &mut GpuRecord, gpu: &ListedGpu, is_amd: bool) {
     let read_amd =
         |name: &str| Some(clean_text(&read_amd_attribute(gpu.file.as_deref().filter(|_| is_amd)?, name)?));
@@ -267,7 +272,8 @@ pub(super) fn fill_identity(record: &mut GpuRecord, gpu: &ListedGpu, is_amd: boo
     record.memory_mib = slice_gib.map_or(record.memory_mib, |gib| u64::from(gib) << 10);
 }
 
-/// Checks the permissions of a device file without opening it: some devices admit only one process, or reset when closed.
+/// Checks the permissions of a device file, and returns a description of the problem, if there is one. The file is not
+/// opened, because some devices admit only one process, or reset when closed.
 fn check_access(file: &Path) -> Option<String> {
     let error = access(file, Access::READ_OK | Access::WRITE_OK).err()?;
     let file = file.display();

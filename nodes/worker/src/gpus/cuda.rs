@@ -12,19 +12,20 @@ use tidegate_os::{command::exchange_up_to, env_vars};
 
 use super::smi_output::clean_text;
 
-/// Without a persistent driver, each GPU takes seconds.
+/// The timeout for starting CUDA in a child process. Without a persistent driver, each GPU takes seconds.
 const TIME_LIMIT: Duration = Duration::from_secs(60);
-/// The results of `cuInit` that say nothing about a GPU: memory is full, the library is a stub, or the GPU is taken.
+/// The results of `cuInit` that do not show whether a GPU works: memory is full, the library is a stub, or the GPU is
+/// taken.
 const INCONCLUSIVE: [c_int; 3] = [2, 34, 46];
 
 /// The result of calling `cuInit`.
 #[derive(Debug, Clone, Default, PartialEq, Eq)]
 pub enum CudaStart {
-    /// The driver's library is missing, or its result says nothing about the GPUs.
+    /// The driver's library is missing, or its result does not show whether the GPUs work.
     #[default]
     Unknown,
     Works,
-    /// Holds a sentence that says how it failed.
+    /// CUDA failed to start. Holds a sentence that describes the failure.
     Failed(String),
 }
 

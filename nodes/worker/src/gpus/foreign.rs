@@ -12,21 +12,22 @@ use tidegate_os::unix_user::find_user_name;
 
 use super::smi_output::clean_text;
 
-/// Other processes must hold this much memory to make a GPU foreign. A desktop holds a few hundred MiB.
+/// The memory in MiB that other processes must hold to make a GPU foreign. A desktop holds a few hundred MiB.
 pub(super) const FOREIGN_MIB: u64 = 1024;
-/// Below this amount, a GPU is soon free again.
+/// The memory use of other processes, in MiB, below which a foreign GPU counts as free again after `CONFIRM_AFTER`.
 const FREE_MIB: u64 = 768;
 /// How long a change must last, so that a single reading decides nothing.
 const CONFIRM_AFTER: Duration = Duration::from_millis(1500);
-/// How long the amount must stay between the two thresholds before the GPU is free again.
+/// How long the memory use must stay between `FREE_MIB` and `FOREIGN_MIB` before the GPU counts as free again.
 const SLOW_RELEASE_AFTER: Duration = Duration::from_secs(60);
 /// The driver may take this long to free the memory of a run that has ended.
 const SETTLE_TIME: Duration = Duration::from_secs(5);
-/// Bounds the walk through a process's ancestors, whose ids may be reused meanwhile.
+/// The maximum number of a process's ancestors that are followed. The walk needs a bound because their ids may be
+/// reused meanwhile.
 const MAX_ANCESTORS: usize = 64;
 const UNKNOWN_PROCESS: &str = "an unknown process";
 
-/// Who holds the memory of a GPU at one reading.
+/// The owners of a GPU's memory at one reading.
 #[derive(Debug, Default)]
 pub(super) struct GpuOccupancy {
     /// The description and the MiB of each process that is known not to belong to Tidegate.
@@ -73,7 +74,7 @@ fn is_own_process(mut pid: i32, folder: Option<&Path>) -> Option<bool> {
     Some(false)
 }
 
-/// Names a process by its program, because its arguments may hold secrets.
+/// Describes the process `pid` by its program and user, but not by its arguments, which may hold secrets.
 fn describe_process(pid: i32) -> Option<String> {
     let name = clean_text(&procfs::read_text(pid, "comm")?);
     let user = find_user_name(fs::metadata(format!("/proc/{pid}")).ok()?.uid());
@@ -84,9 +85,9 @@ fn describe_process(pid: i32) -> Option<String> {
 #[derive(Debug, Default)]
 pub(super) struct ForeignUse {
     process: Option<String>,
-    /// Since when the readings have contradicted `process`.
+    /// The time since which the readings have contradicted `process`, or `None` if they agree with it.
     contradicted_since: Option<Instant>,
-    /// Whether the next reading can confirm that change.
+    /// Whether the next reading can confirm a change of `process`.
     is_changing: bool,
     /// When an attempt last held the GPU.
     held_at: Option<Instant>,

@@ -1,4 +1,4 @@
-//! Tells a server the models of its own GPUs, which it must know before it has a node.
+//! Identifies the models of a server's own GPUs, which the server must know before it has a node.
 
 use std::sync::{Arc, Mutex};
 

@@ -17,7 +17,7 @@ const KNOWN_GPUS: &str = "gpus.json";
 
 #[derive(Debug, Default)]
 pub(super) struct NodeGpuInventory {
-    /// The devices that the machine's numbers stand for, once they have been listed.
+    /// The machine's devices, in the order of the machine's GPU numbers. `None` until they have been listed.
     list: Option<GpuList>,
     /// The node's GPUs by device number.
     pub(super) devices: Vec<GpuDeviceState>,
@@ -44,12 +44,13 @@ impl NodeGpuInventory {
 }
 
 impl NodeGpus {
-    /// No program may be called while this lock is held, because the agent's main thread takes it too.
+    /// Locks the inventory. No external program may be called while this lock is held, because the agent's main thread
+    /// takes it too.
     pub(super) fn lock_inventory(&self) -> MutexGuard<'_, NodeGpuInventory> {
         tidegate_os::locked(&self.inventory)
     }
 
-    /// Returns the devices that the machine's numbers stand for. May block.
+    /// Returns the machine's devices, in the order of the machine's GPU numbers. This function may block.
     pub(super) fn list(&self) -> GpuList {
         let known = self.lock_inventory().list.clone();
         known.unwrap_or_else(|| {
@@ -96,7 +97,7 @@ impl NodeGpus {
         inventory.is_inspected.then(|| inventory.devices.iter().map(complete).collect())
     }
 
-    /// Records that attempts hold these GPUs now, so that their memory is not taken for a stranger's.
+    /// Records that attempts hold `devices` now, so that their memory is not attributed to a process outside Tidegate.
     pub(crate) fn mark_held(&self, devices: Devices) {
         for device in devices.iter() {
             if let Some(state) = self.lock_inventory().devices.get_mut(device) {
@@ -110,12 +111,12 @@ impl NodeGpus {
         self.lock_inventory().devices.iter().any(|state| state.foreign.is_changing())
     }
 
-    /// Asks for an early and thorough health check.
+    /// Requests an early and thorough health check.
     pub(crate) fn mark_suspect(&self) {
         self.lock_inventory().is_suspect = true;
     }
 
-    /// Returns a note for each of these GPUs that a process outside Tidegate uses.
+    /// Returns a note for each GPU in `devices` that a process outside Tidegate uses.
     pub(crate) fn describe_foreign_use(&self, devices: Devices) -> Vec<Note> {
         let describe = |device: usize| {
             let process = self.lock_inventory().devices.get(device)?.foreign.process()?.to_owned();

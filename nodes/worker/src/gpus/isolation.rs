@@ -19,7 +19,8 @@ pub(crate) enum GpuIsolationError {
 }
 
 impl NodeGpus {
-    /// Returns the files of all GPUs of the machine but these, including the GPUs that the node does not offer. May block.
+    /// Returns the device files of all GPUs of the machine except `devices`, including the GPUs that the node does not
+    /// offer. This function may block.
     pub(crate) fn list_denied_files(&self, devices: Devices) -> Result<Vec<PathBuf>, GpuIsolationError> {
         let list = self.list();
         let root = &self.probe.root;

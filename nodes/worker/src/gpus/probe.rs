@@ -6,10 +6,10 @@ use tidegate_os::command::exchange_up_to;
 
 use super::smi_output::{clean_text, parse_listing};
 
-/// `nvidia-smi -q` prints about 10 KiB for each GPU.
+/// The maximum size of the output of one call, in bytes. `nvidia-smi -q` prints about 10 KiB for each GPU.
 const OUTPUT_MAX_BYTES: u64 = 1 << 20;
 
-/// The way to a machine's GPU driver.
+/// The means of querying a machine's GPU driver: the `nvidia-smi` command, and the root of the driver's files.
 #[derive(Debug, Clone)]
 pub(crate) struct GpuProbe {
     /// The program and its first arguments.
@@ -36,7 +36,7 @@ pub(crate) enum GpuProbeError {
     Failed(String),
 }
 
-/// What a call has printed. If one GPU is lost, the call fails but may still describe the others.
+/// The output of a call of `nvidia-smi`. If one GPU is lost, the call fails but may still describe the others.
 #[derive(Debug)]
 pub(super) struct GpuProbeOutput {
     pub(super) text: String,

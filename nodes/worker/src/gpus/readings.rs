@@ -1,5 +1,5 @@
-//! Reads the load and memory of the machine's GPUs, and the processes on them. NVIDIA's driver is asked by `nvidia-smi`, and
-//! AMD's has files for the first two.
+//! Reads the load and memory of the machine's GPUs, and the processes on them. NVIDIA's driver is queried by
+//! `nvidia-smi`, and AMD's driver has files for the load and the memory.
 
 use std::{fs, path::Path, time::Instant};
 
@@ -16,17 +16,18 @@ use crate::machine::ListedGpu;
 const LOADS: &str = "--query-gpu=index,uuid,utilization.gpu,memory.used,memory.total";
 const PROCESSES: &str = "--query-compute-apps=gpu_uuid,pid,used_memory";
 const CSV: &str = "--format=csv,noheader,nounits";
-/// These counters change whenever a CUDA or ROCm program starts or ends, and reading them costs next to nothing.
+/// The files with the reference counts of the GPU drivers. They change whenever a CUDA or ROCm program starts or ends,
+/// and reading them costs next to nothing.
 const DRIVER_USERS: [&str; 2] = ["sys/module/nvidia_uvm/refcnt", "sys/module/amdgpu/refcnt"];
 
 /// One reading of a GPU of the machine.
 #[derive(Debug)]
 pub(crate) struct QueriedGpu {
     pub(crate) reading: GpuReading,
-    /// Whether a process outside Tidegate uses it. That is only known of the node's own GPUs.
+    /// Whether a process outside Tidegate uses the GPU. This is known only for the node's own GPUs.
     pub(crate) is_foreign: bool,
     uuid: String,
-    /// Process ids, each with its MiB.
+    /// The id of each process on the GPU, with the MiB of GPU memory that it uses.
     processes: Vec<(i32, u64)>,
 }
 
@@ -43,7 +44,7 @@ impl QueriedGpu {
         Self { reading, is_foreign: false, uuid, processes: Vec::new() }
     }
 
-    /// Returns the MiB of these processes, or `None` if none of them is on this GPU.
+    /// Returns the GPU memory that the processes `pids` use, in MiB, or `None` if none of them is on this GPU.
     pub(crate) fn sum_memory(&self, pids: &[i32]) -> Option<u64> {
         let own = self.processes.iter().filter(|(pid, _)| pids.contains(pid));
         own.map(|(_, mib)| *mib).reduce(u64::saturating_add)
@@ -98,7 +99,8 @@ impl NodeGpus {
         Ok(gpus)
     }
 
-    /// Returns a number that changes when a program begins or ends to use the machine's GPUs, or 0 if no driver tells.
+    /// Returns a number that changes when a program starts or stops using the machine's GPUs, or 0 if no driver
+    /// provides one.
     pub(crate) fn count_driver_users(&self) -> u64 {
         let read = |file| fs::read_to_string(self.probe.root.join(file)).ok()?.trim().parse::<u64>().ok();
         DRIVER_USERS.into_iter().filter_map(read).sum()

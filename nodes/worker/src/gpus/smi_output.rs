@@ -1,8 +1,8 @@
 //! Parses what `nvidia-smi` prints. Lines that are not understood are skipped, because each driver version adds some.
 
-/// The most GPUs and slices that are read from one output.
+/// The maximum number of GPUs and slices that are read from one output.
 pub(crate) const MAX_DEVICES: usize = 256;
-/// The most characters of a name that are kept.
+/// The maximum number of characters that are kept of a name.
 pub(crate) const MAX_TEXT: usize = 100;
 
 /// A line of `nvidia-smi -L`: a GPU, or one of its MIG slices.
@@ -14,18 +14,18 @@ pub(crate) struct SmiDevice {
     pub(crate) uuids: Vec<String>,
     /// The profile of a slice, such as `3g.20gb`.
     pub(crate) profile: Option<String>,
-    /// The driver still counts the GPU, but cannot reach it.
+    /// Whether the GPU is lost: the driver still counts it, but cannot reach it.
     pub(crate) is_lost: bool,
 }
 
-/// What `nvidia-smi -q` says about one GPU.
+/// The details that `nvidia-smi -q` reports about one GPU.
 #[derive(Debug, Clone, Default, PartialEq, Eq)]
 pub(crate) struct SmiDetails {
     pub(crate) uuid: String,
-    /// The number in the name of its device file, which often differs from its index.
+    /// The number in the name of the GPU's device file, which often differs from its index.
     pub(crate) minor: Option<u32>,
     pub(crate) fault: Option<SmiFault>,
-    /// The GPU belongs to an NVSwitch fabric, but Fabric Manager has not registered it.
+    /// Whether the GPU belongs to an NVSwitch fabric, but Fabric Manager has not registered it.
     pub(crate) awaits_fabric: bool,
 }
 

@@ -1,12 +1,13 @@
-//! Whether the disk works, and has space for runs.
+//! Checks whether the disk works, and has space for runs.
 
 use std::{fs, path::PathBuf};
 
 use crate::folder::{DiskSpace, ignore_absent, measure_disk_use};
 
-/// On a large disk, more free space than this is always enough.
+/// The upper limit on the share of a disk that must stay free, in bytes. On a large disk, this much is always enough.
 const MAX_KEPT_BYTES: u64 = 10 << 30;
-/// A run that needs no more than this is not too large: a disk without that much is full.
+/// The maximum disk space, in bytes, of a run that never counts as too large. A disk without that much free space
+/// counts as full.
 const SMALL_RUN_BYTES: u64 = 128 << 20;
 
 #[derive(Debug, Clone)]
@@ -16,7 +17,8 @@ pub(super) struct DiskCheck {
     /// Whether a share of the disk must be free, too.
     keeps_share: bool,
     is_full: bool,
-    /// The free bytes that a rejected run has needed. The check fails until they are there.
+    /// The free bytes that a rejected run needed, or `None` if there is no shortage. The check fails until that much is
+    /// free.
     shortage: Option<u64>,
     is_held_by_runs: bool,
 }
@@ -26,17 +28,18 @@ impl DiskCheck {
         Self { folder, keep_free, keeps_share: true, is_full: false, shortage: None, is_held_by_runs: false }
     }
 
-    /// Demands only `keep_free`, as befits a personal computer whose disk is always nearly full.
+    /// Returns a check that requires only `keep_free` and no share of the disk, which suits a personal computer whose
+    /// disk is always nearly full.
     pub(super) fn without_share(self) -> Self {
         Self { keeps_share: false, ..self }
     }
 
-    /// Whether the last check found too little space for any run.
+    /// Returns `true` if the last check found too little space for any run.
     pub(super) fn is_full(&self) -> bool {
         self.is_full
     }
 
-    /// Whether the last check found that other runs have the space that a rejected one needs.
+    /// Returns `true` if the last check found that other runs occupy the space that a rejected run needs.
     pub(super) fn is_held_by_runs(&self) -> bool {
         self.is_held_by_runs
     }
@@ -86,7 +89,8 @@ impl DiskCheck {
     }
 }
 
-/// The space that must be free: a twentieth of the disk, and what a run needs to start.
+/// Returns the bytes that must be free on a disk of `total` bytes: a twentieth of the disk, up to `MAX_KEPT_BYTES`, but
+/// at least the `keep_free` that a run needs to start.
 fn min_free_bytes(total: u64, keep_free: u64) -> u64 {
     (total / 20).min(MAX_KEPT_BYTES).max(keep_free)
 }

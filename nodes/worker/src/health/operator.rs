@@ -15,7 +15,7 @@ use tokio::sync::Notify;
 
 use crate::threads::run_detached;
 
-/// How much of the command's last line is shown.
+/// The maximum number of characters of the command's last line that are shown.
 const LINE_CHARACTERS: usize = 300;
 const TIMEOUT: NonZeroU32 = NonZeroU32::new(60).unwrap();
 
@@ -25,19 +25,19 @@ const TIMEOUT: NonZeroU32 = NonZeroU32::new(60).unwrap();
 pub struct HealthCheckSettings {
     /// A shell command. It executes as the agent, in the node's folder.
     pub command: String,
-    /// Seconds after which it is killed and has failed.
+    /// The timeout in seconds, after which the command is killed and counts as failed.
     #[serde(default = "HealthCheckSettings::default_timeout")]
     pub timeout: NonZeroU32,
 }
 
 impl HealthCheckSettings {
-    /// The time limit if none is given.
+    /// Returns the default value of `timeout`.
     pub fn default_timeout() -> NonZeroU32 {
         TIMEOUT
     }
 }
 
-/// When the command is executed.
+/// The occasion on which the operator's command is executed.
 #[derive(Debug, Clone)]
 pub(crate) enum CheckOccasion {
     Start,
@@ -45,7 +45,7 @@ pub(crate) enum CheckOccasion {
     After(Arc<Assignment>),
 }
 
-/// The check of one node.
+/// The operator's health check of one node, with the calls of it that have failed.
 #[derive(Debug)]
 pub(crate) struct OperatorCheck {
     settings: HealthCheckSettings,
@@ -61,7 +61,7 @@ impl OperatorCheck {
         Self { settings, node, folder, failed: Mutex::default(), failure: Notify::new() }
     }
 
-    /// Why no run can start here.
+    /// Returns the reason why no run can start on this node, or `None` if no failed call is outstanding.
     pub(crate) fn problem(&self) -> Option<String> {
         self.failed().first().map(|(_, problem)| problem.clone())
     }
@@ -71,7 +71,8 @@ impl OperatorCheck {
         self.failure.notified().await;
     }
 
-    /// Executes the command, and returns what is wrong. A failure is noted even if the caller no longer waits.
+    /// Executes the command, and returns a description of the problem if it fails. A failure is recorded even if the
+    /// future is dropped.
     pub(crate) async fn run(self: Arc<Self>, occasion: CheckOccasion) -> Option<String> {
         let run = tokio::spawn(async move {
             let problem = self.execute(&occasion).await?;

@@ -10,10 +10,10 @@ use tidegate_store::Digest;
 
 use super::{JobPlan, plan::JobPlanError};
 
-/// Total size of the bodies that are kept, before parsing.
+/// The maximum total size of the cached bodies, in bytes before parsing.
 const KEPT_BYTES: usize = 32 << 20;
 
-/// A job, or why its body cannot run.
+/// A parsed job, or the reason why its body cannot run.
 pub(crate) type ParsedBody = Arc<Result<JobPlan, JobPlanError>>;
 
 /// A bounded cache. A body that is not in it is fetched again.
@@ -42,7 +42,7 @@ impl JobCache {
         }
     }
 
-    /// The parsed body, if it is in the cache.
+    /// Returns the parsed body with `id`, or `None` if it is not in the cache.
     pub(crate) fn get(&self, id: &ContentId) -> Option<ParsedBody> {
         self.by_id.get(id).map(|(parsed, _)| parsed.clone())
     }

@@ -3,11 +3,14 @@
 use tidegate_keeper::variables::CommandVariables;
 use tidegate_os::env_vars;
 
-/// Python prints each line at once, and not at its end: so a log can be followed, and is complete if the program is killed.
+/// The variable that makes Python print each line immediately and not at exit, so that a log can be followed, and is
+/// complete if the program is killed.
 const PYTHON_PRINTS_AT_ONCE: (&str, &str) = (env_vars::PYTHONUNBUFFERED, "1");
 
-/// Read by programs and libraries that would otherwise start a thread for each processor of the machine. PyTorch follows the
-/// first one. `OMP_NUM_THREADS` is left out: `nproc` follows it, and runs use `nproc` to count the machine's processors.
+/// The variables that limit the threads of programs and libraries that would otherwise spawn one for each CPU of the
+/// machine. PyTorch follows the first one.
+///
+/// `OMP_NUM_THREADS` is left out: `nproc` follows it, and runs use `nproc` to count the machine's CPUs.
 const THREADS: [&str; 9] = [
     env_vars::MKL_NUM_THREADS,
     env_vars::OPENBLAS_NUM_THREADS,
@@ -20,8 +23,8 @@ const THREADS: [&str; 9] = [
     env_vars::TF_NUM_INTEROP_THREADS,
 ];
 
-/// Gives all numeric libraries the number of threads that is stated for one of them. PyTorch prefers `MKL_NUM_THREADS` to
-/// `OMP_NUM_THREADS`, so a default for the first would overrule the second.
+/// Returns the variables that give all numeric libraries the thread count that `stated` sets for one of them. PyTorch
+/// prefers `MKL_NUM_THREADS` to `OMP_NUM_THREADS`, so a default for the first would overrule the second.
 pub(super) fn follow_stated_threads(stated: &CommandVariables) -> Vec<(&'static str, String)> {
     let numeric = [
         env_vars::MKL_NUM_THREADS,
@@ -34,9 +37,10 @@ pub(super) fn follow_stated_threads(stated: &CommandVariables) -> Vec<(&'static 
     count.into_iter().flat_map(|count| numeric.map(|name| (name, count.to_string()))).collect()
 }
 
-/// The variables for a run with `vcpu` CPUs on a machine with `cores`, which the processes of the run share. A run that asked
-/// for no CPUs is not limited, and a single process of it gets no number of threads. A pool may offer more CPUs than its
-/// machines have.
+/// Returns the default variables for a run with `vcpu` CPUs, shared by its `processes`, on a machine with `cores`.
+///
+/// A run that requested no CPUs is not limited, and gets no thread count if it has a single process. `vcpu` is capped
+/// at `cores`, because a pool may offer more CPUs than its machines have.
 pub(super) fn variables(
     vcpu: u32,
     cores: u32,

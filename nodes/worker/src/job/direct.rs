@@ -92,7 +92,7 @@ const SHELL_KEYWORDS: &[&str] = &[
     "while",
 ];
 
-/// The words of a command that needs no shell; `None` if it needs one, or may need one.
+/// Splits a command that needs no shell into its words. Returns `None` if the command needs a shell, or may need one.
 pub(super) fn split_words(command: &str) -> Option<Vec<&str>> {
     let command = command.trim_matches([' ', '\t', '\n']);
     if command.is_empty() || !command.bytes().all(is_plain) {
@@ -106,18 +106,20 @@ pub(super) fn split_words(command: &str) -> Option<Vec<&str>> {
     (!odd).then_some(words)
 }
 
-/// Characters that have no special meaning in any shell, wherever they are in a word.
+/// Returns `true` if `byte` is a blank, or a character that has no special meaning in any shell, wherever it is in a
+/// word.
 fn is_plain(byte: u8) -> bool {
     byte.is_ascii_alphanumeric() || b" \t/._-+=:,@%".contains(&byte)
 }
 
-/// Variables that change how a shell reads its input.
+/// Returns `true` if the environment variable `variable` changes how a shell reads its input.
 pub(super) fn changes_shell(variable: &str) -> bool {
     matches!(variable, "BASH_ENV" | "ENV" | "SHELLOPTS" | "BASHOPTS" | "POSIXLY_CORRECT")
         || variable.starts_with("BASH_FUNC_")
 }
 
-/// Whether the system can start this program itself. If not, a shell gives the reason, or reads the file as a script.
+/// Returns `true` if the system can start `program` without a shell, given the search `path` and the working `folder`.
+/// If not, a shell reports the reason, or reads the file as a script.
 pub(super) fn can_start(program: &str, path: &str, folder: &Path) -> bool {
     if program.contains('/') {
         return is_loadable(&folder.join(program));

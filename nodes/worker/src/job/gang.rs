@@ -4,7 +4,8 @@ use tidegate_os::env_vars;
 use tidegate_scheduler::message::Rendezvous;
 use tidegate_spec::{Distribution, DistributionKind};
 
-/// The variables of the member `rank`. If it has several processes, their launcher replaces some of them.
+/// Returns the variables for the gang member `rank`. If the member has several processes, their launcher replaces some
+/// of the variables.
 pub(super) fn variables(
     gang: &Rendezvous,
     rank: u32,
@@ -34,8 +35,8 @@ pub(super) fn variables(
     all
 }
 
-/// The variables that the command of a run with one instance expands, so that a `torchrun` line also works on one node. The
-/// others stay unset, since libraries take them for a sign of a distributed run.
+/// Returns those of the gang variables that `command` expands, for a run with one instance, so that a `torchrun` line
+/// also works on one node. The others stay unset, since libraries take them as a sign of a distributed run.
 pub(super) fn list_lone_variables(command: &str, port: u16) -> Vec<(&'static str, String)> {
     let port = port.to_string();
     let all = [
@@ -56,7 +57,8 @@ pub(super) fn list_lone_variables(command: &str, port: u16) -> Vec<(&'static str
         .collect()
 }
 
-/// Members may share a machine, so each has its own port.
+/// Returns TensorFlow's cluster configuration, as JSON, for the member `rank`. Members may share a machine, so each has
+/// its own port.
 fn tensorflow(Rendezvous { addresses, port }: &Rendezvous, rank: u32) -> String {
     let places = (*port..).zip(addresses).map(|(port, address)| format!("\"{address}:{port}\""));
     let workers = places.collect::<Vec<_>>().join(", ");

@@ -9,27 +9,28 @@ use std::{
 
 use tidegate_os::search_path::is_executable;
 
-/// How much of a program is read: its header, and the name of its loader, are at the start.
+/// The number of bytes that are read of a program. Its header, and the name of its loader, are at the start.
 const HEAD_BYTES: u64 = 4096;
-/// The system reads only this much of a script's first line.
+/// The number of bytes that the system reads of a script's first line.
 const FIRST_LINE_BYTES: usize = 256;
 /// How many interpreters may be scripts themselves; the system has the same limit.
 const DEPTH: u32 = 4;
-/// The type of the entry in a program's header that names its loader.
+/// The type of the ELF program header that names a program's loader.
 const INTERPRETER: u32 = 3;
 
-/// What happens when the system is to start a file.
+/// The predicted outcome of executing a file directly.
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub(super) enum Loading {
-    /// The system starts it.
+    /// The system starts the file.
     Works,
-    /// Only a shell can tell: the file is not readable, not a program, or a script whose first line names no interpreter.
+    /// Only a shell can decide: the file is not readable, not a program, or a script whose first line names no
+    /// interpreter.
     Unclear,
-    /// The system refuses it, for this reason.
+    /// The system refuses the file, for the given reason.
     Refused(String),
 }
 
-/// Finds out what happens when the system is to start a file.
+/// Predicts what happens when the system executes the file at `place`.
 pub(super) fn check(place: &Path) -> Loading {
     check_deep(place, DEPTH)
 }
@@ -126,13 +127,14 @@ fn parse_cpu_kind(head: &[u8]) -> Option<CpuKind> {
     Some(CpuKind { bits, order, kind })
 }
 
-/// What this program itself was built for.
+/// Returns the kind of CPU that this program itself was built for.
 fn own_cpu_kind() -> Option<CpuKind> {
     static OWN: OnceLock<Option<CpuKind>> = OnceLock::new();
     *OWN.get_or_init(|| parse_cpu_kind(&head(Path::new("/proc/self/exe"))?))
 }
 
-/// The loader that a program names, if any; the outer `None` if `head` ends before the answer.
+/// Returns the loader that the program beginning with `head` names, or `Some(None)` if it names none. Returns `None` if
+/// `head` is too short to decide.
 fn loader(head: &[u8]) -> Option<Option<String>> {
     let short = |at: usize| Some(u16::from_le_bytes(head.get(at..at + 2)?.try_into().ok()?));
     let long = |at: usize| {

@@ -14,7 +14,7 @@ pub(crate) struct JobPlan {
     pub(crate) spec: CommandJob,
     template: Template,
     preparation: Option<Template>,
-    /// What the working folder contains at first.
+    /// The tree of the job's code, with which the working folder is filled at first. `None` if the job has no code.
     pub(crate) code: Option<Digest>,
     pub(crate) inputs: Vec<InputPlan>,
     pub(crate) outputs: Vec<OutputPlan>,
@@ -25,11 +25,11 @@ pub(crate) struct JobPlan {
 pub(crate) struct InputPlan {
     pub(crate) name: String,
     pub(crate) content: ContentAddress,
-    /// The command gets the path of the file, and not of the folder that it is in.
+    /// Whether the command gets the path of a single file, and not of the folder that contains it.
     pub(crate) is_file: bool,
-    /// The command may change it.
+    /// Whether the command may change the input.
     pub(crate) writable: bool,
-    /// The command gets only the files that the MLTable names.
+    /// Whether the command gets only the files that the MLTable names.
     pub(crate) is_evaluated: bool,
 }
 
@@ -37,9 +37,9 @@ pub(crate) struct InputPlan {
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub(crate) struct OutputPlan {
     pub(crate) name: String,
-    /// The command writes one file of this name, and not a folder.
+    /// Whether the command writes a single file called `name`, and not a folder.
     pub(crate) is_file: bool,
-    /// It goes to a datastore, and not to the controllers.
+    /// Whether the output goes to a datastore, and not to the controllers.
     pub(crate) is_remote: bool,
 }
 
@@ -86,18 +86,18 @@ impl JobPlan {
         Ok(JobPlan { spec, template, preparation, code, inputs, outputs })
     }
 
-    /// Whether the job needs neither code nor inputs.
+    /// Returns `true` if the job needs neither code nor inputs.
     pub(crate) fn is_self_contained(&self) -> bool {
         self.code.is_none() && self.inputs.is_empty()
     }
 
-    /// The time limit with which an attempt starts.
+    /// Returns the time limit with which an attempt starts, in milliseconds, or `None` if there is no limit.
     pub(crate) fn timeout_ms(&self, assignment: &Assignment) -> Option<u64> {
         let submitted = self.spec.limits.and_then(|limits| limits.timeout).map(|seconds| seconds * 1000);
         assignment.settings.time_limit.map(|limit| limit.0).or(submitted).filter(|limit| *limit > 0)
     }
 
-    /// The checkpoint of another run that the job names for an attempt's element.
+    /// Returns the checkpoint of another run that the job names for the attempt's element, if any.
     pub(crate) fn checkpoint(&self, assignment: &Assignment) -> Option<Digest> {
         let named = &self.spec.tidegate.checkpoints;
         let of = |element: u32| ContentAddress::parse_tree(named.get(element as usize)?);
@@ -105,7 +105,8 @@ impl JobPlan {
         of(assignment.slot.element).or_else(shared)
     }
 
-    /// The command with its expressions expanded. `run` is the run's name, and `paths` has the path of each input.
+    /// Returns the command with its expressions expanded. `run` is the run's name, and `paths` has the path of each
+    /// input.
     pub(crate) fn render_command(
         &self,
         run: &str,
@@ -115,7 +116,7 @@ impl JobPlan {
         self.render(&self.template, run, folder, paths)
     }
 
-    /// The script that runs before the command, if there is one.
+    /// Returns the script that runs before the command, with its expressions expanded, or `None` if the job has none.
     pub(crate) fn render_preparation(
         &self,
         run: &str,
@@ -125,7 +126,8 @@ impl JobPlan {
         self.preparation.as_ref().map(|script| self.render(script, run, folder, paths)).transpose()
     }
 
-    /// A part of the value of the variable `name`, with its expressions expanded. `None` if it has none.
+    /// Expands the expressions in `part`, which is a part of the value of the variable `name`. Returns `None` if `part`
+    /// has no expressions.
     pub(crate) fn render_variable(
         &self,
         name: &str,
@@ -155,7 +157,8 @@ impl JobPlan {
         template.render(value)
     }
 
-    /// The value of an input for a command: the text of a literal, or a path.
+    /// Returns the text that the command gets for the input `name`: a literal's value, or the input's path from
+    /// `paths`.
     pub(crate) fn input_text(&self, name: &str, paths: &[(String, String)]) -> Option<String> {
         match self.spec.inputs.get(name)? {
             JobInput::Literal(literal) => Some(literal.to_text()),
@@ -165,7 +168,7 @@ impl JobPlan {
 }
 
 impl OutputPlan {
-    /// The path to which the command writes the output.
+    /// Returns the path to which the command writes the output.
     pub(crate) fn path(&self, folder: &AttemptFolder, paths: &[(String, String)]) -> std::path::PathBuf {
         if let Some((_, path)) =
             paths.iter().find(|(key, _)| self.is_remote && *key == output_key(&self.name))

@@ -1,4 +1,4 @@
-//! Which runs need a launcher for their ranks, and what it has to do.
+//! Decides which runs need a launcher for their ranks, and builds the launcher's plan.
 
 use std::collections::BTreeMap;
 
@@ -8,10 +8,10 @@ use tidegate_spec::{Distribution, DistributionKind};
 
 use super::JobPlan;
 
-/// What the launcher of an attempt has to do. `None` if the command is the only process of its run.
+/// Returns the plan for an attempt's launcher, or `None` if the command is the only process of its run.
 ///
-/// `key` is the shared key of the attempt's gang. Agents of release 0037fe1 have no launcher that the others could wait for.
-/// That cannot happen on a machine that `joined`, since that release had none.
+/// `key` is the shared key of the attempt's gang. Agents of release 0037fe1 have no launcher that the others could wait
+/// for. That cannot happen on a machine that `joined`, since that release had none.
 pub(crate) fn ranks_plan(
     assignment: &Assignment,
     job: &JobPlan,
@@ -42,7 +42,7 @@ pub(crate) fn ranks_plan(
     })
 }
 
-/// A port for a run with one instance. Runs that start one after another on a node get different ones.
+/// Returns a port for a run with one instance. Runs that start one after another on a node get different ports.
 pub(super) fn lone_port(assignment: &Assignment) -> u16 {
     let fence = assignment.fence.0;
     20_000 + ((fence ^ fence >> 16) % 10_000) as u16

@@ -1,4 +1,4 @@
-//! The command line of a run: by a shell, as Azure ML does, or without one where that means the same.
+//! Builds the command line of a run: with a shell, as Azure ML does, or without one where that means the same.
 
 use std::path::Path;
 
@@ -7,12 +7,13 @@ use tidegate_os::{env_vars, search_path::shell_program};
 
 use super::direct;
 
-/// Program and arguments for a command. `variables` is the run's whole environment, and `folder` its working folder.
+/// Returns the program and the arguments that execute `command`. `variables` is the run's whole environment, and
+/// `folder` its working folder.
 pub(crate) fn command_line(command: &str, variables: &CommandVariables, folder: &Path) -> Vec<String> {
     resolve_direct_args(command, variables, folder).unwrap_or_else(|| shell_line(command))
 }
 
-/// A shell with the command.
+/// Returns the command line that runs `command` in a shell.
 pub(crate) fn shell_line(command: &str) -> Vec<String> {
     vec![shell_program().to_owned(), "-c".to_owned(), command.to_owned()]
 }

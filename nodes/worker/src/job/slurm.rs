@@ -1,4 +1,4 @@
-//! What the launcher of a batch script has to know: its settings, and the variables that name the job.
+//! Builds the plan for the launcher of a batch script: its settings, and the variables that name the job.
 
 use tidegate_launch::ranks::SlurmPlan;
 use tidegate_os::env_vars::{SLURM_ARRAY_JOB_ID, SLURM_JOB_ID};
@@ -14,7 +14,7 @@ fn find_task_id(assignment: &Assignment, job: &CommandJob) -> Option<String> {
     get(SLURM_JOB_ID).filter(|_| get(SLURM_ARRAY_JOB_ID).is_some_and(|id| id == array))
 }
 
-/// `None` if the job is no batch script.
+/// Returns the launcher's plan for an attempt of a batch script, or `None` if the job is not a batch script.
 pub(super) fn slurm_plan(assignment: &Assignment, plan: &JobPlan) -> Option<SlurmPlan> {
     let job = &plan.spec;
     let settings = job.tidegate.slurm.as_deref()?.clone();

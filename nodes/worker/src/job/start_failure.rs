@@ -1,4 +1,4 @@
-//! Explains why a shell could not start a program that its command names: the shell itself says less.
+//! Explains why a shell could not start a program that its command names, in more detail than the shell itself does.
 
 use std::{collections::BTreeSet, path::Path};
 
@@ -7,7 +7,8 @@ use super::loader::{Loading, check};
 /// Only this many words of a command are checked.
 const MAX_TOKENS: usize = 200;
 
-/// A reason for each program that `command` names by a path and that the system refuses. Relative paths begin at `folder`.
+/// Returns a reason for each program that `command` names by a path and that the system refuses to start. Relative
+/// paths are resolved against `folder`.
 pub(crate) fn diagnose_start_failure(command: &str, folder: &Path) -> Vec<String> {
     let between = |c: char| c.is_whitespace() || "'\"`;|&()<>=".contains(c);
     let tokens: BTreeSet<&str> =

@@ -35,7 +35,7 @@ const DEFAULT_PATH: &str = "/usr/local/sbin:/usr/local/bin:/usr/sbin:/usr/bin:/s
 pub(crate) struct NodeVariables {
     variables: CommandVariables,
     certificates: Vec<(String, String)>,
-    /// Number of processors of the machine.
+    /// The number of CPU cores of the machine.
     cores: u32,
     gpus: NodeGpus,
 }
@@ -68,7 +68,7 @@ impl NodeVariables {
         Self { variables: all, certificates, cores: u32::try_from(cores).unwrap_or(u32::MAX), gpus }
     }
 
-    /// A warning about the node's GPUs, for a run that uses some.
+    /// Returns a warning if the attempt uses GPUs and the machine has fewer GPUs than the node offers.
     pub(crate) fn warning(&self, assignment: &Assignment) -> Option<String> {
         assignment.devices.iter().next().and_then(|_| self.gpus.warning())
     }
@@ -77,7 +77,7 @@ impl NodeVariables {
         &self.gpus
     }
 
-    /// The certificate variables of the agent, unless all commands get them anyway.
+    /// Returns the agent's certificate variables, unless all commands get them anyway.
     pub(crate) fn certificates(&self) -> &[(String, String)] {
         &self.certificates
     }
@@ -86,14 +86,14 @@ impl NodeVariables {
         self.variables.get(env_vars::HOME)
     }
 
-    /// The node's own `PATH`.
+    /// Returns the node's own `PATH`.
     pub(crate) fn path(&self) -> &str {
         self.variables.get(env_vars::PATH).unwrap_or(DEFAULT_PATH)
     }
 }
 
-/// All variables of an attempt's command. `paths` has the paths of its inputs, `environment` the variables that its
-/// environment adds, and `job_variables` those of the job, with their expressions expanded.
+/// Returns all environment variables of an attempt's command. `paths` has the paths of its inputs, `environment` the
+/// variables that its environment adds, and `job_variables` those of the job, with their expressions expanded.
 pub(crate) fn variables(
     base: &NodeVariables,
     assignment: &Assignment,
@@ -150,7 +150,7 @@ pub(crate) fn variables(
     all
 }
 
-/// Sets the variables that show a command its GPUs. Those of the job choose among them.
+/// Sets the variables that make a command's GPUs visible to it. The job's own variables select among those GPUs.
 fn set_gpus(
     all: &mut CommandVariables,
     gpus: &NodeGpus,
@@ -246,7 +246,8 @@ fn set_identity(all: &mut CommandVariables, assignment: &Assignment) {
     }
 }
 
-/// Sets a list such as `/opt/bin:$PATH`, in which the variable's own name stands for the value that it had.
+/// Sets the variable `name` to a list such as `/opt/bin:$PATH`, in which the variable's own name stands for its
+/// previous value.
 fn set_with_previous(all: &mut CommandVariables, name: &str, value: &str) {
     let own = [format!("${name}"), format!("${{{name}}}")];
     let previous = all.get(name).filter(|previous| !previous.is_empty());

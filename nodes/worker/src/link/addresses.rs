@@ -11,19 +11,19 @@ use tidegate_wire::node::CONTROLLER_URL;
 
 use tidegate_os::atomic_file::{self, Durability, PRIVATE};
 
-/// The largest address file that is read.
+/// The maximum size of an address file, in bytes.
 const FILE_MAX_BYTES: u64 = 64 << 10;
 
 /// The content of the address file.
 #[derive(Debug, Default, PartialEq, Eq)]
 pub(crate) struct AddressFile {
-    /// The addresses in the file that can be read.
+    /// The valid addresses in the file.
     named: BTreeSet<SocketAddr>,
     /// The first error in the file.
     pub(crate) problem: Option<String>,
 }
 
-/// What must change so that exactly the controllers of the file are connected.
+/// The controllers to connect to and to disconnect from, so that exactly those in the address file are connected.
 #[derive(Debug, Default, PartialEq, Eq)]
 pub(crate) struct AddressChanges {
     pub(crate) dial: Vec<SocketAddr>,
@@ -74,7 +74,8 @@ impl AddressFile {
         self.named.iter().copied()
     }
 
-    /// The changes against the addresses that are connected now. A file with an error drops none: it may be half written.
+    /// Returns the changes relative to `dialed`, the addresses that are connected now. If the file has an error, no
+    /// address is dropped, because the file may be half written.
     pub(crate) fn changes<'a>(&self, dialed: impl Iterator<Item = &'a SocketAddr>) -> AddressChanges {
         let dialed: BTreeSet<SocketAddr> = dialed.copied().collect();
         let drop = match self.problem {
@@ -85,7 +86,7 @@ impl AddressFile {
     }
 }
 
-/// Replaces the address file, unless it has these addresses or they cannot be used.
+/// Replaces the address file with `addresses`, unless it already has them or they are invalid.
 pub(crate) fn write_addresses(file: &Path, addresses: &[String]) -> io::Result<()> {
     let text: String = addresses.iter().map(|address| format!("{address}\n")).collect();
     let named = AddressFile::parse(&text, file);
@@ -96,13 +97,15 @@ pub(crate) fn write_addresses(file: &Path, addresses: &[String]) -> io::Result<(
     atomic_file::write(file, text, PRIVATE, Durability::Unsynced)
 }
 
-/// The controllers' URLs for clients, as the leader has last sent them. None if the file cannot be read, which the agent reports.
+/// Returns the controllers' URLs for clients, as the leader last sent them, from the address file `file`. Returns an
+/// empty list if the file cannot be read, which the agent reports elsewhere.
 pub fn controller_urls(file: &Path) -> Vec<String> {
     let text = read_text(file).unwrap_or_default();
     text.lines().filter_map(|line| line.strip_prefix(CONTROLLER_URL)).map(str::to_owned).collect()
 }
 
-/// The local address from which this machine would reach `peer`. Nothing is sent.
+/// Returns the local IP address from which this machine would reach `peer`, or `None` if there is no route. No packet
+/// is sent.
 pub fn own_address(peer: SocketAddr) -> Option<String> {
     let any = match peer {
         SocketAddr::V4(_) => SocketAddr::from((Ipv4Addr::UNSPECIFIED, 0)),

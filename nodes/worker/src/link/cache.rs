@@ -10,7 +10,8 @@ use tokio::sync::Mutex;
 
 use crate::threads::spawn_blocking;
 
-/// The node's cache. It is opened when it is first needed: nodes with only short runs mostly never need it.
+/// The node's cache of fetched contents. Its store is opened on first use, because nodes with only short runs mostly
+/// never need it.
 #[derive(Debug, Clone)]
 pub(crate) struct Cache(Arc<CacheState>);
 
@@ -34,7 +35,7 @@ impl Cache {
         }))
     }
 
-    /// The store, which is opened first if necessary.
+    /// Returns the cache's store, opening it first if necessary.
     pub(crate) async fn open(&self) -> Result<BlobStore, StoreError> {
         let _lock = self.0.opening.lock().await;
         if let Some(store) = self.0.store.get() {
@@ -47,7 +48,7 @@ impl Cache {
         Ok(self.0.store.get_or_init(|| store).clone())
     }
 
-    /// The store, if it was needed already.
+    /// Returns the cache's store, or `None` if it has not been opened yet.
     pub(crate) fn opened(&self) -> Option<&BlobStore> {
         self.0.store.get()
     }
@@ -83,7 +84,7 @@ impl Cache {
     }
 }
 
-/// Does work on a store in a thread of its own.
+/// Runs `work` on a blocking thread, and converts a panic into a `StoreError`.
 pub(super) async fn run_blocking<T: Send + 'static>(
     work: impl FnOnce() -> Result<T, StoreError> + Send + 'static,
 ) -> Result<T, StoreError> {

@@ -1,4 +1,4 @@
-//! Sends large files while they are hashed, so that storing a file takes one pass and not two.
+//! Uploads large files while they are hashed, so that storing a file takes one pass and not two.
 //!
 //! This is only a head start. The upload that follows names each digest, and sends whatever has not arrived.
 
@@ -23,29 +23,31 @@ use super::{
 };
 use crate::threads::spawn_blocking;
 
-/// While this many files of the node are under way, the network is busy enough.
+/// The semaphore that limits the node's concurrent early uploads. `AT_ONCE` files keep the network busy enough.
 static SENDING: Semaphore = Semaphore::const_new(AT_ONCE);
 
-/// The digests of files that no longer change, by the names of their parts.
+/// A shared cache of the digests of files that no longer change, keyed by the names of their upload parts.
 pub(crate) type FinalDigests = Arc<Mutex<BTreeMap<Digest, Digest>>>;
 
-/// Hashes the files of one upload. On drop, the controller is rid of those that were not stored.
+/// A hasher for the files of one upload, which starts to send large files while it hashes them. On drop, the parts that
+/// were not stored are discarded on the controller.
 #[derive(Debug)]
 pub(crate) struct EarlySender {
     remote: LeaderClient,
     /// The folder of an attempt whose processes have all ended.
     disposable: Option<PathBuf>,
     known: FinalDigests,
-    /// Smaller files get no head start.
+    /// The minimum size of a file that is sent while it is hashed.
     min_bytes: u64,
-    /// By the digest of the file; `None` for files that could not be read.
+    /// The parts sent early, keyed by the digest of their file. The key is `None` for files that could not be read.
     parts: Mutex<BTreeMap<Option<Digest>, Vec<EarlyPart>>>,
 }
 
 #[derive(Debug)]
 struct EarlyPart {
     name: Digest,
-    /// `None` without a head start. The name still counts, because an earlier agent may have sent some of the part.
+    /// How the part is being transferred, or `None` if it has no head start. `name` matters even then, because an
+    /// earlier agent may have sent some of the part.
     way: Option<EarlyWay>,
 }
 
@@ -66,12 +68,14 @@ impl EarlySender {
         }
     }
 
-    /// Includes every file that is too large for the store's database, so that a nearby store links it instead of copying it.
+    /// Lowers the size threshold to include every file that is too large for the store's database, so that a nearby
+    /// store links such a file instead of copying it.
     pub(crate) fn include_medium_files(&mut self) {
         self.min_bytes = StoreOptions::default().small_limit as u64 + 1;
     }
 
-    /// The digest and number of the first bytes of a file, up to `max_bytes`. Blocks.
+    /// Hashes up to `max_bytes` from the start of `file`, and returns the digest and the number of bytes. A large file
+    /// is sent at the same time. This function blocks.
     pub(super) fn hash(&self, file: File, max_bytes: u64) -> io::Result<(Digest, u64)> {
         let found = file.metadata()?;
         let len = found.len().min(max_bytes);
@@ -104,7 +108,7 @@ impl EarlySender {
         hashed
     }
 
-    /// Stops sending a content, and returns the name of its part if it has one.
+    /// Stops the early upload of the content with `digest`, and returns the name of its part, if it has one.
     pub(super) fn take_over(&self, digest: Digest) -> Option<Digest> {
         let parts = locked(&self.parts);
         let equal = parts.get(&Some(digest))?;

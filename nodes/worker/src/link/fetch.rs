@@ -17,14 +17,15 @@ use super::{
     remote::{BlobTransferError, LeaderClient, RequestFailure, call},
 };
 
-/// Blobs that are fetched at the same time.
+/// The maximum number of blobs that are fetched at the same time.
 const AT_ONCE: usize = 16;
-/// Pieces of a blob that may wait to be written to disk.
+/// The maximum number of chunks of a blob that are queued to be written to disk.
 const QUEUED_CHUNKS: usize = 4;
-/// The largest blob there is, in bytes.
+/// The maximum size of a blob, in bytes.
 const LARGEST: u64 = 1 << 40;
 
-/// Lets one attempt at a time fetch a blob. If that one fails or is canceled, the next continues its transfer.
+/// A lock for each blob, which lets one attempt at a time fetch it. If that attempt fails or is cancelled, the next one
+/// continues its transfer.
 #[derive(Debug, Clone, Default)]
 pub(super) struct FetchTurns(Arc<Mutex<HashMap<Digest, Weak<AsyncMutex<()>>>>>);
 
@@ -77,7 +78,8 @@ impl LeaderClient {
             .await
     }
 
-    /// If a blob arrives damaged, or did so last time, the controller checks and replaces its copy before another try.
+    /// Fetches one blob into `cache`, unless it is there. If the blob arrives damaged, or did so last time, the
+    /// controller is requested to check and replace its copy before a retry.
     async fn fetch_whole(
         &self,
         cache: &BlobStore,
@@ -147,7 +149,8 @@ async fn get_whole(link: Link, digest: Digest, limit: u64) -> Result<Vec<u8>, Re
     Ok(bytes)
 }
 
-/// Fetches what the cache lacks of a blob. An earlier try, or an earlier agent, may have left a part of it.
+/// Fetches the part of a blob that is still missing from `cache`. An earlier try, or an earlier agent, may have left
+/// the start of it.
 async fn get_rest(link: Link, cache: BlobStore, digest: Digest) -> Result<(), RequestFailure> {
     let offset = cache.received_len(&digest)?;
     let mut stream = link.open_bulk(&BulkRequest::GetBlob { digest, offset }).await?;

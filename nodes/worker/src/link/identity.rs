@@ -12,16 +12,17 @@ use tidegate_transport::{
     tls::{CaCert, Identity},
 };
 
-/// Both files, as they were last read.
+/// The paths of the node's identity file and of the CA's certificate, with their versions when they were last read.
 #[derive(Debug)]
 pub(crate) struct CertificateFiles {
     identity: PathBuf,
     authority: PathBuf,
-    /// `None` for a file that could not be read then.
+    /// The versions of both files when they were last read. `None` for a file that could not be read then.
     versions: [Option<FileVersion>; 2],
 }
 
-/// Each new certificate is a new file that is renamed, so it has another inode.
+/// The inode and modification time that identify a version of a certificate file. Each new certificate is a new file
+/// that is renamed into place, so it has another inode.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 struct FileVersion {
     inode: u64,
@@ -36,7 +37,7 @@ impl FileVersion {
 }
 
 impl CertificateFiles {
-    /// Call this before the certificates are first read.
+    /// Records the current versions of both files. Call this before the certificates are first read.
     pub(crate) fn new(identity: PathBuf, authority: PathBuf) -> Self {
         let mut files = Self { identity, authority, versions: [None; 2] };
         files.versions = files.now();
@@ -47,7 +48,8 @@ impl CertificateFiles {
         [&self.identity, &self.authority].map(|path| FileVersion::of(path).ok())
     }
 
-    /// Uses new certificates for new connections. Open ones are closed only if the CA was renewed.
+    /// Reloads the certificates into `endpoint` if their files have changed. They apply to new connections, and open
+    /// connections are closed only if the CA was renewed.
     pub(crate) fn follow(&mut self, endpoint: &Endpoint) {
         let now = self.now();
         if now.contains(&None) || std::mem::replace(&mut self.versions, now) == now {

@@ -17,7 +17,8 @@ use tokio::io::BufReader;
 
 use crate::folder::AttemptFolder;
 
-/// Passes messages both ways, until either side leaves.
+/// Relays messages in both directions between `stream` and the instance's socket in `folder`, until either side
+/// disconnects.
 ///
 /// # Errors
 ///
@@ -63,7 +64,8 @@ pub(crate) async fn join(folder: &AttemptFolder, stream: BulkStream) -> Result<(
     }
 }
 
-/// The run may have put a link there, so the agent follows none, and has only the rights of the run's user.
+/// Connects to the instance's socket in the attempt's `folder`. The run may have put a link there, so this follows no
+/// link, and acts with only the rights of the run's user.
 fn connect(folder: &AttemptFolder) -> io::Result<tokio::net::UnixStream> {
     let _owner = folder.act_as_owner()?;
     let flags = OFlags::PATH | OFlags::NOFOLLOW | OFlags::CLOEXEC;

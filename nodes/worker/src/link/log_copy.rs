@@ -1,6 +1,6 @@
-//! Sends what attempts print to one controller, so that a log outlives its node.
+//! Copies what attempts print to one controller, so that a log outlives its node.
 //!
-//! It only reads the log files: a slow controller delays the copy, and never a command.
+//! The copy only reads the log files, so a slow controller delays the copy, and never a command.
 
 use std::{
     collections::{BTreeMap, BTreeSet},
@@ -22,19 +22,20 @@ use tidegate_wire::{
 use crate::folder::WorkerFolder;
 
 const INTERVAL: Duration = Duration::from_secs(1);
-/// A command's logs are copied once it has run for this long, so that short runs cost nothing.
+/// The time in microseconds that a command must have run before its logs are copied, so that short runs cost nothing.
 const FIRST_COPY_MICROS: u64 = 2_000_000;
 const CHUNK_BYTES: u64 = 64 << 10;
-/// The approximate overhead of a piece in a message.
+/// The approximate overhead of a chunk in a message, in bytes.
 const HEAD_BYTES: usize = 48;
-/// The most messages that are sent without a pause, so that a command that floods its log does not saturate the link.
+/// The maximum number of messages that are sent without a pause, so that a command that floods its log does not
+/// saturate the link.
 const MAX_MESSAGES: usize = 64;
 
 /// The attempts whose logs are not stored yet.
 #[derive(Debug)]
 pub(crate) struct PrintingAttempts {
     pub(crate) now: WallMicros,
-    /// Each with the start of its command; `None` once that has ended.
+    /// The start time of each attempt's command, or `None` once the command has ended.
     pub(crate) attempts: BTreeMap<Fence, Option<WallMicros>>,
     /// The size limit of each log; 0 for none.
     pub(crate) limit_bytes: u64,
@@ -45,11 +46,11 @@ type LogId = (Fence, LogStream);
 #[derive(Debug, Clone, Copy)]
 struct CopyPosition {
     started: WallMicros,
-    /// How much the controller has, once it has said so.
+    /// The number of bytes of the log that the controller has, or `None` until the controller has reported that.
     end: Option<u64>,
 }
 
-/// Sends pieces of logs until the link closes, or `printing` says that the agent has ended.
+/// Sends chunks of logs until the link closes, or `printing` returns `None` because the agent has ended.
 ///
 /// # Errors
 ///
@@ -110,7 +111,7 @@ fn select(logs: &mut BTreeMap<LogId, CopyPosition>, printing: &PrintingAttempts)
     }
 }
 
-/// Reads the next piece of each log until a message is full. Returns how many logs it has looked at, too.
+/// Reads the next chunk of each log until a message is full. Returns the number of logs visited, and the chunks.
 fn read_chunks(node: &WorkerFolder, logs: &[(LogId, CopyPosition)], limit: u64) -> (usize, Vec<CopiedChunk>) {
     let mut chunks = Vec::new();
     let mut size = 0;
@@ -139,7 +140,8 @@ fn read_chunks(node: &WorkerFolder, logs: &[(LogId, CopyPosition)], limit: u64) 
     (logs.len(), chunks)
 }
 
-/// The next piece after `end`, and its offset. It skips the middle of a log past its limit, which the keeper cuts out.
+/// Reads the next chunk of a log after the offset `end`, and returns the chunk's offset and bytes, or `None` if there
+/// is nothing new. Skips the middle of a log past its `limit`, which the keeper cuts out.
 fn read_chunk(file: &File, end: u64, limit: u64) -> io::Result<Option<(u64, Vec<u8>)>> {
     let len = file.metadata()?.len();
     let half = limit / 2;

@@ -1,7 +1,8 @@
-//! Live logs: a controller reads what an attempt prints while it runs.
+//! Serves live logs, by which a controller reads what an attempt prints while it runs.
 //!
-//! A log past its limit has a hole in its middle (see the keeper's log limit). Instead of the hole, one line is sent that
-//! says so. A reader that counts bytes to continue later then gets a part of the log's end twice, and misses nothing.
+//! A log past its limit has a hole in its middle (see the keeper's log limit). In place of the hole, one line is sent
+//! that reports the omission. A reader that counts bytes to continue later then gets a part of the log's end twice, and
+//! misses nothing.
 
 use std::{fs::File, future::Future, io, os::unix::fs::FileExt, time::Duration};
 
@@ -26,7 +27,8 @@ pub(crate) struct LogRequest {
     pub(crate) follow: bool,
 }
 
-/// Sends a log. `is_over` tells whether all processes of an attempt have ended; `None` if it is not on this node.
+/// Sends the requested log on `stream`. `is_over` returns whether all processes of an attempt have ended, or `None` if
+/// the attempt is not on this node.
 ///
 /// # Errors
 ///
@@ -105,7 +107,7 @@ impl AttemptLog {
         Ok(self.file.metadata()?.len())
     }
 
-    /// The next piece at `offset`, and the offset after it; `None` at the end.
+    /// Reads the next chunk at `offset`, and returns it with the offset after it. Returns `None` at the end of the log.
     fn read(&self, offset: u64) -> io::Result<Option<(Vec<u8>, u64)>> {
         let len = self.file.metadata()?.len();
         if offset >= len {

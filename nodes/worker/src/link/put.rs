@@ -25,9 +25,9 @@ use crate::threads::spawn_blocking;
 
 /// Blobs up to this size are sent together in one request.
 const SMALL_BYTES: u64 = 32 << 10;
-/// Pieces that are read ahead of the network.
+/// The number of chunks that are read ahead of the network.
 const READ_AHEAD_CHUNKS: usize = 4;
-/// Large blobs that are sent at the same time. The controller hashes each on a core of its own.
+/// The maximum number of large blobs that are sent at the same time. The controller hashes each on a core of its own.
 pub(super) const AT_ONCE: usize = 4;
 
 /// Where a blob's bytes are.
@@ -40,7 +40,7 @@ pub(crate) enum ContentSource {
     File(PathBuf, Vec<FilePart>),
     /// A file that another thread reads too.
     Open(Arc<File>),
-    /// Opened with the rights of this user.
+    /// Another source, which is opened with the rights of the given user.
     OfUser(FileUser, Box<ContentSource>),
 }
 
@@ -59,12 +59,13 @@ pub(crate) struct UploadContents {
 }
 
 impl UploadContents {
-    /// Lets large files set out for the controller while they are hashed.
+    /// Lets `sender` start to upload large files to the controller while they are hashed.
     pub(crate) fn send_early(&mut self, sender: EarlySender) {
         self.early = Some(Arc::new(sender));
     }
 
-    /// The digest and number of the first bytes of a file, up to `max_bytes`, which are about to be added. Blocks.
+    /// Hashes up to `max_bytes` from the start of a file that is about to be added, and returns the digest and the
+    /// number of bytes. This function blocks.
     pub(crate) fn hash(&self, file: File, max_bytes: u64) -> io::Result<(Digest, u64)> {
         match &self.early {
             Some(early) => early.hash(file, max_bytes),
@@ -81,12 +82,12 @@ impl UploadContents {
         self.sources.entry(digest).or_insert((len, source));
     }
 
-    /// The total size of all contents.
+    /// Returns the total size of all contents, in bytes.
     pub(crate) fn bytes(&self) -> u64 {
         self.sources.values().fold(0, |sum: u64, (len, _)| sum.saturating_add(*len))
     }
 
-    /// Reads all contents into memory. Only for few and small ones.
+    /// Reads all contents into memory. Use this only if they are few and small.
     pub(crate) fn read_all(&self) -> Result<Vec<serde_bytes::ByteBuf>, BlobTransferError> {
         self.sources
             .iter()
@@ -96,7 +97,7 @@ impl UploadContents {
 }
 
 impl ContentSource {
-    /// The bytes from `offset` on.
+    /// Returns a reader for the bytes from `offset` on.
     fn open(&self, offset: u64) -> Result<Box<dyn Read + Send>, BlobTransferError> {
         match self {
             ContentSource::Memory(bytes) => {
@@ -124,7 +125,7 @@ impl ContentSource {
     }
 }
 
-/// Reads a file without moving its position.
+/// A reader that reads a file from `offset` on, without moving the file's own position.
 struct FileFrom {
     file: Arc<File>,
     offset: u64,
@@ -207,7 +208,7 @@ async fn put_small(link: Link, blobs: Vec<BlobData>) -> Result<(), RequestFailur
     expect_stored(stream.recv.message().await?)
 }
 
-/// Sends what the controller lacks of a part.
+/// Uploads the bytes of `part` that the controller does not have yet.
 pub(super) async fn put_part(
     link: Link,
     part: BlobPart,
@@ -252,7 +253,7 @@ fn expect_stored(reply: BulkReply) -> Result<(), RequestFailure> {
     }
 }
 
-/// The parts of a file, one after the other, without their first `skip` bytes.
+/// Returns a reader for the concatenated `parts` of the file at `path`, without their first `skip` bytes.
 pub(crate) fn open_parts(path: &Path, parts: &[FilePart], mut skip: u64) -> io::Result<Box<dyn Read + Send>> {
     let mut skipped_of = |len: u64| {
         let skipped = skip.min(len);

@@ -1,4 +1,4 @@
-//! Requests to the leader. They are repeated if the link is lost or another controller becomes leader.
+//! Sends requests to the leader, and retries them if the link is lost or another controller becomes leader.
 
 use std::{future::Future, io, path::PathBuf, time::Duration};
 
@@ -11,9 +11,9 @@ use tokio::{runtime::Handle, sync::watch, task::JoinError, time};
 use super::fetch::FetchTurns;
 use crate::{attempts::LinkId, config::WorkerConfig};
 
-/// How long a request may be refused or interrupted while its link works, before it fails.
+/// How long a request that is refused or interrupted while its link works is retried before it fails.
 const RETRY_TIMEOUT: Duration = Duration::from_secs(120);
-/// Pauses between tries. They grow from the first to the longest.
+/// The first delay between two tries. The delay grows up to `LONGEST_PAUSE`.
 const FIRST_PAUSE: Duration = Duration::from_millis(50);
 const LONGEST_PAUSE: Duration = Duration::from_secs(5);
 const LOCATE_WITHIN: Duration = Duration::from_secs(2);
@@ -25,7 +25,7 @@ pub(crate) struct LeaderLink {
     pub(crate) link: Link,
 }
 
-/// Sends requests to the leader, whichever controller that is.
+/// A client that sends requests to the leader, whichever controller that is.
 #[derive(Debug, Clone)]
 pub(crate) struct LeaderClient {
     link: watch::Receiver<Option<LeaderLink>>,
@@ -35,7 +35,7 @@ pub(crate) struct LeaderClient {
     is_local: bool,
     pub(super) runtime: Handle,
     pub(super) fetch_turns: FetchTurns,
-    /// How long a request is repeated that the controller refuses for a full disk.
+    /// How long a request is retried that the controller refuses because its disk is full.
     space_timeout: Duration,
 }
 
@@ -78,7 +78,8 @@ pub(crate) enum BlobTransferError {
 }
 
 impl BlobTransferError {
-    /// The end of an attempt that could not fetch `what`. The run is retried unless the content is lost.
+    /// Returns the end of an attempt that could not fetch `what` because of this error. The run is retried unless the
+    /// content is lost.
     pub(crate) fn end_of_fetch(&self, what: &str) -> End {
         let reason = format!("cannot fetch {what}: {self}");
         match self {
@@ -133,7 +134,7 @@ impl LeaderClient {
         Self { space_timeout, ..self.clone() }
     }
 
-    /// The link to the leader, if there is one now and the leader knows the parts of blobs.
+    /// Returns the link to the leader, if there is one now and the leader's protocol supports parts of blobs.
     pub(super) fn link_with_parts(&self) -> Option<Link> {
         self.link
             .borrow()
@@ -142,7 +143,8 @@ impl LeaderClient {
             .filter(|link| link.protocol() >= PARTS_PROTOCOL)
     }
 
-    /// The leader's store, if this node can use its files. Otherwise, and after any failure, files go over the link.
+    /// Returns the leader's store, if this node can access its files directly. Returns `None` otherwise and after any
+    /// failure, in which case files go over the link.
     pub(super) async fn find_nearby_store(&self) -> Option<NearbyStore> {
         let link = self.link_with_parts().filter(|_| self.is_local)?;
         match time::timeout(LOCATE_WITHIN, call(&link, BulkRequest::LocateStore)).await {
@@ -151,7 +153,7 @@ impl LeaderClient {
         }
     }
 
-    /// Waits until the link to the leader `fits`, and returns it.
+    /// Waits until there is a link to the leader for which `fits` returns `true`, and returns that link.
     async fn wait_for(&self, fits: impl Fn(&LeaderLink) -> bool) -> LeaderLink {
         let mut current = self.link.clone();
         let found = current.wait_for(|current| current.as_ref().is_some_and(&fits)).await;
@@ -162,9 +164,11 @@ impl LeaderClient {
         }
     }
 
-    /// Repeats a request until it succeeds, or fails for good. There is no limit on waiting for a lost link, but one on
-    /// all other failures. If another controller becomes leader, the request is repeated there at once: the former leader
-    /// may be stopped or cut off, and never answer.
+    /// Retries a request until it succeeds or fails permanently.
+    ///
+    /// There is no timeout on waiting for a lost link, but there is one on all other failures. If another controller
+    /// becomes leader, the request is retried there at once, because the previous leader may be stopped or cut off, and
+    /// never respond.
     pub(super) async fn retry<T, F>(&self, mut attempt: impl FnMut(Link) -> F) -> Result<T, BlobTransferError>
     where
         F: Future<Output = Result<T, RequestFailure>>,

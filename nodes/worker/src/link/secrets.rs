@@ -1,4 +1,4 @@
-//! Asks the leader for the secrets of an attempt.
+//! Requests the secrets of an attempt from the leader.
 
 use tidegate_scheduler::ids::Fence;
 use tidegate_transport::link::Link;
@@ -10,7 +10,7 @@ use super::{
 };
 
 impl LeaderClient {
-    /// The values of secrets, in the order of their names; `None` for a secret that does not exist.
+    /// Fetches the values of the secrets `names`, in the same order. A value is `None` if that secret does not exist.
     pub(crate) async fn fetch_secrets(
         &self,
         fence: Fence,

@@ -1,4 +1,5 @@
-//! Which GPUs or other accelerators a machine has, and the variables that show some of them to a program.
+//! Lists the GPUs or other accelerators of a machine, and builds the variables that make some of them visible to a
+//! program.
 
 use std::{
     fs,
@@ -12,14 +13,14 @@ use tidegate_spec::Accelerator;
 use super::gpu_devices;
 use crate::gpus::smi_output::{SmiDevice, parse_listing};
 
-/// The variables by which people give a program some of the GPUs.
+/// The environment variables that restrict a program to some of the GPUs.
 pub(crate) const LIMITING: [&str; 3] =
     [env_vars::CUDA_VISIBLE_DEVICES, env_vars::ROCR_VISIBLE_DEVICES, env_vars::HIP_VISIBLE_DEVICES];
 
 /// A whole GPU, a MIG slice, or another device.
 #[derive(Debug, Clone, Default)]
 pub(crate) struct ListedGpu {
-    /// Its number in variables such as `CUDA_VISIBLE_DEVICES`. The MIG slices of a GPU share one.
+    /// The device's number in variables such as `CUDA_VISIBLE_DEVICES`. The MIG slices of a GPU share one number.
     number: usize,
     /// The UUID of the GPU, then that of the slice.
     pub(crate) uuids: Vec<String>,
@@ -30,9 +31,9 @@ pub(crate) struct ListedGpu {
     pub(crate) name: String,
     /// The profile of a MIG slice, such as `3g.20gb`.
     pub(crate) profile: Option<String>,
-    /// Its device file. NVIDIA's driver does not tell it.
+    /// The device file, or `None` if it is unknown. NVIDIA's driver does not report it.
     pub(crate) file: Option<PathBuf>,
-    /// It is gone, and only holds its position.
+    /// Whether the device is gone, so that this entry is only a placeholder for its position.
     pub(crate) is_missing: bool,
 }
 
@@ -54,7 +55,7 @@ pub(crate) struct KnownGpu {
     model: String,
 }
 
-/// Whose conventions programs follow to choose among the devices.
+/// The vendor whose conventions programs follow to choose among the devices.
 #[derive(Debug, Clone, Copy, Default, PartialEq, Eq)]
 enum DeviceVendor {
     #[default]
@@ -73,7 +74,8 @@ pub(crate) struct GpuList {
 }
 
 impl GpuList {
-    /// All GPUs of NVIDIA, or else all of AMD. `listing` is what `nvidia-smi -L` prints, if that works.
+    /// Lists all NVIDIA GPUs, or all AMD GPUs if there are none of NVIDIA. `listing` is the output of `nvidia-smi -L`,
+    /// if that works.
     pub(crate) fn detect(listing: Option<&str>, root: &Path) -> Self {
         let nvidia = nvidia_gpus(listing, root);
         let amd = if nvidia.is_empty() { amd_gpus(root) } else { Vec::new() };
@@ -84,7 +86,7 @@ impl GpuList {
         }
     }
 
-    /// The devices of the kind that a pool names.
+    /// Lists the devices of the kind that a pool's `accelerator` names, or all GPUs if it is `None`.
     pub(crate) fn detect_kind(accelerator: Option<&Accelerator>, listing: Option<&str>, root: &Path) -> Self {
         match accelerator {
             None => Self::detect(listing, root),
@@ -115,8 +117,8 @@ impl GpuList {
         self.gpus.iter().map(ListedGpu::identity).collect()
     }
 
-    /// A list of exactly these devices, with placeholders for missing ones. Otherwise a device that appears or vanishes would
-    /// shift the numbers, and two runs could get the same device.
+    /// Returns a list of exactly the devices in `identities`, with placeholders for missing ones. Otherwise a device
+    /// that appears or vanishes would shift the numbers, and two runs could get the same device.
     pub(crate) fn pin_to(&self, identities: &[String]) -> Self {
         let find = |(number, identity): (usize, &String)| match self
             .gpus
@@ -129,7 +131,7 @@ impl GpuList {
         Self { gpus: identities.iter().enumerate().map(find).collect(), ..*self }
     }
 
-    /// Returns what [`GpuList::align_with`] needs later, or `None` if the devices cannot be told apart.
+    /// Returns what [`GpuList::align_with`] needs later, or `None` if a device has no stable id.
     pub(crate) fn to_known(&self) -> Option<Vec<KnownGpu>> {
         self.iter()
             .map(|gpu| Some(KnownGpu { id: gpu.find_stable_id()?, model: gpu.model.clone() }))
@@ -193,7 +195,7 @@ impl GpuList {
         self.vendor == DeviceVendor::Nvidia
     }
 
-    /// The text for each device, with `{id}` and `{path}` filled in, joined by commas.
+    /// Formats `text` for each device, with `{id}` and `{path}` filled in, and joins the results with commas.
     pub(crate) fn format_each(&self, text: &str) -> String {
         let of_one = |gpu: &ListedGpu| {
             let path = gpu.file.as_deref().map(Path::to_string_lossy).unwrap_or_default();
@@ -202,7 +204,7 @@ impl GpuList {
         self.gpus.iter().map(of_one).collect::<Vec<_>>().join(",")
     }
 
-    /// The GPUs at these positions, counted from 0 again. A position beyond the list gets a number that no GPU has.
+    /// Returns the GPUs at `positions`, renumbered from 0. A position beyond the list gets a number that no GPU has.
     pub(crate) fn at(&self, positions: &[usize]) -> Self {
         let missing = |at: usize| ListedGpu {
             name: (self.beyond + at - self.count()).to_string(),
@@ -212,7 +214,8 @@ impl GpuList {
         Self { gpus: gpus.enumerate().map(|(number, gpu)| ListedGpu { number, ..gpu }).collect(), ..*self }
     }
 
-    /// The GPUs that a program sees among these, if its variables have the values of `value_of`.
+    /// Returns those of the GPUs that a program sees if its environment variables have the values that `value_of`
+    /// returns.
     pub(crate) fn filter_visible(self, value_of: impl Fn(&str) -> Option<String>) -> Self {
         let of_cuda = value_of(env_vars::CUDA_VISIBLE_DEVICES);
         // HIP chooses among the GPUs that ROCr shows.
@@ -227,7 +230,8 @@ impl GpuList {
         values.into_iter().flatten().fold(self, |list, value| list.select_named(&value))
     }
 
-    /// As in CUDA, an entry is a number or the beginning of a UUID, and the first one that names no GPU ends the list.
+    /// Returns the GPUs that the comma-separated list `value` names. As in CUDA, an entry is a number or the beginning
+    /// of a UUID, and the first entry that names no GPU ends the list.
     fn select_named(&self, value: &str) -> Self {
         let mut positions = Vec::new();
         for entry in value.split(',').map(str::trim) {
@@ -245,7 +249,8 @@ impl GpuList {
         self.at(&positions)
     }
 
-    /// The variables with which a program sees these GPUs and no others. For AMD's, `only` chooses one of the three.
+    /// Returns the variables with which a program sees the listed GPUs and no others. For AMD's GPUs, `only` chooses
+    /// one of the three variables in `LIMITING`.
     pub(crate) fn variables(&self, only: Option<&str>) -> Vec<(&'static str, String)> {
         let names = self.format_each("{id}");
         let files = (env_vars::TIDEGATE_DEVICES, self.format_each("{path}"));
@@ -289,7 +294,8 @@ fn nvidia_gpus(listing: Option<&str>, root: &Path) -> Vec<ListedGpu> {
     if list.iter().any(|gpu| gpu.uuids.len() > 1) { list.with_uuids().gpus } else { list.gpus }
 }
 
-/// The AMD GPUs that ROCm can use, in its order. Its driver also lists processors, and GPUs whose device file a container lacks.
+/// Returns the AMD GPUs that ROCm can use, in ROCm's order. The driver also lists CPUs, and GPUs whose device file is
+/// missing in a container, which are left out.
 fn amd_gpus(root: &Path) -> Vec<ListedGpu> {
     let usable = |node: fs::DirEntry| {
         let properties = fs::read_to_string(node.path().join("properties")).unwrap_or_default();
@@ -310,8 +316,8 @@ fn amd_gpus(root: &Path) -> Vec<ListedGpu> {
         .collect()
 }
 
-/// The device files that fit a pattern. Each is named by what the `*` stands for, which begins with a digit: drivers put files
-/// such as `vfio` and `accel_controlD0` beside those of their devices.
+/// Returns the devices whose files match `pattern`. Each is named by the text that the `*` matches, which must begin
+/// with a digit: drivers put files such as `vfio` and `accel_controlD0` beside those of their devices.
 fn find_device_files(pattern: &str, root: &Path) -> Vec<ListedGpu> {
     let (folder, last) = pattern.trim_start_matches('/').rsplit_once('/').unwrap_or_default();
     let fitting = |entry: fs::DirEntry| {

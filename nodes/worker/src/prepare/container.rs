@@ -19,10 +19,10 @@ use crate::{
 };
 
 impl Preparer {
-    /// The order to start a command in an image.
+    /// Returns the keeper's order to start a command in `image`.
     ///
-    /// The keeper starts the launcher with its own rights, and the launcher takes those of the run's user: only root can give that
-    /// user a writable layer without a user namespace, which many systems forbid.
+    /// The keeper starts the launcher with its own rights, and the launcher switches to those of the run's user: only
+    /// root can give that user a writable layer without a user namespace, which many systems forbid.
     pub(super) fn contain(
         &self,
         image: &PreparedImage,

@@ -1,4 +1,4 @@
-//! Code and inputs: fetched into the cache, then written to the attempt's folder.
+//! Fetches a job's code and inputs into the cache, and writes them to the attempt's folder.
 
 use std::{collections::BTreeMap, io::Read, path::Path};
 
@@ -18,7 +18,8 @@ use crate::{
     threads::spawn_blocking,
 };
 
-/// An input up to this size is copied for each run, which takes milliseconds, so that no other run can change it.
+/// The maximum size in bytes of an input that is copied for each run, so that no other run can change it. Such a copy
+/// takes milliseconds.
 const COPIED_BYTES: u64 = 16 << 20;
 
 /// The trees of a job's folders. All their contents are in the cache.
@@ -85,7 +86,8 @@ pub(super) async fn fetch(
     Ok(FetchedContents { cache: Some(cache), trees })
 }
 
-/// Names the file that is damaged, and the key of its folder in the job.
+/// Returns the path of the file that `error` reports as damaged or lost, with the job key of its folder, for a message.
+/// Returns `None` for other errors.
 fn describe_damaged_file(
     error: &BlobTransferError,
     folders: &[(String, Digest)],
@@ -98,7 +100,7 @@ fn describe_damaged_file(
     })
 }
 
-/// Writes a folder that was uploaded to a place that does not exist.
+/// Fetches the uploaded folder `tree`, and writes it to `place`, which must not exist yet.
 pub(super) async fn fetch_folder(preparer: &Preparer, tree: Digest, place: &Path) -> Result<(), End> {
     let system = |error: &dyn std::fmt::Display| End::System {
         reason: format!("cannot fetch the files from which the run's image is built: {error}"),
@@ -144,12 +146,12 @@ async fn read_tree(cache: &BlobStore, digest: Digest) -> Result<FolderTree, Cach
 }
 
 impl FetchedContents {
-    /// The size of the directories among the code and the inputs.
+    /// Returns the total size in bytes of the directories among the code and the inputs.
     pub(super) fn total_bytes(&self) -> u64 {
         self.trees.values().map(FolderTree::total_bytes).fold(0, u64::saturating_add)
     }
 
-    /// Writes the code with its times into the working folder, and notes its files.
+    /// Writes the code with its file times into the working folder, and records the list of its files.
     pub(super) fn write_code(
         &self,
         code: Digest,
@@ -268,7 +270,7 @@ fn build_single_file_tree(
         .map_err(|error| system(error.to_string()))
 }
 
-/// The part of an input that its MLTable names.
+/// Returns the part of an input's `tree` that its MLTable names.
 fn evaluate_mltable(tree: &FolderTree, cache: &BlobStore, name: &str) -> Result<FolderTree, FolderFailure> {
     let refuse =
         |error: &dyn std::error::Error| End::CannotStart { reason: format!("input `{name}`: {error}") };
@@ -285,7 +287,8 @@ fn evaluate_mltable(tree: &FolderTree, cache: &BlobStore, name: &str) -> Result<
     Ok(FolderTree::new(entries).map_err(|error| refuse(&error))?)
 }
 
-/// If the tree is one file whose name is not plain: the same file with a plain name, since commands are given its path.
+/// Returns a copy of a single-file `tree` in which the file has a name that needs no quotes, since commands are given
+/// its path. Returns `None` if the tree is not a single file, or the name is already plain.
 fn plainly_named(tree: &FolderTree) -> Option<FolderTree> {
     let [TreeEntry { path, kind: kind @ TreeKind::File { .. } }] = tree.entries() else { return None };
     let plain = plain_name(path);
@@ -314,7 +317,8 @@ pub(crate) fn write(
     })
 }
 
-/// The end of an attempt whose folder could not be made. If the disk is full, the reason says how much space it has.
+/// Returns the failure for an attempt whose folder could not be created. If the disk is full, the reason includes its
+/// free space.
 pub(crate) fn folder_failure(place: &Path, error: &std::io::Error) -> FolderFailure {
     let disk_space =
         place.ancestors().find_map(|folder| DiskSpace::of(folder).ok()).filter(|_| is_disk_full(error));

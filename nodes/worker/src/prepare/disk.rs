@@ -19,7 +19,7 @@ use crate::{
 /// The attempts that are short of disk space.
 #[derive(Debug, Default)]
 pub(crate) struct DiskShortages {
-    /// The free bytes that failed preparations would have needed, at least.
+    /// The minimum free bytes that each failed preparation would have needed.
     needed: Mutex<BTreeMap<Fence, u64>>,
     /// Attempts that were canceled after their command. Their results do not wait for space on the controllers.
     abandoned: Mutex<BTreeSet<Fence>>,
@@ -49,7 +49,8 @@ impl DiskShortages {
 }
 
 impl Preparer {
-    /// Fetches blobs for an attempt, and notes if they do not fit. `total_bytes` is their size, as far as it is known.
+    /// Fetches blobs for an attempt, and records a shortage if they do not fit on the disk. `total_bytes` is their
+    /// size, as far as it is known.
     pub(crate) async fn fetch_blobs(
         &self,
         fence: Fence,
@@ -64,7 +65,8 @@ impl Preparer {
         fetched
     }
 
-    /// Notes a shortage if the disk is full, after an attempt's folder with about `total_bytes` could not be made. Blocks.
+    /// Records a shortage if the disk is full, after an attempt's folder with about `total_bytes` could not be created.
+    /// This function blocks.
     pub(super) fn note_if_disk_is_full(&self, fence: Fence, total_bytes: u64) {
         let keep_free = self.config.keep_free_mib << 20;
         if DiskSpace::of(self.node.root())

@@ -14,8 +14,8 @@ use crate::{
 };
 
 impl Preparer {
-    /// The environment of an attempt, which is made first if necessary. What that prints is the beginning of the attempt's standard
-    /// output.
+    /// Returns the environment of an attempt, building it first if necessary. The build's output becomes the beginning
+    /// of the attempt's standard output.
     pub(super) async fn choose_environment(
         &self,
         assignment: &Assignment,
@@ -57,8 +57,11 @@ impl Preparer {
             .map_err(without_passwords)
     }
 
-    /// The environment with the passwords that its package lists take from secrets. They are part of what identifies it, so a
-    /// workspace with the same list and no password does not get the packages.
+    /// Returns `wanted` with the passwords filled in that its package lists take from secrets, or `None` if it uses no
+    /// secrets.
+    ///
+    /// The passwords are part of what identifies the environment, so a workspace with the same list and no password
+    /// does not get the packages.
     async fn with_secrets(
         &self,
         assignment: &Assignment,
@@ -85,8 +88,10 @@ impl Preparer {
         Ok(Some(filled))
     }
 
-    /// The environment with the texts of its `uv.lock` and its long lists, if the job only has their addresses. Every preparation of
-    /// such an environment fetches them, since the texts identify the environment.
+    /// Returns `wanted` with the texts of its `uv.lock` and its long lists fetched, where the job has only their
+    /// addresses. Returns `None` unless the environment is inline.
+    ///
+    /// Every preparation of such an environment fetches the texts, since they identify the environment.
     async fn with_long_texts(&self, wanted: &EnvironmentRef) -> Result<Option<EnvironmentRef>, End> {
         let EnvironmentRef::Inline(environment) = wanted else { return Ok(None) };
         let mut environment = environment.clone();
@@ -104,8 +109,8 @@ impl Preparer {
         Ok(Some(EnvironmentRef::Inline(environment)))
     }
 
-    /// Fetches the build context of the environment's image, and returns the environment with its local path; `None` if it
-    /// has none.
+    /// Fetches the build context of the environment's image, and returns the environment with the context's local path.
+    /// Returns `None` if there is no uploaded build context.
     async fn with_build_context(
         &self,
         wanted: &EnvironmentRef,

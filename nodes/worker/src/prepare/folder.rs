@@ -33,7 +33,7 @@ use crate::{
     job::{JobPlan, command_line, ranks_plan, shell_line, variables},
 };
 
-/// The system accepts up to 128 KiB for each argument and variable, with its final NUL.
+/// The maximum size of one argument or variable, in bytes. The system accepts up to 128 KiB including the final NUL.
 const ARGUMENT_MAX_BYTES: usize = (128 << 10) - 1;
 
 /// What the command line and the variables of an attempt are made from.
@@ -130,7 +130,7 @@ impl Preparer {
         folder.make_kept().map_err(in_folder)
     }
 
-    /// Denies an attempt the GPUs that it was not given, if its pool says so.
+    /// Adds to the order `start` the GPU devices that the attempt must not open, if its pool has `isolate_gpus`.
     fn isolate(&self, start: ToKeeper, assignment: &Assignment) -> Result<ToKeeper, End> {
         if !assignment.gpu_policy.is_isolated {
             return Ok(start);
@@ -141,7 +141,8 @@ impl Preparer {
         Ok(start.deny_devices(denied))
     }
 
-    /// Widens the assignment to all cores and memory, if the run names no amounts and shares the server's machine.
+    /// Returns the assignment widened to all cores and memory, if the run names no amounts and shares the server's
+    /// machine. Returns `None` otherwise.
     fn with_whole_machine(&self, assignment: &Assignment, job: &JobPlan) -> Option<Assignment> {
         let Capacity { vcpu, memory_mib, .. } = self.config.capacity;
         let resources = Resources { vcpu, memory_mib, gpu_milli: 0 };
@@ -150,7 +151,8 @@ impl Preparer {
             .then(|| Assignment { resources, ..assignment.clone() })
     }
 
-    /// The command that starts the launcher of a distributed run in place of the run's own command.
+    /// Writes `plan` to the attempt's folder, and returns the command line that starts the launcher of a distributed
+    /// run in place of the run's own command.
     fn prepare_launcher(
         &self,
         folder: &AttemptFolder,
@@ -288,7 +290,7 @@ fn make_outputs(job: &JobPlan, folder: &AttemptFolder) -> io::Result<()> {
         .try_for_each(|output| make(&folder.output(&output.name)))
 }
 
-/// What the job says about its container.
+/// Parses the container options that the job specifies.
 pub(super) fn parse_container_options(job: &JobPlan) -> Result<ContainerOptions, End> {
     let options = job.spec.resources.as_ref().map(ContainerOptions::of).transpose();
     let refuse = |unknown: UnknownContainerOption| End::CannotStart {
@@ -300,7 +302,7 @@ pub(super) fn parse_container_options(job: &JobPlan) -> Result<ContainerOptions,
     Ok(options.map_err(refuse)?.unwrap_or_default())
 }
 
-/// A resource that the run did not ask for is not limited.
+/// Returns the cgroup limits for `resources`. A resource that the run did not request is not limited.
 fn limits(resources: &Resources) -> CgroupLimits {
     CgroupLimits {
         cpu_milli: (resources.vcpu > 0).then(|| resources.vcpu.saturating_mul(1000)),
@@ -309,7 +311,7 @@ fn limits(resources: &Resources) -> CgroupLimits {
     }
 }
 
-/// Refuses what the system would refuse, with a clearer message.
+/// Rejects a command line or variables that the system would refuse, with a clearer message than the system's.
 fn check(start: &StartRequest) -> Result<(), End> {
     let mut named = start.argv.iter().map(|arg| ("the command", arg.as_str())).chain(start.env.iter());
     if let Some((what, _)) = named.find(|(_, text)| text.contains('\0')) {

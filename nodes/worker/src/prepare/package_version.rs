@@ -14,7 +14,8 @@ use tidegate_store::CodeFiles;
 
 const FILE: &str = "PKG-INFO";
 
-/// Writes the file into the working directory unless the code has one, and notes that it is no result of the run.
+/// Writes `PKG-INFO` into the working directory unless the code has one, and adds the file to `code` so that it does
+/// not count as a result of the run.
 pub(super) fn write_package_info(work: &Path, version: &str, code: &mut CodeFiles) -> io::Result<()> {
     let mut file = match File::create_new(work.join(FILE)) {
         Err(error) if error.kind() == io::ErrorKind::AlreadyExists => return Ok(()),

@@ -40,8 +40,8 @@ impl SecretValues {
         known.collect::<Result<_, _>>().map(Self)
     }
 
-    /// Has the keeper mask the values in the logs of the command that this order starts, and also the signatures of the URLs
-    /// among the `paths` of its inputs.
+    /// Makes the keeper mask the secret values in the logs of the command that `order` starts, and also the signatures
+    /// of the URLs among the `paths` of its inputs.
     pub(super) fn mask_in_logs(&self, order: &mut ToKeeper, paths: &[(String, String)]) {
         if let ToKeeper::Start(start) | ToKeeper::StartAs(_, start) = order {
             let mut values: Vec<&str> = self.0.values().map(|SecretText(text)| text.as_str()).collect();
@@ -50,8 +50,8 @@ impl SecretValues {
         }
     }
 
-    /// The job's own variables, with their secrets and other expressions filled in. `expand` gets the name of a variable and
-    /// a part of its value, and expands the other expressions in that part.
+    /// Returns the job's own variables, with their secrets and other expressions filled in. `expand` is called with the
+    /// name of a variable and a part of its value, and expands the other expressions in that part.
     pub(super) fn fill(
         &self,
         job: &CommandJob,
@@ -75,7 +75,8 @@ impl SecretValues {
     }
 }
 
-/// The key that the members of an attempt's gang share. `None` if it is in no gang, or if the leader is of 0037fe1.
+/// Fetches the key that the members of an attempt's gang share. Returns `None` if the attempt is in no gang, or if the
+/// leader is of release 0037fe1.
 pub(super) async fn fetch_gang_key(
     remote: &LeaderClient,
     assignment: &Assignment,

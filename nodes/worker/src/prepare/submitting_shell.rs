@@ -9,7 +9,8 @@ use tidegate_wire::bulk::{SHELL_PREFIX, SecretText};
 
 use crate::link::LeaderClient;
 
-/// These describe the Unix user, the session and the devices, all of which a run has its own of.
+/// The space-separated names of the shell's variables that are not passed on. They describe the Unix user, the session
+/// and the devices, of which a run has its own.
 const OF_THE_NODE: &str = "HOME USER LOGNAME HOSTNAME XDG_RUNTIME_DIR CUDA_VISIBLE_DEVICES NVIDIA_VISIBLE_DEVICES \
     ROCR_VISIBLE_DEVICES HIP_VISIBLE_DEVICES MASTER_ADDR";
 
@@ -44,14 +45,16 @@ impl SubmittingShell {
         })
     }
 
-    /// The shell's `PATH`, and then what it lacks of the node's, since the shell may be on another machine.
+    /// Returns the shell's `PATH`, followed by those directories of the node's `PATH` (`of_node`) that it does not
+    /// have, since the shell may be on another machine.
     pub(super) fn path(&self, of_node: &str) -> String {
         let Some(own) = self.0.get(PATH).filter(|own| !own.is_empty()) else { return of_node.to_owned() };
         let missing = of_node.split(':').filter(|directory| !own.split(':').any(|known| known == *directory));
         [own.as_str()].into_iter().chain(missing).collect::<Vec<_>>().join(":")
     }
 
-    /// The variables for a run with this `PATH` and this home directory.
+    /// Returns the shell's variables that are passed to a run whose `PATH` is `path` and whose home directory is
+    /// `home`.
     pub(super) fn variables(&self, path: &str, home: Option<&str>) -> Vec<(String, String)> {
         let has_same_home = self.0.get(HOME).map(String::as_str) == home;
         let is_passed = |name: &str| {

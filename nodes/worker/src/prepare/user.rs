@@ -19,14 +19,15 @@ use crate::{
 };
 
 impl Preparer {
-    /// The Unix user under which an attempt executes, on this machine; `None`: that of the agent. Blocks.
+    /// Looks up the Unix user that an attempt executes as on this machine. Returns `None` for the agent's user. This
+    /// function blocks.
     pub(crate) fn find_account(&self, assignment: &Assignment) -> Result<Option<Arc<UnixAccount>>, End> {
         self.accounts
             .find(assignment.unix_user.as_deref())
             .map_err(|error| End::CannotStart { reason: error.to_string() })
     }
 
-    /// Gives the files of an attempt to its user, and the order to start its command as that user.
+    /// Makes `account` the owner of an attempt's files, and returns the order to start its command as that user.
     pub(super) fn hand_over(
         &self,
         account: &UnixAccount,
@@ -51,7 +52,7 @@ impl Preparer {
         Ok(ToKeeper::StartAs(account.rights.clone(), start))
     }
 
-    /// Gives the files of an attempt to its user, and lets that user pass the folders above them.
+    /// Makes `account` the owner of an attempt's files, and lets that user traverse the folders above them.
     pub(super) fn give_files(
         &self,
         account: &UnixAccount,
@@ -64,8 +65,8 @@ impl Preparer {
     }
 }
 
-/// Takes folders out of `PATH` that the user cannot enter, such as `/root/bin`. A shell would report a program that exists nowhere
-/// as one that may not be executed.
+/// Removes the folders from `PATH` that `user` cannot enter, such as `/root/bin`. Otherwise a shell would report a
+/// program that exists nowhere as one that may not be executed.
 fn leave_out_closed_folders(start: &mut StartRequest, user: &FileUser) -> io::Result<()> {
     let Some(path) = start.env.get(env_vars::PATH) else {
         return Ok(());
@@ -80,7 +81,7 @@ fn leave_out_closed_folders(start: &mut StartRequest, user: &FileUser) -> io::Re
     Ok(())
 }
 
-/// Refuses to start a command that could not reach a file which it needs.
+/// Checks that `user` can reach `path`, which the command needs, and returns how the attempt ends if not.
 fn check_access(path: &Path, account: &UnixAccount, user: &FileUser) -> Result<(), End> {
     let name = &account.name;
     let shown = path.display();

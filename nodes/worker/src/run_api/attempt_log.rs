@@ -1,4 +1,5 @@
-//! Delivers the logging calls of one attempt in their order: at once, or from its spool when a controller answers again.
+//! Delivers the logging calls of one attempt in their order: at once, or from the attempt's spool when a controller
+//! responds again.
 
 use std::{
     collections::HashMap,
@@ -21,21 +22,23 @@ use super::{
 };
 use crate::{attempts::attempt_span, clock::AgentClock, folder::AttemptFolder};
 
-/// How long a run waits for a controller before its node answers.
+/// How long a run's call waits for a controller before the node responds by itself.
 pub(super) const RESPONSE_TIMEOUT: Duration = Duration::from_secs(5);
-/// Nothing waits for a call from the spool, so a busy controller gets more time.
+/// The timeout for a call that is delivered from the spool. Nothing waits for such a call, so a busy controller gets
+/// more time.
 const DELIVERY_WAIT: Duration = Duration::from_secs(30);
 pub(super) const RETRY_PAUSE: Duration = Duration::from_millis(250);
-/// Slows a run down while its spool is delivered. Otherwise the spool of a run that does nothing but log would never end.
+/// The delay that slows a run's calls down while its spool is delivered. Without it, the spool of a run that does
+/// nothing but log would never drain.
 const CATCH_UP_PAUSE: Duration = Duration::from_millis(20);
-/// How often a call is repeated that fails inside a controller.
+/// The maximum number of tries for a call that fails inside a controller.
 const FAULT_TRIES: usize = 40;
 
 #[derive(Clone, Copy, PartialEq, Eq)]
 pub(super) enum SpoolState {
     Empty,
     Delivering,
-    /// No controller has answered the last try.
+    /// No controller responded to the last try.
     Stalled,
 }
 
@@ -45,20 +48,23 @@ pub(super) struct AttemptCalls {
     pub(super) relay: ApiRelay,
     pub(super) runs: Mutex<KnownRuns>,
     pub(super) sources: Mutex<MetricSources>,
-    /// Held while points of event files are named and logged, and while a name changes its source.
+    /// The lock that is held while points of event files are named and logged, and while a metric name changes its
+    /// source.
     pub(super) naming: tokio::sync::Mutex<()>,
-    /// The idempotency keys of requests that their client was told to send again.
+    /// The idempotency keys of the requests that their client was instructed to retry.
     pub(super) retry_keys: Mutex<HashMap<Digest, u128>>,
     pub(super) last: Mutex<LastCalls>,
     spool: Mutex<Spool>,
-    /// Changes to or from `Empty` only while the spool is locked.
+    /// The state of the spool. It changes to or from `Empty` only while the spool is locked.
     state: watch::Sender<SpoolState>,
-    /// How many calls were refused when the run could not be told, and why the first was.
+    /// The number of calls that were refused when the run could no longer be notified, and the reason for the first
+    /// refusal.
     refused: Mutex<Option<(u64, String)>>,
 }
 
 impl AttemptCalls {
-    /// Fails with `NotFound` if the attempt is not on this node.
+    /// Opens the state of the logging calls of the attempt in `folder`, including its spool. Fails with `NotFound` if
+    /// the attempt is not on this node.
     pub(super) fn open(folder: AttemptFolder, relay: ApiRelay) -> io::Result<Arc<Self>> {
         let assignment = folder.read_record()?.assignment;
         let spool = Spool::open(spool::path(&folder));
@@ -82,7 +88,7 @@ impl AttemptCalls {
         Ok(log)
     }
 
-    /// Sends a call and returns the controller's answer, or appends it to the spool and returns `None`.
+    /// Sends a call and returns the controller's response, or appends the call to the spool and returns `None`.
     pub(super) async fn write(self: &Arc<Self>, call: &LoggingCall) -> io::Result<Option<JsonResponse>> {
         // A thread of MLflow logs `system/` metrics, and goes on while the training hangs.
         if call

@@ -1,6 +1,6 @@
 //! Logs the scalars of an attempt's TensorBoard event files as metrics of its run, while the files grow.
 //!
-//! How far they were read is only in memory. The next agent reads them again, which adds no point.
+//! The read positions are kept only in memory. The next agent reads the files again, which adds no duplicate points.
 
 use std::{
     collections::{BTreeMap, HashMap},
@@ -28,13 +28,13 @@ const READ_INTERVAL: Duration = Duration::from_secs(1);
 /// The pause between searches for new files is this many times as long as the last search took.
 const SEARCH_PAUSE_FACTOR: u32 = 1000;
 const LONGEST_SEARCH_PAUSE: Duration = Duration::from_secs(60);
-/// Keras and others write the same tags into folders of these names.
+/// The names of the folders into which Keras and others write the same tags, one for each split of the data.
 const SPLITS: [&str; 5] = ["train", "validation", "val", "eval", "test"];
 
 /// The folder of some event files, and a tag in them.
 type Chart = (PathBuf, String);
 
-/// How far the event files of one attempt were logged.
+/// The state of reading one attempt's event files and logging their scalars.
 #[derive(Clone, Default)]
 pub(super) struct EventReader {
     /// The event files, each with the error that stopped its reading, if any.
@@ -45,7 +45,7 @@ pub(super) struct EventReader {
     next_search: Option<Instant>,
 }
 
-/// Gives each chart a metric of its own.
+/// A naming scheme that gives each chart a metric of its own.
 #[derive(Clone, Default)]
 struct MetricNames {
     /// The folder and the tag of each metric.
@@ -132,8 +132,8 @@ impl EventReader {
         self.next_search.is_none_or(|due| due <= Instant::now())
     }
 
-    /// Names all charts in sorted order, so that no name depends on which was written first. Returns the former keys of
-    /// renamed charts.
+    /// Assigns metric keys to all charts in sorted order, so that no key depends on which chart was written first.
+    /// Returns the previous keys of renamed charts.
     fn name_charts(&mut self, instance: u32, sources: &MetricSources) -> Vec<String> {
         let prefix = if instance == 0 { String::new() } else { format!("instance{instance}/") };
         let mut outdated = Vec::new();
@@ -153,7 +153,7 @@ impl EventReader {
         outdated
     }
 
-    /// The next scalars; `None` if no file has grown. Blocks.
+    /// Reads the next scalars from the event files. Returns `None` if no file has grown. This function blocks.
     fn read(&mut self, folder: &AttemptFolder) -> io::Result<Option<Vec<(Chart, EventScalar)>>> {
         // The record is written just before the command starts. An attempt without one has never run.
         let Ok(started) = folder.assignment().metadata().and_then(|record| record.modified()) else {
@@ -207,7 +207,8 @@ impl EventReader {
 }
 
 impl MetricNames {
-    /// The tag, with as much of its folder as tells two charts apart.
+    /// Returns the metric key for a chart: its `tag`, with as much of its `folder` as is needed to distinguish it from
+    /// other charts.
     fn resolve_key(&mut self, folder: &Path, tag: &str) -> String {
         // PyTorch's `add_scalars` writes each curve into a folder `TAG_CURVE`.
         let curve = folder
@@ -245,7 +246,7 @@ impl MetricNames {
     }
 }
 
-/// A key in the letters that MLflow allows.
+/// Converts `key` into one that has only the characters that MLflow allows.
 fn sanitize_key(key: &str) -> String {
     let is_allowed = |c: char| c.is_alphanumeric() || "_-. :/".contains(c);
     let key: String = key.chars().map(|c| if is_allowed(c) { c } else { '_' }).take(230).collect();

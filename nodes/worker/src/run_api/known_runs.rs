@@ -1,7 +1,7 @@
-//! The MLflow runs of one attempt, as far as its node knows them.
+//! Tracks the MLflow runs of one attempt, as far as its node knows them.
 //!
-//! The node chooses their ids, so that `start_run` and `end_run` work while no controller answers, and a repeated call creates
-//! no second run. The first run that a command starts is the job's own.
+//! The node chooses their ids, so that `start_run` and `end_run` work while no controller responds, and a repeated call
+//! creates no second run. The first run that a command starts is the job's own.
 
 use std::{
     collections::{BTreeMap, HashMap},
@@ -16,38 +16,40 @@ use tidegate_store::{Digest, tracking::job_run_id};
 use super::spool::LoggingCall;
 use crate::folder::AttemptFolder;
 
-/// `sitecustomize.py` gives this tag to a run that MLflow starts by itself, for a script that logs without `start_run`.
+/// The tag that `sitecustomize.py` gives to a run that MLflow starts by itself, for a script that logs without
+/// `start_run`.
 const IMPLICIT: &str = "tidegate.implicit";
 const KINDS: [&str; 3] = ["metrics", "params", "tags"];
 
-/// The id of the MLflow run of an attempt's job. The members of a gang are one run.
+/// Returns the id of the MLflow run of an attempt's job. The members of a gang share one run.
 pub(super) fn own_run_id(assignment: &Assignment) -> String {
     job_run_id(assignment.slot.run, if assignment.gang.is_some() { 0 } else { assignment.slot.element })
 }
 
 pub(super) struct KnownRuns {
     pub(super) own: String,
-    /// The number of its instance in a gang; 0 outside of one.
+    /// The number of the attempt's instance in its gang, or 0 outside of a gang.
     pub(super) instance: u32,
-    /// The common end of the ids of the attempt's other runs, by which the next agent recognises them. It is no prefix,
-    /// because users abbreviate ids.
+    /// The common suffix of the ids of the attempt's other MLflow runs, by which the next agent recognises them. It is
+    /// not a prefix, because users abbreviate ids.
     suffix: String,
-    /// Exists once the job's own run was started.
+    /// The path of the marker file that exists once the job's own MLflow run was started.
     started: PathBuf,
     runs: HashMap<String, KnownRun>,
-    /// The command has ended the job's own run as failed.
+    /// Whether the command has ended the job's own MLflow run as failed.
     has_failed_own: bool,
-    /// It has started another run after that, so the job's state may hide the failure.
+    /// Whether the command has started another MLflow run after it ended the job's own as failed, so that the job's
+    /// state may hide the failure.
     pub(super) went_on_after_failure: bool,
-    /// It has sent a trace, which no controller stores.
+    /// Whether the command has sent an MLflow trace, which no controller stores.
     pub(super) has_sent_trace: bool,
 }
 
 #[derive(Default)]
 struct KnownRun {
-    /// A controller's last answer, without its data.
+    /// The run as a controller last described it, without its metrics, parameters and tags.
     run: Value,
-    /// The latest of each key, in the order of `KINDS`.
+    /// The latest entry for each key, with one map for each of the `KINDS`, in their order.
     data: [BTreeMap<String, Value>; 3],
 }
 
@@ -112,7 +114,7 @@ impl KnownRuns {
         }
     }
 
-    /// Notes a call that a controller or the spool has taken.
+    /// Updates the known runs with a call that a controller or the spool has accepted.
     pub(super) fn note(&mut self, call: &LoggingCall) {
         if !self.has(call.run()) {
             return;
@@ -138,7 +140,7 @@ impl KnownRuns {
         }
     }
 
-    /// Notes a run as a controller has described it.
+    /// Records `run` as a controller has described it.
     pub(super) fn learn(&mut self, run: &Value) {
         let Some(id) = run["info"]["run_id"].as_str().filter(|id| self.has(id)) else { return };
         let items =
@@ -148,7 +150,7 @@ impl KnownRuns {
         self.runs.insert(id.to_owned(), KnownRun { run: rest.collect(), data: KINDS.map(items) });
     }
 
-    /// The run as MLflow's API describes it.
+    /// Returns the run `id` in the JSON form of MLflow's API.
     pub(super) fn view(&self, id: &str) -> Value {
         let known = self.runs.get(id);
         let mut run = known.map(|known| known.run.clone()).unwrap_or_default();
@@ -171,7 +173,7 @@ impl KnownRuns {
         run
     }
 
-    /// The answer that the node gives by itself to a spooled call.
+    /// Builds the response that the node gives by itself to a spooled call.
     pub(super) fn build_response(&self, call: &LoggingCall) -> Value {
         match call.route.as_str() {
             "create" => json!({"run": self.view(call.run())}),
@@ -181,7 +183,8 @@ impl KnownRuns {
     }
 }
 
-/// A metric, parameter or tag under its key, without the fields that belong to the call.
+/// Returns the key of a metric, parameter or tag, and the item without the fields that belong to the call. Returns
+/// `None` if `item` has no key.
 fn to_keyed_entry(item: &Value) -> Option<(String, Value)> {
     let fields = ["key", "value", "timestamp", "step"].into_iter();
     Some((

@@ -15,7 +15,7 @@ use serde_json::json;
 
 use super::{attempt_log::AttemptCalls, locked, spool::LoggingCall};
 
-/// No valid key has more bytes.
+/// The maximum length of a valid metric key, in bytes.
 const KEY_BYTES: usize = 1000;
 
 #[derive(Clone, PartialEq, Eq, Serialize, Deserialize)]
@@ -54,7 +54,7 @@ impl MetricSources {
 }
 
 impl AttemptCalls {
-    /// Gives the API the names of the metrics in a call.
+    /// Assigns the names of the metrics in `call` to the API as their source.
     pub(super) async fn claim_metrics(self: &Arc<Self>, call: &LoggingCall) -> io::Result<()> {
         let is_own = call.run() == locked(&self.runs).own;
         for key in call.items("metrics").iter().filter_map(|point| point["key"].as_str()) {
@@ -66,7 +66,8 @@ impl AttemptCalls {
         Ok(())
     }
 
-    /// Gives a name to a source, without the points of a chart that had it. The caller holds `naming`.
+    /// Assigns the metric `key` to `source`, and withdraws the points of a chart that had it before. The caller must
+    /// hold `naming`.
     pub(super) async fn claim(self: &Arc<Self>, key: &str, source: MetricSource) -> io::Result<()> {
         if !locked(&self.sources).is(key, &source) {
             self.withdraw(key).await?;

@@ -23,7 +23,7 @@ use super::{
     spool::LoggingCall,
 };
 
-/// How long a request waits for a controller: a little less than MLflow's clients do. They try at least six times.
+/// How long a request waits for a controller: a little less than MLflow's clients do, which try at least six times.
 const HOLD: Duration = Duration::from_secs(110);
 /// A body up to this size is kept in memory, so that it can be sent again. Larger ones stream.
 const REPEATED_BYTES: usize = 1 << 20;
@@ -116,7 +116,9 @@ async fn write(log: &Arc<AttemptCalls>, route: &str, body: Payload) -> Result<Js
     })
 }
 
-/// MLflow's clients ask for a run when they log to it or end it, so this must not wait for a controller either.
+/// Responds to a request for the MLflow run `id`, from the node's own knowledge if no controller responds in time.
+/// MLflow's clients request a run when they log to it or end it, so this must not wait for a controller, just like the
+/// logging calls.
 async fn get_run(log: &AttemptCalls, id: &str) -> JsonResponse {
     let relay = async {
         if log.wait_for(|state| state != SpoolState::Delivering).await == SpoolState::Stalled {
@@ -171,8 +173,8 @@ async fn pass_on(
     })
 }
 
-/// Waits for the spool to drain, then retries until a controller answers. It gives up after [`HOLD`] even during a try,
-/// because MLflow 3's client does not repeat a creating call that has timed out.
+/// Waits for the spool to drain, then retries `send` until a controller responds. Gives up after [`HOLD`] even during a
+/// try, because MLflow 3's client does not retry a creating call that has timed out.
 async fn hold<T>(
     log: &AttemptCalls,
     send: impl AsyncFn(usize) -> Result<T, RelayRetryReason>,
@@ -209,7 +211,7 @@ fn invalid(message: impl std::fmt::Display) -> JsonResponse {
     JsonResponse::error(400, "INVALID_PARAMETER_VALUE", message)
 }
 
-/// All of MLflow's clients repeat a request after this status.
+/// Returns an error response with status 429, after which all of MLflow's clients retry the request.
 fn later(message: impl std::fmt::Display) -> JsonResponse {
     JsonResponse::error(429, "RESOURCE_EXHAUSTED", message)
 }

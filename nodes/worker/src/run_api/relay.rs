@@ -49,7 +49,7 @@ pub(super) struct JsonResponse {
 }
 
 impl ApiRelay {
-    /// Whether all controllers know such requests. One of an earlier release does not.
+    /// Returns `true` if all connected controllers support relayed API requests. Those of an earlier release do not.
     pub(super) fn is_understood(&self) -> bool {
         self.0.borrow().iter().all(|link| link.protocol() >= API_PROTOCOL)
     }
@@ -114,7 +114,7 @@ impl ApiRelay {
     }
 }
 
-/// Where MLflow has the routes by which runs log.
+/// The path prefix of the MLflow routes by which runs log.
 pub(super) const RUN_ROUTES: &str = "/api/2.0/mlflow/runs/";
 
 async fn send_body<E: Display>(
@@ -141,7 +141,7 @@ async fn send_body<E: Display>(
 }
 
 impl RelayedResponse {
-    /// The body, which ends with an error unless it is complete.
+    /// Returns the body as a stream, which ends with an error unless the body is complete.
     pub(super) fn into_body(self) -> impl Stream<Item = io::Result<Bytes>> {
         stream::try_unfold(self.recv, |mut recv| async move {
             match recv.message().await.map_err(io::Error::other)? {
@@ -160,12 +160,12 @@ impl RelayedResponse {
 }
 
 impl JsonResponse {
-    /// An error in MLflow's form.
+    /// Creates an error response in MLflow's format.
     pub(super) fn error(status: u16, code: &str, message: impl Display) -> Self {
         Self { status, body: serde_json::json!({"error_code": code, "message": message.to_string()}) }
     }
 
-    /// The text of an error, in MLflow's form or as a problem document.
+    /// Returns the error message of this response, whose body may be in MLflow's format or a problem document.
     pub(super) fn message(&self) -> String {
         let text = self.body["message"].as_str().or(self.body["detail"].as_str());
         text.map_or_else(|| format!("status {}", self.status), |text| text.chars().take(400).collect())

@@ -1,6 +1,8 @@
-//! The file of an attempt's logging calls that no controller has taken yet, one line of JSON each.
+//! The spool: a file with those of an attempt's logging calls that no controller has accepted yet, one line of JSON
+//! each.
 //!
-//! How far it is delivered is only in memory. The next agent sends all of it again, which changes nothing.
+//! The position up to which the file is delivered is kept only in memory. The next agent sends all of it again, which
+//! changes nothing.
 
 use std::{
     fs::{self, File, OpenOptions},
@@ -14,19 +16,20 @@ use serde_json::{Value, json};
 
 use crate::folder::AttemptFolder;
 
-/// About six million points. A larger file would take the space of the run's own results.
+/// The maximum size of a spool in bytes, which is about six million points. A larger file would take the space of the
+/// run's own results.
 const MAX_BYTES: u64 = 1 << 30;
-/// The most metrics that MLflow takes in one call.
+/// The maximum number of metrics that MLflow accepts in one call.
 pub(super) const BATCH_POINTS: usize = 1000;
 
 pub(super) fn path(folder: &AttemptFolder) -> PathBuf {
     folder.root().join("spool")
 }
 
-/// A call of MLflow's API that may be repeated, and whose answer the node can give.
+/// A call of MLflow's API that is safe to repeat, and to which the node can respond by itself.
 #[derive(Clone, Debug, PartialEq, Serialize, Deserialize)]
 pub(super) struct LoggingCall {
-    /// Its path below `runs/`.
+    /// The call's path below `runs/`.
     pub(super) route: String,
     pub(super) body: Value,
 }
@@ -51,7 +54,7 @@ impl LoggingCall {
         self.body["run_id"].as_str().or(self.body["run_uuid"].as_str()).unwrap_or_default()
     }
 
-    /// What it logs as `metrics`, `params` or `tags`.
+    /// Returns the items of `kind` that this call logs, where `kind` is `metrics`, `params` or `tags`.
     pub(super) fn items(&self, kind: &str) -> &[Value] {
         match (self.route.as_str(), kind) {
             ("log-metric", "metrics") | ("log-parameter", "params") | ("set-tag", "tags") => {
@@ -96,8 +99,8 @@ impl Spool {
         Ok(())
     }
 
-    /// The next call and the position after it; `None` at the end. With `merges`, calls that only log metrics of one run become a
-    /// batch, so that delivery is faster than logging.
+    /// Returns the next undelivered call and the file position after it, or `None` at the end. If `merges` is `true`,
+    /// calls that only log metrics of one run are merged into a batch, so that delivery is faster than logging.
     pub(super) fn next(&self, merges: bool) -> io::Result<Option<(LoggingCall, u64)>> {
         let mut file = BufReader::new(File::open(&self.path)?);
         let mut end = file.seek(SeekFrom::Start(self.delivered))?;

@@ -1,5 +1,5 @@
-//! The variables by which a command finds its agent's port, and MLflow its tracking server. `sitecustomize.py` says why
-//! `MLFLOW_RUN_ID` needs a hook in Python.
+//! Sets the variables by which a command finds its agent's port, and MLflow its tracking server. `sitecustomize.py`
+//! explains why `MLFLOW_RUN_ID` needs a hook in Python.
 
 use std::{
     fs::{self, Permissions},
@@ -20,7 +20,7 @@ use tidegate_scheduler::message::Assignment;
 
 use super::{RunApi, known_runs::own_run_id};
 
-/// The largest script that is searched for variables.
+/// The maximum size of a script that is searched for variables, in bytes.
 const SCRIPT_BYTES: u64 = 1 << 20;
 
 /// Installs `sitecustomize.py` in a folder that all users can read.
@@ -32,7 +32,8 @@ pub(super) fn install_hook(folder: &Path) -> io::Result<()> {
 }
 
 impl RunApi {
-    /// Adds to the variables of a command that starts in the folder `work`.
+    /// Adds the variables for the run API and for MLflow to `all`, the variables of a `command` that starts in the
+    /// folder `work`.
     pub(crate) fn add_variables(
         &self,
         all: &mut CommandVariables,
@@ -80,7 +81,8 @@ impl RunApi {
     }
 }
 
-/// MLflow's clients would send requests for 127.0.0.1 to a proxy too.
+/// Adds 127.0.0.1 to `NO_PROXY` if a proxy is set. Otherwise MLflow's clients would send requests for that address to
+/// the proxy too.
 fn bypass_proxy(all: &mut CommandVariables) {
     if all
         .iter()
@@ -97,7 +99,7 @@ fn bypass_proxy(all: &mut CommandVariables) {
     }
 }
 
-/// The command, and the shell scripts and the makefile that it names.
+/// Returns the texts of `command`, and of the shell scripts and the makefile that it names.
 fn shell_texts(command: &str, work: &Path) -> Vec<String> {
     let named = scripts(command, work, ".sh").chain(scripts(command, work, "Makefile"));
     [command.to_owned()].into_iter().chain(named).collect()
@@ -114,7 +116,8 @@ fn ignores_pythonpath(text: &str) -> bool {
     replaces(text, PYTHONPATH) || flags.iter().any(|flag| text.contains(flag))
 }
 
-/// The text of a file of the run's code. The agent may be root, so it follows no link out of there.
+/// Reads `file` from the run's code in `work`. Returns `None` if it is too large, is behind a link or lies outside
+/// `work`, because the agent may be root.
 fn script(work: &Path, file: &Path) -> Option<String> {
     let mut path = work.to_owned();
     for part in file.components().filter(|part| *part != Component::CurDir) {
@@ -129,7 +132,8 @@ fn script(work: &Path, file: &Path) -> Option<String> {
     fs::read_to_string(path).ok()
 }
 
-/// Whether a shell script or a makefile gives a variable a value without its former one.
+/// Returns `true` if the shell script or makefile `text` assigns the variable `name` a value that does not include its
+/// previous one.
 fn replaces(text: &str, name: &str) -> bool {
     text.match_indices(name).any(|(at, _)| {
         let rest = &text[at + name.len()..];
@@ -140,7 +144,7 @@ fn replaces(text: &str, name: &str) -> bool {
     })
 }
 
-/// Whether it gives the variable a value only if that has none, as `${NAME:-src}` does.
+/// Returns `true` if `text` gives the variable `name` a value only when it has none, as `${NAME:-src}` does.
 fn has_default(text: &str, name: &str) -> bool {
     text.split(name).skip(1).any(|rest| {
         rest.trim_start().starts_with("?=")

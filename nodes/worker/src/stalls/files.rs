@@ -1,4 +1,4 @@
-//! Notices that files grow among a run's outputs and logs.
+//! Detects that files grow among a run's outputs and logs.
 
 use std::{fs, os::unix::fs::MetadataExt, time::Instant};
 
@@ -6,9 +6,9 @@ use serde::{Deserialize, Serialize};
 
 use crate::folder::{AttemptFolder, KEPT_FOLDERS};
 
-/// Only this many entries are looked at, those nearest the top first.
+/// The maximum number of entries that are scanned, those nearest the top first.
 const MAX_ENTRIES: usize = 10_000;
-/// A scan that takes this many milliseconds is followed by one reading without a scan.
+/// The scan time, in milliseconds, for each multiple of which one later reading goes without a scan.
 const MILLIS_PER_SKIP: u128 = 20;
 
 #[derive(Debug, Default, Serialize, Deserialize)]

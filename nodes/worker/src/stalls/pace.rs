@@ -7,26 +7,29 @@ use tidegate_scheduler::{stall::StallKind, time::Millis};
 const PAUSE_FACTOR: u64 = 10;
 /// A command can stall only after it has advanced in this many readings.
 const MIN_ADVANCES: u32 = 3;
-/// Output that stops within `stall_after` divided by this may be only start-up messages.
+/// The divisor of `stall_after` that gives the start-up period. Output that stops within that period may be only
+/// start-up messages.
 const START_DIVISOR: u64 = 6;
-/// A command counts as computing if it uses at least this many thousandths of a CPU on average.
+/// The minimum average CPU use, in thousandths of a CPU, at which a command counts as computing.
 const COMPUTING_MILLI: u64 = 100;
-/// Transfers are averaged over this time, so that the bursts of a monitoring thread hide no stall.
+/// The window over which transfers are averaged, in milliseconds, so that the bursts of a monitoring thread hide no
+/// stall.
 const TRANSFER_WINDOW_MS: u64 = 60_000;
-/// The slowest transfers that count, in bytes a second. Threads that only monitor read far more than they write.
+/// The write rate, in bytes per second, above which a command counts as active. `READ_RATE` is higher, because threads
+/// that only monitor read far more than they write.
 const WRITE_RATE: u64 = 16 << 10;
 const READ_RATE: u64 = 1 << 20;
 
 /// What a command has done since the previous reading.
 #[derive(Debug, Clone, Copy, Default)]
 pub(super) struct PaceReading {
-    /// The elapsed time, or 0 while the command may be held up by Tidegate itself.
+    /// The elapsed time in milliseconds, or 0 while the command may be held up by Tidegate itself.
     pub(super) millis: u64,
-    /// The command has printed, or written to a file among its outputs and logs.
+    /// Whether the command has printed, or written to a file among its outputs and logs.
     pub(super) has_printed: bool,
-    /// The command has logged a metric, reported its progress or written a checkpoint.
+    /// Whether the command has logged a metric, reported its progress or written a checkpoint.
     pub(super) has_reported: bool,
-    /// The command has called the API, or its checkpoint is being uploaded.
+    /// Whether the command has called the API, or its checkpoint is being uploaded.
     pub(super) uses_cluster: bool,
     pub(super) cpu_milli: u64,
     pub(super) read_bytes: u64,
@@ -50,7 +53,7 @@ pub(super) struct CommandPace {
     /// The CPU time used during `quiet`, in microseconds.
     quiet_cpu: u64,
     window: TransferWindow,
-    /// Only a sign of life ends a stall, even if the settings change.
+    /// The kind of the current stall, if any. Only a sign of life ends a stall, even if the settings change.
     stall: Option<StallKind>,
     /// The time since the command started.
     #[serde(default)]
@@ -74,7 +77,8 @@ struct TransferWindow {
 }
 
 impl TransferWindow {
-    /// Returns true at the end of a window in which data was moved.
+    /// Adds `reading` to a window of `length` milliseconds. Returns `true` at the end of a window in which data was
+    /// transferred faster than `WRITE_RATE` or `READ_RATE`.
     fn add(&mut self, reading: &PaceReading, length: u64) -> bool {
         self.millis += reading.millis;
         self.read_bytes += reading.read_bytes;
@@ -88,7 +92,8 @@ impl TransferWindow {
 }
 
 impl CommandPace {
-    /// `stall_after` is the shortest pause that can be a stall; `None` turns detection off.
+    /// Adds a reading, and updates the stall. `stall_after` is the shortest pause that can be a stall, and `None` turns
+    /// detection off.
     pub(super) fn add(&mut self, reading: &PaceReading, stall_after: Option<Millis>) {
         let window =
             stall_after.map_or(TRANSFER_WINDOW_MS, |stall_after| TRANSFER_WINDOW_MS.min(stall_after.0 / 4));
@@ -121,7 +126,8 @@ impl CommandPace {
         }
     }
 
-    /// A program may write its settings at once and then save rarely, so its first pauses are a part of its start-up too.
+    /// Records the command's start-up time once it has advanced often enough. A program may write its settings at once
+    /// and then save rarely, so its first pauses are a part of its start-up too.
     fn measure_startup(&mut self) {
         let first_step = *self.first_step.get_or_insert(self.elapsed);
         if self.advances >= MIN_ADVANCES {
@@ -149,14 +155,15 @@ impl CommandPace {
         self.stall = None;
     }
 
-    /// A busy CPU excuses only a command that has printed nothing since its start: a waiting collective spins too.
+    /// Returns `true` if the command has advanced enough for a pause to count as a stall. A busy CPU excuses only a
+    /// command that has printed nothing since its start-up, because a waiting collective spins too.
     fn has_advanced_before(&self, stall_after: Millis) -> bool {
         // An idle instance may be a driver whose workers compute.
         let is_idle = self.instance.is_none() && self.quiet_cpu < self.quiet * COMPUTING_MILLI;
         self.advances >= MIN_ADVANCES && (self.is_past_start(stall_after) || is_idle)
     }
 
-    /// The kind of the current stall, and how long the command has been quiet.
+    /// Returns the kind of the current stall and how long the command has been quiet, or `None` if it is not stalled.
     pub(super) fn stall(&self) -> Option<(StallKind, Millis)> {
         Some((self.stall?, Millis(self.quiet)))
     }

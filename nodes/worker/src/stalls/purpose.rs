@@ -1,4 +1,4 @@
-//! Tells commands that should advance by themselves from those that wait for people or requests.
+//! Distinguishes commands that should advance by themselves from those that wait for people or requests.
 
 use tidegate_spec::{CommandJob, RunPurpose};
 

@@ -38,13 +38,15 @@ use crate::{
 };
 
 const AT_ONCE: usize = 8;
-/// Limits the calls of py-spy on the node, however many people ask.
+/// The semaphore that limits the concurrent calls of py-spy on the node, however many users request stacks.
 static CALLS: Semaphore = Semaphore::const_new(AT_ONCE);
 const CALL_LIMIT: Duration = Duration::from_secs(8);
-/// A controller waits for 30 seconds, so it still gets the stacks that were read within this time.
+/// The timeout for a whole dump. A controller waits for 30 seconds, so it still gets the stacks that were read within
+/// this time.
 const DUMP_LIMIT: Duration = Duration::from_secs(25);
 const DOWNLOAD_LIMIT: Duration = Duration::from_secs(300);
-/// The process is not paused, so a stack can change while it is read.
+/// The maximum number of tries to read a process's stacks. The process is not paused, so a stack can change while it is
+/// read.
 const TRIES: usize = 4;
 const MAX_PROCESSES: usize = 128;
 /// The bytes of a dump that are reserved for error messages.
@@ -81,7 +83,7 @@ enum DumpError {
     Io(#[from] io::Error),
 }
 
-/// Returns an encoded [`StackDump`], which also says what has gone wrong.
+/// Reads the stacks of a running command, and returns them as an encoded [`StackDump`], which also lists any errors.
 pub(crate) async fn take(command: Result<RunningCommand, EnterRefusal>) -> Vec<u8> {
     let mut dump = StackDump { taken: AgentClock.now().wall, ..StackDump::default() };
     if let Err(error) = run_with_timeout(DUMP_LIMIT, fill(&mut dump, command)).await {
@@ -116,7 +118,7 @@ pub(crate) async fn read_kept(file: PathBuf) -> io::Result<Vec<u8>> {
     run_detached(read).await?
 }
 
-/// Answers a controller's request.
+/// Sends `dump`, or its error, on `stream` in response to a controller's request.
 pub(crate) async fn send(dump: io::Result<Vec<u8>>, mut stream: BulkStream) -> Result<(), BulkError> {
     for chunk in dump.as_deref().unwrap_or_default().chunks(MAX_DATA) {
         stream.send.send_message(&BulkReply::Data(BlobData(chunk.to_vec()))).await?;
@@ -175,7 +177,8 @@ async fn fill(dump: &mut StackDump, command: Result<RunningCommand, EnterRefusal
     Ok(())
 }
 
-/// Has a rented VM download py-spy. This goes on if the dump times out, so that the next one finds the program.
+/// Runs `installer`, which downloads py-spy on a rented VM. The download continues if the dump times out, so that the
+/// next dump finds the program.
 fn download_py_spy(installer: &Path) -> Result<(), DumpError> {
     static DOWNLOADING: Mutex<()> = Mutex::new(());
     let _downloading = locked(&DOWNLOADING);
@@ -187,7 +190,7 @@ fn download_py_spy(installer: &Path) -> Result<(), DumpError> {
     Err(DumpError::NotDownloaded(shortened(log.trim().lines().last().unwrap_or("it gave no reason"))))
 }
 
-/// The oldest come first, so ranks come before their data loaders.
+/// Returns the Python processes of a running command, oldest first, so that ranks come before their data loaders.
 fn python_processes(command: &RunningCommand) -> Vec<ProcfsProcess> {
     let mut counters =
         RunCounters::new(command.fence.0, command.pid.cast_signed(), command.keeper.cast_signed());
@@ -198,7 +201,8 @@ fn python_processes(command: &RunningCommand) -> Vec<ProcfsProcess> {
     processes
 }
 
-/// Looks for Python among the mapped files, because a process may be named after its script or set its own title.
+/// Returns `true` if the process `pid` has Python among its mapped files. The process's name is not used, because a
+/// process may be named after its script or set its own title.
 fn has_interpreter(pid: i32) -> bool {
     let maps = procfs::read_text(pid, "maps").unwrap_or_default();
     let mut files = maps.lines().filter_map(|line| Some(line.rsplit_once('/')?.1));

@@ -10,7 +10,7 @@ pub(super) struct MachineLoad {
     last: Option<CpuTicks>,
 }
 
-/// The time of all CPUs since the boot.
+/// The CPU time of all CPUs since boot, in clock ticks.
 #[derive(Debug, Clone, Copy)]
 struct CpuTicks {
     busy: u64,
@@ -23,7 +23,8 @@ impl MachineLoad {
         MachineLoad { last: cpu_ticks() }
     }
 
-    /// The CPUs since the last call, and the memory now. `None` if the system does not tell.
+    /// Returns the CPU use since the last call, and the current memory use. Returns `None` if the system does not
+    /// report them.
     pub(super) fn read(&mut self) -> Option<MachineReading> {
         let now = cpu_ticks()?;
         let before = self.last.replace(now)?;

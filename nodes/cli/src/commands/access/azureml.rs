@@ -47,7 +47,8 @@ impl AzuremlCommand {
     }
 }
 
-/// Writes a file with the cluster's CA and those that are trusted now, since pip and others read the same variable.
+/// Writes a CA bundle with the cluster's `certificate` and the CAs that are trusted now, and returns its path. The
+/// other CAs are included because pip and other programs read the same variable.
 fn bundle_with(certificate: &str) -> anyhow::Result<PathBuf> {
     let named = [REQUESTS_CA_BUNDLE, CURL_CA_BUNDLE].into_iter().filter_map(env::var_os).map(PathBuf::from);
     let mut bundle = match named.chain(SYSTEM_BUNDLES.map(PathBuf::from)).find(|path| path.is_file()) {

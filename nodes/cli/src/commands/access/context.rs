@@ -94,7 +94,8 @@ struct ExportedCluster<'a> {
     context: Option<&'a String>,
 }
 
-/// Without a home folder there are no `contexts`.
+/// Prints the servers, the token and the CA that commands currently use, as JSON. `contexts` is `None` if the user has
+/// no home folder.
 fn export(global: &GlobalOptions, contexts: Option<Contexts>) -> Result<(), CliError> {
     let client = global.client()?;
     let mut saved = None;

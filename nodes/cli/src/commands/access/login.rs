@@ -84,7 +84,8 @@ impl LoginArgs {
         format.print(&ContextView::of(&context, true), |_| String::new())
     }
 
-    /// Returns the given token, or signs in to get one. Without a terminal, it signs in only if `--with` asks for that.
+    /// Returns the given token, or signs in to get one. Without a terminal, a sign-in happens only if `--with` requests
+    /// one.
     fn obtain_token(&self, global: &GlobalOptions, anonymous: &Client) -> Result<String, CliError> {
         let may_sign_in = match self.with {
             Some(method) => method != LoginMethod::Token,
@@ -169,7 +170,8 @@ fn https_by_default(urls: &str) -> String {
     urls.split(',').map(url).collect::<Vec<_>>().join(",")
 }
 
-/// A token that is sent by plain HTTP can be read on its way, except within this machine, as through a tunnel.
+/// Fails if one of `servers` uses plain HTTP to another machine, since the token could be read on its way. Plain HTTP
+/// within this machine, as through a tunnel, is allowed.
 fn refuse_readable_tokens(servers: &[String]) -> Result<(), CliError> {
     let is_readable = |server: &&String| {
         server.strip_prefix("http://").is_some_and(|rest| {
@@ -185,7 +187,8 @@ fn refuse_readable_tokens(servers: &[String]) -> Result<(), CliError> {
     }
 }
 
-/// The CA of the first server that answers, once the user has compared it. `None` if it needs no comparison.
+/// Returns the fingerprint of the CA of the first server that responds, once the user has confirmed it. Returns `None`
+/// if the CA needs no confirmation.
 fn confirm_authority(servers: &[String]) -> Result<Option<[u8; 32]>, CliError> {
     let mut failure = None;
     for server in servers.iter().filter(|server| server.starts_with("https://")) {

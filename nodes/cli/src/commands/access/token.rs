@@ -143,7 +143,8 @@ impl TokenCreateArgs {
     }
 }
 
-/// The line that uses the token on a machine with this program. With `install` it starts the unit too.
+/// Returns the command line that joins a machine with the token, if the machine already has this program. With
+/// `install`, the command also starts the systemd unit.
 pub(crate) fn join_command(created: &CreatedToken, install: bool) -> String {
     let options = match created.view.joins {
         _ if install => " --install",
@@ -153,8 +154,8 @@ pub(crate) fn join_command(created: &CreatedToken, install: bool) -> String {
     format!("tidegate {} join {}{options}", created.view.joins, created.token)
 }
 
-/// The line that installs the program. Its digest comes from a controller that this command trusts, so the download itself
-/// needs no checked certificate.
+/// Returns the command line that downloads and installs the program. The program's digest comes from a controller that
+/// this client trusts, so the download itself needs no checked certificate.
 pub(crate) fn download_command(created: &CreatedToken) -> String {
     format!(
         "curl -fsSk -o tidegate {} && echo '{}  tidegate' | sha256sum -c --quiet && install tidegate /usr/local/bin/",

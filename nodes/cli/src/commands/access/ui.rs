@@ -64,14 +64,15 @@ impl UiArgs {
     }
 }
 
-/// The address of the portal, or of a run's page.
+/// Returns the URL of the portal, or of the page of `run`.
 pub(crate) fn page(client: &Client, run: Option<&str>) -> String {
     let path = run.map_or_else(String::new, |run| format!("runs/{run}"));
     let query = client.workspace().map_or_else(String::new, |name| format!("?workspace={name}"));
     format!("{}/{path}{query}", client.current_server().trim_end_matches('/'))
 }
 
-/// Without a display, `xdg-open` would start a browser for text, which cannot show the portal.
+/// Returns the program that opens a browser: the one in `BROWSER`, or else `xdg-open`. Without a display, `xdg-open` is
+/// not used, because it would start a text browser, which cannot show the portal.
 pub(super) fn browser() -> Option<PathBuf> {
     let named = var_os(env_vars::BROWSER).filter(|name| !name.is_empty()).map(PathBuf::from);
     let has_display = [env_vars::DISPLAY, env_vars::WAYLAND_DISPLAY]
@@ -89,7 +90,8 @@ fn without_browser(server: &str) -> String {
     format!("this machine has no display; open the link in a browser within five minutes.{tunnel}")
 }
 
-/// The browser gets a private file that leads to the link, because other users can read the arguments of a process.
+/// Opens `url` in `browser`. The browser gets a private file that redirects to the URL, because other users can read
+/// the arguments of a process.
 pub(super) fn open(browser: &Path, url: &str) -> anyhow::Result<()> {
     let folder = user_folder(env_vars::XDG_CONFIG_HOME, ".config")?;
     std::fs::create_dir_all(&folder).with_context(|| format!("cannot create {}", folder.display()))?;

@@ -282,7 +282,8 @@ fn set_role(format: OutputFormat, client: &Client, name: &str, change: RolePut) 
     Ok(())
 }
 
-/// Names what a user leaves in the workspaces where it may no longer submit. The change is made, so a failure only warns.
+/// Warns of the runs, endpoints and schedules that `user` leaves in the workspaces for which `is_lost` returns `true`,
+/// where the user may no longer submit. The change has already been made, so a failure to list them is only a warning.
 fn warn_of_remains(client: &Client, user: &str, is_lost: impl Fn(&str) -> bool) {
     let listed = client.workspaces().map_err(CliError::from).and_then(|all| {
         let mut lost = all.items.iter().filter(|workspace| is_lost(&workspace.name));
@@ -354,7 +355,7 @@ fn find_user(client: &Client, name: &str) -> Result<UserView, CliError> {
     })
 }
 
-/// All roles and teams of a user as text.
+/// Formats all roles and teams of `user` as text.
 fn roles(user: &UserView) -> String {
     let name = |role: RoleName| AccessRole::from(role).name();
     let cluster = user.cluster.map(|role| name(role).to_owned());

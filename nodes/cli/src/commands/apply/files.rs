@@ -15,22 +15,22 @@ use tidegate_spec::{FileKind, detect_file_kind, read_keys, suggest_kind_key};
 
 pub(super) struct PathToApply {
     pub(super) path: PathBuf,
-    /// The user named the file itself, not its folder.
+    /// Whether the user named the file itself, and not its folder.
     is_named: bool,
-    /// It lies in a folder that another file names as its `code`, so it is for the job's program.
+    /// Whether the file lies in a folder that another file names as its `code`, and so belongs to the job's program.
     is_code: bool,
-    /// A schedule names it as its job.
+    /// Whether a schedule names the file as its job.
     is_scheduled: bool,
 }
 
-/// A YAML file in a folder that is there for another purpose.
+/// A YAML file that was found in a folder and is not applied, because it has another purpose.
 #[derive(Serialize)]
 pub(super) struct Skipped {
     pub(super) file: String,
     pub(super) reason: String,
 }
 
-/// Each file once, those of a folder in the order of their names.
+/// Returns the files to apply from `paths`, each once. The files of a folder are in the order of their names.
 pub(super) fn find<'a>(
     paths: impl Iterator<Item = &'a PathBuf>,
     recursive: bool,
@@ -61,7 +61,8 @@ pub(super) fn find<'a>(
     Ok(found)
 }
 
-/// The folder that a file names as its `code`, unless the file lies in it. What is wrong with a file is reported when it is read.
+/// Returns the folder that `file` names as its `code`, unless the file itself lies in it. An invalid file gives `None`,
+/// since its errors are reported when it is read.
 fn code_folder(file: &Path) -> Option<PathBuf> {
     let keys = read_keys(file).ok()?;
     let file = file.canonicalize().ok()?;
@@ -70,7 +71,7 @@ fn code_folder(file: &Path) -> Option<PathBuf> {
     (!file.starts_with(&folder)).then_some(folder)
 }
 
-/// The job file that a schedule names.
+/// Returns the job file that the schedule in `file` names, if any.
 fn find_scheduled_job(file: &Path) -> Option<PathBuf> {
     let job = read_keys(file).ok()?.shift_remove("create_job")?;
     let job = job.get("job").unwrap_or(&job).as_str()?;

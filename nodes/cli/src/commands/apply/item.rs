@@ -1,4 +1,4 @@
-//! One file to apply: what it would do, and what it has done.
+//! One file to apply, with its dry run and the report of what applying it has done.
 
 use super::missing::RefusedRequest;
 use super::quota;
@@ -26,7 +26,7 @@ pub(super) struct ApplyItem {
     pub(super) content: Content,
 }
 
-/// Quotas, pools, bookings and assets come with their names.
+/// The parsed content of a file to apply. Quotas, pools, bookings and assets come with their names.
 pub(super) enum Content {
     Quota(String, QuotaPut),
     Pool(String, Value),
@@ -35,12 +35,12 @@ pub(super) enum Content {
     Job(Box<JobFile>),
 }
 
-/// What happens to an item.
+/// The report of what applying an item does, or would do.
 #[derive(Serialize)]
 pub(super) struct ItemReport {
     file: String,
     kind: &'static str,
-    /// Absent in a dry run of a job without a name.
+    /// The item's name. `None` in a dry run of a job without a name.
     name: Option<String>,
     #[serde(skip_serializing_if = "Option::is_none")]
     version: Option<String>,
@@ -75,7 +75,7 @@ impl fmt::Display for ItemReport {
 }
 
 impl ApplyItem {
-    /// The kind and the name, if the file is that of an asset.
+    /// Returns the kind and the name of the asset that the file defines, or `None` if it defines something else.
     pub(super) fn asset(&self) -> Option<(AssetKind, &str)> {
         match &self.content {
             Content::Asset(name, asset) => Some((asset.kind, name)),
@@ -83,7 +83,7 @@ impl ApplyItem {
         }
     }
 
-    /// The kind, the name and the version that the file gives.
+    /// Returns the kind, the name and the version that the file gives.
     pub(super) fn identity(&self) -> (&'static str, Option<&str>, Option<&str>) {
         match &self.content {
             Content::Quota(name, _) => (quota::QUOTA, Some(name), None),
@@ -94,7 +94,8 @@ impl ApplyItem {
         }
     }
 
-    /// Asks the server what the item would do. `earlier` are the items that will be applied before it.
+    /// Sends a dry run of the item to the server, and returns what the item would do. `earlier` are the items that will
+    /// be applied before it.
     pub(super) fn dry_run(
         &self,
         earlier: &[ItemReport],
@@ -233,7 +234,8 @@ impl ApplyItem {
         }
     }
 
-    /// The file of an unchanged datastore may have a new key.
+    /// Sends the secrets in an asset's file to the server. This is needed even if the asset is unchanged, because the
+    /// file of an unchanged datastore may have a new key.
     pub(super) fn renew_secrets(&self, client: &Client) -> Result<(), CliError> {
         match &self.content {
             Content::Asset(name, asset) => asset.send_secrets(name, client),
@@ -280,14 +282,14 @@ impl ItemReport {
         self.result != ItemResult::Unchanged && self.kind == kind.name && self.name.as_deref() == Some(name)
     }
 
-    /// Whether this item will remove the reason for which the server refuses a request now.
+    /// Returns `true` if applying this item will remove the reason for which the server refuses `request` now.
     fn provides(&self, request: &RefusedRequest<'_>) -> bool {
         self.result != ItemResult::Unchanged
             && self.name.as_ref().is_some_and(|name| request.waits_for(self.kind, name))
     }
 }
 
-/// Names the file in an error that does not name it.
+/// Adds the file's `path` to an `error` that does not name it yet.
 pub(super) fn in_file(error: CliError, path: &Path) -> CliError {
     let file = path.display();
     match error {

@@ -1,6 +1,7 @@
-//! What the server lacks for a file, which an earlier file may yet bring.
+//! Finds out what is missing on the server for a file, which an earlier file may yet provide.
 //!
-//! The `type` and the `action` of a refusal give the kind, and the request has the name at the refusal's `key`.
+//! The `type` and the `action` of a refusal give the kind of the missing thing, and the request has its name at the
+//! refusal's `key`.
 
 use super::item::{POOL, RUN};
 use serde_json::Value;
@@ -12,14 +13,14 @@ use tidegate_spec::CommandJob;
 pub(super) struct RefusedRequest<'a> {
     pub(super) problem: &'a Problem,
     pub(super) body: Value,
-    /// The job that it submits or schedules.
+    /// The job that the request submits or schedules, if any.
     pub(super) job: Option<&'a CommandJob>,
-    /// The asset to which it belongs, as a deployment does to its endpoint.
+    /// The name of the asset to which the request's asset belongs, as a deployment does to its endpoint.
     pub(super) parent: Option<&'a str>,
 }
 
 impl RefusedRequest<'_> {
-    /// Whether a new or changed thing of this kind and name may remove the reason for the refusal.
+    /// Returns `true` if a new or changed item with `kind` and `name` may remove the reason for the refusal.
     pub(super) fn waits_for(&self, kind: &str, name: &str) -> bool {
         if self.problem.word() == "bad-specification" {
             // A missing component, or an earlier version of an asset, makes the steps of a pipeline wrong.
@@ -59,7 +60,8 @@ impl RefusedRequest<'_> {
         written.map(name_in).or_else(|| self.job?.pool())
     }
 
-    /// Null if the refusal has no key, or one that leads into a registered component.
+    /// Returns the request's value at the refusal's key. That is null if the refusal has no key, or one that leads into
+    /// a registered component.
     fn at_key(&self) -> &Value {
         self.problem
             .key
@@ -69,12 +71,13 @@ impl RefusedRequest<'_> {
             .fold(&self.body, |value, part| &value[part])
     }
 
-    /// `None` also for an expression, whose value is elsewhere.
+    /// Returns the string at the refusal's key. Returns `None` if there is none, or if it is an expression, whose value
+    /// is elsewhere.
     fn text_at_key(&self) -> Option<&str> {
         self.at_key().as_str().filter(|text| !text.starts_with("${{"))
     }
 
-    /// The reference that was refused, or else the whole request.
+    /// Returns the reference that was refused, or else the whole request.
     fn suspect(&self) -> &Value {
         if self.text_at_key().is_some_and(is_reference) { self.at_key() } else { &self.body }
     }
@@ -93,7 +96,7 @@ fn refers_to(value: &Value, name: &str) -> bool {
     }
 }
 
-/// The name in `azureml:NAME:1`, `NAME@latest`, `models:/NAME/1` or a resource id of Azure.
+/// Returns the name in `azureml:NAME:1`, `NAME@latest`, `models:/NAME/1` or a resource id of Azure.
 fn name_in(reference: &str) -> &str {
     let rest = reference.trim_start_matches("azureml:").trim_start_matches("models:/");
     if rest.starts_with('/') {

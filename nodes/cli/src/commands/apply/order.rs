@@ -5,18 +5,18 @@ use crate::commands::assets::commands_of;
 use crate::error::CliError;
 use tidegate_scheduler::sorting::CompactSort;
 
-/// Items are applied in the order of these variants, and then in that of their fields.
+/// The sort key of an item. Items are applied in the order of these variants, and then in that of their fields.
 #[derive(PartialEq, Eq, PartialOrd, Ord)]
 enum ApplyStage {
-    /// A region has at least what its workspaces and teams own, so it comes before them.
+    /// A quota. A region has at least what its workspaces and teams own, so its quota comes before theirs.
     Quota {
         depth: u8,
     },
     AssetOfPools,
     Pool,
     Booking,
-    /// The version that is added last is the latest. A file without one is compared with the latest: if it came first, the
-    /// next `apply` would add it again.
+    /// An asset. The version that is added last becomes the latest. A file without a version comes last, because it is
+    /// compared with the latest: if it came first, the next `apply` would add it again.
     Asset {
         kind_position: usize,
         is_unversioned: bool,
@@ -65,7 +65,7 @@ pub(super) fn sort_by_dependencies(mut items: Vec<ApplyItem>) -> Result<Vec<Appl
     Ok(ordered)
 }
 
-/// The numbers in a version, so that 1.10 comes after 1.9.
+/// Returns the numbers in `version`, for sorting, so that 1.10 comes after 1.9.
 fn numbers(version: &str) -> Vec<u64> {
     version.split(|c: char| !c.is_ascii_digit()).filter_map(|digits| digits.parse().ok()).collect()
 }
@@ -75,7 +75,7 @@ fn waits_for(item: &ApplyItem, other: &ApplyItem) -> bool {
     item.job.tidegate.after.iter().any(|after| other.job.name.as_ref() == Some(&after.run))
 }
 
-/// Two files for one thing would undo each other at every `apply`.
+/// Fails if two of `items` define the same thing, since their files would undo each other at every `apply`.
 fn refuse_duplicates(items: &[ApplyItem]) -> Result<(), CliError> {
     let mut seen = std::collections::HashMap::new();
     for item in items {

@@ -31,7 +31,8 @@ pub(super) fn read(path: &Path) -> Result<Content, CliError> {
     Ok(Content::Quota(name.into_iter().flatten().collect::<Vec<_>>().join("/"), quota))
 }
 
-/// What setting the quota would do. The server checks it only when it is set, which is before all else.
+/// Returns what setting the quota would do. The server checks a quota only when it is set, which happens before all
+/// other items are applied.
 pub(super) fn preview_effect(wanted: &QuotaPut, client: &Client) -> Result<ItemResult, CliError> {
     let is_same = |quota: &QuotaView| match wanted.allowance {
         Some(_) => quota.allowance == wanted.allowance,

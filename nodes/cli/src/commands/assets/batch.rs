@@ -224,7 +224,7 @@ fn nameless(key: &str, option: &str) -> CliError {
     CliError::Usage(format!("the file has no `{key}`; give one with `{option} NAME`"))
 }
 
-/// The name in the file, and the definition.
+/// Reads the file of a batch endpoint, and returns the name in it and the definition.
 fn read_endpoint(file: &Path) -> Result<(Option<String>, Value), CliError> {
     let mut keys = read_keys(file)?;
     if keys.shift_remove("identity").is_some_and(|identity| identity["type"].as_str() != Some("none")) {
@@ -240,7 +240,8 @@ fn read_endpoint(file: &Path) -> Result<(Option<String>, Value), CliError> {
     Ok((name, keys.into()))
 }
 
-/// The file, its definition, and the local content that this names.
+/// Reads the file of a batch deployment. Returns the file, its definition, and the local content that the definition
+/// refers to.
 fn read_deployment(
     path: &Path,
     model: Option<&str>,
@@ -254,7 +255,7 @@ fn read_deployment(
     Ok((file, definition, upload))
 }
 
-/// Gives an error at a key of the job its line in the deployment's file.
+/// Adds the line in the deployment's `file` to an error at a key of the job.
 fn locate_error(file: &BatchDeploymentFile, error: CliError) -> CliError {
     match error {
         CliError::Spec(errors) => {

@@ -15,7 +15,8 @@ use tidegate_scheduler::asset::{ComponentKind, KindType};
 use tidegate_spec::{Converted, PipelineDocument, SpecError};
 
 impl KindCommands for ComponentKind {
-    /// The definition includes the components that it names by file, and has addresses for its code.
+    /// Reads a component's file. The resulting definition includes the components that the file names by path, and has
+    /// content addresses for its code.
     fn read(&self, path: &Path) -> Result<AssetFile, CliError> {
         let mut document = PipelineDocument::read_component(path)?;
         print_warnings(&[document.check_component()?, document.changed_values()].concat());

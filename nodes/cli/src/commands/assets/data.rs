@@ -110,7 +110,8 @@ impl KindCommands for DataAssetKind {
     }
 }
 
-/// Where no local path can be meant, `DATASTORE/PATH` is enough.
+/// Expands the short form `DATASTORE/PATH` to a full address, for arguments that cannot be a local path. Other
+/// addresses are returned unchanged.
 fn in_datastore(path: &str) -> String {
     let (name, rest) = path.split_once('/').unwrap_or((path, ""));
     if name.contains([':', '@']) {
@@ -196,7 +197,7 @@ fn with_local_files(mut file: AssetFile, folder: &Path) -> Result<AssetFile, Cli
     Ok(file)
 }
 
-/// Says how jobs name what was registered.
+/// Prints a note on how jobs refer to the version that was registered.
 fn note_use(AssetView { name, version, definition, .. }: &AssetView) {
     if let Some(why) = definition.as_ref().and_then(|keys| keys["origin"]["not_listed"].as_str()) {
         note(format_args!("warning: the files were not listed, so no run will notice if they change: {why}"));
@@ -204,7 +205,7 @@ fn note_use(AssetView { name, version, definition, .. }: &AssetView) {
     note(format_args!("jobs name it as the input `{{path: \"azureml:{name}:{version}\"}}`"));
 }
 
-/// Ends the YAML of a version with comments, so that it stays a file for `apply`.
+/// Prints the runs that use a version, as a YAML comment, so that the output stays a valid file for `apply`.
 fn note_runs(name: &str, version: &str, client: &Client) -> Result<(), CliError> {
     let lineage = client.data_lineage(name, version)?;
     let names: Vec<&str> = lineage.used_by.iter().take(NAMED_RUNS).map(|run| run.name.as_str()).collect();
@@ -230,7 +231,7 @@ fn row(asset: &AssetView) -> [String; 8] {
     [name, version, latest, text(&keys["type"]), files, bytes, added, from]
 }
 
-/// What a run reads from data assets and datastores, and what it writes there.
+/// Describes what `run` reads from data assets and datastores, and what it writes there.
 pub(crate) fn describe_data(run: &RunDetails) -> String {
     let pinned = |prefix: &'static str| {
         run.properties

@@ -83,7 +83,8 @@ fn delete_datastore(name: &str, client: &Client) -> Result<(), CliError> {
     Ok(())
 }
 
-/// Steps, trials and scheduled runs look a datastore up only when they are submitted.
+/// Warns of the schedules and open runs that name `datastore`. Steps, trials and scheduled runs look a datastore up
+/// only when they are submitted.
 fn warn_of_uses(datastore: &str, client: &Client) -> Result<(), CliError> {
     const PAGE: usize = 1000;
     let address = format!("/datastores/{datastore}/");

@@ -224,7 +224,8 @@ fn delete(names: &[String], yes: bool, format: OutputFormat, client: &Client) ->
     })
 }
 
-/// `endpoint invoke` takes batch endpoints too, so people expect the other commands to know them.
+/// Fetches the online endpoint `name`, and returns a helpful error if it is a batch endpoint. `endpoint invoke` accepts
+/// batch endpoints too, so users expect the other commands to know them.
 fn online(client: &Client, name: &str) -> Result<EndpointStatus, CliError> {
     match client.endpoint(name) {
         Err(ClientError::Refused(problem))
@@ -291,7 +292,8 @@ impl InvokeArgs {
 }
 
 impl EndpointLogsArgs {
-    /// The instances that have begun. Where none has, or the last has failed, the one that ended.
+    /// Returns the runs of the instances that have started. Where none has started, or the last one has failed,
+    /// includes the run that ended.
     fn list_runs(&self, client: &Client) -> Result<Vec<String>, CliError> {
         let mut deployments = online(client, &self.name)?.deployments;
         deployments.retain(|deployment| self.deployment.as_ref().is_none_or(|name| *name == deployment.name));

@@ -32,7 +32,8 @@ impl KindCommands for EnvironmentKind {
         matches.subcommand_matches("build").map(parse_action::<EnvironmentBuildArgs>)
     }
 
-    /// The definition has the content of all files that it names, or their addresses, as in a job.
+    /// Reads an environment's file. The resulting definition has the content of all files that it names, or their
+    /// addresses, as in a job.
     fn read(&self, path: &Path) -> Result<AssetFile, CliError> {
         let mut environment = read_environment(path)?;
         let version = environment.version.take();

@@ -21,7 +21,7 @@ pub(crate) struct AssetFile {
     upload: Upload,
     /// The job that the asset submits, with content of its own.
     pub(crate) job: Option<Box<JobFile>>,
-    /// The names and values of the credentials that the file has in plain text.
+    /// The names and values of the credentials that the file has in plain text, which are sent as secrets.
     secrets: Vec<(String, String)>,
 }
 
@@ -31,7 +31,8 @@ impl AssetFile {
         AssetFile { kind, name, put, upload: Upload::default(), job: None, secrets: Vec::new() }
     }
 
-    /// All keys but `$schema`, `name` and `version` are the definition.
+    /// Creates an `AssetFile` from the `keys` of a file. All keys but `$schema`, `name` and `version` form the
+    /// definition.
     pub(super) fn from_keys(kind: AssetKind, mut keys: Map<String, Value>) -> AssetFile {
         keys.shift_remove("$schema");
         let name = take_text(&mut keys, "name");
@@ -60,7 +61,8 @@ impl AssetFile {
         AssetFile { upload, ..self }
     }
 
-    /// If the definition's `path` is local, gathers it as an input of a job is, and returns it. It starts at `folder`.
+    /// Gathers the definition's `path` for upload like an input of a job, and returns it. A relative path starts at
+    /// `folder`. Returns `None` if the path is not local.
     pub(super) fn gather_path(&mut self, folder: &Path) -> Result<Option<PathBuf>, CliError> {
         let written = self.put.definition["path"].as_str();
         let Some(path) = written.and_then(|path| DataPath::parse(path).resolve(folder)) else {
@@ -97,7 +99,7 @@ impl AssetFile {
         Ok(())
     }
 
-    /// Sends the files of a data asset or a model, and says what has happened if that adds no version.
+    /// Uploads the files of a data asset or a model and registers them. Prints a note if that adds no version.
     pub(super) fn register(&self, name: &str, client: &Client) -> Result<AssetView, CliError> {
         let before = client.asset(self.kind, name, LATEST);
         let uploaded = send_and_count(&self.upload, client)?;
@@ -125,12 +127,12 @@ impl AssetFile {
     }
 }
 
-/// The directory at which the relative paths in a file start.
+/// Returns the directory against which the relative paths in `file` are resolved.
 pub(super) fn folder_of(file: &Path) -> &Path {
     file.parent().unwrap_or(Path::new(""))
 }
 
-/// Removes a key whose value is text, although YAML may have read it as a number.
+/// Removes `key` from `keys`, and returns its value as text, even if YAML has read it as a number.
 pub(super) fn take_text(keys: &mut Map<String, Value>, key: &str) -> Option<String> {
     match keys.shift_remove(key)? {
         Value::String(text) => Some(text),

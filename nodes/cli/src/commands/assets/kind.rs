@@ -1,4 +1,4 @@
-//! All that differs between kinds of asset in the command line.
+//! The trait that holds everything in the command line that differs between kinds of asset.
 
 use super::file::AssetFile;
 use super::standard::{self, NamedVersion};
@@ -17,17 +17,18 @@ use tidegate_spec::{Converted, SpecError, read_keys};
 /// The defaults give a kind the standard subcommands `apply`, `list`, `show` and `delete`, and send the keys of its files
 /// to the server as they are.
 pub(crate) trait KindCommands: KindType {
-    /// `tidegate KIND` with its subcommands.
+    /// Returns the clap definition of `tidegate KIND` with its subcommands.
     fn command(&self) -> Command {
         standard::command(self.kind())
     }
 
-    /// Parses a subcommand that the kind adds or replaces. `None` leaves it to the standard one of that name.
+    /// Parses a subcommand that the kind adds or replaces. Returns `None` to leave it to the standard subcommand of
+    /// that name.
     fn parse_own(&self, _matches: &ArgMatches) -> Option<ParsedAction> {
         None
     }
 
-    /// Whether output names an asset as `NAME:VERSION`.
+    /// Returns `true` if output names an asset of this kind as `NAME:VERSION`.
     fn shows_versions(&self) -> bool {
         !self.kind().properties().keeps_one_version
     }
@@ -63,7 +64,7 @@ pub(crate) trait KindCommands: KindType {
         Ok(())
     }
 
-    /// What `list` prints for people.
+    /// Formats `versions` as the table that `list` prints for people.
     fn table(&self, versions: &[AssetView]) -> String {
         table(["NAME", "VERSION", "LATEST", "ADDED"], versions.iter().map(standard::row))
     }
@@ -73,7 +74,7 @@ pub(crate) trait KindCommands: KindType {
         standard::print_as_file(self.kind(), &asset)
     }
 
-    /// Whether `show` says when the version was added.
+    /// Returns `true` if `show` prints when the version was added.
     fn shows_time_added(&self) -> bool {
         false
     }
@@ -88,18 +89,18 @@ pub(crate) trait KindCommands: KindType {
 
     // Commands that take files of any kind.
 
-    /// Whether a pool may name such an asset, so that `tidegate apply` must apply it before pools.
+    /// Returns `true` if a pool may name an asset of this kind, so that `tidegate apply` must apply it before pools.
     fn is_used_by_pools(&self) -> bool {
         false
     }
 
-    /// What `tidegate apply` suggests after it has changed such an asset.
+    /// Returns the next step that `tidegate apply` suggests after it has changed an asset of this kind, if any.
     fn next_step(&self, _name: &str) -> Option<String> {
         None
     }
 
-    /// For `tidegate convert`: what would be refused or have no effect, as far as that needs no server. An error ends the
-    /// command, whereas findings are printed with the file.
+    /// Returns what would be refused or have no effect in a file, as far as that can be found without a server. Used by
+    /// `tidegate convert`, where an error ends the command, whereas findings are printed with the file.
     fn collect_findings(
         &self,
         _path: &Path,
@@ -108,7 +109,8 @@ pub(crate) trait KindCommands: KindType {
         Ok(Vec::new())
     }
 
-    /// For `tidegate spec`: the body of Azure ML's request. `None` leaves the file to the reader of jobs and pools.
+    /// Returns the body of Azure ML's REST request for a file, for `tidegate spec`. Returns `None` to leave the file to
+    /// the reader of jobs and pools.
     fn rest_body(&self, _path: &Path) -> Result<Option<Value>, SpecError> {
         Ok(None)
     }

@@ -151,7 +151,8 @@ impl KindCommands for ModelKind {
     }
 }
 
-/// Gathers a local `path`, and notes whether it is a file: once uploaded, that looks like a directory with one file.
+/// Gathers a local `path`, and records in the definition whether it is a file, because an uploaded file looks like a
+/// directory with one file.
 fn with_local_files(mut file: AssetFile, folder: &Path) -> Result<AssetFile, CliError> {
     if let Some(path) = file.gather_path(folder)? {
         file.put.definition["is_file"] = path.is_file().into();
@@ -169,7 +170,8 @@ fn warn_of_deployments(deleted: &str, client: &Client) {
     }
 }
 
-/// The number of a version that is to be deleted. Jobs may rely on its alias, so one that has an alias must be named by it.
+/// Returns the number of the model `version` that is to be deleted. Jobs may rely on a version's alias, so a version
+/// that has an alias must be named by that alias.
 fn to_delete(client: &Client, name: &str, version: &str) -> Result<String, CliError> {
     let AssetView { version: number, aliases, .. } = client.asset(AssetKind::MODEL, name, version)?;
     match aliases.first() {
@@ -183,7 +185,7 @@ fn to_delete(client: &Client, name: &str, version: &str) -> Result<String, CliEr
     }
 }
 
-/// Says why a version has no files, if MLflow's API has registered it so.
+/// Explains why a version has no files, if MLflow's API has registered it without any. Returns `None` otherwise.
 fn explain_missing_files(view: &AssetView) -> Option<String> {
     if view.is_prompt {
         return Some(format!(
@@ -327,7 +329,7 @@ fn row(model: &AssetView) -> [String; 8] {
     [name, version, latest, model.aliases.join(", "), stage, added, author, remark.to_owned()]
 }
 
-/// The registered models among the inputs of a run, for people.
+/// Formats the registered models among the inputs of `run` for people.
 pub(crate) fn describe_models(run: &RunDetails) -> String {
     let model = |(key, value): (&String, &Option<String>)| {
         let value = value.as_ref().filter(|value| !value.starts_with("azureml://jobs/"))?;

@@ -82,7 +82,7 @@ impl KindCommands for ScheduleKind {
         Ok(file)
     }
 
-    /// Says so if the schedule gets another owner.
+    /// Stores the schedule, and prints a warning if that gives it another owner.
     fn put(&self, name: &str, wanted: &AssetPut, client: &Client) -> Result<AssetView, CliError> {
         let before = client.schedule_status(name).ok().map(|status| status.owner);
         let applied = client.put_asset(AssetKind::SCHEDULE, name, wanted)?;
@@ -111,7 +111,8 @@ impl KindCommands for ScheduleKind {
     }
 }
 
-/// The keys with which a schedule overrides its job have line 0, since they are not in the job's file.
+/// Attributes an `error` in a key with which `schedule` overrides its job to the schedule's file. Such keys have line
+/// 0, since they are not in the job's file.
 fn in_override(error: CliError, schedule: &Path) -> CliError {
     let CliError::Spec(errors) = &error else { return error };
     let Some(wrong) = errors.iter().find(|error| error.place().line == Some(0)) else { return error };
@@ -194,7 +195,7 @@ fn outcome(time: &ScheduledTime) -> String {
     }
 }
 
-/// Reasons stand below the table, which would cut them.
+/// Formats the schedules as a table. Reasons are printed below the table, which would truncate them.
 fn list(all: &[ScheduleStatus]) -> String {
     let mut reasons = String::new();
     let mut row = |status: &ScheduleStatus| {

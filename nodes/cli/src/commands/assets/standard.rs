@@ -74,7 +74,8 @@ pub(super) fn command_with(kind: AssetKind, subcommands: impl IntoIterator<Item 
         .subcommands(subcommands)
 }
 
-/// `apply`, `list`, `show` and `delete`. A page of the help replaces the example of each.
+/// Returns the clap definitions of `apply`, `list`, `show` and `delete` for `kind`. A page of the help replaces the
+/// example of each.
 pub(super) fn subcommands(kind: AssetKind) -> [Command; 4] {
     let one = kind.with_article();
     let all = kind.plural;
@@ -164,7 +165,7 @@ pub(super) fn send_and_print(
     Ok(applied)
 }
 
-/// The columns that each list of versions has: `NAME`, `VERSION`, `LATEST` and `ADDED`.
+/// Returns the columns that every list of versions has: `NAME`, `VERSION`, `LATEST` and `ADDED`.
 pub(super) fn row(asset: &AssetView) -> [String; 4] {
     let latest = if asset.latest { "yes" } else { "" };
     let added = asset.added_at.as_ref().map(|added| added.0.clone()).unwrap_or_default();
@@ -201,7 +202,8 @@ pub(super) fn print_as_file(kind: AssetKind, asset: &AssetView) -> Result<(), Cl
     OutputFormat::Yaml.print(&Value::Object(file), |_| String::new())
 }
 
-/// Each name with its version. Nothing is deleted if one of them lacks it.
+/// Returns the name and the version of each of `assets`. Fails if one of them has no version, so that nothing is
+/// deleted.
 pub(super) fn require_versions(
     kind: AssetKind,
     assets: &[NamedVersion],
@@ -218,7 +220,7 @@ pub(super) fn require_versions(
     Ok(versions)
 }
 
-/// Returns what was deleted, as `NAME:VERSION`.
+/// Deletes one version of an asset, and returns it as `NAME:VERSION`.
 pub(super) fn delete_version(
     kind: AssetKind,
     name: &str,

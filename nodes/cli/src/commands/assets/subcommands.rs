@@ -15,7 +15,7 @@ pub(crate) trait AssetAction: Debug {
 
 pub(crate) type ParsedAction = Result<Box<dyn AssetAction>, clap::Error>;
 
-/// Parses the chosen subcommand if `Own` has it.
+/// Parses the chosen subcommand as an `Own`. Returns `None` if `Own` has no such subcommand.
 pub(super) fn parse_as<Own: Subcommand + AssetAction + 'static>(
     matches: &ArgMatches,
 ) -> Option<ParsedAction> {

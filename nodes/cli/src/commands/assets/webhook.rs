@@ -88,7 +88,7 @@ fn send_test(name: &str, format: OutputFormat, client: &Client) -> Result<(), Cl
     if result.delivered { Ok(()) } else { Err(CliError::Command(1)) }
 }
 
-/// The status of one webhook or of all. Warns of those that cannot work.
+/// Fetches the status of the webhook `name`, or of all webhooks. Warns of those that cannot work.
 fn fetch_statuses(name: Option<String>, client: &Client) -> Result<Vec<WebhookStatus>, CliError> {
     let names = match name {
         Some(name) => vec![name],
@@ -127,7 +127,7 @@ fn text(all: &[WebhookStatus]) -> String {
     table(head, all.iter().map(row)) + &all.iter().filter_map(failure).collect::<String>()
 }
 
-/// The latest version goes last, so that no earlier one is used meanwhile.
+/// Deletes all versions of the webhook `name`. The latest version goes last, so that no earlier one is used meanwhile.
 fn delete_all_versions(name: &str, client: &Client) -> Result<(), CliError> {
     // This fails if there is no such webhook.
     client.webhook_status(name)?;

@@ -130,7 +130,8 @@ fn parse_gpus(text: &str) -> Result<(Option<String>, u32), &'static str> {
     Ok((model.map(str::to_owned), count))
 }
 
-/// Rejects a bare number, which the server would read as seconds although hours are more likely meant.
+/// Parses a duration argument. Rejects a bare number, which the server would read as seconds although hours are more
+/// likely meant.
 fn parse_span(text: &str) -> Result<String, &'static str> {
     if text.trim().parse::<u64>().is_ok() {
         return Err("give a unit, as in 30m, 2h or 1d");
@@ -222,7 +223,8 @@ impl MaintenanceOptions {
         self.duration.is_some()
     }
 
-    /// Books a node or a machine for nobody. The booking's name has the start, so a node can have several.
+    /// Books the node or machine `target` for maintenance. The booking's name includes its start time, so a node can
+    /// have several such bookings.
     pub(super) fn schedule(
         &self,
         format: OutputFormat,
@@ -260,7 +262,7 @@ fn print_applied(format: OutputFormat, applied: &BookingApplied, is_dry_run: boo
     Ok(())
 }
 
-/// Tells the operator when a booking holds, which runs it stops, and what may surprise them.
+/// Prints when `booking` applies, which runs it stops, and what may surprise the operator.
 pub(crate) fn print_consequences(booking: &BookingView) {
     let BookingView { name, resources, pool, holder, .. } = booking;
     let window = booking.windows.first().map(format_window).unwrap_or_default();

@@ -55,24 +55,25 @@ fn cost_table(by: &str, report: &CostReport) -> String {
     table([&by.to_uppercase(), "VM HOURS", "WORK", "LOST", "BOOT", "IDLE", "TOTAL"], rows.chain([total]))
 }
 
-/// A VM with a price costs more than a billionth of a dollar in a second.
+/// Returns `true` if `cost` is for VMs whose price is unknown: it is zero despite at least a second of VM time. A VM
+/// with a price costs more than a billionth of a dollar in a second.
 fn has_no_price(cost: &CostView) -> bool {
     cost.total == 0.0 && cost.vm_seconds >= 1.0
 }
 
-/// Says so if the money of the month is spent.
+/// Returns a description of the consequences if this month's budget is spent, and otherwise `None`.
 pub(crate) fn describe_spent_budget(spending: &SpendingView) -> Option<String> {
     let limit = spending.max_monthly_cost.filter(|limit| spending.monthly_cost >= *limit)?;
     let held = if spending.stop_at_limit { ", and those that were active are held" } else { "" };
     Some(format!("has spent its {} of this month, so no run starts there{held}", dollars(limit)))
 }
 
-/// To the cent; less than a dollar with four digits, as prices are written.
+/// Formats `amount` as dollars, to the cent. An amount below a dollar gets four decimal places, as prices are written.
 pub(crate) fn dollars(amount: f64) -> String {
     if amount > 0.0 && amount < 1.0 { format!("${amount:.4}") } else { format!("${amount:.2}") }
 }
 
-/// What is spent an hour and this month, each with its limit.
+/// Formats the spending per hour and the spending of this month, each with its limit.
 pub(super) fn format_spending(view: &SpendingView) -> [String; 2] {
     let of = |(spent, limit): (f64, Option<f64>)| {
         dollars(spent) + &limit.map(|limit| format!(" of {}", dollars(limit))).unwrap_or_default()
@@ -81,7 +82,7 @@ pub(super) fn format_spending(view: &SpendingView) -> [String; 2] {
     [of((view.hourly_cost, view.max_hourly_cost)), of((view.monthly_cost, view.max_monthly_cost)) + cap]
 }
 
-/// The cost of a run.
+/// Formats the cost of a run, including the part for lost work.
 pub(crate) fn format_run_cost(cost: &CostView) -> String {
     if has_no_price(cost) {
         return "unknown: its VM size has no price".to_owned();

@@ -126,7 +126,8 @@ impl NodeResumeArgs {
     }
 }
 
-/// People see the indices that `--element` takes. JSON and YAML keep the numbers of the API.
+/// Names the array elements on `nodes` by the indices that `--element` takes, if the output is a table. JSON and YAML
+/// keep the numbers of the API.
 fn label_elements(format: OutputFormat, client: &Client, nodes: &mut [NodeView]) -> Result<(), CliError> {
     if format == OutputFormat::Table {
         name_by_indices(client, nodes)?;
@@ -134,7 +135,7 @@ fn label_elements(format: OutputFormat, client: &Client, nodes: &mut [NodeView])
     Ok(())
 }
 
-/// How a message names what was typed: a node, or a machine with all its nodes.
+/// Returns how a message refers to the `typed` name: as a node, or as a machine with all its nodes.
 fn describe_target(node: &NodeView, typed: &str) -> String {
     let kind = if node.name == typed { "node" } else { "machine" };
     format!("{kind} {typed}")
@@ -230,7 +231,7 @@ fn page(node: &NodeView) -> String {
     ])
 }
 
-/// One line for each run that counts against a quarantined node.
+/// Formats one line for each run that counts against a quarantined node.
 fn incidents(quarantine: &QuarantineView) -> String {
     let lines = quarantine.incidents.iter().map(|incident| {
         let ended = incident.ended.as_ref().map_or(UNKNOWN, |ended| ended.0.as_str());
@@ -239,12 +240,13 @@ fn incidents(quarantine: &QuarantineView) -> String {
     lines.collect::<Vec<_>>().join("\n")
 }
 
-/// The state for people, who may switch off a machine that is called drained. JSON has `drained` from the start of a drain.
+/// Returns the state of `node` to show to people: a drained node that still has runs is shown as draining, because
+/// people may switch off a machine that is called drained. JSON has `drained` from the start of a drain.
 pub(crate) fn shown_state(node: &NodeView) -> NodeState {
     if node.state == NodeState::Drained && !node.runs.is_empty() { NodeState::Draining } else { node.state }
 }
 
-/// The state of a node, with the reason if there is one.
+/// Formats the state of `node`, with the reason if there is one.
 fn state(node: &NodeView) -> String {
     match &node.reason {
         Some(reason) => format!("{}: {reason}", shown_state(node)),
@@ -252,7 +254,7 @@ fn state(node: &NodeView) -> String {
     }
 }
 
-/// The nodes as a table. Columns about machines and GPUs are there if any node has them.
+/// Formats `nodes` as a table. The columns about machines and GPUs are included only if any node has values for them.
 fn list(nodes: &[NodeView]) -> String {
     let headings = [
         "NAME",

@@ -184,7 +184,7 @@ pub(crate) fn check(pool: &mut PoolSpec) -> Result<(), CliError> {
     Ok(())
 }
 
-/// Whether the pool's nodes are machines that joined.
+/// Returns `true` if the pool's nodes are machines that joined.
 fn has_machines(pool: &PoolView) -> bool {
     pool.provider == "static"
 }
@@ -194,7 +194,8 @@ pub(crate) fn to_pool_spec(pool: &PoolView) -> Result<PoolSpec, CliError> {
     PoolSpec::from_json(&pool.file()).map_err(|error| CliError::Spec(vec![error]))
 }
 
-/// The pool is checked after the last change, since some keys belong together.
+/// Returns `pool` with the `--set` `changes` applied. The pool is checked only after the last change, since some keys
+/// belong together.
 fn with_changes(pool: &PoolSpec, changes: &[String]) -> Result<PoolSpec, CliError> {
     let mut value = serde_json::to_value(pool).map_err(anyhow::Error::from)?;
     set_all(&mut value, changes)?;
@@ -253,7 +254,8 @@ impl PoolDeleteArgs {
     }
 }
 
-/// Explains an empty result of `--pool`. It is no error, since the runs of a deleted pool can still be listed.
+/// Prints a note if `pool` does not exist, to explain an empty result of `--pool`. That is no error, since the runs of
+/// a deleted pool can still be listed.
 pub(crate) fn note_if_unknown(pool: Option<&str>, client: &Client) -> Result<(), CliError> {
     if let Some(pool) = pool
         && client.pools()?.items.iter().all(|known| known.name != pool)
@@ -295,13 +297,13 @@ fn row(pool: &PoolView) -> [String; 9] {
     ]
 }
 
-/// What a node offers, as text.
+/// Formats the resources that a node offers.
 pub(super) fn offer(vcpu: u32, memory_mib: u64, gpus: f64) -> String {
     let gpus = if gpus > 0.0 { format!(", {gpus} GPU") } else { String::new() };
     format!("{vcpu} vCPU, {}{gpus}", mib(memory_mib))
 }
 
-/// What the nodes of a pool offer; a line for each size of unequal machines.
+/// Formats what the nodes of `pool` offer, with a line for each size if its machines are unequal.
 fn sizes(pool: &PoolView) -> String {
     let Some(sizes) = &pool.machine_sizes else {
         return format!("{} ({})", pool.size, offer(pool.vcpu, pool.memory_mib, pool.gpus));
@@ -386,7 +388,7 @@ fn on_or_off(is_on: bool) -> String {
     if is_on { "on" } else { "off" }.to_owned()
 }
 
-/// Why a pool is drained, and the command that ends it.
+/// Formats the reason why `pool` is drained, with the command that ends the drain.
 fn describe_drain(pool: &PoolView, why: &str) -> String {
     let why = if why.is_empty() { "yes" } else { why };
     let resume = format!("`tidegate pool resume {}`", pool.name);
@@ -416,14 +418,14 @@ fn format_classes(classes: &Value) -> Option<String> {
     Some(classes.as_object()?.iter().map(format_class).collect::<Vec<_>>().join("\n"))
 }
 
-/// A rule for stalls or idle GPUs, if the pool has it.
+/// Formats a pool's rule for stalls or idle GPUs. Returns `None` if the pool does not have the rule.
 fn stall_rule(rule: &Value) -> Option<String> {
     let limit =
         rule["max_restarts"].as_u64().map(|max| format!(" (max_restarts: {max})")).unwrap_or_default();
     Some(format!("{} after {}{limit}", rule["action"].as_str()?, span(rule["after"].as_f64()?)))
 }
 
-/// The preemption policy, with the run time after which runs can be preempted.
+/// Formats the pool's preemption policy, with the run time after which runs can be preempted.
 fn preemption(pool: &PoolView) -> String {
     match pool.min_run_time {
         0.0 => pool.preemption.clone(),

@@ -92,7 +92,8 @@ fn row(provider: &ProviderView) -> [String; 5] {
     ]
 }
 
-/// Says for how long the VMs of an account have been out of sight, and whether its money is spent.
+/// Warns of each account whose VMs the leader cannot list or delete, with the duration of the problem, and of each
+/// whose budget is spent.
 pub(crate) fn warn_of_problems(providers: &[ProviderView]) {
     for ProviderView { name, problem, problem_since, spending, .. } in providers {
         if let Some(spent) = describe_spent_budget(spending) {

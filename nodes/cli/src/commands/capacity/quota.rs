@@ -1,4 +1,4 @@
-//! `tidegate quota` lists and sets quota: that of VMs, and that of what runs hold.
+//! `tidegate quota` lists and sets both kinds of quota: quotas on VMs, and quotas on the resources that runs hold.
 
 mod import;
 mod of_runs;
@@ -169,7 +169,8 @@ impl QuotaSetArgs {
         Ok(())
     }
 
-    /// Prints what a new limit has removed from the allowance `granted`, and the server's warnings.
+    /// Prints a warning if a new plain limit has replaced options of the existing allowance `granted`, followed by the
+    /// server's `warnings`.
     fn print_warnings(&self, granted: Option<QuotaAllowance>, warnings: &[String]) {
         let is_replaced = self.limit.is_some_and(|limit| limit.0.is_some());
         if let Some(options) = granted.filter(|_| is_replaced).and_then(|granted| self.beyond_limit(granted))
@@ -179,8 +180,8 @@ impl QuotaSetArgs {
         warnings.iter().for_each(|warning| note(format_args!("warning: {warning}")));
     }
 
-    /// Refuses `--workspace`, which is easily confused with `--for-workspace`. If it only comes from the environment,
-    /// a note is enough.
+    /// Rejects `--workspace`, which is easily confused with `--for-workspace`. If the workspace only comes from the
+    /// environment, prints a note instead.
     fn check_workspace_option(&self, workspace: &str) -> Result<(), CliError> {
         if std::env::var(env_vars::TIDEGATE_WORKSPACE).is_ok_and(|set| set == workspace) {
             note(format_args!(
@@ -193,7 +194,8 @@ impl QuotaSetArgs {
         )))
     }
 
-    /// The options of an allowance that a plain limit lacks, if it has any.
+    /// Formats the settings of `granted` that a plain limit cannot express, as command-line options. Returns `None` if
+    /// there are none.
     fn beyond_limit(&self, granted: QuotaAllowance) -> Option<String> {
         let QuotaAllowance { nominal, lending_limit, weight, budget, .. } = granted;
         let options = [
@@ -207,7 +209,8 @@ impl QuotaSetArgs {
         Some(options.into_iter().flatten().collect::<Vec<_>>().join(" ")).filter(|all| !all.is_empty())
     }
 
-    /// Applies the options to the current allowance. Returns `None` if there was only a budget and it is removed.
+    /// Returns the current allowance `granted` with the command's options applied. Returns `None` if the allowance had
+    /// only a budget and the options remove it.
     fn apply_to(&self, granted: Option<QuotaAllowance>) -> Option<QuotaAllowance> {
         let current = granted.unwrap_or_default();
         let changed = QuotaAllowance {
@@ -222,7 +225,7 @@ impl QuotaSetArgs {
     }
 }
 
-/// `None` stands for all families together.
+/// Parses the name of a VM family. Returns `None` for `all`, which stands for all families together.
 fn family(name: &str) -> Option<String> {
     (name != "all").then(|| name.to_owned())
 }

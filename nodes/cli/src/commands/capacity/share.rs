@@ -1,4 +1,4 @@
-//! `tidegate share` shows who holds how many GPUs, each person's share and limits, and what is free.
+//! `tidegate share` shows how many GPUs each team and user holds, each user's share and limits, and the free capacity.
 
 use super::quota::quota_table::format_budget;
 use crate::error::CliError;

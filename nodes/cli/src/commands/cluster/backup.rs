@@ -1,4 +1,4 @@
-//! `tidegate backup` makes and checks backups, and makes a cluster again.
+//! `tidegate backup` creates and verifies backups, and restores a cluster.
 
 use crate::error::CliError;
 use crate::global_options::GlobalOptions;
@@ -153,7 +153,7 @@ fn inspect(folder: &Path) -> Result<BackupReport, CliError> {
     Ok(BackupReport::from_manifest(folder, backup.manifest, bytes))
 }
 
-/// Reads all files of a backup, and returns their size.
+/// Verifies a backup by reading all of its files. Returns their total size in bytes.
 fn check(backup: &StoredBackup) -> Result<u64, BackupError> {
     let (digests, sizes): (Vec<_>, Vec<u64>) = backup.list_files()?.into_iter().unzip();
     let bytes = sizes.iter().sum();
@@ -217,7 +217,8 @@ impl BackupRestoreArgs {
     }
 }
 
-/// The controllers of `tidegate up` share the token in the folder above theirs.
+/// Reads the clients' token from a surviving controller's data folder, or from the parent folder, where the controllers
+/// of `tidegate up` share it. Generates a new token if neither folder has one.
 fn read_survivor_token(folder: &Path) -> Result<String, CliError> {
     let above = Some(folder.join("..")).filter(|above| above.join("cluster.toml").exists());
     match [folder.to_owned()].into_iter().chain(above).find(|place| place.join(token::FILE).exists()) {

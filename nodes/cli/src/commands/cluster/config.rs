@@ -62,7 +62,8 @@ impl ConfigSubcommand {
     }
 }
 
-/// Text that is neither TOML nor JSON goes to the server as it is, which says what the key takes.
+/// Parses a setting's value as TOML or JSON, and rejects `null`. Any other text is sent to the server as a string, so
+/// that the server can report which values the key accepts.
 fn read_value(text: &str) -> Result<Value, CliError> {
     let toml = toml::de::ValueDeserializer::parse(text).and_then(Value::deserialize);
     match toml.or_else(|_| serde_json::from_str(text)).unwrap_or_else(|_| text.into()) {

@@ -1,4 +1,4 @@
-//! `tidegate doctor` asks each controller what it observes, and prints what is wrong.
+//! `tidegate doctor` requests the vitals of every controller, and prints the problems that it finds.
 
 mod checks;
 mod damage;
@@ -15,7 +15,8 @@ use std::time::{Duration, Instant};
 use tidegate_api::{ControllerRole, ControllerView, VitalsView, WorkspaceView};
 use tidegate_client::{Client, ClientError};
 
-/// How long the other controllers get to answer. One without a leader needs at least a second.
+/// The timeout for the responses of the other controllers. A controller without a leader needs at least a second to
+/// respond.
 const VITALS_TIMEOUT: Duration = Duration::from_secs(8);
 
 pub(crate) fn run(format: OutputFormat, client: &Client) -> Result<(), CliError> {
@@ -62,7 +63,8 @@ fn full_workspace(workspace: &WorkspaceView) -> Option<DoctorFinding> {
     })
 }
 
-/// The first answer, and those of the other controllers. Clocks are made comparable: each is as at the first answer.
+/// Fetches the vitals of the other controllers in parallel, and returns them together with `first`. Each clock reading
+/// is adjusted to the time of the first response, so that the clocks can be compared.
 fn fetch_all_vitals(client: &Client, first: VitalsView) -> Vec<ControllerResponse> {
     let started_at = Instant::now();
     let others = first

@@ -82,7 +82,8 @@ impl DownArgs {
     }
 }
 
-/// The process that a lock file names, if it has the file open: its number may belong to another program by now.
+/// Returns the process whose ID is written in the file `lock`, provided that the process has the file open. The ID
+/// alone may have been reused by another program.
 fn holder(lock: &Path) -> Option<Pid> {
     let number = fs::read_to_string(lock).ok()?.trim().parse().ok()?;
     let lock = lock.canonicalize().ok()?;

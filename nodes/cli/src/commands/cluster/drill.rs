@@ -126,7 +126,8 @@ impl DrillEvictArgs {
         Ok(Some(EvictedNode { node: node.name, after_seconds: at.as_secs_f64(), runs: node.runs }))
     }
 
-    /// Lists which of the current nodes would be evicted. Later nodes get random lifetimes of their own.
+    /// Prints which of the pool's current nodes the drill would evict. Nodes that join later get random lifetimes of
+    /// their own.
     fn preview(
         &self,
         format: OutputFormat,
@@ -152,7 +153,7 @@ impl DrillEvictArgs {
     }
 }
 
-/// The nodes that can have runs.
+/// Returns the nodes of `pool` that can have runs, which are those in the state `Idle` or `Running`.
 fn active_nodes(client: &Client, pool: &PoolView) -> Result<Vec<NodeView>, CliError> {
     let of_pool =
         NodeSelection { pool: Some(pool.name.clone()), limit: Some(MAX_NODES), ..NodeSelection::default() };
@@ -161,7 +162,8 @@ fn active_nodes(client: &Client, pool: &PoolView) -> Result<Vec<NodeView>, CliEr
     Ok(page.items.into_iter().filter(is_active).collect())
 }
 
-/// Sends a message for each Ctrl-C. Once the receiver is dropped, Ctrl-C ends the process.
+/// Installs a Ctrl-C handler, and returns a receiver that gets a message for each Ctrl-C. Once the receiver is dropped,
+/// Ctrl-C exits the process.
 fn on_interrupt() -> Result<Receiver<()>, CliError> {
     let (interrupt, interrupts) = channel();
     let stop = move || {

@@ -1,4 +1,5 @@
-//! Asks for the status, and finds out meanwhile whether waiting for a leader is useless.
+//! Requests the cluster's status, and meanwhile checks whether the majority is lost, in which case waiting for a leader
+//! is useless.
 
 use crate::error::CliError;
 use anyhow::anyhow;
@@ -8,12 +9,12 @@ use std::time::{Duration, Instant};
 use tidegate_api::{ControllerRole, ControllerView, StatusView, VitalsView};
 use tidegate_client::Client;
 
-/// The majority is checked only after this time, which is longer than an election takes.
+/// The time to wait for the status before checking the majority. It is longer than an election takes.
 const ELECTION_TIME: Duration = Duration::from_secs(1);
-/// A controller without a leader takes one second for its vitals.
+/// The timeout for the controllers' vitals. A controller without a leader takes one second to respond.
 const VITALS_TIMEOUT: Duration = Duration::from_secs(2);
 
-/// The status, or an error that names the controllers that are missing for a majority.
+/// Fetches the cluster's status. If the majority is lost, returns an error that names the missing controllers.
 pub(super) fn fetch_status(client: &Client) -> Result<StatusView, CliError> {
     let (sender, receiver) = mpsc::channel();
     let thread_client = client.clone();
@@ -38,7 +39,8 @@ pub(super) fn fetch_status(client: &Client) -> Result<StatusView, CliError> {
     }
 }
 
-/// What is missing, if the controllers that answer have no leader and cannot elect one.
+/// Returns a message that names the missing controllers, if those that respond have no leader and cannot elect one.
+/// Returns `None` otherwise.
 fn explain_lost_majority(client: &Client) -> Option<String> {
     let responses = fetch_all_vitals(client);
     if responses.iter().any(|vitals| vitals.leader.is_some()) {
@@ -74,7 +76,8 @@ fn explain_lost_majority(client: &Client) -> Option<String> {
     })
 }
 
-/// The answers that come in time. All servers are asked at once, since each that is off costs seconds.
+/// Returns the vitals that arrive within `VITALS_TIMEOUT`. All servers are queried in parallel, since each server that
+/// is down costs seconds.
 fn fetch_all_vitals(client: &Client) -> Vec<VitalsView> {
     let (sender, receiver) = mpsc::channel();
     let started_at = Instant::now();

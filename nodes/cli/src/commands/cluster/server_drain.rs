@@ -1,4 +1,4 @@
-//! `tidegate drain` and `tidegate resume`.
+//! `tidegate drain` drains the whole cluster, and `tidegate resume` ends the drain.
 
 use crate::error::CliError;
 use crate::output::{OutputFormat, note};

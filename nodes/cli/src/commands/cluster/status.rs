@@ -78,7 +78,7 @@ fn offers(status: &StatusView) -> Option<String> {
     Some(amounts(machine.vcpu, machine.memory_mib, machine.gpus))
 }
 
-/// Says so if runs have more cores of the machine of `tidegate up` than there are.
+/// Returns a warning if runs have booked more vCPUs on the machine of `tidegate up` than the machine has.
 pub(crate) fn describe_overbooking(status: &StatusView) -> Option<String> {
     let machine = status.this_machine.as_ref().filter(|machine| machine.booked_vcpu > machine.vcpu.into())?;
     Some(format!(
@@ -87,7 +87,7 @@ pub(crate) fn describe_overbooking(status: &StatusView) -> Option<String> {
     ))
 }
 
-/// The environments that nodes make for runs.
+/// Lists the kinds of environment that nodes can build for runs. Returns `None` if there are none.
 fn can_build(status: &StatusView) -> Option<String> {
     let made = status.preparation.as_ref()?;
     let has_uv =
@@ -101,7 +101,7 @@ fn can_build(status: &StatusView) -> Option<String> {
     (!kinds.is_empty()).then(|| kinds.join(", "))
 }
 
-/// All controllers on one line, with roles other than voter and those that are silent.
+/// Formats all controllers on one line, marking those that are not voters and those that do not respond.
 fn controllers(status: &StatusView) -> String {
     let describe = |controller: &ControllerView| {
         let silent = if controller.heard == Some(false) { ", silent" } else { "" };
@@ -113,7 +113,7 @@ fn controllers(status: &StatusView) -> String {
     status.controllers.iter().map(describe).collect::<Vec<_>>().join(", ")
 }
 
-/// The state of an upgrade, and what to do to complete it.
+/// Describes the state of an upgrade and how to complete it. Returns `None` if no upgrade is in progress.
 fn upgrade(status: &StatusView) -> Option<String> {
     let newest = status.controllers.iter().map(|controller| controller.supports).max()?;
     if newest <= status.machine_version {
@@ -131,7 +131,7 @@ fn upgrade(status: &StatusView) -> Option<String> {
     })
 }
 
-/// Counts of nodes by state, without zeros.
+/// Formats the number of nodes in each state, omitting states without nodes.
 pub(crate) fn nodes(nodes: &NodeCounts) -> String {
     let counts = [
         (nodes.running, "running"),

@@ -76,7 +76,8 @@ impl UpArgs {
     }
 }
 
-/// The number of controllers to start. It is set at the first start of a data folder.
+/// Returns the number of controllers to start. The number is fixed at the first start with a data folder, so a
+/// different `wanted` is an error afterwards.
 fn choose_controller_count(data: &Path, wanted: Option<usize>) -> Result<usize, CliError> {
     let existing = match cluster::controller_count(data)? {
         // A server with one controller has the file `format` here.

@@ -2,7 +2,7 @@
 
 use tidegate_worker::CudaStart;
 
-/// Exits with the code that stands for the result.
+/// Tries to initialise CUDA, prints the result, and exits with the corresponding exit code.
 pub(crate) fn run() -> ! {
     let result = CudaStart::try_in_process();
     println!("{result}");

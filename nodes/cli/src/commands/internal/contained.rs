@@ -1,4 +1,5 @@
-//! `tidegate contained` enters a container image and becomes a run's command. Nodes start it.
+//! `tidegate contained` enters a container image and executes a run's command in place of its own process. Nodes start
+//! it.
 
 use crate::error::CliError;
 use clap::Args;
@@ -12,7 +13,8 @@ pub(crate) struct ContainedArgs {
 }
 
 impl ContainedArgs {
-    /// Returns only if the command could not be started.
+    /// Enters the container and replaces this process with the run's command. If the command cannot be started, exits
+    /// or returns an error.
     pub(crate) fn run(self) -> Result<(), CliError> {
         std::process::exit(run_contained(&self.plan).map_err(anyhow::Error::from)?)
     }

@@ -1,4 +1,5 @@
-//! `tidegate find-credentials`: lets the Python library leave out the same files as `submit` when it packs files itself.
+//! `tidegate find-credentials` lets the Python library exclude the same files as `submit` does when the library packs
+//! files itself.
 
 use crate::error::CliError;
 use crate::output::note;

@@ -1,4 +1,5 @@
-//! `tidegate inside` has what a node starts inside runs for the people who enter them.
+//! `tidegate inside` contains the helper commands that a node starts inside a run on behalf of the users who enter the
+//! run.
 
 use crate::commands::tensorboard::send_events;
 use crate::copy::{pack, unpack};

@@ -32,7 +32,7 @@ pub(crate) enum RanksCommand {
 }
 
 impl RanksCommand {
-    /// Ends this process as the run's own process has ended.
+    /// Runs the subcommand, and then exits with the same exit code or signal as the run's own process.
     pub(crate) fn run(self) -> Result<(), CliError> {
         let ended = match self {
             RanksCommand::Run { plan } => run_ranks(&plan),

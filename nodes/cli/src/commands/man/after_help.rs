@@ -1,4 +1,4 @@
-//! The text that the help has below the options, in the form of a man page.
+//! Converts the text below the options in a command's help to man page format.
 
 use clap_mangen::roff::{Roff, roman};
 
@@ -17,8 +17,8 @@ fn kind(line: &str) -> Kind {
     }
 }
 
-/// Adds the text. Paragraphs are filled. Each line of a list is an item, and what it means stands below it. A list with
-/// deeper indentation, such as a YAML file, stays as it is.
+/// Appends `text` to `page`. Paragraphs are filled. Each line of a list becomes an item, with its description below it.
+/// A block with deeper indentation, such as a YAML file, is kept verbatim.
 pub(super) fn add<'a>(page: &'a mut Roff, text: &str) -> &'a Roff {
     let lines: Vec<&str> = text.lines().collect();
     for part in lines.chunk_by(|line, next| kind(line) == kind(next)) {

@@ -1,4 +1,4 @@
-//! The man page of one command.
+//! Renders the man page of one command.
 
 use super::after_help;
 use crate::help::{listed_commands, pages};
@@ -6,7 +6,7 @@ use clap::Command;
 use clap_mangen::Man;
 use clap_mangen::roff::Roff;
 
-/// The page's name, such as `tidegate-run-logs`.
+/// Returns the name of the command's man page, such as `tidegate-run-logs`.
 pub(super) fn name(command: &Command) -> &str {
     command.get_display_name().unwrap_or_else(|| command.get_name())
 }

@@ -1,4 +1,4 @@
-//! Answers one question for a server, which started this process for `GET /api/v1/plan`.
+//! Answers one planning question on behalf of a server, which has spawned this process for `GET /api/v1/plan`.
 
 use super::progress::PlanProgressBar;
 use super::simulation::StudyArgs;
@@ -12,7 +12,7 @@ use tidegate_planner::back_test::BackTest;
 use tidegate_planner::question::{CurvePoint, Question};
 use tidegate_study::{ReportDepth, Sizes, Study};
 
-/// Gives the planner a lower CPU priority than controllers and runs have.
+/// The nice value of the planner process, which gives it a lower CPU priority than controllers and runs.
 const NICENESS: i32 = 10;
 
 pub(crate) fn run() -> Result<(), CliError> {

@@ -26,7 +26,7 @@ pub(super) struct NodeArgs {
 }
 
 impl NodeArgs {
-    /// Whether an option describes the pool.
+    /// Returns `true` if any option that describes the pool was given.
     pub(super) fn are_given(&self) -> bool {
         self.nodes.is_some() || self.size.is_some() || self.low_priority || self.paid
     }

@@ -1,4 +1,4 @@
-//! The questions and the scenario file of a command line.
+//! Parses the questions and the scenario file on the command line of `tidegate plan`.
 
 use crate::error::CliError;
 use std::ffi::OsString;
@@ -12,7 +12,8 @@ pub(super) struct PlanOperands {
 }
 
 impl PlanOperands {
-    /// A scenario file is told from a question by the end of its name.
+    /// Splits `args` into questions and at most one scenario file, which is recognised by the extension `.yml` or
+    /// `.yaml`.
     pub(super) fn read(args: &[String]) -> Result<PlanOperands, CliError> {
         let is_file = |arg: &&String| {
             let lower = arg.to_lowercase();
@@ -38,12 +39,13 @@ impl PlanOperands {
     }
 }
 
-/// The part of the help that lists every form of question.
+/// Returns the section of the help that lists every form of question.
 pub(super) fn help() -> String {
     format!("You can ask these questions:\n{}", list_of_forms())
 }
 
-/// Lets questions such as `-16 vcpu of FAMILY` pass as words: clap takes all that begins with `-` for options.
+/// Prefixes questions such as `-16 vcpu of FAMILY` with a space, so that they are parsed as positional arguments.
+/// Otherwise clap would treat everything that begins with `-` as an option.
 pub(crate) fn escape_questions(arguments: impl Iterator<Item = OsString>) -> Vec<OsString> {
     let mut arguments: Vec<OsString> = arguments.collect();
     let command = arguments.get(crate::args::command_position(&arguments));

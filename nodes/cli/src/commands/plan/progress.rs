@@ -1,4 +1,5 @@
-//! How far the simulations are, with the time left. The first Ctrl-C ends them and keeps what is done.
+//! Shows the progress of the simulations and the time left. The first Ctrl-C stops the simulations and keeps the
+//! finished results.
 
 use crate::error::CliError;
 use crate::output::note;
@@ -10,21 +11,21 @@ use std::sync::atomic::{AtomicBool, AtomicU64, Ordering};
 use std::time::Instant;
 use tidegate_study::StudyProgress;
 
-/// The bar has this many steps.
+/// The number of steps in the progress bar.
 const STEPS: u64 = 1000;
-/// Without a terminal, the progress is printed at this interval, in seconds.
+/// The interval, in seconds, at which progress lines are printed if there is no terminal.
 const LINE_AFTER: u64 = 20;
 
 pub(super) struct PlanProgressBar {
     bar: ProgressBar,
     started_at: Instant,
-    /// How many lines have stood in for the bar.
+    /// The number of progress lines printed so far in place of the bar.
     lines: AtomicU64,
     interrupted: Arc<AtomicBool>,
 }
 
 impl PlanProgressBar {
-    /// Shows a bar if standard error is a terminal, and listens for Ctrl-C.
+    /// Shows a progress bar if standard error is a terminal, and installs a Ctrl-C handler.
     pub(super) fn begin() -> Result<PlanProgressBar, CliError> {
         let interrupted = Arc::new(AtomicBool::new(false));
         let seen = Arc::clone(&interrupted);

@@ -1,4 +1,4 @@
-//! The files that a report is written to.
+//! Writes a plan's report to the files named with `--report`.
 
 use crate::error::CliError;
 use crate::output::note;
@@ -18,7 +18,8 @@ pub(super) struct ReportArgs {
 }
 
 impl ReportArgs {
-    /// Refuses files that could not be written or are among the `inputs`, before hours are spent on simulations.
+    /// Rejects report files that cannot be written or that are among the `inputs`, before hours are spent on
+    /// simulations.
     pub(super) fn check(&self, inputs: &[PathBuf]) -> Result<(), CliError> {
         self.files.iter().try_for_each(|file| {
             let folder =
@@ -50,7 +51,8 @@ impl ReportArgs {
         !self.files.is_empty()
     }
 
-    /// `jobs` writes the row of each job.
+    /// Writes `report` to each report file, in the format that the file's name selects. `jobs` is called to write the
+    /// CSV files that have one row per job.
     pub(super) fn write(
         &self,
         report: &PlanReport,
@@ -74,7 +76,7 @@ impl ReportArgs {
     }
 }
 
-/// Whether two paths lead to one file, also through links.
+/// Returns `true` if both paths refer to the same file, directly or through links.
 fn is_same(one: &Path, other: &Path) -> bool {
     let identity = |path: &Path| path.metadata().ok().map(|about| (about.dev(), about.ino()));
     identity(one).is_some_and(|one| Some(one) == identity(other))
@@ -84,13 +86,13 @@ fn extension(file: &Path) -> String {
     file.extension().map(|extension| extension.to_string_lossy().to_lowercase()).unwrap_or_default()
 }
 
-/// Whether the name asks for a row for each job.
+/// Returns `true` if the file's name, such as `jobs.csv` or `plan-jobs.csv`, requests one row per job.
 fn is_of_jobs(file: &Path) -> bool {
     let stem = file.file_stem().unwrap_or_default().to_string_lossy().to_lowercase();
     stem.rsplit(['-', '_', '.']).next() == Some("jobs")
 }
 
-/// Whether a file has something else than a report. Traces are often called `jobs.csv` too.
+/// Returns `true` if `file` exists and contains something other than a report. Traces are often called `jobs.csv` too.
 fn has_other_data(file: &Path) -> bool {
     let mut begins = [0; 5];
     file.is_file()

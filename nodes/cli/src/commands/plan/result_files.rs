@@ -9,7 +9,8 @@ use serde_json::Value;
 use std::path::Path;
 use tidegate_planner::question::Answer;
 
-/// Refuses before the search what could not be written after it.
+/// Checks that there is exactly one question and that `folder` is empty or does not exist, so that the command fails
+/// before the search instead of after it.
 pub(super) fn check(folder: &Path, questions: usize) -> Result<(), CliError> {
     let refuse = |what: &str| Err(CliError::Usage(format!("--out {}: {what}", folder.display())));
     if questions != 1 {
@@ -47,7 +48,7 @@ pub(super) fn write(folder: &Path, result: &Answer, global: &GlobalOptions) -> R
     Ok(())
 }
 
-/// Replaces what `changes` names, and keeps the other keys of each map.
+/// Merges `changes` into `content` recursively. Keys that `changes` does not contain keep their values.
 fn overlay(content: &mut Value, changes: &Value) {
     match (content, changes) {
         (Value::Object(content), Value::Object(changes)) => {

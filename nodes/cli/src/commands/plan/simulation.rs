@@ -1,4 +1,4 @@
-//! The options that say how often a plan is simulated, and on how many threads.
+//! The options that set how many times a plan is simulated, and on how many threads.
 
 use clap::Args;
 use tidegate_study::{StudyProgress, StudySettings};

@@ -1,4 +1,4 @@
-//! A report as text for a terminal, with small charts.
+//! Formats a plan's report as text for a terminal, with sparklines.
 
 use crate::table::{table, table_without_empty};
 use tidegate_planner::back_test::{BackTest, ComparedNodes};
@@ -8,16 +8,17 @@ use tidegate_planner::study::PoolSupply;
 use tidegate_planner::summary::{Figure, SeedBand, Unit};
 use tidegate_planner::workload::reading::MUCH_WORK;
 
-/// The characters of a small chart, the lowest first.
+/// The characters of a sparkline, from the lowest to the highest.
 const LEVELS: [char; 8] = ['▁', '▂', '▃', '▄', '▅', '▆', '▇', '█'];
-/// The width of a small chart.
+/// The maximum width of a sparkline, in characters.
 const COLUMNS: usize = 60;
-/// More teams or users are not listed.
+/// The maximum number of teams or users in a table. With more, the table is omitted.
 const MAX_TEAMS: usize = 12;
 
 const PRELIMINARY: &str = "The simulations were stopped early, so these figures are preliminary.";
 
-/// What follows the headlines of answers: how much of the work they cover, and any reason to doubt them.
+/// Formats the short notes that follow the headlines of the answers: how much of the work the answers cover, and any
+/// reason to doubt them.
 pub(super) fn brief(report: &PlanReport) -> String {
     let mut lines: Vec<String> = report.answers.iter().flat_map(Answer::gaps).collect();
     lines.extend(report.jobs.backlog());
@@ -29,7 +30,7 @@ pub(super) fn brief(report: &PlanReport) -> String {
     lines.join("\n")
 }
 
-/// What had not ended comes first, then waits and cost as bands.
+/// Formats the summary of `report`: first the jobs that had not ended, then waits and cost as bands.
 pub(super) fn summary(report: &PlanReport) -> String {
     let mut parts: Vec<String> = report.jobs.backlog().into_iter().chain([jobs(report)]).collect();
     if !report.is_complete {
@@ -80,7 +81,7 @@ pub(super) fn summary(report: &PlanReport) -> String {
     parts.join("\n")
 }
 
-/// Lists what stopping jobs and queueing them again comes to, if any plan does that.
+/// Formats a table of the effects of stopping and requeueing jobs. Returns `None` if no plan interrupts jobs.
 fn format_interruptions(report: &PlanReport) -> Option<String> {
     let row = |plan: &&PlanPart| {
         let [mean, p99, stops, yields, moves, lost] =
@@ -104,7 +105,8 @@ fn format_elastic_runs(report: &PlanReport) -> Option<String> {
     (!plans.is_empty()).then(|| format!("\n{}", table(headings, plans.iter().map(row))))
 }
 
-/// Which plans are overloaded, and what the jobs of each wait for.
+/// Lists which plans are overloaded, and what the jobs of each plan wait for. Returns `None` if there is nothing to
+/// list.
 fn bottlenecks(report: &PlanReport) -> Option<String> {
     let mut lines = Vec::new();
     for (plan, verdict) in report.plans.iter().filter_map(|plan| Some((plan, plan.verdict.as_ref()?))) {
@@ -114,7 +116,8 @@ fn bottlenecks(report: &PlanReport) -> Option<String> {
     (!lines.is_empty()).then(|| format!("\nbottlenecks\n- {}", lines.join("\n- ")))
 }
 
-/// The parts of each plan's cost a week, and its window. Where nothing is paid or a price is unknown, they are node hours.
+/// Formats the breakdown of each plan's weekly cost, and the time window that it covers. If nothing is paid or a price
+/// is unknown, the breakdown is in node hours.
 fn costs(report: &PlanReport) -> String {
     let row = |plan: &PlanPart| {
         let paid =
@@ -144,7 +147,8 @@ fn costs(report: &PlanReport) -> String {
     format!("\n{table}\n{}", report.windows().join("\n"))
 }
 
-/// Lists the waits, one more figure and the stopped runs of each team or user. A long list is only in the reports.
+/// Formats a table with the waits, `figure` and the stopped runs of each team or user. Returns `None` if there are no
+/// such groups or more than `MAX_TEAMS`; a long list appears only in the report files.
 fn format_groups(report: &PlanReport, kind: &str, (heading, figure): (&str, Figure)) -> Option<String> {
     let groups = &report.plans.first()?.groups;
     let teams: Vec<&GroupPart> = groups.iter().filter(|part| part.kind == kind).collect();
@@ -173,7 +177,8 @@ fn format_assumptions(report: &PlanReport) -> Option<String> {
         .reduce(|read, assumed| format!("{read}\n{assumed}"))
 }
 
-/// The columns, units and repairs, so that a misreading shows in the terminal.
+/// Describes the columns, units and repairs with which the jobs were read, so that a misreading is visible in the
+/// terminal.
 fn describe_input(jobs: &JobsPart) -> Option<String> {
     let lines = [jobs.describe_reading(), jobs.rules()].concat();
     (!lines.is_empty()).then(|| format!("\nread\n- {}", lines.join("\n- ")))
@@ -197,7 +202,7 @@ fn jobs(report: &PlanReport) -> String {
     )
 }
 
-/// Jobs that had not ended or cannot start.
+/// Describes how many of the plan's jobs had not ended or cannot start. Returns `None` if there are none.
 fn describe_unfinished(plan: &PlanPart) -> Option<String> {
     let count = |figure: Figure| plan.figure(figure).map_or(0.0, |band| band.p50);
     let counts = [
@@ -211,7 +216,8 @@ fn describe_unfinished(plan: &PlanPart) -> Option<String> {
     (!text.is_empty()).then(|| format!("{}: of the jobs, {}.", plan.name, text.join(", ")))
 }
 
-/// A plan on which much of the work can never start would look cheap.
+/// Returns `true` if the plan's price is meaningful. A plan on which much of the work can never start would look
+/// misleadingly cheap.
 fn has_price(plan: &PlanPart) -> bool {
     plan.figure(Figure::WorkThatNeverFits).is_none_or(|part| part.p50 <= MUCH_WORK)
 }
@@ -228,12 +234,12 @@ fn row(plan: &PlanPart) -> [String; 6] {
     ]
 }
 
-/// A figure with its range; `-` if the plan lacks it.
+/// Formats a figure with its range, or as `-` if `band` is `None`.
 fn cell(figure: Figure, band: Option<&SeedBand>) -> String {
     band.map_or_else(|| "-".to_owned(), |band| text::band(figure.unit(), band))
 }
 
-/// The demand of a pool as a line of blocks. A full block is the highest demand.
+/// Renders a pool's demand over time as a sparkline. A full block stands for the highest demand.
 fn chart(supply: &PoolSupply) -> String {
     let demand: Vec<f64> =
         supply.running.iter().zip(&supply.waiting).map(|(one, other)| one + other).collect();

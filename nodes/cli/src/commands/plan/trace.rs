@@ -1,4 +1,4 @@
-//! The options that name a trace, and say how to read it.
+//! The options that name a trace file and control how it is parsed.
 
 use clap::Args;
 use std::path::PathBuf;

@@ -173,7 +173,8 @@ impl RunCancelArgs {
         }
     }
 
-    /// Fetches the named runs, unless there is only one and so no order to choose.
+    /// Fetches the summaries of the named runs, in order to choose the order of cancellation. Fetches nothing if only
+    /// one run is named.
     fn fetch_named(&self, client: &Client) -> Result<Vec<RunSummary>, CliError> {
         let mut runs = Vec::new();
         for name in self.names.iter().filter(|_| self.names.len() > 1) {
@@ -213,8 +214,8 @@ impl RunCancelArgs {
 
 /// Orders runs so that cancelling one lets none of the others start.
 ///
-/// Those that only wait come first, and those without waiting elements last. Among equals the newest comes first, because it
-/// may depend on an older one. Names that are not among `open` come at the end.
+/// Runs that are only waiting come first, and runs without waiting elements come last. Among equals the newest run
+/// comes first, because it may depend on an older one. Names that are not in `open` come at the end.
 fn order_waiting_first(names: &[String], open: &[RunSummary]) -> Vec<String> {
     let open: BTreeMap<&str, &RunSummary> = open.iter().map(|run| (run.name.as_str(), run)).collect();
     let mut names = names.to_vec();
@@ -228,7 +229,8 @@ fn order_waiting_first(names: &[String], open: &[RunSummary]) -> Vec<String> {
     names
 }
 
-/// Asks at a terminal whether these runs are to be cancelled. Scripts must use --yes.
+/// Prompts on the terminal for confirmation to cancel the runs in `names`. Fails without a terminal, so scripts must
+/// pass `--yes`.
 fn confirm(names: &[String]) -> Result<bool, CliError> {
     let question = question(names);
     prompt::confirm(&format!("Cancel {question}?"))?

@@ -105,8 +105,8 @@ impl RunCompareArgs {
     }
 }
 
-/// Gives a pipeline the settings of its steps as `jobs.STEP.KEY`, and their metrics as `STEP.KEY`. A step that is a sweep has
-/// the metrics of its best trial.
+/// Adds the settings of a pipeline's steps to `settings` as `jobs.STEP.KEY`, and their metrics to `tracked` as
+/// `STEP.KEY`. A step that is a sweep contributes the metrics of its best trial.
 fn add_steps(
     client: &Client,
     pipeline: &str,
@@ -142,7 +142,7 @@ fn collect_settings(tracked: &LabelledRun, job: Option<&RunDetails>) -> BTreeMap
     all
 }
 
-/// Adds the values of a job under the keys that `submit --set` takes.
+/// Flattens a job's JSON `value` into `all`, under the dotted keys that `submit --set` accepts.
 fn flatten(key: &str, value: &Value, all: &mut BTreeMap<String, String>) {
     match value {
         _ if DIGESTS.contains(&key) || LEFT_OUT.iter().any(|path| path == key) => {}
@@ -157,7 +157,8 @@ fn flatten(key: &str, value: &Value, all: &mut BTreeMap<String, String>) {
 }
 
 impl RunComparison {
-    /// Whether a setting `params.NAME` says the same as `inputs.NAME`, because no run has logged that parameter.
+    /// Returns `true` if `key` is a setting `params.NAME` that merely repeats `inputs.NAME`, because no run has logged
+    /// that parameter.
     fn repeats_input(&self, key: &str) -> bool {
         let runs = self.runs.iter().map(|run| &run.tracked.run);
         key.strip_prefix("params.").is_some_and(|name| is_only_input(runs, name))
@@ -167,7 +168,7 @@ impl RunComparison {
         self.settings.keys().filter(|key| !self.repeats_input(key)).count()
     }
 
-    /// For CSV, numbers have all digits and no unit.
+    /// Builds the rows of the comparison. If `is_csv` is set, numbers have all their digits and no unit.
     fn rows(&self, is_csv: bool) -> Vec<Vec<String>> {
         let mut rows = Vec::new();
         let absent = if is_csv { "" } else { "-" };
@@ -218,7 +219,8 @@ impl RunComparison {
     }
 }
 
-/// A terminal cuts the end of a long cell, so these begin shortly before the first character in which they differ.
+/// Shortens long values so that they begin shortly before the first character in which they differ, because a terminal
+/// truncates the end of a long cell.
 fn from_difference(values: &[Option<String>]) -> Vec<Option<String>> {
     // Digests differ from their first digits on.
     let short = |text: &String| match text.split_once(":sha256-") {

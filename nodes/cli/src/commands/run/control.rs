@@ -1,4 +1,4 @@
-//! `tidegate run hold`, `release`, `set`, `move` and `delete`.
+//! `tidegate run hold`, `release`, `set`, `move` and `delete` change existing runs.
 
 use super::tracked::{are_trials_of, fetch_runs, is_unknown_run};
 use crate::commands::capacity::cost::describe_spent_budget;
@@ -23,7 +23,8 @@ pub(crate) struct RunNamesArgs {
     pub(super) names: Vec<String>,
 }
 
-/// The monthly limit that keeps a run from starting, as far as the user may see it.
+/// Describes the exhausted monthly budget, of a pool or a provider, that keeps `run` from starting. Returns `None` if
+/// there is none or the user may not see it.
 fn find_spent_limit(client: &Client, run: &str) -> Option<String> {
     let pool = client.pool(&client.run(run, None).ok()?.summary.pool).ok()?;
     if let Some(spent) = describe_spent_budget(&pool.rental.as_ref()?.spending) {
@@ -96,7 +97,7 @@ impl RunNamesArgs {
         })
     }
 
-    /// Changes each run, and prints the names of those that were changed for scripts.
+    /// Calls `change` for each run, and prints the names of the changed runs for scripts.
     fn change(
         &self,
         format: OutputFormat,
@@ -152,8 +153,8 @@ impl RunMoveArgs {
     }
 }
 
-/// Calls `change` for each run. If a run is refused, the others are changed all the same; any other error ends the loop.
-/// Returns the last error after the earlier ones were printed.
+/// Calls `change` for each run in `names`. If the server rejects the change of one run, the others are still changed;
+/// any other error ends the loop. Returns the last error, after printing the earlier ones.
 pub(crate) fn for_each(
     client: &Client,
     names: &[String],

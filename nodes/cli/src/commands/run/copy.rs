@@ -50,7 +50,8 @@ impl RunCopyArgs {
     }
 }
 
-/// Splits `NAME:PATH`. Names have no `/`, so `./a:b` is a local path.
+/// Splits `NAME:PATH` into a run's name and a path. Returns `None` for a local path. Names contain no `/`, so `./a:b`
+/// is a local path.
 fn in_run(path: &str) -> Option<(&str, &str)> {
     path.split_once(':').filter(|(name, _)| !name.is_empty() && !name.contains('/'))
 }
@@ -95,7 +96,7 @@ fn incomplete(why: &str) -> CliError {
     anyhow::anyhow!("the copy is not complete: {why}").into()
 }
 
-/// The command `tidegate inside VERB`, which packs or unpacks the files in the run.
+/// Builds the command `tidegate inside VERB`, which packs or unpacks the files in the run.
 fn inside(verb: &str, paths: &[&str]) -> ExecStart {
     let command =
         ["inside", verb, "--"].into_iter().chain(paths.iter().copied()).map(str::to_owned).collect();

@@ -69,7 +69,8 @@ impl RunDownloadArgs {
         )
     }
 
-    /// A sweep takes over the outputs of its best trial, but not the checkpoint. With `--checkpoint`, this names that trial.
+    /// Returns the name of the best trial if `run` is a sweep and `--checkpoint` was given. A sweep inherits the
+    /// outputs of its best trial, but not the checkpoint.
     fn find_checkpoint_trial(
         &self,
         client: &Client,
@@ -100,7 +101,8 @@ impl RunDownloadArgs {
         Ok(found.into_iter().map(|found| found.place).collect())
     }
 
-    /// Downloads what was logged to a run that is given by its id.
+    /// Downloads the artifacts of the tracked run that the command names by ID. Returns the error `unknown` if there is
+    /// no such run.
     fn run_tracked(
         &self,
         format: OutputFormat,
@@ -233,7 +235,8 @@ impl RunDownloadArgs {
         }
     }
 
-    /// With `--all`, the outputs of a pipeline's steps.
+    /// Selects the outputs of the steps of pipeline `name` if `--all` was given. Otherwise only prints a hint about
+    /// that option.
     fn find_of_steps(
         &self,
         client: &Client,
@@ -264,7 +267,7 @@ impl RunDownloadArgs {
         Ok(found)
     }
 
-    /// The elements to download, and the folder for each.
+    /// Returns the elements to download, each with its target folder.
     fn list_targets(
         &self,
         client: &Client,
@@ -340,7 +343,7 @@ impl RunDownloadArgs {
     }
 }
 
-/// The MLflow runs of a job's elements. A note mentions those that its command has started.
+/// Fetches the job's own MLflow runs, keyed by element. Prints a note if the job's command has started further runs.
 fn fetch_own_runs(client: &Client, run: &RunDetails) -> Result<BTreeMap<Option<u32>, TrackedRun>, CliError> {
     let name = &run.summary.name;
     // The server gives the run of a sweep the artifacts of its best trial.
@@ -357,7 +360,8 @@ fn fetch_own_runs(client: &Client, run: &RunDetails) -> Result<BTreeMap<Option<u
     Ok(own.into_iter().map(|run| (run.element, run)).collect())
 }
 
-/// Such a step has only combined outputs once it is reused, and its files must arrive at the same paths either way.
+/// Returns `true` if `run` is an array that is a step of a pipeline. Once such a step is reused it has only combined
+/// outputs, and its files must be downloaded to the same paths whether it was reused or not.
 fn is_array_step(client: &Client, run: &RunDetails) -> Result<bool, CliError> {
     let is_array = !run.job["tidegate"]["array"].is_null() && run.job["outputs"][SHARDS].is_null();
     match run.summary.parent.as_ref().filter(|_| is_array) {
@@ -380,7 +384,8 @@ fn note_caveats(client: &Client, run: &RunDetails) -> Result<(), ClientError> {
     Ok(())
 }
 
-/// The same for the run of an address `azureml://jobs/RUN/…`. Other addresses have no caveats.
+/// Prints what is missing or doubtful in the outputs of the run that an address `azureml://jobs/RUN/…` refers to.
+/// Prints nothing for other addresses.
 pub(crate) fn note_caveats_at(client: &Client, address: &str) -> Result<(), ClientError> {
     let name = address.strip_prefix("azureml://jobs/").and_then(|rest| rest.split(['/', '[']).next());
     let Some(name) = name.filter(|name| !name.is_empty()) else { return Ok(()) };
@@ -406,7 +411,8 @@ fn explain_absence(
     Ok(format!("run {} has no output `{output}`; it has: {has}", run.summary.name))
 }
 
-/// The outputs that went to a datastore, each with a sentence that says how to fetch it.
+/// Returns the names of the outputs that were written to a datastore, each with a sentence that explains how to fetch
+/// it.
 pub(super) fn list_remote_outputs(
     client: &Client,
     run: &RunDetails,
@@ -429,7 +435,8 @@ pub(super) fn list_remote_outputs(
     Ok(hints.collect())
 }
 
-/// Marks a new folder below the current one, so that it is not uploaded as code of the next run.
+/// Creates `folder` with a download marker if it is new and below the current directory, so that it is not uploaded as
+/// code of the next run.
 pub(crate) fn write_folder_marker(folder: &Path) -> anyhow::Result<()> {
     let is_below = folder.is_relative() || std::env::current_dir().is_ok_and(|here| folder.starts_with(here));
     if is_below && !folder.exists() {

@@ -45,7 +45,7 @@ impl RunExecArgs {
 }
 
 impl CommandStreams {
-    /// The standard streams of this process.
+    /// Returns the standard streams of this process.
     pub(crate) fn own() -> CommandStreams {
         CommandStreams {
             input: Box::new(io::stdin()),
@@ -56,7 +56,7 @@ impl CommandStreams {
     }
 }
 
-/// Ends this command as the one inside the run has ended.
+/// Converts the exit code of the command inside the run to a result that makes this process exit with the same code.
 pub(crate) fn exit_with(code: i32) -> Result<(), CliError> {
     match code {
         0 => Ok(()),

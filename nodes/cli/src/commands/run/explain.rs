@@ -62,14 +62,15 @@ pub(crate) fn advice(summary: &str, advice: &AdviceView) -> String {
     text
 }
 
-/// Formats the window of a booking or an earliest start. The server words them relatively, because it does not know the zone.
+/// Formats a reason's booking window or earliest start time in `zone`. The server's text gives only relative times,
+/// because the server does not know the user's time zone.
 fn format_times(reason: &Reason, zone: &NamedZone) -> Option<String> {
     let format = |pointer| Some(zone.format_time(WallMicros(reason.details.pointer(pointer)?.as_u64()?)));
     let window = format("/period/from").zip(format("/period/until"));
     window.map(|(from, until)| format!("{from} to {until}")).or_else(|| format("/begin"))
 }
 
-/// The text with a capital first letter.
+/// Returns `text` with its first letter capitalised.
 fn sentence(text: &str) -> String {
     let mut chars = text.chars();
     chars.next().map(|first| first.to_uppercase().chain(chars).collect()).unwrap_or_default()

@@ -1,4 +1,4 @@
-//! The goodput in `tidegate run show`.
+//! Fetches and formats a run's goodput for `tidegate run show`.
 
 use crate::output::note;
 use crate::table::{count, span};
@@ -6,10 +6,12 @@ use std::collections::BTreeMap;
 use tidegate_api::{GoodputView, RunDetails, RunGoodput};
 use tidegate_client::{Client, ClientError};
 
-/// The server reads every attempt, which would make `run show` slow for a larger array.
+/// The maximum number of elements of an array whose goodput is fetched. The server reads every attempt, which would
+/// make `run show` slow for a larger array.
 const MAX_ELEMENTS: u32 = 10_000;
 
-/// `None` for a very large array, if the server is of an earlier release, and with a warning if the request fails.
+/// Fetches the goodput of a run. Returns `None` for an array of more than `MAX_ELEMENTS` elements, or if the server is
+/// of an earlier release. If the request fails, prints a warning and returns `None`.
 pub(super) fn fetch(client: &Client, details: &RunDetails) -> Option<RunGoodput> {
     if details.summary.count > MAX_ELEMENTS {
         return None;

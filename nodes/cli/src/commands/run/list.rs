@@ -56,7 +56,7 @@ pub(crate) struct RunListArgs {
 }
 
 impl RunListArgs {
-    /// The name that `--job` gives, if any.
+    /// Returns the name given with `--job`, as a slice that is empty if the option is absent.
     pub(super) fn job(&mut self) -> &mut [String] {
         self.measured.job.as_mut_slice()
     }
@@ -123,13 +123,14 @@ impl RunListArgs {
     }
 }
 
-/// Notes that the list is not complete.
+/// Prints a note that the list is truncated to `shown` entries.
 fn note_shown(shown: usize, total: Option<u64>) {
     let of_all = total.map(|total| format!(" of {total}")).unwrap_or_default();
     note(format_args!("{shown}{of_all} shown; --limit shows more"));
 }
 
-/// Explains the first held, stalled and blocked run. Many blockages usually have one cause.
+/// Prints a note about the first held, the first stalled and the first blocked run. Many blockages usually have one
+/// cause.
 fn note_obstacles(runs: &[RunSummary], client: &Client) {
     if let Some(held) = runs.iter().find(|run| run.held) {
         let release = format!("tidegate run release {}{}", held.name, client.workspace_option());
@@ -143,7 +144,7 @@ fn note_obstacles(runs: &[RunSummary], client: &Client) {
     }
 }
 
-/// The items of all pages. `get` fetches the page at a cursor.
+/// Fetches all pages of a list and returns their items. `get` fetches the page at a cursor.
 pub(crate) fn all_pages<T>(
     get: &dyn Fn(Option<String>) -> Result<Page<T>, ClientError>,
 ) -> Result<Vec<T>, ClientError> {
@@ -156,14 +157,14 @@ pub(crate) fn all_pages<T>(
     Ok(items)
 }
 
-/// Notes how to get the next page.
+/// Prints how to get the next page, if there is one.
 pub(crate) fn note_next_page(cursor: &Option<String>) {
     if let Some(cursor) = cursor {
         note(format_args!("there are more entries; continue with --cursor {cursor}"));
     }
 }
 
-/// The state of the run, with its progress if it reports one.
+/// Formats the state of `run`, with its progress or a marker such as `(held)`.
 fn state(run: &RunSummary) -> String {
     match &run.progress {
         _ if !run.warnings.is_empty() => format!("{} (blocked)", run.state),

@@ -92,7 +92,7 @@ impl RunLogsArgs {
         self.print(client, target)
     }
 
-    /// A pipeline has no log of its own.
+    /// Prints the logs of a pipeline's steps, since a pipeline has no log of its own.
     fn print_steps(&self, client: &Client, target: LogTarget<'_>) -> Result<(), CliError> {
         if self.attempt.or(self.rank).or(self.element).is_some() {
             let name = &self.name;

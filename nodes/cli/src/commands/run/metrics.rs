@@ -1,4 +1,4 @@
-//! `tidegate run metrics` prints the histories of metrics. `run show` has the first of their charts.
+//! `tidegate run metrics` prints the histories of metrics. `run show` uses this module to show the first few charts.
 
 use super::tracked::{LabelledRun, are_trials_of, exact, fetch_runs, format_rounded};
 use crate::csv::print_csv;
@@ -101,7 +101,7 @@ impl RunMetricsArgs {
     }
 }
 
-/// Holds only one metric of one run in memory.
+/// Prints every point of the runs' metrics as CSV. Only one metric of one run is held in memory at a time.
 fn print_points(
     format: OutputFormat,
     client: &Client,
@@ -129,7 +129,8 @@ fn print_points(
     Ok(())
 }
 
-/// The first parameters, metrics and folders of a run as paragraphs. `name` is what commands take for it.
+/// Formats the first parameters, metrics and artifact folders of `run` as paragraphs. `name` is the name by which the
+/// suggested commands refer to the run.
 pub(super) fn format_paragraphs(client: &Client, run: &TrackedRun, name: &str) -> Result<String, CliError> {
     let more = |all: usize, noun: &str, command: &str| match all.saturating_sub(SHOWN) {
         0 => String::new(),
@@ -166,7 +167,8 @@ pub(super) fn format_paragraphs(client: &Client, run: &TrackedRun, name: &str) -
     Ok(text)
 }
 
-/// If not all parameters fit, those come first in which other runs of the experiment differ, and then the usual ones.
+/// Returns up to `SHOWN` parameters of `run` as rows. If not all fit, those in which other runs of the experiment
+/// differ come first, followed by those in `COMMON_PARAMETERS`.
 fn select_parameters(client: &Client, run: &TrackedRun) -> Result<Vec<[String; 2]>, CliError> {
     let mut rows: Vec<_> = run.params.iter().map(|(key, value)| [key.clone(), value.clone()]).collect();
     if rows.len() > SHOWN {
@@ -184,7 +186,8 @@ fn select_parameters(client: &Client, run: &TrackedRun) -> Result<Vec<[String; 2
     Ok(rows)
 }
 
-/// Whether `name` ends with the words of `ending`, whatever separates them.
+/// Returns `true` if the last segments of `name` equal the segments of `ending`, regardless of which separators are
+/// used.
 fn ends_with_segments(name: &str, ending: &str) -> bool {
     const SEPARATORS: [char; 4] = ['/', '_', '.', '-'];
     let mut segments = name.rsplit(SEPARATORS);
@@ -199,7 +202,7 @@ struct ShownCurve<'a> {
 }
 
 impl ShownCurve<'_> {
-    /// No terminal cuts a chart of this many values.
+    /// Fetches at most `MIN_CELL` values of the curve, so that the chart is never truncated in a terminal.
     fn fetch_values(&self, client: &Client, run: &TrackedRun) -> Result<Vec<f64>, CliError> {
         if self.summary.count == 1 {
             return Ok(vec![self.summary.last.0]);
@@ -208,7 +211,8 @@ impl ShownCurve<'_> {
         Ok(points.iter().map(|point| point.value.0).collect())
     }
 
-    /// Whether both are one curve from two reporters, such as `loss` by MLflow and `train/loss` by TensorBoard.
+    /// Returns `true` if `self` and `other` are the same curve from two reporters, such as `loss` from MLflow and
+    /// `train/loss` from TensorBoard.
     fn is_twin(&self, other: &Self, client: &Client, run: &TrackedRun) -> Result<bool, CliError> {
         // Event files have single precision.
         let coarse = |value: f64| (value as f32).to_bits();
@@ -223,7 +227,7 @@ impl ShownCurve<'_> {
     }
 }
 
-/// Curves come before single values and before MLflow's figures of the machine.
+/// Returns the metrics of `run` in display order: curves first, then single values, then MLflow's system metrics.
 fn curves(run: &TrackedRun) -> Vec<ShownCurve<'_>> {
     let all = run.metrics.iter().map(|(key, &summary)| ShownCurve { key, title: key.clone(), summary });
     let mut curves: Vec<_> = all.collect();
@@ -231,7 +235,7 @@ fn curves(run: &TrackedRun) -> Vec<ShownCurve<'_>> {
     curves
 }
 
-/// Gives the twins of the curves that `run show` has no rows of their own.
+/// Merges each duplicate of one of the first `SHOWN` curves, which `run show` displays, into that curve's row.
 fn fold_twins<'a>(
     client: &Client,
     run: &TrackedRun,
@@ -267,7 +271,7 @@ fn render_charts(client: &Client, run: &TrackedRun, curves: Vec<ShownCurve<'_>>)
     Ok(table(["METRIC", "LAST", "MIN", "MAX", "STEP", "HISTORY"], rows))
 }
 
-/// One character for each value, from the lowest finite one to the highest.
+/// Renders `values` as a sparkline with one character per value, scaled from the lowest finite value to the highest.
 fn chart(values: &[f64]) -> String {
     // The difference of two halves cannot overflow.
     let halves = || values.iter().filter(|value| value.is_finite()).map(|value| value / 2.0);

@@ -1,4 +1,4 @@
-//! Finds the run that a short name stands for: `last`, the beginning of a name, or the name of an MLflow run.
+//! Resolves a short name to a run. A short name is `last`, a prefix of a run's name, or the name of an MLflow run.
 
 use super::tracked::{SHORT_ID, is_own, is_unknown_run};
 use crate::array_index::resolve_element;
@@ -8,7 +8,7 @@ use crate::prompt;
 use tidegate_client::{Client, ClientError, RunSelection, TrackedSelection};
 use tidegate_scheduler::state::DEFAULT_WORKSPACE;
 
-/// Stands for the user's newest run, unless a run has this name.
+/// The short name of the user's newest run, unless a run has exactly this name.
 const LAST: &str = "last";
 const PAGE: usize = 1000;
 const MAX_NAMED: usize = 5;
@@ -16,16 +16,19 @@ const MAX_NAMED: usize = 5;
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub(crate) enum NameUse {
     Read,
-    /// A script must not change another run than the one that it names, so a person must confirm the name.
+    /// The command changes the run. A script must not change any run but the one that it names, so a user must confirm
+    /// the resolved name.
     Change,
 }
 
-/// Replaces a short name by the whole one. Any other name stays, and the command reports what is wrong with it.
+/// Replaces a short `name` with the run's full name. Any other name is left unchanged, so that the command reports what
+/// is wrong with it.
 pub(crate) fn resolve_name(client: &Client, name: &mut String, purpose: NameUse) -> Result<(), CliError> {
     resolve(client, name, purpose, false)
 }
 
-/// As [`resolve_name`], for commands that also take tracked runs. `NAME[INDEX]` and the name of an MLflow run become its id.
+/// Resolves `name` like [`resolve_name`], for commands that also accept tracked runs. `NAME[INDEX]` and the name of an
+/// MLflow run are replaced with the tracked run's ID.
 pub(crate) fn resolve_tracked_name(
     client: &Client,
     name: &mut String,
@@ -46,7 +49,8 @@ pub(crate) fn resolve_tracked_name(
     Ok(())
 }
 
-/// The user's newest run. Instances of endpoints are skipped, because they start by themselves.
+/// Returns the name of the user's newest run, if any. Instances of endpoints are skipped, because they are started
+/// automatically.
 fn find_newest_own(client: &Client) -> Result<Option<String>, CliError> {
     let own = RunSelection { mine: true, ..RunSelection::default() };
     let mut cursor = None;
@@ -105,7 +109,8 @@ fn resolve(
     Ok(())
 }
 
-/// The ids of the tracked runs that have this name, or whose id begins so. The run of a job is changed only by the job's name.
+/// Returns the IDs of up to `MAX_NAMED` tracked runs whose name is `short` or whose ID begins with `short`. A job's own
+/// tracked run matches only by name and only for `NameUse::Read`, since it may be changed only through the job's name.
 fn find_tracked_candidates(client: &Client, short: &str, purpose: NameUse) -> Result<Vec<String>, CliError> {
     let mut filter = format!("run_name = '{}'", short.replace('\'', "''"));
     if short.len() >= SHORT_ID && short.bytes().all(|digit| digit.is_ascii_hexdigit()) {
@@ -126,12 +131,13 @@ fn find_tracked_candidates(client: &Client, short: &str, purpose: NameUse) -> Re
     }
 }
 
-/// A client whose lists cover only the workspace in which it looks up names. Otherwise they cover all unless one is named.
+/// Returns a client whose lists cover only the workspace in which `client` looks up names. By default, lists cover all
+/// workspaces unless one is named.
 pub(crate) fn in_one_workspace(client: &Client) -> Client {
     client.in_workspace(client.workspace().or_else(|| Some(DEFAULT_WORKSPACE.to_owned())))
 }
 
-/// The newest runs that a short name may stand for.
+/// Returns the names of the newest runs that `short` may refer to.
 fn find_candidates(client: &Client, short: &str) -> Result<Vec<String>, CliError> {
     let client = in_one_workspace(client);
     if short == LAST {

@@ -1,4 +1,4 @@
-//! `tidegate run open` brings a service of a run to a port of this machine.
+//! `tidegate run open` forwards a port of this machine to a service of a run.
 
 use super::exec::exit_with;
 use crate::error::CliError;
@@ -93,7 +93,8 @@ impl RunOpenArgs {
         })
     }
 
-    /// Starts `ssh` or VS Code on this machine; both enter the run by the configuration of `tidegate ssh-config`.
+    /// Starts `ssh` or VS Code on this machine. Both connect to the run through the configuration that
+    /// `tidegate ssh-config` writes.
     fn open_over_ssh(
         &self,
         client: &Client,

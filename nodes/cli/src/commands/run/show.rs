@@ -100,7 +100,7 @@ impl RunShowArgs {
     }
 }
 
-/// `None` if there is no such run, or the server is of an earlier release.
+/// Fetches the tracked run `name`. Returns `None` if there is no such run, or if the server is of an earlier release.
 pub(crate) fn find_tracked(client: &Client, name: &str) -> Result<Option<TrackedRun>, CliError> {
     match client.tracked_runs_named(&[name]) {
         Err(ClientError::Refused(problem)) if problem.status < 500 => Ok(None),
@@ -108,7 +108,7 @@ pub(crate) fn find_tracked(client: &Client, name: &str) -> Result<Option<Tracked
     }
 }
 
-/// What the job or its element has logged, and how to see its other runs.
+/// Formats what the job or its element has logged, and how to list the job's other tracked runs.
 fn format_measurements(client: &Client, details: &RunDetails, run: &TrackedRun) -> Result<String, CliError> {
     let name = &details.summary.name;
     let index = run.element.map(|element| ArrayIndices::of_job(&details.job).index(element));
@@ -139,7 +139,7 @@ fn format_measurements(client: &Client, details: &RunDetails, run: &TrackedRun) 
     })
 }
 
-/// Shows a run that is no job: a nested one, or one of a notebook.
+/// Shows a tracked run that is not a job, such as a nested run or a notebook run.
 fn show_tracked(format: OutputFormat, client: &Client, run: &TrackedRun) -> Result<(), CliError> {
     let measured =
         if format == OutputFormat::Table { format_paragraphs(client, run, &run.id)? } else { String::new() };
@@ -160,7 +160,8 @@ fn show_tracked(format: OutputFormat, client: &Client, run: &TrackedRun) -> Resu
     format.print(run, |_| pairs(lines) + &measured)
 }
 
-/// The reasons why a run waits, as a paragraph.
+/// Fetches the reasons why run `name` is waiting, and formats them as a paragraph. Returns an empty string if there are
+/// none.
 fn explain_wait(client: &Client, name: &str) -> Result<String, CliError> {
     let explanation = client.wait_reasons(name)?;
     let who = explanation.held_up_by.map_or("it".to_owned(), |run| format!("run {run}"));
@@ -169,7 +170,7 @@ fn explain_wait(client: &Client, name: &str) -> Result<String, CliError> {
     Ok(if lines.is_empty() { lines } else { format!("\n\n{who} waits:{lines}") })
 }
 
-/// The value of the element that is shown, if its array has a list or a range.
+/// Formats the array value of the element being shown. Returns `None` unless the array is defined by a list or a range.
 fn array_value(details: &RunDetails) -> Option<String> {
     let (index, value) = CommandJob::from_json(&details.job).ok()?.tidegate.array?.get(details.element)?;
     Some(format!("{} (element {index})", one_line(&value)))
@@ -308,7 +309,7 @@ fn describe_move(evictions: u16) -> String {
     format!("to a dedicated pool after {}", count(evictions.into(), "eviction"))
 }
 
-/// Lists the settings that a run has from its pool.
+/// Formats the settings that a run inherits from its pool's defaults.
 pub(crate) fn format_defaults(details: &RunDetails) -> String {
     details.defaults.iter().map(|(key, value)| format!("{key} {value}")).collect::<Vec<_>>().join(", ")
 }
@@ -323,7 +324,8 @@ fn format_attempts(details: &RunDetails) -> String {
     format!("{of}\n{}", attempts(&details.attempts))
 }
 
-/// Whether the limits that the run has asked for are enforced. `tidegate doctor` and the JSON have the mechanism and the reasons.
+/// Describes whether the run's CPU and memory limits are enforced. Returns `None` if the run has no such limits or no
+/// attempt has reported on them. `tidegate doctor` and the JSON output give the mechanism and the reasons.
 fn limits(details: &RunDetails) -> Option<String> {
     let has_limits = ["cpus", "memory"]
         .iter()
@@ -332,7 +334,7 @@ fn limits(details: &RunDetails) -> Option<String> {
     sentence.trim_start_matches("limits of ").split(" (").next().map(str::to_owned)
 }
 
-/// The inputs of a pipeline, each with its value or address.
+/// Formats the inputs of a pipeline, one per line, each with its value or address.
 fn inputs(job: &Value) -> String {
     let line = |(name, input): (&String, &Value)| {
         let value = literal(input).or_else(|| literal(&input["path"])).unwrap_or_default();
@@ -351,20 +353,22 @@ fn tags(details: &RunDetails) -> String {
     tags.join(", ")
 }
 
-/// The time limit of each attempt in seconds.
+/// Returns the time limit of each attempt in seconds, or `None` if there is no limit.
 fn time_limit(details: &RunDetails) -> Option<f64> {
     let submitted = details.job.pointer("/limits/timeout").and_then(Value::as_f64);
     details.settings.timeout.map(|limit| limit as f64).or(submitted).filter(|limit| *limit > 0.0)
 }
 
-/// The expected run time in seconds. Without one, the server plans with the time limit, which is no expectation.
+/// Returns the expected run time in seconds, or `None` if none was set. In that case the server plans with the time
+/// limit, which is not shown as an expectation.
 fn expected_time(details: &RunDetails) -> Option<f64> {
     let is_given = details.job.pointer("/tidegate/expected_time").is_some();
     // Another value than the limit was set after the submission.
     details.expected_seconds.filter(|time| is_given || time_limit(details) != Some(*time))
 }
 
-/// The command with the values of its inputs. What only a node knows, such as the path of a file, stays as it is.
+/// Returns `command` with the values of the job's inputs substituted. References that only a node can resolve, such as
+/// the path of a file, are left unchanged.
 fn with_inputs(command: &str, name: &str, job: &Value) -> String {
     let value = |reference: &CommandReference| {
         let known = match reference {
@@ -379,12 +383,14 @@ fn with_inputs(command: &str, name: &str, job: &Value) -> String {
     filled.unwrap_or_else(|_| command.to_owned())
 }
 
-/// The text of an input that is a plain value. Files and folders have a path only on their node.
+/// Returns the text of an input that is a plain value. Returns `None` for files and folders, which have a path only on
+/// their node.
 fn literal(input: &Value) -> Option<String> {
     serde_json::from_value::<Literal>(input.clone()).ok().map(|literal| literal.to_text())
 }
 
-/// The table of a sweep counts its trials.
+/// Formats how many of the run's children have ended. Returns `None` for a sweep, whose table already counts its
+/// trials.
 fn of_children(details: &RunDetails) -> Option<String> {
     tree::progress(&details.summary).filter(|_| !PipelineDocument::is_sweep(&details.job))
 }
@@ -394,7 +400,8 @@ fn progress(progress: &ProgressView) -> String {
     if progress.message.is_empty() { done } else { format!("{done}: {}", one_line(&progress.message)) }
 }
 
-/// Until when the run and its outputs are kept. Before it ends, this is known only if `run keep` has set a date.
+/// Describes until when the run and its outputs are kept. Before the run ends, this is known only if `run keep` has set
+/// a date; otherwise returns `None`.
 fn describe_retention(settings: &RunSettings) -> Option<String> {
     let until = settings.removed_after.as_ref().or(settings.keep_until.as_ref())?;
     let run = if until.is_for_ever() { "forever".to_owned() } else { format!("until {}", until.0) };
@@ -404,7 +411,7 @@ fn describe_retention(settings: &RunSettings) -> Option<String> {
     })
 }
 
-/// How often the run was interrupted by evictions, preemptions and yields.
+/// Describes how often the run was interrupted by evictions, preemptions and yields. Returns `None` if it never was.
 fn interruptions(details: &RunDetails) -> Option<String> {
     let times = |times: u16| if times == 1 { "once".to_owned() } else { format!("{times} times") };
     let mut parts = Vec::new();
@@ -429,7 +436,7 @@ fn band(band: BandName) -> &'static str {
     }
 }
 
-/// A run that this one depends on, and whether it has ended.
+/// Formats a dependency on another run: the required outcome, and how that run ended if it has.
 fn after(after: &AfterView) -> String {
     let must = match after.on {
         DependsOnName::Completed => "must complete",

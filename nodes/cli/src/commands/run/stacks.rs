@@ -1,4 +1,4 @@
-//! `tidegate run stacks` prints where the Python processes of a run are.
+//! `tidegate run stacks` prints the stack traces of a run's Python processes.
 
 use crate::array_index::resolve_element;
 use crate::error::CliError;
@@ -65,7 +65,7 @@ impl RunStacksArgs {
     }
 }
 
-/// The index by which people know an element; `None` if the run is no array.
+/// Returns the user-facing index of `element`, or `None` if the run is not an array.
 fn array_index(details: &RunDetails, element: u32) -> Option<u32> {
     (details.summary.count > 1 && details.gang.is_none())
         .then(|| ArrayIndices::of_job(&details.job).index(element))
@@ -88,18 +88,19 @@ fn paragraph(group: &StackGroup, all_threads: bool) -> String {
     lines.iter().map(|line| one_line(line)).collect::<Vec<_>>().join("\n")
 }
 
-/// Says for how long a run has been stalled, and how to find out where.
+/// Returns a sentence that states how long `run` has been stalled and how to find out where, or `None` if the run is
+/// not stalled.
 pub(super) fn stall_sentence(run: &RunSummary) -> Option<String> {
     describe_stall(run, None)
 }
 
-/// Describes the present stall of a run, or else the last one of the element that is shown.
+/// Describes the run's current stall, or else the last stall of the element being shown.
 pub(super) fn stall_line(details: &RunDetails) -> Option<String> {
     let index = stalled_element(&details.summary).and_then(|element| array_index(details, element));
     describe_stall(&details.summary, index).or_else(|| past_stall(details))
 }
 
-/// The element of this array that has been stalled longest.
+/// Returns the element of the array `run` that has been stalled longest, if any.
 pub(super) fn stalled_element(run: &RunSummary) -> Option<u32> {
     run.stall.as_ref().filter(|stall| stall.run == run.name)?.element
 }
@@ -119,7 +120,7 @@ fn describe_stall(run: &RunSummary, index: Option<u32>) -> Option<String> {
     Some(in_workspace(&text, &run.workspace))
 }
 
-/// Points to the stacks of the last attempt that has stalled and ended.
+/// Returns a hint on how to show the stacks of the last attempt that stalled and has ended, if there is one.
 fn past_stall(details: &RunDetails) -> Option<String> {
     let run = &details.summary;
     let attempt = details.attempts.iter().rfind(|attempt| attempt.has_stacks)?.attempt;

@@ -1,4 +1,4 @@
-//! Tracked runs as commands name and show them: jobs, elements of arrays, nested runs, and runs of notebooks.
+//! Fetches, names and formats tracked runs for the commands: jobs, array elements, nested runs and notebook runs.
 
 use crate::error::CliError;
 use serde::Serialize;
@@ -9,17 +9,17 @@ use tidegate_scheduler::sorting::CompactSort;
 use tidegate_spec::ArrayIndices;
 use tidegate_store::tracking::{RUN_STATES, job_of_run_id};
 
-/// The most runs that the server sends at once.
+/// The maximum number of runs that the server returns in one page.
 pub(super) const PAGE: usize = 1000;
-/// The beginning of an id that tables show.
+/// The number of leading characters of a run's ID that tables show.
 pub(crate) const SHORT_ID: usize = 8;
 
-/// A tracked run with the name that commands take for it.
+/// A tracked run together with the name by which commands refer to it.
 #[derive(Serialize)]
 pub(super) struct LabelledRun {
-    /// The name of its job, `NAME[INDEX]` for an element, or else its id.
+    /// The job's name for a job's own run, `NAME[INDEX]` for an array element, and the run's ID otherwise.
     pub(super) label: String,
-    /// The value of its element, if the array has a list.
+    /// The array value of the run's element, if the array is defined by a list.
     #[serde(skip_serializing_if = "Option::is_none")]
     pub(super) array_value: Option<String>,
     #[serde(flatten)]
@@ -27,7 +27,7 @@ pub(super) struct LabelledRun {
 }
 
 impl LabelledRun {
-    /// Asks for each array once, since only its job knows the indices and values.
+    /// Labels each of `runs`. The job of each array is fetched once, since only the job has the indices and values.
     pub(super) fn all(client: &Client, runs: Vec<TrackedRun>) -> Result<Vec<LabelledRun>, CliError> {
         let mut arrays = HashMap::new();
         let mut all = Vec::new();
@@ -51,7 +51,8 @@ impl LabelledRun {
         Ok(all)
     }
 
-    /// Its name for people. Names that MLflow's clients give need not be unique.
+    /// Returns the run's display name. The label or short ID is included, because names given by MLflow clients need
+    /// not be unique.
     pub(super) fn title(&self) -> String {
         match &self.run.job {
             Some(job) if is_own(&self.run) && self.run.name.split('[').next() == Some(job) => {
@@ -62,7 +63,8 @@ impl LabelledRun {
         }
     }
 
-    /// The value of a metric as a cell: with all digits if it must be `exact`.
+    /// Formats the `part` of metric `key` as a table cell, with all digits if `is_exact` is set. Returns `None` if the
+    /// run does not have that metric.
     pub(super) fn metric(
         &self,
         key: &str,
@@ -73,7 +75,8 @@ impl LabelledRun {
     }
 }
 
-/// Whether it is the run of a job or element, and not one that a script has started beside that.
+/// Returns `true` if `run` is the tracked run of a job or element itself, and not an additional run that a script has
+/// started.
 pub(crate) fn is_own(run: &TrackedRun) -> bool {
     run.job.is_some() && job_of_run_id(&run.id).is_some()
 }
@@ -82,7 +85,8 @@ pub(crate) fn is_unknown_run(error: &ClientError) -> bool {
     matches!(error, ClientError::Refused(problem) if problem.word() == "unknown-run")
 }
 
-/// All tracked runs of the job with this name, by element; those of a sweep's trials, by trial; or the one with this id.
+/// Fetches the tracked runs that `name` refers to: all runs of the job with that name, ordered by element; those of a
+/// sweep's trials, ordered by trial; or the single run with that ID.
 pub(crate) fn fetch_runs(client: &Client, name: &str) -> Result<Vec<TrackedRun>, ClientError> {
     let of_job = TrackedSelection { job: Some(name.to_owned()), ..TrackedSelection::default() };
     let mut runs = Vec::<TrackedRun>::new();
@@ -109,24 +113,27 @@ pub(crate) fn fetch_runs(client: &Client, name: &str) -> Result<Vec<TrackedRun>,
     }
 }
 
-/// Whether [`fetch_runs`] has resolved `name` to the trials of a sweep.
+/// Returns `true` if [`fetch_runs`] has resolved `name` to the trials of a sweep.
 pub(super) fn are_trials_of(runs: &[TrackedRun], name: &str) -> bool {
     runs.iter().any(|run| run.sweep.as_deref() == Some(name))
 }
 
-/// Whether a parameter is an input wherever these runs have it, and is logged by none.
+/// Returns `true` if parameter `name` comes from an input in each of the `runs` that has it, so that no run has logged
+/// it.
 pub(super) fn is_only_input<'a>(mut runs: impl Iterator<Item = &'a TrackedRun>, name: &str) -> bool {
     runs.all(|run| run.input_params.iter().any(|input| input == name) || !run.params.contains_key(name))
 }
 
-/// The cells of a row or column: rounded, unless that makes different values look equal.
+/// Returns the cells of a row or column with rounded values, unless rounding makes different values look equal. `cells`
+/// builds the cells, with exact values if its argument is `true`.
 pub(super) fn disambiguate(cells: impl Fn(bool) -> Vec<Option<String>>) -> Vec<Option<String>> {
     let [rounded, exact] = [false, true].map(cells);
     let different = |cells: &[Option<String>]| cells.iter().collect::<HashSet<_>>().len();
     if different(&rounded) < different(&exact) { exact } else { rounded }
 }
 
-/// The runs of a job to which something was logged. A server of an earlier release has none.
+/// Fetches the tracked runs of `job` to which something was logged. Returns an empty list if the server is of an
+/// earlier release.
 pub(super) fn fetch_logged_runs(client: &Client, job: &str) -> Result<Vec<TrackedRun>, ClientError> {
     match fetch_runs(client, job) {
         Err(ClientError::Refused(problem)) if problem.status == 404 => Ok(Vec::new()),
@@ -142,20 +149,20 @@ pub(super) fn state(run: &TrackedRun) -> String {
         .to_owned()
 }
 
-/// How long it ran, or has run so far.
+/// Returns the number of seconds that `run` ran, or has run so far. Returns `None` if it has not started.
 pub(super) fn seconds(run: &TrackedRun) -> Option<f64> {
     let from = run.started.as_ref().filter(|_| !run.never_started && run.status != "SCHEDULED")?.micros()?;
     let to = run.ended.clone().or_else(|| Timestamp::ago(0))?.micros()?;
     Some(to.saturating_sub(from) as f64 / 1e6)
 }
 
-/// The shortest text that is read back as this number.
+/// Formats a value as the shortest text that parses back to the same number.
 pub(super) fn exact(MetricValue(value): MetricValue) -> String {
     let text = format!("{value:?}");
     text.strip_suffix(".0").unwrap_or(&text).to_owned()
 }
 
-/// Six significant digits, but all of a count.
+/// Formats a value with six significant digits. A large value, such as a count, keeps all its integer digits.
 pub(super) fn format_rounded(MetricValue(value): MetricValue) -> String {
     let is_large = (1e5..1e12).contains(&value.abs());
     exact(MetricValue(if is_large { value.round() } else { format!("{value:.5e}").parse().unwrap_or(value) }))

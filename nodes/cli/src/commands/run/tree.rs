@@ -6,7 +6,8 @@ use crate::table::{between, table_without_empty};
 use std::collections::HashMap;
 use tidegate_api::{ChildView, RunState, RunSummary};
 
-/// How many of a parent's children have ended, such as `3/5 steps (1 failed)`.
+/// Formats how many of the run's children have ended, such as `3/5 steps (1 failed)`. Returns `None` if the run has no
+/// children.
 pub(super) fn progress(run: &RunSummary) -> Option<String> {
     let counts = run.children?;
     let over = counts.completed + counts.failed + counts.canceled;
@@ -19,7 +20,7 @@ pub(super) fn progress(run: &RunSummary) -> Option<String> {
     Some(format!("{over}/{all}{}", failed.unwrap_or_default()))
 }
 
-/// One row for each child of `root`, indented by its depth.
+/// Formats a table with one row for each descendant of `root`, indented by its depth.
 pub(super) fn table(root: &RunSummary, tree: &[ChildView]) -> String {
     let steps: HashMap<_, _> =
         tree.iter().filter_map(|child| Some(((&child.parent, child.step.as_ref()?), child.state))).collect();

@@ -10,7 +10,7 @@ pub(super) fn conclude(verdict: &SimulationVerdict) -> Result<(), CliError> {
     }
 }
 
-/// An error that was already reported, with its exit code.
+/// Returns an error that makes the process exit with `code`, for a failure that has already been reported.
 pub(super) fn exit_with(code: i32) -> CliError {
     CliError::Reported(u8::try_from(code).unwrap_or(u8::MAX))
 }

@@ -147,7 +147,8 @@ fn elapsed_since(started_at: Instant) -> String {
     span(started_at.elapsed().as_secs_f64())
 }
 
-/// The first Ctrl-C lets the current simulations finish. The second one ends the process.
+/// Installs a Ctrl-C handler, and returns a flag that the handler sets. The first Ctrl-C stops `sweep` but lets the
+/// current simulations finish. The second exits the process.
 fn stop_on_interrupt(sweep: &Arc<Sweep>) -> Result<Arc<AtomicBool>, CliError> {
     let interrupted = Arc::new(AtomicBool::new(false));
     let sweep = sweep.clone();

@@ -17,16 +17,16 @@ const LONG_FORMAT_WIDTH: i16 = -20;
 pub(super) struct SlurmColumn<T> {
     pub(super) heading: &'static str,
     pub(super) value: FieldValue<T>,
-    /// Negative if the text is aligned to the left, and 0 if it takes the room that it needs.
+    /// The width in characters. Negative if the text is left-aligned, and 0 if the column is as wide as its text.
     width: i16,
-    /// The text up to the next column.
+    /// The literal text between this column and the next.
     after: String,
 }
 
 pub(super) struct SlurmColumns<T> {
     before: String,
     pub(super) columns: Vec<SlurmColumn<T>>,
-    /// The table of `sacct` has a rule below its headings, and marks a text that was cut.
+    /// Whether the table has the style of `sacct`, with a rule below the headings and a mark on truncated text.
     is_ruled: bool,
 }
 

@@ -1,4 +1,4 @@
-//! Tells a real host whose name begins with `tidegate-` from a run.
+//! Distinguishes a real host whose name begins with `tidegate-` from a run.
 
 use std::{process::Command, time::Duration};
 
@@ -6,8 +6,8 @@ use tidegate_os::{command::run_with_timeout, env_vars};
 
 const LIMIT: Duration = Duration::from_secs(10);
 
-/// Whether the user's own files of ssh know the host: they give it an address, or have its key. Such a host comes before a run,
-/// since any member of the workspace can choose the name of a run.
+/// Returns `true` if the user's own SSH files know `host`, because they give it an address or contain its key. A known
+/// host takes precedence over a run, since any member of the workspace can choose the name of a run.
 pub(super) fn is_known(host: &str) -> bool {
     let run = |command: &mut Command| run_with_timeout(command, LIMIT).ok().filter(|run| run.succeeded)?.text;
     let Some(settings) =

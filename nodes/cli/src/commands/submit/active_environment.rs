@@ -1,4 +1,5 @@
-//! Virtual and conda environments on this machine, and whether a run uses the one that is active in the shell.
+//! Finds virtual and conda environments on this machine, and decides whether a run uses the one that is active in the
+//! shell.
 
 use super::buildable::{find_pool, status_for};
 use crate::error::CliError;
@@ -12,15 +13,16 @@ use tidegate_os::env_vars::{CONDA_PREFIX, PATH, TIDEGATE_ENVIRONMENT, VIRTUAL_EN
 use tidegate_os::search_path::is_executable;
 use tidegate_spec::{CommandJob, EnvironmentRef};
 
-/// The value of `--environment` that means the active environment.
+/// The value of `--environment` that selects the environment that is active in the shell.
 pub(super) const ACTIVE: &str = "active";
 
-/// Returns a reference to the environment in this directory, if it holds one.
+/// Returns a reference to the virtual or conda environment in `directory`, or `None` if there is none.
 pub(super) fn find_at(directory: &Path) -> Result<Option<EnvironmentRef>, CliError> {
     is_environment(directory).then(|| refer_to(directory)).transpose()
 }
 
-/// Resolves `--environment active`.
+/// Resolves `--environment active`. Fails if no environment is active in the shell, or if the run would not execute on
+/// this machine.
 pub(super) fn require_active(client: &Client, job: &CommandJob) -> Result<EnvironmentRef, CliError> {
     let refuse = |why: String| CliError::Usage(format!("--environment {ACTIVE}: {why}"));
     let Some(active) = find_active() else {
@@ -38,8 +40,8 @@ pub(super) fn require_active(client: &Client, job: &CommandJob) -> Result<Enviro
     refer_to(&active)
 }
 
-/// Gives a job without an environment the active one, if the user's setting asks for that or if a typed command could not
-/// start otherwise. Returns the active environment if the run will do without it.
+/// Sets the shell's active environment on a job that has none, if the user's setting requests that or if a command
+/// typed on the command line could not start otherwise. Returns the active environment if the run will not use it.
 pub(super) fn apply_default(
     client: &Client,
     job: &mut CommandJob,
@@ -93,7 +95,8 @@ fn is_environment(directory: &Path) -> bool {
     directory.join("pyvenv.cfg").is_file() || directory.join("conda-meta").is_dir()
 }
 
-/// If both kinds are active, as with a virtual environment above conda's `base`, the shell's `PATH` decides.
+/// Returns the directory of the virtual or conda environment that is active in the shell. If both kinds are active, as
+/// with a virtual environment on top of conda's `base`, the one that comes first in `PATH` is returned.
 fn find_active() -> Option<PathBuf> {
     let path = std::env::var_os(PATH).unwrap_or_default();
     let position = |directory: &PathBuf| {
@@ -115,7 +118,8 @@ fn refer_to(directory: &Path) -> Result<EnvironmentRef, CliError> {
     Ok(EnvironmentRef::from_existing_path(text))
 }
 
-/// The names with which the simple commands of a line begin.
+/// Returns the program name of each simple command in the shell line `command`, up to the first quote. Programs given
+/// as paths are skipped.
 fn list_programs(command: &str) -> impl Iterator<Item = &str> {
     // A separator inside quotes starts no command.
     let unquoted = command.split(['\'', '"']).next().unwrap_or_default();
@@ -125,7 +129,7 @@ fn list_programs(command: &str) -> impl Iterator<Item = &str> {
     first_tokens.filter(|token| !token.contains('/'))
 }
 
-/// Describes the nodes of the job if they are on this machine.
+/// Returns the server's description of its local nodes, or `None` if the job would not run on this machine.
 fn find_local_nodes(client: &Client, job: &CommandJob) -> Option<tidegate_api::LocalPreparationView> {
     let status = status_for(client, job)?;
     let local = status.preparation?.local?;

@@ -1,4 +1,4 @@
-//! `tidegate automl` makes an AutoML job of a table.
+//! `tidegate automl` creates and submits an AutoML job for a table of data.
 
 mod target;
 

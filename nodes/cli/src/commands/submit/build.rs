@@ -1,4 +1,4 @@
-//! `tidegate environment build` submits a run that does nothing but need the environment.
+//! `tidegate environment build` submits a run whose only purpose is to make nodes build the environment.
 
 use super::{JobSource, SubmitArgs};
 use crate::error::CliError;

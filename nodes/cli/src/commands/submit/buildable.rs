@@ -1,4 +1,4 @@
-//! Tells whether the nodes of a job can build its environment, and what would let them.
+//! Determines whether the nodes of a job can build its environment, and what must change if they cannot.
 
 use super::environment;
 use crate::error::CliError;
@@ -14,14 +14,15 @@ const INSTALL_UV: &str = "the server's machine needs `uv` in its PATH, as from `
 const INSTALL_CONDA: &str = "the server's machine needs `micromamba`, `mamba` or `conda` in its PATH";
 const INSTALL_CONTAINERS: &str = "the server's machine needs `podman` or `docker` in its PATH";
 
-/// What happens to a job whose Python packages no node installs.
+/// The policy for a job whose Python packages no node can install.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub(in crate::commands) enum WithoutPackages {
     UseHostPython,
     Refuse,
 }
 
-/// What the job's nodes build, and the definition of its environment. `None` if they need not build it, or that is unknown.
+/// Returns the kinds of environment that the job's nodes can build, and the definition of the job's environment.
+/// Returns `None` if the nodes need not build it, or if that is unknown.
 fn find_build(client: &Client, job: &CommandJob) -> Option<(PreparationView, EnvironmentRef)> {
     let status = status_for(client, job)?;
     let environment = environment::resolve_definition(client, &job.environment);
@@ -30,7 +31,8 @@ fn find_build(client: &Client, job: &CommandJob) -> Option<(PreparationView, Env
     Some((status.preparation.filter(|_| !is_mapped)?, environment))
 }
 
-/// The job's environment with permission to use `venv` and pip, if its nodes lack nothing but uv. Tells the user so.
+/// Returns the job's environment with permission to use `venv` and pip, if uv is the only thing missing on its nodes,
+/// and prints a note about the fallback. Otherwise returns `None`.
 pub(super) fn fall_back_to_venv(client: &Client, job: &CommandJob) -> Option<EnvironmentRef> {
     let (made, environment) = find_build(client, job)?;
     remedy(&made, &environment)?;
@@ -46,7 +48,8 @@ pub(super) fn fall_back_to_venv(client: &Client, job: &CommandJob) -> Option<Env
     Some(allowed)
 }
 
-/// Refuses a job whose environment was asked for on the command line, and cannot be built. A dry run gets the reason instead.
+/// Fails if the environment that was requested for `job` on the command line cannot be built. In a dry run, returns the
+/// reason instead of failing.
 pub(in crate::commands) fn require(
     client: &Client,
     job: &CommandJob,
@@ -82,8 +85,10 @@ pub(in crate::commands) fn require(
     ))))
 }
 
-/// The server's status, with what the nodes of the job's pool build. A server that does not answer is reported elsewhere, or has
-/// accepted the run already.
+/// Returns the server's status, adjusted to what the nodes of the job's pool can build.
+///
+/// Returns `None` if the client uses a run's token, or if the request fails. A failure is not an error here, because it
+/// is either reported elsewhere or the server has already accepted the run.
 pub(super) fn status_for(client: &Client, job: &CommandJob) -> Option<StatusView> {
     // The token of a run may not read the status, and asking would put a refusal into the audit log.
     if client
@@ -114,7 +119,8 @@ pub(super) fn status_for(client: &Client, job: &CommandJob) -> Option<StatusView
     Some(status)
 }
 
-/// The pool in which a job would run. `None` for a serverless job, and if the server does not have the pool.
+/// Returns the pool in which `job` would run. Returns `None` for a serverless job, or if the server does not have the
+/// pool.
 pub(super) fn find_pool(client: &Client, job: &CommandJob) -> Option<PoolView> {
     let oldest_pool = || {
         let workspace = client.workspace().unwrap_or_else(|| DEFAULT_WORKSPACE.to_owned());
@@ -128,12 +134,14 @@ pub(super) fn find_pool(client: &Client, job: &CommandJob) -> Option<PoolView> {
     }
 }
 
-/// Whether the environment says what it contains. An unknown name does not.
+/// Returns `true` if the contents of `environment` are known, because it is defined inline or is a known environment of
+/// Azure ML.
 pub(super) fn has_content(environment: &EnvironmentRef) -> bool {
     matches!(environment, EnvironmentRef::Inline(_)) || azure_environment(environment).is_some()
 }
 
-/// What must be done before the nodes can build an environment. `None` if nothing is known to be missing.
+/// Returns the steps that are needed before the nodes can build `environment`, or `None` if nothing is known to be
+/// missing.
 pub(super) fn remedy(made: &PreparationView, environment: &EnvironmentRef) -> Option<String> {
     remedy_with(made, environment, &allow_in_cluster)
 }
@@ -142,7 +150,8 @@ fn allow_in_cluster(key: &str) -> String {
     format!("the cluster's owner allows that with `tidegate config set preparation.{key} true`")
 }
 
-/// `allow` says how the setting `conda` or `containers` is turned on.
+/// Returns the steps that are needed before the nodes can build `environment`, like `remedy`. `allow` returns the
+/// instructions for turning on the setting `conda` or `containers`.
 fn remedy_with(
     made: &PreparationView,
     environment: &EnvironmentRef,

@@ -22,8 +22,8 @@ fn wrong_set(error: &JobChangeError) -> CliError {
     CliError::Usage(format!("--set{separator}{error}"))
 }
 
-/// Adds environment variables. Unlike `--set`, names may contain dots, and values are always text. A name alone
-/// gets the value that it has in this process.
+/// Adds the environment variables of `--env` to `job`. Unlike with `--set`, names may contain dots, and values are
+/// always text. A name without a value gets the value that it has in this process.
 pub(super) fn with_variables(mut job: CommandJob, variables: &[String]) -> Result<CommandJob, CliError> {
     if variables.is_empty() {
         return Ok(job);
@@ -37,7 +37,8 @@ pub(super) fn with_variables(mut job: CommandJob, variables: &[String]) -> Resul
     CommandJob::from_json(&value).map_err(|error| CliError::Usage(format!("--env: {error}")))
 }
 
-/// The name and value of `--env NAME[=VALUE]`.
+/// Parses the argument of `--env NAME[=VALUE]` into a name and a value. A missing value is read from this process's
+/// environment.
 pub(in crate::commands) fn parse_variable(typed: &str) -> Result<(&str, String), CliError> {
     match typed.split_once('=') {
         Some((name, value)) => Ok((name, value.to_owned())),
@@ -59,7 +60,7 @@ pub(super) fn with_labels(mut job: CommandJob, labels: &[String]) -> Result<Comm
     Ok(job)
 }
 
-/// Warns of each `--require` that replaces the value of an earlier one, or the model of `--gpus`.
+/// Warns about each `--require` that overrides the value of an earlier `--require`, or the GPU model of `--gpus`.
 pub(super) fn warn_about_replaced_labels(gpu_model: Option<&str>, labels: &[String]) {
     let mut given = BTreeMap::from_iter(gpu_model.map(|model| (GPU_LABEL, model)));
     for (name, value) in labels.iter().filter_map(|label| label.split_once('=')) {

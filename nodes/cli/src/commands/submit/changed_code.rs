@@ -9,11 +9,12 @@ use std::path::{Path, PathBuf};
 use tidegate_client::Client;
 use tidegate_store::{Digest, FolderTree, hash_reader};
 
-/// This many files decide whether a directory is the origin of some code.
+/// The number of files that are sampled to decide whether a directory is the origin of a run's code.
 const SAMPLED_FILES: usize = 50;
 const MAX_SUBDIRECTORIES: usize = 100;
 
-/// Names the files of a job's code that are different here. It stays silent if this directory does not hold that code.
+/// Prints a warning that names the files of the job's code whose local copies differ. Prints nothing if the current
+/// directory does not hold that code.
 pub(in crate::commands) fn warn_about_changed_code(client: &Client, name: &str, job: &Value) {
     let address = job.get("code").unwrap_or(&job["trial"]["code"]);
     let Some(tree) = fetch_tree(&client.clone().without_retries(), address) else { return };
@@ -32,7 +33,8 @@ pub(in crate::commands) fn warn_about_changed_code(client: &Client, name: &str, 
     }
 }
 
-/// The current directory, or a subdirectory such as the `src` of a job file, if it has most of the tree's files.
+/// Returns the current directory, or a subdirectory such as the `src` of a job file, if it contains most of a sample of
+/// the files in `tree`.
 fn find_origin(tree: &FolderTree) -> Option<PathBuf> {
     let sample: Vec<&str> = tree.files().map(|(path, ..)| path).take(SAMPLED_FILES).collect();
     let has_majority = |directory: &PathBuf| {

@@ -1,4 +1,4 @@
-//! Uploads the code of a submission, and records the paths that the shell has and the run lacks.
+//! Uploads the code of a submission, and records the paths that exist in the user's shell but are missing from the run.
 
 use super::SubmitArgs;
 use super::command_line::file_head;
@@ -16,20 +16,21 @@ use tidegate_client::{Client, CodeOptions};
 use tidegate_spec::{CommandJob, LocalPathRole};
 use tidegate_store::{IgnoredPath, find_credentials, is_home_or_root, is_recreated};
 
-/// The record is part of the job, whose size is limited.
+/// The maximum total length of the recorded paths, in bytes. The record is part of the job, whose size is limited.
 const MAX_RECORDED_BYTES: usize = 2 << 10;
 const MAX_RECORDED_PATHS: usize = 100;
-/// More paths of one directory than this are recorded as one.
+/// The maximum number of paths in one directory that are recorded individually. More are merged into one entry.
 const MAX_SIBLINGS: usize = 3;
-/// Only the first words of a command are taken for scripts.
+/// The number of leading tokens of a command that are checked for being scripts.
 const MAX_SCRIPTS: usize = 20;
-/// Names that projects ignore, and that no run misses: results, and the files of editors and other tools.
+/// Space-separated names that projects commonly ignore and that no run needs: results, and the files of editors and
+/// other tools.
 const UNNEEDED_NAMES: &str = "outputs logs multirun mlruns wandb lightning_logs build dist .idea .vscode .DS_Store .coverage .python-version";
 const UNNEEDED_ENDINGS: [&str; 6] = [".pyc", ".egg-info", ".log", ".out", ".swp", "~"];
 
 impl SubmitArgs {
-    /// Completes the job with its files and its [`ShellRecord`]. A dry run only lists the files. Returns the job as an older
-    /// release would have sent it, if that differs.
+    /// Uploads the job's files, and adds them and the [`ShellRecord`] to `job`. A dry run only lists the files. Returns
+    /// the job as an older release would have sent it, if that differs.
     pub(super) fn upload_code(
         &self,
         client: &Client,
@@ -61,14 +62,14 @@ impl SubmitArgs {
     }
 }
 
-/// The job's code, if that is a directory on this machine.
+/// Returns the path of the job's code, or `None` if that is not a directory on this machine.
 pub(super) fn find_code_directory(job: &CommandJob, folder: &Path) -> Option<PathBuf> {
     let code = job.local_paths(folder).into_iter().find(|local| local.role == LocalPathRole::Code)?;
     Some(code.path).filter(|path| path.is_dir())
 }
 
-/// Lists what a command could read in the shell but not in a run. A job file names its code on purpose, so the repository
-/// above that is mentioned only for a typed command.
+/// Lists the paths that `command` could read in the user's shell but not in a run. A job file chooses its code
+/// directory deliberately, so a git repository above that directory is listed only if `is_typed` is set.
 pub(super) fn list_missing(
     code: &Path,
     command: &str,
@@ -90,7 +91,8 @@ pub(super) fn list_missing(
     paths.chain(repository).collect()
 }
 
-/// The paths that the user's rules leave out, without caches, results and credentials, which nobody is advised to upload.
+/// Returns the paths that the user's ignore rules exclude, except for caches, results and credentials, which the user
+/// should not be advised to upload.
 fn list_left_out(code: &Path, ignored: &[IgnoredPath]) -> Vec<String> {
     let root = std::fs::File::open(code).map(std::os::fd::OwnedFd::from);
     let is_needed = |path: &&str| {
@@ -109,7 +111,8 @@ fn list_left_out(code: &Path, ignored: &[IgnoredPath]) -> Vec<String> {
     paths.into_iter().filter(|path| !credentials.contains(*path)).map(str::to_owned).collect()
 }
 
-/// Replaces the many paths of one directory, such as the images of a data set, by `DIRECTORY/*`.
+/// Replaces the paths of a directory that has more than `MAX_SIBLINGS` of them, such as the images of a data set, with
+/// `DIRECTORY/*`.
 fn merge_siblings(mut paths: BTreeSet<String>) -> BTreeSet<String> {
     let find_parent = |path: &str| Some(path.trim_end_matches(['*', '/']).rsplit_once('/')?.0.to_owned());
     loop {
@@ -127,7 +130,7 @@ fn merge_siblings(mut paths: BTreeSet<String>) -> BTreeSet<String> {
     }
 }
 
-/// The existing paths above the code directory that the command or one of its scripts names.
+/// Returns the existing paths above the directory `code` that `command` or one of its scripts refers to.
 fn list_named_above(code: &Path, command: &str) -> Vec<String> {
     fn split_tokens(text: &str) -> impl Iterator<Item = &str> {
         text.split(|c: char| c.is_whitespace() || "'\"=,;:<>|&(){}[]".contains(c))
@@ -141,7 +144,8 @@ fn list_named_above(code: &Path, command: &str) -> Vec<String> {
     paths.into_iter().map(str::to_owned).collect()
 }
 
-/// Returns a path such as `../../.git`. A repository of the whole home directory is not that of a project.
+/// Returns the relative path of a git repository above `code`, such as `../../.git`. A repository of the whole home
+/// directory is ignored, because it does not belong to a project.
 fn find_repository_above(code: &Path) -> Option<String> {
     let real = code.canonicalize().ok()?;
     let mut directories = real.ancestors().take_while(|directory| !is_home_or_root(directory));

@@ -1,19 +1,22 @@
-//! Writes the words of a typed command as a line for a shell, so that the program gets the same words.
+//! Joins the arguments of a typed command into a shell line, quoted so that the program receives the same arguments.
 
 use std::io::Read;
 use std::path::Path;
 use tidegate_os::env_vars;
 use tidegate_os::search_path::{find_program, is_executable};
 
-/// How much of a script is searched for its interpreter, and for lines of other schedulers.
+/// The number of bytes at the start of a script that are searched for its interpreter and for directives of other
+/// schedulers.
 const HEAD_BYTES: u64 = 16 << 10;
 
-/// The line that gives a program these words. A first word that is a line for a shell stays as it is.
+/// Returns a shell line that passes `args` to a program unchanged. A first argument that is itself a shell line is not
+/// quoted.
 pub(in crate::commands) fn command_line(args: &[String]) -> String {
     command_line_with(args, |_| None)
 }
 
-/// Like [`command_line`], but `to_shell_code` may give an argument's text in the line, which then is not quoted.
+/// Builds a shell line like [`command_line`], but inserts unquoted whatever text `to_shell_code` returns for an
+/// argument.
 pub(super) fn command_line_with(args: &[String], to_shell_code: impl Fn(&str) -> Option<String>) -> String {
     let Some((first, rest)) = args.split_first() else { return String::new() };
     let program =
@@ -21,7 +24,7 @@ pub(super) fn command_line_with(args: &[String], to_shell_code: impl Fn(&str) ->
     rest.iter().fold(program, |line, arg| line + " " + &to_shell_code(arg).unwrap_or_else(|| quote_arg(arg)))
 }
 
-/// Whether the first word is no program, but a line such as `make && ./test`.
+/// Returns `true` if the first argument is not a program but a shell line, such as `make && ./test`.
 pub(in crate::commands) fn is_shell_line(args: &[String]) -> bool {
     args.first().is_some_and(|first| {
         // A path with blanks may exist only on the nodes.
@@ -30,13 +33,15 @@ pub(in crate::commands) fn is_shell_line(args: &[String]) -> bool {
     })
 }
 
-/// The argument as it is typed, if it names no file but begins with a program.
+/// Returns the argument `file`, quoted for a shell, if no such file exists and its first token is a program. This
+/// detects a command that was given in place of a job file.
 pub(super) fn mistaken_for_file(file: &Path) -> Option<String> {
     let typed = file.to_str().filter(|_| !file.exists())?;
     find_program(&[typed.split_whitespace().next()?]).map(|_| quote_arg(typed))
 }
 
-/// How a shell starts a script of the current folder that lacks `./`, or the permission to be executed.
+/// Returns the shell code that starts the local script `arg`, adding a missing `./`, or an interpreter if the script is
+/// not executable. Returns `None` if `arg` is not such a script.
 fn script(arg: &str) -> Option<String> {
     let path = Path::new(arg);
     let is_bare = !arg.contains('/');
@@ -58,7 +63,7 @@ fn script(arg: &str) -> Option<String> {
     Some(interpreter.chain([file]).collect::<Vec<_>>().join(" "))
 }
 
-/// The beginning of a regular file; `None` if there is none, or it cannot be read.
+/// Returns the first `HEAD_BYTES` of the file at `path`, or `None` if it is not a regular file or cannot be read.
 pub(super) fn file_head(path: &Path) -> Option<String> {
     if !path.is_file() {
         return None;
@@ -68,7 +73,7 @@ pub(super) fn file_head(path: &Path) -> Option<String> {
     Some(String::from_utf8_lossy(&head).into_owned())
 }
 
-/// The first variable in a word that the program will get as text.
+/// Returns the first variable reference in `arg` that the program will receive as literal text instead of expanded.
 pub(in crate::commands) fn variable_as_text(arg: &str) -> Option<&str> {
     match next_variable(arg) {
         Some((before, _, after)) => first_variable(before).or_else(|| variable_as_text(after)),
@@ -76,7 +81,7 @@ pub(in crate::commands) fn variable_as_text(arg: &str) -> Option<&str> {
     }
 }
 
-/// The first `$NAME`, `${NAME` or `$((NAME` with a name in capitals.
+/// Returns the first `$NAME`, `${NAME` or `$((NAME` in `text` whose name is in capitals.
 pub(super) fn first_variable(text: &str) -> Option<&str> {
     text.match_indices('$').find_map(|(at, _)| {
         let after = &text[at + 1..];
@@ -106,7 +111,7 @@ fn quote_arg(arg: &str) -> String {
     line + &literal(rest)
 }
 
-/// Text that the shell takes as it is.
+/// Quotes `text`, if necessary, so that the shell takes it literally.
 fn literal(text: &str) -> String {
     let is_plain = |c: char| c.is_ascii_alphanumeric() || "-_./:=,+@%".contains(c);
     if text.chars().all(is_plain) {
@@ -122,8 +127,8 @@ fn literal(text: &str) -> String {
     format!("'{text}'")
 }
 
-/// The first `$TIDEGATE_NAME` or `${TIDEGATE_NAME}`: the text before it, what follows the `$`, and the text after
-/// it. Arithmetic with these variables counts too.
+/// Finds the first `$TIDEGATE_NAME` or `${TIDEGATE_NAME}` in `text`, or the first arithmetic expansion of such
+/// variables. Returns the text before it, the name or expression that follows the `$`, and the text after it.
 fn next_variable(text: &str) -> Option<(&str, &str, &str)> {
     text.match_indices('$').find_map(|(at, _)| {
         let after = &text[at + 1..];
@@ -138,7 +143,8 @@ fn next_variable(text: &str) -> Option<(&str, &str, &str)> {
     })
 }
 
-/// The length of `((...))` at the start of a text, if it has Tidegate's variables and no others: those belong to an inner shell.
+/// Returns the length of the `((...))` at the start of `text`, if it uses Tidegate's variables and no others. Other
+/// variables belong to an inner shell.
 fn arithmetic(text: &str) -> Option<usize> {
     let mut depth = 2;
     let length = 3 + text.strip_prefix("((")?.find(|c| {

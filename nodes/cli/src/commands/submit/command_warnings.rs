@@ -1,4 +1,5 @@
-//! Warns about commands that will not do what they seem to say: variables without a value, and scripts for other schedulers.
+//! Warns about commands that will not behave as they appear to, because they use unset variables or scripts for other
+//! schedulers.
 
 use super::command_line::{file_head, first_variable, is_shell_line, variable_as_text};
 use std::collections::BTreeSet;
@@ -8,11 +9,11 @@ use tidegate_spec::{CommandJob, LocalPathRole, nearest};
 
 /// The beginnings of the lines with which scripts ask other schedulers for resources.
 const DIRECTIVES: [&str; 4] = ["#SBATCH", "#PBS", "#BSUB", "#$ -"];
-/// Variables of which a script expects the value of its node.
+/// The space-separated variables that a script expects to get from its node, and not from the submitting shell.
 const OF_EVERY_RUN: &str = "PATH HOME USER LANG SHELL PWD OLDPWD TMPDIR HOSTNAME CUDA_VISIBLE_DEVICES _";
 /// Credentials that libraries read from the environment, so that no command names them.
 const LIBRARY_SECRETS: [&str; 2] = [env_vars::HF_TOKEN, env_vars::WANDB_API_KEY];
-/// Other settings of those libraries.
+/// The variables other than credentials that configure the Hugging Face and Weights & Biases libraries.
 const LIBRARY_SETTINGS: [&str; 7] = [
     env_vars::HF_HOME,
     env_vars::HF_HUB_CACHE,
@@ -22,10 +23,11 @@ const LIBRARY_SETTINGS: [&str; 7] = [
     env_vars::WANDB_PROJECT,
     env_vars::WANDB_MODE,
 ];
-/// Only the first words of a command are taken for scripts.
+/// The number of leading tokens of a command that are checked for being scripts.
 const MAX_SCRIPTS: usize = 20;
 
-/// Warnings about a job whose paths start at `folder`. `args` are those of a typed command.
+/// Returns the warnings about the command of `job`, whose paths are relative to `folder`. `args` are the arguments of a
+/// command that was typed on the command line.
 pub(super) fn command_warnings(
     job: &CommandJob,
     folder: &Path,
@@ -77,7 +79,7 @@ pub(super) fn command_warnings(
     warnings
 }
 
-/// Variables of Tidegate or Slurm that the command reads, and that nothing sets.
+/// Returns a warning for each variable of Tidegate or Slurm that the job's command reads but nothing sets.
 fn unset_variables(job: &CommandJob, is_array: bool) -> Vec<String> {
     let command = &job.command;
     let names: BTreeSet<&str> = command.split(|c: char| !c.is_ascii_alphanumeric() && c != '_').collect();
@@ -104,7 +106,8 @@ fn unset_variables(job: &CommandJob, is_array: bool) -> Vec<String> {
     names.into_iter().filter_map(|name| warning(name).filter(|_| !is_set_or_optional(name))).collect()
 }
 
-/// Variables of this shell that a batch script reads. Only `tidegate sbatch` passes on all.
+/// Returns a warning for each variable of this shell that a batch script reads but the run does not get. Only
+/// `tidegate sbatch` passes on all variables.
 fn not_exported(job: &CommandJob) -> Vec<String> {
     let names = job.command.split('$').skip(1).filter_map(|rest| {
         rest.trim_start_matches('{').split(|c: char| !c.is_ascii_alphanumeric() && c != '_').next()
@@ -126,7 +129,7 @@ fn not_exported(job: &CommandJob) -> Vec<String> {
     names.filter(is_missing).collect::<BTreeSet<_>>().into_iter().map(warning).collect()
 }
 
-/// Settings of well-known libraries that the command would have in this shell.
+/// Returns a warning if variables of well-known libraries are set in this shell but are not passed to the run.
 fn warn_unpassed_vars(job: &CommandJob) -> Option<String> {
     let stays_behind = |name: &&str| {
         std::env::var_os(name).is_some_and(|value| !value.is_empty())
@@ -153,7 +156,7 @@ fn warn_unpassed_vars(job: &CommandJob) -> Option<String> {
     ))
 }
 
-/// A word of a typed command that only a shell would understand, if none gets it.
+/// Returns a warning if a typed command has an argument that only a shell would interpret, and no shell receives it.
 fn warn_shell_syntax(args: &[String]) -> Option<String> {
     let is_shell = |arg: &String| {
         arg.rsplit('/').next().is_some_and(|name| ["sh", "bash", "dash", "zsh"].contains(&name))
@@ -174,7 +177,7 @@ fn warn_shell_syntax(args: &[String]) -> Option<String> {
     ))
 }
 
-/// The warning for a script that has lines for another scheduler.
+/// Returns a warning if `script` contains directives for another scheduler.
 pub(super) fn directives(script: &Path, name: &str) -> Option<String> {
     let head = file_head(script)?;
     let found = head.lines().find_map(|line| DIRECTIVES.iter().find(|begin| line.starts_with(**begin)))?;

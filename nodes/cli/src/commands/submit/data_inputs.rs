@@ -1,11 +1,12 @@
-//! The option `--input NAME=PATH`.
+//! Applies the option `--input NAME=PATH` to a job.
 
 use crate::error::CliError;
 use crate::output::note;
 use serde_json::{Map, Value, json};
 use tidegate_spec::{CommandJob, DataAddress, DataPath};
 
-/// The inputs of `--input` and the outputs of `--set`, still without their paths.
+/// Returns the `inputs` that `--input` declares and the `outputs` that `--set` declares, with placeholders instead of
+/// paths.
 pub(super) fn collect_declared(inputs: &[String], changes: &[String]) -> Map<String, Value> {
     let inputs = inputs.iter().filter_map(|input| Some((input.split_once('=')?.0.to_owned(), json!(""))));
     let output = |change: &String| {
@@ -33,7 +34,8 @@ pub(super) fn with_inputs(job: CommandJob, given: &[String]) -> Result<CommandJo
     CommandJob::from_json(&value).map_err(|error| CliError::Usage(format!("--input: {error}")))
 }
 
-/// An input of the file keeps its type and mode. Returns the keys that were set.
+/// Sets the inputs given with `--input` in `job`, and returns the keys that were set. An input that the job file
+/// already declares keeps its type and mode.
 pub(super) fn set_inputs(job: &mut Value, given: &[String]) -> Result<Vec<String>, CliError> {
     let mut keys = Vec::new();
     for input in given {

@@ -9,7 +9,8 @@ use tidegate_client::Client;
 use tidegate_scheduler::forecast::{SUBMIT, quoted};
 use tidegate_scheduler::state::pools::THIS_MACHINE;
 
-/// `obstacle` is the reason for which this command would refuse the submission, although the server would accept it.
+/// Requests a dry run from the server and prints the preview. `obstacle` is the reason for which this command would
+/// refuse the submission, although the server would accept it.
 pub(super) fn run(
     format: OutputFormat,
     client: &Client,
@@ -34,11 +35,12 @@ pub(super) fn run(
 /// The command line of this dry run, quoted for a shell.
 struct TypedSubmission {
     options: String,
-    /// `--` and what follows it, or nothing.
+    /// `--` and the arguments after it. Empty if the command line has no `--`.
     trailing: String,
 }
 
-/// A suggestion with the typed command in it. New options come before the words after `--`.
+/// Substitutes the typed command into a suggested `tidegate submit` command. The suggested options go before `--` and
+/// the arguments after it.
 fn expand_suggestion(suggestion: &str, TypedSubmission { options, trailing }: &TypedSubmission) -> String {
     match suggestion.strip_prefix(SUBMIT) {
         Some(more) => format!("{options}{more}{trailing}"),
@@ -46,7 +48,7 @@ fn expand_suggestion(suggestion: &str, TypedSubmission { options, trailing }: &T
     }
 }
 
-/// The typed command without `--dry-run`, output format and token, to be used in suggestions.
+/// Returns the typed command line without `--dry-run`, the output format and the token, for use in suggestions.
 fn parse_typed_command(args: impl Iterator<Item = String>) -> TypedSubmission {
     let mut options = "tidegate".to_owned();
     let mut args = args.skip(1);

@@ -1,4 +1,4 @@
-//! The environment of a job: `--environment`, and what the server makes of it.
+//! Parses `--environment`, and resolves it against the environments that the server knows.
 
 use super::active_environment::{ACTIVE, find_at, require_active};
 use super::buildable::{fall_back_to_venv, status_for};
@@ -10,11 +10,11 @@ use tidegate_client::{Client, ClientError};
 use tidegate_scheduler::asset::AssetKind;
 use tidegate_spec::{CommandJob, Document, EnvironmentRef, ImageName, azure_environment, read_str};
 
-/// Endings of the files that describe environments. A word with another ending is the name of a registered environment, unless
-/// there is such a file.
+/// The extensions of files that describe environments. A value with another extension is the name of a registered
+/// environment, unless a file of that name exists.
 const ENDINGS: [&str; 6] = ["txt", "in", "yml", "yaml", "toml", "lock"];
 
-/// The environment that `--environment` names.
+/// Parses the value of `--environment` into an `EnvironmentRef`.
 pub(in crate::commands) fn parse_environment(written: &str) -> Result<EnvironmentRef, CliError> {
     let path = written.strip_prefix("file:").unwrap_or(written);
     let is_file = Path::new(path)
@@ -44,8 +44,8 @@ pub(in crate::commands) fn parse_environment(written: &str) -> Result<Environmen
     }
 }
 
-/// Returns the environment that a job gets in place of the one that `--environment` has named, if any. A name that the server
-/// does not know must be `active`, or a directory with an environment.
+/// Returns the environment that `job` should use instead of the one that `--environment` named, or `None` to keep that
+/// one. A name that the server does not know must be `active` or a directory that holds an environment.
 pub(in crate::commands) fn adapt_environment(
     client: &Client,
     job: &CommandJob,
@@ -77,8 +77,8 @@ pub(in crate::commands) fn adapt_environment(
     Err(Problem::new(404, "unknown-environment", "There is no such environment", detail).into())
 }
 
-/// Returns the names in the server's configuration if the job's reference matches nothing on the server. `None` if it matches, or
-/// if the server does not tell.
+/// Returns the environment names in the server's configuration if the job's environment reference matches nothing on
+/// the server. Returns `None` if it matches, or if the server does not report its environments.
 fn list_mapped_unless_known(client: &Client, job: &CommandJob) -> Result<Option<Vec<String>>, CliError> {
     let environment = &job.environment;
     if environment.is_preinstalled() || azure_environment(environment).is_some() {
@@ -99,7 +99,7 @@ fn list_mapped_unless_known(client: &Client, job: &CommandJob) -> Result<Option<
     }
 }
 
-/// The definition of an environment that the workspace has, or the environment itself.
+/// Returns the definition of `environment` if it is registered in the workspace, and otherwise `environment` itself.
 pub(super) fn resolve_definition(client: &Client, environment: &EnvironmentRef) -> EnvironmentRef {
     let find = || {
         let (name, version) = environment.in_workspace()?;
@@ -116,14 +116,15 @@ pub(super) fn resolve_definition(client: &Client, environment: &EnvironmentRef) 
     find().unwrap_or_else(|| environment.clone())
 }
 
-/// Advice for a name such as `python:3.11`, which means a registered environment here and an image to docker.
+/// Returns advice for a name such as `python:3.11`, which Tidegate reads as a registered environment but Docker reads
+/// as an image. Returns `None` for other names.
 pub(super) fn image_advice(written: &str) -> Option<String> {
     let name = written.strip_prefix("azureml:").unwrap_or(written);
     let is_image = name.contains(':') && !name.contains('/') && ImageName::parse(name).is_valid();
     is_image.then(|| format!("for the container image of this name, write `--environment library/{name}`"))
 }
 
-/// Adds that advice to the refusal of the name in `--environment`.
+/// Appends the text of `image_advice` to `error` if the server refused the name in `--environment` as unknown.
 pub(super) fn with_image_advice(mut error: CliError, written: Option<&str>) -> CliError {
     if let (CliError::Refused(problem), Some(advice)) = (&mut error, written.and_then(image_advice))
         && problem.word() == "unknown-environment"
@@ -133,13 +134,13 @@ pub(super) fn with_image_advice(mut error: CliError, written: Option<&str>) -> C
     error
 }
 
-/// Whether the server refuses the form of an environment that this release has accepted.
+/// Returns `true` if `problem` shows that the server refused the form of an environment that this release has accepted.
 pub(super) fn is_unknown_form(problem: &Problem) -> bool {
     let key = problem.key.as_deref().and_then(|key| key.strip_prefix("job.environment"));
     problem.word() == "bad-specification" && key.is_some_and(|rest| rest.is_empty() || rest.starts_with('.'))
 }
 
-/// The refusal of an environment that an older server does not know.
+/// Turns `problem` into an error explaining that the server is too old to know this form of environment.
 pub(super) fn older_server(mut problem: Box<Problem>) -> CliError {
     problem.detail = format!(
         "the server has an earlier release, which does not know this form of an environment ({}); upgrade it, or submit \

@@ -11,7 +11,8 @@ use tidegate_spec::{CommandJob, LocalPathRole};
 
 const GIT_TIMEOUT: Duration = Duration::from_secs(20);
 
-/// Records nothing for code outside a repository, without git, and if the job names a commit itself.
+/// Records the git commit of the job's code in the job's properties. Does nothing if the code is outside a repository,
+/// if git is missing, or if the job already names a commit.
 pub(super) fn record_commit(job: &mut CommandJob, folder: &Path) {
     let code = job.local_paths(folder).into_iter().find(|local| local.role == LocalPathRole::Code);
     let Some(code) = code.filter(|_| !job.properties.contains_key(GIT_COMMIT)) else { return };
@@ -43,7 +44,7 @@ pub(super) fn record_commit(job: &mut CommandJob, folder: &Path) {
     }
 }
 
-/// The commit of a run's code, for people.
+/// Returns a human-readable description of the git commit of a run's code, or `None` if no commit was recorded.
 pub(crate) fn describe_commit(run: &RunDetails) -> Option<String> {
     let property = |name| run.properties.get(name)?.as_deref();
     let branch = property(GIT_BRANCH).map(|branch| format!(" on {branch}")).unwrap_or_default();

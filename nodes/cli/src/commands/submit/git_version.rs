@@ -13,7 +13,8 @@ const TOOLS: [&str; 5] =
     ["setuptools_scm", "setuptools-scm", "use_scm_version", "hatch-vcs", "uv-dynamic-versioning"];
 const GIT_TIMEOUT: Duration = Duration::from_secs(20);
 
-/// Returns `None` unless the project in `directory` takes its version from git.
+/// Derives the version of the Python project in `directory` from git. Returns `None` unless the project takes its
+/// version from git.
 pub(super) fn find_version(directory: &Path, commit: &str, is_dirty: bool) -> Option<String> {
     let names_tool = |file: &&str| {
         let file = Some(directory.join(file)).filter(|path| path.is_file());
@@ -34,7 +35,8 @@ pub(super) fn find_version(directory: &Path, commit: &str, is_dirty: bool) -> Op
     })
 }
 
-/// Turns `v1.2.0-3-gabcdef0` into `1.2.1.dev3+gabcdef012`. Returns `None` if the tag is no version.
+/// Turns `git describe` output such as `v1.2.0-3-gabcdef0` into a version such as `1.2.1.dev3+gabcdef012`. Returns
+/// `None` if the tag is not a version.
 fn parse_description(described: &str, commit: &str, is_dirty: bool) -> Option<String> {
     let (tag, distance) = described.rsplit_once('-')?.0.rsplit_once('-')?;
     let version = tag.trim_start_matches(|c: char| !c.is_ascii_digit()).split('+').next()?;

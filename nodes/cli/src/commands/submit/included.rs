@@ -1,4 +1,4 @@
-//! The option `--include PATH`. For `.git`, it uploads a new repository that holds only the current commit.
+//! Implements the option `--include PATH`. For `.git`, it uploads a new repository that holds only the current commit.
 
 use crate::error::CliError;
 use crate::shell_record::GIT_DIRECTORY;
@@ -12,18 +12,18 @@ use tidegate_os::command::exchange;
 use tidegate_os::env_vars::PATH;
 use tidegate_store::find_credentials;
 
-/// Long enough for a large repository on a network file system.
+/// The timeout of each git command, long enough for a large repository on a network file system.
 const GIT_TIMEOUT: Duration = Duration::from_secs(300);
 
 #[derive(Default)]
 pub(super) struct IncludedPaths {
     pub(super) paths: Vec<IncludedPath>,
-    /// Holds the new repository until its files are sent.
+    /// The temporary directory that holds the new repository until its files are uploaded.
     scratch: Option<TempDir>,
 }
 
 impl IncludedPaths {
-    /// Checks the values of the option, which start at the job's `code` directory.
+    /// Checks and resolves the values of `--include`, which are relative to the job's `code` directory.
     pub(super) fn resolve(written: &[String], code: Option<&Path>) -> Result<IncludedPaths, CliError> {
         let mut all = IncludedPaths::default();
         for path in written {
@@ -87,7 +87,8 @@ fn copy_commit(code: &Path, target: &Path) -> anyhow::Result<()> {
     remove_credentials(code, target)
 }
 
-/// Credentials are left out of the code even if they are committed, so the repository must not hold their content either.
+/// Removes the objects of credential files from the repository in `target`. Credentials are left out of the code even
+/// if they are committed, so the repository must not hold their content either.
 fn remove_credentials(code: &Path, target: &Path) -> anyhow::Result<()> {
     let listing = run_git(target, &["ls-tree", "-r", "-z", "HEAD"])?;
     let entries: Vec<(&str, &str)> = listing.split('\0').filter_map(|entry| entry.split_once('\t')).collect();
@@ -105,7 +106,8 @@ fn remove_credentials(code: &Path, target: &Path) -> anyhow::Result<()> {
     Ok(())
 }
 
-/// Runs git without the user's settings, and without variables such as `GIT_DIR`, which would direct it to their repository.
+/// Runs git in `directory` and returns its standard output. The user's settings are not used, nor are variables such as
+/// `GIT_DIR`, which would direct git to the user's repository.
 fn run_git(directory: &Path, args: &[&str]) -> anyhow::Result<String> {
     let mut git = Command::new("git");
     git.env_clear().envs(std::env::var_os(PATH).map(|path| (PATH, path))).current_dir(directory).args(args);

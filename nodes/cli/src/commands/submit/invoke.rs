@@ -146,7 +146,8 @@ impl BatchInvokeOptions {
     }
 }
 
-/// Removes `inputs` or `outputs` from the keys of `--file`.
+/// Removes and returns the map under `key` (`inputs` or `outputs`) from the contents of `--file`. An absent key gives
+/// an empty map.
 fn take_map(keys: &mut Map<String, Value>, key: &str) -> Result<Map<String, Value>, CliError> {
     match keys.shift_remove(key) {
         Some(Value::Object(map)) => Ok(map),

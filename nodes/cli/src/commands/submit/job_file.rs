@@ -1,4 +1,5 @@
-//! The steps of `tidegate submit FILE` one by one, so that `tidegate apply` can check all files before it submits any.
+//! Exposes the steps of `tidegate submit FILE` separately, so that `tidegate apply` can check all files before it
+//! submits any.
 
 use super::git_commit::record_commit;
 use super::pipeline::{locate_error, warn_about_steps};
@@ -13,9 +14,9 @@ use tidegate_api::{SubmitAnswer, SubmitRequest, friendly_name};
 use tidegate_client::{Client, CodeOptions, Upload};
 use tidegate_spec::{CommandJob, Document, PipelineDocument, SpecError};
 
-/// A job whose paths are replaced by the addresses of content that is not sent yet.
+/// A job whose local paths have been replaced by content addresses, with the content that is still to be uploaded.
 pub(crate) struct JobFile {
-    /// Of a pipeline, only its name, labels and settings.
+    /// The job. For a pipeline, it holds only the name, labels and settings.
     pub(crate) job: CommandJob,
     pub(crate) pipeline: Option<PipelineDocument>,
     without_effect: Vec<SpecError>,
@@ -24,13 +25,14 @@ pub(crate) struct JobFile {
 }
 
 impl JobFile {
-    /// Reads the job and all that it names, without a server.
+    /// Reads the job in `file` and all files that it refers to, without contacting a server.
     pub(crate) fn read(file: &Path) -> Result<JobFile, CliError> {
         let source = JobSource::File(file);
         JobFile::gather(source.read()?, source.folder())
     }
 
-    /// The same for the job of a schedule, whose paths start at `folder`.
+    /// Creates a `JobFile` from the job of a schedule, whose paths are relative to `folder`, without contacting a
+    /// server.
     pub(crate) fn of(document: Document, folder: &Path) -> Result<JobFile, CliError> {
         match document {
             Document::Command(job) => JobFile::gather(SourceJob::Command(job), folder),
@@ -57,12 +59,12 @@ impl JobFile {
         Ok(JobFile { job, pipeline: None, without_effect, upload, earlier_job })
     }
 
-    /// The job as the REST API takes it.
+    /// Returns the job as JSON for the REST API.
     pub(crate) fn json(&self) -> Value {
         self.pipeline.as_ref().map_or_else(|| json!(self.job), |document| document.json.clone())
     }
 
-    /// Asks the server whether it would accept the job. Returns whether the run exists already.
+    /// Checks with a dry run that the server would accept the job. Returns `true` if the run already exists.
     pub(crate) fn dry_run(&self, client: &Client) -> Result<bool, CliError> {
         outside_inputs::check(client, &self.job)?;
         run_warnings::warn_about_keys(client, &self.job, self.without_effect.clone());
@@ -74,7 +76,7 @@ impl JobFile {
         send_files(&self.upload, client)
     }
 
-    /// Sends the files, and warns as a submission does.
+    /// Uploads the job's files for a schedule, and prints the same warnings as a submission.
     pub(crate) fn send_for_schedule(&self, client: &Client) -> Result<(), CliError> {
         outside_inputs::check(client, &self.job)?;
         run_warnings::warn_about_keys(client, &self.job, self.without_effect.clone());

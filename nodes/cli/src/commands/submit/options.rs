@@ -1,4 +1,4 @@
-//! The options of `tidegate submit` that stand for keys of a job: resources, limits, and the elements of an array.
+//! The options of `tidegate submit` that set keys of a job: resources, limits, and the elements of an array.
 
 use crate::error::CliError;
 use crate::invalid_argument::InvalidArgument;
@@ -100,7 +100,8 @@ const MAX_NODES_KEY: &str = "resources.max_instance_count";
 type KeyChange = (&'static str, &'static str, Value);
 
 impl JobKeyOptions {
-    /// Removes the options from which the other amounts of a batch script follow, and returns them as those of `sbatch`.
+    /// Removes `--nodes` and `--cpus`, from which a batch script's other resource amounts are derived, and returns them
+    /// as `sbatch` options.
     pub(super) fn take_for_script(&mut self) -> Vec<SlurmOption> {
         // A range stays, and is refused with the job. Slurm's would silently mean its minimum.
         let nodes = self.nodes.take_if(|nodes| nodes.max.is_none()).map(|nodes| nodes.min);
@@ -126,7 +127,7 @@ impl JobKeyOptions {
         Ok(job)
     }
 
-    /// Adds the tags to a pipeline or a sweep. Unlike with `--set`, their keys may contain dots.
+    /// Adds the tags of `--tag` to a pipeline or a sweep. Unlike with `--set`, their keys may contain dots.
     pub(super) fn add_tags(&self, document: &mut PipelineDocument) -> Result<(), CliError> {
         if !self.tag.is_empty() {
             let mut tags = document.read_head()?.tags;
@@ -191,7 +192,7 @@ impl JobKeyOptions {
     }
 }
 
-/// The text before a separator, and that after it if there is one.
+/// Splits `text` at the first `separator`. The second part is `None` if there is no separator.
 fn cut_at(text: &str, separator: char) -> (&str, Option<&str>) {
     text.split_once(separator).map_or((text, None), |(before, after)| (before, Some(after)))
 }
@@ -220,7 +221,7 @@ fn tag(text: &str) -> Result<(String, Option<String>), InvalidArgument> {
     }
 }
 
-/// Splits `2`, `A100:2` or `A100`. Slurm writes `gpu:` before them.
+/// Splits a `--gpus` value such as `2`, `A100:2` or `A100` into a model and a count. Slurm's prefix `gpu:` is ignored.
 fn model_and_count(text: &str) -> (Option<&str>, &str) {
     let is_model = |text: &str| text.starts_with(char::is_alphabetic) && text.contains(char::is_numeric);
     match cut_at(text.strip_prefix("gpu:").unwrap_or(text), ':') {

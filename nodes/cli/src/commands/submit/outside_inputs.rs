@@ -1,4 +1,5 @@
-//! Inputs from addresses: only the server knows whether it has a local file or folder for one.
+//! Checks job inputs that are given as addresses. Only the server knows whether it has a local file or folder for an
+//! address.
 
 use crate::error::CliError;
 use tidegate_client::Client;
@@ -28,7 +29,8 @@ pub(super) fn check(client: &Client, job: &CommandJob) -> Result<(), CliError> {
     if errors.is_empty() { Ok(()) } else { Err(CliError::Spec(errors)) }
 }
 
-/// Without a server, an input from an address is the error that a user can do most about.
+/// Returns the errors about the job's address inputs if it has any, and otherwise `error`. When no server is available,
+/// such an input is the problem that the user can most readily fix.
 pub(super) fn or_without_server(error: CliError, job: &CommandJob) -> CliError {
     let inputs = inputs_from_addresses(job);
     if inputs.is_empty() {

@@ -1,4 +1,4 @@
-//! `tidegate submit` of a pipeline or a sweep.
+//! Submits a pipeline or a sweep for `tidegate submit`.
 
 use super::active_environment::apply_default;
 use super::buildable::{WithoutPackages, require};
@@ -26,7 +26,7 @@ use tidegate_spec::{
     nearest,
 };
 
-/// At most this many different environments of steps are compared with what the server can make.
+/// The maximum number of distinct step environments that are checked against what the server can build.
 const CHECKED_ENVIRONMENTS: usize = 10;
 
 impl SubmitArgs {
@@ -93,7 +93,8 @@ impl SubmitArgs {
         self.finish(format, &client, &response, &head)
     }
 
-    /// Adapts the environment that the command line gives a sweep to the nodes, or refuses it. A dry run gets the reason instead.
+    /// Adapts the environment that the command line gives a sweep to the nodes, and fails if they cannot build it. In a
+    /// dry run, returns the reason instead of failing.
     fn fit_trial_environment(
         &self,
         client: &Client,
@@ -117,7 +118,8 @@ impl SubmitArgs {
         require(client, &trial.job, without_packages, self.dry_run)
     }
 
-    /// Treats the active environment as for a command job. A copy of a sweep stays as it is.
+    /// Applies the shell's active environment to a sweep's trials, as `apply_default` does for a command job. A sweep
+    /// that is copied with `--like` is left unchanged.
     fn apply_default_to_trial(
         &self,
         client: &Client,
@@ -136,7 +138,8 @@ impl SubmitArgs {
         Ok(unused)
     }
 
-    /// Applies the options, and refuses those that are for one command. Returns the keys of the document that `--set` has changed.
+    /// Applies the command-line options to a pipeline, and rejects those that are only for a single command. Returns
+    /// the keys of the document that `--set` changed.
     fn change_pipeline(&self, document: &mut PipelineDocument) -> Result<Vec<String>, CliError> {
         let others = [
             ("--count", "", self.count.is_some()),
@@ -199,7 +202,8 @@ impl SubmitArgs {
         Ok(changed)
     }
 
-    /// The same for a sweep, whose trials get the options of a command.
+    /// Applies the command-line options to a sweep, whose trials accept the options of a single command. Returns the
+    /// keys of the document that `--set` changed.
     fn change_sweep(&self, document: &mut PipelineDocument) -> Result<Vec<String>, CliError> {
         let mut changes = self.keys.collect_changes()?;
         let of_array = changes
@@ -257,7 +261,8 @@ impl SubmitArgs {
     }
 }
 
-/// The code directory of a sweep's trials if it is on this machine, and their command.
+/// Returns the code directory and the command of a sweep's trials, or `None` if the code is not a directory on this
+/// machine.
 fn find_trial_code(sweep: &PipelineDocument, folder: &Path) -> Option<(PathBuf, String)> {
     sweep
         .parts()
@@ -285,7 +290,8 @@ fn refuse_idle_changes(changed: &[String], warnings: &[SpecError]) -> Result<(),
     }
 }
 
-/// Prints the server's warnings. Our own copy of one is preferred, because it has the file and line.
+/// Prints the server's warnings. If `own` contains the same warning, that copy is printed, because it has the file and
+/// line.
 fn print_warnings(of_server: &[String], own: &[SpecError]) {
     let own: Vec<String> = own.iter().map(ToString::to_string).collect();
     for warning in of_server {
@@ -293,7 +299,8 @@ fn print_warnings(of_server: &[String], own: &[SpecError]) {
     }
 }
 
-/// `change` has the same effect in a step; it is empty if a step has no such key.
+/// Returns the usage error for an `option` that does not apply to a pipeline. `change` is the `--set` argument that has
+/// the same effect in a step, or is empty if a step has no such key.
 fn for_a_step(option: &str, change: &str) -> CliError {
     let advice = match change.split(['.', '=']).next() {
         Some("") => "leave it out".to_owned(),
@@ -307,7 +314,8 @@ fn for_a_step(option: &str, change: &str) -> CliError {
     CliError::Usage(format!("{option} is for one command, not for a pipeline; {advice}"))
 }
 
-/// One of `all` values of `--set`, with the `component` before the steps of an inner pipeline. Refuses names that are misspelt.
+/// Rewrites the `--set` argument `change` to match the document, by inserting `component` before the steps of an inner
+/// pipeline. Fails on misspelt names. `all` holds all `--set` arguments.
 fn in_document(pipeline: &Value, change: &str, all: &[String]) -> Result<String, CliError> {
     let Some((whole, value)) = change.split_once('=') else { return Ok(change.to_owned()) };
     let refuse = |what: String| Err(CliError::Usage(format!("--set {whole}: {what}")));
@@ -362,7 +370,8 @@ fn in_document(pipeline: &Value, change: &str, all: &[String]) -> Result<String,
     Ok(format!("{way}{key}={value}"))
 }
 
-/// Checks a pipeline as far as that needs no server, records its commit, and replaces its local paths.
+/// Checks a pipeline as far as is possible without a server, records its git commit, and replaces its local paths with
+/// content addresses.
 pub(super) fn gather(
     document: &mut PipelineDocument,
     folder: &Path,
@@ -378,12 +387,14 @@ pub(super) fn gather(
     gather_pipeline_as(document, folder, options)
 }
 
-/// Compiles with the components that the server has, so that errors come before the upload and with their lines.
+/// Compiles a pipeline with the components that are registered on the server, so that errors are reported before the
+/// upload and with their line numbers.
 pub(super) fn compile(document: &PipelineDocument, client: &Client) -> Result<CompiledPipeline, CliError> {
     Ok(with_components(client, |find| document.compile(find))??)
 }
 
-/// The same, after the string inputs of those components have got their text back. Warns of the values that have not.
+/// Compiles a pipeline like `compile`, after restoring the original text of values given to string inputs of registered
+/// components. Warns about the values whose text was not restored.
 fn compile_as_written(
     document: &mut PipelineDocument,
     client: &Client,
@@ -425,7 +436,7 @@ pub(super) fn locate_error(document: &PipelineDocument, error: CliError) -> CliE
     CliError::RefusedAt { problem, located }
 }
 
-/// Warns about environments of steps that the server does not make.
+/// Warns about step environments that the server cannot build.
 pub(super) fn warn_about_steps(client: &Client, plan: &PipelinePlan) {
     let mut seen = BTreeSet::new();
     let jobs = plan.steps.iter().map(|step| &step.job);

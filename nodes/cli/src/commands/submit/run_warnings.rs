@@ -1,4 +1,4 @@
-//! Warns about a run that will not run as its user may expect.
+//! Warns about a run that will not behave as its user may expect.
 
 use super::buildable::{has_content, remedy, status_for};
 use super::environment;
@@ -34,7 +34,7 @@ pub(super) fn warn(client: &Client, job: &CommandJob) {
     }
 }
 
-/// Says so if a gang was moved from the machine's one node to imitated ones.
+/// Prints a note if a gang was moved from the machine's single node to imitated nodes.
 pub(super) fn note_imitated_nodes(run: &RunDetails, job: &CommandJob) {
     let nodes = job.max_instance_count();
     if nodes > 1
@@ -46,21 +46,22 @@ pub(super) fn note_imitated_nodes(run: &RunDetails, job: &CommandJob) {
     }
 }
 
-/// Names the settings that the run has from its pool.
+/// Prints the settings that `run` inherited from its pool's defaults.
 pub(super) fn note_defaults(run: &RunDetails) {
     if !run.defaults.is_empty() {
         note(format_args!("defaults of pool {}: {}", run.summary.pool, format_defaults(run)));
     }
 }
 
-/// Shows how `--begin` was understood.
+/// Prints the earliest start time of `run`, to show how `--begin` was interpreted.
 pub(super) fn note_deferral(run: &RunDetails) {
     if let Some(begin) = &run.summary.deferred_until {
         note(format_args!("the run starts no earlier than {}", crate::local_time::format_local(begin)));
     }
 }
 
-/// Warns about a gang that is larger than its pool or a limit allows. It is accepted, since those can be raised.
+/// Warns about a gang that is larger than its pool or a limit allows. The run is still accepted, because both can be
+/// raised.
 pub(super) fn warn_about_gang(client: &Client, name: &str, job: &CommandJob) {
     if job.resources.as_ref().and_then(|resources| resources.instance_count).is_some_and(|count| count > 1)
         && job.tidegate.hold != Some(true)
@@ -77,7 +78,7 @@ pub(super) fn warn_about_gang(client: &Client, name: &str, job: &CommandJob) {
     }
 }
 
-/// The warning for an environment that the server neither knows nor makes.
+/// Returns a warning if the server neither knows nor can build the job's environment.
 pub(in crate::commands) fn about_environment(client: &Client, job: &CommandJob) -> Option<String> {
     if job.environment.is_preinstalled() {
         return None;
@@ -87,7 +88,8 @@ pub(in crate::commands) fn about_environment(client: &Client, job: &CommandJob) 
     unknown_environment(&status.environments?, &status.preparation.unwrap_or_default(), &environment)
 }
 
-/// Refuses a dry run whose image would be built from a folder that is missing. The server sees that only after an upload.
+/// Fails a dry run if the job's image would be built from a folder that does not exist. The server would notice that
+/// only after an upload.
 pub(super) fn check_build_folder(client: &Client, job: &CommandJob, folder: &Path) -> Result<(), CliError> {
     let build = job.local_paths(folder).into_iter().find(|local| local.role == LocalPathRole::Build);
     let builds =
@@ -98,8 +100,8 @@ pub(super) fn check_build_folder(client: &Client, job: &CommandJob, folder: &Pat
     }
 }
 
-/// Keys of the job that have no effect. `as_read` are those of the job before it was changed by options, which loses the
-/// positions in its file.
+/// Returns a warning for each key of `job` that has no effect. `as_read` holds the warnings from before the options
+/// were applied. They are preferred, because applying options loses the positions in the job file.
 pub(super) fn keys_without_effect(as_read: &[SpecError], job: &CommandJob) -> Vec<SpecError> {
     let at_its_line = |found: SpecError| {
         let as_read = as_read.iter().find(|earlier| earlier.place().key == found.place().key);
@@ -135,7 +137,7 @@ fn warnings(status: &StatusView, environment: &EnvironmentRef) -> Vec<String> {
     draining.into_iter().chain(standby).chain(unknown).collect()
 }
 
-/// The warning for an environment that the server's configuration does not set up, and that its nodes do not make.
+/// Returns a warning if `environment` is not set up in the server's configuration and the nodes cannot build it.
 fn unknown_environment(
     known: &[String],
     made: &PreparationView,

@@ -39,7 +39,8 @@ pub(crate) struct SbatchArgs {
 }
 
 impl SbatchArgs {
-    /// Prepares the arguments of this process. Slurm's `-o` and `-w` must not be taken for our own.
+    /// Rewrites the arguments of this process before parsing, so that Slurm's `-o` and `-w` are not taken for
+    /// Tidegate's own options. A program name of `sbatch` becomes `tidegate sbatch`.
     pub(crate) fn prepare_args(args: impl Iterator<Item = OsString>) -> impl Iterator<Item = OsString> {
         let mut args: Vec<OsString> = args.collect();
         if args.first().is_some_and(|program| Path::new(program).ends_with(NAME)) {
@@ -122,7 +123,8 @@ impl SbatchArgs {
     }
 }
 
-/// Gives a call the classes of the script's pool, if it has `--qos`. `pool` overrides the script's partition.
+/// Fetches the classes of the script's pool and stores them in `call`, if the call has `--qos`. `pool` overrides the
+/// script's partition.
 pub(super) fn fetch_classes(
     call: &mut SbatchCall,
     script: &Converted,
@@ -154,7 +156,8 @@ fn text_of(script: &Converted) -> String {
     script.keys["command"].as_str().unwrap_or_default().to_owned()
 }
 
-/// Whether the script is to get all variables of this shell. If so, leaves only the assignments in its `--export`.
+/// Returns `true` if the script should get all variables of this shell. In that case, also reduces the `--export`
+/// option of `call` to its assignments.
 fn take_export_all(call: &mut SbatchCall, script: &str) -> Result<bool, SpecError> {
     let Some(list) = call.find_option(script, "export")? else { return Ok(true) };
     let has_all = split_exports(&list).any(|item| item.eq_ignore_ascii_case("all"));
@@ -165,7 +168,8 @@ fn take_export_all(call: &mut SbatchCall, script: &str) -> Result<bool, SpecErro
     Ok(has_all)
 }
 
-/// A free name for the run of a script. Scripts expect a number of 31 bits, which is also their `SLURM_JOB_ID`.
+/// Returns an unused numeric name for the run of a Slurm script, or `None` for other jobs. Scripts expect a 31-bit
+/// number, which is also their `SLURM_JOB_ID`.
 pub(super) fn job_number(client: &Client, job: &CommandJob) -> Option<String> {
     job.tidegate.slurm.as_ref()?;
     let client = client.clone().without_retries().notifying(drop);

@@ -1,4 +1,4 @@
-//! Reads the job to submit: from a file, from standard input, or from the words of a typed command.
+//! Reads the job to submit from a file, from standard input, or from the arguments of a typed command.
 
 use super::command_line::command_line;
 use super::command_warnings::directives;
@@ -11,7 +11,8 @@ use std::path::Path;
 use tidegate_os::env_vars::TIDEGATE_TOKEN;
 use tidegate_spec::{CommandJob, Converted, Document, FILE_LIMIT, PipelineDocument, read_file, read_str};
 
-/// A typed command keeps what it writes in its folder, as it does at home, up to this size.
+/// The maximum size of the files that are kept from a typed command's working folder. They are kept because they would
+/// also remain if the command ran locally.
 const KEEP_FILES: &str = "10Gi";
 
 /// Where a job comes from.
@@ -21,20 +22,21 @@ pub(super) enum JobSource<'a> {
     StandardInput,
     /// A batch script of Slurm, which runs in a copy of the current folder.
     Script(&'a Converted),
-    /// The words of a command, which runs in a copy of the current folder.
+    /// The arguments of a command, which runs in a copy of the current folder.
     Args(&'a [String]),
-    /// A command that does nothing: its nodes only make its environment.
+    /// A command that does nothing, so that its nodes only build its environment.
     Build,
 }
 
-/// The job that a source has.
+/// The job that was read from a `JobSource`.
 pub(super) enum SourceJob {
     Command(Box<CommandJob>),
     Pipeline(Box<PipelineDocument>),
 }
 
 impl<'a> JobSource<'a> {
-    /// The file, or else the words that were typed after `--`.
+    /// Returns the source for `file`, or else for the arguments that were typed after `--`. Returns `None` if there is
+    /// neither.
     pub(super) fn of(file: Option<&'a Path>, args: &'a [String]) -> Option<JobSource<'a>> {
         match (file, args) {
             (Some(file), _) if file == Path::new("-") => Some(JobSource::StandardInput),
@@ -46,12 +48,12 @@ impl<'a> JobSource<'a> {
         }
     }
 
-    /// The words of a typed command; none for other jobs.
+    /// Returns the arguments of a typed command, or an empty slice for other sources.
     pub(super) fn args(self) -> &'a [String] {
         if let JobSource::Args(args) = self { args } else { &[] }
     }
 
-    /// Relative paths in the job start at this folder.
+    /// Returns the folder against which relative paths in the job are resolved.
     pub(super) fn folder(self) -> &'a Path {
         let JobSource::File(file) = self else { return Path::new(".") };
         file.parent().filter(|folder| !folder.as_os_str().is_empty()).unwrap_or(Path::new("."))
@@ -61,7 +63,8 @@ impl<'a> JobSource<'a> {
         self.read_with(Map::new())
     }
 
-    /// A typed command also gets these keys, which declare what its expressions may name.
+    /// Reads the job. A typed command also gets the keys in `declared`, which declare the inputs and outputs that its
+    /// expressions may refer to.
     pub(super) fn read_with(self, declared: Map<String, Value>) -> Result<SourceJob, CliError> {
         let (document, name) = match self {
             JobSource::File(file) => {
@@ -109,7 +112,7 @@ impl<'a> JobSource<'a> {
     }
 }
 
-/// The job of a typed command.
+/// Builds the JSON job for the typed command `args`, with the current directory as its code.
 pub(super) fn build_typed_job(args: &[String]) -> Value {
     let mut job =
         json!({ "command": command_line(args), "code": ".", "tidegate": { "keep_files": KEEP_FILES } });
@@ -117,7 +120,8 @@ pub(super) fn build_typed_job(args: &[String]) -> Value {
     job
 }
 
-/// A job that takes the current directory by default runs without code if that directory holds all of the user's files.
+/// Removes the default `code` from `job`, and prints a note, if the current directory is the home directory or `/`,
+/// which hold all of the user's files.
 fn drop_private_code(job: &mut Value) {
     if tidegate_store::is_home_or_root(Path::new("."))
         && job.as_object_mut().and_then(|keys| keys.remove("code")).is_some()
@@ -129,7 +133,8 @@ fn drop_private_code(job: &mut Value) {
     }
 }
 
-/// The `--export` of a script can name any variable of this shell, and every reader of the job would see its value.
+/// Removes the user's own `TIDEGATE_TOKEN` from the job's variables. A script's `--export` can name any variable of
+/// this shell, and every reader of the job would see its value.
 fn drop_own_token(job: &mut Value) {
     if let Some(Value::Object(variables)) = job.get_mut("environment_variables")
         && let Ok(own) = std::env::var(TIDEGATE_TOKEN)

@@ -1,4 +1,4 @@
-//! `tidegate sweep` makes a sweep of a typed command.
+//! `tidegate sweep` creates and submits a sweep of a typed command.
 
 mod spaces;
 
@@ -71,14 +71,15 @@ pub(super) struct TrialOptions {
     keys: JobKeyOptions,
 }
 
-/// Trials are no arrays, and the help should not offer that.
+/// Hides `arg` from the help if it is an array option, because trials cannot be arrays.
 pub(super) fn without_arrays(arg: clap::Arg) -> clap::Arg {
     let is_of_array = ["array", "each", "each_line"].contains(&arg.get_id().as_str());
     if is_of_array { arg.hide(true) } else { arg }
 }
 
 impl TrialOptions {
-    /// Submits the job as `tidegate submit` would its file. Keys without a value are left out.
+    /// Submits `job` as `tidegate submit` would submit a file with the same content. Keys whose value is null are left
+    /// out.
     pub(super) fn submit(
         self,
         mut job: Value,
@@ -124,7 +125,8 @@ impl TrialOptions {
 }
 
 impl SubmitArgs {
-    /// Shows the trials while they run, and the best ones at the end. Their logs would be too many to read.
+    /// Shows the trials of a sweep while they run, and the best ones at the end. Logs are not printed, because there
+    /// would be too many to read.
     pub(super) fn follow_sweep(
         &self,
         format: OutputFormat,
@@ -254,7 +256,8 @@ impl SweepArgs {
         self.options.submit(job, format, global)
     }
 
-    /// Refuses a sweep that has nothing to vary, no end, or nothing to judge by.
+    /// Returns the sampling method of `--sampling`, or else the default for `space`. Fails if the sweep has no
+    /// parameter, would never end, or needs a metric and has none.
     fn choose_sampling(&self, space: &TypedSpace, has_metric: bool) -> Result<SamplingOption, CliError> {
         let trials = self.options.count;
         let fits = space.size().is_some_and(|size| trials.is_none_or(|trials| size <= u64::from(trials)));

@@ -1,4 +1,5 @@
-//! Handles a submission whose name a run has already: finds out whether it is the same job, and says what differs if not.
+//! Handles a submission whose name is already taken by a run: determines whether it is the same job, and reports the
+//! differences if not.
 
 use crate::error::CliError;
 use serde_json::{Value, json};
@@ -11,8 +12,9 @@ use tidegate_store::{ContentAddress, FolderTree, MAX_TREE_BYTES};
 
 const MAX_NAMED_FILES: usize = 5;
 
-/// Sends a request by `call`. A run of its name is the same run if only the [`recorded`] properties differ, or if it is
-/// `earlier_job`: the job as an older release has submitted it.
+/// Sends `request` with `call`, and compares the jobs on a name conflict. The existing run counts as the same run if
+/// only the [`recorded`] properties differ, or if its job is `earlier_job`: the job as an older release would have
+/// submitted it.
 pub(super) fn send_or_compare<T>(
     client: &Client,
     request: &SubmitRequest,
@@ -100,7 +102,8 @@ fn different_keys(one: &Value, other: &Value, at: &str, found: &mut Vec<String>)
     }
 }
 
-/// The files of uploaded code; `None` if they cannot be read, and so cannot be named.
+/// Downloads the folder tree of the uploaded code at `address`. Returns `None` if it cannot be read, in which case its
+/// files cannot be named.
 pub(super) fn fetch_tree(client: &Client, address: &Value) -> Option<FolderTree> {
     let digest = ContentAddress::parse_tree(address.as_str()?)?;
     let mut bytes = Vec::new();

@@ -1,4 +1,5 @@
-//! Copies what a run's event files have beside scalars: from inside the run while it runs, and from its outputs afterwards.
+//! Copies the records other than scalars from a run's event files: from inside the run while it runs, and from its
+//! outputs afterwards.
 
 use super::{POLL_INTERVAL, append};
 use crate::error::CliError;
@@ -14,10 +15,11 @@ use tidegate_client::{BlobDownload, Client};
 use tidegate_store::event_files::{EventFile, find_event_files, is_event_file, read_record};
 use tidegate_store::{FolderTree, MAX_TREE_BYTES};
 
-/// The longest line before a record.
+/// The maximum length of the JSON line that precedes a record, in bytes.
 const LINE_BYTES: u64 = 16 << 10;
 
-/// Executes inside a run until it is ended. Each record follows a line of JSON with its file and its offset there.
+/// Streams the non-scalar records of a run's event files to `out`. Executes inside the run until it is terminated. Each
+/// record is preceded by a line of JSON with its file and its offset in that file.
 pub(crate) fn send_events(mut out: impl Write) -> io::Result<()> {
     let mut files = HashMap::new();
     loop {
@@ -55,7 +57,7 @@ impl OtherEvents {
         Self { client, name, folder, copied: HashMap::new(), may_enter: true }
     }
 
-    /// Copies new records, for as long as an attempt runs. Returns whether no more can come.
+    /// Copies new records, blocking for as long as an attempt runs. Returns `true` once no more records can appear.
     pub(super) fn update(&mut self) -> Result<bool, CliError> {
         let state = self.client.run_status(&self.name)?.state;
         if state.is_over() {
@@ -134,7 +136,8 @@ impl OtherEvents {
         Ok(())
     }
 
-    /// Returns the offset of the next record, or `None` at the end.
+    /// Reads the record at `offset` of `path` from `from`, and copies it unless it holds only scalars or was copied
+    /// before. Returns the offset of the next record, or `None` at the end.
     fn copy_record(&mut self, path: &Path, offset: u64, from: &mut impl Read) -> anyhow::Result<Option<u64>> {
         let Some(record) = read_record(from)? else { return Ok(None) };
         let copied = self.copied.entry(path.to_owned()).or_default();

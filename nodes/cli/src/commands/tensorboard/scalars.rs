@@ -15,26 +15,29 @@ use tidegate_store::event_files::EventScalar;
 pub(super) struct ScalarWriter {
     client: Client,
     pub(super) name: String,
-    /// Otherwise it is one tracked run: an element, a nested run, or that of a notebook.
+    /// `true` if `name` is a submitted run. Otherwise it is a single tracked run: an element, a nested run, or the run
+    /// of a notebook.
     pub(super) is_job: bool,
     folder: PathBuf,
-    /// By the id of a tracked run and the key of a metric.
+    /// The points written so far, keyed by tracked run id and metric key.
     written: HashMap<(String, String), WrittenPoints>,
-    /// By the name of an array.
+    /// The indices of each array, keyed by the array's name.
     indices: HashMap<String, ArrayIndices>,
 }
 
 #[derive(Default)]
 struct WrittenPoints {
-    /// The metric's number of points and its last step, when they were read.
+    /// The metric's number of points and its last step when it was last read. `None` before the first read.
     summary: Option<(u64, i64)>,
-    /// Step, time and value of each.
+    /// The step, the time in milliseconds and the bits of the `f64` value of each point.
     points: Vec<(i64, i64, u64)>,
 }
 
 impl WrittenPoints {
-    /// The records that bring a chart up to date. TensorBoard drops its points from a step on when that step comes again. So all
-    /// are written from the first one that differs, be it late or of a later attempt.
+    /// Encodes the records that bring the chart of the metric `key` up to date with `all`.
+    ///
+    /// When a step is repeated, TensorBoard drops its points from that step on. So all points are written again from
+    /// the first one that differs, whether it arrived late or belongs to a later attempt.
     fn encode_records(&mut self, key: &str, all: Vec<MetricPoint>) -> Vec<u8> {
         // A script that names no steps would get a chart of one point.
         let is_counted = all.iter().all(|point| point.step == 0);
@@ -62,7 +65,7 @@ impl ScalarWriter {
         Ok(Self { client, name, is_job, folder, written: HashMap::new(), indices: HashMap::new() })
     }
 
-    /// Writes the new points. Returns whether no more can come.
+    /// Writes the new points to the event files. Returns `true` once no more points can appear.
     pub(super) fn update(&mut self) -> Result<bool, CliError> {
         let is_over = self.is_job && self.client.run_status(&self.name)?.state.is_over();
         for run in fetch_runs(&self.client, &self.name)? {

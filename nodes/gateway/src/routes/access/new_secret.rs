@@ -1,7 +1,8 @@
-//! Makes the secrets of tokens, so that a request that is repeated with its idempotency key gets the same one from any controller.
+//! Derives the secrets of tokens, so that a request that is repeated with its idempotency key gets the same secret from
+//! any controller.
 //!
-//! A secret is derived from the key of the cluster's CA, so none is stored. The day is part of it: otherwise a key that is used
-//! again after it is forgotten would bring back a token that was replaced.
+//! A secret is derived from the key of the cluster's CA, so none is stored. The day is part of the derivation.
+//! Otherwise an idempotency key that is reused after it has been forgotten would bring back a token that was replaced.
 
 use crate::app::App;
 use crate::caller::Caller;
@@ -13,8 +14,8 @@ use tidegate_scheduler::command::ClientCommand;
 
 const DAY_MICROS: u64 = 24 * 3600 * 1_000_000;
 
-/// Executes the command that stores the digest of a new secret. `make` gets the secret as hexadecimal digits, and returns the
-/// command with a value for the answer. Secrets for another `subject` differ.
+/// Derives a new secret, and executes the command that stores its digest. `make` receives the secret as hexadecimal
+/// digits, and returns the command and the value that this function returns. Each `subject` gets a different secret.
 pub(crate) async fn store<T>(
     app: &App,
     caller: &Caller,

@@ -13,7 +13,7 @@ use tidegate_scheduler::version;
 use tidegate_store::ContentAddress;
 use tidegate_wire::bulk::MAX_SHELL_BYTES;
 
-/// The largest value. Linux lets a process have no longer environment variable.
+/// The maximum size of a secret's value. Linux does not allow a process a longer environment variable.
 const MAX_BYTES: usize = 60_000;
 
 /// Lists the secrets of a workspace, without their values.

@@ -33,7 +33,8 @@ use tidegate_scheduler::time::{Millis, WallMicros};
 use tidegate_scheduler::version;
 use tidegate_store::Digest;
 
-/// Limits the calls to the issuer that unauthenticated clients cause. A flooded issuer might throttle renewals too.
+/// The rate limiter, by client address, for the calls to the issuer that unauthenticated clients cause. A flooded
+/// issuer might throttle renewals too.
 static REQUESTS_BY_ADDRESS: LazyLock<DefaultKeyedRateLimiter<String>> = LazyLock::new(|| {
     const EACH_SECOND: NonZeroU32 = NonZeroU32::new(10).unwrap();
     const BURST: NonZeroU32 = NonZeroU32::new(200).unwrap();
@@ -252,7 +253,8 @@ async fn call_issuer<T: Send + 'static>(
     Ok(on_thread(&budgets::SIGN_INS, erase(move || call(&issuer))).await?.restore::<T>())
 }
 
-/// Adds the way out to the refusal of a device code, which many issuers forbid.
+/// Converts `error`, and suggests signing in with a browser if the issuer refused a device code, which many issuers
+/// forbid.
 fn suggest_browser(error: OidcError) -> ApiError {
     let is_refusal = matches!(
         error,

@@ -1,4 +1,4 @@
-//! Lists what users have used.
+//! Lists the resource usage of users.
 
 use crate::app::{App, run_blocking};
 use crate::problem::{ApiResult, bad_request};

@@ -98,7 +98,8 @@ pub(crate) async fn revoke(
     Ok(HttpResponse::NoContent().finish())
 }
 
-/// Refuses a named token that asks for another token of its own user. The core knows a token's role, but not which token it is.
+/// Fails if the request uses a named token to create another token for the same user. This is checked here because the
+/// core knows a token's role, but not which token it is.
 pub(super) fn check_may_create(
     app: &App,
     caller: &Caller,
@@ -127,7 +128,8 @@ fn find_user<'a>(users: &'a Users, name: &str) -> ApiResult<&'a User> {
     )))
 }
 
-/// Refuses a role above all of the user's own, since the token would silently lack it.
+/// Fails if the role `ceiling` is higher than all roles of the user `name`, because the token would silently not have
+/// it.
 fn check_ceiling(app: &App, name: &str, ceiling: Option<AccessRole>) -> ApiResult<()> {
     let highest = find_user(&app.controller.users(), name)?.roles.highest();
     let Some(role) = ceiling.filter(|_| ceiling > highest) else { return Ok(()) };
@@ -137,7 +139,7 @@ fn check_ceiling(app: &App, name: &str, ceiling: Option<AccessRole>) -> ApiResul
     .at("role"))
 }
 
-/// The named tokens that have not expired.
+/// Returns the names of the user's named tokens that have not expired.
 pub(super) fn valid_names(user: &User) -> Vec<String> {
     let valid = views(user).into_iter().filter(|token| !token.expired && token.name != DEFAULT_TOKEN);
     valid.map(|token| token.name).collect()
@@ -167,7 +169,8 @@ fn views(user: &User) -> Vec<UserTokenView> {
     default.into_iter().chain(named).collect()
 }
 
-/// Truncates the names, because even a refused request enters the Raft log.
+/// Builds the change that revokes the token `token_name` of the user `name`. The names are truncated, because even a
+/// refused request enters the Raft log.
 fn revocation(name: &str, token_name: &str) -> UserChange {
     UserChange::RevokeToken { name: format!("{name:.300}"), token_name: format!("{token_name:.300}") }
 }

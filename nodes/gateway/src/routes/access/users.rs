@@ -1,4 +1,4 @@
-//! Creates, lists, changes and deletes users. A user's token is only in the answer that makes it.
+//! Creates, lists, changes and deletes users. A user's token appears only in the response that creates it.
 
 use super::teams::add_teams;
 use super::{new_secret, user_tokens};
@@ -64,7 +64,8 @@ pub(crate) async fn list(
     Ok(HttpResponse::Ok().json(Page::whole(items)))
 }
 
-/// The users who have a role or their home in a workspace that the caller owns: in the one that is named, or else in any.
+/// Lists the users who have a role or their home in a workspace that the caller owns. If `named` is given, only that
+/// workspace counts.
 fn list_members(users: &Users, caller: &Caller, named: Option<&str>) -> ApiResult<Vec<UserView>> {
     let roles = users.get(caller.user()).into_iter().flat_map(|user| &user.roles.workspaces);
     let highest = roles.max_by_key(|(_, role)| **role).map(|(workspace, _)| workspace.as_str());
@@ -170,7 +171,8 @@ pub(crate) async fn set_role(
     respond_with_user(&app, caller, &name).await
 }
 
-/// An owner of a workspace who names none has most likely forgotten to, and needs no advice on a role for the cluster.
+/// Fails unless `caller` owns the cluster. An owner of a workspace has most likely forgotten to name it, and so is
+/// advised to do that instead of getting a role for the cluster.
 fn require_cluster_owner(app: &App, caller: &Caller) -> ApiResult<()> {
     let users = app.controller.users();
     let Err(refusal) = users.check_owns(caller.user(), None) else { return Ok(()) };
@@ -184,7 +186,8 @@ fn require_cluster_owner(app: &App, caller: &Caller) -> ApiResult<()> {
     Err(ApiError::new(403, "not-allowed", "The user lacks the role", detail))
 }
 
-/// Keeps the only owner of a workspace from giving up that role, which only an owner of the cluster could give back.
+/// Fails if the user `name` is the only owner of `workspace`. This keeps the user from giving up a role that only an
+/// owner of the cluster could give back.
 fn check_not_last_owner(users: &Users, name: &str, workspace: &str) -> ApiResult<()> {
     let owners =
         users.iter().filter(|(_, user)| user.roles.workspaces.get(workspace) == Some(&AccessRole::Owner));
@@ -320,7 +323,7 @@ pub(crate) async fn delete(
     Ok(HttpResponse::NoContent().finish())
 }
 
-/// Changes a user, without an idempotency key: the change does the same when it is sent again, or is refused.
+/// Applies `change` to a user. No idempotency key is used, because a repeated change has the same effect or is refused.
 async fn change(app: &App, caller: &Caller, change: UserChange) -> ApiResult<()> {
     let command = ClientCommand::ChangeUser(change).requested_by(caller.requester());
     app.controller.execute_on_leader(None, command).await?;
@@ -344,7 +347,8 @@ fn view(users: &Users, name: &str) -> Option<UserView> {
     Some(UserView { unix_user, ..UserView::of(name, users.get(name)?) })
 }
 
-/// What the caller may know of a user: the roles that hold in the caller's workspaces, and the rest only of the own team.
+/// Returns what `caller` may see of the user `name`: the roles that hold in the caller's workspaces, and the other
+/// details only if the caller manages that user.
 fn view_for(caller: &Caller, users: &Users, name: &str) -> Option<UserView> {
     if caller.user() == name || users.role(caller.user(), None).is_some() {
         return view(users, name);
@@ -385,7 +389,7 @@ pub(super) async fn validate_lifetime(app: &App, ttl_s: Option<u64>) -> ApiResul
     Ok(Some(Millis::seconds(seconds)))
 }
 
-/// Makes a token for a user. `change` stores its digest.
+/// Creates a token for the user `name`. `change` builds the change that stores the token's digest.
 pub(super) async fn new_token(
     app: &App,
     caller: &Caller,

@@ -45,7 +45,7 @@ pub(crate) async fn put(
     respond_with_workspace(&app, workspace).await
 }
 
-/// The workspace after a change.
+/// Responds with the current view of `workspace`, after a change.
 pub(super) async fn respond_with_workspace(app: &App, workspace: String) -> ApiResult {
     let found = app
         .read(move |core| match core.state().workspaces().find(|known| *known.name == *workspace) {

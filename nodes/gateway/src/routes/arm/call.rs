@@ -1,4 +1,4 @@
-//! A request of ARM as handlers get it, and their way to the routes of `/api/v1`.
+//! An ARM request as handlers receive it, with methods to call the routes of `/api/v1`.
 
 use crate::app::App;
 use crate::caller::Caller;
@@ -25,16 +25,16 @@ use tidegate_store::Digest;
 
 /// The query parameter of `nextLink`.
 const CURSOR: &str = "$skipToken";
-/// Azure's clients keep this header when they repeat a request.
+/// The header with a request's id, which Azure's clients keep when they retry the request.
 const REQUEST_ID: &str = "x-ms-client-request-id";
 
 pub(crate) struct ArmCall {
     pub(crate) app: web::Data<App>,
     pub(crate) caller: Caller,
-    /// Empty if the path names none.
+    /// The workspace that the path names. Empty if it names none.
     pub(crate) workspace: String,
     pub(crate) request: HttpRequest,
-    /// Null if there is none.
+    /// The JSON body. Null if the request has none.
     pub(crate) body: Value,
     query: BTreeMap<String, String>,
     routes: LocalRoutes,
@@ -67,7 +67,7 @@ impl ArmCall {
         Ok(ArmCall { app, caller, workspace, request, body, query, routes })
     }
 
-    /// The segment `{name}` of the route's template. Empty if it has none.
+    /// Returns the path segment that matches `{name}` in the route's template, or an empty string if there is none.
     pub(crate) fn part(&self, name: &str) -> &str {
         self.request.match_info().get(name).unwrap_or_default()
     }
@@ -76,7 +76,7 @@ impl ArmCall {
         self.query.get(name).map(String::as_str)
     }
 
-    /// The server's URL as the client knows it.
+    /// Returns the server's URL as the client knows it.
     pub(crate) fn origin(&self) -> String {
         origin(&self.app, &self.request)
     }
@@ -107,7 +107,7 @@ impl ArmCall {
         Err(ApiError(read_json(response).await?))
     }
 
-    /// As [`respond`](Self::respond), with the JSON of the answer; null if it has no body.
+    /// Calls a route like [`respond`](Self::respond), and returns the JSON of the response, or null if it has no body.
     pub(crate) async fn send(&self, method: Method, target: &str, body: &Value) -> ApiResult<Value> {
         read_json(self.respond(method, target, body).await?).await
     }
@@ -116,7 +116,7 @@ impl ArmCall {
         read_json(self.respond(Method::GET, target, &Value::Null).await?).await
     }
 
-    /// The items of all pages of a list. `target` has a `?`.
+    /// Fetches all pages of the list at `target`, and returns their items. `target` must contain a `?`.
     pub(crate) async fn all<T: DeserializeOwned>(&self, target: &str) -> ApiResult<Vec<T>> {
         let Page { mut items, mut next_cursor } = self.get::<Page<T>>(target).await?;
         while let Some(cursor) = next_cursor {
@@ -127,7 +127,8 @@ impl ArmCall {
         Ok(items)
     }
 
-    /// What a ticket for the caller allows: never more, or for longer, than the session of the request.
+    /// Creates the grant for a ticket of the caller. It never allows more, or lasts longer, than the session of the
+    /// request.
     pub(crate) fn grant(&self, read_only: bool, lifetime: Duration) -> ApiResult<SessionGrant> {
         let guard = &self.app.guard;
         let mut grant = guard.grant(&self.caller, self.request.headers(), read_only)?.lasting(lifetime);
@@ -147,12 +148,12 @@ impl ArmCall {
         }
     }
 
-    /// What the page before gave as `next`.
+    /// Returns the paging cursor of the request, which the previous page gave as `next`.
     pub(crate) fn cursor(&self) -> Option<&str> {
         self.query(CURSOR)
     }
 
-    /// Answers with a page of a list.
+    /// Responds with one page of a list, and with a `nextLink` if `next` is set.
     pub(crate) fn respond_with_page(&self, items: Vec<Value>, next: Option<String>) -> ApiResult {
         let link = next.map(|next| {
             let kept = self.query.iter().filter(|(name, _)| *name != CURSOR);
@@ -180,7 +181,7 @@ async fn read_json<T: DeserializeOwned>(response: HttpResponse) -> ApiResult<T> 
     json_or_null(&to_bytes(response.into_body()).await.map_err(internal)?).map_err(internal)
 }
 
-/// Text as a segment of a path, or as a value in a query.
+/// Percent-encodes `text` for use as a path segment or a query value.
 pub(crate) fn escape(text: &str) -> String {
     let one = |byte: u8| match byte {
         b'.' | b'-' | b'_' | b'0'..=b'9' | b'a'..=b'z' | b'A'..=b'Z' => char::from(byte).to_string(),

@@ -26,17 +26,17 @@ use tidegate_scheduler::state::assets::Assets;
 use tidegate_spec::{PipelineDocument, SHARDS, read_conda_text};
 use tidegate_store::ContentAddress;
 
-/// A longer `conda.yaml` would not fit into a job.
+/// The maximum size of a model's `conda.yaml`. A longer file would not fit into a job.
 const CONDA_BYTES: u64 = 32 << 10;
 
-/// One endpoint as it is now. It need not exist.
+/// A snapshot of one batch endpoint, which need not exist.
 struct BatchEndpoint {
     assets: Assets,
     key: AssetKey,
 }
 
 impl BatchEndpoint {
-    /// The endpoint of that name, or that of the deployment of that name.
+    /// Loads the endpoint `name`, or the endpoint of the deployment if `name` has the form `ENDPOINT.NAME`.
     async fn of(app: &App, workspace: &str, name: &str) -> ApiResult<BatchEndpoint> {
         let key = AssetKey::new(workspace, AssetKind::BATCH_ENDPOINT, name.split('.').next().unwrap_or(name));
         Ok(BatchEndpoint { assets: app.read(|core| core.state().assets().clone()).await?, key })
@@ -64,7 +64,7 @@ impl BatchEndpoint {
         all.filter_map(|(name, _)| name.strip_prefix(&self.key.name)?.strip_prefix('.')).collect()
     }
 
-    /// The name of the default deployment, if that exists.
+    /// Returns the name of the default deployment, if that deployment exists.
     fn default_deployment(&self) -> Option<&str> {
         let definition = self.definition_of(&self.key)?;
         self.deployments().into_iter().find(|name| definition["defaults"]["deployment_name"] == *name)
@@ -143,7 +143,7 @@ impl KindHandler for BatchEndpointKind {
         })
     }
 
-    /// An endpoint is deleted after its deployments.
+    /// Refuses to delete an endpoint that still has deployments.
     fn before_delete<'a>(&self, call: AssetCall<'a>, _key: IdempotencyKey) -> HookFuture<'a, ()> {
         Box::pin(async move {
             let endpoint = BatchEndpoint::of(call.app, &call.asset.workspace, &call.asset.name).await?;
@@ -197,7 +197,8 @@ impl KindHandler for BatchDeploymentKind {
         })
     }
 
-    /// The default is the last deployment to be deleted.
+    /// Refuses to delete the default deployment while the endpoint has others. If it is the last one, clears the
+    /// endpoint's default.
     fn before_delete<'a>(&self, call: AssetCall<'a>, key: IdempotencyKey) -> HookFuture<'a, ()> {
         Box::pin(async move {
             let endpoint = BatchEndpoint::of(call.app, &call.asset.workspace, &call.asset.name).await?;
@@ -219,7 +220,7 @@ impl KindHandler for BatchDeploymentKind {
     }
 }
 
-/// Refuses a version, and a name that does not have this many parts between dots.
+/// Fails if `wanted` specifies a version, or if the asset's name does not have `name_parts` dot-separated parts.
 fn check_name_and_version(asset: &AssetKey, wanted: &AssetPut, name_parts: usize) -> ApiResult<()> {
     if wanted.version.is_some() {
         return Err(
@@ -235,7 +236,7 @@ fn check_name_and_version(asset: &AssetKey, wanted: &AssetPut, name_parts: usize
     Ok(())
 }
 
-/// Checks the `defaults` of a new definition. Without any, the endpoint keeps those that it has.
+/// Checks the `defaults` of a new definition. If they are empty, fills in the endpoint's current ones.
 fn complete_defaults(
     endpoint: &BatchEndpoint,
     defaults: &mut Value,
@@ -260,7 +261,7 @@ fn complete_defaults(
     }
 }
 
-/// Pins what the job of a deployment names.
+/// Pins the assets that the job of a deployment refers to.
 async fn complete_deployment(
     call: AssetCall<'_>,
     wanted: &mut AssetPut,
@@ -324,7 +325,8 @@ async fn pin(app: &App, caller: &Caller, endpoint: &BatchEndpoint, job: &mut Val
     complete_from_model(app, caller, job).await.map_err(|problem| problem.at("job.inputs.model.path"))
 }
 
-/// Only an MLflow model can do without a script, and it brings its environment.
+/// Completes `job` from its model. Only an MLflow model can do without a scoring script, and it provides its own
+/// environment.
 async fn complete_from_model(app: &App, caller: &Caller, job: &mut Value) -> ApiResult<()> {
     let may_read = async |digest| {
         ApiResult::Ok(app.admission.find_unreadable(caller.user(), &[digest]).await?.is_empty())

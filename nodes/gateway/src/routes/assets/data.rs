@@ -1,4 +1,4 @@
-//! Data assets: a look at their files when they are added, and their runs.
+//! Inspects the files of data assets when they are added, and lists the runs that made and used them.
 
 pub(crate) mod files;
 
@@ -56,7 +56,8 @@ impl KindHandler for DataAssetKind {
     }
 }
 
-/// A dry run comes before the upload, and before the datastores of the same `apply`.
+/// Returns `true` if `fault` reports something missing that may still arrive after a dry run. A dry run comes before
+/// the upload, and before the datastores of the same `apply`.
 fn may_come_later(fault: &ReconcileFault) -> bool {
     matches!(
         fault,

@@ -1,4 +1,4 @@
-//! Datastores, and the one that is part of every workspace.
+//! The asset handler for datastores, including the built-in one that every workspace has.
 
 use super::kind::{AssetCall, DefinitionSchema, HookFuture, KindHandler, PreparedPut};
 use super::redact_definition;

@@ -62,7 +62,7 @@ pub(super) fn delete(kind: AssetKind) -> Operation {
         .build()
 }
 
-/// Adds the bodies of all routes of a kind.
+/// Adds the schemas of the request and response bodies of all routes for the kind of `handler`.
 pub(super) fn add_schemas(handler: &dyn KindHandler, schemas: &mut Vec<(String, RefOr<Schema>)>) {
     let with = |mut body: RefOr<Schema>, field: &str, schema: RefOr<Schema>| {
         if let RefOr::T(Schema::Object(object)) = &mut body {
@@ -114,7 +114,7 @@ fn json(schema: &str) -> Content {
     Content::new(Some(Ref::from_schema_name(schema)))
 }
 
-/// Such as `EnvironmentView`.
+/// Returns the schema name made of `kind` and `suffix`, such as `EnvironmentView`.
 fn name(kind: AssetKind, suffix: &str) -> String {
     let parts = kind.name.split('-').map(|part| part[..1].to_uppercase() + &part[1..]);
     parts.collect::<String>() + suffix

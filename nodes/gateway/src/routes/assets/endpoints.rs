@@ -1,4 +1,5 @@
-//! What endpoints and deployments have beyond other assets: an owner, traffic, keys, and a deletion that waits for requests.
+//! The features that endpoints and deployments have beyond other assets: an owner, traffic, keys, and a deletion that
+//! waits for open requests.
 
 pub(crate) mod apply;
 pub(crate) mod example;

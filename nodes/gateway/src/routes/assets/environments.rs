@@ -1,4 +1,4 @@
-//! Environments that jobs can name.
+//! The asset handler for the environments that jobs can name.
 
 use super::kind::{DefinitionSchema, KindHandler};
 use serde_json::Value;

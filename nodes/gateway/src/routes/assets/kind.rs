@@ -1,4 +1,5 @@
-//! What a kind of asset implements in the server. Its routes, roles and OpenAPI are written once for all kinds.
+//! The `KindHandler` trait, which each kind of asset implements in the server. Routes, roles and OpenAPI are written
+//! once for all kinds.
 
 use crate::app::App;
 use crate::caller::Caller;
@@ -24,7 +25,7 @@ pub(super) type HookFuture<'a, T> = LocalBoxFuture<'a, ApiResult<T>>;
 
 /// How the server treats one kind of asset. A kind that only stores definitions needs the first two methods.
 pub(super) trait KindHandler: KindType + Sync {
-    /// Describes a definition in OpenAPI.
+    /// Returns the OpenAPI schema of this kind's definitions.
     fn schema(&self) -> DefinitionSchema;
 
     /// Checks a prepared definition. It must be complete, because nodes have no files of the client's machine. The keys of
@@ -42,30 +43,33 @@ pub(super) trait KindHandler: KindType + Sync {
         Box::pin(ready(Ok(PreparedPut::default())))
     }
 
-    /// Runs when the version and its labels are stored, also if they existed. Parts 0 and 1 of the key are used up.
+    /// Runs after the version and its labels are stored, even if they already existed. Parts 0 and 1 of the idempotency
+    /// key are already used.
     fn after_put<'a>(&self, _call: AssetCall<'a>, _key: IdempotencyKey) -> HookFuture<'a, ()> {
         Box::pin(ready(Ok(())))
     }
 
-    /// Refuses an asset of which no user may delete a version.
+    /// Fails if no user may delete a version of the asset.
     fn check_deletable(&self, _asset: &AssetKey) -> ApiResult<()> {
         Ok(())
     }
 
-    /// Updates what refers to a version that the caller may delete, or refuses because it is in use.
+    /// Runs before a version is deleted by a caller who is allowed to. Updates whatever refers to the version, or fails
+    /// because it is in use.
     fn before_delete<'a>(&self, _call: AssetCall<'a>, _key: IdempotencyKey) -> HookFuture<'a, ()> {
         Box::pin(ready(Ok(())))
     }
 
-    /// Adds to what lists and single responses say about a version.
+    /// Adds kind-specific details to the view of a version, for both lists and single responses.
     fn complete_view(&self, _view: &mut AssetView, _version: &AssetVersion) {}
 
-    /// Whether a list has the versions before the latest too.
+    /// Returns `true` if lists also include the versions before the latest.
     fn lists_earlier_versions(&self) -> bool {
         true
     }
 
-    /// The asset that is part of every workspace, as it is shown until it has a stored version.
+    /// Returns the view of the built-in asset that every workspace has, which is shown until it has a stored version.
+    /// Returns `None` if this kind has none.
     fn built_in(&self, _workspace: &str) -> Option<AssetView> {
         None
     }
@@ -111,7 +115,8 @@ impl DefinitionSchema {
         DefinitionSchema { root: T::schema(), referenced }
     }
 
-    /// An object with the keys of a YAML file, which the reader of such files checks.
+    /// Creates the schema of a free-form object that has the keys of a YAML file. The reader of such files checks the
+    /// keys.
     pub(super) fn object(description: &str) -> DefinitionSchema {
         DefinitionSchema {
             root: ObjectBuilder::new().description(Some(description)).into(),
@@ -120,7 +125,7 @@ impl DefinitionSchema {
     }
 }
 
-/// Reads a definition into its type.
+/// Deserializes `definition` into `T`.
 pub(super) fn parse_definition<T: DeserializeOwned>(definition: &Value) -> Result<T, AdmissionError> {
     T::deserialize(definition)
         .map_err(|error| AdmissionError::new(AdmissionFault::Definition(error.to_string()), "definition"))

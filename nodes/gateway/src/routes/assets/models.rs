@@ -133,7 +133,8 @@ pub(crate) fn check_alias(alias: &str) -> ApiResult<()> {
     Err(bad_request(why))
 }
 
-/// The change that gives an alias to a version, and takes it from the one that has it.
+/// Returns the change that moves `alias` to `version`, removing it from the version that has it. Fails if the alias is
+/// invalid or reserved.
 pub(crate) fn move_alias(alias: &str, version: &str) -> ApiResult<AssetChange> {
     check_alias(alias)?;
     if alias.eq_ignore_ascii_case(LATEST) {

@@ -21,7 +21,8 @@ enum Verb {
     Delete,
 }
 
-/// Readers of a workspace may read its assets. The role for changes is that of the kind, which the core checks again.
+/// Returns the routes of all kinds of asset. Readers of a workspace may read its assets. Changes need the role that the
+/// kind specifies, which the core checks again.
 pub(crate) fn routes() -> impl Iterator<Item = Route> {
     KINDS.iter().flat_map(|&handler| {
         let read = AccessRole::Reader;

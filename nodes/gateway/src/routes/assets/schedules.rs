@@ -25,7 +25,7 @@ use tidegate_scheduler::asset::{AssetKey, AssetKind, PAUSED, ScheduleKind};
 use tidegate_scheduler::command::{AssetChange, ClientCommand};
 use tidegate_spec::{DataPath, Trigger};
 
-/// Leaves room in the names of runs for the time.
+/// The maximum length of a schedule's name, which leaves space for the time in the names of its runs.
 const NAME_LENGTH: usize = 200;
 
 impl KindHandler for ScheduleKind {
@@ -33,7 +33,8 @@ impl KindHandler for ScheduleKind {
         DefinitionSchema::of::<ScheduleDefinition>()
     }
 
-    /// A schedule keeps the content of its job. What the job names is pinned only when it is due.
+    /// Checks the definition of a schedule, and collects the content that its job refers to, which the schedule keeps
+    /// alive. The assets that the job names are pinned only when a run is due.
     fn check(&self, definition: &Value) -> Result<CheckedDefinition, AdmissionError> {
         let schedule: ScheduleDefinition = parse_definition(definition)?;
         Trigger::from_json(&schedule.trigger)
@@ -199,13 +200,13 @@ async fn set_paused(
     respond_with_status(app, &asset).await
 }
 
-/// A schedule that the caller may change, if it exists.
+/// Loads the schedule `asset`, or returns `None` if it does not exist. Fails if `caller` may not change it.
 async fn load_owned(app: &App, caller: &Caller, asset: &AssetKey) -> ApiResult<Option<StoredSchedule>> {
     require_owner(app, caller, asset).await?;
     Ok(StoredSchedule::load(&app.controller, asset).await?)
 }
 
-/// Gives a new schedule its owner and its whole job, and refuses it if its run would be refused now.
+/// Completes a new version of a schedule with its owner and its whole job. Fails if its run would be refused now.
 async fn complete(call: AssetCall<'_>, wanted: &mut AssetPut) -> ApiResult<()> {
     let AssetCall { app, caller, asset } = call;
     let Some(keys) = wanted.definition.as_object_mut() else { return Ok(()) };
@@ -259,7 +260,7 @@ async fn complete(call: AssetCall<'_>, wanted: &mut AssetPut) -> ApiResult<()> {
     })
 }
 
-/// Merges maps key by key. Any other value is replaced.
+/// Merges `over` into `value`. Maps are merged key by key, and any other value is replaced.
 fn overlay(value: &mut Value, over: Value) {
     match (value, over) {
         (Value::Object(keys), Value::Object(overrides)) => {

@@ -19,7 +19,8 @@ impl KindHandler for WebhookKind {
         DefinitionSchema::of::<WebhookDefinition>()
     }
 
-    /// No error repeats `url` or `signing_key`: a user may have written a secret there.
+    /// Checks the definition of a webhook. No error quotes `url` or `signing_key`, because a user may have written a
+    /// secret there.
     fn check(&self, definition: &Value) -> Result<CheckedDefinition, AdmissionError> {
         let wrong = |key: &str, why: &str| {
             Err(AdmissionError::new(AdmissionFault::Definition(why.to_owned()), format!("definition{key}")))

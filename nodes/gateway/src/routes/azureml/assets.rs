@@ -23,9 +23,11 @@ use tidegate_scheduler::command::AssetChange;
 use tidegate_scheduler::state::assets::{Asset, AssetVersion, Assets};
 use tidegate_store::ContentAddress;
 
-/// The name of the folder that a model was made of. Azure ML keeps it in downloads, and below `AZUREML_MODEL_DIR`.
+/// The key of the label with the name of the folder that a model was made from. Azure ML keeps that name in downloads,
+/// and below `AZUREML_MODEL_DIR`.
 const FOLDER: &str = "azureml.folder";
-/// The version's tags and description are those of its labels, and no longer those of its definition.
+/// The key of the label that marks a version whose tags and description come from its labels, and no longer from its
+/// definition.
 const RELABELLED: &str = "azureml.relabelled";
 const PAGE: usize = 100;
 
@@ -49,7 +51,7 @@ pub(super) fn routes() -> Vec<Route> {
     COLLECTIONS.into_iter().flat_map(routes_of).collect()
 }
 
-/// All assets, and the key of the one that the request names.
+/// Returns a snapshot of all assets, and the key of the asset that the request names.
 async fn read(call: &ArmCall, kind: AssetKind) -> ApiResult<(Assets, AssetKey)> {
     await_outputs(&call.app, kind, &call.workspace).await?;
     Ok((
@@ -125,7 +127,7 @@ async fn label(
     Ok(())
 }
 
-/// The newest first: the SDK takes the first for `@latest`.
+/// Lists the versions of an asset, newest first, because the SDK takes the first one for `@latest`.
 async fn list_versions(call: ArmCall, collection: &dyn ArmCollection) -> ApiResult {
     let (assets, key) = read(&call, collection.kind()).await?;
     if let Some(body) = find_built_in(&call, collection, assets.find(&key), "1") {
@@ -171,7 +173,8 @@ async fn show_version(call: ArmCall, collection: &dyn ArmCollection) -> ApiResul
     .await?)
 }
 
-/// A version of what Azure ML offers in every workspace, unless an asset has that name.
+/// Returns the resource for `version` of an asset that Azure ML offers in every workspace. Returns `None` if there is
+/// no such built-in asset, or a `registered` one has the name.
 fn find_built_in(
     call: &ArmCall,
     collection: &dyn ArmCollection,
@@ -285,7 +288,8 @@ fn extract_labels(keys: &Value) -> LabelChanges {
     all.filter(|(_, value)| !value.is_null()).map(|(key, value)| (key, Some(text(value)))).collect()
 }
 
-/// Whether the version exists, and differs at most in its labels. The SDK changes those by sending all that it has got.
+/// Returns `true` if the version exists and differs from `keys` at most in its labels. The SDK changes labels by
+/// sending back the whole version that it fetched.
 async fn is_known(call: &ArmCall, collection: &dyn ArmCollection, keys: &Value) -> ApiResult<bool> {
     let (assets, key) = read(call, collection.kind()).await?;
     let Some((_, known)) = optional(locate(&assets, &key, call.part("version")))? else { return Ok(false) };
@@ -301,7 +305,8 @@ async fn is_known(call: &ArmCall, collection: &dyn ArmCollection, keys: &Value) 
     Ok(shown == wanted)
 }
 
-/// The name of the folder that the model `azureml:NAME:VERSION` was made of, if the SDK has registered it.
+/// Returns the name of the folder that `model`, given as `azureml:NAME:VERSION`, was made from. Returns `None` unless
+/// the SDK registered it.
 pub(super) async fn find_model_folder(call: &ArmCall, model: &Value) -> ApiResult<Option<String>> {
     let Some((name, version)) =
         model.as_str().and_then(|text| text.strip_prefix("azureml:")?.split_once([':', '@']))

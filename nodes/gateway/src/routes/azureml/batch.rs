@@ -66,13 +66,13 @@ async fn put(call: ArmCall) -> ApiResult {
     show(call).await
 }
 
-/// The default deployment of the request's endpoint, as `ENDPOINT.NAME`.
+/// Returns the default deployment of the request's endpoint, as `ENDPOINT.NAME`.
 async fn default(call: &ArmCall) -> ApiResult<String> {
     let (keys, _) = fetch_latest(call, ENDPOINTS, call.part("name")).await?;
     Ok(format!("{}.{}", call.part("name"), keys["defaults"]["deployment_name"].as_str().unwrap_or_default()))
 }
 
-/// The default comes last, since it can only be deleted last.
+/// Lists the deployments of the request's endpoint. The default one comes last, because it can only be deleted last.
 async fn list_deployment_names(call: &ArmCall) -> ApiResult<Vec<String>> {
     let default = default(call).await?;
     let mut all = list_names(call, DEPLOYMENTS).await?;
@@ -149,7 +149,8 @@ async fn invoke(call: ArmCall) -> ApiResult {
     ok(job_view(&call, response["name"].as_str().unwrap_or_default(), RunState::Queued))
 }
 
-/// Inputs or outputs. Only here does the SDK write their types as `UriFolder` and `MLTable`.
+/// Translates the `given` inputs or outputs of an invocation, as `key` selects, to Tidegate's form. Only in invocations
+/// does the SDK write their types as `UriFolder` and `MLTable`.
 async fn translate_ports(call: &ArmCall, key: &str, given: &Value) -> ApiResult<Map<String, Value>> {
     let as_job = json!({"properties": {"jobType": "Command", key: given}});
     let mut all = references::read(call, RestKind::Job, &as_job).await?.keys[key]
@@ -162,7 +163,7 @@ async fn translate_ports(call: &ArmCall, key: &str, given: &Value) -> ApiResult<
     Ok(all)
 }
 
-/// Gives the job the outputs and settings of an invocation.
+/// Applies the `outputs` and the settings of an invocation to `job`.
 fn apply_overrides(job: &mut Value, wanted: &Value, outputs: Map<String, Value>) -> ApiResult<()> {
     let scores_in = |file: &str| Value::from(format!("${{{{outputs.score}}}}/{file}"));
     for (name, output) in outputs {

@@ -1,6 +1,8 @@
-//! The part of Azure's Blob Storage by which the SDK moves files. A workspace is an account, and a datastore a container.
+//! The part of Azure's Blob Storage API through which the SDK transfers files. A workspace is an account, and a
+//! datastore is a container.
 //!
-//! The SDK sends no token here but a shared access signature (SAS): a ticket that stands for its user below one path.
+//! The SDK authenticates here with a shared access signature (SAS) instead of a token. A SAS is a ticket that stands
+//! for its user below one path.
 
 pub(crate) mod upload;
 pub(super) mod view;
@@ -25,7 +27,7 @@ use std::time::Duration;
 use tidegate_scheduler::access::AccessRole::{Contributor, Reader};
 use view::{FacadeBlob, FacadeContent};
 
-/// The datastore with the logs and outputs of jobs.
+/// The name of the datastore with the logs and outputs of jobs.
 pub(super) const ARTIFACT_STORE: &str = "workspaceartifactstore";
 pub(crate) const SERVICE: &str = "/blob/v1.0";
 
@@ -50,12 +52,13 @@ fn account_path(call: &ArmCall) -> String {
     format!("{SERVICE}{}/", workspace_id("-", "-", &call.workspace))
 }
 
-/// The SDK asks `https://NAME.blob.core.windows.net`. With this name the domain is only a fragment of our URL.
+/// Returns the storage account name to give to the SDK, which requests `https://NAME.blob.core.windows.net`. The name
+/// is this server's address followed by `#`, so that Azure's domain becomes the fragment of the URL.
 pub(super) fn account_name(call: &ArmCall) -> String {
     format!("{}{}#", call.origin().rsplit('/').next().unwrap_or_default(), account_path(call))
 }
 
-/// A SAS for the workspace's account. The SDK fetches one for each upload, so it carries the id of that.
+/// Creates a SAS for the workspace's account. The SDK fetches one for each upload, so the SAS carries the id `upload`.
 pub(super) fn create_signature(call: &ArmCall, upload: &str) -> ApiResult<String> {
     let ticket =
         call.app.guard.sessions.ticket(&call.grant(false, SESSION_LIFETIME)?, &account_path(call))?;
@@ -69,7 +72,8 @@ pub(super) fn log_url(call: &ArmCall, run: &str) -> ApiResult<String> {
     Ok(format!("{}{path}?sig={ticket}", call.origin()))
 }
 
-/// Gives a request with a valid SAS a session key of its user.
+/// Authenticates a request that has a SAS, by setting its `Authorization` header to a session key of the SAS's user.
+/// Fails if the SAS is invalid.
 pub(crate) fn let_signature_in(app: &App, request: &mut ServiceRequest) -> ApiResult<()> {
     let given = request.query_string().split('&').find_map(|pair| pair.strip_prefix("sig="));
     let Some(given) = given.filter(|_| request.path().starts_with(SERVICE)) else { return Ok(()) };
@@ -83,19 +87,20 @@ pub(crate) fn let_signature_in(app: &App, request: &mut ServiceRequest) -> ApiRe
     Ok(())
 }
 
-/// The name of the request's blob. Only `load` undoes all escapes.
+/// Returns the name of the request's blob. It uses `load`, because only that decodes all percent-escapes.
 fn blob_name(call: &ArmCall) -> ApiResult<String> {
     Ok(call.request.match_info().load::<Vec<String>>().map_err(internal)?.pop().unwrap_or_default())
 }
 
-/// The last list of each user, with its download. The SDK fetches each listed file, which would read the whole tree again.
+/// A cache of each user's last listing, with the download that it belongs to. The SDK fetches each listed file, which
+/// would otherwise read the whole tree again.
 pub(crate) type LastListings = DashMap<String, (String, BTreeMap<String, FacadeBlob>)>;
 
 fn download_of(call: &ArmCall) -> Option<String> {
     Some(format!("{}/{}/{}", call.workspace, call.part("container"), call.query("si")?))
 }
 
-/// The prefix names a file or a folder.
+/// Lists the blobs under the request's `prefix`, which names a file or a folder.
 async fn list(call: ArmCall) -> ApiResult {
     let mut xml = String::from("<?xml version=\"1.0\" encoding=\"utf-8\"?><EnumerationResults><Blobs>");
     let all = view::list_below(&call, call.query("prefix").unwrap_or_default()).await?;
@@ -118,7 +123,7 @@ async fn list(call: ArmCall) -> ApiResult {
         .body(xml + "</Blobs><NextMarker/></EnumerationResults>"))
 }
 
-/// The request's blob, and the head of the response.
+/// Looks up the request's blob, and returns it with the head of the response.
 async fn find(call: &ArmCall) -> ApiResult<(FacadeBlob, HttpResponseBuilder)> {
     let name = blob_name(call)?;
     let listed = call

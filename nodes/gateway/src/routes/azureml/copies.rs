@@ -1,9 +1,10 @@
-//! Definitions that a client has fetched and sends back. Azure's bodies have no place for some keys, which must not get lost.
+//! Merges a definition that a client has fetched and sent back into the stored one. Azure's bodies cannot express some
+//! keys, which must not get lost.
 
 use serde_json::Value;
 use std::collections::BTreeSet;
 
-/// Whether two values are equal but for empty maps and lists, which the SDK adds and drops.
+/// Returns `true` if two values are equal except for empty maps and lists, which the SDK adds and drops.
 pub(super) fn is_equivalent(one: &Value, other: &Value) -> bool {
     match (one, other) {
         (Value::Object(_) | Value::Null, Value::Object(_) | Value::Null) => {
@@ -16,7 +17,7 @@ pub(super) fn is_equivalent(one: &Value, other: &Value) -> bool {
     }
 }
 
-/// Makes those changes to a stored definition that a client has made to what it was shown.
+/// Applies to the `stored` definition the changes that a client made between what it was `shown` and what it `sent`.
 pub(super) fn apply_changes(stored: &mut Value, shown: &Value, sent: &Value) {
     let (Value::Object(keys), Value::Object(_) | Value::Null, Value::Object(_)) = (&mut *stored, shown, sent)
     else {

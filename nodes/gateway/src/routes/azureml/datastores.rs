@@ -1,4 +1,5 @@
-//! Datastores. Those of a type that Azure lacks are shown as containers of the [Blob facade](super::blob).
+//! Datastores in Azure ML's API. Those of a type that Azure does not have are shown as containers of the [Blob
+//! facade](super::blob).
 
 use super::blob::{self, ARTIFACT_STORE};
 use super::{

@@ -12,8 +12,8 @@ use tidegate_api::{ChildView, RunState, Timestamp};
 use tidegate_controller::wall;
 use tidegate_scheduler::access::AccessRole::{Contributor, Reader};
 
-/// `jobs.stream` prints no log of a job that has ended before its first look. On Azure ML no job is that fast, so for this long
-/// after its submission a job is still finalizing there.
+/// The time after submission for which an ended job is still reported as finalizing. `jobs.stream` prints no log of a
+/// job that has ended before its first poll, and on Azure ML no job is that fast.
 const SHORTEST_JOB_MICROS: u64 = 3_000_000;
 
 pub(super) fn routes() -> Vec<Route> {
@@ -60,7 +60,7 @@ async fn get_details(call: ArmCall) -> ApiResult {
     ok(view)
 }
 
-/// The newest first, as on Azure ML.
+/// Lists the direct children of a job, newest first, as Azure ML does.
 async fn list_children(call: ArmCall) -> ApiResult {
     let all: Vec<ChildView> = call.all(&format!("{}/tree?", named(&call, "runs"))).await?;
     let mut all: Vec<_> = all
@@ -115,7 +115,7 @@ async fn update(call: ArmCall) -> ApiResult {
     ok(json!({"runId": call.part("name")}))
 }
 
-/// The id of an output is its address.
+/// Lists the outputs of a job, each with its address as its id.
 async fn list_outputs(call: ArmCall) -> ApiResult {
     let name = call.body["runId"].as_str().ok_or_else(|| bad_request("`runId` must name a job"))?;
     let job = AzureJob::find(&call, name).await?;

@@ -1,4 +1,5 @@
-//! Jobs, which are runs. What can change about a job is kept in the tags of its tracked run, as on Azure ML.
+//! Azure ML's jobs, which map to runs. The mutable fields of a job are kept in the tags of its tracked run, as on Azure
+//! ML.
 
 use super::blob::view::resolve_content_uri;
 use super::copies::apply_changes;
@@ -23,11 +24,13 @@ use tidegate_store::tracking::{ItemKind, TrackingChange, ValueKind};
 
 pub(super) const DISPLAY_NAME: &str = "azureml.displayName";
 pub(super) const DESCRIPTION: &str = "mlflow.note.content";
-/// The SDK shows nothing of the answer to a submission, so `jobs.stream` prints these.
+/// The key of the tag with the warnings of a submission. The SDK shows nothing of the response to a submission, so
+/// `jobs.stream` prints the warnings instead.
 pub(super) const WARNINGS: &str = "azureml.warnings";
-/// A property of answers, with the workspace and name of the job. A request that has it was made of that answer.
+/// The key of a property that responses add, with the workspace and name of the job. A request that has it was built
+/// from such a response.
 pub(super) const ORIGINAL: &str = "tidegate.job";
-/// MLflow's limit for the value of a tag.
+/// MLflow's maximum length of a tag value.
 pub(super) const TAG_LENGTH: usize = 8000;
 pub(super) const PAGE: usize = 50;
 
@@ -41,7 +44,7 @@ pub(super) fn routes() -> Vec<Route> {
     ]
 }
 
-/// A run with what was changed since its submission.
+/// A run, with the tags that hold the changes made since its submission.
 pub(super) struct AzureJob {
     pub(super) run: RunDetails,
     pub(super) tracked_tags: BTreeMap<String, String>,
@@ -72,7 +75,7 @@ impl AzureJob {
         self.tracked_tags.get(ARCHIVED).is_some_and(|value| value == "true")
     }
 
-    /// The fields that a job and its run in the run history have in common.
+    /// Returns the fields that a job has in common with its run in Azure ML's run history.
     pub(super) fn labels(&self) -> Value {
         let run = &self.run;
         json!({
@@ -114,7 +117,8 @@ impl AzureJob {
     }
 }
 
-/// The SDK takes `NotResponding` for an end, but such a run goes on or is tried again.
+/// Returns the state to report to the SDK. `NotResponding` becomes `Running`, because the SDK treats it as final,
+/// although such a run continues or is retried.
 pub(super) fn status(state: RunState) -> RunState {
     if state == RunState::NotResponding { RunState::Running } else { state }
 }
@@ -127,7 +131,7 @@ pub(super) async fn set_tags(call: &ArmCall, tags: Vec<(String, String)>) -> Api
     Ok(())
 }
 
-/// The page of runs that the request asks for. `filter` is a part of a query.
+/// Fetches the page of runs that the request's cursor selects. `filter` is appended to the query string.
 pub(super) async fn list_runs(call: &ArmCall, filter: &str) -> ApiResult<Page<RunSummary>> {
     let cursor = call.cursor().map(|cursor| format!("&cursor={}", escape(cursor))).unwrap_or_default();
     call.get(&format!("/runs?limit={PAGE}{filter}{cursor}")).await
@@ -161,7 +165,8 @@ async fn show(call: ArmCall) -> ApiResult {
     ok(with_steps(&call, call.part("name")).await?)
 }
 
-/// The view of one job. Lists leave the steps of pipelines out, since they may be large.
+/// Returns the view of the job `name`, including its steps if it is a pipeline. Lists leave the steps out, because they
+/// may be large.
 async fn with_steps(call: &ArmCall, name: &str) -> ApiResult<Value> {
     let mut job = AzureJob::find(call, name).await?;
     if job.run.job["type"] == "pipeline" {
@@ -180,7 +185,8 @@ async fn copy_submitted_job(call: &ArmCall, name: &str) -> ApiResult<JobCopy> {
     Ok(copy)
 }
 
-/// Gives a copy of a fetched job all that the answer could not show, such as `resources.gpus`. Returns the copy's warnings.
+/// If `sent` is a copy of a fetched job, restores the keys that the response could not show, such as `resources.gpus`.
+/// Returns the warnings about the copy.
 async fn complete_copy(call: &ArmCall, sent: &mut Value) -> ApiResult<Vec<String>> {
     let Some(Value::String(original)) = sent.get_mut("properties").map(|all| remove(all, ORIGINAL)) else {
         return Ok(Vec::new());
@@ -200,7 +206,8 @@ async fn complete_copy(call: &ArmCall, sent: &mut Value) -> ApiResult<Vec<String
     Ok(warnings)
 }
 
-/// On Azure ML, a job without a compute is serverless. Here it is so only if its workspace has no pool.
+/// Makes `job` serverless if it names no compute and its workspace has no pool. On Azure ML, every job without a
+/// compute is serverless.
 pub(super) async fn default_to_serverless(call: &ArmCall, job: &mut Value) -> ApiResult<()> {
     let workspace = call.workspace.clone();
     let has_pool = call.app.read(move |core| {

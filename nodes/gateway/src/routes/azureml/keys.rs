@@ -1,4 +1,5 @@
-//! Keys and tokens of online endpoints. The SDK fetches a key for each call, so its two keys follow from the CA and their ids.
+//! Keys and tokens of online endpoints. The SDK fetches a key for each call, so an endpoint's two keys are derived from
+//! the CA and their ids.
 
 use super::{named, online, route};
 use crate::problem::{ApiResult, bad_request};
@@ -22,7 +23,8 @@ pub(super) fn routes() -> Vec<Route> {
     ]
 }
 
-/// The key whose id begins with `kind`. It is made if there is none; as of all keys, only its digest is stored.
+/// Returns the endpoint's key whose id starts with `kind`, creating it if there is none. As with all keys, only its
+/// digest is stored.
 async fn get_or_create_key(call: &ArmCall, endpoint: &StoredEndpoint, kind: &str) -> ApiResult<String> {
     let controller = &call.app.controller;
     let derive = |id: &str| {
@@ -72,7 +74,8 @@ async fn regenerate(call: ArmCall) -> ApiResult {
     ok(json!({}))
 }
 
-/// Stands for the user at this endpoint alone. Returns its expiry too, in seconds.
+/// Issues a ticket that stands for the user at this endpoint only. Returns the ticket and its expiry time in seconds
+/// since the Unix epoch.
 fn issue_ticket(call: &ArmCall) -> ApiResult<(String, u64)> {
     let grant = call.grant(false, Duration::from_hours(1))?;
     let ticket =

@@ -1,4 +1,5 @@
-//! The log of a job as one file. The SDK reads all of it again and prints the new lines, so it must only grow at its end.
+//! Presents the log of a job as one file. The SDK repeatedly reads the whole file and prints the new lines, so the file
+//! must only grow at its end.
 
 use crate::problem::{ApiResult, internal};
 use crate::routes::arm::{ArmCall, escape};
@@ -11,10 +12,10 @@ use tidegate_api::{ChildView, RunState, RunSummary, Timestamp};
 use tidegate_scheduler::sorting::CompactSort;
 
 pub(super) const FILE: &str = "user_logs/std_log.txt";
-/// The most bytes of one stream.
+/// The maximum number of bytes that are read of one stream.
 const LIMIT: usize = 16 << 20;
 
-/// What the route of logs returns for a query, up to the limit.
+/// Calls the log route of `run` with `query`, and returns at most `LIMIT` bytes of the response.
 pub(super) async fn read(call: &ArmCall, run: &str, query: &str) -> ApiResult<Vec<u8>> {
     let target = format!("/runs/{}/logs?{query}", escape(run));
     let mut body = call.respond(Method::GET, &target, &Value::Null).await?.into_body();
@@ -28,7 +29,8 @@ pub(super) async fn read(call: &ArmCall, run: &str, query: &str) -> ApiResult<Ve
     Ok(bytes)
 }
 
-/// What an element has printed. A pipeline or sweep has a line for each child that has ended.
+/// Returns the combined stdout and stderr of `element`. For a pipeline or sweep, returns a line for each child that has
+/// ended.
 pub(super) async fn read_all(call: &ArmCall, run: &RunSummary, element: u32) -> ApiResult<Vec<u8>> {
     if run.steps.is_some() {
         let line = |child: ChildView| {
@@ -58,7 +60,8 @@ pub(super) async fn read_all(call: &ArmCall, run: &RunSummary, element: u32) -> 
     Ok(log)
 }
 
-/// `order` has a line with the lengths of both streams for each time that stdout went on after stderr.
+/// Interleaves stdout and stderr in the order in which they were printed. `order` has a line with the lengths of both
+/// streams for each switch from stderr to stdout.
 fn merge(streams: [&[u8]; 2], order: &str) -> Vec<u8> {
     let offsets = order.lines().filter_map(|line| {
         let (stdout, stderr) = line.split_once(' ')?;
@@ -83,7 +86,7 @@ async fn list_ended_children(call: &ArmCall, run: &RunSummary) -> ApiResult<Vec<
     Ok(all)
 }
 
-/// Why a run has failed, with the last lines of its stderr, or of that of its first failed child.
+/// Describes why `run` failed, with the last lines of its stderr, or of the stderr of its first failed child.
 pub(super) async fn describe_failure(call: &ArmCall, run: &RunSummary) -> ApiResult<String> {
     let children = if run.steps.is_some() { list_ended_children(call, run).await? } else { Vec::new() };
     let failed = children.iter().find(|child| child.state == Some(RunState::Failed) && child.pool.is_some());

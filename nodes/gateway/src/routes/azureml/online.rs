@@ -71,7 +71,7 @@ async fn delete(call: ArmCall) -> ApiResult {
     call.respond(Method::DELETE, &named(&call, "endpoints"), &Value::Null).await
 }
 
-/// The request's deployment as `ENDPOINT.NAME`.
+/// Returns the name of the request's deployment as `ENDPOINT.NAME`.
 pub(super) fn deployment_name(call: &ArmCall) -> String {
     format!("{}.{}", call.part("name"), call.part("deployment"))
 }

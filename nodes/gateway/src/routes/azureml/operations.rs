@@ -1,4 +1,5 @@
-//! Long-running operations. None is stored: the status follows from the state of what the operation changes.
+//! Azure's long-running operations. None is stored: an operation's status is derived from the state of the object that
+//! it changes.
 
 use super::{named, online, route, scope};
 use crate::problem::{ApiResult, not_found};
@@ -10,14 +11,15 @@ use serde_json::{Value, json};
 use tidegate_api::{DeploymentState, PoolView, RunDetails};
 use tidegate_scheduler::access::AccessRole::Reader;
 
-/// Without it the SDK asks every 30 seconds.
+/// The header that sets the SDK's polling interval. Without it, the SDK polls every 30 seconds.
 const PAUSE: (&str, &str) = ("retry-after-ms", "500");
 
 pub(super) fn routes() -> Vec<Route> {
     vec![route(Method::GET, "~/operations/{kind}/{name}", Reader, get_status)]
 }
 
-/// A response that makes the client wait: for the deletion of a compute, the end of a job, or a deployment at rest.
+/// Starts a 202 response that makes the client poll an operation until a compute is deleted, a job has ended, or a
+/// deployment has settled.
 pub(super) fn accepted_response(call: &ArmCall, kind: &str, name: &str) -> HttpResponseBuilder {
     let url = format!("{}{}/operations/{kind}/{}", call.origin(), scope(call), escape(name));
     let mut response = HttpResponse::Accepted();

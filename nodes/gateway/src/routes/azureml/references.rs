@@ -1,7 +1,7 @@
-//! Reads the body of a request, with what its ids and addresses stand for.
+//! Parses the body of a request, and resolves the ids and addresses in it.
 //!
-//! The SDK registers the code, environment and components of a job first, without names. Here they become no assets: the digest
-//! of their content is part of the id that the SDK gets, and the job has them inline.
+//! The SDK first registers the code, environment and components of a job without names. Here they do not become assets.
+//! Instead, the digest of their content is part of the id that the SDK gets, and the job has them inline.
 
 use super::blob;
 use crate::problem::{ApiResult, bad_request, bad_spec, internal, not_found, too_large};
@@ -42,7 +42,8 @@ pub(super) async fn read(call: &ArmCall, kind: RestKind, body: &Value) -> ApiRes
     Ok(reading)
 }
 
-/// The SDK takes the address of uploaded content for the name and version of a data asset.
+/// Removes the prefix `azureml:` from the content addresses in `value`. The SDK adds it because it mistakes such an
+/// address for the name and version of a data asset.
 fn restore_addresses(value: &mut Value) {
     match value {
         Value::Object(keys) => keys.values_mut().for_each(restore_addresses),
@@ -77,7 +78,8 @@ async fn resolve(call: &ArmCall, reference: &RestReference) -> ApiResult<Option<
     })
 }
 
-/// Stores the keys of something without a name as an upload of the workspace, and returns its version.
+/// Stores the `keys` of an anonymous asset as a blob of the workspace, and returns its digest, which serves as the
+/// asset's version.
 pub(super) async fn store(call: &ArmCall, keys: &Value) -> ApiResult<Digest> {
     let digest = Digest::of(keys.to_string().as_bytes());
     call.send(Method::PUT, &format!("/blobs/{digest}"), keys).await.map(|_| digest)

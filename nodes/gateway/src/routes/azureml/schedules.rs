@@ -1,4 +1,4 @@
-//! Schedules. One that is disabled is paused.
+//! Schedules in Azure ML's API. A disabled schedule maps to a paused one.
 
 use super::copies::is_equivalent;
 use super::jobs::default_to_serverless;
@@ -16,7 +16,7 @@ use tidegate_reconcile::stored_job::{PasswordPolicy, StoredJob};
 use tidegate_scheduler::access::AccessRole::{Contributor, Reader};
 use tidegate_spec::RestKind;
 
-/// A property of answers. A request that has it was made of an answer.
+/// The key of a property that responses add. A request that has it was built from a response.
 const OWNER: &str = "tidegate.owner";
 
 pub(super) fn routes() -> Vec<Route> {
@@ -99,7 +99,7 @@ async fn put(call: ArmCall) -> ApiResult {
     show(call).await
 }
 
-/// The definition in a body.
+/// Extracts the definition of a schedule from `body`.
 async fn read(call: &ArmCall, body: &Value) -> ApiResult<Value> {
     let mut keys = references::read(call, RestKind::Schedule, body).await?.keys;
     remove(&mut keys, "is_enabled");
@@ -109,9 +109,10 @@ async fn read(call: &ArmCall, body: &Value) -> ApiResult<Value> {
     Ok(keys)
 }
 
-/// The definition for a schedule that was fetched and sent back, as the SDK does to switch it. `None` if it has not changed.
+/// Returns the definition for a schedule that was fetched and sent back, as the SDK does to enable or disable it.
+/// Returns `None` if the definition has not changed.
 ///
-/// Azure's bodies have no place for some keys, so a part that comes back as it was shown stays as it is stored.
+/// Azure's bodies cannot express some keys, so a part that comes back as it was shown keeps its stored value.
 async fn with_changes(call: &ArmCall, mut sent: Value) -> ApiResult<Option<Value>> {
     let name = call.part("name");
     let shown = comparable(read(call, &load_view(call, name).await?).await?);
@@ -128,7 +129,8 @@ async fn with_changes(call: &ArmCall, mut sent: Value) -> ApiResult<Option<Value
     Ok(Some(sent))
 }
 
-/// A definition without what the SDK itself drops from the steps of a fetched pipeline, or adds to them.
+/// Normalises a definition for comparison, by undoing what the SDK itself drops from or adds to the steps of a fetched
+/// pipeline.
 fn comparable(mut keys: Value) -> Value {
     let steps = keys.pointer_mut("/create_job/jobs").and_then(Value::as_object_mut);
     for step in steps.into_iter().flat_map(|steps| steps.values_mut()) {

@@ -52,7 +52,8 @@ async fn show(app: web::Data<App>, request: HttpRequest) -> ApiResult {
     ok(view(&app, &request, request.match_info().query("workspace")))
 }
 
-/// The SDK finds that the workspace exists, so it creates it by an update. From then on lists have it.
+/// Creates the workspace, so that lists include it from then on. The SDK always finds that the workspace exists, so it
+/// sends this request as an update.
 async fn create(call: ArmCall) -> ApiResult {
     if !list_names(&call).await?.contains(&call.workspace) {
         call.send(Method::PUT, &format!("/workspaces/{}", call.workspace), &json!({})).await?;

@@ -1,4 +1,4 @@
-//! A cluster is a pool, and usages are quotas.
+//! Batch AI's clusters, which map to pools, and its usages, which map to quotas.
 
 use super::{
     TIMEOUT, id, merge, missing, name, needs, no_content, not_yet, page, records, resource, workspaces,
@@ -15,9 +15,9 @@ use tidegate_spec::BatchAiTranslation;
 use tokio::time::{Instant, sleep};
 
 const RECORD: &str = "cluster";
-/// The origin of the pools that this API has created.
+/// The `origin` value of the pools that this API has created.
 const ORIGIN: &str = "batch-ai";
-/// Azure's `limit` where there is none.
+/// Azure's value of `limit` that means no limit.
 const UNLIMITED: i64 = -1;
 
 pub(super) async fn pool(call: &ArmCall, name: &str) -> ApiResult<Option<PoolView>> {
@@ -68,7 +68,8 @@ pub(super) async fn show(call: ArmCall) -> ApiResult {
     ok(view(&call, &pool, records::get(&call, RECORD, &pool.name).await?))
 }
 
-/// A pool that exists keeps what the request does not name. So it may be of any provider.
+/// Creates or updates the pool of a cluster. An existing pool keeps the settings that the request does not name, so it
+/// may have any provider.
 pub(super) async fn put(call: ArmCall) -> ApiResult {
     let name = name(&call, "name")?;
     let (cluster, mut warnings) = needs::check_supported(BatchAiTranslation::from_cluster(&call.body, name))?;
@@ -101,7 +102,8 @@ pub(super) async fn put(call: ArmCall) -> ApiResult {
     ok(view)
 }
 
-/// Marks a new pool as one that goes with its workspace. Returns a warning if the cluster cannot store that yet.
+/// Marks a new pool as created by this API, so that it is deleted with its workspace. Returns a warning if the cluster
+/// cannot store that yet.
 async fn note_origin(call: &ArmCall, pool: &str) -> ApiResult<Option<String>> {
     if call.app.read(|core| core.state().version()).await? < version::POOL_ORIGINS {
         return Ok(Some(format!(
@@ -140,7 +142,7 @@ pub(super) async fn remove_own(call: &ArmCall) -> ApiResult<()> {
     Ok(())
 }
 
-/// The jobs of a deleted pool fail, as in Batch AI.
+/// Deletes the pool `name` and its record, and waits until the pool is gone. Its jobs fail, as in Batch AI.
 async fn remove(call: &ArmCall, name: &str) -> ApiResult<()> {
     let end = Instant::now() + TIMEOUT;
     while let Some(pool) = pool(call, name).await? {
@@ -159,7 +161,8 @@ pub(super) async fn logins(call: ArmCall) -> ApiResult {
     list_nodes(&call, &format!("pool={}", find(&call).await?.name)).await
 }
 
-/// The port is that of the machine's own SSH server, if it has one.
+/// Responds with the remote logins of the nodes that match `filter`. The port is that of the machine's own SSH server,
+/// if it has one.
 pub(super) async fn list_nodes(call: &ArmCall, filter: &str) -> ApiResult {
     let nodes = call.all::<NodeView>(&format!("/nodes?{filter}")).await?;
     let login = |node: NodeView| Some(json!({"nodeId": node.name, "ipAddress": node.address?, "port": 22}));

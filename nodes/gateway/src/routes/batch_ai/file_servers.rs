@@ -1,4 +1,4 @@
-//! A file server is a datastore. No VM is made for it.
+//! Batch AI's file servers, which map to datastores. No VM is created for them.
 
 use super::{id, missing, name, no_content, page, records, resource, workspaces};
 use crate::app::run_blocking;
@@ -10,7 +10,7 @@ use std::{fs, io, path::Path};
 use tidegate_api::Page;
 
 pub(super) const RECORD: &str = "file_server";
-/// Marks the datastores that were made here.
+/// The description that marks a datastore as created by this API.
 const DESCRIPTION: &str = "A file server of Batch AI";
 
 pub(super) async fn datastore(call: &ArmCall, name: &str) -> ApiResult<Option<Value>> {
@@ -62,7 +62,7 @@ pub(super) async fn put(call: ArmCall) -> ApiResult {
     ok(view)
 }
 
-/// Makes a datastore in the first folder that the workspace may use.
+/// Creates a datastore below the first folder that the workspace may use.
 async fn make(call: &ArmCall, name: &str) -> ApiResult<Value> {
     let allowed = call.app.admission.load_data_places(&call.workspace).await?.allowed;
     let parent = allowed.folders.into_iter().next().ok_or_else(|| {
@@ -89,7 +89,8 @@ async fn make(call: &ArmCall, name: &str) -> ApiResult<Value> {
     call.send(Method::PUT, &format!("/datastores/{name}"), &body).await
 }
 
-/// Runs can write to the parent, so a link may have taken the folder's place.
+/// Opens the folder at `path` without following a symbolic link. Runs can write to its parent, so they may have
+/// replaced the folder with a link.
 fn open_folder(path: &Path) -> io::Result<fs::File> {
     use rustix::fs::{Mode, OFlags, open};
     Ok(open(path, OFlags::DIRECTORY | OFlags::NOFOLLOW | OFlags::CLOEXEC, Mode::empty())?.into())
@@ -100,7 +101,7 @@ pub(super) async fn delete(call: ArmCall) -> ApiResult {
     no_content()
 }
 
-/// The files stay, and so does a datastore that was there before.
+/// Deletes the file server `name`, and its datastore if this API created it. The files are kept.
 pub(super) async fn remove(call: &ArmCall, name: &str) -> ApiResult<()> {
     if let Some(store) =
         datastore(call, name).await?.filter(|store| store["definition"]["description"] == DESCRIPTION)

@@ -20,10 +20,10 @@ use tidegate_api::{DataEntry, DataListing};
 use tidegate_spec::batch_ai_mount;
 use tidegate_store::{TreeEntry, TreeKind};
 
-/// The id of the directory with the logs, and its name.
+/// The id and the name of the output directory with the logs.
 const LOGS: &str = "stdouterr";
 
-/// Files by their names, each with the query by which [`download`] finds it.
+/// Files keyed by name, each with the query by which [`download`] finds it.
 type OutputFiles = BTreeMap<String, (DataEntry, String)>;
 
 pub(super) async fn list(call: ArmCall) -> ApiResult {
@@ -105,7 +105,8 @@ async fn in_datastore(call: &ArmCall, address: &str) -> ApiResult<OutputFiles> {
     Ok(listing.items.into_iter().filter(|_| !listing.is_file).map(file).collect())
 }
 
-/// Of two files with one name, that of the earlier node is listed.
+/// Lists the files in `folder` of the run's default output, across all nodes. If two files have the same name, that of
+/// the earlier node is listed.
 async fn in_run(call: &ArmCall, job: &BatchAiJob, folder: &str) -> ApiResult<OutputFiles> {
     let run = &job.run.summary;
     let mut files = OutputFiles::new();
@@ -131,7 +132,7 @@ async fn in_run(call: &ArmCall, job: &BatchAiJob, folder: &str) -> ApiResult<Out
     Ok(files)
 }
 
-/// The log of the first node, in place of files that the server cannot read.
+/// Lists the stdout and stderr of the first node as files, in place of log files that the server cannot read.
 async fn list_logs(call: &ArmCall, job: &BatchAiJob) -> ApiResult<OutputFiles> {
     let mut files = OutputFiles::new();
     for stream in ["stdout", "stderr"].into_iter().filter(|_| !job.run.attempts.is_empty()) {
@@ -149,7 +150,7 @@ fn log_target(job: &BatchAiJob, stream: &str) -> String {
     format!("/runs/{}/logs?all_attempts=true&stream={}", job.run.summary.name, escape(stream))
 }
 
-/// Answers a `downloadUrl`. Clients follow a growing file by the header `Range`.
+/// Serves a `downloadUrl`. Clients follow a growing file with the `Range` header.
 pub(super) async fn download(call: ArmCall) -> ApiResult {
     let job = jobs::find(&call).await?;
     let target =
@@ -208,7 +209,7 @@ async fn measure_length(call: &ArmCall, target: &str) -> ApiResult<u64> {
         .map_err(internal)
 }
 
-/// A path without `.` and needless slashes.
+/// Returns `path` without `.` components and redundant slashes.
 fn plain(path: &str) -> String {
     path.split('/').filter(|part| !["", "."].contains(part)).collect::<Vec<_>>().join("/")
 }

@@ -1,4 +1,4 @@
-//! A job is the run `EXPERIMENT--JOB`, which keeps the request among its properties.
+//! Batch AI's jobs. A job maps to the run `EXPERIMENT--JOB`, which keeps the request among its properties.
 
 use super::{
     TIMEOUT, clusters, id, missing, name, needs, no_content, not_yet, parse_number, resource, workspaces,
@@ -14,16 +14,17 @@ use tidegate_api::{ElementView, Page, RunDetails, RunState, RunStatus, RunSummar
 use tidegate_spec::BatchAiTranslation;
 use tokio::time::Instant;
 
-/// The run's property with its [`JobRecord`], and its tag with the toolkit.
+/// The key of the run's property that holds its [`JobRecord`], and of its tag that names the toolkit.
 const KEY: &str = "batch_ai";
-/// Each job of a list is read by itself.
+/// The maximum number of jobs in a page. It is small because each job of a list is read separately.
 const PAGE: usize = 100;
 
 #[derive(Serialize, Deserialize)]
 pub(super) struct JobRecord {
     name: String,
     pub(super) properties: Map<String, Value>,
-    /// It is stored without the run's id, which is not known before the submission.
+    /// The job's output directory path segment. It is stored without the run's id, which is not known before the
+    /// submission.
     pub(super) segment: String,
     pub(super) first_log: String,
 }
@@ -179,7 +180,7 @@ pub(super) async fn terminate(call: ArmCall) -> ApiResult {
     Ok(HttpResponse::Ok().finish())
 }
 
-/// Cancels the runs, and waits for their ends.
+/// Cancels `runs`, and waits until they have ended.
 async fn stop(call: &ArmCall, runs: &[RunSummary]) -> ApiResult<()> {
     let open = || runs.iter().filter(|run| !run.state.is_over()).map(|run| &run.name);
     for name in open() {

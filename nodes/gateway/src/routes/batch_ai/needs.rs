@@ -1,4 +1,4 @@
-//! Stores the secrets and datastores that a job or cluster brings along, and takes them back if it is refused.
+//! Stores the secrets and datastores that a job or cluster needs, and deletes them again if the request is refused.
 
 use super::file_servers;
 use crate::problem::{ApiResult, bad_spec};
@@ -8,7 +8,7 @@ use serde_json::{Value, json};
 use tidegate_api::{Page, SecretView};
 use tidegate_spec::{BatchAiNeeds, BatchAiTranslation, DatastoreSpec, SpecError};
 
-/// Refuses what is not supported. Returns the warnings too.
+/// Returns the translation in `read` with its warnings. Fails if it uses anything that is not supported.
 pub(super) fn check_supported(
     read: Result<BatchAiTranslation, SpecError>,
 ) -> ApiResult<(BatchAiTranslation, Vec<String>)> {
@@ -22,7 +22,8 @@ pub(super) fn check_supported(
     }
 }
 
-/// Sends a request once the workspace has what it needs. Nothing that exists is replaced, but the secrets of this job.
+/// Creates the secrets and datastores in `needs`, and then awaits `request`. Nothing that exists is replaced, except
+/// for the secrets of this job. If the request is refused, what was created is deleted again.
 pub(super) async fn send_with(
     call: &ArmCall,
     needs: BatchAiNeeds,

@@ -1,6 +1,8 @@
-//! What clients expect to read back and Tidegate has no place for, such as the location of a workspace.
+//! Stores values that clients expect to read back but that Tidegate has no field for, such as the location of a
+//! workspace.
 //!
-//! Records are tags of the workspace's experiment `Default`, which each contributor can write. So they only describe.
+//! Records are tags of the workspace's experiment `Default`, which every contributor can write. So they are only
+//! descriptive.
 
 use crate::history_view;
 use crate::problem::{ApiResult, too_large};
@@ -14,7 +16,7 @@ use tidegate_store::tracking::{DEFAULT_EXPERIMENT, ItemKind, TrackingChange, Val
 
 const MAX_BYTES: usize = 32 << 10;
 
-/// The records of one kind, by name. Each is a map.
+/// Returns the records of `kind` in `workspace`, keyed by name. Each is a JSON object.
 pub(super) async fn all(call: &ArmCall, workspace: &str, kind: &str) -> ApiResult<BTreeMap<String, Value>> {
     let workspace = workspace.to_owned();
     let prefix = tag(kind, "");

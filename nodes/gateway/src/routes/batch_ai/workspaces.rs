@@ -9,11 +9,12 @@ use tidegate_api::{Page, WorkspaceView};
 use tidegate_scheduler::access::{AccessRole, principal};
 
 const WORKSPACE: &str = "workspace";
-/// The resource group of a workspace that was not made through this API.
+/// The resource group of a workspace that was not created through this API.
 const GROUP: &str = "tidegate";
 const EXPERIMENT: &str = "experiment";
 
-/// The user's workspaces. A role may be older than its workspace.
+/// Lists the names of the user's workspaces, including those in which the user has a role although they do not exist
+/// yet.
 async fn list_names(call: &ArmCall) -> ApiResult<std::collections::BTreeSet<String>> {
     let known = call.get::<Page<WorkspaceView>>("/workspaces").await?.items;
     let users = call.app.controller.users();
@@ -21,7 +22,8 @@ async fn list_names(call: &ArmCall) -> ApiResult<std::collections::BTreeSet<Stri
     Ok(known.into_iter().map(|workspace| workspace.name).chain(own).collect())
 }
 
-/// `None` if it was deleted. Tidegate's own workspace then stays.
+/// Returns the view of the workspace `name`, or `None` if it was deleted through this API. Such a deletion leaves
+/// Tidegate's own workspace in place.
 async fn load_view(call: &ArmCall, name: &str) -> ApiResult<Option<Value>> {
     let record = records::all(call, name, WORKSPACE).await?.remove(name).unwrap_or_default();
     let group = Some(call.part("group"))
@@ -86,7 +88,7 @@ pub(super) async fn put(call: ArmCall) -> ApiResult {
     show(call).await
 }
 
-/// Deletes what was made through this API, and nothing else.
+/// Deletes the resources that were created in the workspace through this API, and nothing else.
 pub(super) async fn delete(call: ArmCall) -> ApiResult {
     if !list_names(&call).await?.contains(&call.workspace) {
         return no_content();

@@ -20,10 +20,11 @@ use tokio::sync::{Semaphore, mpsc};
 
 const DIGEST_BYTES: usize = 32;
 const CHUNK_BYTES: usize = 128 << 10;
-/// A client that reads nothing for so long loses its turn.
+/// The time after which a backup is aborted if the client reads nothing, so that the next backup can start.
 const TIMEOUT: Duration = Duration::from_secs(300);
 
-/// Each backup under way has a copy of the state in memory, and one of history on the disk. Further ones wait.
+/// The limit on concurrent backups. Each one holds a copy of the state in memory and a copy of history on disk. Further
+/// backups wait.
 static UNDER_WAY: Semaphore = Semaphore::const_new(2);
 
 /// Returns a backup with all that was acknowledged before the request. It is secret: it has the cluster's keys.
@@ -80,7 +81,7 @@ pub(crate) async fn take_over(app: web::Data<App>, caller: Caller) -> ApiResult 
     Ok(HttpResponse::NoContent().finish())
 }
 
-/// Writes a response's body from a blocking thread.
+/// A writer through which a blocking thread sends a response body.
 struct ChunkWriter {
     chunks: mpsc::Sender<io::Result<web::Bytes>>,
     runtime: Handle,

@@ -14,9 +14,9 @@ use tidegate_scheduler::state::authority::Renewal;
 use tidegate_transport::tls::{ClusterCa, Fingerprint};
 use tokio::time::timeout;
 
-/// The most members in a list of those that are waited for.
+/// The maximum number of members that are listed as still needing a new certificate.
 const MAX_LISTED: usize = 20;
-/// How long the answer waits for this controller to use what was agreed on.
+/// How long the response waits for this controller to start using the CA that the cluster agreed on.
 const FOLLOW_TIMEOUT: Duration = Duration::from_secs(5);
 
 /// Begins to replace the key of the cluster's CA.

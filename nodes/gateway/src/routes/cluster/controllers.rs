@@ -21,7 +21,7 @@ use tokio::time::timeout;
 
 /// How long to wait for the result of a leadership transfer.
 const ELECTION_TIMEOUT: Duration = Duration::from_secs(5);
-/// How often and how long to wait until the leader has heard from a controller.
+/// How many times to check whether the leader has had contact with a controller, pausing `CONTACT_PAUSE` in between.
 const CONTACT_TRIES: u32 = 10;
 const CONTACT_PAUSE: Duration = Duration::from_millis(100);
 
@@ -120,7 +120,7 @@ fn parse_id(text: &str) -> Result<ControllerId, ApiError> {
     digits.parse().map(ControllerId).map_err(wrong)
 }
 
-/// All controllers, with what the leader knows of each.
+/// Returns a view of each controller, with what the leader knows about it.
 pub(crate) fn views(core: &Core) -> Vec<ControllerView> {
     let leader = core.leader_status();
     core.state().controllers().map(|(id, controller)| view(core, &leader, id, controller)).collect()
@@ -156,7 +156,8 @@ fn view(core: &Core, leader: &LeaderStatus, id: ControllerId, controller: &Contr
     }
 }
 
-/// Asks the leader about a controller. A new leader has not heard from all controllers yet, so this waits a short time for it.
+/// Returns the leader's view of the controller `id`. A new leader has not had contact with all controllers yet, so this
+/// waits briefly for that contact.
 async fn wait_for_contact(app: &web::Data<App>, id: ControllerId) -> Result<ControllerView, ApiError> {
     let mut tries = 0;
     loop {

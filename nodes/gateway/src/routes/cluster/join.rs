@@ -144,7 +144,8 @@ fn check_length(request: &str) -> Result<(), ApiError> {
     }
 }
 
-/// The agent settings from this controller's file, overridden by the cluster's configuration. Older agents get no others.
+/// Returns the agent settings from this controller's file, overridden by the cluster's configuration. Older agents get
+/// their settings only from here.
 fn machine_settings(app: &App) -> serde_json::Value {
     let mut settings = app.config.machine_settings.clone();
     let shared = app.controller.settings();

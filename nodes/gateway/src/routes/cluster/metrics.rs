@@ -13,7 +13,8 @@ const STATES: [NodeState; 9] = {
     [Requested, Booting, Idle, Running, Silent, Draining, Unusable, Leaving, Drained]
 };
 
-/// Each name after `tidegate_`, with its meaning. A name that ends in `_total` is a counter, and any other a gauge.
+/// The metric families, each with its name after `tidegate_` and its help text. A name that ends in `_total` is a
+/// counter, and any other a gauge.
 const FAMILIES: [(&str, &str); 40] = [
     ("build_info", "1, with the controller's number and release"),
     ("has_leader", "Whether a majority has just confirmed a leader"),
@@ -70,7 +71,8 @@ pub(crate) async fn metrics(app: web::Data<App>) -> ApiResult {
     Ok(HttpResponse::Ok().content_type("text/plain; version=0.0.4; charset=utf-8").body(text))
 }
 
-/// The values by name and labels. Several nodes of a machine give one series, with the least value.
+/// Metric values, keyed by name and then by labels. Several nodes of one machine share a series, which has their
+/// minimum value.
 #[derive(Default)]
 struct MetricSeries(BTreeMap<&'static str, BTreeMap<String, f64>>);
 

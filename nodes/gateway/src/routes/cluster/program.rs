@@ -29,7 +29,7 @@ pub(crate) async fn program(app: web::Data<App>) -> ApiResult {
         .streaming(file_body(file)))
 }
 
-/// SHA-256 of the program that [`program`] returns.
+/// Computes the SHA-256 digest of the program that [`program`] returns.
 pub(super) async fn digest(app: &App) -> Result<Digest, ApiError> {
     let path = app.config.program.clone();
     run_blocking(move || Ok::<_, ProgramError>(compute_program_digest(&path)?)).await

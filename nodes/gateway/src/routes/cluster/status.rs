@@ -10,7 +10,7 @@ use tidegate_scheduler::Core;
 use tidegate_scheduler::state::pools::{Pool, THIS_MACHINE};
 use tidegate_scheduler::state::runs::Run;
 
-/// More waiting runs than this do not start at once on one machine.
+/// The maximum number of queued runs that are counted. More than this cannot start at once on one machine.
 const QUEUE_HEAD: usize = 1000;
 
 /// Returns the status of the cluster, with numbers of nodes and runs.
@@ -80,7 +80,8 @@ fn this_machine(core: &Core, pool: &Pool) -> Option<MachineView> {
     })
 }
 
-/// The vCPU that runs have or are about to get in the pools of `tidegate up`, which use the same cores.
+/// Returns the number of vCPUs that runs have or are about to get in the pools of `tidegate up`, which share the same
+/// cores.
 fn sum_booked_vcpu(core: &Core, machine: &Pool) -> u64 {
     let state = core.state();
     let of_pool = |name: &str| {

@@ -1,4 +1,4 @@
-//! Creates, lists and deletes join tokens. The secret of a token is only in the answer that creates it.
+//! Creates, lists and deletes join tokens. The secret of a token appears only in the response that creates it.
 
 use super::join::{offer, parse_resources};
 use super::program;
@@ -22,11 +22,11 @@ use tidegate_scheduler::machine::{Admits, JoinToken};
 use tidegate_scheduler::time::WallMicros;
 use tidegate_store::Digest;
 
-/// Hexadecimal digits of a token's digest that lists show.
+/// The number of hexadecimal digits of a token's digest that lists show.
 const ID_DIGITS: usize = 12;
-/// A year. A machine that comes later needs a new token.
+/// The maximum lifetime of a join token, which is a year. A machine that joins later needs a new token.
 const MAX_TTL_S: u64 = 365 * 24 * 3600;
-/// The most URLs in a token.
+/// The maximum number of server URLs in a token.
 const MAX_SERVERS: usize = 16;
 
 /// Lists the join tokens that can be used, without their secrets: those of a workspace, or all if none is named.
@@ -159,8 +159,8 @@ fn wrong(key: &str, what: &str) -> ApiError {
     bad_request(format!("{key}: {what}")).at(key)
 }
 
-/// The URL of this controller, and those at which machines reach the controllers. Only HTTPS leads there from another machine.
-/// `here` is the URL of a controller that has told none.
+/// Returns the URL of this controller, and the URLs at which machines reach the controllers. HTTPS URLs are preferred,
+/// because only they work from another machine. `here` is used if this controller has not registered a URL.
 fn servers(core: &Core, here: String) -> (String, Vec<String>) {
     let known = core.state().controllers().filter(|(_, controller)| !controller.card.http.is_empty());
     let known: Vec<_> = known.map(|(id, controller)| (id, controller.card.http.clone())).collect();

@@ -1,4 +1,4 @@
-//! Tells what this controller observes, for `tidegate doctor` and for the metrics.
+//! Reports what this controller observes, for `tidegate doctor` and for the metrics.
 
 use super::controllers;
 use crate::app::App;
@@ -20,10 +20,11 @@ use tokio::sync::Semaphore;
 use tokio::time::timeout;
 
 const LISTED_DIGESTS: usize = 10;
-/// A controller whose disk hangs must still answer before `tidegate doctor` gives it up.
+/// The timeout for the readings that need the disk. A controller whose disk hangs must still respond before
+/// `tidegate doctor` times out.
 const FILES_TIMEOUT: Duration = Duration::from_secs(4);
 
-/// Limits the threads that a hung disk can hold.
+/// The limit on the threads that a hung disk can block.
 static FILE_READERS: Semaphore = Semaphore::const_new(8);
 
 /// Returns what this controller observes of itself and of the cluster. It answers without a leader too.
@@ -77,7 +78,8 @@ pub(super) async fn read(app: &App) -> ApiResult<VitalsView> {
     })
 }
 
-/// The readings that need a disk, with the configured certificate for HTTPS; `None` if the disk does not answer.
+/// Takes the readings that need the disk, and loads the configured HTTPS certificate. Returns `None` if the disk does
+/// not respond.
 async fn read_files(app: &App) -> Option<(FolderVitals, Option<Result<WebIdentity, TlsError>>)> {
     if app.controller.disk_overdue().is_some() {
         return None;

@@ -99,12 +99,14 @@ pub(crate) async fn upload(app: web::Data<App>, caller: Caller, name: web::Path<
     Ok(HttpResponse::Ok().json(BlobUpload { offset: run_blocking(move || blobs.received_len(&part)).await? }))
 }
 
-/// Users do not share parts: completing an upload gives the right to read all of its bytes.
+/// Returns the name under which the caller's partial upload of `digest` is stored. Users do not share partial uploads,
+/// because completing one gives the right to read all of its bytes.
 fn part_name(caller: &Caller, digest: Digest) -> Digest {
     Digest::of(format!("{digest} {}", caller.user()).as_bytes())
 }
 
-/// Where the body of a resumable upload begins and ends in its blob; `None` for another upload.
+/// Returns the start and end offsets, within its blob, of the body of a resumable upload. Returns `None` if the upload
+/// is not resumable.
 fn parse_resumed_range(request: &HttpRequest) -> Result<Option<(u64, u64)>, ApiError> {
     let Some(offset) = request.headers().get(UPLOAD_OFFSET_HEADER) else { return Ok(None) };
     let offset = offset.to_str().ok().and_then(|offset| offset.parse::<u64>().ok());
@@ -191,14 +193,15 @@ pub(crate) async fn head(app: web::Data<App>, caller: Caller, name: web::Path<St
         .streaming(futures_util::stream::empty::<Result<web::Bytes, Infallible>>()))
 }
 
-/// Offset at which the response begins. Other forms of ranges are ignored, so that the client gets the whole blob.
+/// Returns the offset N of a `Range: bytes=N-` header, or 0. Other forms of range are ignored, so that the client gets
+/// the whole blob.
 fn first_byte(request: &HttpRequest) -> u64 {
     let range = request.headers().get(header::RANGE).and_then(|range| range.to_str().ok());
     let from = range.and_then(|range| range.strip_prefix("bytes=")?.strip_suffix('-')?.parse().ok());
     from.unwrap_or(0)
 }
 
-/// The digest, if the user may read its blob.
+/// Parses the digest `text`. Fails as if the blob were not stored, unless `caller` may read it.
 async fn readable(app: &App, caller: &Caller, text: &str) -> Result<Digest, ApiError> {
     let digest = digest(text)?;
     let foreign = app.admission.find_unreadable(caller.user(), &[digest]).await?;

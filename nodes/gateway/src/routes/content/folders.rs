@@ -57,8 +57,8 @@ pub(crate) async fn upload(
     Ok(HttpResponse::Created().json(folder))
 }
 
-/// The allocator keeps freed memory for a thread until it ends. Each thread of a pool would hold that of a list of files,
-/// outside the budget.
+/// Runs `work` on a new thread, and waits for it. The allocator keeps a thread's freed memory until the thread ends, so
+/// each thread of a pool would retain the memory of a file list outside the budget.
 fn on_own_thread<T: Send + 'static>(work: impl FnOnce() -> T + Send + 'static) -> ApiResult<T> {
     let thread = std::thread::Builder::new().spawn(work).map_err(problem::internal)?;
     thread.join().map_err(|_| problem::internal("the thread that unpacks the archive has panicked"))

@@ -1,4 +1,4 @@
-//! Tells a client what has changed, so that it asks again only for that.
+//! Notifies a client of what has changed, so that it refetches only that.
 
 use crate::app::App;
 use crate::problem::{ApiResult, bad_request};
@@ -24,7 +24,7 @@ use tokio::time::{Instant, interval};
 
 const INTERVAL: Duration = Duration::from_secs(1);
 const MAX_NAMES: usize = 200;
-/// Runs of all workspaces that are noted in one interval.
+/// The maximum number of changed runs, across all workspaces, that are recorded in one interval.
 const MAX_NOTED: usize = 100_000;
 
 /// Streams what changes, as server-sent events. The request needs `Accept: text/event-stream`.
@@ -64,7 +64,8 @@ pub(crate) async fn follow(
         .streaming(events))
 }
 
-/// Returns when the controller stops or the client is gone.
+/// Sends a `ChangeDigest` event to `to` at most once per `INTERVAL`. Returns when the controller stops or the client
+/// disconnects.
 async fn send_digests(
     app: &App,
     workspace: Option<String>,
@@ -119,7 +120,7 @@ fn silent_nodes(core: &Core) -> Vec<NodeId> {
 struct NotedChanges {
     /// The runs that have changed, each with whether it was just submitted.
     runs: BTreeMap<RunId, bool>,
-    /// An attempt has entered another phase.
+    /// Whether any attempt has entered another phase.
     phases: bool,
     rest: ChangeDigest,
 }

@@ -96,7 +96,8 @@ pub(crate) async fn list(
     Ok(HttpResponse::Ok().json(page.await?))
 }
 
-/// Events of nodes record only the pool's name. Once the node is gone, its workspace is known only if that name is unique.
+/// Returns the workspace of `node`, whose events record only the name of its `pool`. Once the node is gone, returns
+/// `None` unless that pool name is unique.
 pub(super) fn workspace_of_node<'a>(state: &'a State, node: NodeId, pool: &str) -> Option<&'a str> {
     state.workspace_of_node(node).or_else(|| {
         let mut named = state.pools().filter(|(_, known)| known.settings.name == pool);
@@ -109,7 +110,8 @@ pub(super) fn name_of(state: &State, run: RunId) -> String {
     state.run(run).map_or_else(|| "(removed)".to_owned(), |run| run.name.to_string())
 }
 
-/// Only its job has the indices of an array, so they are read once for each array on the page.
+/// Builds the views of `events`. An array's indices are stored only in its job, so they are loaded once for each array
+/// on the page.
 fn build_views(history: &RunHistory, state: &State, events: &[Event]) -> ApiResult<Vec<EventView>> {
     let mut arrays: BTreeMap<RunId, ArrayIndices> = BTreeMap::new();
     let mut items = Vec::new();

@@ -1,4 +1,4 @@
-//! Reports which share of the time of runs was work that was kept.
+//! Reports goodput: the share of the time of runs that went into work that was kept.
 
 mod advice;
 mod division;

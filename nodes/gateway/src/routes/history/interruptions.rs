@@ -1,4 +1,4 @@
-//! Reports what was taken away from runs: by providers, by other runs, and by faults.
+//! Reports the interruptions of runs by providers, by other runs, and by faults.
 
 use super::events::{name_of, workspace_of_node};
 use crate::app::App;
@@ -100,7 +100,7 @@ impl StoppedAttempts {
         stopped
     }
 
-    /// Takes those that were on a node at this time.
+    /// Removes and returns the attempts that were on `node` at the time `at`, each with the seconds that it lost.
     fn take_on(&mut self, node: NodeId, at: WallMicros) -> Vec<(AttemptRow, f64)> {
         let take = |fence: &Fence| {
             self.attempts.get(fence).filter(|(row, _)| row.placed <= at && row.ended >= Some(at))?;
@@ -158,7 +158,7 @@ fn build_view(
     })
 }
 
-/// `items` begins with the oldest.
+/// Builds the report from `items`, which are ordered oldest first.
 fn summarize(items: Vec<InterruptionView>, since: WallMicros) -> InterruptionReport {
     let sums = |name: fn(&InterruptionView) -> String| {
         let mut sums = BTreeMap::new();

@@ -91,7 +91,8 @@ pub(crate) async fn get_run_series(
     Ok(HttpResponse::Ok().json(columns(OF_ATTEMPTS, samples, step + ATTEMPT_PAUSE)))
 }
 
-/// Where samples are missing, a point without values keeps a chart from drawing a line.
+/// Converts `samples` to one column for each of `names`. Where samples are missing, inserts a point without values, so
+/// that a chart draws no line across the gap.
 fn columns(names: [&str; 4], samples: Vec<(u64, SampleValues)>, typical_pause: u64) -> SeriesView {
     let mut points: Vec<(u64, SampleValues)> = Vec::new();
     for (at, values) in samples {

@@ -1,4 +1,4 @@
-//! Tells where the time of a run went.
+//! Divides the time of a run into spans, such as waiting and running.
 
 use crate::app::App;
 use crate::history_view;
@@ -58,7 +58,7 @@ pub(crate) async fn get_timeline(
     Ok(HttpResponse::Ok().json(Page::whole(spans.await?)))
 }
 
-/// From when a node was requested until it was first ready.
+/// Returns the times at which `node` was requested and at which it was first ready, or `None` if either is unknown.
 fn boot(history: &RunHistory, node: NodeId) -> Result<Option<(WallMicros, WallMicros)>, ApiError> {
     let mut requested = None;
     let mut ready = None;
@@ -106,7 +106,8 @@ impl Timeline {
         Ok(Timeline { now, spans: Vec::new(), holds, retries, has_ended: false })
     }
 
-    /// Times of nodes and of the leader may disagree, so no span begins before the previous one.
+    /// Starts a span of `kind` at the time `at`. The clocks of nodes and of the leader may disagree, so no span starts
+    /// before the previous one.
     fn start_span(&mut self, at: WallMicros, kind: SpanKind, of: Option<&AttemptRow>) {
         self.now = self.now.max(at);
         let reason = of.and_then(|row| row.reason.as_deref()).filter(|_| kind == SpanKind::Lost);
@@ -124,7 +125,7 @@ impl Timeline {
         }
     }
 
-    /// Divides the wait up to `until`, or up to now.
+    /// Adds the spans for the wait until `until`, or until now if it is `None`.
     fn wait(&mut self, until: Option<WallMicros>, boot: Option<(WallMicros, WallMicros)>) {
         let from = self.now;
         let retried = self.retries.iter().copied().find(|at| self.has_ended && *at >= from);

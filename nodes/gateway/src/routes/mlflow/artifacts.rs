@@ -41,7 +41,8 @@ pub(super) fn routes() -> Vec<Route> {
     ]
 }
 
-/// What is directly in a folder. Each path begins with `prefix`.
+/// Lists the direct children of the folder that contains `files`, as MLflow's file infos. Each path starts with
+/// `prefix`.
 fn entries(files: &[StoredFile], prefix: &str) -> Value {
     let names =
         files.iter().filter(|file| !file.path.is_empty()).map(|file| match file.path.split_once('/') {
@@ -57,7 +58,7 @@ impl MlflowCall {
         Ok(normalize_path(self.text(field)?.unwrap_or_default())?)
     }
 
-    /// The run or logged model that the request names.
+    /// Looks up the run or logged model that the request names.
     async fn find_holder(&self) -> ApiResult<TrackedItem> {
         match self.request.match_info().get("model_id") {
             Some(id) => Ok(self.load_item(ItemKind::Model, id).await?.0),
@@ -91,7 +92,8 @@ async fn download_of_item(call: MlflowCall, field: &str) -> ApiResult {
     send(&call, &joined(&parse_served_path(&item.location)?, &path)).await
 }
 
-/// Sends a file as an attachment: a browser must not run a user's page under this origin.
+/// Responds with the artifact at `path` as an attachment, so that a browser does not run a user's page under this
+/// origin.
 pub(super) async fn send(call: &MlflowCall, path: &str) -> ApiResult {
     let absent = || missing(format!("No such artifact: '{path}'"));
     let file = list_files_below(&call.app, &call.workspace, path).await?.pop().ok_or_else(absent)?;
@@ -125,7 +127,7 @@ fn media_type(name: &str) -> &'static str {
     }
 }
 
-/// As [`owner`], for a path that is to change.
+/// Parses `path` like [`owner`], but fails if the path is empty or its files must not be changed.
 fn parse_writable_path(path: &str) -> ApiResult<(ItemKind, String, String)> {
     if path.is_empty() {
         return Err(invalid("Invalid path"));
@@ -151,7 +153,8 @@ async fn upload_to_run(call: MlflowCall, body: web::Payload) -> ApiResult {
     store(&call, &joined(&parse_served_path(&call.find_holder().await?.location)?, &path), body).await
 }
 
-/// The file gets its name only when a majority has all of its content, so a cut upload is never listed.
+/// Stores `body` as the artifact at `path`. The file gets its name only when a majority of the controllers has all of
+/// its content, so an interrupted upload is never listed.
 async fn store(call: &MlflowCall, path: &str, body: web::Payload) -> ApiResult {
     let (kind, key, path) = parse_writable_path(path)?;
     if path.is_empty() {

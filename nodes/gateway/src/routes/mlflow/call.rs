@@ -1,4 +1,4 @@
-//! A request of MLflow's API as handlers get it, and their answers.
+//! A request of MLflow's API as handlers receive it, and helpers for their responses.
 
 use super::error::invalid;
 pub(crate) use super::fields::RequestFields;
@@ -52,7 +52,8 @@ impl FromRequest for MlflowCall {
 }
 
 impl MlflowCall {
-    /// The router has received the body within its limit, and has checked the role in the workspace of the query.
+    /// Builds the call from `request`. The router has already received the body within its size limit, and checked the
+    /// role in the workspace that the query names.
     async fn read(request: HttpRequest, payload: Payload) -> ApiResult<MlflowCall> {
         let unreadable =
             |error: &dyn std::error::Error| bad_request(format!("the request cannot be read: {error}"));
@@ -96,12 +97,12 @@ impl MlflowCall {
         Ok(track(&self.app, &self.caller, &self.workspace, (kind, key.to_owned()), change).await?)
     }
 
-    /// As [`change`](Self::change), with an empty answer.
+    /// Changes an item like [`change`](Self::change), and responds with an empty object.
     pub(super) async fn confirm(&self, kind: ItemKind, key: &str, change: TrackingChange) -> ApiResult {
         self.change(kind, key, change).await.and_then(|_| respond(json!({})))
     }
 
-    /// Reads history, with the request's workspace, on another thread.
+    /// Calls `read` on another thread with the history and the request's workspace.
     pub(super) async fn query<T: Send + 'static>(
         &self,
         read: impl FnOnce(&RunHistory, &str) -> ApiResult<T> + Send + 'static,
@@ -110,7 +111,8 @@ impl MlflowCall {
         history_view::query(&self.app, move |history| read(history, &workspace)).await
     }
 
-    /// As [`query`](Self::query), for an answer that can be long: it is written on that thread too.
+    /// Queries history like [`query`](Self::query), and responds with the result. The response can be long, so it is
+    /// also serialized on the other thread.
     pub(super) async fn respond_from(
         &self,
         read: impl FnOnce(&RunHistory, &str) -> ApiResult<Value> + Send + 'static,
@@ -118,7 +120,7 @@ impl MlflowCall {
         self.query(|history, workspace| read(history, workspace).map(as_protobuf)).await.map(json_response)
     }
 
-    /// An item of the request's workspace, with its values.
+    /// Loads an item of the request's workspace, with its values.
     pub(super) async fn load_item(&self, kind: ItemKind, key: &str) -> ApiResult<(TrackedItem, ItemValues)> {
         let key = key.to_owned();
         self.query(move |history, workspace| {
@@ -131,7 +133,7 @@ impl MlflowCall {
     }
 }
 
-/// Old clients send their JSON inside a JSON string.
+/// Parses `body` as a JSON object. Also accepts an object inside a JSON string, which old clients send.
 fn parse_object(body: &[u8]) -> ApiResult<Map<String, Value>> {
     let unreadable = |error: serde_json::Error| bad_request(format!("the request cannot be read: {error}"));
     check_value_count(body)?;
@@ -145,8 +147,8 @@ fn parse_object(body: &[u8]) -> ApiResult<Map<String, Value>> {
     }
 }
 
-/// Refuses JSON with too many values, before it is parsed. MLflow's bodies may be long for the sake of long texts; as many bytes
-/// of tiny objects would take far more memory than a user's share.
+/// Fails if `json` has too many values, without parsing it. MLflow's bodies may be large to allow for long texts, but
+/// the same number of bytes in tiny objects would take far more memory than a user's share.
 pub(super) fn check_value_count(json: &[u8]) -> ApiResult<()> {
     const MAX_VALUES: usize = 200_000;
     if json.len() <= MAX_VALUES {
@@ -171,7 +173,7 @@ pub(super) fn check_value_count(json: &[u8]) -> ApiResult<()> {
     Ok(())
 }
 
-/// Answers with JSON. Nulls and empty lists are left out, as protobuf does.
+/// Responds with `value` as JSON. Nulls and empty lists are left out, as protobuf does.
 pub(crate) fn respond(value: Value) -> ApiResult {
     Ok(json_response(as_protobuf(value)))
 }
@@ -197,12 +199,12 @@ pub(super) fn as_protobuf(mut value: Value) -> String {
     value.to_string()
 }
 
-/// Makes an object of its fields. `json!` would copy each of them.
+/// Builds a JSON object by moving `fields` into it. `json!` would copy each of them.
 pub(super) fn object_of<const N: usize>(fields: [(&str, Value); N]) -> Value {
     fields.into_iter().collect()
 }
 
-/// Parameters or tags as a list of keys and values.
+/// Returns the parameters or tags in `values` as a JSON list of objects with `key` and `value`.
 pub(super) fn pairs(values: &ItemValues, kind: ValueKind) -> Value {
     values.texts(kind).iter().map(|(key, value)| json!({"key": key, "value": value})).collect()
 }
@@ -211,7 +213,7 @@ pub(super) fn lifecycle_stage(item: &TrackedItem) -> &'static str {
     if item.is_deleted { "deleted" } else { "active" }
 }
 
-/// The id of a new item: 32 hexadecimal digits, as in MLflow. A request that is sent again gets the same one.
+/// Derives the id of a new item from `key`: 32 hexadecimal digits, as in MLflow. A retried request gets the same id.
 pub(super) fn new_id(key: IdempotencyKey) -> String {
     format!("{:032x}", u128::from_be_bytes(key.request().0))
 }

@@ -8,10 +8,11 @@ use tidegate_store::tracking::{TextValue, ValueKind};
 
 pub(super) const MAX_KEY: usize = 250;
 
-/// MLflow cuts a parameter after 6,000 characters and a tag after 8,000. Here they stay whole.
+/// The maximum length of the value of a parameter or tag. MLflow truncates a parameter after 6,000 characters and a tag
+/// after 8,000, but here they are kept whole.
 const MAX_VALUE: usize = 100_000;
 
-/// Whether a workspace can have this name.
+/// Returns `true` if `name` is a valid workspace name.
 pub(crate) fn is_workspace(name: &str) -> bool {
     name.len() <= 255
         && name.starts_with(|c: char| c.is_ascii_alphanumeric())
@@ -25,7 +26,7 @@ pub(crate) fn validate_length(what: &str, text: &str, max: usize) -> ApiResult<(
     Ok(())
 }
 
-/// Checks the key of a metric, parameter or tag. `field` is its place in the request.
+/// Checks the key of a metric, parameter or tag. `field` is its path in the request, for error messages.
 pub(crate) fn validate_key(field: &str, key: &str) -> ApiResult<()> {
     validate_length(field, key, MAX_KEY)?;
     let mut parts = Vec::new();
@@ -62,12 +63,13 @@ pub(super) fn validate_text(kind: ValueKind, fields: &RequestFields) -> ApiResul
     validate_key(&fields.place("key"), &text.1).map(|()| text)
 }
 
-/// Checks only the lengths of the parameters or tags in a list. MLflow takes any key for a new run, and for a model.
+/// Parses the parameters or tags in the field `list`, and checks only their lengths. MLflow accepts any key for a new
+/// run, and for a model.
 pub(super) fn any_texts(kind: ValueKind, fields: &RequestFields, list: &str) -> ApiResult<Vec<TextValue>> {
     fields.objects(list)?.iter().map(|one| validate_sizes(kind, one)).collect()
 }
 
-/// Checks the parameters or tags in a list.
+/// Parses and checks the parameters or tags in the field `list`.
 pub(super) fn texts(kind: ValueKind, fields: &RequestFields, list: &str) -> ApiResult<Vec<TextValue>> {
     fields.objects(list)?.iter().map(|one| validate_text(kind, one)).collect()
 }

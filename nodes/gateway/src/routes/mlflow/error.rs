@@ -1,6 +1,6 @@
-//! Errors in MLflow's form: `{"error_code": ..., "message": ...}`.
+//! Errors in MLflow's format: `{"error_code": ..., "message": ...}`.
 //!
-//! Inside the gateway they are problem documents like all others, whose type is MLflow's code.
+//! Inside the gateway they are problem documents like all other errors, with MLflow's code as their type.
 
 use crate::problem::{self, ApiError};
 use actix_web::HttpResponse;
@@ -10,7 +10,7 @@ use tidegate_api::Problem;
 use tidegate_controller::TrackError;
 use tidegate_store::tracking::{FilterError, TrackingRefusal};
 
-/// An error with one of MLflow's codes.
+/// Creates an error with one of MLflow's error codes.
 pub(crate) fn coded(status: u16, code: &str, message: impl Into<String>) -> ApiError {
     ApiError::new(status, code, "The request was refused", message)
 }
@@ -63,7 +63,7 @@ impl From<TrackError> for ApiError {
     }
 }
 
-/// Rewrites a problem document. Any other response stays as it is.
+/// Rewrites a problem document in MLflow's error format. Any other response is returned unchanged.
 pub(crate) fn in_mlflow_form(response: HttpResponse) -> HttpResponse {
     problem::rewrite(response, |head, problem| {
         // After 503 some clients repeat a call and others raise. After 429 all repeat it.
@@ -74,7 +74,8 @@ pub(crate) fn in_mlflow_form(response: HttpResponse) -> HttpResponse {
     })
 }
 
-/// MLflow's clients have other ways than `tidegate` to give a token and a workspace.
+/// Returns the message of `problem` with advice adapted to MLflow's clients, which specify a token and a workspace
+/// differently from `tidegate`.
 fn message(problem: &Problem) -> String {
     if problem.status == 401 {
         return format!("{}. MLflow's clients take the token from MLFLOW_TRACKING_TOKEN", problem.detail);

@@ -60,7 +60,8 @@ async fn create(call: MlflowCall) -> ApiResult {
     respond(json!({"experiment_id": call.change(Experiment, "", TrackingChange::Create(new)).await?}))
 }
 
-/// Clients read and write such a location themselves. The server never does.
+/// Validates the `artifact_location` of an experiment, and returns the value to store. Clients read and write that
+/// location themselves, and the server never does.
 fn validate_location(location: &str) -> ApiResult<String> {
     let scheme = location.split_once(':').map(|(scheme, _)| scheme).filter(|scheme| !scheme.contains('/'));
     let has_parameters = location.contains(';') && scheme.is_none_or(|scheme| scheme.starts_with("http"));

@@ -1,4 +1,5 @@
-//! The fields of a request, read as protobuf's JSON has them: a number may be a text, and an enum a name or a number.
+//! Reads the fields of a request by the rules of protobuf's JSON mapping: a number may be a string, and an enum may be
+//! a name or a number.
 
 use super::error::invalid;
 use crate::problem::{ApiError, ApiResult};
@@ -10,9 +11,9 @@ pub(super) const SEE_DOCS: &str = "See the API docs for more information about r
 #[derive(Debug, Default)]
 pub(crate) struct RequestFields {
     values: Map<String, Value>,
-    /// The place of an inner object, such as `metrics[3].`.
+    /// The path of this object within the request, such as `metrics[3].`. Empty at the top level.
     prefix: String,
-    /// In a query, a list with one item looks like a text.
+    /// Whether the fields come from a query string, in which a list with one item looks like a string.
     is_query: bool,
 }
 
@@ -44,7 +45,7 @@ impl RequestFields {
         self.values.insert(name, value.into());
     }
 
-    /// The field as it was sent; `None` if it is absent or null.
+    /// Returns the field `name` as it was sent, or `None` if it is absent or null.
     pub(crate) fn value(&self, name: &str) -> Option<&Value> {
         let value = self.values.get(name).filter(|value| !value.is_null())?;
         if self.is_query && value.is_array() { value.get(0) } else { Some(value) }
@@ -54,7 +55,7 @@ impl RequestFields {
         invalid(format!("Missing value for required parameter '{}{name}'. {SEE_DOCS}", self.prefix))
     }
 
-    /// The error for a field with a wrong value.
+    /// Returns the error for an invalid value of the field `name`.
     pub(crate) fn wrong(&self, name: &str, why: &str) -> ApiError {
         let value: String = self.value(name).unwrap_or(&Value::Null).to_string().chars().take(300).collect();
         invalid(format!(
@@ -75,7 +76,7 @@ impl RequestFields {
         self.wrong(name, &format!(" Hint: Value was of type '{kind}'."))
     }
 
-    /// The place of a field in the request, such as `metrics[3].name`.
+    /// Returns the path of the field `name` in the request, such as `metrics[3].name`.
     pub(super) fn place(&self, name: &str) -> String {
         format!("{}{name}", self.prefix)
     }
@@ -88,7 +89,8 @@ impl RequestFields {
         self.read(name, Value::as_str)
     }
 
-    /// A text that is not empty. Protobuf's clients send an empty one for none.
+    /// Returns the string field `name`, or `None` if it is absent or empty. Protobuf clients send an empty string for
+    /// no value.
     pub(crate) fn non_empty(&self, name: &str) -> ApiResult<Option<&str>> {
         Ok(self.text(name)?.filter(|text| !text.is_empty()))
     }
@@ -106,13 +108,14 @@ impl RequestFields {
         })
     }
 
-    /// A flag; false if it is absent.
+    /// Returns the boolean field `name`, or `false` if it is absent.
     pub(crate) fn flag(&self, name: &str) -> ApiResult<bool> {
         let read = |value: &Value| value.as_bool().or_else(|| value.as_str()?.to_lowercase().parse().ok());
         Ok(self.read(name, read)?.unwrap_or(false))
     }
 
-    /// A value of an enum, whose numbers begin at 1.
+    /// Returns the enum field `name` as one of `all`, or `None` if it is absent. The field may be a variant's name or
+    /// its number, counted from 1.
     pub(crate) fn choice(&self, name: &str, all: &[&'static str]) -> ApiResult<Option<&'static str>> {
         let Some(value) = self.value(name) else { return Ok(None) };
         let text = value.as_str().map_or_else(|| value.to_string(), str::to_owned);
@@ -144,7 +147,7 @@ impl RequestFields {
         })
     }
 
-    /// An object that must be there.
+    /// Returns the fields of the nested object `name`. Fails if it is absent.
     pub(crate) fn object(&self, name: &str) -> ApiResult<RequestFields> {
         self.parse_nested(name, name.to_owned(), self.value(name).ok_or_else(|| self.absent(name))?)
     }
@@ -154,23 +157,25 @@ impl RequestFields {
         items.map(|(position, item)| self.parse_nested(name, format!("{name}[{position}]"), item)).collect()
     }
 
-    /// The fields `key` and `value`.
+    /// Returns the fields `key` and `value`. The key is required, and the value defaults to an empty string.
     pub(crate) fn pair(&self) -> ApiResult<(String, String)> {
         Ok((self.required("key")?.to_owned(), self.text("value")?.unwrap_or_default().to_owned()))
     }
 
-    /// A list of objects with `key` and `value`.
+    /// Returns the `key` and `value` of each object in the list `name`.
     pub(crate) fn pairs(&self, name: &str) -> ApiResult<Vec<(String, String)>> {
         self.objects(name)?.iter().map(RequestFields::pair).collect()
     }
 
-    /// Whether the view in this field shows only deleted items, or none; `None` if it shows all.
+    /// Parses the view type in the field `name`. Returns `Some(true)` for only deleted items, `Some(false)` for only
+    /// active ones, and `None` for all.
     pub(super) fn parse_view_type(&self, name: &str) -> ApiResult<Option<bool>> {
         let view = self.choice(name, &["ACTIVE_ONLY", "DELETED_ONLY", "ALL"])?;
         Ok((view != Some("ALL")).then_some(view == Some("DELETED_ONLY")))
     }
 
-    /// The fields `max_results` and `page_token`.
+    /// Parses the fields `max_results` and `page_token`. The page size is `default` if absent, and must not exceed
+    /// `max`.
     pub(crate) fn parse_page(&self, default: usize, max: usize) -> ApiResult<PageWanted> {
         let wrong = |size, why| {
             invalid(format!("Invalid value {size} for parameter 'max_results' supplied. It must be {why}"))
@@ -189,7 +194,7 @@ impl RequestFields {
     }
 }
 
-/// Protobuf also reads `maxResults` as `max_results`.
+/// Converts the keys of `values` to snake case, because protobuf also accepts `maxResults` for `max_results`.
 fn in_snake_case(values: Map<String, Value>) -> Map<String, Value> {
     if !values.keys().any(|name| name.contains(char::is_uppercase)) {
         return values;
@@ -208,7 +213,7 @@ pub(super) fn snake_case(name: &str) -> String {
     converted
 }
 
-/// The part of a list that a request asks for.
+/// The offset and size of the page that a request selects.
 #[derive(Clone, Copy, Debug)]
 pub(crate) struct PageWanted {
     pub(crate) offset: usize,
@@ -216,7 +221,7 @@ pub(crate) struct PageWanted {
 }
 
 impl PageWanted {
-    /// The page of a whole list, and the token of the next one.
+    /// Returns this page of `all`, and the token of the next page if there is one.
     pub(crate) fn cut<T>(self, all: Vec<T>) -> (Vec<T>, Option<String>) {
         let next = Some(self.offset.saturating_add(self.size)).filter(|next| *next < all.len());
         (all.into_iter().skip(self.offset).take(self.size).collect(), next.map(|next| next.to_string()))

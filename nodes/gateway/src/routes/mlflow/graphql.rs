@@ -1,4 +1,5 @@
-//! MLflow's GraphQL route. It only reads: each top field is a REST route, of whose answer the query selects parts.
+//! MLflow's GraphQL route, which is read-only. Each top-level field calls a REST route, and the query selects parts of
+//! that route's response.
 
 mod query;
 
@@ -13,13 +14,14 @@ use serde_json::value::RawValue;
 use serde_json::{Value, json};
 use std::collections::HashMap;
 
-/// Aliases repeat the parts of an answer, and their names stand in each item of a list.
+/// The maximum size of a response. A limit is needed because aliases repeat parts of the response, and their names
+/// appear in each item of a list.
 const MAX_RESPONSE_BYTES: usize = 48 << 20;
 
-/// The fields of an object as their JSON, so that numbers keep their digits.
+/// The fields of an object as raw JSON, so that numbers keep their exact digits.
 type RawFields<'a> = HashMap<&'a str, &'a RawValue>;
 
-/// As in GraphQL, the errors of a query are part of an answer with status 200.
+/// Executes a GraphQL query. As GraphQL specifies, the errors of a query are part of a response with status 200.
 pub(super) async fn handle_query(call: MlflowCall) -> ApiResult {
     let variables =
         call.value("variables").map(|all| all.as_object().ok_or_else(|| call.mistyped("variables")));
@@ -48,7 +50,7 @@ pub(super) async fn handle_query(call: MlflowCall) -> ApiResult {
     Ok(json_response(format!(r#"{{"data":{{{}}},"errors":{errors}}}"#, data.join(","))))
 }
 
-/// The JSON that the REST route of a top field answers.
+/// Calls the REST route behind the top-level field `name`, and returns its JSON response.
 async fn call_route(call: &MlflowCall, name: &str, mut input: Value) -> ApiResult<String> {
     // GraphQL takes one item for a list of it.
     for list in ["experimentIds", "runIds", "orderBy"] {
@@ -77,7 +79,7 @@ async fn call_route(call: &MlflowCall, name: &str, mut input: Value) -> ApiResul
     String::from_utf8(to_bytes(response?.into_body()).await.map_err(internal)?.into()).map_err(internal)
 }
 
-/// The JSON of one field of an object of the type `of`. `bytes` is the size of the whole answer so far.
+/// Returns the JSON of `field` of an `object` of the type `of`. `bytes` is the size of the whole response so far.
 async fn select(
     call: &MlflowCall,
     of: &str,
@@ -131,7 +133,7 @@ async fn select(
     Ok(format!("[{}]", items.join(",")))
 }
 
-/// A value in the form of the field's type. An absent one has protobuf's default.
+/// Converts `json` to the form that the type of `field` requires. An absent value becomes protobuf's default.
 async fn shape_value(
     call: &MlflowCall,
     field: &WantedField,
@@ -162,7 +164,8 @@ async fn shape_value(
     })
 }
 
-/// Adds a key or a value to the size of the answer, with its punctuation.
+/// Adds the length of `text`, a key or a value, and of its punctuation to the response size `bytes`. Fails if that
+/// exceeds `MAX_RESPONSE_BYTES`.
 fn count(bytes: &mut usize, text: &str) -> ApiResult<()> {
     *bytes += text.len() + 3;
     if *bytes > MAX_RESPONSE_BYTES {

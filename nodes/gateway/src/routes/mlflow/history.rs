@@ -1,4 +1,4 @@
-//! MLflow's routes for the points of a metric, and the thinning of points for charts.
+//! MLflow's routes for the points of a metric, and the downsampling of points for charts.
 
 use super::call::{MlflowCall, json_response};
 use super::error::invalid;
@@ -15,7 +15,7 @@ use tidegate_scheduler::access::AccessRole::Reader;
 use tidegate_store::RunHistory;
 use tidegate_store::tracking::{ItemKind, LoggedPoint};
 
-/// The most runs in one request.
+/// The maximum number of runs in one request.
 const MAX_RUNS: usize = 100;
 
 pub(super) fn routes() -> Vec<Route> {
@@ -61,7 +61,7 @@ impl<'a> PointList<'a> {
     }
 }
 
-/// The points in MLflow's order: by time, then by step.
+/// Returns `points` in MLflow's order: by time, then by step.
 fn by_time(points: Vec<(LoggedPoint, u32)>) -> Vec<LoggedPoint> {
     let mut points: Vec<LoggedPoint> = points.into_iter().map(|(point, _)| point).collect();
     points.sort_by_key(|point| point.time);
@@ -79,10 +79,10 @@ async fn get_history(call: MlflowCall) -> ApiResult {
     json.await.map(json_response)
 }
 
-/// Points with their attempts.
+/// The points of a metric, each with the number of the attempt that logged it.
 type Points = Vec<(LoggedPoint, u32)>;
 
-/// As in MLflow, an unknown run has no points.
+/// Reads the points of the metric `key` of `run`. As in MLflow, an unknown run has no points.
 fn read_points(history: &RunHistory, workspace: &str, run: &str, key: &str) -> ApiResult<Points> {
     if tidegate_store::cancellation::is_cancelled() {
         return Ok(Vec::new());
@@ -125,7 +125,8 @@ async fn get_bulk_history(call: MlflowCall) -> ApiResult {
     PointList::serialize_points(key, found.into_iter(), None).map(json_response)
 }
 
-/// Gives all runs the same steps: evenly spaced ones, and the first and last of each run.
+/// Responds with a sample of a metric's points for several runs. All runs get the same steps: evenly spaced ones, and
+/// the first and last of each run.
 pub(super) async fn get_sampled_history(call: MlflowCall) -> ApiResult {
     let runs = call.texts("run_ids")?;
     if runs.is_empty() {
@@ -170,7 +171,7 @@ pub(super) async fn get_sampled_history(call: MlflowCall) -> ApiResult {
     json.await.map(json_response)
 }
 
-/// `max` evenly spaced steps of the runs within a range, and the first and the last step of each.
+/// Selects `max` evenly spaced steps of `runs` within `range`, plus the first and the last step of each run.
 fn sample_steps(
     runs: impl Iterator<Item = ApiResult<Points>>,
     range: &RangeInclusive<i64>,
@@ -190,7 +191,8 @@ fn sample_steps(
     Ok(kept)
 }
 
-/// At most `max` points, but 4 or more: the first, the last, and the lowest and highest of each stretch between them.
+/// Reduces `points` to at most `max`, which is raised to 4 if it is less. Keeps the first and the last point, and the
+/// lowest and highest of each interval between them.
 pub(crate) fn downsample(points: Vec<(LoggedPoint, u32)>, max: usize) -> Vec<(LoggedPoint, u32)> {
     let max = max.max(4);
     if points.len() <= max {

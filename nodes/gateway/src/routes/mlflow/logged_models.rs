@@ -1,4 +1,4 @@
-//! MLflow's routes for logged models. Since MLflow 3 a model is an item beside its run, with files of its own.
+//! MLflow's routes for logged models. Since MLflow 3, a model is an item separate from its run, with its own files.
 
 use super::call::{MlflowCall, RequestFields, new_id, pairs, respond};
 use super::error::invalid;
@@ -139,7 +139,7 @@ impl NamedDataset {
         Ok(fields.non_empty("dataset_name")?.map(|name| NamedDataset(name.to_owned(), digest)))
     }
 
-    /// Whether a point was measured on one of the datasets. Without any, every point counts.
+    /// Returns `true` if `point` was measured on one of the datasets in `all`, or if `all` is empty.
     fn covers(all: &[NamedDataset], point: &Value) -> bool {
         let is_on = |NamedDataset(name, digest): &NamedDataset| {
             point["dataset_name"] == *name

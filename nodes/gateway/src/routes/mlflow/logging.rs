@@ -14,7 +14,8 @@ use tidegate_scheduler::access::AccessRole::Contributor;
 use tidegate_store::tracking::ItemKind::{self, Model, Run};
 use tidegate_store::tracking::{LoggedPoint, TextValue, TrackingChange, ValueKind};
 
-/// Texts of more bytes are logged in several changes, since each must fit into a command.
+/// The maximum total size of the parameters and tags in one change. More are split into several changes, because each
+/// must fit into a command.
 const BYTES_AT_ONCE: usize = 650_000;
 
 pub(super) fn routes() -> Vec<Route> {
@@ -30,7 +31,7 @@ pub(super) fn routes() -> Vec<Route> {
     ]
 }
 
-/// The digits of the values in a request. serde_json's own reading of a number can be wrong in the last bit.
+/// The raw digits of the metric values in a request. serde_json's own parsing of a number can be wrong in the last bit.
 #[derive(Default, Deserialize)]
 struct ExactValues<'a> {
     #[serde(borrow)]
@@ -39,7 +40,7 @@ struct ExactValues<'a> {
     metrics: Vec<ExactValues<'a>>,
 }
 
-/// The points of a request: by metric for the run, and as JSON for each model that they are about.
+/// The points of a request: keyed by metric for the run, and as JSON for each model that they refer to.
 #[derive(Default)]
 struct SentPoints {
     of_run: BTreeMap<String, Vec<LoggedPoint>>,
@@ -91,7 +92,7 @@ impl SentPoints {
     }
 }
 
-/// The value of a point that was stored for a model.
+/// Returns the value of a `point` that was stored for a model, or NaN if it cannot be parsed.
 pub(super) fn value_of(point: &Value) -> MetricValue {
     MetricValue(point["value"].as_str().and_then(|digits| digits.parse().ok()).unwrap_or(f64::NAN))
 }

@@ -1,4 +1,5 @@
-//! MLflow's routes for registered models and their versions. They are assets, and each call is one command of the core.
+//! MLflow's routes for registered models and their versions. Registered models are assets, and each call is one command
+//! of the core.
 
 mod files;
 mod source;
@@ -29,7 +30,7 @@ use tidegate_spec::ModelChoice;
 
 /// How long a change with an unknown outcome is retried. Clients wait for two minutes.
 const RETRY_TIMEOUT: Duration = Duration::from_secs(100);
-/// The tags that are the content of a prompt's version.
+/// The tags that hold the content of a prompt's version.
 const PROMPT_CONTENT: [&str; 4] =
     [PROMPT, "mlflow.prompt.text", "_mlflow_prompt_type", "_mlflow_prompt_response_format"];
 
@@ -40,7 +41,7 @@ enum RegistryTarget {
     Version,
 }
 
-/// Models and prompts share one namespace.
+/// Whether a registry entry is a model or a prompt. The two share one namespace.
 #[derive(Clone, Copy)]
 enum RegistryKind {
     Model,
@@ -122,7 +123,7 @@ impl MlflowCall {
         })
     }
 
-    /// The name, and for the routes of versions the version.
+    /// Parses the model's name from the request, and also the version if `target` is a version.
     fn parse_model_target(&self, target: RegistryTarget) -> ApiResult<(&str, Option<String>)> {
         let name = self.parse_model_name("name")?;
         match target {
@@ -131,7 +132,7 @@ impl MlflowCall {
         }
     }
 
-    /// The author, the tags and the description of something new.
+    /// Builds the labels of a new model or version from the request: its author, tags and description.
     fn parse_model_labels(&self) -> ApiResult<Labels> {
         let tags = self.pairs("tags")?.into_iter().map(tag_label);
         let description =
@@ -172,8 +173,8 @@ impl MlflowCall {
         })
     }
 
-    /// MLflow's clients have no idempotency key, so they could not repeat a change safely. It is repeated here until a leader
-    /// says what became of it.
+    /// Applies `change` to the model `name`, retrying until a leader reports the outcome or `RETRY_TIMEOUT` has passed.
+    /// MLflow's clients have no idempotency key, so they could not retry safely themselves.
     async fn change_model(&self, key: IdempotencyKey, name: &str, change: AssetChange) -> ApiResult<Outcome> {
         owners::permit(&self.app, &self.caller, &self.model_key(name), &change).await?;
         let execute = || self.app.execute(&self.caller, key, command(self.model_key(name), change.clone()));

@@ -19,7 +19,8 @@ use tidegate_store::tracking::{
     TrackedItem, TrackingChange, ValueKind, job_of_run_id,
 };
 
-/// A page of a search ends after the run with which it reaches this size. MLflow allows a page to be shorter than was asked for.
+/// The size at which a page of search results is cut, after the run that reaches it. MLflow allows a page to be shorter
+/// than requested.
 pub(crate) const PAGE_BYTES: usize = 32 << 20;
 
 const STATUSES: [&str; 5] = ["RUNNING", "SCHEDULED", "FINISHED", "FAILED", "KILLED"];
@@ -36,7 +37,7 @@ pub(super) fn routes() -> Vec<Route> {
 }
 
 impl MlflowCall {
-    /// The id of the run that the request names.
+    /// Returns the id of the run that the request names.
     pub(super) async fn run(&self) -> ApiResult<String> {
         let given =
             self.non_empty("run_id")?.or(self.non_empty("run_uuid")?).ok_or_else(|| self.absent("run_id"))?;
@@ -157,7 +158,8 @@ pub(super) async fn search(call: MlflowCall) -> ApiResult {
     json.await.map(json_response)
 }
 
-/// Writes one run after the other, because parsed values take many times the memory of their text.
+/// Serializes a page of `runs` as JSON. The runs are loaded and written one at a time, because parsed values take many
+/// times the memory of their text.
 fn serialize_runs_page(
     history: &RunHistory,
     runs: Vec<TrackedItem>,

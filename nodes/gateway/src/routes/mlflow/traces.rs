@@ -1,4 +1,5 @@
-//! Traces are not stored. Clients warn of each one that is refused, but `mlflow.genai.evaluate` fails unless it can search them.
+//! MLflow's routes for traces, which are not stored. Clients only warn about each trace that is refused, but
+//! `mlflow.genai.evaluate` fails unless it can search them.
 
 use super::call::{MlflowCall, respond};
 use super::error::coded;

@@ -1,4 +1,5 @@
-//! Keeps a pool and its machines agreed on what `gpus` counts. The core cannot, because a provider's settings are opaque to it.
+//! Ensures that a pool and its machines agree on which accelerator `gpus` counts. The core cannot do this, because a
+//! provider's settings are opaque to it.
 
 use crate::app::App;
 use crate::problem::{ApiError, ApiResult, internal};
@@ -9,7 +10,7 @@ use tidegate_scheduler::ids::{NodeId, PoolId};
 use tidegate_scheduler::machine::{Admits, JoiningMachine};
 use tidegate_spec::PoolSpec;
 
-/// A pool's accelerator as the pool stores it.
+/// Returns the accelerator of `spec` in the form in which the pool stores it, if it names one.
 pub(super) fn stored_accelerator(spec: &PoolSpec) -> Option<Value> {
     let of_machines = spec.machines().and_then(|pool| pool.accelerator.as_ref());
     of_machines.or_else(|| spec.rented()?.accelerator.as_ref()).map(|accelerator| json!(accelerator))
@@ -19,7 +20,7 @@ fn find_pool(state: &State, workspace: &str, pool: &str) -> Option<PoolId> {
     Some(state.find_pool(state.workspace(workspace)?, pool)?.0)
 }
 
-/// Refuses another accelerator for a pool whose nodes have counted the former one.
+/// Fails if `spec` changes the accelerator of a pool whose nodes have already counted the previous one.
 pub(super) async fn refuse_change(app: &App, workspace: String, spec: &PoolSpec) -> ApiResult<()> {
     let name = spec.name.clone();
     let in_use = app.read(move |core| {
@@ -43,7 +44,7 @@ pub(super) async fn refuse_change(app: &App, workspace: String, spec: &PoolSpec)
     Err(ApiError::new(422, "bad-pool", "The pool is invalid", detail).at("tidegate.accelerator"))
 }
 
-/// The accelerator of the pool that a machine is in, or that its token admits it to.
+/// Returns the accelerator of the pool that a joining machine is in, or that its token admits it to.
 pub(crate) async fn find_for_joining(
     app: &App,
     joining: &JoiningMachine,

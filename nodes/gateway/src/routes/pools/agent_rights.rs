@@ -10,8 +10,8 @@ use tidegate_controller::ProviderSettings;
 use tidegate_scheduler::access::AccessRole;
 use tidegate_scheduler::command::PoolSettings;
 
-/// Refuses a pool that has its agents execute something new, unless the user is an operator of the cluster. What the pool has may
-/// stay, or go.
+/// Fails if `wanted` makes the pool's agents execute something new, unless `caller` is an operator of the cluster. What
+/// the pool already executes may be kept or removed.
 pub(super) async fn check(app: &App, caller: &Caller, wanted: &PoolSettings) -> ApiResult<()> {
     let user = caller.user();
     let workspace = wanted.workspace.clone();
@@ -73,7 +73,8 @@ pub(super) async fn check_local_nodes(app: &App, wanted: &PoolSettings) -> ApiRe
     Err(ApiError::from(AdmissionError::from(AdmissionFault::PoolOnController)).at("tidegate.provider"))
 }
 
-/// An image is code that the VMs execute as root, as a setup script is. The default one is anybody's.
+/// Fails if a pool names an image (`is_named`) and `caller` is an operator of only `workspace`, not of the cluster.
+/// Like a setup script, an image is code that the VMs execute as root. Anybody may use the default image.
 pub(super) fn check_image(app: &App, caller: &Caller, workspace: &str, is_named: bool) -> ApiResult<()> {
     let is_operator = |scope| app.controller.users().role(caller.user(), scope) >= Some(AccessRole::Operator);
     if !is_named || is_operator(None) || !is_operator(Some(workspace)) {

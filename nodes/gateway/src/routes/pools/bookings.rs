@@ -185,7 +185,8 @@ async fn preview(
     .await
 }
 
-/// Advances a fork to the present and applies a command there. The last entry of an idle cluster may be hours old.
+/// Advances the forked `state` to `now`, and applies `command` to it. The last entry of an idle cluster may be hours
+/// old.
 fn apply_now(
     state: &mut State,
     now: Now,
@@ -198,7 +199,8 @@ fn apply_now(
     reply.map_or(Ok(()), |(_, result)| result.map(drop))
 }
 
-/// Adds the time to a conflict, which the core cannot format because it knows no zones.
+/// Converts `refusal` to an error, and adds the time in `zone` to a booking conflict. The core cannot format that time,
+/// because it knows no time zones.
 fn describe_refusal(mut refusal: Refusal, zone: &NamedZone) -> ApiError {
     if let Refusal::BookingConflict { at, reason, .. } = &mut refusal {
         *reason = format!("at {}, {reason}", zone.format_time(*at));

@@ -57,7 +57,8 @@ pub(crate) async fn report(app: web::Data<App>, query: web::Query<CostQuery>) ->
     Ok(HttpResponse::Ok().json(costs.await?))
 }
 
-/// The total of all rows, with the latest days or the dearest groups.
+/// Builds the report with the total of all `rows`. At most `limit` rows are listed: the latest days, or the most
+/// expensive groups.
 fn summarize(mut rows: Vec<(RowKey, CostParts)>, by: CostGroup, period: String, limit: usize) -> CostReport {
     let mut total = CostParts::default();
     rows.iter().for_each(|(_, parts)| total += *parts);
@@ -75,7 +76,7 @@ fn summarize(mut rows: Vec<(RowKey, CostParts)>, by: CostGroup, period: String, 
     CostReport { period, items, omitted: omitted as u64, total: view(total) }
 }
 
-/// A workspace, if the group has one, and a name.
+/// The key of a report row: the workspace, if the group belongs to one, and the group's name.
 type RowKey = (Option<String>, String);
 
 fn rows(state: &State, by: CostGroup, period: &str, only: Option<&str>) -> Vec<(RowKey, CostParts)> {

@@ -1,4 +1,5 @@
-//! Accepts pool files that describe `default` as imitated VMs, which it was in 0.2.0, on a server where it is the machine.
+//! Accepts pool files that describe `default` as a pool of imitated VMs, as it was in 0.2.0, on a server where that
+//! pool is the machine itself.
 
 use tidegate_scheduler::State;
 use tidegate_scheduler::command::PoolSettings;
@@ -16,11 +17,11 @@ pub const DEFAULT_POOL_SIZES: [&str; 8] = [
     "Standard_D96s_v5",
 ];
 
-/// The number of runs without resources that share the machine's node.
+/// The number of runs that share the machine's node if they request no resources.
 const RUNS_PER_MACHINE: u32 = 4;
 
-/// Translates such a file. An imitated VM held one run, so four of them become one node: more nodes would offer the same cores
-/// and GPUs again.
+/// Translates `settings` that describe `default` as imitated VMs to settings for the machine itself. An imitated VM
+/// held one run, so four of them become one node. More nodes would offer the same cores and GPUs again.
 pub(super) fn translate_to_machine(state: &State, mut settings: PoolSettings) -> PoolSettings {
     let known =
         state.workspace(&settings.workspace).and_then(|workspace| state.find_pool(workspace, &settings.name));

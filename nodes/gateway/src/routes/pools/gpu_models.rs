@@ -1,4 +1,5 @@
-//! Tells the GPU models of nodes and VM sizes. Machines report theirs, but the core knows only the name of a VM size.
+//! Determines the GPU models of nodes and VM sizes. Machines report theirs, but of a VM size the core knows only the
+//! name.
 
 use super::providers::fetch_offers;
 use crate::app::App;
@@ -7,10 +8,10 @@ use tidegate_scheduler::gpu_model;
 use tidegate_scheduler::ids::NodeId;
 use tidegate_scheduler::state::pools::{Pool, THIS_MACHINE};
 
-/// The model of GPUs about which nothing is known.
+/// The model name that is shown for GPUs whose model is unknown.
 pub(crate) const UNKNOWN_MODEL: &str = "unknown";
 
-/// Returns the model of a VM size, or `None` if it is unknown or the server's own machine has several.
+/// Returns the GPU model of a VM size, or `None` if it is unknown or the server's own machine has several models.
 pub(crate) fn find_model_of_size(app: &App, size: &str) -> Option<String> {
     if size != THIS_MACHINE {
         return app.controller.catalogue().gpu_model(size).map(str::to_owned);
@@ -20,7 +21,7 @@ pub(crate) fn find_model_of_size(app: &App, size: &str) -> Option<String> {
     is_known.then(|| first.model.clone())
 }
 
-/// Returns the model of a VM size. The size's name stands for a model that the catalogue lacks.
+/// Returns the GPU model of a VM size, or the size's name if the model is unknown.
 pub(crate) fn name_model_of_size(app: &App, size: &str) -> String {
     find_model_of_size(app, size).unwrap_or_else(|| size.to_owned())
 }
@@ -40,7 +41,8 @@ pub(super) fn name_model_of_device(
     }
 }
 
-/// Lists the VM sizes that have a model, with a warning for each account that cannot tell.
+/// Lists the VM sizes that have the GPU `model`. Also returns a warning for each account whose sizes could not be
+/// fetched.
 pub(super) async fn list_sizes_with(app: &App, model: &str) -> (Vec<String>, Vec<String>) {
     let catalogue = app.controller.catalogue();
     let is_match = |known: Option<&str>| known.is_some_and(|known| gpu_model::matches(known, 0, model));

@@ -1,4 +1,4 @@
-//! Makes and describes pools whose nodes are machines that join.
+//! Creates and describes pools whose nodes are machines that join.
 
 use super::sizes::find_catalogue_size;
 use crate::app::App;
@@ -13,8 +13,8 @@ use tidegate_scheduler::command::{ClientCommand, PoolSettings};
 use tidegate_scheduler::resources::{Resources, VmSize};
 use tidegate_spec::{MachinePool, PoolSpec};
 
-/// The command that makes or changes a pool of machines. An existing pool keeps what its nodes offer if the file does not
-/// say that. A new one then takes each machine as one node with what it has.
+/// Builds the command that creates or changes a pool of machines. If `spec` does not state what a node offers, an
+/// existing pool keeps its node size, and a new pool takes each machine as one node with all that it has.
 pub(super) async fn build_command(
     app: &App,
     workspace: String,
@@ -61,12 +61,13 @@ pub(super) async fn build_command(
     })))
 }
 
-/// A size that is named after its pool, as the scheduler makes it for the first machine.
+/// Returns a size with `capacity` that is named after `pool`, as the scheduler creates it for the first machine.
 fn own_size(pool: &str, capacity: Resources) -> VmSize {
     VmSize { name: pool.to_owned(), family: pool.to_owned(), capacity, hourly_price_micros: 0 }
 }
 
-/// The size that a pool of machines states. That of unequal machines has no capacity.
+/// Returns the node size of an existing pool of machines, or `None` if `pool` is not one. For a pool of unequal
+/// machines, the size has no capacity.
 fn find_known_size(state: &State, workspace: &str, pool: &str) -> Option<VmSize> {
     let (id, pool) = state.find_pool(state.workspace(workspace)?, pool)?;
     let size = &pool.settings.size;
@@ -84,7 +85,7 @@ pub(super) fn size_views(sizes: &BTreeMap<Resources, u32>) -> Vec<MachineSizeVie
     sizes.iter().map(view).collect()
 }
 
-/// Refuses the settings of a pool of VMs for an existing pool of machines.
+/// Fails if `settings`, which describe a pool of VMs, name an existing pool of machines.
 pub(super) fn refuse_for_machines(state: &State, settings: &PoolSettings) -> Result<(), ApiError> {
     if find_known_size(state, &settings.workspace, &settings.name).is_none() {
         return Ok(());
@@ -96,7 +97,7 @@ pub(super) fn refuse_for_machines(state: &State, settings: &PoolSettings) -> Res
     Err(ApiError::new(422, "bad-pool", "The pool is invalid", detail).at("tidegate.provider"))
 }
 
-/// The map `tidegate` of a pool file that would make the same pool again, without the settings that all pools have.
+/// Returns the `tidegate` map of a pool file that would recreate the pool, without the settings that all pools have.
 pub(super) fn file_settings(settings: MachineSettings) -> Value {
     let MachineSettings {
         setup,
@@ -121,7 +122,8 @@ pub(super) fn file_settings(settings: MachineSettings) -> Value {
     [("provider".to_owned(), json!("static"))].into_iter().chain(given).collect()
 }
 
-/// The settings for the agents of a pool's machines. The pool's file can turn the making of environments on or off.
+/// Returns the agent `settings` for the machines of `pool`. The pool's file can turn the building of environments on or
+/// off.
 pub(crate) fn agent_settings(mut settings: Value, pool: &ProviderSettings) -> Value {
     let (conda, containers) = pool.preparation();
     for (key, choice) in [("conda", conda), ("containers", containers)] {

@@ -180,7 +180,7 @@ pub(crate) async fn resume(
     }
 }
 
-/// Changes a node, or each node of a machine. Returns the first one.
+/// Executes `command` for the node `name`, or for each node of the machine `name`. Responds with the first node.
 async fn change_each(
     app: &App,
     caller: &Caller,
@@ -195,8 +195,8 @@ async fn change_each(
     Ok(HttpResponse::Ok().json(find(app, nodes[0]).await?))
 }
 
-/// The node with this name, or the nodes of the machine with this name: at least one. Those of a workspace that the user may
-/// not read look as if they did not exist.
+/// Returns the node `name`, or the nodes of the machine `name`, and fails if there are none. Nodes in a workspace that
+/// `caller` may not read are treated as if they did not exist.
 pub(super) async fn find_nodes(app: &App, caller: &Caller, name: &str) -> Result<Vec<NodeId>, ApiError> {
     let node = id(name);
     let machine = name.to_owned();
@@ -315,7 +315,8 @@ fn view(core: &Core, id: NodeId, node: &Node) -> NodeView {
     }
 }
 
-/// The scheduler rounds the cores of a plain share down, on a small machine to none. Its memory still tells its size.
+/// Returns the number of vCPUs that are reserved on `node`. The scheduler rounds the cores of a plain share down, to
+/// none on a small machine, so their fraction is derived from the share's memory.
 fn count_reserved_vcpu(core: &Core, node: &Node, size: &Resources) -> f64 {
     let state = core.state();
     let whole = f64::from(size.vcpu.saturating_sub(node.free.vcpu));
@@ -345,7 +346,7 @@ fn quarantine_view(evidence: &QuarantineEvidence) -> QuarantineView {
     }
 }
 
-/// Name of the run that an attempt belongs to. An element of an array is shown as `NAME[ELEMENT]`.
+/// Returns the name of the run of the attempt `fence`, or `NAME[ELEMENT]` for an element of an array.
 fn run_on(core: &Core, fence: Fence) -> Option<String> {
     let attempt = core.state().attempt(fence)?;
     let run = core.state().run(attempt.slot.run)?;

@@ -1,4 +1,4 @@
-//! A pool's options. The core sets them with a command of their own, beside the pool's other settings.
+//! A pool's options. The core sets them with a separate command from the pool's other settings.
 
 use super::stall_rules::format_rule;
 use crate::app::App;
@@ -11,7 +11,7 @@ use tidegate_scheduler::run_rules::{RunRules, RunValues};
 use tidegate_scheduler::{Refusal, version};
 use tidegate_spec::PoolSpec;
 
-/// The command that gives a pool the options of its file; `None` if it has them already.
+/// Returns the command that sets the options in `spec` on the pool, or `None` if the pool already has them.
 pub(super) async fn change(
     app: &App,
     workspace: String,

@@ -1,4 +1,4 @@
-//! Shows all nodes in few bytes, and who has them.
+//! Shows a compact overview of all nodes, and of the users who hold them.
 
 use super::nodes::NodeFilterQuery;
 use crate::app::{App, run_blocking};
@@ -99,7 +99,7 @@ fn pools(core: &Core, only: Option<&str>) -> BTreeMap<PoolId, PoolHolders> {
     items.collect()
 }
 
-/// `runs` has the vCPU and the thousandths of GPUs of each run.
+/// Sums the resources of `runs` by user and team. `runs` maps each run to its vCPUs and its thousandths of GPUs.
 fn by_user(state: &State, runs: BTreeMap<RunId, (u64, u64)>) -> Vec<PoolHolder> {
     let mut runs: Vec<_> = runs.into_iter().filter_map(|(id, has)| Some((id, state.run(id)?, has))).collect();
     runs.compact_sort_by_key(|(_, _, has)| Reverse(*has));

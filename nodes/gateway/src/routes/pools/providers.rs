@@ -21,7 +21,7 @@ use tidegate_scheduler::ids::NodeId;
 use tidegate_scheduler::rental::{CallFailure, VmState};
 use utoipa::IntoParams;
 
-/// The account with this name in the file of this controller.
+/// Returns the account `name` from this controller's configuration file, or a 404 error.
 pub(super) fn find_account(app: &App, name: &str) -> ApiResult<Arc<CloudAccount>> {
     let accounts = app.controller.accounts();
     accounts.get(name).cloned().ok_or_else(|| {
@@ -33,7 +33,8 @@ pub(super) fn find_account(app: &App, name: &str) -> ApiResult<Arc<CloudAccount>
     })
 }
 
-/// Calls the cloud of an account. 424 is no status that clients retry, or take for a controller's fault.
+/// Runs `call` with the account `name` on a blocking thread. A failure becomes status 424, which clients neither retry
+/// nor mistake for a controller's fault.
 pub(super) async fn call_provider<T: Send + 'static>(
     app: &App,
     name: &str,
@@ -55,7 +56,7 @@ pub(super) async fn call_provider<T: Send + 'static>(
     })
 }
 
-/// The sizes that an account can rent.
+/// Fetches the VM sizes that the account `name` can rent.
 pub(super) async fn fetch_offers(app: &App, name: &str) -> ApiResult<Vec<SizeOffer>> {
     let catalogue = app.controller.catalogue();
     call_provider(app, name, move |account| account.list_offers(&catalogue)).await

@@ -45,7 +45,7 @@ pub(crate) async fn list(app: web::Data<App>, caller: Caller) -> ApiResult {
     Ok(HttpResponse::Ok().json(Page::whole(views)))
 }
 
-/// Lists the keys that have an allowance.
+/// Lists the quota keys that have an allowance.
 pub(crate) fn list_granted(state: &State) -> impl Iterator<Item = QuotaKey> {
     state.quota().keys().filter(|key| state.quota().allowance(key).is_some()).chain(list_machines_keys(state))
 }
@@ -56,7 +56,8 @@ fn list_machines_keys(state: &State) -> impl Iterator<Item = QuotaKey> {
     accounts.filter(|account| account.allowance.is_some()).filter_map(|account| account.key.to_machines_key())
 }
 
-/// The family of a pool of machines has the pool's name, which users without a role there must not learn.
+/// Returns `true` if `user` may see the quota `key`. The family of a pool of machines has the pool's name, which users
+/// without a role in its workspace must not learn.
 fn is_visible(state: &State, user: &str, key: &QuotaKey) -> bool {
     let Some(family) = key.family.as_ref().filter(|_| key.region == MACHINES_REGION) else { return true };
     let pools = state.pools().map(|(_, pool)| &pool.settings);
@@ -65,7 +66,7 @@ fn is_visible(state: &State, user: &str, key: &QuotaKey) -> bool {
     reads(None) || of_family.any(|pool| reads(Some(&pool.workspace)))
 }
 
-/// Whether both keys are equal or siblings: accounts of the same level under the same parent.
+/// Returns `true` if the two keys are equal or siblings: accounts on the same level under the same parent.
 fn are_siblings(one: &QuotaKey, other: &QuotaKey) -> bool {
     let of = |key: &QuotaKey| {
         let within = key.team.as_ref().and(key.workspace.clone());
@@ -131,7 +132,8 @@ pub(crate) async fn put(
     Ok(HttpResponse::Ok().json(response.await?))
 }
 
-/// Returns the spelling of a family that the catalogue has, or of that of a static pool in the region `machines`.
+/// Returns the canonical spelling of `family`: that of a static pool's family in the region `machines`, or else the
+/// catalogue's. Fails if the family is unknown.
 async fn find_family(app: &App, region: &str, family: &str) -> ApiResult<String> {
     let state = app.read(|core| core.state().fork()).await?;
     let of_machines =
@@ -165,8 +167,8 @@ fn is_limited(state: &State, key: &QuotaKey) -> bool {
     allowance.is_some_and(|allowance| allowance.most().is_some() || allowance.budget.is_some())
 }
 
-/// Keeps the operators of a limited workspace from leaving its limits behind. The `location` of a local pool is any text, so no
-/// quota could be set ahead for each.
+/// Fails if an operator of a limited workspace would escape its quota by creating a pool in a new location. The
+/// `location` of a local pool can be any text, so quotas cannot be set for every location in advance.
 pub(super) fn check_location(state: &State, user: &str, wanted: &PoolSettings) -> ApiResult<()> {
     let PoolSettings { workspace, region, .. } = wanted;
     let is_operator = |scope| state.users().role(user, scope) >= Some(AccessRole::Operator);
@@ -190,7 +192,7 @@ pub(super) fn check_location(state: &State, user: &str, wanted: &PoolSettings) -
     Err(ApiError::new(403, "not-allowed", "The user lacks the role", detail).at("location"))
 }
 
-/// Warns if a workspace or team can escape its limit or budget by using the other tier.
+/// Returns a warning if a workspace or team can escape its limit or budget by using the other tier.
 fn warn_unlimited_tier(state: &State, key: &QuotaKey) -> Option<String> {
     let workspace = key.workspace.as_ref().filter(|_| is_limited(state, key))?;
     let tier = if key.tier == Tier::Dedicated { Tier::LowPriority } else { Tier::Dedicated };
@@ -277,7 +279,7 @@ pub(crate) fn view(state: &State, key: &QuotaKey) -> QuotaView {
     }
 }
 
-/// Describes an account of the ledger that counts nodes.
+/// Builds the view of a quota account from the ledger that counts nodes.
 fn view_nodes(state: &State, key: &QuotaKey) -> QuotaView {
     let quota = state.quota();
     let now = state.moment();

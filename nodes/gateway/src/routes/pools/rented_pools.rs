@@ -1,4 +1,4 @@
-//! Makes and describes pools whose nodes are rented VMs.
+//! Creates and describes pools whose nodes are rented VMs.
 
 use super::costs::{dollars, spending_view};
 use super::{agent_rights, providers, settings};
@@ -20,7 +20,8 @@ fn bad(key: &str, detail: String) -> ApiError {
     ApiError::new(422, "bad-pool", "The pool is invalid", detail).at(key)
 }
 
-/// The command that makes or changes such a pool. An existing pool keeps its image if the file names none.
+/// Builds the command that creates or changes a pool of rented VMs. An existing pool keeps its image if `spec` names
+/// none.
 pub(super) async fn build_command(
     app: &App,
     caller: &Caller,
@@ -121,7 +122,7 @@ async fn check_network_change(
     Err(bad("tidegate.fast_network", detail.to_owned()))
 }
 
-/// Returns what the file of a pool may not intend.
+/// Returns warnings about network settings in `spec` that the user may not intend.
 pub(super) async fn list_warnings(app: &App, spec: &PoolSpec) -> ApiResult<Vec<String>> {
     let Some(rented) = spec.rented() else { return Ok(Vec::new()) };
     let account = providers::find_account(app, &rented.provider)?;
@@ -147,7 +148,8 @@ async fn check_tags(app: &App, account: &CloudAccount, own: &RentedSettings) -> 
     account.settings.check_tags(&own.tags).map_err(|failure| bad("tags", failure.message))
 }
 
-/// A Pod has only the devices that its size requests. One with others would fail its health check, and so would the next.
+/// Fails if the pool's accelerator does not match the devices that a Pod of `size` requests. A Pod has only those
+/// devices, so it would fail its health check, and so would every replacement.
 fn check_pod_devices(account: &CloudAccount, rented: &RentedPoolSpec, size: &VmSize) -> ApiResult<()> {
     let Some(resource) = account.settings.gpu_resource(&size.name) else { return Ok(()) };
     let count = size.capacity.gpu_milli / 1000;
@@ -229,7 +231,7 @@ fn find_size<'a>(offers: &'a [SizeOffer], spec: &PoolSpec, provider: &str) -> Ap
     })
 }
 
-/// The map `tidegate` of a pool file that would make the same pool again, without the settings that all pools have.
+/// Returns the `tidegate` map of a pool file that would recreate the pool, without the settings that all pools have.
 pub(super) fn file_settings(provider: &str, own: &RentedSettings, rental: &RentalTerms) -> Value {
     let mut all = json!({
         "provider": provider, "image": Some(&rental.image).filter(|image| !image.is_empty()), "disk_gb": own.disk_gb,

@@ -1,4 +1,4 @@
-//! Lists and sets quota on what runs hold.
+//! Lists and sets quota on the resources that runs hold.
 
 pub(super) mod warnings;
 
@@ -67,7 +67,8 @@ pub(crate) async fn put(
     Ok(HttpResponse::Ok().json(response.await?))
 }
 
-/// Returns a fork with the present time. That of the state stands still between entries, but budgets do not.
+/// Returns a fork of the state, and the current time. The state's own time does not advance between entries, but
+/// budgets do.
 pub(crate) fn fork_with_time(core: &Core) -> (State, Now) {
     (core.state().fork(), Now { time: core.cluster_now(), wall: tidegate_controller::wall() })
 }
@@ -113,7 +114,7 @@ pub(super) fn view(account: &RunQuotaAccount) -> RunQuotaView {
     }
 }
 
-/// Describes a key that has neither an allowance nor use.
+/// Builds the view of a quota key that has neither an allowance nor usage.
 fn view_unused(RunQuotaKey { scope, holder, .. }: &RunQuotaKey) -> RunQuotaView {
     RunQuotaView {
         unit: format_quota_unit(&scope.unit),

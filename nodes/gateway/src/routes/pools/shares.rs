@@ -74,14 +74,14 @@ fn list_usable_nodes(core: &Core) -> BTreeSet<NodeId> {
 struct ShareTally(BTreeMap<String, (ShareView, BTreeMap<String, ShareView>)>);
 
 impl ShareTally {
-    /// Changes the shares of both the team and the owner of a run.
+    /// Applies `change` to the shares of both the team and the owner of `run`.
     fn charge(&mut self, state: &State, run: RunId, change: &dyn Fn(&mut ShareView)) {
         let (team, people) = self.0.entry(state.charged_team(run).to_owned()).or_default();
         change(team);
         change(people.entry(principal::user_of(state.owner(run)).to_owned()).or_default());
     }
 
-    /// Counts what the attempts on a node hold. `models` has the model of each of its GPUs.
+    /// Adds the resources that the attempts on `node` hold. `models` has the model of each of the node's GPUs.
     fn count_attempts(&mut self, state: &State, node: NodeId, models: &[String]) {
         let fences = state.node(node).into_iter().flat_map(|node| &node.attempts);
         for attempt in fences.filter_map(|fence| state.attempt(*fence)) {
@@ -122,7 +122,7 @@ impl ShareTally {
         }
     }
 
-    /// Adds the quotas of teams and people. `accounts` are those that count the pool.
+    /// Adds the quotas of teams and users. `accounts` are the quota accounts that cover the pool.
     fn add_quotas(&mut self, accounts: &mut dyn Iterator<Item = &RunQuotaAccount>) {
         let mut templates = Vec::new();
         let mut of_users = BTreeMap::new();

@@ -30,7 +30,8 @@ pub(crate) async fn list(app: web::Data<App>, query: web::Query<SizeListQuery>) 
     HttpResponse::Ok().json(Page::whole(sizes))
 }
 
-/// The VM size that a pool file names.
+/// Looks up the VM size that `spec` names in the catalogue. Fails if it is unknown, or is the server's own machine and
+/// this pool may not use that.
 pub(super) fn find_catalogue_size(app: &App, spec: &PoolSpec) -> Result<VmSize, ApiError> {
     let size = app.controller.catalogue().find(spec.size()).map_err(|error| {
         ApiError::new(422, "unknown-size", "There is no such VM size", error.to_string()).at("size")

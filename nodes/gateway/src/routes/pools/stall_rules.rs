@@ -1,4 +1,4 @@
-//! A pool's rules for stalled runs. The core sets them with a command of their own, beside the pool's other settings.
+//! A pool's rules for stalled runs. The core sets them with a separate command from the pool's other settings.
 
 use crate::app::App;
 use crate::problem::ApiResult;
@@ -8,7 +8,7 @@ use tidegate_scheduler::stall::{StallAction, StallRule, StallRules};
 use tidegate_scheduler::{Refusal, version};
 use tidegate_spec::PoolSpec;
 
-/// The command that gives a pool the rules of its file; `None` if it has them already.
+/// Returns the command that sets the stall rules in `spec` on the pool, or `None` if the pool already has them.
 pub(super) async fn change(
     app: &App,
     workspace: String,
@@ -38,7 +38,7 @@ pub(super) fn add_to_settings(mut settings: Value, rules: StallRules) -> Value {
     settings
 }
 
-/// Returns a rule as a pool file has it.
+/// Formats `rule` as it is written in a pool file.
 pub(super) fn format_rule(rule: StallRule) -> Value {
     let mut keys = json!({"after": rule.after.0 / 1000, "action": rule.action});
     if rule.action == StallAction::Restart {

@@ -1,4 +1,4 @@
-//! Serves the portal's files. They hold no data, so they need no token; each controller answers itself.
+//! Serves the portal's static files. They hold no data, so they need no token, and each controller serves them itself.
 
 use crate::app::{App, run_blocking};
 use crate::problem::{ApiError, ApiResult, internal, not_found};
@@ -21,14 +21,14 @@ const PAGE_POLICY: &str = "default-src 'none'; script-src 'self'; style-src 'sel
 /// Path prefixes that are never served as pages of the portal.
 const RESERVED_PREFIXES: [&str; 4] = ["/api/", "/ajax-api/", "/downloads/", "/serve/"];
 
-/// Gives the content of the portal's file with this name.
+/// A function that returns the content of the portal's file with the given name, or `None` if there is no such file.
 pub type PortalFiles = fn(&str) -> Option<Cow<'static, [u8]>>;
 
 static FILES: OnceLock<PortalFiles> = OnceLock::new();
 static COMPRESSED: LazyLock<DashMap<Digest, Bytes>> = LazyLock::new(DashMap::new);
 
-/// Lets the gateways of this process serve the portal. Only the program `tidegate` calls it: the portal's planner starts this
-/// program again.
+/// Enables the portal in the gateways of this process. Only the program `tidegate` calls this, because the portal's
+/// planner executes the current program again.
 pub fn set_portal(files: PortalFiles) {
     FILES.get_or_init(|| files);
 }
@@ -37,7 +37,8 @@ pub(super) fn has_portal() -> bool {
     FILES.get().is_some()
 }
 
-/// Whether a browser asks for a page of the portal. The portal itself knows which pages there are.
+/// Returns `true` if `request` is a browser's request for a page of the portal. The portal itself decides which pages
+/// exist.
 pub(crate) fn is_page(request: &HttpRequest) -> bool {
     let path = request.match_info().as_str();
     let has_route = || [Method::GET, Method::POST].iter().any(|method| table::find(method, path).is_some());
@@ -47,7 +48,7 @@ pub(crate) fn is_page(request: &HttpRequest) -> bool {
         && !has_route()
 }
 
-/// `None` if the request is for no page and no file of the portal.
+/// Serves a page or a file of the portal. Returns `None` if `request` is for neither.
 pub(super) async fn try_serve(app: &App, request: &HttpRequest) -> Option<ApiResult> {
     let files = FILES.get().filter(|_| [Method::GET, Method::HEAD].contains(request.method()))?;
     let name =
@@ -94,7 +95,7 @@ async fn serve_file(app: &App, headers: &HeaderMap, name: &str, files: PortalFil
     Ok(response.insert_header((header::CONTENT_ENCODING, "gzip")).body(packed.await?))
 }
 
-/// Whether a header with a list has this item, and does not give it the weight 0.
+/// Returns `true` if the list-valued header `name` contains `wanted` with a weight other than 0.
 fn lists(headers: &HeaderMap, name: HeaderName, wanted: &str) -> bool {
     let values = headers.get_all(name).filter_map(|value| value.to_str().ok());
     values.flat_map(|value| value.split(',')).any(|item| {

@@ -1,7 +1,7 @@
-//! Asks the capacity planner about the cluster's own history.
+//! Runs the capacity planner on the cluster's own history.
 //!
-//! The planner runs as a process of its own that reads the API as the user. So its memory is not the controller's, and it ends
-//! with the request.
+//! The planner runs as a separate process that reads the API as the user. So its memory is not the controller's, and it
+//! ends with the request.
 
 use super::files;
 use crate::app::App;

@@ -115,7 +115,8 @@ fn created(secret: &impl Serialize) -> HttpResponse {
     HttpResponse::Created().insert_header((header::CACHE_CONTROL, "no-store")).json(secret)
 }
 
-/// Turns a request with a ticket into the one that the ticket stands for. Returns whether it had one.
+/// Rewrites a request that has a ticket into the authenticated request that the ticket stands for. Returns `true` if it
+/// had a ticket.
 pub(super) fn let_ticket_in(app: &App, request: &mut ServiceRequest) -> ApiResult<bool> {
     let is_read = [Method::GET, Method::HEAD].contains(request.method());
     let Some(rest) = request.path().strip_prefix(DOWNLOADS).filter(|_| is_read) else { return Ok(false) };
@@ -129,7 +130,7 @@ pub(super) fn let_ticket_in(app: &App, request: &mut ServiceRequest) -> ApiResul
     Ok(true)
 }
 
-/// Refuses what a session may not do, although its user may.
+/// Fails if the request uses a session that may not call `route`, even though its user may.
 pub(crate) fn check_route(app: &App, headers: &HeaderMap, route: &Route) -> ApiResult<()> {
     let authorization = headers.get(header::AUTHORIZATION).and_then(|value| value.to_str().ok());
     let path = route.template.strip_prefix("/api/v1").unwrap_or_default();

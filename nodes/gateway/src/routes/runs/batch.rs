@@ -22,9 +22,9 @@ use tidegate_reconcile::admit_request;
 pub(crate) const PATH: &str = "/api/v1/runs:batch";
 /// Largest number of runs in a batch.
 const MAX_RUNS: usize = 10_000;
-/// Runs that are submitted to the core at once. They share log entries, and so a single disk sync.
+/// The number of runs that are submitted to the core at once. They share log entries, and so a single disk sync.
 const CONCURRENT_RUNS: usize = 1024;
-/// Runs that are checked at once. The number is small so that their data fits in the CPU cache.
+/// The number of runs that are checked at once. It is small so that their data fits in the CPU cache.
 const CONCURRENT_CHECKS: usize = 64;
 
 /// Submits many runs. Each one is accepted or refused separately.
@@ -77,7 +77,8 @@ pub(crate) async fn submit_batch(
     Ok(HttpResponse::Ok().json(BatchAnswer { runs }))
 }
 
-/// Each run, with its job as text. A malformed batch submits nothing. A run of more than `limit` bytes is refused by itself.
+/// Splits the `body` of a batch into its runs, leaving each job unparsed. A malformed batch fails as a whole, so
+/// nothing is submitted. A run of more than `limit` bytes fails individually.
 fn split<'a>(body: &'a [u8], limit: usize, request: &HttpRequest) -> ApiResult<Vec<ApiResult<RawRun<'a>>>> {
     let NamedFields(RawBatch { runs: RawRuns { first, count } }) = serde_json::from_slice(body)
         .map_err(|error| bad_json(actix_web::error::JsonPayloadError::Deserialize(error), request))?;
@@ -130,7 +131,7 @@ struct RawBatch<'a> {
     runs: RawRuns<'a>,
 }
 
-/// Runs beyond the limit are only counted.
+/// The unparsed runs of a batch, and their number. Runs beyond the limit are only counted.
 #[derive(Default)]
 struct RawRuns<'a> {
     first: Vec<&'a RawValue>,

@@ -102,7 +102,8 @@ pub(crate) async fn set(
     Ok(HttpResponse::NoContent().finish())
 }
 
-/// Whether the scheduler plans with the run's time limit, because the run has no expected time of its own.
+/// Returns `true` if the scheduler uses the run's time limit as its expected time, because the run states none of its
+/// own.
 async fn expects_its_limit(app: &App, workspace: &str, name: &str) -> ApiResult<bool> {
     let run = live_view::run(app, workspace.to_owned(), name.to_owned()).await?;
     let job = CommandJob::from_json_bytes(&history_view::run(app, run.id).await?.1).map_err(internal)?;

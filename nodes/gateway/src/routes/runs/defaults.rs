@@ -1,4 +1,4 @@
-//! Tells which settings of a run come from its pool.
+//! Determines which settings of a run come from its pool.
 
 use crate::live_view::LiveRun;
 use std::collections::BTreeMap;
@@ -8,9 +8,9 @@ use tidegate_scheduler::stall::StallAction;
 use tidegate_scheduler::time::Millis;
 use tidegate_spec::CommandJob;
 
-/// Lists the settings that the job does not state and that its pool gives, by key.
+/// Lists, by key, the settings that `job` does not state and that its pool provides.
 ///
-/// `run set` can change the time limit and the priority, so those count only while they equal what the pool gives.
+/// `run set` can change the time limit and the priority, so those are listed only while they equal the pool's values.
 pub(super) fn list_defaults(run: &LiveRun, job: &CommandJob) -> BTreeMap<String, String> {
     let (defaults, limits) = (run.rules.defaults, run.rules.limits);
     let format_time = |time: Millis| span(time.0 as f64 / 1000.0);

@@ -1,4 +1,4 @@
-//! Tells what would happen to a run without submitting it.
+//! Predicts what would happen to a run, without submitting it.
 
 use super::{explain, pipeline_preview};
 use crate::app::{App, run_blocking};
@@ -34,7 +34,7 @@ pub(crate) async fn dry_run(
     predict(&app, &caller, key, scope.apply_to(request.into_inner().0), Vec::new()).await
 }
 
-/// Answers a dry run. `extra_warnings` are added to those of admission.
+/// Performs a dry run of `request`, and responds with the preview. `extra_warnings` are added to those of admission.
 pub(super) async fn predict(
     app: &App,
     caller: &Caller,
@@ -71,7 +71,8 @@ pub(super) async fn predict(
     }))
 }
 
-/// The price of nodes of a pool in its tier. `account` is the region of a pool that does not exist yet.
+/// Returns the price `of_nodes`, adjusted for the tier of the nodes in `pool`. `account` is the region of a pool that
+/// does not exist yet.
 pub(crate) fn price_in(
     app: &App,
     state: &State,
@@ -93,8 +94,8 @@ pub(crate) fn price_in(
     price(of_nodes, low_priority_price)
 }
 
-/// `low_priority` is the price in millionths of a US dollar of an hour of one node and its dedicated price, if the nodes
-/// are low-priority ones.
+/// Converts `price` to a view in US dollars. For low-priority nodes, `low_priority` holds the hourly low-priority price
+/// and dedicated price of one node, in millionths of a dollar, whose ratio scales the amounts.
 fn price(price: &Price, low_priority: Option<(u64, u64)>) -> PriceView {
     let part = low_priority.map_or(1.0, |(low_priority, dedicated)| low_priority as f64 / dedicated as f64);
     let amount = |micros: u64| (micros as f64 * part).round() / 1e6;

@@ -1,4 +1,4 @@
-//! Sums up the elements of a run: ranges of equal state, and failures by their cause.
+//! Summarises the elements of a run: ranges of equal state, and failures by their cause.
 
 use crate::app::App;
 use crate::history_view::{self, HistoryAttempt};
@@ -20,7 +20,8 @@ const MAX_RANGES: u32 = 2000;
 const MAX_FAILED: u32 = 10_000;
 const MAX_GROUPS: usize = 100;
 const MAX_NODES: usize = 10;
-/// A range of elements in different states is shown with the state that comes last here.
+/// The states in increasing order of severity. A range of elements in different states is shown with the most severe
+/// one.
 const BY_SEVERITY: [RunState; 5] =
     [RunState::Completed, RunState::Canceled, RunState::Queued, RunState::Running, RunState::Failed];
 

@@ -64,7 +64,7 @@ pub(crate) async fn elements(
     Ok(HttpResponse::Ok().json(page))
 }
 
-/// Adds what the last attempt says.
+/// Fills in the result, node, exit code and times of `element` from its last attempt.
 fn add_end(history: &RunHistory, run: &LiveRun, element: &mut ElementView) -> Result<(), ApiError> {
     let last = history.list_attempts(Slot { run: run.id, element: element.element })?.pop();
     let Some(last) = last.map(HistoryAttempt::read).transpose()? else { return Ok(()) };

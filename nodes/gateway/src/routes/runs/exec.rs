@@ -19,8 +19,8 @@ pub(crate) struct ExecQuery {
     element: Option<u32>,
 }
 
-/// Whether a path is this route. Every controller answers it itself: each has a link to every node, and what passes there must
-/// not depend on the leader.
+/// Returns `true` if `path` is the exec route. Every controller serves that route itself, because each has a link to
+/// every node, and the session must not depend on the leader.
 pub(crate) fn is_exec(path: &str) -> bool {
     let name = path.strip_prefix("/api/v1/runs/").and_then(|rest| rest.strip_suffix("/exec"));
     name.is_some_and(|name| !name.contains('/'))

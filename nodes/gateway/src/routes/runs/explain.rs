@@ -102,13 +102,14 @@ fn waits_for_plain_share(state: &State, run: RunId) -> bool {
         .is_some_and(|pool| pool.is_this_machine() && run.need == Need::Part(plain_share(pool.capacity())))
 }
 
-/// What four shares leave over is too little for any program, and a serverless pool may be the same machine again.
+/// Returns `true` if the suggested `change` would only overbook the server's machine. What four plain shares leave over
+/// is too little for any program, and a serverless pool may be the same machine again.
 fn only_overbooks(change: &Change) -> bool {
     let Change::Instead(instead) = change else { return false };
     instead.need.is_some() || instead.pool.as_ref().is_some_and(|pool| pool.starts_with(SERVERLESS))
 }
 
-/// A fork that knows how long nodes take which have not booted in their pool yet.
+/// Returns a fork for forecasts, with typical boot times for pools in which no node has booted yet.
 pub(crate) fn forecast_fork(core: &Core) -> Fork {
     Fork::of(core).with_boot_times(tidegate_controller::typical_boot_time)
 }

@@ -37,7 +37,7 @@ pub(crate) async fn keep(
     Ok(HttpResponse::Ok().json(KeepAnswer { keep_until: until.and_then(Timestamp::of) }))
 }
 
-/// The time in the request. `None` means as long as other runs.
+/// Parses the time until which the run is to be kept. Returns `None` if it is to be kept as long as other runs.
 fn parse_until(wanted: &KeepRequest, now: WallMicros) -> Result<Option<WallMicros>, ApiError> {
     let text = match (&wanted.until, wanted.no_longer) {
         (None, true) => return Ok(None),

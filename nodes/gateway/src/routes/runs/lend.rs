@@ -1,4 +1,4 @@
-//! Lets an attempt that waits for its children lend them its place.
+//! Lets an attempt that waits for its children lend them its place on its node.
 
 use crate::app::{App, run_blocking};
 use crate::caller::Caller;
@@ -17,12 +17,13 @@ use tidegate_scheduler::plan::deadlocks::loans;
 /// How long an attempt counts as waiting after its last request.
 const WAIT_LASTS: Duration = Duration::from_secs(3);
 
-/// When attempts last said that they wait. They repeat it, so like a heartbeat it needs no place in the log.
+/// The time at which each attempt last reported that it is waiting. Attempts repeat the report like a heartbeat, so it
+/// need not be stored in the Raft log.
 #[derive(Default)]
 pub(crate) struct WaitingAttempts(Mutex<BTreeMap<Fence, Instant>>);
 
 impl WaitingAttempts {
-    /// Adds an attempt, and returns all that wait.
+    /// Records that `attempt` is waiting, and returns all attempts that are currently waiting.
     fn add(&self, attempt: Fence) -> BTreeSet<Fence> {
         let now = Instant::now();
         let mut last_seen = self.0.lock().unwrap_or_else(PoisonError::into_inner);

@@ -65,7 +65,7 @@ impl LogQuery {
         }
     }
 
-    /// Refuses parameters that do not fit together.
+    /// Fails if the query has parameters that cannot be combined.
     fn check(&self) -> Result<(), ApiError> {
         let both = self.parse_streams()?.len() > 1;
         let wrong = [
@@ -163,7 +163,8 @@ pub(crate) async fn logs(
     })
 }
 
-/// Finds an attempt that has ended. `None` if the attempt still runs.
+/// Looks up the ended attempt `number`. Returns `None` if it is still running, and fails if it does not exist or its
+/// log was not kept.
 async fn find_past_attempt(app: &App, slot: Slot, number: u32) -> Result<Option<HistoryAttempt>, ApiError> {
     let attempts = history_view::load_attempts(app, slot).await?;
     let last = attempts.last().map_or(0, |last| last.attempt);
@@ -177,7 +178,8 @@ async fn find_past_attempt(app: &App, slot: Slot, number: u32) -> Result<Option<
     Ok(Some(attempt).filter(|attempt| attempt.artifacts.is_some()))
 }
 
-/// The position after the last event that the client has from an earlier response.
+/// Parses the `Last-Event-ID` header into the position after the last event that the client received in an earlier
+/// response.
 fn parse_last_event_id(request: &HttpRequest) -> Result<OutputPosition, ApiError> {
     let id = request.headers().get("last-event-id").filter(|id| !id.is_empty());
     let position = id.map(|id| id.to_str().map_err(drop).and_then(str::parse)).transpose();
@@ -280,7 +282,7 @@ impl PartialCharacter {
     }
 }
 
-/// Number of bytes at the end that form an incomplete character.
+/// Returns the number of bytes at the end of `bytes` that form an incomplete UTF-8 character.
 fn incomplete_length(bytes: &[u8]) -> usize {
     let last = bytes.iter().rev().take(4).position(|byte| byte & 0xc0 != 0x80);
     let Some(back) = last else { return 0 };

@@ -17,7 +17,7 @@ use tidegate_scheduler::command::{ClientCommand, RunSelector};
 use tidegate_scheduler::ids::RunId;
 
 const MAX_CHOSEN: usize = 10_000;
-/// Commands that are under way together share entries of the log.
+/// The number of commands that are sent concurrently, so that they share log entries.
 const AT_ONCE: usize = 256;
 
 /// Counts the runs that fit a filter, by state.
@@ -108,8 +108,8 @@ fn check_number(count: usize, key: &str) -> ApiResult<()> {
     if count > MAX_CHOSEN { Err(refusal()) } else { Ok(()) }
 }
 
-/// The runs, each with a number for its part of the idempotency key. Of a filter the oldest comes first, since later ones may
-/// depend on it.
+/// Resolves the request to the runs that it selects, each with a number for its part of the idempotency key. With a
+/// filter, the oldest run comes first, because later runs may depend on it.
 async fn resolve_selectors(
     app: &App,
     caller: &Caller,

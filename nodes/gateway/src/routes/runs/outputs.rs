@@ -107,7 +107,8 @@ pub(crate) async fn file(
     serve_file_or_entries(&app, &whole.tree, file, &format!("output {output} of run {run}")).await
 }
 
-/// A file of a directory, or all its entries if the path is empty. Errors call the directory `what`.
+/// Responds with the file at `path` in `tree`, or with all entries of `tree` if `path` is empty. `what` names the
+/// directory in error messages.
 pub(crate) async fn serve_file_or_entries(app: &App, tree: &FolderTree, path: &str, what: &str) -> ApiResult {
     let path = path.trim_end_matches('/');
     if path.is_empty() {

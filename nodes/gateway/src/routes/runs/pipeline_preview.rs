@@ -62,7 +62,7 @@ pub(crate) async fn preview(
     Ok(Preview { pool: String::new(), known, stops, price, steps, ends_in_ms, warnings, advice })
 }
 
-/// The prices of all pools as one. An amount is unknown if one of its parts is.
+/// Sums the `prices` of all pools. An amount is unknown if one of its parts is.
 fn together(prices: &[PriceView]) -> PriceView {
     let all = |field: fn(&PriceView) -> &str| {
         Vec::from_iter(prices.iter().map(field).collect::<BTreeSet<_>>()).join(", ")

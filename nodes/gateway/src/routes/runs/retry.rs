@@ -1,4 +1,5 @@
-//! Says what to do about a failed trial that no retry reaches, since its sweep has completed within a run that has ended.
+//! Gives advice about a failed trial that cannot be retried, because its sweep has completed within a run that has
+//! ended.
 
 use crate::app::{App, run_blocking};
 use crate::caller::Caller;
@@ -8,7 +9,8 @@ use tidegate_scheduler::command::{ClientCommand, RunSelector};
 use tidegate_scheduler::job::Ending;
 use tidegate_scheduler::{Outcome, Refusal, State};
 
-/// As [`App::execute`]. The core would refer from such a trial to its pipeline, which has nothing to retry.
+/// Executes `command` like [`App::execute`], but improves the error for a failed trial that cannot be retried. The
+/// core's error would refer to the trial's pipeline, which has nothing to retry.
 pub(crate) async fn request_retry(
     app: &App,
     caller: &Caller,

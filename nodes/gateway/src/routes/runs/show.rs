@@ -112,7 +112,8 @@ async fn add_sizes(app: &App, run: RunId, details: &mut RunDetails) -> ApiResult
     Ok(())
 }
 
-/// What is missing or doubtful in the results of a pipeline's steps. Nobody watches the steps of a scheduled pipeline.
+/// Returns notes on what is missing or doubtful in the results of a pipeline's steps. They are repeated on the
+/// pipeline, because nobody watches the steps of a scheduled one.
 async fn step_notes(app: &App, pipeline: RunId, plan: &PipelinePlan) -> ApiResult<Vec<String>> {
     let positions = 0..plan.children();
     let makers: Vec<_> = app
@@ -137,7 +138,7 @@ async fn step_notes(app: &App, pipeline: RunId, plan: &PipelinePlan) -> ApiResul
     Ok(notes)
 }
 
-/// The run that has made the outputs of a step: its own, or the one that it reuses.
+/// Returns the run that produced the outputs of the step at `position`: the step's own run, or the one that it reuses.
 fn find_producing_run(core: &Core, pipeline: RunId, position: u32) -> Option<LiveRun> {
     let state = core.state();
     let step = state.trees().step_at(pipeline, position)?;
@@ -152,7 +153,8 @@ fn find_producing_run(core: &Core, pipeline: RunId, position: u32) -> Option<Liv
     Some(LiveRun::of(core, id, run))
 }
 
-/// Users cannot read the plan itself: like a job, it may have passwords.
+/// Adds the step count, the remote outputs and the datastores of `plan` to `details`. Users cannot read the plan
+/// itself, because like a job it may contain passwords.
 fn describe_plan(details: &mut RunDetails, plan: &PipelinePlan) {
     details.summary.steps = Some(plan.children());
     for (name, from) in &plan.outputs {
@@ -223,13 +225,15 @@ fn details(
     }
 }
 
-/// Only the jobs of pools with rules are parsed, since a job can be large.
+/// Returns the settings that `run` has from its pool. `job` is parsed only if the pool has rules, because a job can be
+/// large.
 fn find_defaults(run: &LiveRun, job: &Value) -> BTreeMap<String, String> {
     let job = (!run.rules.is_empty()).then(|| CommandJob::from_json(job).ok()).flatten();
     job.map(|job| list_defaults(run, &job)).unwrap_or_default()
 }
 
-/// When an ended run, or its outputs, will be removed: after the retention time, or later if its user asked for that.
+/// Returns when an ended run, or its outputs, will be removed: after `retention`, or later if its user requested that.
+/// Returns `None` if the run has not ended.
 fn removal_time(run: &LiveRun, row: &RunRow, retention: Millis) -> Option<Timestamp> {
     let ended = row.ended.filter(|_| run.state.is_over())?;
     let by_default = WallMicros(ended.0.saturating_add(retention.0.saturating_mul(1000)));
@@ -237,7 +241,7 @@ fn removal_time(run: &LiveRun, row: &RunRow, retention: Millis) -> Option<Timest
     Timestamp::of(until.min(FOR_EVER))
 }
 
-/// The short form of a run, for lists.
+/// Builds the short form of a run, for lists.
 pub(crate) fn summary(run: &LiveRun, row: &RunRow) -> RunSummary {
     let end = row.report.as_ref().map(|report| &report.end).filter(|_| run.state.is_over());
     let reason = row.reason.clone().filter(|_| run.state.is_over());

@@ -1,4 +1,4 @@
-//! Shows where the Python processes of a run are, or were when it stalled.
+//! Shows the Python stacks of a run's processes, as they are now or as they were when it stalled.
 
 mod fold;
 
@@ -83,7 +83,7 @@ pub(crate) async fn get_stacks(
     Ok(HttpResponse::Ok().json(folded.await?))
 }
 
-/// All attempts of the elements that [`StacksQuery`] selects, each with its element.
+/// Loads all attempts of the elements that [`StacksQuery`] selects, each with its element number.
 async fn load_attempts(
     app: &App,
     run: &LiveRun,
@@ -123,7 +123,8 @@ async fn fetch(app: &App, attempt: &HistoryAttempt, of_stall: bool) -> Result<St
     app.controller.load_stored_stacks(stored_stacks(attempt).ok_or(StacksUnavailable::NotKept)?).await
 }
 
-/// Says which runs to ask for in place of a pipeline or sweep.
+/// Builds the message for a pipeline or sweep, which has no processes of its own, with the names of some runs to query
+/// instead.
 async fn name_steps(app: &App, run: &LiveRun) -> ApiResult<String> {
     let id = run.id;
     let steps = app.read(move |core| {

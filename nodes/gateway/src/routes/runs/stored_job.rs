@@ -58,7 +58,7 @@ fn count_elements(run: &LiveRun) -> Option<u32> {
     (run.count > 1 && run.gang.is_none()).then_some(run.count)
 }
 
-/// The stored job, with the settings that only the core keeps.
+/// Returns the job that is stored in `body`, with the settings that only the core keeps added back.
 fn restore_command(run: &LiveRun, body: &[u8]) -> ApiResult<Value> {
     let mut job = CommandJob::from_json_bytes(body).map_err(internal)?;
     let settings = RunSettings::from(&run.settings);
@@ -89,7 +89,8 @@ fn restore_command(run: &LiveRun, body: &[u8]) -> ApiResult<Value> {
     Ok(json!(job))
 }
 
-/// The document as it was submitted. Like the copy of a command job, it has no name and no parent, and is neither held nor deferred.
+/// Returns the document of a pipeline as it was submitted. Like the copy of a command job, it has no name and no
+/// parent, and is neither held nor deferred.
 async fn restore_pipeline(app: &App, run: &LiveRun, body: &[u8]) -> ApiResult<Value> {
     let shown: Value = serde_json::from_slice(body).map_err(internal)?;
     let Some(Value::Object(mut keys)) = load_document(app, &shown).await? else {
@@ -114,7 +115,7 @@ async fn restore_pipeline(app: &App, run: &LiveRun, body: &[u8]) -> ApiResult<Va
     Ok(keys.into())
 }
 
-/// The document that the body of a pipeline or sweep refers to. `None` for any other body.
+/// Loads the document that the `body` of a pipeline or sweep refers to. Returns `None` for any other body.
 async fn load_document(app: &App, body: &Value) -> ApiResult<Option<Value>> {
     let Some(address) = body["document"].as_str() else { return Ok(None) };
     let stored = app.controller.blobs().get(address.parse().map_err(internal)?).await?;

@@ -1,4 +1,4 @@
-//! Lists what is on nodes now, with what it uses.
+//! Lists the attempts that are currently on nodes, with their resource usage.
 
 use crate::app::App;
 use crate::problem::ApiResult;
@@ -54,7 +54,7 @@ pub(crate) async fn list_top(app: web::Data<App>, query: web::Query<TopQuery>) -
     Ok(HttpResponse::Ok().json(Page { items: items.collect(), next_cursor }))
 }
 
-/// The attempt, if the query asks for it.
+/// Returns the list item for `attempt`, or `None` if it does not match `query`.
 fn item(core: &Core, fence: Fence, attempt: &Attempt, query: &TopQuery) -> Option<TopItem> {
     let state = core.state();
     let run = state.run(attempt.slot.run)?;

@@ -92,7 +92,7 @@ pub(crate) async fn list(app: web::Data<App>, query: web::Query<TrackedRunsQuery
     Ok(HttpResponse::Ok().json(Page::<TrackedRun> { items, next_cursor }))
 }
 
-/// The first runs, up to the one that fills a page.
+/// Builds the views of the first `runs`, up to and including the one with which the page reaches `PAGE_BYTES`.
 fn build_page_views(
     history: &RunHistory,
     runs: Vec<TrackedItem>,
@@ -156,7 +156,7 @@ async fn search_runs(
     .await
 }
 
-/// The job with this name, or `with_trials` the trials that it stands for.
+/// Returns the id of the job `name`. With `with_trials`, returns the ids of its trials instead if it has any.
 async fn find_jobs(app: &App, workspace: String, name: String, with_trials: bool) -> ApiResult<Vec<RunId>> {
     let find = app.read(move |core| {
         let (id, _) =
@@ -167,7 +167,7 @@ async fn find_jobs(app: &App, workspace: String, name: String, with_trials: bool
     Ok(find.await??)
 }
 
-/// The scope of lists: it includes jobs that have logged nothing, and excludes deleted runs.
+/// Returns the scope for lists of tracked runs, which includes jobs that have logged nothing and excludes deleted runs.
 fn list_scope(workspace: String, experiment_name: Option<String>, text: Option<String>) -> RunScope {
     RunScope {
         workspace,
@@ -179,7 +179,8 @@ fn list_scope(workspace: String, experiment_name: Option<String>, text: Option<S
     }
 }
 
-/// A bare key is most often a parameter or a metric without its prefix.
+/// Formats `error`, with advice if it is about an unknown key. Such a key is usually a parameter or a metric without
+/// its prefix.
 fn with_advice(error: &FilterError) -> String {
     match error {
         FilterError::Attribute(name, _) => {
@@ -198,13 +199,14 @@ async fn find(app: &App, workspace: &str, name: &str) -> ApiResult<TrackedItem> 
     tracking::find(app, workspace, name).await.map_err(|problem| convert_mlflow_error(problem.into(), name))
 }
 
-/// The run whose metrics and artifacts a name means. That of a completed sweep is its best trial.
+/// Looks up the tracked run that has the metrics and artifacts for `name`. For a completed sweep, that is its best
+/// trial.
 pub(super) async fn find_results(app: &App, workspace: &str, name: &str) -> ApiResult<TrackedItem> {
     let found = resolve::find_results(app, workspace, name).await;
     found.map_err(|problem| convert_mlflow_error(problem.into(), name))
 }
 
-/// Gives an error of MLflow's API the type that it has on other routes.
+/// Converts an error of MLflow's API to the problem type that other routes use for it.
 fn convert_mlflow_error(problem: ApiError, name: &str) -> ApiError {
     match problem.status {
         400 => problem::bad_request(problem.detail.clone()),

@@ -68,7 +68,8 @@ pub(crate) async fn get_tree(
     Ok(HttpResponse::Ok().json(Page { items: page.into_iter().map(|(_, view)| view).collect(), next_cursor }))
 }
 
-/// Adds what is below a parent, with what the tree itself knows, until there are `limit` items.
+/// Appends the descendants of `parent` to `all`, depth first, until there are `limit` items. The views have only the
+/// fields that the tree itself provides.
 fn walk(
     state: &State,
     plans: &BTreeMap<RunId, Arc<PipelinePlan>>,

@@ -1,9 +1,10 @@
-//! Matches paths with the template of a route. Each request tries hundreds of templates, so they are split only once.
+//! Matches paths against the template of a route. Each request tries hundreds of templates, so they are split only
+//! once.
 
 /// A template such as `/api/v1/runs/{name}`.
 pub(super) struct PathPattern {
     segments: Vec<PatternSegment>,
-    /// The segments are followed by `{path}`, which matches one more or several.
+    /// Whether the segments are followed by `{path}`, which matches one or more further segments.
     has_rest: bool,
 }
 
@@ -26,7 +27,7 @@ impl PathPattern {
         PathPattern { segments: segments.collect(), has_rest: before_rest.is_some() }
     }
 
-    /// Whether a path matches, which has been split at each slash.
+    /// Returns `true` if `path`, which has been split at each slash, matches this pattern.
     pub(super) fn matches(&self, path: &[&str]) -> bool {
         let length_fits =
             if self.has_rest { path.len() > self.segments.len() } else { path.len() == self.segments.len() };

@@ -1,4 +1,4 @@
-//! Attributes of files, as SFTP writes them.
+//! Encodes and decodes the file attributes of SFTP.
 
 use std::{
     fs::{self, File, Metadata, Permissions},
@@ -21,7 +21,7 @@ pub(super) struct Attributes {
     size: Option<u64>,
     owner: Option<(u32, u32)>,
     pub(super) permissions: Option<u32>,
-    /// Of the last access and change, in seconds since 1970.
+    /// The times of the last access and modification, in seconds since the Unix epoch.
     times: Option<(u32, u32)>,
 }
 
@@ -93,7 +93,8 @@ pub(super) fn describe(message: Message, found: &Metadata) -> Message {
         .u32(seconds(found.mtime()))
 }
 
-/// A time as `ls -l` prints it: with the hour during the last half year, and else with the year.
+/// Formats a Unix time as `ls -l` does: with the time of day if it is within the last half year, and with the year
+/// otherwise.
 fn date(seconds: u32) -> String {
     const HALF_YEAR: Duration = Duration::from_secs(365 * 86_400 / 2);
     let is_recent = time(seconds).elapsed().is_ok_and(|ago| ago < HALF_YEAR);
@@ -108,7 +109,7 @@ fn date(seconds: u32) -> String {
     String::from_utf8_lossy(&text[..length]).into_owned()
 }
 
-/// A line as `ls -l` prints it, which clients show as it is.
+/// Formats a file's line as `ls -l` does. Clients show it verbatim.
 pub(super) fn long_name(name: &[u8], found: &Metadata) -> Vec<u8> {
     let kind = match found.mode() & 0o170_000 {
         0o040_000 => 'd',

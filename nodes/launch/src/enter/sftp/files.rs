@@ -51,14 +51,14 @@ const HANDLE: u8 = 102;
 const DATA: u8 = 103;
 const NAME: u8 = 104;
 const ATTRS: u8 = 105;
-/// The most bytes that are read at once.
+/// The maximum number of bytes that one request reads.
 const MAX_READ: usize = 64 << 10;
-/// Entries of a folder in one answer.
+/// The maximum number of folder entries in one response.
 const ENTRIES: usize = 100;
 
 pub(super) enum Reply {
     Done,
-    /// A message of this kind, without the number of its request.
+    /// A message of this type, without its request id.
     Message(u8, Message),
 }
 
@@ -69,7 +69,7 @@ pub(super) struct Files {
 
 enum Handle {
     File(File),
-    /// Its path, its entries, and the two names that each folder has besides.
+    /// An open folder: its path, its entries, and the names `.` and `..` that each folder has besides.
     Folder(PathBuf, ReadDir, Vec<&'static str>),
 }
 
@@ -164,7 +164,7 @@ impl Files {
         Ok(self.keep(Handle::File(options.open(path)?)))
     }
 
-    /// Answers with the handle's number.
+    /// Stores `handle` under a new number, and returns the reply with that number.
     fn keep(&mut self, handle: Handle) -> Reply {
         let number = self.open.last_key_value().map_or(0, |(last, _)| last.wrapping_add(1));
         self.open.insert(number, handle);
@@ -230,7 +230,8 @@ fn attributes(found: &fs::Metadata) -> io::Result<Reply> {
     Ok(Reply::Message(ATTRS, describe(Message::default(), found)))
 }
 
-/// A path without links and dots. Its last part need not exist: clients ask before they create it.
+/// Returns a reply with the canonical form of `path`. Its last component need not exist, because clients resolve a path
+/// before they create it.
 fn resolve_path(path: &Path) -> io::Result<Reply> {
     let found = match fs::canonicalize(path) {
         Err(error) if error.kind() == io::ErrorKind::NotFound => {

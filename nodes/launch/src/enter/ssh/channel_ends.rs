@@ -1,16 +1,16 @@
-//! What passes between the connection and the task that serves one channel.
+//! The messages between the SSH connection and the task that serves one channel.
 
 use std::sync::Arc;
 
 use tidegate_wire::enter::TerminalSize;
 use tokio::sync::{Semaphore, mpsc};
 
-/// From the task of a channel.
+/// An event from the task of a channel.
 pub(super) enum ChannelEvent {
     /// A connection was made, and the channel is open.
     Connected,
     NotConnected(String),
-    /// This much more of the input was used.
+    /// The task has consumed this many more bytes of input.
     Taken(usize),
     Output {
         is_error: bool,
@@ -21,7 +21,7 @@ pub(super) enum ChannelEvent {
     Closed,
 }
 
-/// What the client has sent on a channel. It is closed when its sender is dropped.
+/// Input that the client has sent on a channel. The channel is closed when the sender of these values is dropped.
 pub(super) enum ChannelInput {
     Data(Vec<u8>),
     End,
@@ -31,23 +31,23 @@ pub(super) enum ChannelInput {
     OutputClosed,
 }
 
-/// The way from a channel's task to the client.
+/// The sending half through which a channel's task reaches the client.
 #[derive(Clone)]
 pub(super) struct ChannelOutput {
     pub(super) number: u32,
     pub(super) events: mpsc::Sender<(u32, ChannelEvent)>,
-    /// How many bytes the client still takes.
+    /// The number of bytes that the client still accepts, as permits.
     pub(super) window: Arc<Semaphore>,
     pub(super) chunk_size: usize,
 }
 
 impl ChannelOutput {
-    /// Sends an event. Returns false if the connection has ended.
+    /// Sends an event. Returns `false` if the connection has ended.
     pub(super) async fn send_event(&self, event: ChannelEvent) -> bool {
         self.events.send((self.number, event)).await.is_ok()
     }
 
-    /// Sends output as the client has room for it. Returns false if the channel is closed.
+    /// Sends `bytes` as output, waiting for the client's window as needed. Returns `false` if the channel is closed.
     pub(super) async fn print(&self, is_error: bool, bytes: &[u8]) -> bool {
         for chunk in bytes.chunks(self.chunk_size) {
             // A piece is far shorter than `u32` can count.

@@ -1,6 +1,8 @@
-//! The upper half of SSH (RFC 4252 and 4254): logs the client in, and passes messages between it and the tasks of its channels.
+//! The upper half of SSH (RFC 4252 and 4254): logs the client in, and passes messages between it and the tasks of its
+//! channels.
 //!
-//! A channel takes as much input as its task has used, so a command that reads nothing holds up no other channel.
+//! A channel's window grows only by the input that its task has consumed, so a command that reads nothing blocks no
+//! other channel.
 
 use std::{collections::HashMap, io, sync::Arc};
 
@@ -35,22 +37,22 @@ const CHANNEL_SUCCESS: u8 = 99;
 const CHANNEL_FAILURE: u8 = 100;
 
 const WINDOW: u32 = INPUT_WINDOW as u32;
-/// Editors open a channel for each connection that they forward.
+/// The maximum number of open channels. Editors open a channel for each connection that they forward.
 const MAX_CHANNELS: usize = 1000;
 const TOO_MANY: u32 = 4;
 const CONNECT_FAILED: u32 = 2;
 const UNKNOWN_TYPE: u32 = 3;
 
 struct Channel {
-    /// The client's number for it.
+    /// The client's number for the channel.
     theirs: u32,
     output: ChannelOutput,
     /// How many bytes the client may still send.
     window: u32,
-    /// How many were used since the client was last given room.
+    /// The number of bytes consumed since the window was last adjusted.
     taken: u32,
     input: Option<mpsc::UnboundedSender<ChannelInput>>,
-    /// For the command of a session, until it starts.
+    /// The settings for the command of a session, until the command starts.
     setup: Option<CommandSetup>,
     is_closed: bool,
 }
@@ -66,7 +68,7 @@ impl Channels {
         Channels { open: HashMap::new(), next: 0, events }
     }
 
-    /// Handles a message of the client. Those that are not known here are ignored.
+    /// Handles a message from the client. Messages of unknown types are ignored.
     pub(super) fn handle(&mut self, message: &[u8], out: &mut Outgoing) -> io::Result<()> {
         let mut reader = SshValues(message);
         match reader.byte()? {
@@ -151,7 +153,7 @@ impl Channels {
         Ok(())
     }
 
-    /// The client has closed a channel: its task hears that, and ends.
+    /// Handles the client's closing of the channel `number`. The channel's task notices, and ends.
     fn close(&mut self, number: u32, out: &mut Outgoing) -> io::Result<()> {
         let Some(channel) = self.open.remove(&number) else { return Ok(()) };
         channel.output.window.close();
@@ -172,7 +174,7 @@ impl Channels {
         }
     }
 
-    /// Passes on what the task of a channel has to say.
+    /// Forwards an event from the task of a channel to the client.
     pub(super) fn on_event(
         &mut self,
         (number, event): (u32, ChannelEvent),
@@ -224,7 +226,7 @@ impl Channel {
         )
     }
 
-    /// The client still has to close it too.
+    /// Closes the server's side of the channel. The client still has to close its side.
     fn close(&mut self, out: &mut Outgoing) -> io::Result<()> {
         self.is_closed = true;
         out.push(&Message::new(CHANNEL_CLOSE).u32(self.theirs).0)
@@ -244,7 +246,8 @@ impl Channel {
         Ok(())
     }
 
-    /// Lets the client send more, not for each piece.
+    /// Records that `taken` more bytes were consumed, and enlarges the client's window. Adjustments are batched until
+    /// an eighth of the window is consumed.
     fn adjust_window(&mut self, taken: u32, out: &mut Outgoing) -> io::Result<()> {
         self.taken += taken;
         if self.taken < WINDOW / 8 {
@@ -255,7 +258,7 @@ impl Channel {
         out.push(&Message::new(CHANNEL_WINDOW_ADJUST).u32(self.theirs).u32(more).0)
     }
 
-    /// Carries out a request. Returns false if it is not known or not possible.
+    /// Executes a channel request. Returns `false` if the request is unknown or not possible.
     fn carry_out(&mut self, kind: &str, mut reader: SshValues<'_>) -> io::Result<bool> {
         let size = |reader: &mut SshValues<'_>| -> io::Result<TerminalSize> {
             let columns = reader.u32()?;

@@ -15,13 +15,13 @@ pub(super) const AES_256: &str = "aes256-gcm@openssh.com";
 pub(super) const LENGTH_BYTES: usize = 4;
 pub(super) const TAG_BYTES: usize = 16;
 
-/// As many bytes as any cipher takes for its key or its first nonce.
+/// A buffer that is large enough for the key or the first nonce of any cipher.
 pub(super) type KeyBytes = [u8; KEY_LEN];
 
 /// The cipher of one direction, with its key.
 pub(super) enum PacketCipher {
     ChaCha(OpeningKey, SealingKey),
-    /// With the nonce of the next packet.
+    /// AES-GCM, with the nonce of the next packet.
     Aes(Box<LessSafeKey>, [u8; NONCE_LEN]),
 }
 
@@ -37,7 +37,7 @@ impl PacketCipher {
         Ok(Self::Aes(Box::new(LessSafeKey::new(key)), std::array::from_fn(|at| nonce[at])))
     }
 
-    /// The length of a packet is a multiple of this.
+    /// Returns the block size in bytes. The length of a packet is a multiple of it.
     pub(super) fn block(&self) -> usize {
         match self {
             Self::ChaCha(..) => 8,
@@ -45,7 +45,7 @@ impl PacketCipher {
         }
     }
 
-    /// The length of the packet with this number and these first bytes.
+    /// Returns the plain length field of the packet with the sequence number `number`, given its `first` bytes.
     pub(super) fn length(&self, number: u32, first: [u8; LENGTH_BYTES]) -> [u8; LENGTH_BYTES] {
         match self {
             Self::ChaCha(key, _) => key.decrypt_packet_length(number, first),
@@ -53,7 +53,7 @@ impl PacketCipher {
         }
     }
 
-    /// Decrypts a whole packet with its tag, and returns what stands between its length and the tag.
+    /// Decrypts a whole packet with its tag, and returns the bytes between its length and the tag.
     pub(super) fn open<'a>(&mut self, number: u32, packet: &'a mut [u8]) -> io::Result<&'a [u8]> {
         let opened = match self {
             Self::ChaCha(key, _) => {
@@ -85,7 +85,7 @@ impl PacketCipher {
     }
 }
 
-/// Returns the nonce, whose last eight bytes count the packets.
+/// Returns the current nonce, and increments the packet counter in its last eight bytes.
 fn take(nonce: &mut [u8; NONCE_LEN]) -> Nonce {
     let taken = Nonce::assume_unique_for_key(*nonce);
     if let Some(counter) = nonce.last_chunk_mut() {

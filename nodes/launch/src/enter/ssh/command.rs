@@ -1,4 +1,4 @@
-//! The command of an SSH session.
+//! Runs the command of an SSH session.
 
 use std::{ffi::OsString, io, os::unix::ffi::OsStringExt, process};
 
@@ -18,17 +18,17 @@ use crate::enter::{
     surroundings::{begin_session, own_program},
 };
 
-/// What the client has said before it starts the command.
+/// The settings that the client has sent before it starts the command.
 #[derive(Default)]
 pub(super) struct CommandSetup {
     pub(super) variables: Vec<(String, String)>,
-    /// The value of `TERM`, and the size.
+    /// The value of `TERM` and the size of the terminal, if the client has requested one.
     pub(super) terminal: Option<(String, TerminalSize)>,
 }
 
 pub(super) enum SessionRequest {
     Shell,
-    /// A line for the shell.
+    /// A command line for the shell to execute.
     Line(Vec<u8>),
     Sftp,
 }
@@ -135,7 +135,7 @@ async fn attend(
     }
 }
 
-/// As in shells: 128 and the number of the signal, if one has ended the command.
+/// Returns the exit code as shells do: 128 plus the signal's number, if a signal has ended the command.
 fn exit_code(status: process::ExitStatus) -> i32 {
     use std::os::unix::process::ExitStatusExt;
     status.code().unwrap_or_else(|| 128 + status.signal().unwrap_or_default())

@@ -1,4 +1,5 @@
-//! Agrees with the client on keys (RFC 4253 section 7, RFC 8731). Every OpenSSH since 2014 has its methods, and so has paramiko.
+//! Performs the key exchange with the client (RFC 4253 section 7, RFC 8731). Every OpenSSH since 2014 supports the
+//! algorithms used here, and so does paramiko.
 
 use std::io;
 
@@ -23,7 +24,8 @@ const HOST_KEY: &str = "ssh-ed25519";
 const EXCHANGE: &str = "curve25519-sha256,curve25519-sha256@libssh.org";
 const CIPHERS: [&str; 3] = [CHACHA, AES_128, AES_256];
 
-/// The server's key, made anew for each connection: the client has come over an authenticated way and compares none.
+/// The server's key, generated anew for each connection. The client has come over an authenticated connection, and does
+/// not verify the key.
 pub(super) struct HostKey(Ed25519KeyPair);
 
 impl HostKey {
@@ -35,11 +37,11 @@ impl HostKey {
     }
 }
 
-/// What both sides have said before the exchange.
+/// The data that client and server have sent before the key exchange.
 pub(super) struct Greetings {
-    /// The first line of each.
+    /// The first line of the client and of the server.
     pub(super) lines: [Vec<u8>; 2],
-    /// The `KEXINIT` of each.
+    /// The `KEXINIT` message of the client and of the server.
     pub(super) offers: [Vec<u8>; 2],
 }
 
@@ -49,7 +51,7 @@ pub(super) struct Keys {
     pub(super) to_client: PacketCipher,
 }
 
-/// The methods that this server has, as the message `KEXINIT`.
+/// Returns the `KEXINIT` message that lists this server's algorithms.
 pub(super) fn offer() -> io::Result<Vec<u8>> {
     let mut cookie = [0; 16];
     SystemRandom::new()
@@ -63,14 +65,15 @@ pub(super) fn offer() -> io::Result<Vec<u8>> {
     Ok(lists.iter().fold(offer, |offer, list| offer.bytes(list.as_bytes())).flag(false).u32(0).0)
 }
 
-/// The lists of methods in a `KEXINIT`, and what follows them.
+/// Parses the lists of algorithms in a `KEXINIT`. Returns them with a reader for the rest of the message.
 fn parse_name_lists(offer: &[u8]) -> io::Result<(Vec<&str>, SshValues<'_>)> {
     let mut reader = SshValues(offer);
     reader.take(17)?;
     Ok(((0..10).map(|_| reader.text()).collect::<io::Result<_>>()?, reader))
 }
 
-/// Checks that the client's `KEXINIT` has our methods. Returns whether the next message is a wrong guess, to be ignored.
+/// Checks that the client's `KEXINIT` includes this server's algorithms. Returns `true` if the client's next message is
+/// a wrong guess, which must be ignored.
 pub(super) fn check_offer(offer: &[u8]) -> io::Result<bool> {
     let (lists, mut reader) = parse_name_lists(offer)?;
     let ciphers = CIPHERS.join(",");
@@ -91,8 +94,8 @@ pub(super) fn check_offer(offer: &[u8]) -> io::Result<bool> {
     Ok(reader.flag()? && !guessed)
 }
 
-/// Answers the client's public key. Returns the answer, the keys, and the digest of the exchange: that of the first one names the
-/// connection in all later ones.
+/// Responds to the client's public key in `init`. Returns the reply, the keys, and the digest of the exchange. The
+/// digest of the first exchange identifies the connection, and is passed as `connection` in all later ones.
 pub(super) fn reply_to_init(
     init: &[u8],
     greetings: &Greetings,

@@ -1,13 +1,13 @@
-//! How SSH and SFTP write numbers and texts (RFC 4251, section 5).
+//! Encodes and decodes the numbers and strings of SSH and SFTP (RFC 4251, section 5).
 
 use std::io;
 
-/// An error in what the other side has sent.
+/// Returns an `InvalidData` error about something that the peer has sent.
 pub(in crate::enter) fn wrong(what: impl Into<String>) -> io::Error {
     io::Error::new(io::ErrorKind::InvalidData, what.into())
 }
 
-/// Reads one value after another.
+/// A reader that decodes one value after another from a message.
 #[derive(Debug, Clone, Copy)]
 pub(in crate::enter) struct SshValues<'a>(pub(in crate::enter) &'a [u8]);
 
@@ -48,7 +48,7 @@ impl<'a> SshValues<'a> {
     }
 }
 
-/// Builds a message that begins with its number.
+/// A builder for a message that begins with its type number.
 #[derive(Debug, Clone, Default)]
 pub(in crate::enter) struct Message(pub(in crate::enter) Vec<u8>);
 
@@ -83,7 +83,8 @@ impl Message {
         self.u32(u32::try_from(bytes.len()).unwrap_or(u32::MAX)).raw(bytes)
     }
 
-    /// A positive number of any length: without leading zeros, and with one if it would seem negative.
+    /// Appends a positive big-endian integer of any length (an `mpint`). Leading zeros are stripped, and one is added
+    /// if the number would otherwise read as negative.
     #[must_use]
     pub(in crate::enter) fn positive(self, number: &[u8]) -> Message {
         let start = number.iter().position(|byte| *byte != 0).unwrap_or(number.len());

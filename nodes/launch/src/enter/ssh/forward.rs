@@ -1,4 +1,4 @@
-//! A connection that the client forwards: to a port or a socket that the run reaches (`ssh -L`).
+//! Forwards a client's connection to a port or a socket that the run can reach (`ssh -L`).
 
 use std::{io, path::PathBuf};
 
@@ -67,7 +67,7 @@ async fn pass(
     }
 }
 
-/// Sends the client's bytes to the target, up to their end.
+/// Writes the client's data to the target until the client's input ends.
 async fn send(
     mut to: Box<dyn AsyncWrite + Unpin>,
     mut input: mpsc::UnboundedReceiver<ChannelInput>,

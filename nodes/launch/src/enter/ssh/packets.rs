@@ -1,4 +1,4 @@
-//! Packets of SSH (RFC 4253, section 6), at first plain and then encrypted.
+//! Encodes and decodes SSH packets (RFC 4253, section 6), which are plain at first and then encrypted.
 
 use std::io;
 
@@ -9,18 +9,18 @@ use super::{
     format::wrong,
 };
 
-/// Clients send at most 32 KiB of data in a packet, and a little around it.
+/// The maximum length of a packet. Clients send at most 32 KiB of data in one, plus a little overhead.
 const MAX_BYTES: usize = 64 << 10;
-/// The length of a plain packet is a multiple of this.
+/// The block size of plain packets, whose length is a multiple of it.
 const BLOCK: usize = 8;
 const MIN_PADDING: usize = 4;
 
-/// Decodes the packets of the client.
+/// A decoder for the client's packets.
 #[derive(Default)]
 pub(super) struct Incoming {
     bytes: Vec<u8>,
     key: Option<PacketCipher>,
-    /// The number of the next packet.
+    /// The sequence number of the next packet.
     pub(super) number: u32,
     /// Length of the next packet, once it was decrypted.
     length: Option<usize>,
@@ -31,12 +31,12 @@ impl Incoming {
         self.bytes.extend_from_slice(bytes);
     }
 
-    /// From now on packets are encrypted with this key.
+    /// Decrypts all later packets with `key`.
     pub(super) fn use_key(&mut self, key: PacketCipher) {
         self.key = Some(key);
     }
 
-    /// The first line of a connection, without its end.
+    /// Reads the client's first line, without its line ending. Returns `None` if the line is not complete yet.
     pub(super) fn read_first_line(&mut self) -> io::Result<Option<Vec<u8>>> {
         let Some(end) = self.bytes.iter().position(|byte| *byte == b'\n') else {
             // RFC 4253 allows 255 characters.
@@ -47,7 +47,7 @@ impl Incoming {
         if line.starts_with(b"SSH-2.0-") { Ok(Some(line)) } else { Err(wrong("this is no SSH 2.0 client")) }
     }
 
-    /// The content of the next packet, if it is there.
+    /// Returns the payload of the next packet, or `None` if it has not arrived completely.
     ///
     /// # Errors
     ///
@@ -82,9 +82,9 @@ impl Incoming {
     }
 }
 
-/// Encodes packets for the client.
+/// An encoder for packets to the client.
 pub(super) struct Outgoing {
-    /// What is still to be written.
+    /// The encoded bytes that are still to be written.
     pub(super) bytes: Vec<u8>,
     key: Option<PacketCipher>,
     number: u32,
@@ -96,7 +96,7 @@ impl Outgoing {
         Outgoing { bytes: Vec::new(), key: None, number: 0, random: SystemRandom::new() }
     }
 
-    /// From now on packets are encrypted with this key.
+    /// Decrypts all later packets with `key`.
     pub(super) fn use_key(&mut self, key: PacketCipher) {
         self.key = Some(key);
     }

@@ -1,4 +1,4 @@
-//! The lower half of SSH: the first lines, keys, and messages in between.
+//! The lower half of SSH: exchanges the first lines and the keys, and passes all other messages on.
 
 use std::io;
 
@@ -9,7 +9,8 @@ use super::{
     packets::{Incoming, Outgoing},
 };
 
-/// OpenSSH says that its output is closed (`eow@openssh.com`) only to servers whose name begins as its own.
+/// The server's identification line. OpenSSH reports that its output is closed (`eow@openssh.com`) only to servers
+/// whose name begins like its own.
 const OUR_LINE: &[u8] = b"SSH-2.0-OpenSSH_compatible tidegate";
 const DISCONNECT: u8 = 1;
 const DEBUG: u8 = 4;
@@ -23,10 +24,11 @@ pub(super) struct Transport {
     greetings: Greetings,
     /// The digest of the first exchange of keys.
     connection: Option<Vec<u8>>,
-    /// Used once the client says so.
+    /// The next key for the client's packets, which takes effect when the client sends `NEWKEYS`.
     next_key: Option<PacketCipher>,
     ignores_next: bool,
-    /// From the client's offer to its new key, only messages about keys may be sent.
+    /// Whether a key exchange is in progress. From the client's offer to its new key, only key exchange messages may be
+    /// sent.
     pub(super) is_exchanging: bool,
 }
 
@@ -46,7 +48,7 @@ impl Transport {
         })
     }
 
-    /// The next message that is not about keys. `None`: more bytes are needed.
+    /// Returns the next message that is not part of a key exchange, or `None` if more bytes are needed.
     ///
     /// # Errors
     ///
@@ -81,7 +83,7 @@ impl Transport {
         Ok(None)
     }
 
-    /// Tells the client why the connection ends.
+    /// Queues a `DISCONNECT` message for the client, with `error` as the reason.
     pub(super) fn disconnect(&mut self, error: &io::Error) -> io::Result<()> {
         let message =
             Message::new(DISCONNECT).u32(PROTOCOL_ERROR).bytes(error.to_string().as_bytes()).bytes(b"");

@@ -1,4 +1,5 @@
-//! What the launcher leaves in the attempt's folder for the processes of a batch script: its programs, nodes and variables.
+//! The data that the launcher writes to the attempt's folder for the processes of a batch script: its programs, nodes
+//! and variables.
 
 use std::{
     env, fs, io,
@@ -24,7 +25,7 @@ const FILE: &str = "allocation";
 /// The names under which a script finds `programs.sh`.
 const PROGRAMS: &str =
     "srun sbatch salloc squeue sacct sinfo scancel scontrol sbcast seff sstat mpirun mpiexec";
-/// Where Lmod and Environment Modules define `module` for login shells.
+/// The files in which Lmod and Environment Modules define `module` for login shells.
 const MODULE_PROFILES: [&str; 3] =
     ["/etc/profile.d/z00_lmod.sh", "/etc/profile.d/lmod.sh", "/etc/profile.d/modules.sh"];
 
@@ -34,9 +35,9 @@ pub(in crate::ranks) struct SlurmAllocation {
     pub(super) plan: RanksPlan,
     pub(super) slurm: SlurmPlan,
     pub(super) folder: PathBuf,
-    /// The name of each instance. Those on one machine that joined have the same.
+    /// The node name of each instance. Instances on the same joined machine have the same name.
     pub(super) nodes: Vec<String>,
-    /// The launcher's process, and what is added to its variables.
+    /// The process id of the launcher. `variables` are added to that process's environment.
     pub(super) launcher: u32,
     pub(super) variables: Variables,
     /// Paths that differ between instances. The first two are spellings of the working folder.
@@ -103,13 +104,13 @@ impl SlurmAllocation {
             .map_err(io::Error::other)
     }
 
-    /// The number of tasks on each instance.
+    /// Returns the number of tasks on each instance.
     pub(super) fn tasks(&self) -> Vec<u32> {
         let nodes = self.plan.instances();
         (0..nodes).map(|node| self.slurm.settings.tasks_on(node, nodes)).collect()
     }
 
-    /// The CPUs of each instance that steps share out.
+    /// Returns the number of CPUs on each instance that are divided among steps.
     pub(super) fn cpus(&self) -> u32 {
         let settings = &self.slurm.settings;
         settings
@@ -191,7 +192,8 @@ impl SlurmAllocation {
     }
 }
 
-/// Makes `SLURM_*` variables. Each entry has names without that prefix, separated by spaces, and their common value.
+/// Builds `SLURM_*` variables. Each entry has names without that prefix, separated by spaces, and their common value.
+/// Entries whose value is `None` are skipped.
 pub(super) fn make_variables<const N: usize>(
     values: [(&'static str, Option<String>); N],
 ) -> impl Iterator<Item = (String, String)> {
@@ -200,7 +202,7 @@ pub(super) fn make_variables<const N: usize>(
     })
 }
 
-/// A number for each node, as in `2(x3),1`.
+/// Formats one count per node in Slurm's compressed notation, as in `2(x3),1`.
 pub(super) fn format_counts(counts: &[u32]) -> String {
     let text = |same: &[u32]| {
         if same.len() == 1 { same[0].to_string() } else { format!("{}(x{})", same[0], same.len()) }

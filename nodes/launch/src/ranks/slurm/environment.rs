@@ -15,7 +15,7 @@ pub(super) type Variables = BTreeMap<String, String>;
 
 const LIMITS: [Resource; 4] = [Resource::Stack, Resource::Nofile, Resource::Core, Resource::Memlock];
 
-/// What a script has set by `ulimit` and `umask`.
+/// The limits that a script has set with `ulimit` and `umask`.
 #[derive(Debug, Clone, Copy, Serialize, Deserialize)]
 pub(super) struct ShellLimits {
     soft: [Option<u64>; 4],
@@ -40,7 +40,7 @@ impl ShellLimits {
     }
 }
 
-/// What a script has at its start on one instance.
+/// The variables and paths that a script starts with on one instance.
 #[derive(Debug, Clone, Serialize, Deserialize)]
 pub(super) struct ScriptStart {
     pub(super) variables: Variables,
@@ -65,7 +65,8 @@ impl ScriptStart {
         Ok(Self { variables, paths: job.paths.clone(), address: job.plan.own_address().to_owned() })
     }
 
-    /// A text of another instance, with the paths of this one. Instances on one host share the script's working folder.
+    /// Rewrites `text` from the instance `from` with the paths of this instance. Instances on one host share the
+    /// script's working folder.
     pub(super) fn adopt_text(&self, from: &Self, text: &str) -> String {
         match from.paths.iter().position(|path| text.contains(path)) {
             Some(at @ 0..2) if self.address == from.address && Path::new(&from.paths[at]).is_dir() => {
@@ -76,7 +77,8 @@ impl ScriptStart {
         }
     }
 
-    /// What the script has set is passed on. What it has left alone gets the value of this instance.
+    /// Adapts `variables` from the instance `from` to this instance. Values that the script has set are passed on, and
+    /// those that it has left alone get this instance's value.
     pub(super) fn adopt_variables(&self, from: &Self, variables: Variables) -> Variables {
         let adopt = |(name, value): (String, String)| {
             let value = match (from.variables.get(&name), self.variables.get(&name)) {

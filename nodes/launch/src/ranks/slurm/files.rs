@@ -8,7 +8,7 @@ use std::{
 
 use super::{SlurmError, environment::Variables};
 
-/// Fills in `%j` and the like, from the variables of the script or of a task.
+/// Expands `%j` and the like in the file name `pattern`, from the variables of the script or of a task.
 pub(super) fn file_name(pattern: &str, variables: &Variables) -> String {
     let get = |name: &str| variables.get(&format!("SLURM{name}")).cloned();
     let mut name = String::new();

@@ -60,7 +60,8 @@ fn are_resolved(hosts: &[String], addresses: &[String], resolve: impl Fn(&str) -
     })
 }
 
-/// The defaults of `--local-addr` and `--rdzv-conf` on this instance.
+/// Returns the variables that set the defaults of `torchrun`'s `--local-addr` and `--rdzv-conf` on this instance. The
+/// result is empty if all instances are on one host.
 pub(super) fn for_torchrun(plan: &RanksPlan) -> Vec<(&'static str, String)> {
     if is_on_one_host(plan) {
         return Vec::new();
@@ -75,7 +76,8 @@ pub(super) fn for_torchrun(plan: &RanksPlan) -> Vec<(&'static str, String)> {
     variables
 }
 
-/// Of the tasks on the first node, only the first can listen at the port of the rendezvous.
+/// Removes `is_host=1` from the variables of `task` unless it is the first task on its node. Only one task can listen
+/// at the port of the rendezvous.
 pub(super) fn keep_one_host(task: &mut Variables) {
     let has = |name: &str, value: &str| task.get(name).is_some_and(|found| found == value);
     if has(PET_RDZV_CONF, IS_HOST) && !has("SLURM_LOCALID", "0") {
@@ -91,7 +93,7 @@ fn is_on_one_host(plan: &RanksPlan) -> bool {
     plan.addresses.iter().all(|address| address == plan.first_address())
 }
 
-/// Empty if the name is unknown.
+/// Resolves the host name `name`. The result is empty if the name is unknown.
 fn addresses_of(name: &str) -> Vec<IpAddr> {
     (name, 0).to_socket_addrs().into_iter().flatten().map(|found| found.ip()).collect()
 }

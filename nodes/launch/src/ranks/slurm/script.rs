@@ -147,7 +147,8 @@ impl ScriptStop<'_> {
     }
 }
 
-/// The agent has made a shell's command line of the script, unless that is a single simple command.
+/// Returns the program and arguments that run the batch script. The agent has wrapped the script in a shell's command
+/// line, unless it is a single simple command. A wrapped script is written to a file, which its interpreter then runs.
 fn build_command_line(job: &SlurmAllocation, path: &str) -> io::Result<Vec<String>> {
     let text = match job.plan.command.as_slice() {
         [shell, option, text] if option == "-c" && (shell == "/bin/bash" || shell == "/bin/sh") => text,

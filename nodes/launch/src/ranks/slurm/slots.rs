@@ -1,4 +1,5 @@
-//! Shares the CPUs and GPUs of a run out among the steps that run at once. Each is a locked file, so it is free when `srun` ends.
+//! Divides the CPUs and GPUs of a run among the steps that run at once. Each CPU and GPU is a locked file, so it is
+//! freed when `srun` ends.
 
 use std::{
     cmp::Reverse,
@@ -13,7 +14,7 @@ use super::{SlurmAllocation, SlurmError, step::JobStep};
 
 const PAUSE: Duration = Duration::from_millis(50);
 
-/// What a step has of one instance.
+/// A step's share of one instance.
 #[derive(Debug)]
 pub(super) struct NodeShare {
     pub(super) instance: u32,
@@ -37,7 +38,7 @@ impl NodeShare {
     }
 }
 
-/// Blocks until the step has room. Returns its number, and its shares.
+/// Blocks until enough CPUs and GPUs are free for `step`, and reserves them. Returns the step's number and its shares.
 pub(super) fn reserve(job: &SlurmAllocation, step: &JobStep) -> Result<(u64, Vec<NodeShare>), SlurmError> {
     let alone = place(step, free(job, step, false)?).ok_or(SlurmError::TooLarge)?;
     let shares = if step.overlaps {
@@ -60,7 +61,8 @@ pub(super) fn reserve(job: &SlurmAllocation, step: &JobStep) -> Result<(u64, Vec
     Ok((number, shares))
 }
 
-/// All that the step could have: what it can `lock`, or all that the run has.
+/// Returns the CPUs and GPUs that `step` could use on each instance: with `lock`, those that it can lock, and otherwise
+/// all that the run has.
 fn free(job: &SlurmAllocation, step: &JobStep, lock: bool) -> io::Result<Vec<NodeShare>> {
     let slots = |instance: u32, kind: &str, count: u32| {
         let mut free = Vec::new();
@@ -87,7 +89,8 @@ fn free(job: &SlurmAllocation, step: &JobStep, lock: bool) -> io::Result<Vec<Nod
     step.candidates.iter().map(share).collect()
 }
 
-/// Spreads the tasks evenly over the nodes with most room, and frees the rest. `None` if they do not fit.
+/// Spreads the tasks evenly over the nodes with the most free capacity, and releases the rest. Returns `None` if the
+/// tasks do not fit.
 fn place(step: &JobStep, mut nodes: Vec<NodeShare>) -> Option<Vec<NodeShare>> {
     let wanted = step.nodes.unwrap_or(nodes.len() as u32).min(step.tasks).max(1);
     let cpus = if step.overcommits { 0 } else { step.cpus_per_task };

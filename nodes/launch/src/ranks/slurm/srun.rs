@@ -1,4 +1,4 @@
-//! `srun`: starts the tasks of a step, and is their input and output until all have ended.
+//! Implements `srun`, which starts the tasks of a step and relays their input and output until all have ended.
 
 use std::{
     fs::{self, File},
@@ -37,9 +37,9 @@ use crate::ranks::{
     stand_in::{self, StandInRequest},
 };
 
-/// How long the next task may take to connect.
+/// The timeout for the next task to connect.
 const CONNECT: Duration = Duration::from_secs(120);
-/// When the whole run is stopped, each task gets SIGTERM from its own node within this time.
+/// The time within which each task gets SIGTERM from its own node when the whole run is stopped.
 const OWN_SIGNAL: Duration = Duration::from_secs(1);
 
 type TaskLink = (SealedSender, SealedReceiver);
@@ -54,7 +54,7 @@ struct RunningTask {
     node: String,
     /// Standard output and error.
     files: [File; 2],
-    /// `None` when it has ended.
+    /// The connection to the task's supervisor, or `None` once the task has ended.
     to: Option<SealedSender>,
 }
 
@@ -96,7 +96,7 @@ pub(super) async fn run(job: &SlurmAllocation, step: JobStep) -> Result<RankEnd,
     })
 }
 
-/// The tasks, by rank.
+/// Builds the description of each task of `step`, ordered by rank.
 fn describe(
     job: &SlurmAllocation,
     step: &JobStep,
@@ -178,7 +178,8 @@ fn start_supervisors(
     mpi::for_step(&hosts, step.tasks, &line).stdin(Stdio::null()).spawn().map(Some)
 }
 
-/// The links to all tasks, by rank. `None` if some do not come.
+/// Accepts the connections of all `count` tasks, and returns them ordered by rank. Returns `None` if some do not
+/// connect in time.
 async fn accept(
     listener: TcpListener,
     key: Arc<SealingKey>,
@@ -240,7 +241,8 @@ async fn announce_limits(events: mpsc::Sender<StepEvent>) {
     }
 }
 
-/// Reads a piece of input for each permit, so that it is read only as fast as a task takes it.
+/// Spawns a thread that reads one chunk of `input` for each permit of the returned semaphore, so that input is read
+/// only as fast as a task consumes it.
 fn read_input(mut input: File, events: mpsc::Sender<StepEvent>) -> Arc<Semaphore> {
     let wanted = Arc::new(Semaphore::new(1));
     let permits = wanted.clone();
@@ -259,7 +261,7 @@ fn read_input(mut input: File, events: mpsc::Sender<StepEvent>) -> Arc<Semaphore
     wanted
 }
 
-/// Returns the highest exit code of the tasks.
+/// Relays input, output and signals until all tasks have ended, and returns the highest of their exit codes.
 async fn supervise(
     step: &JobStep,
     mut tasks: Vec<RunningTask>,

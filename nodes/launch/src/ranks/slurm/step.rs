@@ -1,4 +1,4 @@
-//! What one call of `srun` asks for.
+//! Parses the options of one call of `srun`.
 
 use std::{
     env,
@@ -18,7 +18,7 @@ use super::{
 };
 use crate::ranks::{mpi, own_variables};
 
-/// Options that are accepted silently: every step behaves so anyway, or Slurm too ignores them within a job.
+/// Options that are accepted silently: every step behaves that way anyway, or Slurm too ignores them within a job.
 const AS_ALWAYS: &str = "exact exclusive unbuffered quiet verbose job-name partition account qos jobid external-launcher quit-on-interrupt";
 /// Options on which no result depends.
 const WITHOUT_EFFECT: &str = "cpu-bind cpu_bind mem-bind gpu-bind hint distribution threads-per-core ntasks-per-core \
@@ -33,7 +33,7 @@ const DEFAULTS: [(&str, &str); 4] = [
 ];
 /// Names the program of `--task-prolog` for the supervisor of each task.
 pub(super) const TASK_PROLOG: &str = "SLURM_TASK_PROLOG";
-/// A program names its libraries within so many bytes.
+/// The number of bytes at the start of a file that are searched for the libraries that a program uses.
 const HEAD_BYTES: u64 = 4 << 20;
 
 #[derive(Debug, Clone, Default)]
@@ -41,7 +41,7 @@ pub(super) struct JobStep {
     pub(super) command: Vec<String>,
     pub(super) variables: Variables,
     pub(super) folder: PathBuf,
-    /// The instances that it may use.
+    /// The instances that the step may use.
     pub(super) candidates: Vec<u32>,
     pub(super) nodes: Option<u32>,
     pub(super) tasks: u32,
@@ -53,12 +53,13 @@ pub(super) struct JobStep {
     pub(super) gpu_binding: Option<GpuBinding>,
     /// The ranks go round the nodes, and do not fill one after the other.
     pub(super) is_cyclic: bool,
-    /// It does not wait for the CPUs and GPUs of other steps.
+    /// Whether the step starts without waiting for the CPUs and GPUs of other steps.
     pub(super) overlaps: bool,
     pub(super) overcommits: bool,
     pub(super) label: bool,
     pub(super) kill_on_bad_exit: bool,
-    /// Seconds from its start, and from the end of its first task, until all tasks are killed; 0 is for ever.
+    /// The time from the step's start until all its tasks are killed, in seconds. `wait` is the same, counted from the
+    /// end of the first task. 0 means no limit.
     pub(super) time: u64,
     pub(super) wait: u64,
     pub(super) input: Option<String>,
@@ -66,7 +67,7 @@ pub(super) struct JobStep {
     pub(super) error: Option<String>,
     pub(super) append: bool,
     pub(super) is_mpi: Option<bool>,
-    /// The command is the shell line of a daemon of `mpirun`.
+    /// Whether the command is the shell line of a daemon of `mpirun`.
     pub(super) is_daemon: bool,
 }
 
@@ -108,7 +109,7 @@ impl JobStep {
         Ok(step)
     }
 
-    /// What `mpirun` asks of `ssh`.
+    /// Creates the step that runs `line` on `host`, for a `mpirun` that calls `ssh` to start a daemon.
     pub(super) fn for_daemon(
         job: &SlurmAllocation,
         host: &str,
@@ -233,7 +234,7 @@ fn resolve_instances(job: &SlurmAllocation, list: &str) -> Result<Vec<u32>, Slur
     }
 }
 
-/// Whether a word of the command is a program that is linked with Open MPI, or a script that imports `mpi4py`.
+/// Returns `true` if a word of `command` is a program that is linked with Open MPI, or a script that imports `mpi4py`.
 fn uses_open_mpi(command: &[String]) -> bool {
     let path = env::var_os(PATH).unwrap_or_default();
     let program = env::split_paths(&path).map(|folder| folder.join(&command[0])).find(|file| file.is_file());

@@ -1,4 +1,5 @@
-//! The supervisor of one task: gets it from `srun`, starts it in its own process group, and carries its input and output.
+//! The supervisor of one task: receives the task from `srun`, starts it in its own process group, and relays its input
+//! and output.
 
 use std::{fs, io, path::Path, process::Stdio, time::Duration};
 
@@ -28,9 +29,9 @@ use crate::ranks::{
     mpi, own_variables, server,
 };
 
-/// The most input or output in one message. A longer line is broken.
+/// The maximum amount of input or output in one message. A longer line is split.
 pub(super) const CHUNK_BYTES: usize = 64 << 10;
-/// The signals that `srun` passes on.
+/// The signals that `srun` forwards to its tasks.
 pub(super) const SIGNALS: [i32; 5] =
     [libc::SIGTERM, libc::SIGINT, libc::SIGHUP, libc::SIGUSR1, libc::SIGUSR2];
 
@@ -41,7 +42,7 @@ pub(super) struct StepTask {
     /// The variables of `srun`. `start` has those with which the script began on its instance.
     pub(super) variables: Variables,
     pub(super) start: ScriptStart,
-    /// The variables that tell the task its place in the step.
+    /// The variables that give the task's position in the step.
     pub(super) place: Variables,
     pub(super) limits: ShellLimits,
     pub(super) gpus: Vec<u32>,
@@ -49,17 +50,17 @@ pub(super) struct StepTask {
     pub(super) is_daemon: bool,
 }
 
-/// What `srun` sends to a supervisor after the [`StepTask`].
+/// A message that `srun` sends to a supervisor after the [`StepTask`].
 #[derive(Debug, Clone, Serialize, Deserialize)]
 pub(super) enum ToTask {
-    /// Empty at the end.
+    /// A chunk of standard input. An empty chunk marks the end.
     Input(#[serde(with = "serde_bytes")] Vec<u8>),
     Signal(i32),
-    /// For the task's own process alone.
+    /// The signal that announces the time limit. It goes only to the task's own process, not to its children.
     LimitSignal(i32),
 }
 
-/// What a supervisor sends to `srun` after its rank.
+/// A message that a supervisor sends to `srun` after its rank.
 #[derive(Debug, Serialize, Deserialize)]
 pub(super) enum FromTask {
     Output {
@@ -67,7 +68,7 @@ pub(super) enum FromTask {
         #[serde(with = "serde_bytes")]
         text: Vec<u8>,
     },
-    /// The task has taken so many pieces of input.
+    /// The number of input chunks that the task has consumed.
     Took(u64),
     Ended(RankEnd),
 }
@@ -259,7 +260,7 @@ async fn feed(
     Ok(())
 }
 
-/// Sends whole lines, so that those of different tasks do not mix.
+/// Copies one output stream of the task to `srun`. Sends whole lines, so that those of different tasks do not mix.
 async fn copy(
     mut from: impl AsyncRead + Unpin,
     is_error: bool,

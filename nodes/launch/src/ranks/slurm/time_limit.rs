@@ -1,7 +1,8 @@
-//! How a script outlives its time limit: the signal of `--signal`, and `scontrol requeue`.
+//! Lets a script outlive its time limit, with the signal of `--signal` and with `scontrol requeue`.
 //!
-//! Each instance has its own limit, which counts from its own start. The first launcher whose signal is due tells the hub, so all
-//! tasks get it at the same moment. The script's supervisor or each `srun` waits for it at its launcher.
+//! Each instance has its own limit, which counts from its own start. The first launcher whose signal is due notifies
+//! the hub, so all tasks get the signal at the same moment. The script's supervisor or each `srun` waits for it at its
+//! launcher.
 
 use std::{io, time::Duration};
 
@@ -19,9 +20,10 @@ use crate::ranks::{
     stand_in::{self, StandInRequest},
 };
 
-/// A user can change the limit while the script runs.
+/// The interval for rereading the time limit, which a user can change while the script runs.
 const CHECK_EVERY: Duration = Duration::from_millis(500);
-/// When a signal comes that was due before the start. Slurm looks this often, and a program needs time to set its handler.
+/// The delay of a signal that was due before the script started. Slurm checks at this interval, and a program needs
+/// time to set its handler.
 const OVERDUE: Duration = Duration::from_secs(30);
 
 /// A launcher's timer for the signal.
@@ -37,7 +39,7 @@ pub(in crate::ranks) struct LimitAlarm {
 }
 
 impl LimitAlarm {
-    /// `None` if the script has asked for no signal.
+    /// Creates the timer, or returns `None` if the script has requested no signal.
     pub(in crate::ranks) fn new(slurm: &SlurmPlan, files: &RanksFiles, started: Instant) -> Option<Self> {
         Some(Self {
             signal: slurm.settings.limit_signal()?,
@@ -73,7 +75,7 @@ impl LimitAlarm {
         self.listeners.push(listener);
     }
 
-    /// Tells the listeners, once for each limit.
+    /// Notifies the listeners of the signal, at most once for each limit.
     pub(in crate::ranks) fn ring(&mut self) {
         let limit_ms = self.limit_ms();
         if std::mem::replace(&mut self.announced_limit_ms, limit_ms) != limit_ms {
@@ -84,7 +86,8 @@ impl LimitAlarm {
     }
 }
 
-/// The number of the next signal. `None` once the run is being stopped.
+/// Waits for the next signal that announces the time limit, and returns its number. Returns `None` once the run is
+/// being stopped.
 pub(super) async fn next_signal() -> Option<i32> {
     match spawn_blocking(|| stand_in::send_request(&StandInRequest::LimitSignal)).await {
         Ok(Ok(RankEnd::Signal(number))) => Some(number),
@@ -101,7 +104,7 @@ pub(super) fn send_signal(process: Option<u32>, number: i32) -> io::Result<()> {
     }
 }
 
-/// `scontrol requeue`, for the job or the array task that calls it.
+/// Implements `scontrol requeue` for the job or the array task that calls it.
 pub(super) fn requeue(job: &SlurmAllocation, args: &[String]) -> Result<RankEnd, SlurmError> {
     // An array task that is a run of its own has the variables of its array from its job.
     let get =

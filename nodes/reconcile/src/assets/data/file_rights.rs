@@ -10,7 +10,8 @@ use tidegate_scheduler::access::{AccessRole, Requester};
 static ACCOUNTS: LazyLock<Accounts> =
     LazyLock::new(|| Accounts::new(std::env::var(TIDEGATE_UNIX_USER).ok().filter(|name| !name.is_empty())));
 
-/// The rights of a caller who has no Unix user, which are those of the default user of runs. `None` means the server's own.
+/// Returns the Unix user for a caller who has none, which is the default user of runs. `None` means the server's own
+/// user.
 pub(super) async fn resolve_default_user(
     app: &Services,
     caller: &Requester,

@@ -1,4 +1,5 @@
-//! Finds the files at an address, and reaches datastores for users, who never get their credentials.
+//! Finds the files at an address, and accesses datastores on behalf of users, who never get the datastores'
+//! credentials.
 
 use super::{file_rights, store_calls};
 use crate::assets::models;
@@ -20,18 +21,18 @@ use tidegate_store::{ContentAddress, FolderTree};
 use tokio::sync::oneshot;
 use tokio::time::timeout;
 
-/// A request waits this long for a silent store.
+/// How long a request waits for a store that does not respond.
 const STORE_TIMEOUT: Duration = Duration::from_secs(20);
-/// How long a directory may take to show that it exists.
+/// The timeout for checking that a store's root directory exists.
 const ROOT_TIMEOUT: Duration = Duration::from_secs(10);
 
 pub enum FoundFiles {
-    /// With `true`, the only file of the folder is meant.
+    /// A folder in the blob store. If the flag is `true`, the address refers to the folder's only file.
     Stored(FolderTree, bool),
     Remote(Box<RemotePath>),
 }
 
-/// The files, and the run that made them.
+/// Finds the files at `address`, and returns them with the name of the run that produced them, if any.
 pub(super) async fn find(
     app: &Services,
     caller: &Requester,
@@ -77,7 +78,7 @@ pub(super) async fn find(
     Ok((files, run))
 }
 
-/// The files at a path below an address, if this controller can read them for the caller.
+/// Finds the files at the path `below` under `address`. Fails if this controller cannot read them for the caller.
 pub async fn find_below(
     app: &Services,
     caller: &Requester,
@@ -119,7 +120,8 @@ pub async fn check_reachable(
     )))
 }
 
-/// The run and the address in a datastore, if `azureml://jobs/RUN/outputs/OUTPUT[/paths/PATH]` names an output that went there.
+/// Resolves `azureml://jobs/RUN/outputs/OUTPUT[/paths/PATH]` to the name of the run and the output's address in a
+/// datastore. Returns `None` unless `address` names an output that was written to a datastore.
 pub async fn find_remote_output(
     app: &Services,
     workspace: &str,
@@ -152,7 +154,8 @@ pub async fn find_remote_output(
     Ok(Some((name, whole)))
 }
 
-/// The run of the step that writes this output of a pipeline to a datastore, and the output's name there.
+/// Finds the step that writes `output` of the pipeline `id` to a datastore. Returns the name of the step's run, and the
+/// output's name in that step.
 async fn find_remote_step(
     app: &Services,
     id: RunId,
@@ -171,7 +174,8 @@ async fn find_remote_step(
     Ok(app.read(name).await?.zip(output))
 }
 
-/// Why this controller does not open a store for the caller.
+/// Returns the reason why this controller does not open `store` for the caller and leaves it to the nodes, or `None` if
+/// it does open it.
 pub(crate) async fn only_for_nodes(
     app: &Services,
     caller: &Requester,
@@ -197,7 +201,7 @@ pub(crate) async fn only_for_nodes(
         .then_some("your runs have a Unix user, and the server would use this directory with other rights"))
 }
 
-/// Works with a store on another thread.
+/// Opens the store of `path`, runs `work` with it on another thread, and waits for the result.
 pub async fn with_remote<T: Send + 'static>(
     app: &Services,
     caller: &Requester,
@@ -208,7 +212,8 @@ pub async fn with_remote<T: Send + 'static>(
     start(app, caller, workspace, path, work).await?.await.map_err(internal)
 }
 
-/// Starts work with a store on another thread. The work continues even if the returned future is dropped.
+/// Spawns a thread that opens the store of `path` and runs `work` with it, and returns a receiver for the result. The
+/// work continues even if the receiver is dropped.
 pub async fn start<T: Send + 'static, W: FnOnce(&Remote) -> Result<T, RemoteError> + Send + 'static>(
     app: &Services,
     caller: &Requester,
@@ -233,7 +238,7 @@ pub async fn start<T: Send + 'static, W: FnOnce(&Remote) -> Result<T, RemoteErro
     store_calls::start(workspace, &store, move || work(&Remote::open(&path, &access)?)).await
 }
 
-/// Converts a store's error into one that clients do not retry, so that the user sees what the store has said.
+/// Converts a store's error into one that clients do not retry, so that the user sees the store's own message.
 pub fn problem(error: &RemoteError) -> ReconcileError {
     let is_top = matches!(DataAddress::parse(&error.address), Some(DataAddress::Datastore { path, .. }) if path.is_empty());
     let advice = match error.fault {

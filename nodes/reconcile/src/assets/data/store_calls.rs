@@ -1,11 +1,12 @@
-//! Runs calls to datastores on threads of their own, and limits how many threads one datastore can hold.
+//! Runs each call to a datastore on its own thread, and limits how many threads one datastore can occupy.
 
 use crate::error::{ReconcileFault, ReconcileResult, internal};
 use tidegate_admission::shares::{ShareHolder, TakenShare, WAIT_TIMEOUT, budgets};
 use tidegate_spec::RemoteStore;
 use tokio::sync::oneshot;
 
-/// Starts a call. It continues even if the receiver is dropped, and counts until it has really returned.
+/// Spawns a thread for `call`, and returns a receiver for the result. The call continues even if the receiver is
+/// dropped, and counts against the limits until it has returned.
 pub(super) async fn start<T: Send + 'static>(
     workspace: &str,
     store: &RemoteStore,
@@ -23,7 +24,8 @@ pub(super) async fn start<T: Send + 'static>(
     Ok(result)
 }
 
-/// The narrowest share comes first, so that those who wait for a hung datastore hold nothing that others need.
+/// Acquires the budget shares that a call to `store` needs. The narrowest share is taken first, so that callers who
+/// wait for a hung datastore hold nothing that others need.
 async fn take_shares(workspace: &str, store: &RemoteStore) -> ReconcileResult<Vec<TakenShare>> {
     let of_workspace = ShareHolder::Workspace(workspace.to_owned());
     let caller = ShareHolder::current();

@@ -1,4 +1,5 @@
-//! Pins the inputs that a run has made, as outputs or with MLflow: the job gets the address of their files as they are now.
+//! Pins the inputs that another run has produced, as outputs or with MLflow: the job gets the address of their files as
+//! they are now.
 
 use super::source;
 use crate::assets::data::source::find_remote_output;
@@ -12,7 +13,8 @@ use tidegate_scheduler::access::{AccessRole, Requester};
 use tidegate_spec::{CommandJob, JobInput, PipelineDocument, is_logged_address};
 use tidegate_store::ContentAddress;
 
-/// It is cheap for a command without such inputs, since every job is asked.
+/// Pins those inputs of a command job that another run has produced. This is called for every job, so it is cheap for a
+/// command without such inputs.
 pub async fn pin_logged(
     app: &Services,
     caller: &Requester,
@@ -21,7 +23,7 @@ pub async fn pin_logged(
     pin(app, caller, &request.workspace, &mut request.job, "job").await.map(drop)
 }
 
-/// The same for the inputs of a pipeline and of its steps.
+/// Pins those inputs of a pipeline and of its steps that another run has produced.
 pub(crate) async fn pin_logged_in_pipeline(
     app: &Services,
     caller: &Requester,
@@ -37,7 +39,8 @@ pub(crate) async fn pin_logged_in_pipeline(
     Ok(())
 }
 
-/// Returns whether it has changed the command job, which stands at `key`.
+/// Pins those inputs of `job` that another run has produced, and returns `true` if that changed the job. `key` is the
+/// job's dotted path, for errors.
 async fn pin(
     app: &Services,
     caller: &Requester,
@@ -67,7 +70,8 @@ async fn pin(
     Ok(true)
 }
 
-/// The address of a folder with the files or of their place in a datastore, and whether `address` names its only file.
+/// Resolves `address` to the address of a stored folder with its files, or of their location in a datastore. Also
+/// returns whether `address` names the folder's only file.
 async fn resolve_content(
     app: &Services,
     caller: &Requester,

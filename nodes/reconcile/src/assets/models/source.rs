@@ -1,4 +1,4 @@
-//! Finds the files that a model is registered from, and the run that made them.
+//! Finds the files that a model is registered from, and the run that produced them.
 
 use crate::assets::data::source::find_remote_output;
 use crate::error::{ReconcileResult, internal, invalid, not_found};
@@ -19,7 +19,7 @@ use tidegate_spec::DataKind;
 use tidegate_store::tracking::{ItemKind, TrackingChange, job_run_id};
 use tidegate_store::{ContentAddress, Digest, FolderTree};
 
-/// Replaces a `path` that lies in a run by the address of its content, and adds the lineage.
+/// Replaces the model's `path`, if that lies in a run, with the address of its content, and adds the lineage.
 pub(crate) async fn fill(
     app: &Services,
     caller: &Requester,
@@ -86,7 +86,8 @@ fn extract_part(whole: &FolderTree, path: &str) -> ReconcileResult<Option<(Folde
     whole.extract_part(path).map_err(|error| invalid(format!("`{path}` cannot be used on its own: {error}")))
 }
 
-/// Where else the files may be that an address has not found.
+/// Returns a hint for an error message about where else the files may be that an address did not find. The hint may be
+/// empty.
 async fn build_hint(app: &Services, addressed: &AddressedRun, is_default: bool) -> ReconcileResult<String> {
     let AddressedRun { run, element, .. } = addressed;
     Ok(if addressed.is_whole_array() {
@@ -117,7 +118,8 @@ async fn checkpoint_part(
     Ok(part)
 }
 
-/// Gives a model the files and the lineage of what was logged with MLflow in the workspace.
+/// Sets the files and the lineage of `model` from the artifacts at `source`, which were logged with MLflow in the
+/// workspace.
 pub async fn from_artifacts(
     app: &Services,
     caller: &Requester,
@@ -135,7 +137,8 @@ pub async fn from_artifacts(
     Ok(())
 }
 
-/// Lets the metrics and parameters of a new version outlast its job. This comes first, so that no version is without them.
+/// Marks the metrics and parameters of a new model version to be kept after its job is deleted. This is done before the
+/// version is added, so that no version is without them.
 pub async fn keep_results(
     app: &Services,
     caller: &Requester,
@@ -159,7 +162,8 @@ pub async fn keep_results(
     Ok(())
 }
 
-/// Makes a stored folder of the workspace the content of a model.
+/// Sets the stored folder `digest` as the content of `model`, and records the folder as the caller's upload to the
+/// workspace.
 async fn keep(
     app: &Services,
     caller: &Requester,
@@ -177,7 +181,8 @@ async fn keep(
     Ok(app.admission.note_upload(&caller.user, Some(workspace), content).await?)
 }
 
-/// What a run has logged outlasts it, so only its name may be left.
+/// Loads the lineage of the run named `job`. What a run has logged outlasts the run, so the lineage may have only the
+/// name.
 pub async fn load_job_lineage(
     app: &Services,
     workspace: &str,

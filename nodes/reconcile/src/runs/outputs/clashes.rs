@@ -1,4 +1,4 @@
-//! Names the paths to which the instances of a distributed run have written different files.
+//! Reports the paths to which the instances of a distributed run have written different files.
 
 use super::{DEFAULT_OUTPUT, OutputScope, RunOutputs};
 use crate::error::ReconcileResult;
@@ -6,12 +6,14 @@ use crate::runs::live::LiveRun;
 use crate::services::Services;
 use tidegate_store::PathClash;
 
-/// A note names at most so many files.
+/// The maximum number of files that a note names.
 const NAMED: usize = 5;
-/// Tidegate itself writes these on each instance of a cluster, so no user can avoid their clashes.
+/// The paths of the logs that Tidegate itself writes on each instance of a Spark, Dask or Ray cluster. No user can
+/// avoid their clashes.
 const DAEMON_LOGS: [&str; 3] = ["logs/spark/", "logs/dask/", "logs/ray-start.txt"];
 
-/// A note for each output with such files, once the run has ended.
+/// Returns a note for each output in which the instances of `run` have written different files to the same path. There
+/// are none until the run has ended.
 pub async fn clash_notes(app: &Services, run: &LiveRun) -> ReconcileResult<Vec<String>> {
     let mut notes = Vec::new();
     if run.gang.is_none() || !run.state.is_over() {

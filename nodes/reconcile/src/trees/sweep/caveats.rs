@@ -1,4 +1,4 @@
-//! Says why the best trial of a sweep may not have the best model.
+//! Explains why the best trial of a sweep may not have the best model.
 
 use super::facts::{SweepSnapshot, TrialValue};
 use super::messages::number;
@@ -10,10 +10,10 @@ use tidegate_scheduler::tree::sweep::TrialPhase;
 use tidegate_spec::SweepSettings;
 
 const BY_LAST_VALUE: &str = "`objective.score: last` or `--score last`";
-/// A last value within this fraction of the score is noise, and not worth a note.
+/// The fraction of the score within which a last value counts as noise, and is not worth a note.
 const NEGLIGIBLE_GAP: f64 = 0.01;
 
-/// The caveats of a run that has steps or trials. A pipeline has none.
+/// Returns the caveats of `run`, which has steps or trials. A pipeline has none.
 pub async fn load_for_run(app: &Services, run: RunId) -> ReconcileResult<Vec<String>> {
     let plan = plan_of_run(app, run).await?;
     let Some((sweep, _)) = plan.sweep() else { return Ok(Vec::new()) };
@@ -22,7 +22,7 @@ pub async fn load_for_run(app: &Services, run: RunId) -> ReconcileResult<Vec<Str
 }
 
 impl SweepSnapshot {
-    /// What a user should know before using the outputs of the best trial.
+    /// Returns the notes that a user should read before using the outputs of the best trial.
     pub fn caveats(&self, sweep: &SweepSettings, values: &[TrialValue]) -> Vec<String> {
         let Some(best) = self.best(sweep, values) else { return Vec::new() };
         self.worse_end(sweep, values, best)
@@ -31,7 +31,8 @@ impl SweepSnapshot {
             .collect()
     }
 
-    /// Most programs save their last weights, which are not those of their best value.
+    /// Returns a note if the `best` trial has diverged, or has ended with a worse value than its score. Most programs
+    /// save their last weights, which are not those of their best value.
     fn worse_end(&self, sweep: &SweepSettings, values: &[TrialValue], best: u32) -> Option<String> {
         let metric = sweep.metric.as_ref()?;
         let name = self.name(best);

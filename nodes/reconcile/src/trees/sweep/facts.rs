@@ -19,35 +19,35 @@ use tidegate_spec::{SweepSettings, hide_passwords};
 use tidegate_store::RunHistory;
 use tidegate_store::tracking::{ItemKind, LoggedPoint, PointSummary, job_run_id};
 
-/// A note names at most so many metrics.
+/// The maximum number of metrics that a note names.
 const NAMED_METRICS: usize = 12;
-/// A sweep repeats at most so many notes of a trial.
+/// The maximum number of a trial's notes that its sweep repeats.
 const REPEATED_NOTES: usize = 3;
 
-/// What a trial has reported of the objective's metric.
+/// A summary of the values that a trial has reported for the objective's metric.
 #[derive(Clone, Copy, Default)]
 pub struct TrialValue {
-    /// The finite value that ranks it.
+    /// The finite value by which the trial is ranked, if it has one.
     pub score: Option<f64>,
     pub last: Option<LoggedPoint>,
     pub reports: u64,
 }
 
 impl TrialValue {
-    /// The last value, if it is finite.
+    /// Returns the last reported value, if it is finite.
     pub fn last_value(&self) -> Option<f64> {
         self.last.map(|point| point.value).filter(|value| value.is_finite())
     }
 }
 
-/// A sweep at one moment. It is read from a fork, so that many trials do not hold up the core.
+/// A snapshot of a sweep and its trials. It is read from a fork, so that many trials do not block the core.
 pub struct SweepSnapshot {
     pub state: State,
     pub workspace: String,
-    /// These two are by position.
+    /// The phase of each trial. Like `runs`, it is indexed by the trial's position.
     pub phases: Vec<TrialPhase>,
     pub runs: Vec<Option<RunId>>,
-    /// Since its first trial, or since it was retried.
+    /// The time since the sweep's first trial, or since the sweep was retried.
     pub elapsed: Millis,
     is_open: bool,
 }
@@ -83,7 +83,7 @@ impl SweepSnapshot {
         records.any(|record| matches!(record.verdict, Some(TrialVerdict::OverLimit(_))))
     }
 
-    /// `None` for a trial that has not begun.
+    /// Returns the state of the trial at `position`, or `None` if it has not been started.
     pub fn trial_state(&self, position: u32) -> Option<TrialState> {
         let ended = |ending| match ending {
             Ending::Completed => TrialState::Completed,
@@ -122,7 +122,7 @@ impl SweepSnapshot {
         TrialCounts { reused: steps.filter(|step| step.reused_from.is_some()).count() as u32, ..counts }
     }
 
-    /// By position. Without an objective no trial has a value.
+    /// Loads the reported values of all trials, indexed by position. Without an objective no trial has a value.
     pub async fn load_values(
         &self,
         app: &Services,
@@ -147,8 +147,10 @@ impl SweepSnapshot {
         .await
     }
 
-    /// A failed trial is never the best. One that still runs ranks with the stopped ones, or the worst would lead for having
-    /// been stopped first.
+    /// Returns the position of the best trial, if there is one.
+    ///
+    /// A failed trial is never the best. A trial that is still running ranks with the stopped ones, because otherwise
+    /// the worst would lead for having been stopped first.
     pub fn best(&self, sweep: &SweepSettings, values: &[TrialValue]) -> Option<u32> {
         sweep.rules.best(self.phases.iter().zip(values).map(|(phase, value)| match *phase {
             TrialPhase::Ended(Ending::Failed) => (*phase, None),
@@ -162,7 +164,7 @@ impl SweepSnapshot {
         trials.filter_map(|(phase, run)| run.filter(|_| *phase == TrialPhase::Ended(Ending::Completed)))
     }
 
-    /// The metrics that the first completed trials have logged.
+    /// Loads the names of the metrics that the first completed trials have logged.
     async fn load_logged_names(&self, app: &Services) -> ReconcileResult<BTreeSet<String>> {
         let workspace = self.workspace.clone();
         let runs = Vec::from_iter(self.completed().take(SILENT_TRIALS));
@@ -181,7 +183,8 @@ impl SweepSnapshot {
         .await
     }
 
-    /// Repeats the notes of the first completed trial, which name an MLflow store of the program's own, for example.
+    /// Returns a sentence that quotes the notes of the first completed trial, if it has any. They may name an MLflow
+    /// store of the program's own, for example.
     async fn quote_first_trial(&self, app: &Services) -> ReconcileResult<Option<String>> {
         let Some(run) = self.completed().next() else { return Ok(None) };
         let attempts = history::load_attempts(app, Slot { run, element: 0 }).await?;
@@ -194,7 +197,7 @@ impl SweepSnapshot {
         Ok(self.state.run(run).map(quote))
     }
 
-    /// Says what to do if trials have completed, and none has a value.
+    /// Returns advice for the user if trials have completed and none has a value.
     pub async fn explain_missing_values(
         &self,
         app: &Services,
@@ -229,7 +232,7 @@ impl SweepSnapshot {
     }
 }
 
-/// The metric of a sweep's objective, in the own runs of its trials.
+/// The metric of a sweep's objective, as logged in the trials' own tracked runs.
 pub struct ObjectiveMetric {
     workspace: String,
     name: String,
@@ -252,14 +255,15 @@ impl ObjectiveMetric {
         Ok(history.load_job_metrics(&self.workspace, runs, &self.name)?)
     }
 
-    /// The step at which a trial has logged its score.
+    /// Returns the step at which the trial `run` has logged `score`, if it has.
     pub fn find_step(&self, history: &RunHistory, run: RunId, score: f64) -> ReconcileResult<Option<i64>> {
         let mut points = self.load_points(history, run)?.into_iter().filter(|point| point.value == score);
         let point = if self.score == TrialScore::Last { points.next_back() } else { points.next() };
         Ok(point.map(|point| point.step))
     }
 
-    /// By step. History leaves out the points that a later attempt has repeated.
+    /// Loads the metric's points for the trial `run`, ordered by step. History leaves out the points that a later
+    /// attempt has repeated.
     fn load_points(&self, history: &RunHistory, run: RunId) -> ReconcileResult<Vec<LoggedPoint>> {
         let Some(item) = history.find_tracked(&self.workspace, ItemKind::Run, &job_run_id(run, 0))? else {
             return Ok(Vec::new());
@@ -271,7 +275,8 @@ impl ObjectiveMetric {
         Ok(Curve::new(self.goal, self.load_points(history, run)?.iter().map(|point| point.value)))
     }
 
-    /// The same as the score of the curve, mostly without reading it.
+    /// Computes the score of the trial `run`. The result equals the score of its curve, but `summary` mostly makes
+    /// reading the curve unnecessary.
     fn compute_value(
         &self,
         history: &RunHistory,
@@ -288,19 +293,19 @@ impl ObjectiveMetric {
     }
 }
 
-/// The curves that the leader has read, by position.
+/// The leader's cache of the trials' metric curves, indexed by position.
 #[derive(Default)]
 pub(super) struct TrialCurves {
     pub(super) curves: Vec<Curve>,
     pub(super) is_misnamed: bool,
-    /// When each trial had ended, and its summary, at the time of reading.
+    /// The end time and the summary that each trial had when its curve was read.
     read: Vec<(Option<Millis>, Option<PointSummary>)>,
-    /// Whether the name of the metric was checked, and needs no second look.
+    /// Whether the name of the metric was checked, and need not be checked again.
     is_checked: bool,
 }
 
 impl TrialCurves {
-    /// Reads what the rules need and what may have changed.
+    /// Reloads the curves that the sweep's rules need and that may have changed.
     pub(super) async fn refresh(
         &mut self,
         app: &Services,

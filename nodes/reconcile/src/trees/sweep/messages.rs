@@ -1,4 +1,4 @@
-//! What a sweep says to people.
+//! Formats the messages of a sweep for users.
 
 use tidegate_api::TrialCounts;
 use tidegate_scheduler::duration::span;
@@ -63,7 +63,8 @@ pub(super) fn counts(counts: &TrialCounts) -> String {
     format!("trials: {}{reused}", if parts.is_empty() { "none".to_owned() } else { parts.join(", ") })
 }
 
-/// What keeps an open sweep from starting more trials, and how long it may go on.
+/// Returns notes on an open sweep: the counts of its trials, what keeps it from starting more, and how much of its time
+/// limit is left.
 pub(crate) fn progress(sweep: &SweepSettings, now: &TrialCounts, elapsed: Millis) -> Vec<String> {
     let rules = &sweep.rules;
     let open = now.queued + now.running;

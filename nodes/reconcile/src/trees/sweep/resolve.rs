@@ -11,12 +11,13 @@ use tidegate_scheduler::job::Ending;
 use tidegate_scheduler::{Core, State};
 use tidegate_store::tracking::{TrackedItem, job_run_id};
 
-/// The trials that a run has started. It is empty unless the run is a sweep.
+/// Returns the trials that `run` has started. The list is empty unless the run is a sweep.
 pub fn list_trials(state: &State, run: RunId) -> Vec<RunId> {
     state.trees().children(run).filter(|child| state.trees().trial(*child).is_some()).collect()
 }
 
-/// The trial whose outputs a run has, and its name, if the run is a completed sweep with an objective.
+/// Returns the id and name of the best trial, whose outputs the run `id` has. Returns `None` unless that run is a
+/// completed sweep with an objective.
 pub(crate) async fn find_best_trial(app: &Services, id: RunId) -> ReconcileResult<Option<(RunId, String)>> {
     let is_completed_parent = move |core: &Core| {
         core.state().has_steps(id)
@@ -42,8 +43,8 @@ pub(crate) async fn find_best_trial(app: &Services, id: RunId) -> ReconcileResul
     Ok(has_same_outputs.then_some((trial, name)))
 }
 
-/// The tracked run that has the metrics and artifacts of `given`. For a sweep that is its best trial, unless a user has logged
-/// metrics or artifacts to the sweep itself.
+/// Returns the tracked run that has the metrics and artifacts of `given`. For a sweep that is its best trial, unless a
+/// user has logged metrics or artifacts to the sweep itself.
 pub async fn find_results(app: &Services, workspace: &str, given: &str) -> ReconcileResult<TrackedItem> {
     let run = tracking::find(app, workspace, given).await?;
     let Some(job) = run.job.as_ref().filter(|job| job.fence.is_none()) else { return Ok(run) };

@@ -1,4 +1,4 @@
-//! Starts trials: chooses their points, makes their jobs from one that was admitted, and looks for earlier results.
+//! Starts trials: chooses their points, derives their jobs from one admitted job, and looks for earlier results.
 
 use super::facts::SweepSnapshot;
 use crate::error::{ReconcileResult, internal};
@@ -22,10 +22,11 @@ use tidegate_scheduler::tree::sweep::TrialPhase;
 use tidegate_spec::{CommandJob, JobInput, PlannedStep, SweepSettings, TRIAL_LIMIT};
 use tidegate_store::Digest;
 
-/// One decision starts at most so many trials, which share entries of the log. A Bayesian proposal takes longer.
+/// The maximum number of trials that one decision starts, which share log entries. `BAYESIAN_AT_ONCE` is lower because
+/// a Bayesian proposal takes longer.
 const AT_ONCE: usize = 256;
 const BAYESIAN_AT_ONCE: usize = 16;
-/// Trials differ only in literals, so one admission serves all that start within this time.
+/// How long one admission is reused for new trials, which differ only in literals.
 const ADMISSION_HOLDS: Duration = Duration::from_secs(1);
 
 #[derive(Default)]
@@ -38,13 +39,13 @@ struct AdmittedTrial {
     at: Instant,
     job: Box<Job>,
     pinned: Box<CommandJob>,
-    /// What decides a result beside the job.
+    /// Everything other than the job that determines a trial's result.
     circumstances: Value,
-    /// Why no trial of this job is ever reused.
+    /// The reason why no trial of this job is ever reused, if there is one.
     why_never: Option<String>,
-    /// Sweeps with this mark differ only in their limits and policies.
+    /// A cache key that is shared by sweeps that differ only in their limits and policies.
     family: ContentId,
-    /// Sweeps with this mark stop the same trials.
+    /// A cache key that is shared by sweeps that stop the same trials.
     policy: ContentId,
 }
 
@@ -96,7 +97,8 @@ impl TrialStarter {
     }
 }
 
-/// A trial that still runs has no value yet, however good its first reports are.
+/// Returns the point and the loss of each started trial. A trial that is still running has no loss yet, however good
+/// its first reports are.
 fn outcomes(sweep: &SweepSettings, now: &SweepSnapshot, curves: &[Curve]) -> Vec<TrialOutcome> {
     let outcome = |(at, (phase, curve)): (u32, (&TrialPhase, &Curve))| {
         let is_final = matches!(phase, TrialPhase::Ended(Ending::Completed) | TrialPhase::Stopped);
@@ -144,7 +146,7 @@ impl AdmittedTrial {
         })
     }
 
-    /// Whether an earlier run is a finished point: it has completed, or the same policy has stopped it.
+    /// Returns `true` if the earlier `run` is a finished point: it has completed, or the same policy has stopped it.
     fn is_finished(&self, state: &State, run: RunId) -> bool {
         let Some(step) = state.trees().step(run) else { return false };
         let is_poor =
@@ -155,7 +157,8 @@ impl AdmittedTrial {
         })
     }
 
-    /// The points of the same search with other limits whose results are fresh, oldest first. A Bayesian sweep begins with these.
+    /// Returns the points with fresh results that the same search has tried under other limits, oldest first. A
+    /// Bayesian sweep starts with these.
     async fn find_earlier_points(
         &self,
         parent: &OpenPipeline<'_>,

@@ -1,4 +1,4 @@
-//! A cluster becomes a pool.
+//! Translates a Batch AI cluster into a pool.
 
 use serde_json::json;
 
@@ -171,7 +171,7 @@ impl BatchAiTranslation {
     }
 }
 
-/// Today's size for one with K80, P100, P40 or M60 GPUs.
+/// Returns the current VM size that replaces `size`, if that is a size with K80, P100, P40 or M60 GPUs.
 fn successor(size: &str) -> Option<String> {
     let size = size.to_uppercase();
     let (series, rest) = size.strip_prefix("STANDARD_")?.trim_end_matches("_PROMO").split_at_checked(2)?;

@@ -1,4 +1,5 @@
-//! A job becomes a command job. Its preparation leaves `job.sh` on each node, with the job's directories and variables.
+//! Translates a Batch AI job into a command job. Its preparation leaves `job.sh` on each node, with the job's
+//! directories and variables.
 
 use serde_json::json;
 
@@ -51,7 +52,8 @@ const SCRIPT: &str = "\"$TMPDIR/batch_ai.sh\"";
 const WEEK: u64 = 7 * 86_400;
 
 impl BatchAiTranslation {
-    /// `owner` is part of the names of its secrets, and `segment` is a word for the shell.
+    /// Translates the job at `root` into `self.keys`. `owner` becomes part of the names of the job's secrets. `segment`
+    /// is the path segment of its directories, quoted as one shell word.
     pub(super) fn translate_job(
         &mut self,
         root: &Field<'_>,
@@ -146,7 +148,8 @@ impl BatchAiTranslation {
         Ok(())
     }
 
-    /// Returns the lines for variables whose values only the node knows.
+    /// Translates the job's environment variables and secrets. Returns the shell lines that set the variables whose
+    /// values only the node knows.
     fn translate_variables(&mut self, job: &Fields<'_>, owner: &str) -> Result<String, SpecError> {
         let mut lines = String::new();
         for variable in each(job, "environmentVariables", keys!["name", "value"])? {
@@ -222,7 +225,8 @@ impl BatchAiTranslation {
     }
 }
 
-/// An ISO 8601 duration, or .NET's `7.00:00:00`, which is the default in Batch AI's schema.
+/// Parses an ISO 8601 duration into seconds. Also accepts .NET's `7.00:00:00`, which is the default in Batch AI's
+/// schema.
 fn parse_seconds(field: &Field<'_>) -> Result<u64, SpecError> {
     let text = field.text()?;
     let (days, time) = text.split_once('.').unwrap_or(("0", &text));

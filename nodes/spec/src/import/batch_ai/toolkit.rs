@@ -1,4 +1,4 @@
-//! The launch lines of the toolkits, and which processes execute them.
+//! Builds the command lines that launch Batch AI's toolkits, and decides which processes execute them.
 
 use serde_json::json;
 
@@ -12,7 +12,7 @@ macro_rules! python {
     };
 }
 
-/// The key of the settings, the job's `toolType`, and the keys below.
+/// For each toolkit: the key of its settings, the job's `toolType`, and the schema of the settings.
 const TOOLKITS: [(&str, &str, &MapSchema); 9] = [
     ("customToolkitSettings", "custom", keys!["commandLine"]),
     ("customMpiSettings", "custommpi", keys!["commandLine", "processCount"]),
@@ -35,7 +35,7 @@ const TOOLKITS: [(&str, &str, &MapSchema); 9] = [
     ),
 ];
 
-/// What a toolkit adds to `job.sh`.
+/// The command, shell functions and preparation that a toolkit adds to `job.sh`.
 #[derive(Default)]
 pub(super) struct ToolkitLaunch {
     pub(super) command: String,

@@ -1,4 +1,4 @@
-//! `mountVolumes`: a share, a container or a file server is the datastore of its name.
+//! Translates `mountVolumes`. A share, a container or a file server maps to the datastore with its name.
 
 use serde_json::{Value, json};
 
@@ -6,7 +6,8 @@ use super::{BatchAiTranslation, each, parse_resource_name};
 use crate::diagnostics::error::SpecError;
 use crate::reader::fields::{Field, Fields};
 
-/// The name of the mount at a path such as `$AZ_BATCHAI_MOUNT_ROOT/nfs`. Job and cluster may use the same relative path.
+/// Returns the name of the mount at a path such as `$AZ_BATCHAI_MOUNT_ROOT/nfs`, or `None` if the path is not below a
+/// mount root. Job and cluster may use the same relative path.
 pub fn batch_ai_mount(path: &str) -> Option<String> {
     match path.replace(['{', '}'], "").split_once('/')? {
         ("$AZ_BATCHAI_MOUNT_ROOT", path) => Some(path.to_owned()),
@@ -20,7 +21,7 @@ pub(super) fn job_mount(path: &str) -> String {
 }
 
 impl BatchAiTranslation {
-    /// The mounts with their relative paths.
+    /// Translates the `mountVolumes` of a job or cluster, and returns each mount with its relative path.
     pub(super) fn translate_volumes(&mut self, of: &Fields<'_>) -> Result<Vec<(String, Value)>, SpecError> {
         let kinds = keys!["azureFileShares", "azureBlobFileSystems", "fileServers", "unmanagedFileSystems"];
         let Some(all) = of.read("mountVolumes", |field| field.read_map(kinds))? else {
@@ -98,7 +99,7 @@ impl BatchAiTranslation {
         Ok(if options.contains(&"ro") { "ro_mount" } else { "rw_mount" })
     }
 
-    /// With its key, a share or container can become a datastore.
+    /// Adds the share or container `volume` to the needed datastores, as `name`, if its account key is given.
     fn translate_storage(
         &mut self,
         volume: &Fields<'_>,
@@ -118,7 +119,8 @@ impl BatchAiTranslation {
         Ok(())
     }
 
-    /// A secret of Key Vault is the workspace's secret of the same name.
+    /// Translates a reference to a Key Vault secret into a reference to the workspace's secret of the same name, and
+    /// adds a warning.
     pub(super) fn parse_vault_secret(&mut self, field: &Field<'_>) -> Result<String, SpecError> {
         let url = field.read_map(keys!["sourceVault", "secretUrl"])?.required("secretUrl")?;
         let text = url.text()?;

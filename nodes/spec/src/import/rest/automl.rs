@@ -8,7 +8,7 @@ use crate::job::CommandJob;
 use crate::pipeline::PipelineDocument;
 use crate::values::duration::iso8601;
 
-/// `whole` is the body that the job would have as a pipeline.
+/// Returns the REST body of the AutoML job `json`. `whole` is the body that the job would have as a pipeline.
 pub(super) fn job(json: &Value, mut whole: Value) -> Value {
     let mut body = Object(whole["properties"].as_object().cloned().unwrap_or_default());
     body.0.retain(|key, _| !["jobs", "settings", "inputs", "environmentId"].contains(&key.as_str()));
@@ -39,7 +39,7 @@ fn settings(map: &Value) -> Value {
     entries.filter_map(|(key, value)| convert_setting(key, value)).collect::<Map<_, _>>().into()
 }
 
-/// A key and its value as the API has them. `None` for Tidegate's own keys.
+/// Converts a key and its value to the form of the REST API. Returns `None` for Tidegate's own keys.
 fn convert_setting(key: &str, value: &Value) -> Option<(String, Value)> {
     let is_auto = value.as_str().is_some_and(|text| text.eq_ignore_ascii_case("auto"));
     let as_list = || if value.is_array() { value.clone() } else { json!([value]) };
@@ -105,7 +105,8 @@ fn convert_setting(key: &str, value: &Value) -> Option<(String, Value)> {
     Some((format!("{first}{}", capitals(rest)), value))
 }
 
-/// `LightGBM` for `light_gbm`, also in a list.
+/// Converts a string, or each string in a list, to the API's spelling of a constant, such as `LightGBM` for
+/// `light_gbm`.
 fn constant(value: &Value) -> Value {
     match value {
         Value::Array(all) => all.iter().map(constant).collect(),
@@ -114,7 +115,8 @@ fn constant(value: &Value) -> Value {
     }
 }
 
-/// `MaxTrials` for `max_trials`.
+/// Converts snake case to Pascal case, such as `MaxTrials` for `max_trials`. Known abbreviations are written in
+/// capitals.
 pub(super) fn capitals(text: &str) -> String {
     let capital = |part: &str| {
         let is_short = ["gbm", "xg", "sgd", "svm", "knn", "tcn", "auc"].contains(&part);

@@ -113,7 +113,8 @@ fn output(output: &JobOutput) -> Value {
     body.into()
 }
 
-/// A reference is kept. An inline definition gets a name with its digest, as in the Azure ML client.
+/// Returns the id of `environment` for a body. A reference is kept, and an inline definition gets a name with its
+/// digest, as in the Azure ML client.
 fn environment(environment: &EnvironmentRef) -> String {
     match environment {
         EnvironmentRef::Reference(written) => written.clone(),

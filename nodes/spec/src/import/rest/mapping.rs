@@ -1,7 +1,7 @@
-//! Azure ML's resources as the keys of our files, and back.
+//! Maps Azure ML's resources to the keys of Tidegate's files, and back.
 //!
-//! One table for each resource pairs its fields with our keys. `reader` follows it in one direction, and `writer` in the other. Neither
-//! checks a value: the keys then take the same way as those of any file.
+//! One table for each resource pairs its fields with Tidegate's keys. `reader` follows it in one direction, and
+//! `writer` in the other. Neither checks a value: the keys are validated afterwards, like those of any file.
 
 mod assets;
 mod ids;
@@ -18,7 +18,7 @@ use crate::values::snake_case::snake_case;
 use reader::FieldReader;
 use writer::FieldWriter;
 
-/// A resource of Azure ML's REST API.
+/// A kind of resource in Azure ML's REST API.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub enum RestKind {
     Job,
@@ -35,7 +35,7 @@ pub enum RestKind {
     BatchDeployment,
 }
 
-/// What a body names, and an earlier request may have made.
+/// A resource that a body refers to, and that an earlier request may have created.
 #[derive(Clone, Debug, PartialEq, Eq, PartialOrd, Ord)]
 pub enum RestReference {
     Code {
@@ -54,19 +54,20 @@ pub enum RestReference {
     Address(String),
 }
 
-/// Gives what stands in place of a reference. With `None`, that is its short form, such as `azureml:NAME:VERSION`.
+/// A callback that returns the value to put in place of a reference. If it returns `None`, the reference's short form
+/// is used, such as `azureml:NAME:VERSION`.
 pub type ResolveRest<'a> = &'a mut dyn FnMut(&RestReference) -> Option<Value>;
 
-/// A body as the keys of a file.
+/// A request body, translated into the keys of a file.
 #[derive(Debug, Clone)]
 pub struct RestReading {
-    /// They lack the name and the version, which stand in the URL.
+    /// The keys of the file, without the name and the version, which are in the URL.
     pub keys: Value,
-    /// The fields that have no effect.
+    /// A warning for each field that has no effect.
     pub warnings: Vec<SpecError>,
 }
 
-/// Reads the body of a `PUT`.
+/// Translates the body of a `PUT` into the keys of a file.
 ///
 /// # Errors
 /// The first field without a counterpart, unless it is known that no result depends on it.
@@ -78,7 +79,7 @@ pub fn read_rest(kind: RestKind, body: &Value, resolve: ResolveRest<'_>) -> Resu
     }
 }
 
-/// The keys, and a note for each field that they leave out.
+/// Translates `body` into the keys of a file, and returns them with a note for each field that they leave out.
 pub(super) fn translate(kind: RestKind, body: &Value, resolve: ResolveRest<'_>) -> (Value, Vec<SpecError>) {
     let mut reader = FieldReader { resolve, notes: Vec::new(), path: Vec::new() };
     if entries(&body["properties"]).next().is_none() {
@@ -87,7 +88,8 @@ pub(super) fn translate(kind: RestKind, body: &Value, resolve: ResolveRest<'_>) 
     (reader.read(kind.form(), body), reader.notes)
 }
 
-/// The body that answers a `GET`, without what only the server knows. It has no credentials, and none of Tidegate's own keys.
+/// Returns the response body for a `GET` of the resource with `keys`, without what only the server knows. The body has
+/// no credentials, and none of Tidegate's own keys.
 pub fn write_rest(kind: RestKind, keys: &Value, workspace_id: &str) -> Value {
     FieldWriter { workspace_id, is_step: false }.write(kind.form(), keys)
 }
@@ -111,42 +113,46 @@ impl RestKind {
     }
 }
 
-/// Fields of one form, separated by spaces. Our key is the field's name in snake case, or follows after `>`. With nothing after it, the
-/// keys of the field's map stand beside the others. `*` is every other field, under its own name.
+/// A row of a table: the names of fields, separated by spaces, and the form that they share.
+///
+/// Tidegate's key is the field's name in snake case, or follows after `>`. With nothing after the `>`, the keys of the
+/// field's map are merged into the enclosing map. `*` matches every other field, under its own name.
 type FieldRow = (&'static str, FieldForm);
 type FieldTable = &'static [FieldRow];
 
-/// How the value of a field relates to that of our key. A text in a form is JSON, or else a word.
+/// The conversion between the value of a field and that of Tidegate's key. A string in a form is parsed as JSON, or
+/// else taken as plain text.
 #[derive(Clone, Copy)]
 enum FieldForm {
     Same,
-    /// The same, and an empty map is not left out.
+    /// The value is unchanged, as with `Same`, but an empty map is not left out.
     Exact,
     /// Text in the body, and any scalar in a file.
     Text,
     /// A list in the body, and one value or a list in a file.
     List,
-    /// Azure's words with ours. Others change between camel and snake case.
+    /// A keyword, converted by these pairs of Azure's and Tidegate's spelling. Other keywords change between camel and
+    /// snake case.
     Keywords(&'static [(&'static str, &'static str)]),
-    /// An ISO 8601 duration, which a file counts in units of so many milliseconds.
+    /// An ISO 8601 duration, which a file has as a number. The payload is that number's unit, in milliseconds.
     Time(u64),
     /// The id of a resource in this collection of the workspace.
     Id(&'static str),
     Address,
     Map(FieldTable),
-    /// A map whose names the user chooses.
+    /// A map whose names the user chooses, and whose values have this form.
     Each(&'static FieldForm),
-    /// More rows of the same map.
+    /// Includes the rows of another table in the same map.
     With(FieldTable),
-    /// The client needs the field, so an answer has this value for an absent key.
+    /// The client needs the field, so a response has this default value if the key is absent.
     Or(&'static str, &'static FieldForm),
-    /// The client sends this value unasked, so it says nothing.
+    /// The client sends this value by default, so it is treated as absent.
     Unless(&'static str, &'static FieldForm),
-    /// The service fills it in, or it only says how the body was made.
+    /// The field is ignored, because the service fills it in, or it only records how the body was made.
     ReadOnly,
-    /// It has no effect, for this reason.
+    /// The field has no effect, for this reason.
     Idle(&'static str),
-    /// It is refused, with this advice.
+    /// The field is refused, with this advice.
     Refused(&'static str),
     Custom(fn(&mut FieldReader<'_>, &Value) -> Value, fn(FieldWriter<'_>, &Value) -> Value),
 }
@@ -158,7 +164,8 @@ const RESOURCE: FieldRow = ("id name type systemData apiVersion", FieldForm::Rea
 const LOCATION: FieldRow =
     ("location", FieldForm::Or("local", &FieldForm::Unless("local", &FieldForm::Same)));
 
-/// Each field of a table with our key and its form. The first row of a field counts.
+/// Expands `table` into a list of each field with Tidegate's key and its form. If a field has several rows, the first
+/// applies.
 fn rows(table: FieldTable) -> Vec<(&'static str, String, FieldForm)> {
     let mut all = Vec::new();
     for &(fields, form) in table {
@@ -173,7 +180,8 @@ fn rows(table: FieldTable) -> Vec<(&'static str, String, FieldForm)> {
     all
 }
 
-/// Steps have in snake case what jobs have in camel case, and the client writes words in either.
+/// Returns `true` if two keywords are equal, ignoring case and underscores. Steps have in snake case what jobs have in
+/// camel case, and the client writes keywords in either.
 fn is_same_keyword(one: &str, other: &str) -> bool {
     let [one, other] = [one, other]
         .map(|keyword| keyword.bytes().filter(|byte| *byte != b'_').map(|byte| byte.to_ascii_lowercase()));
@@ -199,7 +207,7 @@ fn is_empty(value: &Value) -> bool {
         || value.as_array().is_some_and(Vec::is_empty)
 }
 
-/// Sets a key. Unlike an index, it cannot panic on a value that is no map.
+/// Sets `key` in `map`. Unlike indexing, this does nothing, and does not panic, if `map` is neither a map nor null.
 fn set(map: &mut Value, key: &str, value: impl Into<Value>) {
     if map.is_object() || map.is_null() {
         map[key] = value.into();

@@ -7,7 +7,8 @@ use crate::job::{CommandJob, compute_name};
 use crate::pipeline::{PipelineDocument, is_expression};
 use crate::values::snake_case::snake_case;
 
-/// A component that the Azure ML client would register first stands inline, as `componentSpec`.
+/// Returns the REST body of a pipeline job. A component that the Azure ML client would register first is written
+/// inline, as `componentSpec`.
 pub(super) fn job(document: &PipelineDocument) -> Value {
     let json = &document.json;
     let mut whole = document.read_head().map_or_else(|_| json!({"properties": {}}), |head| head.rest_body());
@@ -49,7 +50,7 @@ fn put_component(body: &mut Object, component: &Value) {
     }
 }
 
-/// Unlike the rest of the API, steps have their keys in snake case.
+/// Returns the body of the step `name`. Unlike the rest of the API, steps have their keys in snake case.
 fn step(name: &str, keys: &Value) -> Value {
     let mut body = Object(keys.as_object().cloned().unwrap_or_default());
     if PipelineDocument::is_automl(keys) {
@@ -99,7 +100,7 @@ fn step(name: &str, keys: &Value) -> Value {
     body.into()
 }
 
-/// It has no component, and its limits are not those of a command.
+/// Returns the body of an AutoML step, which has no component, and whose limits are not those of a command.
 fn automl_step(name: &str, keys: &Value, mut body: Object) -> Value {
     body.0.retain(|key, _| !["$schema", "compute", "tidegate"].contains(&key.as_str()));
     body.put("name", name);
@@ -113,7 +114,8 @@ fn automl_step(name: &str, keys: &Value, mut body: Object) -> Value {
     body.into()
 }
 
-/// Sizes are in bytes, and the keys of partitions are one text.
+/// Adds the mini-batch settings of a parallel step to `body`. The size is converted to bytes, and the partition keys to
+/// one string.
 fn put_mini_batches(body: &mut Object, keys: &Value) {
     let size = keys["mini_batch_size"].as_str().unwrap_or_default().to_lowercase();
     for (unit, shift) in [("kb", 10), ("mb", 20), ("gb", 30)] {
@@ -131,7 +133,7 @@ fn in_snake_case(map: &Value) -> Option<Value> {
     Some(map.as_object()?.iter().map(|(key, value)| (snake_case(key), value.clone())).collect())
 }
 
-/// The body of an input or output, which is that of a command job.
+/// Returns the body of an input or output as a command job would have it. `side` is `inputs` or `outputs`.
 pub(super) fn as_in_job(side: &str, port: &Value) -> Option<Value> {
     let job = CommandJob::from_json(&json!({"command": "true", side: {"port": port}})).ok()?;
     Some(job.rest_body()["properties"][side]["port"].take())

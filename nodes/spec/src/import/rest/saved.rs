@@ -1,4 +1,4 @@
-//! A file with a body of Azure ML's REST API, such as `az rest` prints or a template has.
+//! Translates a file that contains a body of Azure ML's REST API, such as `az rest` prints or a template has.
 
 use std::path::Path;
 use std::sync::Arc;
@@ -10,7 +10,8 @@ use crate::diagnostics::error::SpecError;
 use crate::import::conversion::Converted;
 use crate::reader::source::SourceText;
 
-/// The fields that tell a kind, and the schema of its file. The first that a body has decides.
+/// For each kind of resource: the fields that identify it, the kind, and the schema of its file. The first entry of
+/// which a body has a field applies.
 pub(crate) const KINDS: [(&[&str], RestKind, &str); 12] = [
     (&["jobType"], RestKind::Job, ""),
     (&["computeType"], RestKind::Compute, ""),
@@ -25,7 +26,7 @@ pub(crate) const KINDS: [(&[&str], RestKind, &str); 12] = [
     (&["traffic"], RestKind::OnlineEndpoint, "managedOnlineEndpoint"),
     (&["authMode"], RestKind::BatchEndpoint, "batchEndpoint"),
 ];
-/// Our own files have `properties` too, but also keys that no body has.
+/// The top-level keys that a body may have. Tidegate's own files have `properties` too, but also keys that no body has.
 const ENVELOPE: [&str; 11] = [
     "properties",
     "id",

@@ -8,7 +8,7 @@ use crate::job::CommandJob;
 use crate::pipeline::PipelineDocument;
 use crate::values::duration::iso8601;
 
-/// `whole` is the body that the document would have as a pipeline.
+/// Returns the REST body of a sweep job. `whole` is the body that the document would have as a pipeline.
 pub(super) fn job(document: &PipelineDocument, mut whole: Value) -> Value {
     let json = &document.json;
     let mut body = Object(whole["properties"].as_object().cloned().unwrap_or_default());
@@ -49,7 +49,7 @@ pub(super) fn job(document: &PipelineDocument, mut whole: Value) -> Value {
     whole
 }
 
-/// The type and a list of its arguments.
+/// Converts the distribution of a parameter to its REST form: the type and a list of its arguments.
 fn distribution(keys: &Value) -> Value {
     let arguments = ["values", "upper", "min_value", "max_value", "mu", "sigma", "q"]
         .iter()
@@ -57,7 +57,7 @@ fn distribution(keys: &Value) -> Value {
     json!([keys["type"].as_str().unwrap_or("choice"), arguments.collect::<Vec<_>>()])
 }
 
-/// A map with its keys in camel case, and its `type` under another key.
+/// Returns `map` with its keys in camel case, and its `type` under `type_key`. Returns `None` if `map` is not a map.
 fn convert_typed_map(map: &Value, type_key: &str) -> Option<Map<String, Value>> {
     let entry = |(key, value): (&String, &Value)| match key.split_once('_') {
         None if key == "type" => (type_key.to_owned(), capitals(value.as_str().unwrap_or_default()).into()),

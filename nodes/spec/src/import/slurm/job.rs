@@ -15,7 +15,8 @@ use super::values::{LimitSignal, split_exports};
 use crate::diagnostics::error::SpecError;
 use crate::import::conversion::Converted;
 
-/// Options on which no result depends, and what there is in their place. All others that are not translated are refused.
+/// The options on which no result depends, each group with a note on what Tidegate has in its place. All other options
+/// that are not translated are refused.
 const WITHOUT_EFFECT: [(&str, &str); 9] = [
     ("mail-type mail-user", "a webhook can tell of a run's end"),
     ("account wckey", "a run counts for its workspace, and for `tidegate submit --team`"),
@@ -41,7 +42,7 @@ const WITHOUT_EFFECT: [(&str, &str); 9] = [
 const OWN_COPY: &str = "works in its own copy of this directory; to share files, give --chdir the absolute path of a directory that all nodes have";
 const NAME_EXPRESSION: &str = "`sbatch` leaves `${{name}}` as it is; for the job's ID use $SLURM_JOB_ID, or submit the script with `tidegate submit`";
 
-/// What an amount is given for.
+/// The unit to which an amount of GPUs or memory applies.
 #[derive(Clone, Copy, PartialEq, Eq)]
 enum AmountPer {
     Job,
@@ -217,7 +218,8 @@ impl<'a> ScriptJob<'a> {
         }
     }
 
-    /// Slurm tells a script some options as they were given.
+    /// Sets the `SLURM_*` environment variable for `option`. Slurm passes some options on to a script as they were
+    /// given.
     fn set_variable(&mut self, option: &str, value: impl std::fmt::Display) {
         let name = format!("SLURM_{}", option.to_uppercase().replace('-', "_"));
         self.keys["environment_variables"][name] = json!(value.to_string());
@@ -305,7 +307,8 @@ impl<'a> ScriptJob<'a> {
         }
     }
 
-    /// Also settles the number of tasks, where it follows from that of GPUs.
+    /// Returns the number of nodes that the job needs. Also sets the number of tasks, where it follows from the number
+    /// of GPUs.
     fn count_nodes(&mut self) -> Result<u32, SpecError> {
         let settings = &mut self.settings;
         if let (None, None, Some((gpus, per))) = (settings.ntasks, settings.ntasks_per_node, self.gpus) {
@@ -330,7 +333,8 @@ impl<'a> ScriptJob<'a> {
         Ok(nodes.min(tasks))
     }
 
-    /// All instances of a run are alike, so each reserves what the first needs.
+    /// Sets the CPUs, memory and GPUs that each instance reserves. All instances of a run are alike, so each reserves
+    /// what the first needs.
     fn reserve(&mut self, nodes: u32) {
         let tasks = self.settings.tasks_on(0, nodes);
         let gpus = self

@@ -12,21 +12,21 @@ const WITH_VALUE: &str = "account/A acctg-freq array/a batch bb bbf begin/b chdi
     open-mode output/o partition/p prefer priority profile prolog qos/q relative/r reservation signal sockets-per-node switches \
     task-epilog task-prolog tasks-per-node thread-spec threads-per-core time/t time-min tmp tres-per-task uid wait-all-nodes wckey \
     workdir wrap accel-bind mem_bind tres-bind";
-/// These have a value only if it is attached.
+/// The options that have a value only if it is attached, as in `--nice=5`.
 const MAYBE_WITH_VALUE: &str = "bcast exclusive get-user-env kill-on-bad-exit/K nice no-kill/k propagate";
 const WITHOUT_VALUE: &str = "contiguous exact external-launcher hold/H ignore-pbs label/l multi-prog no-requeue overcommit/O \
     overlap oversubscribe/s parsable preserve-env/E pty quiet/Q quit-on-interrupt reboot requeue spread-job test-only unbuffered/u use-min-nodes \
     verbose/v whole";
 
-/// An option by its full name, without dashes.
+/// A parsed option of `sbatch` or `srun`, with its full name, without the leading dashes.
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub struct SlurmOption {
     pub name: &'static str,
-    /// Empty if it has none.
+    /// The option's value, or empty if it has none.
     pub value: String,
 }
 
-/// Why Slurm would refuse an option too.
+/// An error for an option that Slurm would refuse too.
 #[derive(Debug, thiserror::Error)]
 pub enum SlurmOptionError {
     #[error("unknown or ambiguous option `{option}`{}", nearest.as_ref().map(|name| format!("; did you mean `--{name}`?")).unwrap_or_default())]
@@ -46,7 +46,8 @@ enum OptionValue {
     Never,
 }
 
-/// The options at the beginning of `args`, and the words after them. `--wait` has a value only for `srun`.
+/// Parses the options at the start of `args`, and returns them with the remaining arguments. `--wait` has a value only
+/// for `srun`.
 ///
 /// # Errors
 /// An option is unknown or lacks its value.
@@ -89,7 +90,8 @@ pub fn parse_slurm_options(
     Ok((options, args))
 }
 
-/// `written` is a letter, or a dash and the unique beginning of a name.
+/// Looks up an option, and returns its full name and whether it takes a value. `written` is a letter, or a dash and a
+/// unique prefix of a name.
 fn find(written: &str, is_srun: bool) -> Result<(&'static str, OptionValue), SlurmOptionError> {
     let lists = [
         (WITH_VALUE, OptionValue::Required),

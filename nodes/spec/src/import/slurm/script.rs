@@ -13,10 +13,10 @@ use crate::reader::source::SourceText;
 
 const DIRECTIVE: &str = "#SBATCH";
 
-/// What the command line of `sbatch` has beside the script.
+/// The options and arguments on the command line of `sbatch`, apart from the script.
 #[derive(Debug, Clone, Default, PartialEq, Eq)]
 pub struct SbatchCall {
-    /// They override those of the script.
+    /// The options on the command line, which override those of the script.
     pub options: Vec<SlurmOption>,
     pub arguments: Vec<String>,
     /// The classes of the pool, of which `--qos` selects one.
@@ -26,7 +26,7 @@ pub struct SbatchCall {
 }
 
 impl SbatchCall {
-    /// The job of a script. Its code is the current folder.
+    /// Translates the file `script` into a job, whose code is the current folder.
     ///
     /// # Errors
     /// The file cannot be read, or `sbatch` would refuse it.
@@ -34,12 +34,13 @@ impl SbatchCall {
         self.convert(&read_source(script)?, ".")
     }
 
-    /// The same for a text, which errors call `name`.
+    /// Translates the text `script`, which errors call `name`, into a job whose code is the current folder.
     pub fn convert_text(&self, script: &str, name: &str) -> Result<Converted, SpecError> {
         self.convert(&SourceText::new(name, script), ".")
     }
 
-    /// The value of an option: that of the command line, or else the last in the script.
+    /// Returns the value of the option `name` from the command line, or else its last value in `script`. Returns `None`
+    /// if neither has the option.
     pub fn find_option(&self, script: &str, name: &str) -> Result<Option<String>, SpecError> {
         let source = SourceText::new("the script", script);
         let of_script = BatchScript::read(&source)?.options.into_iter().map(|(option, _)| option);
@@ -54,7 +55,8 @@ impl SbatchCall {
     }
 }
 
-/// Whether the file is a script for Slurm. What is wrong with a file is reported when it is read.
+/// Returns `true` if the file at `path` is a batch script for Slurm. An unreadable file gives `false`; its error is
+/// reported when the file is read.
 pub fn is_batch_script(path: &Path) -> bool {
     read_source(path).is_ok_and(|source| is_script(&source))
 }
@@ -84,7 +86,7 @@ pub(super) fn current_folder() -> Result<String, SpecError> {
     })
 }
 
-/// The bytes of a line of the script; `None` for the command line.
+/// The byte range of the script's line that has an option, or `None` for the command line.
 pub(super) type OptionPlace = Option<Range<usize>>;
 
 pub(super) struct BatchScript<'a> {
@@ -152,7 +154,7 @@ impl<'a> BatchScript<'a> {
     }
 }
 
-/// The words of a directive, up to a comment. `None` if a quote stays open.
+/// Splits a directive into its arguments, up to a comment. Returns `None` if a quote is not closed.
 fn split_args(line: &str) -> Option<Vec<String>> {
     let mut args = Vec::new();
     let mut arg = None::<String>;

@@ -1,4 +1,4 @@
-//! The map `tidegate.slurm`: what a batch script asks for beside its resources.
+//! The map `tidegate.slurm`: the settings of a batch script other than its resources.
 
 use serde::{Deserialize, Serialize};
 
@@ -77,22 +77,23 @@ fn read_signal(field: &Field<'_>) -> Result<String, SpecError> {
 }
 
 impl SlurmSettings {
-    /// What `signal` asks for.
+    /// Returns the parsed `signal`, if it is set.
     pub fn limit_signal(&self) -> Option<LimitSignal> {
         LimitSignal::parse(self.signal.as_deref()?)
     }
 
-    /// Whether the script works in a directory of its nodes, and not in a copy of its code.
+    /// Returns `true` if the script works in a directory of its nodes, and not in a copy of its code.
     pub fn works_in_place(&self) -> bool {
         self.chdir.as_ref().is_some_and(|directory| directory.starts_with('/'))
     }
 
-    /// The tasks of a run with so many nodes.
+    /// Returns the total number of tasks of a run with `nodes` nodes.
     pub fn tasks(&self, nodes: u32) -> u32 {
         self.ntasks.unwrap_or(self.ntasks_per_node.unwrap_or(1).saturating_mul(nodes))
     }
 
-    /// The tasks on one of them. The first nodes get what cannot be spread evenly.
+    /// Returns the number of tasks on the node with the index `node`, out of `nodes`. The first nodes get the tasks
+    /// that cannot be spread evenly.
     pub fn tasks_on(&self, node: u32, nodes: u32) -> u32 {
         self.tasks(nodes).saturating_sub(node).div_ceil(nodes.max(1))
     }

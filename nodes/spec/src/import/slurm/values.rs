@@ -7,14 +7,14 @@ impl SlurmOption {
         SlurmOptionError::Invalid { option: self.clone(), expected }
     }
 
-    /// Of a range of nodes such as `2-4`, the least.
+    /// Parses the value as a count of at least 1. For a range of nodes such as `2-4`, returns the minimum.
     pub fn count(&self) -> Result<u32, SlurmOptionError> {
         let range = self.value.split_once('-').filter(|_| self.name == "nodes");
         let count = range.map_or(self.value.as_str(), |(min, _)| min).parse().ok();
         count.filter(|count| *count > 0).ok_or_else(|| self.invalid("a whole number from 1"))
     }
 
-    /// 0 is no limit.
+    /// Parses the value as a time limit, and returns it in seconds, rounded up to whole minutes. 0 means no limit.
     pub fn parse_seconds(&self) -> Result<u64, SlurmOptionError> {
         if ["unlimited", "infinite", "-1"].contains(&self.value.to_lowercase().as_str()) {
             return Ok(0);
@@ -38,7 +38,7 @@ impl SlurmOption {
         }
     }
 
-    /// The model and the number in `[MODEL:]N`, or in `gpu[:MODEL][:N]` among the resources of `--gres`.
+    /// Parses the GPU model and count in `[MODEL:]N`, or in `gpu[:MODEL][:N]` among the resources of `--gres`.
     pub fn parse_gpus(&self) -> Result<(Option<&str>, u32), SlurmOptionError> {
         let mut resources = self.value.split(',').map(|resource| resource.split(':').collect::<Vec<_>>());
         let is_gres = self.name == "gres";
@@ -79,7 +79,7 @@ const SIGNAL_NAMES: &str = "HUP INT QUIT ILL TRAP ABRT BUS FPE KILL USR1 SEGV US
 pub struct LimitSignal {
     pub number: i32,
     pub seconds_before: u16,
-    /// The script gets it, and not the tasks of `srun`.
+    /// Whether the script gets the signal, and not the tasks of `srun`.
     pub is_for_script: bool,
 }
 
@@ -100,7 +100,7 @@ impl LimitSignal {
     }
 }
 
-/// The seconds of `MM:SS`, `HH:MM:SS` or `DAYS-HH[:MM[:SS]]`, as Slurm reads them.
+/// Parses `MM:SS`, `HH:MM:SS` or `DAYS-HH[:MM[:SS]]` into seconds, as Slurm does. Returns `None` for any other text.
 pub fn clock_time(text: &str) -> Option<u64> {
     let numbers = text.split(['-', ':']).map(|part| part.parse::<u32>().ok()).collect::<Option<Vec<_>>>()?;
     let units: &[u64] =

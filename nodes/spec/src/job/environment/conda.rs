@@ -1,4 +1,4 @@
-//! Puts the content of conda files, and of the lists of packages that they name, into jobs.
+//! Inlines the content of conda files, and of the lists of packages that they name, into jobs.
 
 use std::collections::BTreeMap;
 use std::path::Path;
@@ -14,7 +14,7 @@ use crate::reader::load::read_source;
 use crate::reader::source_map::SourceMap;
 use crate::reader::tree::parse_yaml;
 
-/// The environment of a conda file in `folder`.
+/// Reads the conda file `root`, which is in `folder`, as an environment.
 pub(super) fn read(root: &Field<'_>, folder: &Path) -> Result<InlineEnvironment, SpecError> {
     let mut content = root.object()?;
     let mut files = BTreeMap::new();
@@ -26,7 +26,8 @@ pub(super) fn read(root: &Field<'_>, folder: &Path) -> Result<InlineEnvironment,
     })
 }
 
-/// Gathers the files that the pip lists of a conda file name. `prefix` is the file's key in the document of `positions`.
+/// Resolves the files that the pip lists of a conda file name, inlining them or adding them to `files`. `prefix` is the
+/// conda file's key in the document of `positions`.
 fn include_lists(
     content: &mut Map<String, Value>,
     files: &mut BTreeMap<String, String>,
@@ -50,11 +51,11 @@ fn include_lists(
 }
 
 impl CommandJob {
-    /// Puts the content of the environment's conda file into the job, so that the job is complete without this machine. Relative
-    /// paths start at `folder`.
+    /// Inlines the content of the environment's conda file into the job, so that the job is complete without this
+    /// machine. Relative paths are resolved against `folder`.
     ///
-    /// Returns why the file cannot be read, if so. The job keeps its path then: it can still run where the server's table sets
-    /// the environment up.
+    /// Returns `Some` with the reason if the file cannot be read. The job then keeps the path: it can still run where
+    /// the server's table sets the environment up.
     ///
     /// # Errors
     /// When the file is malformed, or names a list of packages that cannot be used.

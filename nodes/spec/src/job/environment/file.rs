@@ -12,7 +12,8 @@ use crate::reader::load::read_source;
 use crate::reader::source::SourceText;
 use crate::reader::tree::{Value, parse_yaml};
 
-/// Reads the definition of an environment. Its relative paths start at the file's folder.
+/// Reads the definition of an environment from the file at `path`. Its relative paths stay relative to the file's
+/// folder.
 ///
 /// # Errors
 /// When the file cannot be read or describes no environment. The error has its position.
@@ -38,7 +39,7 @@ pub(super) fn read_for_job(
     read(&source, &whole, path.parent().unwrap_or(Path::new("")))
 }
 
-/// Reads the text of the file at `path`. `folder` is put before its relative paths.
+/// Reads an environment from `source`, the text of the file at `path`. `folder` is prepended to its relative paths.
 fn read(source: &Arc<SourceText>, path: &Path, folder: &Path) -> Result<InlineEnvironment, SpecError> {
     let beside = path.parent().unwrap_or(Path::new(""));
     match path.file_name().and_then(|name| name.to_str()) {
@@ -60,14 +61,16 @@ fn read(source: &Arc<SourceText>, path: &Path, folder: &Path) -> Result<InlineEn
     conda::read(&root, beside)
 }
 
-/// Whether a name is that of a list for pip, such as `requirements.txt`, `dev.in` of pip-tools, or `requirements.lock`.
+/// Returns `true` if `name` is the file name of a list for pip, such as `requirements.txt`, `dev.in` of pip-tools, or
+/// `requirements.lock`.
 fn is_list(name: &str) -> bool {
     let ending = name.rsplit_once('.').map(|(_, ending)| ending);
     matches!(ending, Some("txt" | "in" | "pip"))
         || name.starts_with("requirements") && !matches!(ending, Some("yml" | "yaml" | "json"))
 }
 
-/// A conda file has `dependencies` or `channels`, which a definition does not have.
+/// Returns `true` if `root` is a conda file. A conda file has `dependencies` or `channels`, which a definition does not
+/// have.
 fn is_conda_file(root: &Field<'_>) -> bool {
     matches!(root.node.value, Value::Map(_))
         && Fields::of(root)

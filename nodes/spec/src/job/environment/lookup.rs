@@ -3,14 +3,16 @@
 use super::{CondaFile, EnvironmentRef, InlineEnvironment};
 use crate::diagnostics::suggestion::nearest;
 
-/// This is a tag rather than a key, because nodes of earlier releases refuse keys that they do not know.
+/// The tag that allows a node to build an environment with `venv` and pip. It is a tag rather than a key, because nodes
+/// of earlier releases refuse keys that they do not know.
 const VENV_TAG: &str = "tidegate_allow_venv";
 
 impl EnvironmentRef {
-    /// The version that was added last.
+    /// The name that refers to the version that was added last.
     pub const LATEST: &str = "latest";
 
-    /// Whether it has packages that only conda can install: any but Python and what comes with it.
+    /// Returns `true` if the environment has packages that only conda can install: any but Python and what comes with
+    /// it.
     pub fn needs_conda(&self) -> bool {
         let EnvironmentRef::Inline(environment) = self else { return false };
         let Some(CondaFile::Inline(content)) = &environment.conda_file else { return false };
@@ -21,7 +23,8 @@ impl EnvironmentRef {
         names.any(|name| !["python", "pip", "setuptools", "wheel"].contains(&name))
     }
 
-    /// Whether it is a list of Python packages or a project, without an image.
+    /// Returns `true` if the environment is a list of Python packages or a project, without an image, so that `uv`
+    /// alone can build it.
     pub fn needs_only_uv(&self) -> bool {
         let EnvironmentRef::Inline(environment) = self else { return false };
         let has_packages =
@@ -29,13 +32,13 @@ impl EnvironmentRef {
         has_packages && environment.image.is_none() && environment.build.is_none() && !self.needs_conda()
     }
 
-    /// Whether a node without uv may build it with `venv` and pip.
+    /// Returns `true` if a node without uv may build the environment with `venv` and pip.
     pub fn allows_venv(&self) -> bool {
         matches!(self, EnvironmentRef::Inline(environment) if environment.tags.contains_key(VENV_TAG))
             && self.needs_only_uv()
     }
 
-    /// A copy that [allows `venv`](Self::allows_venv); `None` if pip cannot install it.
+    /// Returns a copy that [allows `venv`](Self::allows_venv), or `None` if pip cannot install the environment.
     pub fn with_venv_allowed(&self) -> Option<EnvironmentRef> {
         let EnvironmentRef::Inline(environment) = self else { return None };
         let is_locked = environment.project.as_ref().is_some_and(|project| !project.lock.is_empty());
@@ -46,14 +49,14 @@ impl EnvironmentRef {
         })
     }
 
-    /// The name among `known` that is most similar, if one is similar enough to be meant.
+    /// Returns the name among `known` that is most similar to the environment's, if one is similar enough to be meant.
     pub fn similar<'a>(&self, known: &'a [String]) -> Option<&'a str> {
         let keys = self.lookup_keys();
         keys.iter().rev().find_map(|key| nearest(key, known.iter().map(String::as_str)))
     }
 
-    /// What users are shown as the environment's name: the reference as written, `name:version`, the image, or what it is
-    /// made of.
+    /// Returns the name under which users see the environment: the reference as written, `name:version`, the image, or
+    /// a description of what it is made of.
     pub fn title(&self) -> String {
         let environment = match self {
             EnvironmentRef::Reference(written) => return written.clone(),
@@ -75,8 +78,9 @@ impl EnvironmentRef {
         }
     }
 
-    /// The name and version of an environment of the workspace: `azureml:NAME`, `azureml:NAME:VERSION` or `azureml:NAME@latest`. The
-    /// first and the last mean the version [`LATEST`](EnvironmentRef::LATEST). Other references are not to the workspace.
+    /// Returns the name and version if this is a reference to an environment of the workspace: `azureml:NAME`,
+    /// `azureml:NAME:VERSION` or `azureml:NAME@latest`. The first and the last mean the version
+    /// [`LATEST`](EnvironmentRef::LATEST). Returns `None` for anything else.
     pub fn in_workspace(&self) -> Option<(&str, &str)> {
         let EnvironmentRef::Reference(written) = self else { return None };
         let bare = written.strip_prefix("azureml:").filter(|rest| !rest.contains('/') && !self.is_host())?;
@@ -87,11 +91,11 @@ impl EnvironmentRef {
         }
     }
 
-    /// The keys by which a node looks the environment up in its table, the most specific first.
+    /// Returns the keys by which a node looks the environment up in its table, the most specific first.
     ///
-    /// A reference gives: the text as written, `name:version` or `name@label`, `name`. An inline definition gives: the image
-    /// with and without its tag, each also without `docker.io/` and `library/`; its own name; `conda:NAME` with the name
-    /// in an inline conda file.
+    /// A reference gives: the text as written, `name:version` or `name@label`, `name`. An inline definition gives: the
+    /// image with and without its tag, each also without `docker.io/` and `library/`; its own name; `conda:NAME` with
+    /// the name in an inline conda file.
     pub fn lookup_keys(&self) -> Vec<String> {
         let mut keys = Vec::new();
         match self {
@@ -124,7 +128,7 @@ impl EnvironmentRef {
 }
 
 impl CondaFile {
-    /// The name in a conda file whose content is known.
+    /// Returns the `name` in the conda file, if its content is inline and has one.
     fn name(&self) -> Option<&str> {
         let CondaFile::Inline(content) = self else { return None };
         content.get("name")?.as_str()

@@ -12,13 +12,13 @@ use crate::diagnostics::error::{ErrorLocation, SpecError, SpecProblem};
 use crate::reader::load::read_source;
 use crate::reader::source::SourceText;
 
-/// What to do about a project whose packages only `uv` can tell.
+/// The advice for a project whose packages only `uv` can determine.
 const LOCK: &str = "run `uv lock` beside it, and submit again";
 
-/// What else `uv` reads in a project's folder.
+/// The other files that `uv` reads in a project's folder.
 const FURTHER_FILES: [&str; 2] = [".python-version", "uv.toml"];
 
-/// The environment of the project in `folder`.
+/// Reads the Python project in `folder` as an environment.
 pub(super) fn read(folder: &Path) -> Result<InlineEnvironment, SpecError> {
     let project = read_source(&folder.join("pyproject.toml"))?;
     let whole = parse_table(&project)?;
@@ -58,8 +58,8 @@ pub(super) fn read(folder: &Path) -> Result<InlineEnvironment, SpecError> {
     Ok(with_lock(lock.text.clone()))
 }
 
-/// Whether the lock file was made for a dependency, as far as its name and plain version limits tell. Nodes install the lock file
-/// without asking an index whether it still fits.
+/// Returns `true` if `lock` was made for `dependency`, judging by its name and plain version limits. Nodes install the
+/// lock file without checking with an index whether it still fits.
 fn is_locked(dependency: &str, lock: &Table) -> bool {
     let plain = |name: &str| name.to_lowercase().replace(['_', '.'], "-");
     // uv compares versions as numbers: 2023.07.0 is 2023.7.
@@ -90,8 +90,8 @@ fn is_locked(dependency: &str, lock: &Table) -> bool {
     })
 }
 
-/// Refuses packages in other local folders, which a node does not have. The project itself is installed from the job's
-/// `code`.
+/// Returns an error if `lock` has packages in other local folders, which a node does not have. The project itself is
+/// installed from the job's `code`.
 fn check_sources(lock: &Arc<SourceText>) -> Result<(), SpecError> {
     let lock_table = parse_table(lock)?;
     let packages = lock_table.get("package").and_then(Value::as_array).into_iter().flatten();
@@ -116,7 +116,7 @@ fn check_sources(lock: &Arc<SourceText>) -> Result<(), SpecError> {
     Ok(())
 }
 
-/// Refuses settings of `uv` with an index that a node would pass over.
+/// Returns an error if the `settings` of `uv` name an index by a relative path, which a node would skip.
 pub(super) fn check_indexes(source: &SourceText, settings: Option<&Table>) -> Result<(), SpecError> {
     let named = ["index", "index-url", "extra-index-url", "find-links"]
         .into_iter()
@@ -127,7 +127,8 @@ pub(super) fn check_indexes(source: &SourceText, settings: Option<&Table>) -> Re
     relative.map_or(Ok(()), |index| Err(refuse(source, format!("`{index}` {RELATIVE_INDEX}"))))
 }
 
-/// Refuses a project without `uv.lock` that a node cannot lock, since it does not have the project's other files.
+/// Returns an error if a node cannot lock a project without `uv.lock`, since it does not have the project's other
+/// files.
 fn check_unlocked(source: &SourceText, whole: &Table) -> Result<(), SpecError> {
     let Some(project) = whole.get("project").and_then(Value::as_table) else {
         return Err(refuse(source, format!("there is no table `project` with `dependencies`; {LOCK}")));

@@ -71,7 +71,7 @@ impl InlineEnvironment {
     }
 }
 
-/// YAML reads `1.10` as the number 1.1, which is another version.
+/// Reads a version with its spelling preserved. YAML reads `1.10` as the number 1.1, which is another version.
 pub(super) fn version_as_written(field: &Field<'_>) -> Result<String, SpecError> {
     if matches!(field.node.value, Value::Float(_)) { field.text() } else { read_version(field) }
 }
@@ -116,7 +116,7 @@ fn project(field: &Field<'_>) -> Result<PythonProject, SpecError> {
 pub(super) const FILES: KeyType<BTreeMap<String, String>> =
     KeyType { shape: KeyShape::MapOf(&KeyShape::Text), read: parse_files };
 
-/// Nodes write these files into one folder, so their names are plain.
+/// Parses an environment's further files, by name. Nodes write these files into one folder, so the names must be plain.
 fn parse_files(field: &Field<'_>) -> Result<BTreeMap<String, String>, SpecError> {
     let file = |(name, text): (&str, Field<'_>)| {
         let is_plain = name.chars().all(|one| one.is_ascii_alphanumeric() || "-_.".contains(one));

@@ -1,5 +1,5 @@
-//! Gathers a list of Python packages in the form of pip's `requirements.txt`, with the lists that it names. pip itself reads the
-//! lines on the node, so they stay as they are, but for comments and the names of files.
+//! Collects a list of Python packages in the form of pip's `requirements.txt`, with the lists that it names. pip itself
+//! reads the lines on the node, so they are kept unchanged, except for comments and the names of files.
 
 use std::collections::{BTreeMap, BTreeSet};
 use std::mem::{replace, take};
@@ -15,25 +15,26 @@ use crate::diagnostics::error::{SpecError, SpecProblem};
 use crate::reader::load::read_source;
 use crate::reader::source::SourceText;
 
-/// What ends a line for Python, and so for pip.
+/// The characters that end a line for Python, and so for pip.
 const LINE_ENDS: [char; 10] =
     ['\n', '\r', '\u{b}', '\u{c}', '\u{1c}', '\u{1d}', '\u{1e}', '\u{85}', '\u{2028}', '\u{2029}'];
 
 pub(super) const RELATIVE_INDEX: &str = "names an index by a relative path, which a node does not have; give its URL, or \
                                          `file:///PATH` if every node has the directory there";
 
-/// The lines of a list so far.
+/// A list of requirements that is being collected.
 pub(super) struct Requirements<'a> {
     lines: Vec<String>,
     /// The lists that `lines` name: see [`InlineEnvironment::files`].
     files: &'a mut BTreeMap<String, String>,
     /// Whether the lines are constraints.
     constrains: bool,
-    /// Each file is read once as requirements and once as constraints, because lists can name each other.
+    /// The files that were already read, and whether as constraints. Each file is read at most once as requirements and
+    /// once as constraints, because lists can name each other.
     read: BTreeSet<(PathBuf, bool)>,
 }
 
-/// An environment with Python and the packages of the list at `path`, in the form of a conda file.
+/// Returns an environment with Python and the packages of the list at `path`, in the form of a conda file.
 pub(super) fn read(source: &Arc<SourceText>, path: &Path) -> Result<InlineEnvironment, SpecError> {
     let mut files = BTreeMap::new();
     let mut list = Requirements::new(&mut files);
@@ -67,7 +68,7 @@ impl<'a> Requirements<'a> {
         Ok(())
     }
 
-    /// Adds a line. `refuse` makes an error at its position.
+    /// Adds `line`, whose paths are relative to `folder`. `refuse` creates an error at the line's position.
     pub(super) fn add(
         &mut self,
         line: &str,
@@ -101,7 +102,8 @@ impl<'a> Requirements<'a> {
         Ok(())
     }
 
-    /// Inserts the lines of a list of requirements. Constraints mean something else, so they stay a file of their own.
+    /// Includes the list `named` by the option `-r` or `-c`. Requirements are inlined; constraints have a different
+    /// meaning, so they remain a separate file.
     fn include(
         &mut self,
         option: &str,
@@ -132,7 +134,8 @@ impl<'a> Requirements<'a> {
         self.files.insert(name, lines.join("\n"));
     }
 
-    /// The lines for the job. The packages of a long list, such as one with hashes, move to a file that can be uploaded.
+    /// Returns the lines for the job. The packages of a long list, such as one with hashes, are moved to a file that
+    /// can be uploaded.
     pub(super) fn into_lines(mut self) -> Vec<String> {
         if self.lines.iter().map(String::len).sum::<usize>() > long_texts::MAX_BYTES {
             let stays = |line: &String| line.starts_with('-') || credentials(line).next().is_some();
@@ -144,7 +147,8 @@ impl<'a> Requirements<'a> {
     }
 }
 
-/// The lines with their places in the text. A backslash joins a line that is no comment with the next one.
+/// Splits `text` into logical lines, each with its byte range. A backslash joins a line that is not a comment with the
+/// next one.
 fn join_lines(text: &str) -> Vec<(Range<usize>, String)> {
     let mut lines: Vec<(Range<usize>, String)> = Vec::new();
     let mut rest = text.trim_start_matches('\u{feff}');
@@ -164,7 +168,8 @@ fn join_lines(text: &str) -> Vec<(Range<usize>, String)> {
     lines
 }
 
-/// A comment begins the line or follows a space; the `#` in a URL is none.
+/// Returns `line` without its comment. A comment starts the line or follows a space; the `#` in a URL does not start
+/// one.
 fn without_comment(line: &str) -> &str {
     let line = line.trim();
     let begins = |(at, _): &(usize, &str)| line[..*at].chars().next_back().is_none_or(char::is_whitespace);
@@ -172,7 +177,8 @@ fn without_comment(line: &str) -> &str {
     line[..end].trim_end()
 }
 
-/// The value of an option in one of its forms: `-r FILE`, `-rFILE`, `--requirement FILE`, `--requirement=FILE`.
+/// Returns the value of the option if `line` has it in one of its forms: `-r FILE`, `-rFILE`, `--requirement FILE`,
+/// `--requirement=FILE`.
 fn option<'a>(line: &'a str, short: &str, long: &str) -> Option<&'a str> {
     let value = match line.strip_prefix(long) {
         Some(rest) => rest.strip_prefix('=').or_else(|| rest.strip_prefix(char::is_whitespace))?,
@@ -183,7 +189,8 @@ fn option<'a>(line: &'a str, short: &str, long: &str) -> Option<&'a str> {
     Some(unquoted('"').or_else(|| unquoted('\'')).unwrap_or(value))
 }
 
-/// pip would pass over such an index on a node, and take packages of the same names from another one.
+/// Returns `true` if `line` names an index by a relative path. pip would skip such an index on a node, and take
+/// packages of the same names from another one.
 fn names_relative_index(line: &str) -> bool {
     const EXTRA: &str = "--extra-index-url";
     let options = [line].into_iter().chain(line.match_indices(" -").map(|(at, _)| &line[at + 1..]));
@@ -192,12 +199,12 @@ fn names_relative_index(line: &str) -> bool {
     line.starts_with('-') && indexes.any(|rest| rest.split_whitespace().next().is_some_and(is_relative))
 }
 
-/// Whether the address of an index is no URL, absolute path or variable.
+/// Returns `true` if the address `index` is a relative path: not a URL, an absolute path or a variable.
 pub(super) fn is_relative(index: &str) -> bool {
     !index.contains(":/") && !index.trim_start_matches(['"', '\'']).starts_with(['/', '$'])
 }
 
-/// Whether a package is a local file or folder, and not a name or a URL.
+/// Returns `true` if `package` is a local file or folder, and not a name or a URL.
 fn is_local(package: &str) -> bool {
     if package.contains("file:") {
         return true;

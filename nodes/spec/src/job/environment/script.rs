@@ -30,7 +30,8 @@ pub(super) fn read(source: &SourceText) -> Result<InlineEnvironment, SpecError> 
     Ok(InlineEnvironment { project: Some(project), ..InlineEnvironment::default() })
 }
 
-/// Returns the TOML of the block. It keeps its lines and columns, so that errors point into the script.
+/// Returns the TOML in the script's metadata block. The text keeps its lines and columns, so that errors point into the
+/// script.
 fn extract_metadata(source: &SourceText) -> Result<Arc<SourceText>, SpecError> {
     let lines: Vec<&str> = source.text.lines().collect();
     let Some(start) = lines.iter().position(|line| *line == START) else {

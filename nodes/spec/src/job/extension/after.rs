@@ -18,14 +18,14 @@ pub struct After {
     pub element: Option<u32>,
 }
 
-/// How a run must end before the run that depends on it starts.
+/// The way in which a run must end before the run that depends on it starts.
 #[derive(Debug, Clone, Copy, Default, PartialEq, Eq)]
 pub enum DependsOn {
     #[default]
     Completed,
-    /// Failed or cancelled.
+    /// The run must fail or be cancelled.
     Failed,
-    /// In any way.
+    /// The run may end in any way.
     Ended,
     /// It need not end, but each of its elements must have started or been cancelled.
     Started,

@@ -7,7 +7,7 @@ use crate::diagnostics::error::SpecError;
 use crate::reader::fields::Field;
 use crate::reader::tree::Value;
 
-/// What tells the elements of an array apart. Elements are numbered from 0 in both forms.
+/// The indices or values that distinguish the elements of an array. Elements are numbered from 0 in both forms.
 #[derive(Debug, Clone, PartialEq, Eq, Serialize)]
 #[serde(untagged)]
 pub enum ArrayElements {
@@ -40,7 +40,7 @@ impl ArrayElements {
         Ok(array)
     }
 
-    /// The number of elements; 0 if the indices are malformed.
+    /// Returns the number of elements, or 0 if the indices are malformed.
     pub fn count(&self) -> u32 {
         match self {
             Self::Indices(text) => {
@@ -50,14 +50,15 @@ impl ArrayElements {
         }
     }
 
-    /// The lowest and the highest index, and the step of the first range. `None` for a list.
+    /// Returns the lowest and the highest index, and the step of the first range. Returns `None` for a list of values.
     pub fn bounds(&self) -> Option<(u32, u32, u32)> {
         let Self::Indices(text) = self else { return None };
         let ranges = text.split(',').filter_map(range).map(|range| (range.first, range.last(), range.step));
         ranges.reduce(|(min, max, step), (first, last, _)| (min.min(first), max.max(last), step))
     }
 
-    /// The index and the value of an element. In a list the index is the element's number; in a range the value is the index.
+    /// Returns the index and the value of the element with the number `element`, if it exists. In a list the index is
+    /// the element's number; in a range the value is the index.
     pub fn get(&self, mut element: u32) -> Option<(u32, String)> {
         let text = match self {
             Self::Values(values) => return Some((element, values.get(element as usize)?.clone())),
@@ -79,7 +80,7 @@ impl ArrayElements {
 pub struct ArrayIndices(Option<String>);
 
 impl ArrayIndices {
-    /// Those of a job as it was accepted. Only ranges have indices that differ from the numbers.
+    /// Returns the indices of the accepted `job`. Only ranges have indices that differ from the numbers.
     pub fn of_job(job: &serde_json::Value) -> Self {
         Self(job.pointer("/tidegate/array").and_then(|array| array.as_str()).map(str::to_owned))
     }
@@ -89,7 +90,8 @@ impl ArrayIndices {
         found.map_or(element, |(index, _)| index)
     }
 
-    /// The number of the element with this index. The error is the array's indices, if it is none of them.
+    /// Returns the number of the element with `index`. If the array has no such index, returns the text of its indices
+    /// as the error.
     pub fn find_element(&self, index: u32) -> Result<u32, &str> {
         let Some(text) = &self.0 else { return Ok(index) };
         let mut before = 0;

@@ -12,7 +12,8 @@ pub(super) enum TableTask {
     Forecasting,
 }
 
-/// Each list begins with those that win most often, and that are tried unless more trials are asked for.
+/// The learners for classification. Like the other two lists, it starts with those that win most often, which are the
+/// ones tried unless more trials are requested.
 const CLASSIFIERS: &str = "light_gbm logistic_regression svm xg_boost_classifier extreme_random_trees random_forest \
                            gradient_boosting knn linear_svm sgd decision_tree bernoulli_naive_bayes multinomial_naive_bayes";
 const REGRESSORS: &str = "light_gbm elastic_net xg_boost_regressor extreme_random_trees random_forest knn \
@@ -20,11 +21,11 @@ const REGRESSORS: &str = "light_gbm elastic_net xg_boost_regressor extreme_rando
 const FORECASTERS: &str = "light_gbm elastic_net exponential_smoothing seasonal_naive extreme_random_trees auto_arima \
                            xg_boost_regressor random_forest naive seasonal_average average knn gradient_boosting \
                            lasso_lars sgd decision_tree";
-/// Azure has these too.
+/// The forecasting learners that Azure has and Tidegate does not.
 const UNSUPPORTED: [&str; 3] = ["prophet", "tcn_forecaster", "arimax"];
 const DEFAULT_COUNT: u32 = 6;
 
-/// One of some words, in any of Azure's spellings, such as `LightGBM` and `light_gbm`.
+/// Parses one of the `known` keywords, in any of Azure's spellings, such as `LightGBM` and `light_gbm`.
 pub(super) fn parse_keyword(field: &Field<'_>, known: &[&'static str]) -> Result<&'static str, SpecError> {
     let plain = |text: &str| text.to_lowercase().replace('_', "");
     let spelt = |written: &str| {
@@ -55,7 +56,7 @@ impl TableTask {
         }
     }
 
-    /// The default comes first.
+    /// Returns the names of the task's metrics, the default first.
     pub(super) fn metrics(self) -> &'static [&'static str] {
         match self {
             TableTask::Classification => &[
@@ -75,7 +76,7 @@ impl TableTask {
     }
 }
 
-/// The learners that the lists under `training` leave, at most `max`.
+/// Returns at most `max` of the task's learners, filtered by the allowed and blocked lists under `training`.
 pub(super) fn choose_learners(
     own: &Fields<'_>,
     task: TableTask,

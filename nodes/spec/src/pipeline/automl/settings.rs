@@ -1,4 +1,5 @@
-//! Checks what an AutoML job says about its rows, and writes it as the trials' program reads it.
+//! Validates the settings of an AutoML job about its data, and converts them to the form that the trials' program
+//! reads.
 
 use serde_json::{Map, Value, json};
 
@@ -73,7 +74,8 @@ const TRANSFORMERS: &str = "one_hot_encoder label_encoder tf_idf text_target_enc
 
 const ONE_LEARNER: &str = "the best model is that of one learner, and no ensemble is made";
 const NO_NETWORKS: &str = "no neural network is trained";
-/// Keys that ask for what is not done, unless they are off.
+/// The keys that request an unsupported feature unless they are off, as the map, the key, and the reason for the
+/// warning.
 const IDLE: [(&str, &str, &str); 12] = [
     ("training", "enable_stack_ensemble", ONE_LEARNER),
     ("training", "enable_vote_ensemble", ONE_LEARNER),
@@ -97,7 +99,8 @@ const IDLE: [(&str, &str, &str); 12] = [
     ),
 ];
 
-/// `has` says whether the job names a table.
+/// Reads the AutoML settings in `own`, and returns them as the trials' program reads them. `has` returns whether the
+/// job names a given table.
 pub(super) fn read(
     own: &Fields<'_>,
     task: TableTask,

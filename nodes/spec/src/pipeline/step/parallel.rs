@@ -21,7 +21,7 @@ const TASK: &[&str] = &["task", "input_data", "queue_settings"];
 const OF_JOB: &[&str] = &["name", "experiment_name", "parent_job_name", "settings"];
 
 impl PlanCompiler<'_> {
-    /// A step with a `task` of its own. Without a name, it is the whole job.
+    /// Compiles a parallel step that has a `task` of its own. A step without a name is the whole job.
     pub(super) fn parallel_step(
         &mut self,
         step: &Fields<'_>,
@@ -46,7 +46,7 @@ impl PlanCompiler<'_> {
         self.split(&step.map, draft)
     }
 
-    /// A parallel component, with the step that uses it if there is one.
+    /// Compiles a parallel component, with the step `caller` that uses it if there is one.
     pub(super) fn parallel_component(
         &mut self,
         component: &Field<'_>,
@@ -98,7 +98,8 @@ fn programs() -> (String, InputValue) {
 }
 
 impl StepDraft {
-    /// Reads the keys that a command job lacks, and leaves the job with the code and environment of its task.
+    /// Reads and removes the keys that a command job does not have, and gives the job the code and environment of its
+    /// task.
     fn take_task(&mut self, step: &Field<'_>) -> Result<MiniBatchTask, SpecError> {
         let node = YamlNode::deserialize(&json!(self.job)).map_err(malformed)?;
         let task = MiniBatchTask::read(&Field::root(&node, step.source()), &self.inputs, &self.outputs);
@@ -122,7 +123,8 @@ impl StepDraft {
         Ok(task)
     }
 
-    /// The step that merges takes the outputs. It has the same environment, which is known to have Python.
+    /// Builds the step that merges the shards' results, and that takes over the outputs. It has the shards'
+    /// environment, which is known to have Python.
     fn build_merge_step(&self, task: &MiniBatchTask) -> StepDraft {
         let mut merge = StepDraft {
             job: self.job.clone(),

@@ -12,7 +12,8 @@ use crate::reader::fields::Field;
 use crate::reader::tree::YamlNode;
 
 impl StepDraft {
-    /// The keys that the step and its component can have beyond those of a command.
+    /// Returns the keys that the step and its component can have beyond those of a command: Spark's keys, or none if it
+    /// is not a Spark step.
     pub(super) fn spark_keys(&self) -> &'static [&'static str] {
         if self.origin.is_spark { spark::KEYS } else { &[] }
     }

@@ -16,7 +16,7 @@ use crate::reader::fields::{Field, Fields, join_key_path};
 use crate::reader::tree::{self, YamlNode, shorten};
 use crate::values::expand::double_braces;
 
-/// The keys that only a sweep which is no step has.
+/// The keys that a sweep has only if it is a job of its own, and not a step.
 const OF_JOB: [&str; 3] = ["name", "experiment_name", "parent_job_name"];
 /// The keys whose values are the same for all trials.
 const FIXED: [&str; 5] = ["resources", "distribution", "queue_settings", "compute", "environment"];
@@ -70,7 +70,8 @@ impl PlanCompiler<'_> {
         Ok(ports)
     }
 
-    /// The settings may refer to the inputs of the pipeline.
+    /// Reads a sweep's settings, which may refer to the inputs of the pipeline. Also returns the time limit of a trial
+    /// in seconds.
     fn sweep_settings(
         &mut self,
         sweep: &Fields<'_>,
@@ -89,7 +90,8 @@ impl PlanCompiler<'_> {
         Ok((settings, trial_timeout))
     }
 
-    /// A trial is a component, or has a command whose inputs and outputs are those of the sweep.
+    /// Compiles a sweep's `trial` into `draft`. A trial is a component, or has a command whose inputs and outputs are
+    /// those of the sweep.
     fn compile_trial(
         &mut self,
         sweep: &Fields<'_>,
@@ -134,7 +136,7 @@ impl PlanCompiler<'_> {
         Ok(())
     }
 
-    /// Makes `${{search_space.NAME}}` mean the input of that name, and sets the variables that Azure ML sets.
+    /// Rewrites `${{search_space.NAME}}` to refer to the input of that name, and sets the variables that Azure ML sets.
     fn pass_values(
         &mut self,
         sweep: &Fields<'_>,
@@ -174,7 +176,7 @@ impl PlanCompiler<'_> {
     }
 }
 
-/// The name in an expression that the search space lacks.
+/// The name of a parameter that an expression refers to and that the search space does not have.
 struct UnknownParameter(String);
 
 fn as_inputs(value: &mut Value, first: &Value) -> Result<(), UnknownParameter> {

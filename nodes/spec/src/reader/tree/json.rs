@@ -9,7 +9,7 @@ impl YamlNode {
         YamlNode { value, position: TextPosition::default() }
     }
 
-    /// The value as JSON. Infinity and not-a-number become null.
+    /// Converts the value to JSON. Infinity and not-a-number become null.
     pub(crate) fn to_json(&self) -> serde_json::Value {
         match &self.value {
             Value::Null => serde_json::Value::Null,

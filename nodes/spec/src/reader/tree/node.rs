@@ -1,6 +1,6 @@
 //! The values that YAML and JSON are read into, each with its position in the text.
 
-/// The deepest nesting that a document may have.
+/// The maximum nesting depth of a document.
 pub(crate) const DEPTH_LIMIT: usize = 64;
 
 /// The position and length of a value or key in the text.
@@ -27,7 +27,8 @@ pub(crate) struct YamlNode {
 #[derive(Debug, Clone, PartialEq)]
 pub(crate) struct YamlEntry {
     pub(crate) key: String,
-    /// The key is `on` without quotes, which YAML 1.1 reads as a boolean. Valid only where the schema has the key `on`.
+    /// Whether the key is `on` without quotes, which YAML 1.1 reads as a boolean. That is valid only where the schema
+    /// has the key `on`.
     pub(crate) is_boolean: bool,
     pub(crate) position: TextPosition,
     pub(crate) node: YamlNode,
@@ -46,7 +47,7 @@ pub(crate) enum Value {
 }
 
 impl Value {
-    /// A description for messages; long text is shortened.
+    /// Returns a description of the value for messages. Long text is shortened.
     pub(crate) fn describe(&self) -> String {
         match self {
             Value::Null => "nothing".to_owned(),
@@ -60,7 +61,7 @@ impl Value {
     }
 }
 
-/// The first line of a text, cut to 60 characters.
+/// Returns the first line of `text`, truncated to 60 characters.
 pub(crate) fn shorten(text: &str) -> String {
     let line = text.lines().next().unwrap_or_default();
     let mut short: String = line.chars().take(60).collect();

@@ -18,12 +18,12 @@ pub(crate) fn resolve(text: &str) -> Value {
     }
 }
 
-/// `Value::Null` for the spellings of null, including the empty scalar.
+/// Returns `Value::Null` if `text` is a spelling of null, including the empty scalar.
 pub(crate) fn null(text: &str) -> Option<Value> {
     matches!(text, "" | "~" | "null" | "Null" | "NULL").then_some(Value::Null)
 }
 
-/// A boolean in the spellings that the client's loader knows; `y` and `n` are text.
+/// Parses a boolean in the spellings that the client's loader knows. `y` and `n` are text.
 pub(crate) fn boolean(text: &str) -> Option<bool> {
     match text {
         "yes" | "Yes" | "YES" | "true" | "True" | "TRUE" | "on" | "On" | "ON" => Some(true),
@@ -32,7 +32,7 @@ pub(crate) fn boolean(text: &str) -> Option<bool> {
     }
 }
 
-/// An integer: binary, octal with a leading zero, hexadecimal, decimal or sexagesimal, with `_` anywhere.
+/// Parses an integer: binary, octal with a leading zero, hexadecimal, decimal or sexagesimal, with `_` anywhere.
 ///
 /// A number beyond 64 bits becomes text with the same digits, because literals are passed on as text anyway.
 pub(crate) fn integer(text: &str) -> Option<Value> {
@@ -74,7 +74,7 @@ pub(crate) fn integer(text: &str) -> Option<Value> {
     })
 }
 
-/// A float: digits with a point and an optional signed exponent, infinity or not-a-number.
+/// Parses a float: digits with a point and an optional signed exponent, infinity or not-a-number.
 pub(crate) fn float(text: &str) -> Option<f64> {
     let (negative, body) = sign(text);
     let signed = |value: f64| if negative { -value } else { value };
@@ -116,7 +116,7 @@ fn sign(text: &str) -> (bool, &str) {
     }
 }
 
-/// `190:20:30` is base 60; the first part starts with 1 to 9, the others are below 60.
+/// Parses an integer in base 60, such as `190:20:30`. The first part starts with 1 to 9, and the others are below 60.
 fn sexagesimal_integer(text: &str) -> Option<i64> {
     let mut parts = text.split(':');
     let first = parts.next()?;

@@ -10,9 +10,9 @@ use super::scalar;
 use crate::diagnostics::error::{ErrorLocation, SpecError, SpecProblem};
 use crate::reader::source::SourceText;
 
-/// The most values that a document may have once its aliases are expanded.
+/// The maximum number of values in a document once its aliases are expanded.
 const NODE_LIMIT: usize = 100_000;
-/// The most bytes of text that a document may have once its aliases are expanded.
+/// The maximum number of bytes of text in a document once its aliases are expanded.
 const TEXT_LIMIT: usize = 8 * 1024 * 1024;
 
 /// Parses a text that holds exactly one document.
@@ -92,7 +92,8 @@ enum PendingKey {
         is_boolean: bool,
         position: TextPosition,
     },
-    /// `<<`: the entries of the value are added unless the map has its own.
+    /// The merge key `<<`. The entries of its value are added to the map, unless the map has its own with the same
+    /// keys.
     Merge(TextPosition),
 }
 

@@ -8,7 +8,8 @@ use tidegate_scheduler::ids::RunId;
 use super::{HistoryError, ReferencedBlobs, RunHistory};
 use crate::Digest;
 
-/// With more free space, the files of deleted runs are left to the sweep, which is cheaper.
+/// The free disk space below which the files of deleted runs are freed at once. With more, they are left to the sweep,
+/// which is cheaper.
 const SHORT_BYTES: u64 = 1 << 30;
 
 impl RunHistory {

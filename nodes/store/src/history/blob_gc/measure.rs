@@ -13,7 +13,8 @@ use crate::{Digest, cancellation};
 /// The stored size of one part of a run, or of one version of an asset.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub struct MeasuredItem {
-    /// `inputs`, `logs`, `outputs`, `checkpoints`, `artifacts` or `metrics` of a run, or the kind of an asset.
+    /// The part of a run (`inputs`, `logs`, `outputs`, `checkpoints`, `artifacts` or `metrics`), or the kind of an
+    /// asset.
     pub kind: &'static str,
     pub name: String,
     pub bytes: u64,
@@ -23,8 +24,8 @@ pub struct MeasuredItem {
 pub struct StorageMeter<'a> {
     /// The blobs of the item that is being measured.
     found: ReferencedBlobs<'a>,
-    /// Only content that admission has checked counts. A job can mention any digest, and must not reveal the size of another
-    /// workspace's file that way.
+    /// The function that finds the content of a job. Only content that admission has checked counts: a job can mention
+    /// any digest, and must not reveal the size of another workspace's file that way.
     content_of_job: ContentOfJob,
     counted: HashSet<Digest>,
     /// The trees that were already read, so that code which many runs share is read only once.
@@ -133,7 +134,7 @@ impl<'a> StorageMeter<'a> {
         Ok(())
     }
 
-    /// Makes an item of the blobs that were found since the last call.
+    /// Adds an item with the size of the blobs that were found since the last call.
     ///
     /// Sizes come from the blob store, because those in a tree are only a client's claim.
     fn count_found(&mut self, kind: &'static str, name: &str) -> Result<(), HistoryError> {

@@ -13,7 +13,7 @@ use crate::history::{ContentOfJob, HeldContent, HistoryError, RunHistory, rows};
 use crate::tracking::StoredFile;
 use crate::{Digest, FolderTree};
 
-/// The most users that are named for one blob. Every run may share one file of code.
+/// The maximum number of users that are named for one blob. Every run may share one file of code.
 const MAX_USERS: usize = 20;
 
 /// A run or a version of an asset that needs a blob.
@@ -35,7 +35,8 @@ struct UserSearch<'a> {
 }
 
 impl RunHistory {
-    /// The first users of each of these blobs. `assets` has the users that history does not know, with their content.
+    /// Returns the first users of each of the blobs `digests`. `assets` has the users that history does not know, with
+    /// their content.
     ///
     /// # Errors
     /// When the database or the blob store cannot be read.
@@ -58,7 +59,7 @@ impl RunHistory {
 }
 
 impl UserSearch<'_> {
-    /// The newest runs come first, because their owners care most.
+    /// Adds all runs as possible users. The newest runs come first, because their owners care most.
     fn add_runs(&mut self) -> Result<(), HistoryError> {
         let history = self.found.history;
         let mut before = i64::MAX.cast_unsigned();
@@ -117,7 +118,7 @@ impl UserSearch<'_> {
         Ok(())
     }
 
-    /// The blobs in this content that are sought, and can take more users.
+    /// Returns the blobs in `contents` that are sought, and that have not reached the limit of users.
     fn find_sought(&mut self, contents: Vec<HeldContent>) -> Result<HashSet<Digest>, HistoryError> {
         let mut sought = HashSet::new();
         for content in contents {
@@ -145,7 +146,8 @@ impl UserSearch<'_> {
         self.users.get(digest).is_some_and(|users| users.len() < MAX_USERS)
     }
 
-    /// What a folder or a job names. One that is missing or damaged names nothing, and is sought itself.
+    /// Returns the content that a folder or a job names. One that is missing or damaged names nothing, and is sought
+    /// itself.
     fn read_named(&mut self, content: HeldContent, digest: Digest) -> Result<Vec<HeldContent>, HistoryError> {
         let bytes = self.found.read_intact(digest)?.unwrap_or_default();
         Ok(match content {

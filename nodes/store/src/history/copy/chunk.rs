@@ -1,31 +1,33 @@
-//! The pieces in which a copy is sent.
+//! The chunks in which a copy is sent.
 
 use serde::{Deserialize, Serialize};
 
 use crate::Digest;
 use tidegate_wire::history::{CopyCursor, LogPosition, MAX_CHUNK_BYTES};
 
-/// The most bytes of changes in a piece, unless a single row is larger. With its header a piece stays below 1 MiB.
+/// The maximum number of bytes of changes in a chunk, unless a single row is larger. With its header a chunk stays
+/// below 1 MiB.
 pub(super) const CHUNK_BYTES: usize = (1 << 20) - (4 << 10);
 
-/// The format of the rows in pieces, which is that of the tables.
+/// The format version of the rows in chunks, which is that of the tables.
 pub(super) const ROW_FORMAT: i64 = crate::history::schema::FORMAT.version;
 
 /// A part of the changes in another controller's history, with its position in the copy.
 #[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
 pub struct CopyChunk {
     pub(in crate::history) from: CopyCursor,
-    /// The receiver must delete its history first, because the sender no longer has all records of removed rows.
+    /// Whether the receiver must delete its history first, because the sender no longer has all records of removed
+    /// rows.
     pub(in crate::history) anew: bool,
     /// The encoded changes, one after another.
     #[serde(with = "serde_bytes")]
     pub(in crate::history) changes: Vec<u8>,
-    /// In the last piece, the log position that the sender had reached.
+    /// In the last chunk, the log position that the sender had reached; otherwise `None`.
     pub(in crate::history) reached: Option<LogPosition>,
     pub(in crate::history) next: CopyCursor,
 }
 
-/// Why a piece is invalid.
+/// An error for an invalid chunk.
 #[derive(Debug, Clone, PartialEq, Eq, thiserror::Error)]
 pub enum CopyError {
     #[error("a piece has {len} bytes, more than the limit of {MAX_CHUNK_BYTES}")]
@@ -37,7 +39,7 @@ pub enum CopyError {
         "a piece has format {found}, but this release needs format {ROW_FORMAT}; copy from a controller of the same release"
     )]
     Format { found: i64 },
-    /// The piece belongs to another copy, or to another position in this one.
+    /// The chunk belongs to another copy, or to another position in this one.
     #[error("a piece does not continue what was copied before; ask again from the place that history names")]
     OutOfPlace,
     /// The content does not fit the tables.
@@ -45,22 +47,22 @@ pub enum CopyError {
     Unreadable(String),
 }
 
-/// An encoded piece starts with a checksum, followed by the format.
+/// The size of the checksum with which an encoded chunk starts. The format follows it.
 const CHECKSUM_BYTES: usize = 32;
 const FORMAT_BYTES: usize = 8;
 
 impl CopyChunk {
-    /// Whether this piece reaches the sender's log position, which ends the copy.
+    /// Returns `true` if this chunk reaches the sender's log position, which ends the copy.
     pub fn is_last(&self) -> bool {
         self.reached.is_some()
     }
 
-    /// The position from which to request the next piece.
+    /// Returns the position from which to request the next chunk.
     pub fn next(&self) -> CopyCursor {
         self.next
     }
 
-    /// Encodes the piece with a checksum.
+    /// Encodes the chunk with a checksum.
     pub fn encode(&self) -> Vec<u8> {
         let mut bytes = vec![0; CHECKSUM_BYTES];
         bytes.extend_from_slice(&ROW_FORMAT.to_le_bytes());

@@ -190,7 +190,8 @@ impl CopiedTable {
         self.columns.iter().map(|Column(name, ..)| *name).collect::<Vec<_>>().join(", ")
     }
 
-    /// The query for the rows after the position `?1, ?2, ?3`, sorted: three columns for the position, then the table's.
+    /// Returns the SQL query for the sorted rows after the position `?1, ?2, ?3`. It selects three columns for the
+    /// position, then the table's own.
     pub(super) fn select(&self) -> String {
         let order = self.order.join(", ");
         // Positions have two key columns. The second one is 0 for a key of one column.
@@ -202,7 +203,7 @@ impl CopiedTable {
         )
     }
 
-    /// The statement that inserts a row or replaces the one with the same key.
+    /// Returns the SQL statement that inserts a row or replaces the one with the same key.
     pub(super) fn insert(&self) -> String {
         let values: Vec<String> = (1..=self.columns.len()).map(|number| format!("?{number}")).collect();
         format!("INSERT OR REPLACE INTO {} ({}) VALUES ({})", self.name, self.names(), values.join(", "))

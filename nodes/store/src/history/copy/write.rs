@@ -1,4 +1,4 @@
-//! Writes the changes of a piece to the database.
+//! Writes the changes of a chunk to the database.
 
 use rusqlite::{Connection, params_from_iter};
 
@@ -7,7 +7,7 @@ use super::chunk::CopyError;
 use super::tables::{Column, ColumnKind, GONE, RUNS, RowChange, TABLES};
 use crate::history::tombstones::{self, RemovedRows};
 
-/// Decodes the changes of a piece and checks them against the columns of the tables.
+/// Decodes the changes of a chunk and checks them against the columns of the tables.
 pub(super) fn decode_changes(bytes: &[u8]) -> Result<Vec<RowChange>, CopyError> {
     let mut changes = Vec::new();
     let mut left = bytes;
@@ -20,7 +20,7 @@ pub(super) fn decode_changes(bytes: &[u8]) -> Result<Vec<RowChange>, CopyError> 
     Ok(changes)
 }
 
-/// A row does not fit its table.
+/// An error for a row that does not fit its table.
 #[derive(Debug, thiserror::Error)]
 enum RowError {
     #[error("a row belongs to an unknown table")]

@@ -1,4 +1,4 @@
-//! Notes in the audit log who has deleted, restored or moved a tracked item. What runs log is not noted.
+//! Records in the audit log who has deleted, restored or moved a tracked item. Values that runs log are not recorded.
 
 use rusqlite::Connection;
 use tidegate_scheduler::event::{Event, What};
@@ -6,7 +6,8 @@ use tidegate_scheduler::event::{Event, What};
 use super::{ItemKind, TrackedItem, TrackingChange, TrackingRequest};
 use crate::history::rows::pack;
 
-/// Notes a change of `item` that the batch in `event` has made. `position` must be unique in its log entry.
+/// Adds an audit entry for the change that `request`, from the batch in `event`, has made to `item`. Does nothing for
+/// changes that are not audited. `position` must be unique within the log entry.
 pub(super) fn note(
     db: &Connection,
     event: &Event,

@@ -12,25 +12,26 @@ use crate::cancellation;
 use crate::history::rows::unpack;
 use crate::history::{HistoryError, RunHistory};
 
-/// Which part of a curve is read, and how finely.
+/// The part of a metric's curve to read, and the resolution.
 #[derive(Clone, Debug)]
 pub struct CurveWindow {
-    /// Whether x counts milliseconds since the run's first point, in place of steps.
+    /// Whether x is milliseconds since the run's first point, instead of the step.
     pub by_time: bool,
     /// The range of x.
     pub range: RangeInclusive<i64>,
-    /// The most buckets within the range; at least 2.
+    /// The maximum number of buckets within `range`; at least 2.
     pub buckets: usize,
 }
 
 /// A metric of a run, ready to be drawn.
 #[derive(Clone, Debug, Default, PartialEq)]
 pub struct BucketedCurve {
-    /// In the order of x. The nearest point on each side of the window is included, so that a line reaches the edges.
+    /// The buckets in the order of x. The nearest point on each side of the window is included, so that a line reaches
+    /// the edges.
     pub buckets: Vec<PointBucket>,
-    /// Where each attempt after the first began.
+    /// The first point of each attempt after the first.
     pub attempts: Vec<AttemptOnset>,
-    /// Whether x numbers the points, because they were logged without steps.
+    /// Whether x is the sequence number of the points, because they were logged without steps.
     pub is_numbered: bool,
 }
 
@@ -64,7 +65,8 @@ impl PointBucket {
         sum: 0.0,
     };
 
-    /// The mean of the finite values. It stays between the extremes, even if the sum was rounded or has overflowed.
+    /// Returns the mean of the finite values. The result stays between `min` and `max`, even if the sum was rounded or
+    /// has overflowed.
     pub fn mean(&self) -> f64 {
         (self.sum / self.finite as f64).max(self.min).min(self.max)
     }
@@ -137,7 +139,8 @@ impl BucketGrid {
 }
 
 impl RunHistory {
-    /// The curve of a metric, without the points that later attempts have replaced. It is empty if the run lacks the metric.
+    /// Returns the curve of the metric `key` of `run`, without the points that later attempts have replaced. The curve
+    /// is empty if the run has no such metric.
     ///
     /// # Errors
     /// When the database cannot be read.
@@ -189,7 +192,8 @@ fn read(db: &Connection, item: i64, key: &str, window: &CurveWindow) -> rusqlite
     Ok(BucketedCurve { buckets: grid.into_buckets(), attempts: onsets, is_numbered })
 }
 
-/// All metrics of a run count time from the same moment, so that they can share a chart.
+/// Returns the time of the earliest point of any metric of `item`, or 0 if there is none. All metrics of a run count
+/// time from this moment, so that they can share a chart.
 fn find_first_time(db: &Connection, item: i64) -> rusqlite::Result<i64> {
     db.prepare_cached("SELECT coalesce(min(first_time), 0) FROM tracked_points WHERE item = ?1")?
         .query_row([item], |row| row.get(0))

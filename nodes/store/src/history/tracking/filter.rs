@@ -1,4 +1,5 @@
-//! The language of searches: MLflow's, with `OR`, parentheses, parameters as numbers, and a metric's minimum and maximum.
+//! The filter language of searches. It extends MLflow's with `OR`, parentheses, numeric comparison of parameters, and a
+//! metric's minimum and maximum.
 
 mod parse;
 #[cfg(test)]
@@ -8,7 +9,7 @@ use crate::cancellation::is_cancelled;
 
 pub(super) use parse::FilterParser;
 
-/// What a key of a filter names.
+/// The kind of value that a search key refers to.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub enum KeyKind {
     Attribute,
@@ -28,29 +29,29 @@ pub struct SearchKey {
     pub name: String,
 }
 
-/// What an item has under a key.
+/// The value that an item has for a search key.
 #[derive(Clone, Debug, PartialEq)]
 pub enum SearchValue {
     Number(f64),
     Text(String),
-    /// A comparison holds if it does for one of them.
+    /// Several texts. A comparison is true if it is true for any of them.
     AnyOf(Vec<String>),
 }
 
-/// The keys that one kind of item has.
+/// The keys that filters and orders may use for one kind of item.
 #[derive(Clone, Copy, Debug)]
 pub struct SearchSchema {
-    /// Attributes that are text.
+    /// The names of the text attributes.
     pub texts: &'static [&'static str],
-    /// Attributes that are numbers.
+    /// The names of the numeric attributes.
     pub numbers: &'static [&'static str],
-    /// Other names of attributes, each with the attribute.
+    /// Alternative names of attributes, as pairs of alias and attribute.
     pub aliases: &'static [(&'static str, &'static str)],
-    /// What it has beside attributes.
+    /// The kinds of keys that the items have besides attributes.
     pub kinds: &'static [KeyKind],
 }
 
-/// Why a filter or an order cannot be read. The texts begin as MLflow's do.
+/// An error from parsing a filter or an order. The messages begin as MLflow's do.
 #[derive(Clone, Debug, PartialEq, Eq, thiserror::Error)]
 pub enum FilterError {
     #[error("Invalid clause(s) in filter string: expected {expected}, found {found}")]
@@ -80,7 +81,7 @@ pub enum FilterError {
     TooLarge(usize, &'static str),
 }
 
-/// A condition on items.
+/// A parsed filter: a condition that selects tracked items.
 #[derive(Clone, Debug, PartialEq)]
 pub struct SearchFilter(Clause);
 
@@ -93,14 +94,14 @@ enum Clause {
 
 #[derive(Clone, Debug, PartialEq)]
 enum ValueTest {
-    /// Whether the value must be absent.
+    /// Requires the value to be absent (`true`) or present (`false`).
     IsNull(bool),
     Number(FilterComparator, f64),
-    /// Whether the value must be among the texts, or must not.
+    /// Requires the value to be one of the texts (`true`), or none of them (`false`).
     Among(bool, Vec<String>),
-    /// Whether the value must be among the numbers, or must not.
+    /// Requires the value to be one of the numbers (`true`), or none of them (`false`).
     AmongNumbers(bool, Vec<f64>),
-    /// A pattern of `LIKE`; in lower case if case does not matter.
+    /// Requires the value to match a `LIKE` pattern. The pattern is in lower case if `ignores_case` is set.
     Like {
         pattern: Vec<char>,
         ignores_case: bool,
@@ -118,7 +119,7 @@ enum FilterComparator {
 }
 
 impl SearchFilter {
-    /// Reads a filter. An empty one matches everything.
+    /// Parses a filter. An empty filter matches everything.
     ///
     /// # Errors
     /// [`FilterError`] for the first mistake.
@@ -126,13 +127,13 @@ impl SearchFilter {
         FilterParser::new(text, schema).filter().map(SearchFilter)
     }
 
-    /// Whether an item with these values matches. An absent value matches only `IS NULL`. In work that is
-    /// [cancelled](crate::cancellation), nothing matches.
+    /// Returns `true` if the item whose values are returned by `value` matches the filter. An absent value matches only
+    /// `IS NULL`. Nothing matches once the current work is [cancelled](crate::cancellation).
     pub fn matches(&self, value: &dyn Fn(&SearchKey) -> Option<SearchValue>) -> bool {
         self.0.matches(value)
     }
 
-    /// The keys that it compares, each once.
+    /// Returns the keys that the filter compares, without duplicates.
     pub fn keys(&self) -> Vec<&SearchKey> {
         let mut keys = Vec::new();
         let mut open = vec![&self.0];
@@ -194,7 +195,8 @@ impl ValueTest {
     }
 }
 
-/// `%` stands for any text, and `_` for one character. Only the last `%` is tried again, so no pattern takes exponential time.
+/// Returns `true` if `text` matches the `LIKE` pattern, in which `%` stands for any text and `_` for one character.
+/// Backtracks only to the last `%`, so no pattern takes exponential time.
 fn is_like(text: &str, pattern: &[char]) -> bool {
     let text: Vec<char> = text.chars().collect();
     let mut at: usize = 0;

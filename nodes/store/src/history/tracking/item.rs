@@ -1,4 +1,5 @@
-//! Experiments, tracked runs and logged models as rows. The state and times of a job's runs come from the job.
+//! Reads experiments, tracked runs and logged models from their rows. The state and times of a job's runs come from the
+//! job.
 
 use std::fmt;
 use std::sync::LazyLock;
@@ -12,15 +13,16 @@ use crate::history::query::integer;
 /// The id of the experiment `Default`, which every workspace has.
 pub const DEFAULT_EXPERIMENT: &str = "0";
 
-/// The ids of jobs' own runs begin so.
+/// The prefix of the id of a job's own tracked run.
 const JOB_PREFIX: &str = "71de6a7e";
 
-/// The id of a job's own tracked run. `element` is 0 unless the job is an array. Nodes compute it without asking.
+/// Returns the id of a job's own tracked run. `element` is 0 unless the job is an array. Nodes compute the id without a
+/// request to a controller.
 pub fn job_run_id(run: RunId, element: u32) -> String {
     format!("{JOB_PREFIX}{:016x}{element:08x}", run.0)
 }
 
-/// The job and element whose own run has this id.
+/// Returns the job and element whose own tracked run has the id `id`, or `None` if `id` does not have that form.
 pub fn job_of_run_id(id: &str) -> Option<(RunId, u32)> {
     let (run, element) = id.strip_prefix(JOB_PREFIX)?.split_at_checked(16)?;
     let run = RunId(u64::from_str_radix(run, 16).ok()?);
@@ -28,7 +30,7 @@ pub fn job_of_run_id(id: &str) -> Option<(RunId, u32)> {
     (job_run_id(run, element) == id).then_some((run, element))
 }
 
-/// What a tracked item is. The numbers are stored.
+/// The kind of a tracked item. The discriminants are stored in the database.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
 pub enum ItemKind {
     #[default]
@@ -46,28 +48,30 @@ impl fmt::Display for ItemKind {
 /// An experiment, a tracked run or a logged model, without its values. Times are milliseconds since 1970.
 #[derive(Clone, Debug, Default, PartialEq, Eq)]
 pub struct TrackedItem {
-    /// 0 while it has no row: the experiment `Default` and the run of a job exist before anything is logged to them.
+    /// The row id, or 0 while the item has no row: the experiment `Default` and the run of a job exist before anything
+    /// is logged to them.
     pub(super) id: i64,
     pub kind: ItemKind,
-    /// The id that clients know.
+    /// The id that clients use for the item.
     pub key: String,
-    /// The id of its experiment. Empty for a job's run that has no row.
+    /// The id of the item's experiment. Empty for a job's run that has no row.
     pub experiment: String,
     pub experiment_name: String,
     pub name: String,
-    /// Who made it, as the client states it.
+    /// The user who created the item, as stated by the client.
     pub user: String,
-    /// The user whose token made it.
+    /// The user whose token created the item.
     pub owner: String,
-    /// One of MLflow's words, such as `FINISHED`.
+    /// The status in MLflow's terms, such as `FINISHED`.
     pub status: String,
     pub started: i64,
-    /// No start of its job is recorded, so `started` is the submission. MLflow's clients expect a time there.
+    /// Whether the item's job has no recorded start. `started` is then the time of submission, because MLflow's clients
+    /// expect a time there.
     pub is_start_missing: bool,
-    /// Of experiments and models: the last change.
+    /// The time at which a run ended, if it has. For experiments and models, the time of the last change.
     pub ended: Option<i64>,
     pub is_deleted: bool,
-    /// The URI of its artifacts.
+    /// The URI of the item's artifacts.
     pub location: String,
     pub job: Option<TrackedJob>,
 }
@@ -79,12 +83,12 @@ pub struct TrackedJob {
     pub name: String,
     /// The element, if the job is an array.
     pub element: Option<u32>,
-    /// The attempt that made the item. `None` for the job's own run.
+    /// The attempt that created the item. `None` for the job's own run.
     pub fence: Option<Fence>,
 }
 
 impl TrackedItem {
-    /// Whether anything was ever logged to it.
+    /// Returns `true` if the item has a row, that is, if anything was ever logged to it.
     pub fn is_stored(&self) -> bool {
         self.id != 0
     }
@@ -102,7 +106,8 @@ impl TrackedItem {
     }
 }
 
-/// Where the artifacts of a job's run go. It follows from the id, so that a node can tell it without asking.
+/// Returns the artifact URI of the job's run with the id `key`. The URI depends only on the id, so that a node can
+/// compute it without a request to a controller.
 pub(super) fn job_location(key: &str) -> String {
     format!("mlflow-artifacts:/runs/{key}/artifacts")
 }
@@ -117,7 +122,7 @@ pub(super) const STORED: &str = "SELECT r.name, r.submitted, r.started, r.ended,
 /// The start of a query for [`read_unopened`].
 pub(super) const JOBS: &str = "SELECT r.name, r.submitted, r.started, r.ended, r.ending, r.run, r.experiment, r.display_name FROM runs r";
 
-/// Reads an item as the clients left it.
+/// Reads an item from `row` as clients have logged it, without applying the state of its job.
 fn as_logged(kind: ItemKind, row: &Row<'_>) -> rusqlite::Result<TrackedItem> {
     let name: Option<String> = row.get(0)?;
     let element = row.get(18)?;
@@ -142,7 +147,7 @@ fn as_logged(kind: ItemKind, row: &Row<'_>) -> rusqlite::Result<TrackedItem> {
     })
 }
 
-/// Reads an item as it is shown.
+/// Reads an item from `row` as it is shown: the status and times of a run are adjusted to its job or attempt.
 pub(super) fn read_stored(db: &Connection, kind: ItemKind, row: &Row<'_>) -> rusqlite::Result<TrackedItem> {
     let mut item = as_logged(kind, row)?;
     match item.job.as_ref().filter(|_| kind == ItemKind::Run).map(|job| (job.run, job.element, job.fence)) {
@@ -153,7 +158,7 @@ pub(super) fn read_stored(db: &Connection, kind: ItemKind, row: &Row<'_>) -> rus
     Ok(item)
 }
 
-/// The own run of a job to which nothing was logged.
+/// Builds the own tracked run of the job in `row`, to which nothing was logged.
 pub(super) fn read_unopened(
     db: &Connection,
     row: &Row<'_>,
@@ -184,7 +189,8 @@ fn ending_to_status(ending: Option<&str>) -> &'static str {
     }
 }
 
-/// A client says FINISHED at exit, also after a crash, and nothing when it is killed. So the job decides.
+/// Sets the status and times of `item` from its job. The client's status is unreliable: a client reports `FINISHED` at
+/// exit, even after a crash, and nothing when it is killed.
 fn follow_job(
     db: &Connection,
     job: &Row<'_>,
@@ -221,7 +227,7 @@ fn follow_job(
     Ok(())
 }
 
-/// A run that an attempt has left open ends with it.
+/// Marks the run `item` as ended if the attempt `fence` has ended and left the run open.
 fn end_with_attempt(db: &Connection, fence: Fence, item: &mut TrackedItem) -> rusqlite::Result<()> {
     if !matches!(item.status.as_str(), "RUNNING" | "SCHEDULED") {
         return Ok(());
@@ -266,13 +272,13 @@ fn find_one(
     query.query_row(values, |row| read_stored(db, kind, row)).optional()
 }
 
-/// The run in this row.
+/// Loads the tracked run with the row id `id`.
 pub(super) fn run_in_row(db: &Connection, id: i64) -> rusqlite::Result<TrackedItem> {
     static QUERY: LazyLock<String> = LazyLock::new(|| format!("{STORED} WHERE t.id = ?1"));
     db.prepare_cached(&QUERY)?.query_row([id], |row| read_stored(db, ItemKind::Run, row))
 }
 
-/// Finds an item by its id, also one that has no row yet.
+/// Finds an item by its id `key`, including an item that has no row yet.
 pub(super) fn find(
     db: &Connection,
     workspace: &str,
@@ -293,7 +299,7 @@ pub(super) fn find(
     query.query_row((run.0, workspace), |row| read_unopened(db, row, element)).optional()
 }
 
-/// Finds an experiment by its name, also a deleted one.
+/// Finds an experiment by its name, including a deleted one.
 pub(super) fn find_experiment(
     db: &Connection,
     workspace: &str,

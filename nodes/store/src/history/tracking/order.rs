@@ -5,15 +5,15 @@ use std::cmp::Ordering;
 use super::filter::FilterParser;
 use super::{FilterError, KeyKind, SearchKey, SearchSchema, SearchValue};
 
-/// The most keys in an order. Each is read for every item.
+/// The maximum number of keys in an order. Each is read for every item.
 const MAX_KEYS: usize = 20;
 
-/// Keys to sort by, each with whether it is descending.
+/// The sort order of a search: a list of keys, each with a flag that is `true` for descending order.
 #[derive(Clone, Debug, Default, PartialEq, Eq)]
 pub struct SearchOrder(Vec<(SearchKey, bool)>);
 
 impl SearchOrder {
-    /// Reads clauses such as `metrics.loss DESC`. One text may have several, with commas between them.
+    /// Parses clauses such as `metrics.loss DESC`. One string may contain several clauses, separated by commas.
     ///
     /// # Errors
     /// [`FilterError`] for the first mistake.
@@ -43,12 +43,12 @@ impl SearchOrder {
         Ok(SearchOrder(keys))
     }
 
-    /// Its keys, the most significant first.
+    /// Returns the sort keys, the most significant first.
     pub fn keys(&self) -> Vec<&SearchKey> {
         self.0.iter().map(|(key, _)| key).collect()
     }
 
-    /// Sorts items. Equal ones keep their order.
+    /// Sorts `items` by the values that `value` returns for them. The sort is stable.
     pub fn sort<T>(&self, items: Vec<T>, value: impl Fn(&T, &SearchKey) -> Option<SearchValue>) -> Vec<T> {
         let with_values = |item| (self.0.iter().map(|(key, _)| value(&item, key)).collect::<Vec<_>>(), item);
         let mut items: Vec<_> = items.into_iter().map(with_values).collect();

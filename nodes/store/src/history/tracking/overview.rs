@@ -1,4 +1,4 @@
-//! What there is to search: the experiments of a workspace, and the keys that their runs have logged.
+//! Lists what can be searched: the experiments of a workspace, and the keys that their runs have logged.
 
 use std::collections::BTreeMap;
 
@@ -6,10 +6,11 @@ use super::{ItemValues, TrackedItem, ValueKind};
 use crate::cancellation;
 use crate::history::{HistoryError, RunHistory};
 
-/// The most keys of one kind that are collected.
+/// The maximum number of keys of one kind that are collected.
 const MAX_KEYS: usize = 5000;
 
-/// An experiment is known from its row, or from jobs that name it and have logged nothing.
+/// The query that lists the experiments of a workspace. An experiment is found from its row, or from jobs that name it
+/// and have logged nothing.
 const EXPERIMENTS: &str = "
     SELECT name, max(id), sum(runs), max(newest) FROM (
         SELECT x.name AS name, x.key AS id, count(t.id) AS runs, max(t.started) AS newest FROM tracked x
@@ -25,14 +26,15 @@ const EXPERIMENTS: &str = "
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub struct ExperimentRow {
     pub name: String,
-    /// Its id in MLflow's API. An experiment of jobs has none until one of them logs.
+    /// The experiment's id in MLflow's API. `None` if only jobs name the experiment and none of them has logged
+    /// anything.
     pub id: Option<String>,
     pub runs: u64,
-    /// When its newest run began, in milliseconds since 1970.
+    /// The start of the experiment's newest run, in milliseconds since 1970. `None` if it has no runs.
     pub newest: Option<i64>,
 }
 
-/// How a set of runs uses one metric, parameter or tag.
+/// The usage of one metric, parameter or tag by a set of runs.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub struct KeyUse {
     /// The number of runs that have logged the key.
@@ -41,7 +43,7 @@ pub struct KeyUse {
     pub common_value: Option<String>,
 }
 
-/// The keys that some runs have logged.
+/// The keys of the metrics, parameters and tags that a set of runs has logged.
 #[derive(Clone, Debug, Default, PartialEq, Eq)]
 pub struct LoggedKeys {
     pub metrics: BTreeMap<String, KeyUse>,
@@ -51,7 +53,7 @@ pub struct LoggedKeys {
 
 /// These queries fail only when the database cannot be read.
 impl RunHistory {
-    /// The experiments of a workspace, the one with the newest run first.
+    /// Returns the experiments of `workspace`, the one with the newest run first.
     pub fn list_experiments(&self, workspace: &str) -> Result<Vec<ExperimentRow>, HistoryError> {
         self.read_at_once(|db| {
             db.prepare_cached(EXPERIMENTS)?
@@ -67,7 +69,7 @@ impl RunHistory {
         })
     }
 
-    /// The keys of these runs, up to 5,000 of each kind.
+    /// Returns the keys that `runs` have logged, up to 5,000 of each kind.
     pub fn list_logged_keys(&self, runs: &[TrackedItem]) -> Result<LoggedKeys, HistoryError> {
         self.read_at_once(|db| {
             let mut keys = LoggedKeys::default();

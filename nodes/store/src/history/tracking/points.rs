@@ -1,4 +1,5 @@
-//! The points of metrics: packed into rows, stored once however often they are sent, and replaced by later attempts.
+//! Stores the points of metrics. Points are packed into rows, deduplicated if they are sent again, and replaced by
+//! later attempts.
 
 use std::cmp::Ordering;
 use std::collections::HashSet;
@@ -15,10 +16,11 @@ use crate::history::tombstones::{self, RemovedRows};
 
 const POINT_BYTES: usize = 24;
 
-/// New points join the newest row until it has this many bytes. Each of them rewrites the row.
+/// The size in bytes up to which new points are appended to the newest row. Each append rewrites the row.
 const FULL_ROW: usize = 64 * POINT_BYTES;
 
-/// Stands for the step from which an attempt replaces earlier ones, while a metric has no steps. Clients send step 0 then.
+/// A sentinel for the step from which an attempt replaces earlier ones, used while a metric has no steps. Clients send
+/// step 0 for such a metric.
 const REPLACES_NOTHING: i64 = i64::MAX;
 
 /// One value of a metric.
@@ -31,7 +33,8 @@ pub struct LoggedPoint {
 }
 
 impl LoggedPoint {
-    /// By step, then by time, then by value. The last point in this order is the metric's latest value.
+    /// Compares two points by step, then by time, then by value. The last point in this order is the metric's latest
+    /// value.
     pub fn order(&self, other: &LoggedPoint) -> Ordering {
         (self.step, self.time).cmp(&(other.step, other.time)).then(self.value.total_cmp(&other.value))
     }
@@ -49,11 +52,11 @@ fn unpack_points(data: &[u8]) -> impl Iterator<Item = LoggedPoint> + '_ {
     })
 }
 
-/// What lists show of a metric. It is kept up to date, so that they read no point.
+/// The summary of a metric that lists show. It is updated on every write, so that lists need not read any point.
 #[derive(Clone, Copy, Debug, PartialEq, Serialize, Deserialize)]
 pub struct PointSummary {
     pub last: LoggedPoint,
-    /// NaN only if all values are.
+    /// The smallest value. NaN only if all values are NaN.
     pub min: f64,
     pub max: f64,
     pub count: u64,
@@ -62,7 +65,7 @@ pub struct PointSummary {
 }
 
 impl PointSummary {
-    /// Whether the points of all attempts count, because none has a step.
+    /// Returns `true` if no attempt replaces the points of another, because no point has a step.
     pub(super) fn counts_all(&self) -> bool {
         self.newest.1 == REPLACES_NOTHING && self.last.step == 0
     }
@@ -83,7 +86,7 @@ impl PointSummary {
     }
 }
 
-/// The first and last step and time of some points.
+/// The first and last step and time of a set of points.
 pub(super) struct PointBounds {
     pub(super) first_step: i64,
     pub(super) last_step: i64,
@@ -110,13 +113,14 @@ pub(super) struct AttemptPoints {
     pub(super) attempt: u32,
     /// The bounds of all points, including those that were replaced.
     pub(super) bounds: PointBounds,
-    /// The step from which later attempts replace these points.
+    /// The step from which later attempts replace these points. `None` if none are replaced.
     replaced_from: Option<i64>,
 }
 
 impl AttemptPoints {
-    /// The attempts that have logged a metric, the newest first. A later attempt replaces earlier ones from its first step on.
-    /// Attempt 0 is a user, who neither replaces nor is replaced.
+    /// Returns the attempts that have logged `metric`, the newest first. A later attempt replaces the points of earlier
+    /// ones from its first step on, unless `with_replaced` is set. Attempt 0 stands for a user, whose points neither
+    /// replace nor are replaced.
     pub(super) fn list(
         db: &Connection,
         item: i64,
@@ -161,7 +165,8 @@ impl AttemptPoints {
     }
 }
 
-/// The points of a metric that count, each with its attempt, in no order.
+/// Returns the points of `metric` that were not replaced, or all points if `with_replaced` is set. Each comes with its
+/// attempt, and the order is unspecified.
 pub(super) fn load_effective(
     db: &Connection,
     item: i64,
@@ -175,7 +180,8 @@ pub(super) fn load_effective(
     Ok(all)
 }
 
-/// Adds points of an attempt in the log entry `index`. With `adds_stepless`, they replace none while the metric has no steps.
+/// Adds the `points` of an attempt to the metric `key` in the log entry `index`, and updates the metric's summary. With
+/// `adds_stepless`, the points replace no earlier ones while the metric has no steps.
 pub(super) fn add(
     db: &Connection,
     item: i64,
@@ -239,9 +245,10 @@ fn has_steps(db: &Connection, item: i64, metric: i64) -> rusqlite::Result<bool> 
     .exists((item, metric))
 }
 
-/// Removes the points of an attempt. Those that they had replaced count again, and those of users stay.
+/// Removes the points that an attempt has logged for the metric `key`. The points that they had replaced take effect
+/// again, and those of users stay.
 ///
-/// With `records_removal`, a controller that catches up by copying history removes them too.
+/// With `records_removal`, a controller that catches up by copying history removes the points too.
 pub(super) fn withdraw(
     db: &Connection,
     item: i64,
@@ -273,7 +280,8 @@ pub(super) fn withdraw(
     values::put(db, place, ValueStamp { index, attempt: 0 }, packed.as_deref())
 }
 
-/// The stored points that could equal one of `points`. Only rows whose steps and times overlap theirs are read.
+/// Returns the encoded stored points that could equal one of `points`. Reads only the rows whose steps and times
+/// overlap those of `points`.
 fn load_overlapping(
     db: &Connection,
     item: i64,

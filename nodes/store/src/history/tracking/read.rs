@@ -14,9 +14,9 @@ use crate::history::rows::unpack;
 use crate::history::{HistoryError, RunHistory};
 use crate::{Digest, cancellation};
 
-/// All of these fail only when the database cannot be read.
+/// These queries fail only when the database cannot be read.
 impl RunHistory {
-    /// Finds an item of a workspace by its id, also a deleted one.
+    /// Finds an item of `workspace` by its id `key`, including a deleted one.
     pub fn find_tracked(
         &self,
         workspace: &str,
@@ -26,12 +26,13 @@ impl RunHistory {
         self.read_at_once(|db| item::find(db, workspace, kind, key))
     }
 
-    /// Finds an experiment by its name, also a deleted one.
+    /// Finds an experiment by its name, including a deleted one.
     pub fn experiment_named(&self, workspace: &str, name: &str) -> Result<Option<TrackedItem>, HistoryError> {
         self.read_at_once(|db| item::find_experiment(db, workspace, name))
     }
 
-    /// The items of a kind, the newest first: those in one experiment, or all of the workspace.
+    /// Returns the items of one `kind`, the newest first: those in `experiment`, or all of the workspace if that is
+    /// `None`.
     pub fn list_tracked(
         &self,
         workspace: &str,
@@ -53,13 +54,14 @@ impl RunHistory {
         Ok(items)
     }
 
-    /// The tags of the run's job, until something is logged to the run. From then on they are among its values.
+    /// Returns the tags of the job of `run` if nothing was logged to the run yet. Otherwise returns an empty map,
+    /// because the tags are then among the run's values.
     pub fn load_silent_job_tags(&self, run: &TrackedItem) -> Result<BTreeMap<String, String>, HistoryError> {
         let Some(job) = run.job.as_ref().filter(|_| !run.is_stored()) else { return Ok(BTreeMap::new()) };
         self.read_at_once(|db| values::load_job_tags(db, job.run))
     }
 
-    /// Adds their values to items.
+    /// Loads the values of each of `items`, and returns each item with its values.
     pub fn with_values(
         &self,
         items: Vec<TrackedItem>,
@@ -73,8 +75,8 @@ impl RunHistory {
         })
     }
 
-    /// The points of a metric by step, each with its attempt; 0 is a user. `with_replaced` adds those that a later attempt has
-    /// replaced.
+    /// Returns the points of the metric `key` sorted by step, each with its attempt; attempt 0 stands for a user. With
+    /// `with_replaced`, includes the points that a later attempt has replaced.
     pub fn load_points(
         &self,
         run: &TrackedItem,
@@ -94,7 +96,8 @@ impl RunHistory {
         Ok(all)
     }
 
-    /// The summary of one metric for each of these jobs, from their own runs. It reads no point.
+    /// Returns the summary of the metric `key` from the own tracked run of each of `jobs`, or `None` for a job without
+    /// the metric. Reads no points.
     pub fn load_job_metrics(
         &self,
         workspace: &str,
@@ -111,7 +114,8 @@ impl RunHistory {
         })
     }
 
-    /// The artifact at `path`, or all below it, sorted. The empty path is the top folder.
+    /// Returns the artifact of `item` at `path`, or all artifacts below `path`, sorted. The empty path is the top
+    /// folder.
     pub fn list_tracked_files(
         &self,
         item: &TrackedItem,
@@ -120,7 +124,8 @@ impl RunHistory {
         self.read_at_once(|db| values::list_files(db, item.id, path, u32::MAX))
     }
 
-    /// Adds the content of all artifacts. It is read in pages, because a long read keeps the write-ahead log from shrinking.
+    /// Adds the content digests of all artifacts to `digests`. Reads them in pages, because a long read keeps the
+    /// write-ahead log from shrinking.
     pub(in crate::history) fn add_tracked_files(
         &self,
         digests: &mut HashSet<Digest>,

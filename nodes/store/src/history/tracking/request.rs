@@ -1,4 +1,4 @@
-//! Changes of tracked items as the log stores them, and why one is refused.
+//! Requests that change tracked items, as the log stores them, and the reasons for refusing one.
 //!
 //! These types follow the rules of [`tidegate_scheduler::stored`].
 
@@ -8,7 +8,7 @@ use tidegate_scheduler::version::LASTING_RESULTS;
 
 use super::{ItemKind, LoggedPoint, StoredFile, ValueKind};
 
-/// One change of one item. It is made as a whole or not at all, and making it again changes nothing.
+/// A request for one change of one item. The change is atomic and idempotent.
 #[derive(Clone, Debug, PartialEq, Serialize, Deserialize)]
 pub struct TrackingRequest {
     pub workspace: String,
@@ -16,16 +16,17 @@ pub struct TrackingRequest {
     pub kind: ItemKind,
     /// The item's id. Empty for a new experiment, which gets the next number.
     pub key: String,
-    /// The job's owner if the item is a job's own run, which the first request makes. History knows no owners of jobs.
+    /// The job's owner if the item is a job's own run, which the first request creates. History does not record the
+    /// owners of jobs.
     pub job_owner: Option<String>,
     pub change: TrackingChange,
-    /// The machine version by whose rules it is judged. Absent before [`LASTING_RESULTS`].
+    /// The machine version whose rules apply to the request. `None` before [`LASTING_RESULTS`].
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub version: Option<u32>,
 }
 
 impl TrackingRequest {
-    /// The request as a part of a batch.
+    /// Serialises the request for inclusion in a batch.
     pub fn encode(&self) -> Vec<u8> {
         tidegate_scheduler::stored::write(self)
     }
@@ -35,74 +36,76 @@ impl TrackingRequest {
     }
 }
 
-/// Who asks for a change.
+/// The author of a tracking request.
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
 pub struct TrackingAuthor {
     pub user: String,
     /// The address that the request came from, for the audit log.
     pub from: String,
-    /// An operator of the workspace may change the items of others.
+    /// Whether the user is an operator of the workspace, who may change the items of others.
     pub is_operator: bool,
-    /// The attempt whose token was used.
+    /// The attempt whose token was used, if any.
     pub attempt: Option<Fence>,
 }
 
 /// A parameter, tag, input or output, with its key and value.
 pub type TextValue = (ValueKind, String, String);
 
-/// What a request changes.
+/// The change that a tracking request makes.
 #[derive(Clone, Debug, PartialEq, Serialize, Deserialize)]
 pub enum TrackingChange {
     Create(NewItem),
-    /// Makes a job's own run, if it is not there yet.
+    /// Creates a job's own run, if it does not exist yet.
     Open,
     Log {
         metrics: Vec<(String, Vec<LoggedPoint>)>,
         texts: Vec<TextValue>,
     },
-    /// Absent values stay as they are.
+    /// Sets the item's name, status or end time. Fields that are `None` stay unchanged.
     Update {
         name: Option<String>,
         status: Option<String>,
         ended: Option<i64>,
     },
-    /// Hides an item or restores it; an experiment with all that is in it.
+    /// Marks an item as deleted (`true`) or restores it (`false`). For an experiment, this applies to everything in it.
     SetDeleted(bool),
     DeleteTag(String),
     /// Adds this JSON to the list of models that clients before MLflow 3 keep in a tag.
     NoteModel(String),
     PutFile(StoredFile),
-    /// Removes a file, or all below a folder.
+    /// Removes the file at this path, or all files below the folder at this path.
     DeleteFiles(String),
-    /// Moves a run to the experiment of this name, which is made if necessary.
+    /// Moves a run to the experiment of this name, which is created if necessary.
     Move(String),
-    /// Removes a run for good, with its files and the models that it has logged.
+    /// Removes a run permanently, with its files and the models that it has logged.
     Purge,
-    /// Removes the points of a metric that the author's attempt has logged. Its node logs them again under another name.
+    /// Removes the points that the author's attempt has logged for this metric. The attempt's node logs them again
+    /// under another name.
     Withdraw(String),
     /// Lets a run or model outlast its job, without its files, because a model is registered from it.
     Keep,
 }
 
-/// What a client says about a new item.
+/// The properties that a client gives for a new item.
 #[derive(Clone, Debug, Default, PartialEq, Serialize, Deserialize)]
 pub struct NewItem {
-    /// Empty if a job's own run is to keep its name.
+    /// The item's name. Empty if a job's own run is to keep its name.
     pub name: String,
     /// The id of the experiment of a run or model.
     pub experiment: String,
     pub user: Option<String>,
-    /// The time of the log entry if absent.
+    /// The start time in milliseconds since 1970. `None` means the time of the log entry.
     pub started: Option<i64>,
-    /// Where the artifacts of an experiment go, if not into the cluster's store.
+    /// The artifact location of an experiment. `None` means the cluster's store.
     pub location: Option<String>,
     pub texts: Vec<TextValue>,
 }
 
-/// The id of the item that was changed.
+/// The outcome of a tracking request: the id of the item that was changed, or the reason for the refusal.
 pub type TrackingVerdict = Result<String, TrackingRefusal>;
 
-/// Why a request changed nothing. The texts are MLflow's where it has one, because programs look for them.
+/// The reason why a tracking request was refused. The messages are MLflow's where it has one, because programs match on
+/// them.
 #[derive(Clone, Debug, PartialEq, Eq, thiserror::Error)]
 pub enum TrackingRefusal {
     #[error("{}", match .0 {

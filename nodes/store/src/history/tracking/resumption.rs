@@ -1,4 +1,4 @@
-//! Tells from the steps of its metrics whether an attempt went on from where the one before it had stopped.
+//! Infers from the steps of an attempt's metrics whether the attempt resumed where the previous one had stopped.
 
 use std::ops::RangeInclusive;
 
@@ -7,9 +7,11 @@ use tidegate_scheduler::ids::Fence;
 use super::write::find_attempt;
 use crate::history::{HistoryError, RunHistory};
 
-/// Lists the first and last step of each metric and attempt, over all runs that an element has logged to.
+/// The query that lists the first and last step of each metric and attempt, over all runs that an element has logged
+/// to.
 ///
-/// MLflow continues the steps of its system metrics by itself, so they say nothing about the program.
+/// It excludes MLflow's system metrics: MLflow continues their steps by itself, so they reveal nothing about the
+/// program.
 const STEP_RANGES: &str = "
     SELECT v.key, p.attempt, min(p.first_step), max(p.last_step) FROM tracked t
     JOIN tracked_points p ON p.item = t.id JOIN tracked_values v ON v.id = p.metric
@@ -17,8 +19,8 @@ const STEP_RANGES: &str = "
     GROUP BY v.key, p.attempt ORDER BY v.key, p.attempt";
 
 impl RunHistory {
-    /// Returns whether more of an attempt's metrics go on from an earlier attempt than begin again. It is `false` until the
-    /// attempt has logged a step.
+    /// Returns `true` if more of the metrics of the attempt `fence` continue from an earlier attempt than start over.
+    /// Returns `false` until the attempt has logged a step.
     ///
     /// # Errors
     /// When the database cannot be read.

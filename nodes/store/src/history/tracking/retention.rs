@@ -1,4 +1,4 @@
-//! What becomes of runs and logged models when their job is forgotten.
+//! Removes or detaches the tracked runs and logged models of a job when the job is forgotten.
 
 use rusqlite::Connection;
 use tidegate_scheduler::ids::RunId;
@@ -7,7 +7,7 @@ use super::values::ValueStamp;
 use super::{ItemKind, ItemValues, ValueKind, item, values};
 use crate::history::tombstones::{self, RemovedRows};
 
-/// The attribute of an item from which a model was registered.
+/// The attribute that marks an item from which a model was registered.
 pub(super) const KEPT: &str = "kept";
 
 /// Removes the runs and models of a job, except for those that are [kept](super::TrackingChange::Keep). The job must still have
@@ -24,7 +24,8 @@ pub(in crate::history) fn forget_job(db: &Connection, index: u64, run: RunId) ->
     Ok(())
 }
 
-/// Makes an item one without a job, like that of a notebook. Its files go, since a registered version has its own copy.
+/// Detaches an item from its job, so that it is like an item logged from a notebook. The item's files are removed,
+/// since a registered version has its own copy.
 fn detach(db: &Connection, index: u64, id: i64, kind: u8) -> rusqlite::Result<()> {
     if kind == ItemKind::Run as u8 {
         // Until now these were read from the job.

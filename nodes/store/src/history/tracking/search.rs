@@ -1,4 +1,5 @@
-//! Finds tracked runs by a filter, and sorts them. Only the values that these name are read, and no point.
+//! Finds tracked runs by a filter, and sorts them. Reads only the values that the filter and the order name, and no
+//! points.
 
 use rusqlite::types::{Value, ValueRef};
 use rusqlite::{Connection, OptionalExtension, Row, params_from_iter};
@@ -14,7 +15,7 @@ use crate::history::inputs::{INPUT_PREFIX, IS_INPUT};
 use crate::history::rows::unpack;
 use crate::history::{HistoryError, RunHistory};
 
-/// What filters and orders of runs may name.
+/// The keys that filters and orders of runs may use.
 pub const RUN_SCHEMA: SearchSchema = SearchSchema {
     texts: &["run_id", "run_name", "status", "user_id", "artifact_uri", "experiment"],
     numbers: &["start_time", "end_time", "duration"],
@@ -36,7 +37,7 @@ pub const RUN_SCHEMA: SearchSchema = SearchSchema {
     ],
 };
 
-/// MLflow's statuses, with the words that commands have for them. A filter takes both.
+/// MLflow's run statuses, each with the name that Tidegate's commands use for it. A filter accepts both.
 pub const RUN_STATES: [(&str, &str); 5] = [
     ("SCHEDULED", "Queued"),
     ("RUNNING", "Running"),
@@ -45,19 +46,19 @@ pub const RUN_STATES: [(&str, &str); 5] = [
     ("KILLED", "Canceled"),
 ];
 
-/// Which runs are searched. Absent conditions match every run.
+/// The set of runs that a search covers. A condition that is `None` matches every run.
 #[derive(Clone, Debug, Default)]
 pub struct RunScope {
     pub workspace: String,
-    /// The ids of experiments.
+    /// The ids of the experiments to search.
     pub experiments: Option<Vec<String>>,
     pub experiment_name: Option<String>,
-    /// Only the runs that belong to these jobs.
+    /// The jobs whose runs are searched.
     pub jobs: Option<Vec<RunId>>,
     pub is_deleted: Option<bool>,
-    /// Also the jobs to which nothing was logged.
+    /// Whether to include the jobs to which nothing was logged.
     pub with_silent_jobs: bool,
-    /// Only the runs whose name, or whose job's name, contains this text in any case.
+    /// A text that the run's name or its job's name must contain, ignoring case.
     pub text: Option<String>,
 }
 
@@ -71,7 +72,7 @@ impl RunScope {
     }
 }
 
-/// A query's conditions with their values.
+/// The SQL conditions of a query, and the values of their parameters.
 #[derive(Default)]
 struct ScopeConditions(String, Vec<Value>);
 
@@ -84,7 +85,8 @@ impl ScopeConditions {
         self
     }
 
-    /// The jobs are passed as one JSON array, because a sweep can have more trials than a statement has variables.
+    /// Adds the condition that `column` is one of `jobs`, unless `jobs` is `None`. The jobs are passed as one JSON
+    /// array, because a sweep can have more trials than a statement has variables.
     fn and_among(mut self, column: &str, jobs: Option<&[RunId]>) -> ScopeConditions {
         if let Some(jobs) = jobs {
             self.0 += &format!(" AND {column} IN (SELECT value FROM json_each(?))");
@@ -94,13 +96,14 @@ impl ScopeConditions {
     }
 }
 
-/// A run that is searched. Most are on no page, so the whole item is read only if the search needs it.
+/// A candidate run of a search. Most candidates are not on the requested page, so the whole item is read only if the
+/// search needs it.
 struct SearchedRun {
     row: i64,
     started: i64,
     key: String,
     item: Option<Box<TrackedItem>>,
-    /// Those of the order's keys, then those of the filter's other keys.
+    /// The values of the order's keys, followed by those of the filter's other keys.
     values: Vec<Option<SearchValue>>,
 }
 
@@ -118,8 +121,8 @@ impl SearchedRun {
 }
 
 impl RunHistory {
-    /// A page of the runs of the scope that match the filter, in this order, and then the newest first. Also returns the offset
-    /// of the next page, if there is one.
+    /// Returns one page of the runs in `scope` that match `filter`, sorted by `order` and then newest first. Also
+    /// returns the offset of the next page, if there is one.
     ///
     /// # Errors
     /// When the database cannot be read.
@@ -135,7 +138,7 @@ impl RunHistory {
         Ok((runs, (count > end).then_some(end)))
     }
 
-    /// The same page as [`search_runs`](Self::search_runs), with the number of all runs that match.
+    /// Returns the same page as [`search_runs`](Self::search_runs), and the total number of matching runs.
     ///
     /// # Errors
     /// When the database cannot be read.
@@ -186,7 +189,8 @@ impl RunHistory {
     }
 }
 
-/// One query reads the values of all keys, each in a column from the fifth on.
+/// Calls `visit` for each run in `scope` that has a row, with its values for `keys`. One query reads the values of all
+/// keys, each in a column from the fifth on.
 fn visit_stored(
     db: &Connection,
     scope: &RunScope,
@@ -254,7 +258,8 @@ fn visit_stored(
     Ok(())
 }
 
-/// An SQL condition for the jobs that may match the filter although nothing was logged to them. `None` if none can.
+/// Returns an SQL condition for the jobs that may match `filter` although nothing was logged to them. Returns `None` if
+/// no such job can match.
 fn select_silent_jobs(filter: &SearchFilter) -> Option<String> {
     let compares = |kind| filter.keys().iter().any(|key| key.kind == kind);
     if compares(KeyKind::Attribute) || compares(KeyKind::Tag) || filter.matches(&|_| None) {
@@ -263,7 +268,8 @@ fn select_silent_jobs(filter: &SearchFilter) -> Option<String> {
     compares(KeyKind::Param).then(|| format!("EXISTS (SELECT 1 FROM tags WHERE run = r.run AND {IS_INPUT})"))
 }
 
-/// A job to which nothing was logged has attributes, and the tags and inputs of its specification.
+/// Calls `visit` for each job in `scope` that meets the SQL condition `candidates` and to which nothing was logged. The
+/// only values of these jobs are their attributes, and the tags and inputs of their specifications.
 fn visit_silent_jobs(
     db: &Connection,
     scope: &RunScope,

@@ -1,4 +1,4 @@
-//! The values of a tracked item: parameters, tags, files, and what lists show of its metrics.
+//! The values of a tracked item: parameters, tags, files, and the summaries of its metrics.
 
 use std::collections::BTreeMap;
 
@@ -14,20 +14,20 @@ use crate::history::rows::unpack;
 /// The tag that repeats the name of a run.
 pub const RUN_NAME_TAG: &str = "mlflow.runName";
 
-/// What a value is. The numbers are stored.
+/// The kind of a tracked value. The discriminants are stored in the database.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, Serialize, Deserialize)]
 pub enum ValueKind {
     Param = 0,
     Tag = 1,
     Metric = 2,
     File = 3,
-    /// A dataset that a run has read, in MLflow's JSON. The first one of a key stays.
+    /// A dataset that a run has read, in MLflow's JSON. The first value for a key is never replaced.
     Dataset = 4,
     /// A model that a run has read, in MLflow's JSON.
     ModelInput = 5,
-    /// A model that a run has made, in MLflow's JSON.
+    /// A model that a run has produced, in MLflow's JSON.
     ModelOutput = 6,
-    /// A point that a run has measured of a model. The key is its JSON.
+    /// A metric point that a run has measured for a model. The key is the point's JSON.
     ModelMetric = 7,
     /// A further attribute of a model.
     Attribute = 8,
@@ -41,7 +41,7 @@ pub struct StoredFile {
     pub size: u64,
 }
 
-/// All values of an item but its files.
+/// All values of an item except its files.
 #[derive(Clone, Debug, Default, PartialEq)]
 pub struct ItemValues {
     texts: BTreeMap<u8, Vec<(String, String)>>,
@@ -51,17 +51,17 @@ pub struct ItemValues {
 }
 
 impl ItemValues {
-    /// The keys and values of one kind, sorted by key.
+    /// Returns the keys and values of one `kind`, sorted by key.
     pub fn texts(&self, kind: ValueKind) -> &[(String, String)] {
         self.texts.get(&(kind as u8)).map_or(&[], Vec::as_slice)
     }
 
-    /// The value of one key.
+    /// Returns the value of `key` among the values of one `kind`, if there is one.
     pub fn text(&self, kind: ValueKind, key: &str) -> Option<&str> {
         self.texts(kind).iter().find(|(own, _)| own == key).map(|(_, value)| value.as_str())
     }
 
-    /// The name, digest and context of each dataset that a run has read.
+    /// Returns the name, digest and context of each dataset that the run has read.
     pub fn datasets(&self) -> impl Iterator<Item = [Option<String>; 3]> + '_ {
         self.texts(ValueKind::Dataset).iter().filter_map(|(_, json)| {
             let input: serde_json::Value = json.parse().ok()?;
@@ -101,7 +101,7 @@ impl ItemValues {
         Ok(values)
     }
 
-    /// A logged parameter wins over an input of the same name.
+    /// Adds a job's `inputs` as parameters. A logged parameter takes precedence over an input of the same name.
     fn add_inputs(&mut self, mut inputs: Vec<(String, String)>) {
         inputs.retain(|(name, _)| self.text(ValueKind::Param, name).is_none());
         if inputs.is_empty() {
@@ -114,7 +114,7 @@ impl ItemValues {
     }
 }
 
-/// The tags that the run of a job starts with.
+/// Returns the tags of `job`, without its inputs. The job's tracked run starts with these tags.
 pub(super) fn load_job_tags(db: &Connection, job: RunId) -> rusqlite::Result<BTreeMap<String, String>> {
     db.prepare_cached(&format!(
         "SELECT key, coalesce(value, '') FROM tags WHERE run = ?1 AND NOT {IS_INPUT}"
@@ -127,7 +127,8 @@ pub(super) fn text(row: &Row<'_>, column: usize) -> rusqlite::Result<String> {
     Ok(String::from_utf8_lossy(row.get_ref(column)?.as_blob()?).into_owned())
 }
 
-/// Reads one value. `read` gets the columns `data`, `attempt` and `id`.
+/// Loads one value by calling `read` with a row of the columns `data`, `attempt` and `id`. Returns `None` if the value
+/// does not exist or was removed.
 pub(super) fn get<T>(
     db: &Connection,
     (item, kind, key): (i64, ValueKind, &str),
@@ -140,15 +141,15 @@ pub(super) fn get<T>(
     .optional()
 }
 
-/// The time and the writer of a value.
+/// The log entry and the attempt that write a value.
 pub(super) struct ValueStamp {
-    /// The log entry.
+    /// The index of the log entry.
     pub(super) index: u64,
     /// The number of the attempt; 0 for a user.
     pub(super) attempt: u32,
 }
 
-/// Writes one value; `None` removes it.
+/// Writes one value, or removes it if `data` is `None`.
 pub(super) fn put(
     db: &Connection,
     (item, kind, key): (i64, ValueKind, &str),
@@ -163,7 +164,8 @@ pub(super) fn put(
     Ok(())
 }
 
-/// The file at `path`, or at most `limit` files below it, sorted. The empty path is the top folder.
+/// Returns the file of `item` at `path`, or at most `limit` files below `path`, sorted. The empty path is the top
+/// folder.
 pub(super) fn list_files(
     db: &Connection,
     item: i64,

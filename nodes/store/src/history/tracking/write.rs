@@ -1,4 +1,5 @@
-//! Judges the requests of a batch, and writes those that are accepted. Every check comes before the first write of a change.
+//! Validates the requests of a batch, and writes those that are accepted. All checks of a change precede its first
+//! write.
 
 use rusqlite::{Connection, OptionalExtension, params};
 use serde::Deserialize;
@@ -21,10 +22,10 @@ use crate::history::query::integer;
 /// The tag in which clients before MLflow 3 look for the models of a run.
 const MODELS_TAG: &str = "mlflow.log-model.history";
 
-/// The most bytes in that tag. A row must fit into a piece of a copy.
+/// The maximum size of the tag `MODELS_TAG` in bytes. A row must fit into one chunk of a history copy.
 const MAX_MODELS_TAG: usize = 500_000;
 
-/// A client notes in this tag of a logged model that it has registered it.
+/// The tag of a logged model in which a client records that it has registered the model.
 const VERSIONS_TAG: &str = "mlflow.modelVersions";
 
 /// The tag with the name of the job that a run belongs to.
@@ -33,7 +34,7 @@ const JOB_TAG: &str = "tidegate.run";
 /// The tag with the number of the attempt that has started a run, unless that is the first one.
 pub const ATTEMPT_TAG: &str = "tidegate.attempt";
 
-/// Why a request was not written.
+/// The reason why a request was not written.
 #[derive(Debug, thiserror::Error)]
 enum NotWritten {
     #[error(transparent)]
@@ -44,7 +45,9 @@ enum NotWritten {
 
 type Written<T = ()> = Result<T, NotWritten>;
 
-/// Writes the batch of an event, which has this `position` in its log entry. `None` if it cannot be read: history must accept every event.
+/// Applies the `batch` of tracking requests in `event`, which is at `position` in its log entry, and returns the
+/// verdicts. Returns `None` instead of an error if the batch cannot be decoded, because history must accept every
+/// event.
 pub(in crate::history) fn write_batch(
     db: &Connection,
     position: u64,
@@ -77,7 +80,8 @@ pub(in crate::history) fn write_batch(
     Ok(Some((u64::from_le_bytes(*number), verdicts)))
 }
 
-/// Gives the own run of a job all that was logged to that of `original`. As a copy it is found by searches, and outlasts the original.
+/// Copies everything that was logged to the own run of `original` to the own run of `job`. Because it is a copy,
+/// searches find it, and it outlasts the original.
 pub(in crate::history) fn copy_job(
     db: &Connection,
     event: &Event,
@@ -121,7 +125,8 @@ pub(in crate::history) fn copy_job(
     Ok(())
 }
 
-/// Returns the job of an attempt, and the attempt's number. The instances of a gang share both.
+/// Returns the job of the attempt `fence` and the attempt's number, or `None` if `workspace` has no such attempt. The
+/// instances of a gang share both.
 pub(super) fn find_attempt(
     db: &Connection,
     workspace: &str,
@@ -234,7 +239,8 @@ impl RequestWriter<'_> {
         Ok(())
     }
 
-    /// Whether the request logs to an ended job of the same user, as a resumed training or an evaluation does.
+    /// Returns `true` if the request logs to an item of an ended job of the same user, as a resumed training or an
+    /// evaluation does.
     fn continues(&self, item: &TrackedItem, job: &TrackedJob) -> rusqlite::Result<bool> {
         use TrackingChange::{DeleteTag, Log, NoteModel, PutFile, Update};
         let TrackingRequest { workspace, author, change, .. } = self.request;
@@ -247,7 +253,7 @@ impl RequestWriter<'_> {
         Ok(own.is_some_and(|own| own.ended.is_some()))
     }
 
-    /// The number of the author's attempt, if the item is of the same job.
+    /// Returns the number of the author's attempt if `item` belongs to the same job and element.
     fn own_attempt(&self, item: &TrackedItem) -> Option<u32> {
         let ((own, number), job) = self.attempt.as_ref().zip(item.job.as_ref())?;
         ((own.run, own.element) == (job.run, job.element)).then_some(*number)
@@ -257,7 +263,7 @@ impl RequestWriter<'_> {
         ValueStamp { index: self.index, attempt: self.own_attempt(item).unwrap_or(0) }
     }
 
-    /// Finds an item, and gives it a row if it has none yet.
+    /// Finds an item, and inserts a row for it if it has none yet.
     fn open(&self, kind: ItemKind, key: &str) -> Written<TrackedItem> {
         let found = item::find(self.db, &self.request.workspace, kind, key)?;
         let mut item = found.ok_or_else(|| TrackingRefusal::Unknown(kind, key.to_owned()))?;
@@ -316,7 +322,7 @@ impl RequestWriter<'_> {
         Ok(item)
     }
 
-    /// The experiment of this name, which is made or restored if necessary.
+    /// Returns the experiment called `name`, after creating or restoring it if necessary.
     fn experiment_named(&self, name: &str) -> Written<TrackedItem> {
         let Some(found) = item::find_experiment(self.db, &self.request.workspace, name)? else {
             return self.add_experiment(&NewItem { name: name.to_owned(), ..NewItem::default() });
@@ -357,7 +363,8 @@ impl RequestWriter<'_> {
         self.insert(experiment, &new.texts)
     }
 
-    /// Creates a run or a model. If it exists, as a job's own run does, it gets the experiment, the name and the tags.
+    /// Creates a run or a model, and returns its id. If the item exists already, as a job's own run does, sets its
+    /// experiment, name and tags instead.
     fn create(&self, new: &NewItem) -> Written<String> {
         let TrackingRequest { workspace, kind, key, author, .. } = self.request;
         let job = self.attempt.as_ref().map(|(job, _)| job);
@@ -507,7 +514,8 @@ impl RequestWriter<'_> {
         values::put(self.db, (item.id, kind, key), self.stamp(item), data)
     }
 
-    /// A parameter keeps its value within an attempt. A later attempt may change it, and an earlier one changes nothing.
+    /// Writes the parameters, tags and other `texts` of `item`. A parameter keeps its value within an attempt. A later
+    /// attempt may change the value, and an earlier attempt changes nothing.
     fn put_texts(&self, item: &TrackedItem, texts: &[TextValue]) -> Written {
         let attempt = self.stamp(item).attempt;
         let mut new = Vec::new();

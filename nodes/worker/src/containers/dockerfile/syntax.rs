@@ -1,14 +1,14 @@
-//! Splits a Dockerfile into instructions and words, and fills in variables, as `docker build` does.
+//! Splits a Dockerfile into instructions and tokens, and expands variables, as `docker build` does.
 
 use std::{collections::BTreeMap, ops::Range};
 
 /// One instruction, without the text of its here-documents.
 pub(super) struct Instruction {
-    /// The number of its first line, from 1.
+    /// The number of the instruction's first line, counted from 1.
     pub(super) line: usize,
-    /// Where its lines are in the file, without the last line break.
+    /// The byte range of the instruction's lines in the file, without the last line break.
     pub(super) place: Range<usize>,
-    /// Its lines as one, without the comments between them.
+    /// The instruction's lines joined into one, without the comments between them.
     pub(super) text: String,
 }
 
@@ -52,7 +52,7 @@ pub(super) fn instructions(file: &str) -> Vec<Instruction> {
     all
 }
 
-/// The words that end the here-documents of an instruction.
+/// Returns the delimiters that end the here-documents of the instruction `text`.
 fn here_documents(text: &str) -> Vec<String> {
     let tokens = tokenize(text);
     let names = tokens.iter().enumerate().filter_map(|(at, (_, token))| {
@@ -65,7 +65,7 @@ fn here_documents(text: &str) -> Vec<String> {
     names.map(|name| name.replace(['"', '\''], "")).collect()
 }
 
-/// The words of an instruction, each with its position. Quoted spaces do not split a word.
+/// Splits an instruction into tokens, each with its byte offset. Quoted spaces do not split a token.
 pub(super) fn tokenize(text: &str) -> Vec<(usize, &str)> {
     let mut all = Vec::new();
     let mut start = None;
@@ -86,9 +86,11 @@ pub(super) fn tokenize(text: &str) -> Vec<(usize, &str)> {
     all
 }
 
-/// A word without quotes, and with the values of its variables. `None` if it has a form that is not known here.
+/// Expands the variables in `token` and removes its quotes. Returns `None` if it uses an unsupported form of expansion,
+/// or grows too long.
 pub(super) fn expand(token: &str, variables: &BTreeMap<String, String>) -> Option<String> {
-    /// Longer than any name of an image. Variables that repeat each other would fill the memory.
+    /// The maximum length of an expansion, which is longer than any image name. Without it, variables that repeat each
+    /// other could fill the memory.
     const MAX_BYTES: usize = 4096;
     let split_name = |text: &str| text.find(|c: char| !c.is_alphanumeric() && c != '_');
     let mut done = String::new();
@@ -118,7 +120,7 @@ pub(super) fn expand(token: &str, variables: &BTreeMap<String, String>) -> Optio
     Some((done + rest).replace(['"', '\''], ""))
 }
 
-/// Where the brace is closed that was opened before this text.
+/// Returns the offset in `text` of the brace that closes one opened just before `text`, or `None` if there is none.
 fn find_closing_brace(text: &str) -> Option<usize> {
     let mut depth = 1;
     text.find(|c| {

@@ -1,4 +1,5 @@
-//! Records what each input has before the command, and says if that changes while the attempt uses it.
+//! Records the state of each input before the command starts, and reports if an input changes while the attempt uses
+//! it.
 
 use std::time::Duration;
 
@@ -15,24 +16,28 @@ use crate::data::{
     stamps::DownloadStamps,
 };
 
-/// A larger listing would hold up a run that may read only a few files.
+/// The limit on the listing of an input that is only watched for changes. A larger listing would hold up a run that may
+/// read only a few files.
 const QUICK_LISTING: ListDepth = ListDepth::AllUpTo(20_000);
-/// The command has done its work by then, so its end does not wait long for a silent store.
+/// The store timeout for the check after the command. The command has done its work by then, so its end should not wait
+/// long for an unresponsive store.
 const CHECK_TIMEOUT: Duration = Duration::from_secs(20);
 
-/// What an input is compared with. It is kept in a file, since it can be large and the command may run for days.
+/// The state with which an input is compared. It is kept in a file, since it can be large and the command may run for
+/// days.
 #[derive(Serialize, Deserialize)]
 enum InputBaseline {
     Store {
         listing: RemoteListing,
         depth: ListDepth,
     },
-    /// Once an input is downloaded, only the files that it shares with the cache can change.
+    /// The stamps of a downloaded input. After the download, only the files that the input shares with the cache can
+    /// change.
     Download(DownloadStamps),
 }
 
 impl DataStaging<'_> {
-    /// Lists an input or a mount. With `is_top_enough`, the caller needs no subdirectories.
+    /// Lists an input or a mount. `is_top_enough` means that the caller needs no subdirectories.
     pub(super) fn observe(
         &self,
         item: &TransferItem,

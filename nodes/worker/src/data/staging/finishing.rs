@@ -1,4 +1,4 @@
-//! After the command: sends what it has written, and finds out whether all has arrived.
+//! Uploads what a command has written, after it has ended, and checks that all of it has arrived.
 
 use std::{
     fs::File,
@@ -17,7 +17,7 @@ use crate::data::{
 };
 use crate::folder::InputLinks;
 
-/// The timeout for stores once the command was told to stop, so that a hanging store does not delay a cancellation.
+/// The store timeout once the command has been ordered to stop, so that a hanging store does not delay a cancellation.
 const STOPPED_TIMEOUT: Duration = Duration::from_secs(5);
 
 impl DataStaging<'_> {
@@ -140,7 +140,8 @@ impl DataStaging<'_> {
         if is_command { mounts::end_command_mount(&activity.plan, item, &point) } else { Ok(()) }
     }
 
-    /// Lets a mount go on with its uploads as long as they work. What is left then is sent again, with the newest secrets.
+    /// Waits for the mount of `item` to finish its uploads, as long as they make progress. Whatever is left then is
+    /// sent again, with the newest secrets.
     fn wait_for_mount(&mut self, item: &TransferItem, what: &str) -> Staged<()> {
         let cache = self.cache(item);
         let timeout = self.access.timeout;

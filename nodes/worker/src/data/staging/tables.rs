@@ -31,7 +31,8 @@ impl DataStaging<'_> {
         Ok(listing)
     }
 
-    /// The path that the command gets: the mount itself, or a folder of links into it if the listing selects only some files.
+    /// Returns the path that the command gets for a mounted input: `mount` itself, or a new folder of links into it if
+    /// `listing` selects only some files.
     pub(super) fn link_selected_files(
         &self,
         item: &TransferItem,

@@ -10,7 +10,8 @@ use std::time::Duration;
 use tidegate_api::{IssuerView, SignInBegin, SignInFinish, SignInView};
 use tidegate_client::Client;
 
-/// The usual pause between two polls, and how much longer it gets when the issuer asks for that.
+/// The default pause between two polls, in seconds, and the amount by which it grows when the issuer requests slower
+/// polling.
 const POLL_SECONDS: u64 = 5;
 
 pub(super) fn in_browser(client: &Client, issuer: &IssuerView) -> Result<String, CliError> {

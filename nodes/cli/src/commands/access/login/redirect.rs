@@ -16,7 +16,7 @@ pub(super) struct RedirectListener {
     pub(super) port: u16,
 }
 
-/// A request of the browser, which waits for its answer.
+/// A request of the browser that is waiting for its response.
 pub(super) struct BrowserVisit {
     stream: TcpStream,
     pub(super) query: String,
@@ -41,7 +41,8 @@ impl RedirectListener {
         Ok(RedirectListener { listeners, port })
     }
 
-    /// Any web page can send requests here, so only the one with this `state` counts.
+    /// Waits up to 15 minutes for the browser's request with `state`. Other requests are ignored, because any web page
+    /// can send requests to this port.
     pub(super) fn wait(self, state: String) -> anyhow::Result<BrowserVisit> {
         let (found, visits) = mpsc::channel();
         for listener in self.listeners {

@@ -59,7 +59,8 @@ fn upload(from: &Path, to: &str, client: &Client) -> Result<DataCopied, CliError
     Ok(client.copy_data(&DataCopy { from, is_file: found.is_file(), to: to.to_owned() })?)
 }
 
-/// No local file is replaced, and a second call goes on where the first one ended.
+/// Downloads the files at the address `from` to the local path `to`. No local file is replaced, and a second call
+/// continues where the first one ended.
 fn download(from: &str, to: &str, client: &Client) -> Result<DataCopied, CliError> {
     let listing = client.data_files(from, true, usize::MAX)?;
     let path = Path::new(to);

@@ -1,4 +1,4 @@
-//! Tells how two stored definitions of a deployment differ.
+//! Reports how two stored definitions of a deployment differ.
 
 use crate::output::note;
 use serde_json::Value;
@@ -8,7 +8,7 @@ use tidegate_client::{Client, ClientError};
 use tidegate_scheduler::asset::{AssetKind, LATEST};
 use tidegate_store::ContentAddress;
 
-/// A longer value is cut off.
+/// The maximum number of characters of a value that are shown.
 const SHOWN_CHARS: usize = 200;
 
 pub(super) fn fetch_definition(client: &Client, endpoint: &str, name: &str) -> Result<Value, ClientError> {
@@ -18,7 +18,7 @@ pub(super) fn fetch_definition(client: &Client, endpoint: &str, name: &str) -> R
         .unwrap_or_default())
 }
 
-/// The keys of a stored definition, with the version that its model had then in place of an alias.
+/// Returns the keys of a stored definition, with the model's pinned version in place of an alias.
 pub(super) fn extract_settings(definition: &Value) -> Value {
     let mut keys = definition.clone();
     let pinned = keys.as_object_mut().and_then(|keys| keys.shift_remove("pinned")).unwrap_or_default();
@@ -29,7 +29,7 @@ pub(super) fn extract_settings(definition: &Value) -> Value {
     keys
 }
 
-/// Each setting by its dotted key, which `--set` takes.
+/// Returns each setting of `definition` by its dotted key, as `--set` takes it.
 fn flat_settings(definition: &Value) -> BTreeMap<String, String> {
     let mut flat = BTreeMap::new();
     let mut open = vec![(String::new(), extract_settings(definition))];

@@ -97,7 +97,7 @@ fn parse_range(text: &str) -> Result<(u32, u32), &'static str> {
     min.parse().ok().zip(max.parse().ok()).ok_or("give a number or a range, such as 2 or 0-4")
 }
 
-/// `None` if the server has no such thing.
+/// Converts a 404 response into `None`, and wraps any other successful result in `Some`.
 fn if_found<T>(result: Result<T, ClientError>) -> Result<Option<T>, ClientError> {
     match result {
         Err(ClientError::Refused(problem)) if problem.status == 404 => Ok(None),
@@ -175,7 +175,8 @@ impl DeployArgs {
         print_request(&endpoint, key.map(|made| made.key), &after, format, client)
     }
 
-    /// `deploy -- MODEL` names only a model, as the Python client does.
+    /// Takes the name of the model or endpoint from the arguments. A single word after `--` also counts as the model,
+    /// because the Python client passes it as `deploy -- MODEL`.
     fn take_model(&mut self) -> Result<String, CliError> {
         match self.model.take() {
             Some(model) => Ok(model),
@@ -192,7 +193,8 @@ impl DeployArgs {
         }
     }
 
-    /// The deployment whose settings are kept: the named one, or else the one that has had most of the traffic.
+    /// Returns the deployment of `endpoint` whose settings are kept: the named one, or else the one that has had most
+    /// of the traffic.
     fn base_in<'a>(&self, endpoint: &'a EndpointStatus) -> Option<&'a str> {
         let names = endpoint.deployments.iter().map(|deployment| deployment.name.as_str());
         let base = names.max_by_key(|name| (*name == self.deployment, endpoint.traffic.get(*name)))?;
@@ -202,7 +204,8 @@ impl DeployArgs {
         Some(base)
     }
 
-    /// The checked origins; `None` leaves the endpoint's list as it is.
+    /// Returns the checked values of `--allow-origin`, or `None` if the option is absent and the endpoint's list stays
+    /// as it is.
     fn parse_origins(&self) -> Result<Option<Value>, CliError> {
         if self.allow_origin.is_empty() {
             return Ok(None);

@@ -81,7 +81,7 @@ impl KindCommands for DeploymentKind {
         parse_as::<DeploymentSubcommand>(matches)
     }
 
-    /// The server keeps an earlier version only to fall back on it.
+    /// Returns `false`, because the server keeps an earlier version of a deployment only to fall back on it.
     fn shows_versions(&self) -> bool {
         false
     }
@@ -107,7 +107,8 @@ impl KindCommands for DeploymentKind {
     }
 }
 
-/// Model, code and environment are uploaded as those of a job are. Their paths start at `folder`.
+/// Converts `spec` into an `AssetFile`, and gathers its model, code and environment for upload like those of a job.
+/// Their paths are relative to `folder`.
 pub(super) fn gather(spec: DeploymentSpec, folder: &Path) -> Result<AssetFile, CliError> {
     let DeploymentSpec { name, endpoint, mut job, mut keys, model, warnings, .. } = spec;
     print_warnings(&warnings);
@@ -231,7 +232,7 @@ pub(super) fn give_all_traffic(
     Ok(client.set_traffic(endpoint, &TrafficChange { traffic, mirror_traffic: None })?)
 }
 
-/// Tells what the instances do, until the deployment serves or has failed.
+/// Waits until the deployment serves or has failed, and meanwhile prints what its instances do.
 pub(super) fn wait(client: &Client, endpoint: &str, name: &str) -> Result<EndpointStatus, CliError> {
     let started_at = Instant::now();
     let mut last_reported = String::new();
@@ -276,7 +277,8 @@ pub(super) fn wait(client: &Client, endpoint: &str, name: &str) -> Result<Endpoi
     }
 }
 
-/// Prints the end of the instance's errors, which has the traceback.
+/// Prints the end of the failed instance's standard error, which has the traceback, and returns the error for the
+/// failed deployment.
 fn report_failure(client: &Client, deployment: &DeploymentStatus) -> CliError {
     if let Some(name) = deployment.failure.as_ref().and_then(|failure| failure.run.as_deref()) {
         let target = LogTarget {

@@ -1,4 +1,4 @@
-//! `tidegate endpoint rollback` goes back to the former version of a deployment.
+//! `tidegate endpoint rollback` goes back to the previous version of a deployment.
 
 use super::changes::{fetch_definition, print_changes};
 use super::deployment::wait;

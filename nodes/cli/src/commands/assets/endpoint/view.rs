@@ -1,4 +1,4 @@
-//! Endpoints as text for people.
+//! Formats endpoints as text for people.
 
 use crate::error::CliError;
 use crate::output::OutputFormat;
@@ -99,7 +99,8 @@ pub(super) fn show(endpoint: &EndpointStatus, format: OutputFormat, client: &Cli
     })
 }
 
-/// Why an instance has no node, and which instances hold room that it may need.
+/// Explains why an instance of `deployment` has no node, and which instances hold capacity that it may need. Returns
+/// `None` if no instance is queued, or the reason is unknown.
 pub(super) fn explain_wait(
     endpoint: &EndpointStatus,
     deployment: &DeploymentStatus,

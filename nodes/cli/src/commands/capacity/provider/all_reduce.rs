@@ -9,7 +9,7 @@ use tidegate_client::Client;
 use tidegate_spec::shell::quoted;
 
 const PROGRAM: &str = include_str!("all_reduce.py");
-/// Precedes the program's result in its output.
+/// The prefix of the line with the program's result in its output.
 const RESULT_PREFIX: &str = "all-reduce: ";
 const RUN_SECONDS: u32 = 1800;
 
@@ -18,7 +18,7 @@ struct AllReduceResult {
     ranks: u32,
     bytes: u64,
     seconds: f64,
-    /// What NCCL calls the network that it has chosen, such as `IB` or `Socket`. Empty if it has not said.
+    /// NCCL's name for the network that it has chosen, such as `IB` or `Socket`. Empty if NCCL has not reported one.
     network: String,
 }
 

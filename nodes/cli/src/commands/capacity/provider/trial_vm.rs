@@ -15,13 +15,14 @@ use tidegate_spec::Accelerator;
 use tidegate_worker::CudaStart;
 
 const POLL: Duration = Duration::from_millis(500);
-/// A download that hangs must not keep the VM for ever.
+/// The time limit of the test run in seconds, so that a download that hangs does not keep the VM for ever.
 const RUN_SECONDS: u32 = 900;
 /// How many of the last lines of a run's output are read.
 const LOG_LINES: usize = 200;
-/// A small package that every mirror has.
+/// The package that the test installs: a small one that every mirror has.
 const PACKAGE: &str = "packaging";
-/// Fails if the package is that of the image.
+/// A command that imports the test package, and fails if the package comes from the image and not from the run's
+/// environment.
 const IMPORT: &str = r#"python -c 'import os, packaging
 assert packaging.__file__.startswith(os.environ.get("VIRTUAL_ENV") or os.environ["CONDA_PREFIX"])'"#;
 
@@ -29,8 +30,10 @@ pub(super) fn finding(subject: &str, result: &str, text: String) -> ProviderFind
     ProviderFinding { subject: subject.to_owned(), result: result.to_owned(), text }
 }
 
-/// Tries a VM of the pool or the size with this name. The VM is in a pool of its own, so that it is new and no other run takes
-/// it. That pool has no minimum: if this command is ended, the VM still goes when the run has ended.
+/// Rents and tests a VM of the pool or the size named `wanted`.
+///
+/// The VM is in a pool of its own, so that it is new and no other run takes it. That pool has no minimum size, so even
+/// if this command is interrupted, the VM is released when the run has ended.
 pub(super) fn check(
     client: &Client,
     provider: &str,
@@ -145,7 +148,7 @@ pub(super) fn read_output(client: &Client, run: &str) -> Result<String, CliError
     Ok(String::from_utf8_lossy(&log).into_owned())
 }
 
-/// A command that prints how many devices a run sees.
+/// Returns a shell command that prints how many devices a run in `pool` sees.
 fn count_devices(pool: &PoolView) -> &'static str {
     match pool.tidegate["accelerator"]["kind"].as_str() {
         None | Some(Accelerator::NVIDIA | Accelerator::AMD) => {
@@ -156,7 +159,7 @@ fn count_devices(pool: &PoolView) -> &'static str {
     }
 }
 
-/// Submits a job. Returns the name of its run, and why that did not complete.
+/// Submits `job` and waits for its end. Returns the name of its run, and the reason if the run did not complete.
 pub(super) fn run_on(client: &Client, pool: &str, job: Value) -> Result<(String, Option<String>), CliError> {
     let run = client
         .submit(&SubmitRequest { name: None, job, count: None, experiment: None, workspace: None })?

@@ -1,4 +1,4 @@
-//! `tidegate quota import` sets the limits of a provider account, or those that `az vm list-usage` prints.
+//! `tidegate quota import` sets quotas from the limits of a provider account, or from the output of `az vm list-usage`.
 
 use super::quota_table::quota_table;
 use crate::error::CliError;
@@ -51,7 +51,7 @@ enum CloudAmount {
 }
 
 impl CloudAmount {
-    /// The text, if it is not a number.
+    /// Returns the amount's text if it cannot be parsed as an integer, and `None` otherwise.
     fn unreadable(&self) -> Option<&str> {
         match self {
             CloudAmount::Text(text) if text.parse::<i64>().is_err() => Some(text),
@@ -135,7 +135,7 @@ impl QuotaImportArgs {
     }
 }
 
-/// The quotas to set, and the names of the skipped entries.
+/// Converts `usages` into quotas for `region`. Returns the quotas to set and the names of the skipped entries.
 fn limits(usages: &[CloudUsage], families: &BTreeSet<String>, region: &str) -> (Vec<QuotaPut>, Vec<String>) {
     let mut wanted = Vec::new();
     let mut left_out = Vec::new();

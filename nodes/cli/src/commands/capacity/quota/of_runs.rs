@@ -1,4 +1,4 @@
-//! `tidegate quota set` for what runs hold: GPUs, vCPUs, and the number of runs and sessions.
+//! `tidegate quota set` for quotas on the resources that runs hold: GPUs, vCPUs, and the number of runs and sessions.
 
 use super::QuotaSetArgs;
 use super::quota_table::run_quota_table;
@@ -9,7 +9,7 @@ use tidegate_client::Client;
 use tidegate_scheduler::state::DEFAULT_WORKSPACE;
 
 impl QuotaSetArgs {
-    /// Returns whether the command sets a quota of runs, and not one of VMs.
+    /// Returns `true` if the command sets a quota on runs, and `false` if it sets a quota on VMs.
     pub(super) fn counts_runs(&self, client: &Client) -> Result<bool, CliError> {
         let is_unit = parse_quota_unit(&self.family).is_some();
         let is_for_vms = self.region.is_some() || self.tier != "dedicated";

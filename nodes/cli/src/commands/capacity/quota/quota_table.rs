@@ -66,14 +66,14 @@ pub(super) fn run_quota_table(quotas: &[RunQuotaView]) -> String {
     table_without_empty(headings, quotas.iter().map(row).collect(), &["CLASS", "NOMINAL", "WEIGHT", "BUDGET"])
 }
 
-/// Formats the budget of a quota with what is spent of it, if it has one.
+/// Formats the quota's budget and the hours spent from it. Returns `None` if the quota has no budget.
 pub(in crate::commands::capacity) fn format_budget(quota: &RunQuotaView) -> Option<String> {
     let budget = quota.budget?;
     let spent = quota.spent_hours.filter(|_| !quota.each_user).map(|spent| format!("{spent:.1} of "));
     Some(format!("{}{} hours per {}", spent.unwrap_or_default(), budget.hours, period_name(budget.period)))
 }
 
-/// The nominal quota, with the limits for lending and borrowing if they are set.
+/// Formats the nominal quota, followed by the lending and borrowing limits if they are set.
 fn nominal(allowance: &QuotaAllowance) -> String {
     let lends =
         allowance.lending_limit.filter(|_| allowance.nominal > 0).map(|limit| format!("lends {limit}"));

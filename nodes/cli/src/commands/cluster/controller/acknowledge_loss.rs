@@ -1,4 +1,4 @@
-//! `tidegate controller acknowledge-loss` lets the cluster go on without files that no controller has.
+//! `tidegate controller acknowledge-loss` lets the cluster continue without files that no controller has.
 
 use crate::error::CliError;
 use crate::output::OutputFormat;

@@ -124,7 +124,8 @@ impl ControllerInstallArgs {
     }
 }
 
-/// Lets this user's commands use the cluster. A login that exists stays as it is.
+/// Saves a login context so that the current user's commands use the installed controller's cluster. An existing
+/// context with the same CA fingerprint is left unchanged.
 fn log_in(servers: &[String], installed: &InstalledController) -> Result<(), CliError> {
     let contexts = Contexts::of_user()?;
     let fingerprint = Some(installed.fingerprint.0);
@@ -142,7 +143,8 @@ fn log_in(servers: &[String], installed: &InstalledController) -> Result<(), Cli
     Ok(())
 }
 
-/// The address of this machine, if there is no choice. IPv6 counts only without IPv4.
+/// Returns the only usable address in `all`, the addresses of this machine. Fails if there is none or more than one.
+/// IPv6 addresses are considered only if there is no IPv4 address.
 fn only_address(all: &[IpAddr]) -> Result<IpAddr, CliError> {
     let has_v4 = all.iter().any(IpAddr::is_ipv4);
     let usable: Vec<IpAddr> = all.iter().copied().filter(|ip| ip.is_ipv4() == has_v4).collect();

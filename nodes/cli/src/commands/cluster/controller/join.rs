@@ -1,4 +1,4 @@
-//! `tidegate controller join` installs the bundle that a token gets.
+//! `tidegate controller join` exchanges a join token for a join bundle, and installs the bundle.
 
 use super::members::{parse_controller_id, warn_of_two};
 use super::service::{
@@ -92,7 +92,8 @@ impl ControllerJoinArgs {
         Ok(JoinedController { id: bundle.id, cluster: bundle.cluster, config })
     }
 
-    /// Each step is skipped if it is done, so the command can be repeated.
+    /// Joins the cluster, then installs and starts the controller's systemd unit. Steps that are already done are
+    /// skipped, so the command can be repeated.
     fn join_and_install(&self, data: &Path) -> Result<JoinedController, CliError> {
         if data != Path::new(DATA) {
             let text =
@@ -167,7 +168,7 @@ fn build_cluster_client(token: &JoinTokenText, clients_token: &str) -> Result<Cl
     Ok(cluster.trusting(ServerTrust::Fingerprint(token.authority))?.notifying(note))
 }
 
-/// Whether a controller is being removed, or has been.
+/// Returns `true` if controller `id` is being removed or is no longer a member of the cluster.
 fn is_leaving(cluster: &Client, id: u64) -> Result<bool, CliError> {
     let all = cluster.controllers()?.items;
     Ok(all.iter().all(|known| known.id != id || known.role == ControllerRole::Leaving))
@@ -181,14 +182,14 @@ fn taken_error(data: &Path, known: &Membership, advice: &str) -> CliError {
     ))
 }
 
-/// Uses the token. Returns the new controller's bundle, and the clients' token.
+/// Redeems the join token. Returns the new controller's bundle and the clients' token.
 fn request_join(token: &JoinTokenText) -> Result<(JoinBundle, String), CliError> {
     let joined = send_join_request(token, None, note)?.controller;
     let joined = joined.ok_or_else(|| anyhow!("the controllers have sent no join bundle"))?;
     Ok((serde_json::from_value(joined.bundle).context("the join bundle is not valid")?, joined.clients_token))
 }
 
-/// Removes controller `old`. While it works, it stays until `new` has caught up.
+/// Removes controller `old`. If `old` is still responding, first waits until controller `new` has caught up.
 fn replace(client: &Client, old: u64, new: u64) -> Result<(), CliError> {
     let mut notified = false;
     loop {
@@ -219,7 +220,8 @@ fn replace(client: &Client, old: u64, new: u64) -> Result<(), CliError> {
     }
 }
 
-/// The address of this machine on the way to one of these URLs.
+/// Returns the local address through which this machine reaches one of the URLs in `servers`, with the default
+/// controller port. Returns `None` if no such address is found.
 fn address_towards(servers: &[String]) -> Option<SocketAddr> {
     let resolve = |url: &String| {
         let host = url.split_once("://")?.1.trim_end_matches('/');
@@ -231,7 +233,8 @@ fn address_towards(servers: &[String]) -> Option<SocketAddr> {
     Some(SocketAddr::new(own, PORT))
 }
 
-/// The address of this machine on the way to another controller.
+/// Returns the local address through which this machine reaches another controller in `bundle`, with the default
+/// controller port.
 fn listen_address(bundle: &JoinBundle) -> anyhow::Result<SocketAddr> {
     let mut peers = bundle.peers.iter().filter_map(|(_, address)| address.parse().ok());
     let own = peers.next().and_then(own_address).and_then(|own| own.parse().ok());

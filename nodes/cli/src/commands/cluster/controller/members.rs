@@ -1,4 +1,4 @@
-//! `tidegate controller add`, `remove`, `list` and `lead`.
+//! `tidegate controller add`, `remove`, `list` and `lead` manage the cluster's membership and leadership.
 
 use crate::error::CliError;
 use crate::invalid_argument::InvalidArgument;
@@ -128,7 +128,8 @@ impl ControllerRemoveArgs {
     }
 }
 
-/// The leaving controller that waits for this one alone.
+/// Returns the ID of the controller that is waiting to be replaced by controller `id` and has no other successor, if
+/// any.
 fn find_stranded(all: &[ControllerView], id: u64) -> Option<u64> {
     let stays = |controller: &&ControllerView| controller.role != ControllerRole::Leaving;
     let old = all.iter().filter(stays).find(|controller| controller.id == id)?.replaces?;
@@ -154,7 +155,8 @@ pub(crate) fn list(format: OutputFormat, client: &Client) -> Result<(), CliError
     })
 }
 
-/// Warns of a cluster that is more likely to stop than one with a single controller.
+/// Prints a warning if the cluster has exactly two voting or joining controllers, which makes it more likely to stop
+/// than a cluster with a single controller.
 pub(crate) fn warn_of_two(controllers: &[ControllerView]) {
     let votes = |controller: &&ControllerView| {
         matches!(controller.role, ControllerRole::Voter | ControllerRole::Joining)
@@ -167,7 +169,8 @@ pub(crate) fn warn_of_two(controllers: &[ControllerView]) {
     }
 }
 
-/// What changes of members wait for, and what cannot be copied.
+/// Returns the remarks for the list of controllers: which run an older release, what membership changes are waiting
+/// for, and which files cannot be copied.
 fn remarks(controllers: &[ControllerView]) -> Vec<String> {
     let mut lines = Vec::new();
     let newest = controllers.iter().map(|controller| controller.supports).max().unwrap_or(0);

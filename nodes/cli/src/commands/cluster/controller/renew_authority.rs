@@ -35,7 +35,8 @@ impl ControllerRenewAuthorityArgs {
     }
 }
 
-/// Waits until all connected members have new certificates. Returns the others as text.
+/// Waits up to `CONNECTED_TIMEOUT` until all connected members have new certificates. Returns a formatted list of the
+/// members that still have none.
 fn wait_for_connected(client: &Client) -> Result<String, CliError> {
     let since = Instant::now();
     loop {
@@ -60,7 +61,7 @@ fn page(authority: &AuthorityView) -> String {
     ])
 }
 
-/// Until when the former CA is trusted, and who is missing.
+/// Describes a CA renewal: how long the previous CA remains trusted, and which members have no new certificates yet.
 pub(crate) fn describe(renewal: &RenewalView) -> String {
     let missing = match renewal.missing_count {
         0 => "all members have new certificates".to_owned(),

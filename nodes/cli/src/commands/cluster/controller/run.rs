@@ -42,7 +42,9 @@ impl ControllerRunArgs {
     }
 }
 
-/// The bundle in `folder` that `data` needs: the only one, or that of the first founder.
+/// Returns the join bundle in `folder` with which to initialise the data directory `data`: the first founder's bundle
+/// (`c1.join`) if present, otherwise the only bundle. Returns `None` if `data` already belongs to a controller or there
+/// is no bundle.
 fn bundle_in(folder: &Path, data: &Path) -> anyhow::Result<Option<PathBuf>> {
     if membership(data)?.is_some() {
         return Ok(None);

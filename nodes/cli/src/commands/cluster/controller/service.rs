@@ -1,7 +1,7 @@
-//! The controller that the systemd unit runs: its data folder, its start, and a client for it.
+//! Manages the controller that the systemd unit runs: prepares its data folder, starts it, and builds a client for it.
 //!
-//! Runs may execute as the unit's user, and could put links into that user's home. So root uses all files there with the user's
-//! rights.
+//! Runs may execute as the unit's user and could place links in that user's home directory. Root therefore accesses all
+//! files there with that user's permissions.
 
 use crate::error::CliError;
 use crate::output::note;
@@ -22,7 +22,7 @@ use tidegate_server::{ControllerFile, DEFAULT_HTTP, ServerConfig, token};
 use tidegate_transport::tls::{CaCert, Fingerprint};
 
 pub(super) const DATA: &str = "/var/lib/tidegate/controller";
-/// The port of controllers in all examples.
+/// The default UDP port of controllers, as used in all examples.
 pub(super) const PORT: u16 = 8771;
 pub(super) const CONFIG: &str = "controller.toml";
 pub(super) const POLL: Duration = Duration::from_millis(100);
@@ -33,7 +33,7 @@ pub(super) struct ControllerService {
     user: FileUser,
 }
 
-/// What the data folder says about its controller.
+/// The membership, configuration and credentials of a controller, as read from its data folder.
 pub(super) struct InstalledController {
     pub(super) member: Membership,
     pub(super) file: ControllerFile,
@@ -42,7 +42,8 @@ pub(super) struct InstalledController {
 }
 
 impl ControllerService {
-    /// Makes the user and the unit. `otherwise` says how to do without them.
+    /// Creates the service user and the systemd unit. `otherwise` is the advice, shown in errors, on how to proceed
+    /// without them.
     pub(super) fn prepare(otherwise: &str) -> Result<ControllerService, CliError> {
         Ok(ControllerService { user: UNIT.prepare(otherwise)? })
     }
@@ -52,7 +53,7 @@ impl ControllerService {
         work(Path::new(DATA))
     }
 
-    /// The controller that the folder belongs to, if any.
+    /// Returns the membership of the controller that the data folder belongs to, if any.
     pub(super) fn member(&self) -> anyhow::Result<Option<Membership>> {
         let read = self.as_user(|data| Ok(membership(data)?));
         read.with_context(|| {
@@ -77,7 +78,8 @@ impl ControllerService {
         self.as_user(|data| Ok(list_entries(data)?.is_empty()))
     }
 
-    /// Refuses what would keep a new controller from starting.
+    /// Checks that a new controller can start: the data folder must be empty, and the ports of `listen` and `http` must
+    /// be free.
     pub(super) fn check_free(&self, listen: SocketAddr, http: SocketAddr) -> Result<(), CliError> {
         if !self.is_empty()? {
             return Err(CliError::Usage(format!(
@@ -97,7 +99,8 @@ impl ControllerService {
         self.as_user(|data| write_folder(data, bundle, token, listen, http).map(drop))
     }
 
-    /// Stops the unit of a controller that is to be replaced, unless it works or belongs to another cluster.
+    /// Stops the unit of the controller that is to be replaced. Fails if that controller still responds, or if it
+    /// belongs to a cluster whose CA fingerprint is not `authority`.
     pub(super) fn stop_previous(&self, authority: [u8; 32]) -> Result<(), CliError> {
         // A controller whose files cannot be read is broken, so it is stopped without these checks.
         if let Ok(previous) = self.load_installed() {
@@ -121,7 +124,8 @@ impl ControllerService {
         Ok(())
     }
 
-    /// Empties the folder of a controller that is replaced, and keeps what it had.
+    /// Moves the files of a replaced controller into a new subfolder of the data folder, so that they are kept and the
+    /// data folder can be reused.
     pub(super) fn set_aside(&self) -> anyhow::Result<()> {
         let now = SystemTime::now().duration_since(UNIX_EPOCH)?.as_secs();
         self.as_user(|data| {
@@ -141,7 +145,8 @@ impl ControllerService {
         })
     }
 
-    /// Starts the unit, and waits until the cluster knows the controller's addresses.
+    /// Starts the unit, waits until the cluster lists the controller's addresses, and returns a client for the
+    /// controller.
     pub(super) fn start(&self, installed: &InstalledController) -> Result<Client, CliError> {
         UNIT.enable()?;
         let InstalledController { member, file, .. } = installed;
@@ -177,10 +182,10 @@ impl ControllerService {
     }
 }
 
-/// The beginning of the name of a folder with the files of a replaced controller.
+/// The name prefix of a subfolder that holds the files of a replaced controller.
 const REPLACED: &str = "replaced-";
 
-/// The names in a data folder, without those that are no part of a controller.
+/// Lists the names in a data folder, except for `lost+found` and the subfolders of replaced controllers.
 fn list_entries(data: &Path) -> anyhow::Result<Vec<PathBuf>> {
     if !data.exists() {
         return Ok(Vec::new());
@@ -205,13 +210,13 @@ pub(super) fn check_ports(listen: SocketAddr, http: SocketAddr) -> Result<(), Cl
     Ok(())
 }
 
-/// The usual port for clients, at all addresses of the same family as `listen`.
+/// Returns the default HTTP port on the wildcard address of the same IP family as `listen`.
 pub(super) fn public_http(listen: SocketAddr) -> SocketAddr {
     let any = if listen.is_ipv4() { Ipv4Addr::UNSPECIFIED.into() } else { Ipv6Addr::UNSPECIFIED.into() };
     SocketAddr::new(any, DEFAULT_HTTP.port())
 }
 
-/// Makes `data` the folder of the bundle's controller, and returns the path of its configuration.
+/// Initialises `data` as the data folder of the bundle's controller, and returns the path of the configuration file.
 pub(super) fn write_folder(
     data: &Path,
     bundle: &JoinBundle,
@@ -242,7 +247,8 @@ impl InstalledController {
             .trusting(ServerTrust::Fingerprint(self.fingerprint.0))?)
     }
 
-    /// Refuses options that a repeated command would ignore.
+    /// Checks that `listen` and `http`, if given, match the installed configuration, because a repeated command would
+    /// otherwise ignore them.
     pub(super) fn check_same(
         &self,
         listen: Option<SocketAddr>,

@@ -1,4 +1,4 @@
-//! Finds what is wrong in the answers of the controllers, each with its remedy.
+//! Finds problems in the vitals that the controllers report, and gives a remedy for each.
 
 use crate::commands::capacity::cost::describe_spent_budget;
 use crate::table::{count, size, span};
@@ -25,27 +25,28 @@ const CHECKS: [&str; 13] = [
     "reconcilers",
 ];
 
-/// The clock skew that is tolerated, because readings have whole seconds and take time to arrive.
+/// The tolerated clock skew in seconds. Readings have a resolution of one second and take time to arrive.
 const CLOCK_SECONDS: u64 = 5;
-/// Certificates of the cluster are renewed when ten days or more are left.
+/// The remaining validity, in seconds, below which a certificate is reported. The cluster's certificates are normally
+/// renewed while ten days or more are left.
 const EXPIRY_SECONDS: i64 = 7 * 86_400;
 const SET_CLOCK: &str = "there: `timedatectl set-ntp true`";
 const SAME_RELEASE: &str = "install the same release on all controllers, and restart one after another";
-/// At most this many machines with the same trouble are named.
+/// The maximum number of machines that one finding names.
 const NAMED: usize = 5;
 
 pub(super) enum ControllerResponse {
     Given(Box<VitalsView>),
-    /// The controller's number, and the reason.
+    /// No vitals were received. Holds the controller's ID and the reason.
     Missing(u64, String),
-    /// The number of a controller whose release has no route for vitals.
+    /// The controller with this ID runs an older release that has no route for vitals.
     Older(u64),
 }
 
 #[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord, Serialize)]
 #[serde(rename_all = "snake_case")]
 pub(super) enum Severity {
-    /// Work is held up, or a part of the cluster is down.
+    /// Work is blocked, or a part of the cluster is down.
     Failed,
     Warning,
 }
@@ -59,21 +60,22 @@ pub(super) struct DoctorFinding {
     pub(super) remedy: String,
 }
 
-/// The findings, failures first, and the checks that have found nothing.
+/// The result of `tidegate doctor`: the findings, failures first, and the checks that found nothing.
 #[derive(Debug, Default, Serialize)]
 pub(super) struct DoctorReport {
     pub(super) items: Vec<DoctorFinding>,
     pub(super) passed: Vec<&'static str>,
-    /// The checks that found nothing while there was no leader, when the answers may be stale or incomplete.
+    /// The checks that found nothing while there was no leader, so the responses may have been stale or incomplete.
     pub(super) unknown: Vec<&'static str>,
 }
 
 struct Examination<'a> {
-    /// The median of the controllers' clocks, so that the one wrong clock is named even if it is the leader's.
+    /// The reference time in seconds. With three or more responses it is the median of the controllers' clocks, so that
+    /// a single wrong clock is identified even if it is the leader's.
     clock: i64,
     has_leader: bool,
     responses: Vec<&'a VitalsView>,
-    /// The answer of the leader, or else the most recent one.
+    /// The leader's vitals, or the most recent vitals if the leader did not respond.
     cluster: &'a VitalsView,
     findings: Vec<DoctorFinding>,
 }
@@ -322,7 +324,8 @@ impl Examination<'_> {
         }
     }
 
-    /// One finding for all nodes with the same text.
+    /// Calls `find` for every node, and adds one finding for each group of nodes with the same severity and text.
+    /// `NODE` in `remedy` is replaced by the first name in the group.
     fn each_node(
         &mut self,
         check: &'static str,
@@ -501,7 +504,8 @@ fn expiry(expires: Option<i64>, now: i64) -> Option<(Severity, String)> {
     }
 }
 
-/// Less than a twentieth, or less than 1 GiB.
+/// Describes the free space of `disk` if it is less than a twentieth of the disk or less than 1 GiB. Returns `None`
+/// otherwise.
 fn shortage(disk: Option<DiskView>) -> Option<String> {
     let DiskView { free_bytes, total_bytes } = disk?;
     (free_bytes < (total_bytes / 20).max(1 << 30))

@@ -92,7 +92,7 @@ fn describe_group(group: &DamagedFiles, data: &str) -> String {
     format!("{text}, needed by {}{more}", Vec::from_iter(users.into_iter().take(NAMED_USERS)).join(", "))
 }
 
-/// A controller of an older release reports only its damaged files.
+/// Builds a `DamageView` from the vitals of a controller of an older release, which reports only its damaged files.
 fn read_older_release(vitals: &VitalsView) -> DamageView {
     let file = |digest: &String| DamagedFileView { digest: digest.clone(), needed_by: Vec::new() };
     let group = |count: usize| DamagedFiles {

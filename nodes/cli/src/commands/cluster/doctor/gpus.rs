@@ -3,10 +3,11 @@
 use super::checks::{DoctorFinding, Severity};
 use tidegate_api::{GpuIssueView, GpuState, NodeVitalsView};
 
-/// At most this many GPUs are named, since one bad driver affects all GPUs of many machines.
+/// The maximum number of GPUs that are named individually, since one bad driver affects all GPUs of many machines.
 const MAX_NAMED: usize = 20;
 
-/// Returns a finding for each such GPU, the unhealthy ones first.
+/// Returns a finding for each unhealthy, drained or foreign GPU, the unhealthy ones first. GPUs beyond `MAX_NAMED` are
+/// only counted.
 pub(super) fn report_issues(nodes: &[NodeVitalsView]) -> Vec<DoctorFinding> {
     let list_in_state = |state: GpuState| {
         let all = nodes.iter().flat_map(|node| node.gpu_issues.iter().map(move |issue| (node, issue)));

@@ -1,13 +1,13 @@
-//! Finds the reconcilers of a controller that have failed, and the work that they cannot move.
+//! Finds a controller's failed reconcilers, and the work on which the reconcilers are blocked.
 
 use super::checks::{DoctorFinding, Severity};
 use crate::table::{count, span};
 use tidegate_api::{ReconcilerView, VitalsView};
 
 const CHECK: &str = "reconcilers";
-/// A reconciler that runs again is named for so long after its last failure.
+/// The number of seconds after its last failure for which a reconciler that is running again is still reported.
 const REMEMBERED_SECONDS: u64 = 3600;
-/// Many blockages usually have one cause, so only the oldest are named.
+/// The maximum number of blockages that are named. Many blockages usually have one cause, so only the oldest are named.
 const NAMED_BLOCKAGES: usize = 5;
 
 pub(super) fn findings(vitals: &VitalsView) -> Vec<DoctorFinding> {

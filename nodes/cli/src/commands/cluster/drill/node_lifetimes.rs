@@ -1,4 +1,5 @@
-//! Random lifetimes of nodes. They depend only on the seed and the node's name, so that a drill can be repeated.
+//! Draws random lifetimes for nodes. A lifetime depends only on the seed and the node's name, so that a drill can be
+//! repeated.
 
 use rand::rngs::StdRng;
 use rand::{Rng, SeedableRng};
@@ -7,7 +8,8 @@ use std::fmt;
 use std::str::FromStr;
 use std::time::Duration;
 
-/// Time units with their seconds, as in the `eviction_rate` of pools.
+/// The time units accepted in a rate, each with its length in seconds. They are the same as in the `eviction_rate` of
+/// pools.
 const UNITS: [(&str, f64); 4] = [("s", 1.0), ("min", 60.0), ("h", 3600.0), ("d", 86_400.0)];
 
 /// The percentage of nodes that are evicted in one unit of time.
@@ -36,7 +38,7 @@ impl fmt::Display for DrillRate {
     }
 }
 
-/// The nodes seen so far, with the times of their evictions.
+/// The eviction schedule of a drill: the nodes seen so far, each with the time at which it is to be evicted.
 pub(super) struct NodeLifetimes {
     seed: u64,
     rate: DrillRate,
@@ -48,8 +50,8 @@ impl NodeLifetimes {
         NodeLifetimes { seed, rate, due: BTreeMap::new() }
     }
 
-    /// The lifetime of a node from when it is first seen. It has an exponential distribution: the age of a node does
-    /// not change its risk.
+    /// Returns the lifetime of `node`, counted from when the node is first seen, or `None` if the lifetime is
+    /// unbounded. Lifetimes are exponentially distributed, so a node's age does not change its risk of eviction.
     pub(super) fn lifetime(&self, node: &str) -> Option<Duration> {
         // FNV-1a, which gives the same hash on every machine.
         let name = node.bytes().fold(0xcbf2_9ce4_8422_2325_u64, |hash, byte| {
@@ -61,7 +63,7 @@ impl NodeLifetimes {
         Duration::try_from_secs_f64(-(1.0 - random).ln() / rate_per_second).ok()
     }
 
-    /// Whether the node is to be evicted now.
+    /// Returns `true` if `node` is due for eviction at `now`. The first call for a node starts that node's lifetime.
     pub(super) fn is_due(&mut self, node: &str, now: Duration) -> bool {
         if !self.due.contains_key(node) {
             let due = self.lifetime(node).and_then(|lifetime| now.checked_add(lifetime));

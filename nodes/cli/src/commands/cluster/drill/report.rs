@@ -11,9 +11,9 @@ use tidegate_client::Client;
 #[derive(Debug, Serialize)]
 pub(super) struct DrillReport {
     pool: String,
-    /// Repeats the drill when given as `--seed`.
+    /// The random seed, which repeats the drill when passed as `--seed`.
     seed: u64,
-    /// Duration of the drill.
+    /// The duration of the drill in seconds.
     seconds: f64,
     /// Evicted nodes, in the order of their evictions.
     nodes: Vec<EvictedNode>,
@@ -23,9 +23,9 @@ pub(super) struct DrillReport {
 #[derive(Debug, Serialize)]
 pub(super) struct EvictedNode {
     pub(super) node: String,
-    /// Seconds since the start of the drill.
+    /// The time of the eviction, in seconds since the start of the drill.
     pub(super) after_seconds: f64,
-    /// The runs that were active; with the index of the element for arrays.
+    /// The names of the runs that were active on the node. For arrays, the name includes the element's index.
     pub(super) runs: Vec<String>,
 }
 
@@ -33,14 +33,14 @@ pub(super) struct EvictedNode {
 #[derive(Debug, Serialize)]
 pub(super) struct StoppedRun {
     run: String,
-    /// Number of stopped attempts.
+    /// The number of the run's attempts that the drill stopped.
     times: usize,
-    /// State at the end of the drill.
+    /// The run's state at the end of the drill.
     state: RunState,
 }
 
 impl DrillReport {
-    /// Requests the current states of the stopped runs.
+    /// Builds the report of a drill that lasted `took`, fetching the current state of each stopped run.
     pub(super) fn of(
         client: &Client,
         pool: &PoolView,
@@ -83,7 +83,7 @@ impl DrillReport {
     }
 }
 
-/// Table of evicted nodes, in the order of their evictions.
+/// Formats the evicted nodes as a table, in the order of their evictions.
 pub(super) fn nodes(evicted: &[EvictedNode]) -> String {
     let row =
         |evicted: &EvictedNode| [evicted.node.clone(), span(evicted.after_seconds), evicted.runs.join(", ")];

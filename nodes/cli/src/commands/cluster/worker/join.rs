@@ -85,7 +85,8 @@ impl WorkerJoinArgs {
         format.print(&member, |_| String::new())
     }
 
-    /// A child process joins, because it becomes the owner of the data folder, and starting the unit needs root.
+    /// Joins the cluster, then installs and starts the worker's systemd unit. The join runs in a child process, because
+    /// joining switches to the owner of the data folder, while starting the unit needs root.
     fn join_and_install(&self) -> Result<(), CliError> {
         let unit = SystemdUnit::WORKER;
         if self.data.data.is_some() && !MachineFolder::choose(self.data.data.as_deref())?.is_of_system() {

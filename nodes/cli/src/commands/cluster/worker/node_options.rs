@@ -1,4 +1,4 @@
-//! The options of `tidegate worker join` that say what the machine offers, and how it is checked.
+//! The options of `tidegate worker join` that set the resources that the machine offers, and its health check.
 
 use crate::duration::parse_duration_arg;
 use clap::Args;

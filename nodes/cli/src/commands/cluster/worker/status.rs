@@ -19,14 +19,15 @@ struct MachineStatus<'a> {
     nodes: Vec<String>,
     /// Whether the agents run on this machine now.
     running: bool,
-    /// Why the agents can connect to no controller. Absent if one answers.
+    /// The reason why the agents cannot connect to any controller, or `None` if a controller responds.
     #[serde(skip_serializing_if = "Option::is_none")]
     unreachable: Option<String>,
-    /// The number of runs that are frozen because no leader is heard.
+    /// The number of runs that are frozen because there is no contact with a leader.
     frozen_runs: usize,
     #[serde(skip_serializing_if = "Option::is_none")]
     frozen_for_s: Option<u64>,
-    /// Negative if a certificate has expired. Absent if one cannot be read.
+    /// The number of seconds until the machine's certificates expire. Negative if a certificate has expired, and `None`
+    /// if one cannot be read.
     #[serde(skip_serializing_if = "Option::is_none")]
     certificates_end_in_s: Option<i64>,
     servers: &'a [String],

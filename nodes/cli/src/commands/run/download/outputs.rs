@@ -16,18 +16,19 @@ use tidegate_store::{Digest, FileTimes, FolderTree, MAX_TREE_BYTES, ResumableSou
 pub(super) struct DownloadOutput {
     #[serde(flatten)]
     pub(super) output: OutputView,
-    /// Number of the element if the run is an array.
+    /// The number of the element, or `None` if the run is not an array.
     #[serde(skip_serializing_if = "Option::is_none")]
     pub(super) element: Option<u32>,
     #[serde(rename = "folder")]
     pub(super) place: PathBuf,
-    /// A job may name an output `checkpoint` too.
+    /// Whether this is the run's checkpoint. The name is not enough to tell, because a job may also have an output
+    /// called `checkpoint`.
     #[serde(skip)]
     pub(super) is_checkpoint: bool,
 }
 
 impl DownloadOutput {
-    /// The artifacts and logged models of a tracked run, to be written below `folder`.
+    /// Lists the artifacts and logged models of a tracked run, with target folders below `folder`.
     pub(super) fn list_logged(
         client: &Client,
         run: &TrackedRun,
@@ -47,14 +48,14 @@ impl DownloadOutput {
 pub(super) enum OutputSelection<'a> {
     All,
     Nothing,
-    /// The folders `outputs` and `logs`; if the run has none, all other outputs.
+    /// The folders `outputs` and `logs`, or all other outputs if the run has neither.
     Default,
     Named(&'a str),
 }
 
 impl OutputSelection<'_> {
-    /// The selected outputs of one element and its checkpoint, to be written below `folder`. Adds the names of all its
-    /// outputs to `names`.
+    /// Returns the selected outputs and the checkpoint of one element, with target folders below `folder`. Adds the
+    /// names of all of the element's outputs to `names`.
     pub(super) fn select_for_element(
         self,
         list: OutputList,
@@ -93,12 +94,13 @@ impl OutputSelection<'_> {
 pub(super) struct OutputFiles {
     pub(super) tree: FolderTree,
     pub(super) times: Option<FileTimes>,
-    /// The datastore of a checkpoint, and the paths of contents in it.
+    /// The name of the datastore that holds a checkpoint's contents, or empty if there is none. `objects` maps each
+    /// digest to its path in this datastore.
     store: String,
     objects: BTreeMap<Digest, String>,
 }
 
-/// Reads the contents of an output from wherever they are.
+/// Reads the file contents of an output, either from the server's blobs or from a checkpoint's datastore.
 pub(super) struct OutputContents<'a> {
     pub(super) files: &'a OutputFiles,
     pub(super) blobs: &'a SharedServerBlobs<'a>,
@@ -140,7 +142,8 @@ pub(super) fn fetch_files(client: &Client, found: &DownloadOutput) -> Result<Out
     })
 }
 
-/// Downloads a blob that lists the files of `what`.
+/// Downloads a blob that contains a file list, and verifies it against `digest`. `what` names the owner of the files in
+/// error messages.
 pub(crate) fn list_blob(client: &Client, what: &str, digest: Digest) -> Result<Vec<u8>, CliError> {
     let mut bytes = Vec::new();
     BlobDownload::open(client, &digest, 0)?.take(MAX_TREE_BYTES as u64 + 1).read_to_end(&mut bytes).map_err(

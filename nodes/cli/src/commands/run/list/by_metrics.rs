@@ -1,4 +1,5 @@
-//! `tidegate run list` by what runs measured. It then lists tracked runs: also elements, nested runs and those of notebooks.
+//! `tidegate run list` with the options for metrics and parameters. With these options it lists tracked runs, which
+//! include array elements, nested runs and notebook runs.
 
 use super::{RunListArgs, note_shown};
 use crate::commands::run::tracked::{LabelledRun, PAGE, disambiguate, is_only_input, is_own, seconds, state};
@@ -43,7 +44,7 @@ pub(super) struct MeasuredArgs {
 }
 
 impl MeasuredArgs {
-    /// The keys that the options name.
+    /// Parses and returns the search keys that the options refer to.
     fn parse_keys(&self) -> Result<Vec<SearchKey>, CliError> {
         let wrong = |option| {
             move |error| match error {
@@ -108,7 +109,8 @@ impl RunListArgs {
         Ok(())
     }
 
-    /// A script may choose another experiment than its job has, and the list of jobs does not know it.
+    /// Prints a hint if the experiment given with `--experiment` has tracked runs. A script may log to a different
+    /// experiment from its job's, which the list of jobs does not reflect.
     pub(super) fn note_tracked_runs(&self, client: &Client) -> Result<(), CliError> {
         let Some(name) = &self.experiment else { return Ok(()) };
         let which = TrackedSelection { experiment: Some(name.clone()), ..TrackedSelection::default() };
@@ -124,7 +126,7 @@ impl RunListArgs {
         Ok(())
     }
 
-    /// The conditions that the server applies.
+    /// Builds the selection of tracked runs that the server applies.
     fn build_selection(&self) -> Result<TrackedSelection, CliError> {
         let MeasuredArgs { sort, condition, job, .. } = &self.measured;
         let condition =
@@ -196,7 +198,8 @@ impl RunListArgs {
         }
     }
 
-    /// The options that the server has only for jobs, and `--name` for servers of earlier releases.
+    /// Builds a client-side filter for the options that the server supports only for jobs, and for `--name`, which
+    /// servers of earlier releases do not apply.
     fn build_local_filter(&self, client: &Client) -> Result<impl Fn(&TrackedRun) -> bool, CliError> {
         let text = self.name.as_deref().unwrap_or_default().to_lowercase();
         let owner = if self.mine { Some(client.whoami()?.name) } else { self.owner.clone() };
@@ -216,8 +219,9 @@ fn list_pool_jobs(client: &Client, pool: &str) -> Result<HashSet<String>, CliErr
     Ok(runs.into_iter().map(|run| run.name).collect())
 }
 
-/// For CSV all parameters and metrics. For a table a few short parameters that differ, and the most common metrics unless one
-/// is `requested` for.
+/// Returns the columns that are shown by default. For CSV these are all parameters and metrics. For a table they are a
+/// few short parameters that differ between the runs, and the most common metrics unless `requested` already contains a
+/// metric.
 fn default_keys(runs: &[LabelledRun], requested: &[SearchKey], is_csv: bool) -> Vec<SearchKey> {
     let mut params = BTreeSet::new();
     let mut metrics = BTreeSet::new();

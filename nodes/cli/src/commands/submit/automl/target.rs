@@ -1,6 +1,8 @@
-//! Looks at the target column of a local file, to choose the task and to catch a misspelt name before anything is uploaded.
+//! Inspects the target column of a local file, to infer the task and to catch a misspelt name before anything is
+//! uploaded.
 //!
-//! What the rows mean is decided by the reader on the nodes, `nodes/programs/python/tidegate_tables.py`.
+//! The authoritative interpretation of the rows is that of the reader on the nodes,
+//! `nodes/programs/python/tidegate_tables.py`.
 
 use crate::error::CliError;
 use anyhow::Context as _;
@@ -11,18 +13,21 @@ use std::io::Read;
 use std::path::Path;
 use tidegate_spec::nearest;
 
-/// At most this much of a file is read to tell the task.
+/// The maximum number of bytes that are read from a file to infer the task.
 const HEAD_BYTES: u64 = 4 << 20;
-/// The header may stand below a title, within so many rows.
+/// The number of leading rows that are searched for the header, which may come after a title.
 const HEADER_ROWS: usize = 50;
-/// Whole numbers with more values than this are amounts.
+/// The maximum number of distinct integers in a target column that are treated as classes. With more, they are treated
+/// as amounts.
 const MAX_CLASSES: usize = 20;
 const MISSING: [&str; 10] = ["", "?", "-", "–", "—", "na", "n/a", "nan", "null", "none"];
 /// The characters of Windows-1252 from 0x80 on, where it differs from Unicode.
 const WINDOWS_1252: &str = "€\u{81}‚ƒ„…†‡ˆ‰Š‹Œ\u{8d}Ž\u{8f}\u{90}‘’“”•–—˜™š›œ\u{9d}žŸ";
 
-/// The first values of a column, if the data is a delimited file here. Refuses what each trial would refuse: a column
-/// that it lacks, also among those that `others` options name, and a file without rows.
+/// Returns the first values of the column `target`, or `None` if `file` is not a local delimited file.
+///
+/// Rejects what every trial would reject: a file without rows, and a missing column, whether it is `target` or one that
+/// the options in `others` name.
 pub(super) fn read_values(
     file: &Path,
     target: &str,
@@ -64,7 +69,7 @@ pub(super) fn read_values(
     Ok(Some(values))
 }
 
-/// Reads the encodings in which Excel saves text.
+/// Decodes text in one of the encodings in which Excel saves it: UTF-8, UTF-16 or Windows-1252.
 fn decode(bytes: &[u8]) -> String {
     let utf16 = |unit: fn([u8; 2]) -> u16| {
         String::from_utf16_lossy(&Vec::from_iter(bytes.as_chunks::<2>().0.iter().copied().map(unit)))
@@ -84,7 +89,8 @@ fn decode(bytes: &[u8]) -> String {
     }
 }
 
-/// The rows from the header on. That is the widest row that names the target, or else the first with several cells.
+/// Parses `text` and returns its rows, starting with the header. The header is the widest row that contains `target`,
+/// or else the first row with several cells.
 fn table(text: &str, target: &str) -> Vec<StringRecord> {
     let rows = |delimiter: u8, limit: usize| {
         // The parser sees a quote only at the very start of a cell.
@@ -106,7 +112,8 @@ fn table(text: &str, target: &str) -> Vec<StringRecord> {
     best.map(|(_, delimiter, at)| rows(delimiter, usize::MAX).split_off(at)).unwrap_or_default()
 }
 
-/// The task for a target with these values, and what it has that decides so.
+/// Infers the AutoML task from the values of the target column. Returns the task, and a description of the values that
+/// justifies it.
 pub(super) fn task(values: &[String]) -> (&'static str, String) {
     let is_gap = |text: &str| {
         MISSING.contains(&&*text.to_lowercase())
@@ -128,7 +135,7 @@ pub(super) fn task(values: &[String]) -> (&'static str, String) {
     }
 }
 
-/// Such as `$1,200`, `(3.5)` or `1 200 kg`.
+/// Returns `true` if `text` is a formatted amount, such as `$1,200`, `(3.5)` or `1 200 kg`.
 fn is_amount(text: &str) -> bool {
     let text =
         ["USD", "EUR", "GBP", "CHF", "R$"].iter().find_map(|name| text.strip_prefix(name)).unwrap_or(text);

@@ -1,4 +1,4 @@
-//! Finds out whether a script can work in the current directory itself, as under Slurm.
+//! Determines whether a script can run in the current directory itself, as under Slurm, instead of in a copy.
 
 use crate::error::CliError;
 use crate::global_options::find_calling_run;
@@ -37,8 +37,8 @@ pub(super) fn warn_about_output(job: &Value, directory: &Path) {
     }
 }
 
-/// The absolute path of the directory in which the script of this job starts, if all nodes that it can get have it. `None` also
-/// if the script names such a path itself.
+/// Returns the absolute path of the directory in which the job's script starts, if every node that the job can get has
+/// that directory. Returns `None` otherwise, and also if the script names an absolute path itself.
 pub(super) fn in_place(
     client: &Client,
     job: &Value,
@@ -67,7 +67,8 @@ pub(super) fn in_place(
     Ok(None)
 }
 
-/// Whether local nodes are on this machine, and execute the caller's runs as the caller.
+/// Returns `true` if the server's local nodes are on this machine and execute the caller's runs as the caller's Unix
+/// user.
 fn is_own_server(client: &Client) -> Result<bool, CliError> {
     if let Some(run) = find_calling_run(client) {
         // The copy in which another script works is gone when that script ends.
@@ -86,7 +87,8 @@ fn declares(pool: &PoolView, directory: &Path) -> bool {
     shared.filter_map(Value::as_str).any(|shared| real(directory).starts_with(real(Path::new(shared))))
 }
 
-/// A copy has `outputs` and `logs` from the start, so a script that was written for one may use them without `mkdir`.
+/// Creates `outputs` and `logs` in `directory` if `script` uses them without `mkdir`. An uploaded copy of the directory
+/// has both from the start, so a script that was written for a copy may rely on them.
 pub(super) fn make_expected(script: &str, directory: &Path) -> Result<(), CliError> {
     for name in ["outputs", "logs"] {
         let names_it = |line: &str| {

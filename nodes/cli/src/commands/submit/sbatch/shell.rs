@@ -1,4 +1,4 @@
-//! Hands the variables and the exported functions of this shell to the server, which encrypts them.
+//! Sends the variables and the exported functions of this shell to the server, which encrypts them.
 
 use crate::error::CliError;
 use crate::output::note;
@@ -14,13 +14,15 @@ use tidegate_os::env_vars::{
     TIDEGATE_RANKS_FOLDER, TIDEGATE_RUN, TIDEGATE_RUN_TOKEN, TIDEGATE_TOKEN, WORLD_SIZE,
 };
 
-/// Every shell sets these for itself.
+/// The variables that every shell sets for itself.
 const OF_ONE_SHELL: [&str; 4] = ["_", "PWD", "OLDPWD", "SHLVL"];
-/// The beginnings of the variables that describe a job. One that submits another must not pass for it.
+/// The space-separated prefixes of the variables that describe a job. They are not passed on, so that a job submitted
+/// by another job is not mistaken for its submitter.
 const OF_ONE_JOB: &str = "SLURM AZUREML_ AZURE_ML_ AZ_BATCH MLFLOW_RUN_ID MASTER_ OMPI_ PRTE_ PMIX_ PET_ BASH_FUNC_mpi \
     GLOO_SOCKET_IFNAME NCCL_SOCKET_IFNAME TP_SOCKET_IFNAME";
 
-/// Returns the address for the job, which is empty in a dry run. `None` if the server cannot store variables.
+/// Stores this shell's variables on the server, and returns the address by which the job refers to them. The address is
+/// empty in a dry run. Returns `None` if the server cannot store variables.
 pub(super) fn store(client: &Client, is_dry_run: bool) -> Result<Option<String>, CliError> {
     let variables = collect_variables(client.token());
     if is_dry_run {

@@ -1,23 +1,24 @@
-//! Finds the search space in the words of a typed command: `{a,b}`, `{1..8}`, `{0.1..0.9}`, `{log:1e-5..1e-1}`.
+//! Finds the search space in the arguments of a typed command: `{a,b}`, `{1..8}`, `{0.1..0.9}`, `{log:1e-5..1e-1}`.
 
 use crate::error::CliError;
 use serde_json::{Map, Value, json};
 
 const FORMS: &str = "write {a,b,c}, {1..8}, {0.1..0.9}, {0..100..10} or {log:1e-5..1e-1}";
 
-/// The parameters of a command.
+/// The search space that was found in a typed command.
 #[derive(Default)]
 pub(super) struct TypedSpace {
-    /// As `search_space` in a file.
+    /// The parameters, in the format of `search_space` in a job file.
     pub(super) parameters: Map<String, Value>,
-    /// How each was understood, for people.
+    /// A human-readable description of how each parameter was interpreted.
     pub(super) meanings: Vec<String>,
-    /// The number of values of each; `None` for one that has all numbers between its bounds.
+    /// The number of values of each parameter, or `None` for a continuous range.
     sizes: Vec<Option<u64>>,
 }
 
 impl TypedSpace {
-    /// Also returns the words with an expression in place of each parameter.
+    /// Extracts the search space from `args`. Also returns the arguments with a `${{search_space.NAME}}` expression in
+    /// place of each parameter.
     pub(super) fn find(args: &[String]) -> Result<(TypedSpace, Vec<String>), CliError> {
         let mut space = TypedSpace::default();
         let mut before = String::new();
@@ -46,8 +47,8 @@ impl TypedSpace {
         Ok((space, new_args))
     }
 
-    /// The parameter that is this whole argument, if its values are options and the empty text, as in `{--amp,}`. Beside other
-    /// values, as in `--prefix {a,}`, the program needs the empty argument.
+    /// Returns the name of the parameter that makes up all of `arg`, if it is a switch: its values are options and the
+    /// empty string, as in `{--amp,}`. With other values, as in `--prefix {a,}`, the program needs the empty argument.
     fn find_switch<'a>(&self, arg: &'a str) -> Option<&'a str> {
         let name = arg.strip_prefix("${{search_space.")?.strip_suffix("}}")?;
         let values = self.parameters.get(name)?["values"].as_array()?;
@@ -58,18 +59,20 @@ impl TypedSpace {
         (!empty.is_empty() && !others.is_empty() && are_options).then_some(name)
     }
 
-    /// The shell code for an argument that is a switch: it gives the trial's value as one argument, or none if that is empty.
+    /// Returns shell code that expands to the trial's value as one argument, or to no argument if the value is empty.
+    /// Returns `None` if `arg` is not a switch such as `{--amp,}`.
     pub(super) fn expand_switch(&self, arg: &str) -> Option<String> {
         let name = self.find_switch(arg)?;
         Some(format!("${{AZUREML_SWEEP_{name}:+\"$AZUREML_SWEEP_{name}\"}}"))
     }
 
-    /// The number of points, if it is finite.
+    /// Returns the number of points in the search space, or `None` if it is infinite.
     pub(super) fn size(&self) -> Option<u64> {
         self.sizes.iter().try_fold(1u64, |all, size| Some(all.saturating_mul((*size)?)))
     }
 
-    /// The name of the parameter that a text between braces is. `None` if it is something else, such as JSON or a part of awk.
+    /// Adds the parameter described by `inner`, the text between a pair of braces, and returns its name. Returns `None`
+    /// if `inner` is something else, such as JSON or part of an awk program.
     fn add(&mut self, inner: &str, before: &str) -> Result<Option<String>, CliError> {
         if self.parameters.contains_key(inner) {
             return Ok(Some(inner.to_owned()));
@@ -129,7 +132,7 @@ impl TypedSpace {
     }
 }
 
-/// Splits at the commas that are outside of brackets, so that `[64,32],[128]` has two values.
+/// Splits `text` at the commas that are outside brackets, so that `[64,32],[128]` has two values.
 fn choices(text: &str) -> Vec<&str> {
     let mut depth = 0u32;
     let divides = |c: char| {
@@ -149,7 +152,8 @@ fn is_in_name(c: char) -> bool {
     c.is_ascii_alphanumeric() || c == '_'
 }
 
-/// `batch_size` after `--batch-size`, and `model_lr` after `model.lr=`.
+/// Derives a parameter name from the option at the end of `text`: `batch_size` from `--batch-size`, and `model_lr` from
+/// `model.lr=`.
 fn option_before(text: &str) -> Option<String> {
     let token = text.split_whitespace().next_back()?;
     let option = token
@@ -160,7 +164,8 @@ fn option_before(text: &str) -> Option<String> {
         .then_some(name)
 }
 
-/// A number only if the command would get it as it was typed: `007` and `1.10` stay text.
+/// Parses `text` as a JSON number if the command would then receive it exactly as typed, and otherwise as a string.
+/// `007` and `1.10` stay strings.
 fn parse_value(text: &str) -> Value {
     let number =
         serde_json::from_str::<serde_json::Number>(text).ok().filter(|number| number.to_string() == text);

@@ -1,4 +1,4 @@
-//! A sign-in between its two requests, and what a browser brings back from the issuer.
+//! The state of a sign-in between its two requests, and the response with which a browser returns from the issuer.
 
 use super::refused;
 use crate::app::App;
@@ -21,7 +21,7 @@ pub(super) struct PendingSignIn {
     /// The name of the token that the finished sign-in creates.
     pub(super) token_name: String,
     expires: WallMicros,
-    /// The PKCE secret of a device code.
+    /// The PKCE verifier of a device code, if any.
     #[serde(default)]
     pub(super) device_verifier: Option<String>,
 }
@@ -29,7 +29,7 @@ pub(super) struct PendingSignIn {
 #[derive(Serialize, Deserialize)]
 pub(super) enum FlowGrant {
     Browser(CodeFlow),
-    /// Holds the device code.
+    /// A sign-in on another device, with its device code.
     Device(String),
 }
 
@@ -80,7 +80,8 @@ impl PendingSignIn {
     }
 }
 
-/// The authorization code in the query with which a browser has returned.
+/// Returns the authorization code from the `query` with which a browser has returned. Fails if the query belongs to
+/// another sign-in or reports an error.
 pub(super) fn extract_code(query: &str, flow: &CodeFlow, issuer: &str) -> ApiResult<String> {
     let response = Query::<AuthorizationResponse>::from_query(query).ok().map(Query::into_inner);
     let response = response

@@ -57,7 +57,7 @@ impl KindHandler for EndpointKind {
         })
     }
 
-    /// The caller's next request is routed by the new version.
+    /// Refreshes the routing table, so that the caller's next request is routed by the new version.
     fn after_put<'a>(&self, call: AssetCall<'a>, _key: IdempotencyKey) -> HookFuture<'a, ()> {
         Box::pin(async move {
             call.app.serving.refresh(&call.app.controller).await?;
@@ -101,7 +101,7 @@ impl KindHandler for DeploymentKind {
         })
     }
 
-    /// Frees all versions but the latest, and the one to which it can roll back.
+    /// Deletes all versions of the deployment except the latest and the one to which it can roll back.
     fn after_put<'a>(&self, call: AssetCall<'a>, _key: IdempotencyKey) -> HookFuture<'a, ()> {
         Box::pin(async move {
             let table = call.app.serving.refresh(&call.app.controller).await?;
@@ -134,7 +134,8 @@ fn deleted_as_a_whole(asset: &AssetKey) -> ApiError {
     conflict(format!("the server deletes their versions; `DELETE /api/v1/{plural}/NAME` deletes a whole one"))
 }
 
-/// Refuses the key at this JSON pointer while a controller may be too old for it, and would stop serving the asset.
+/// Fails if `keys` has a value at the JSON `pointer` while some controller may be too old for that key, because such a
+/// controller would stop serving the asset.
 async fn require_upgraded(app: &App, keys: &Value, pointer: &str) -> ApiResult<()> {
     if keys.pointer(pointer).is_none() || app.read(|core| core.state().version()).await? >= SERVER_SETTINGS {
         return Ok(());
@@ -143,7 +144,8 @@ async fn require_upgraded(app: &App, keys: &Value, pointer: &str) -> ApiResult<(
     Err(conflict(why).at(format!("definition{}", pointer.replace('/', "."))))
 }
 
-/// Takes the traffic out of a definition, and returns it as labels.
+/// Checks the definition `keys` of an endpoint and records its owner. Removes the traffic settings from the definition,
+/// and returns them as labels.
 async fn complete_endpoint(
     app: &App,
     caller: &Caller,
@@ -164,7 +166,7 @@ async fn complete_endpoint(
     build_traffic_labels(&spec, &table, known, true)
 }
 
-/// The labels to set. A file may name deployments that come later.
+/// Returns the label changes that set the traffic of `wanted`. A file may name deployments that are created later.
 pub(super) fn build_traffic_labels(
     wanted: &EndpointSpec,
     table: &RoutingTable,
@@ -206,7 +208,8 @@ pub(super) fn build_traffic_labels(
     Ok(labels)
 }
 
-/// Pins the job of the instances, and refuses a deployment whose instances would be refused now. Returns labels with their asset.
+/// Pins the job of a deployment's instances, and fails if the instances would be refused now. Returns the label changes
+/// to apply, with the asset that they belong to.
 async fn complete_deployment(
     app: &App,
     caller: &Caller,
@@ -267,7 +270,8 @@ async fn complete_deployment(
     })
 }
 
-/// An endpoint that the caller may change, in a table that is up to date.
+/// Returns the refreshed routing table and the endpoint `name`. Fails unless the endpoint exists and `caller` may
+/// change it.
 pub(crate) async fn load_owned(
     app: &App,
     caller: &Caller,

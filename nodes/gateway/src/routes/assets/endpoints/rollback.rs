@@ -1,4 +1,4 @@
-//! Takes a deployment back to its former version.
+//! Rolls a deployment back to its previous version.
 
 use super::apply::{conflict, label, load_owned, split};
 use super::status;
@@ -54,7 +54,7 @@ pub(crate) async fn roll_back(
     status::respond_with_status(&app, &scope, of).await
 }
 
-/// The change that makes the former version the newest one.
+/// Returns the change that makes the last earlier version that worked the newest one.
 fn restore_previous(
     app: &App,
     caller: &Caller,

@@ -1,4 +1,4 @@
-//! The requests and the latency of an endpoint over time.
+//! Serves the request counts and the latency of an endpoint as time series.
 
 use crate::app::App;
 use crate::problem::{ApiResult, bad_request};

@@ -17,7 +17,8 @@ use tidegate_scheduler::Refusal;
 use tidegate_scheduler::asset::{AssetKey, AssetKind};
 use tidegate_scheduler::serving::InstancePhase;
 
-/// Each name after `tidegate_endpoint_`, with its type and meaning.
+/// The Prometheus metric families of endpoints. Each has its name after `tidegate_endpoint_`, its type and its help
+/// text.
 const FAMILIES: [(&str, &str, &str); 7] = [
     ("requests_total", "counter", "Requests that this controller has answered, by status"),
     ("errors_total", "counter", "Those with the status 429, or from 500"),
@@ -117,7 +118,8 @@ fn deployment(app: &App, routed: &RoutedDeployment) -> DeploymentStatus {
     }
 }
 
-/// A minimum of several instances is meant to survive the loss of a node.
+/// Returns a warning if all instances of `deployment` share one node although its minimum is several instances, which
+/// is meant to survive the loss of a node.
 fn shared_node_warning(deployment: &RoutedDeployment) -> Option<String> {
     let stored = &deployment.stored;
     let spec = &stored.serving().spec;
@@ -151,7 +153,7 @@ fn state(routed: &RoutedDeployment) -> DeploymentState {
     }
 }
 
-/// The metrics of endpoints in the text format of Prometheus. Their names need no escapes.
+/// Formats the metrics of endpoints in the text format of Prometheus. The names in the labels need no escaping.
 pub(crate) fn metrics(table: &RoutingTable) -> String {
     let labels = |key: &AssetKey, deployment: &str| {
         format!("workspace=\"{}\",endpoint=\"{}\",deployment=\"{deployment}\"", key.workspace, key.name)

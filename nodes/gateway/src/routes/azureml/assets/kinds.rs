@@ -15,30 +15,32 @@ use tidegate_scheduler::state::assets::AssetVersion;
 use tidegate_spec::{EnvironmentRef, RestKind, azure_environment};
 use tidegate_store::ContentAddress;
 
-/// Azure ML defines these, so a new kind of Tidegate's own does not belong here.
+/// The kinds of asset that Azure ML's API has. Azure ML defines this set, so a new kind of Tidegate's own does not
+/// belong here.
 pub(super) const COLLECTIONS: [&dyn ArmCollection; 4] =
     [&EnvironmentKind, &ComponentKind, &DataAssetKind, &ModelKind];
 
-/// Translates one kind of asset to and from Azure ML's API. `keys` are those of a definition.
+/// The translation of one kind of asset to and from Azure ML's API. In its methods, `keys` is the content of a
+/// definition.
 pub(super) trait ArmCollection: KindType + Sync {
     fn rest_kind(&self) -> RestKind;
 
-    /// The definition of what Azure ML offers under this name in every workspace.
+    /// Returns the definition of the asset that Azure ML offers under this name in every workspace, if any.
     fn built_in(&self, _name: &str) -> Option<Value> {
         None
     }
 
-    /// The `dataType` of an asset whose latest version has these keys.
+    /// Returns the `dataType` of an asset whose latest version has the given keys, if this kind has one.
     fn data_type<'a>(&self, _keys: &'a Value) -> Option<&'a str> {
         None
     }
 
-    /// Whether tags and description are labels from the start, and never part of a definition.
+    /// Returns `true` if tags and description are always stored as labels, and never in a definition.
     fn has_tags_in_labels(&self) -> bool {
         false
     }
 
-    /// Adds to the `properties` of a version that is shown.
+    /// Adds kind-specific fields to the `properties` of a version in a response.
     fn add_properties(&self, _properties: &mut Value, _version: &AssetVersion, _keys: &Value) {}
 
     /// Completes a version that the SDK has sent, and returns labels for it.
@@ -50,7 +52,7 @@ pub(super) trait ArmCollection: KindType + Sync {
         Box::pin(ready(Ok(LabelChanges::new())))
     }
 
-    /// Changes a version that exists, apart from its tags, description and archiving.
+    /// Updates an existing version. Its tags, description and archiving are handled elsewhere.
     fn update<'a>(&self, _call: &'a ArmCall, _keys: &'a Value) -> LocalBoxFuture<'a, ApiResult<()>> {
         Box::pin(ready(Ok(())))
     }
@@ -61,7 +63,8 @@ impl ArmCollection for EnvironmentKind {
         RestKind::Environment
     }
 
-    /// Nodes know a curated environment by its image too, so a copy under another name has the same packages.
+    /// Returns the definition of the curated environment `name`, if there is one. Nodes also recognise a curated
+    /// environment by its image, so a copy under another name has the same packages.
     fn built_in(&self, name: &str) -> Option<Value> {
         let curated = azure_environment(&EnvironmentRef::Reference(format!("azureml:{name}@latest")))?;
         Some(json!({
@@ -124,7 +127,8 @@ impl ArmCollection for ModelKind {
     }
 }
 
-/// A model has its own copy of files in a datastore. Returns the name of its folder.
+/// Replaces a model's datastore path in `keys` with a content address, so that the model has its own copy of the files.
+/// Returns the name of the model's folder, or `None` if the model is a single file.
 async fn pin_model(call: &ArmCall, keys: &mut Value) -> ApiResult<Option<String>> {
     let path = keys["path"].as_str().unwrap_or_default().to_owned();
     if path.starts_with("azureml://datastores/") {

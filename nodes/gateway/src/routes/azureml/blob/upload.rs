@@ -1,5 +1,7 @@
-//! Uploads. The SDK sends a folder file by file, and a large file block by block. Each is stored at once; this controller
-//! remembers their names until the SDK confirms the folder, which then appears whole by one change.
+//! Receives the SDK's uploads.
+//!
+//! The SDK sends a folder file by file, and a large file block by block. Each is stored immediately. This controller
+//! remembers their names until the SDK confirms the folder, which then appears atomically.
 
 use super::{account_path, blob_name, create_signature, view};
 use crate::app::run_blocking;
@@ -21,29 +23,31 @@ use tidegate_reconcile::runs::artifacts::build_tree;
 use tidegate_store::tracking::StoredFile;
 use tidegate_store::{BlobReader, BlobStore, ContentAddress, Digest, FolderTree, TreeKind};
 
-/// Where the SDK puts local files in a datastore.
+/// The folder of a datastore in which the SDK puts local files.
 pub(super) const FOLDER: &str = "LocalUpload/";
-/// Begins the name of the container for one upload of code. No datastore has such a name.
+/// The name prefix of the container for one upload of code. No datastore has such a name.
 pub(super) const CODE: &str = "-code-";
-/// The memory for the open uploads of one user, and what an entry takes beyond its name.
+/// The maximum memory for the open uploads of one user. Each entry counts as the length of its name plus `ENTRY_BYTES`.
 const BYTES_OF_USER: usize = 64 << 20;
 const ENTRY_BYTES: usize = 128;
-/// Enough for the 50,000 blocks that Azure allows.
+/// The maximum size of a block list, which is enough for the 50,000 blocks that Azure allows.
 const BLOCK_LIST_BYTES: usize = 8 << 20;
 
 pub(crate) struct OpenUploads {
-    /// The prefix of this process's upload ids. Any other process lacks an upload's earlier files, and must refuse it.
+    /// The prefix of this process's upload ids. Any other process does not know an upload's earlier files, and must
+    /// refuse the upload.
     process: String,
-    /// By user, and by workspace, container and id.
+    /// The open uploads, keyed by user, and then by workspace, container and upload id.
     of_users: DashMap<String, BTreeMap<String, OpenUpload>>,
 }
 
 struct OpenUpload {
     started_at: Instant,
     bytes: usize,
-    /// By the name of the file and the id of the block, which is empty for a whole file.
+    /// The digest and size of each stored part, keyed by file name and block id. The block id is empty for a whole
+    /// file.
     parts: BTreeMap<(String, String), (Digest, u64)>,
-    /// The stored folder, once it was confirmed.
+    /// The digest of the stored folder. `None` until the upload is confirmed.
     folder: Option<Digest>,
 }
 
@@ -59,7 +63,8 @@ impl OpenUploads {
     }
 }
 
-/// Works on an upload of the caller, which grows by so many bytes.
+/// Calls `work` with the caller's upload `id`, whose memory use grows by `bytes`. Fails if another process started the
+/// upload, or if the user's uploads would exceed `BYTES_OF_USER`.
 fn with_upload<T>(
     call: &ArmCall,
     (container, id): (&str, &str),
@@ -91,7 +96,8 @@ fn upload_of(call: &ArmCall) -> (&str, &str) {
     (call.part("container"), call.query("si").unwrap_or_default())
 }
 
-/// The body comes first, so that the call does not read it as JSON.
+/// Handles a `PUT` of the SDK's upload, such as that of a file or a block. `body` is the first parameter, so that
+/// `ArmCall` does not read it as JSON.
 pub(super) async fn put(body: web::Payload, call: ArmCall) -> ApiResult {
     let name = blob_name(&call)?;
     let app = &call.app;
@@ -151,7 +157,7 @@ async fn join_blocks(call: &ArmCall, name: &str, mut body: web::Payload) -> ApiR
     Ok(blobs.put_stream(reader, None, call.app.config.limits.blob).await?)
 }
 
-/// Reads stored blocks one after the other, with one open file.
+/// A reader that concatenates stored blocks, with only one file open at a time.
 struct JoinedBlocks {
     store: BlobStore,
     left: std::vec::IntoIter<(Digest, u64)>,
@@ -173,7 +179,8 @@ impl Read for JoinedBlocks {
     }
 }
 
-/// The SDK ends an upload by setting the metadata of its first file.
+/// Completes an upload by storing its files as a folder. The SDK signals the end of an upload by setting the metadata
+/// of its first file.
 async fn confirm(call: &ArmCall) -> ApiResult<()> {
     let files: Vec<StoredFile> = with_upload(call, upload_of(call), 0, |upload| {
         let whole = upload.parts.iter().filter(|((_, block), _)| block.is_empty());
@@ -223,7 +230,8 @@ fn build_folder(mut files: Vec<StoredFile>, is_code: bool) -> ApiResult<FolderTr
     FolderTree::new(entries).map_err(internal)
 }
 
-/// The SDK looks for code by a hash of its own. Code is no asset here, so it is sent again, and stored once.
+/// Responds with an empty list when the SDK searches for existing code by its own hash. Code is not an asset here, so
+/// the SDK sends it again, and it is stored only once.
 pub(super) async fn list_code(call: ArmCall) -> ApiResult {
     call.respond_with_page(Vec::new(), None)
 }
@@ -238,7 +246,7 @@ pub(super) async fn start_code(call: ArmCall) -> ApiResult {
     )
 }
 
-/// Names the code by its digest.
+/// Registers uploaded code, and responds with a resource that is named by the code's digest.
 pub(super) async fn finish_code(call: ArmCall) -> ApiResult {
     let uri = call.body["properties"]["codeUri"].as_str().unwrap_or_default();
     let unknown = || unsupported("code must be a local directory or file, which the SDK uploads");

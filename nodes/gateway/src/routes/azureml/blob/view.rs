@@ -1,4 +1,5 @@
-//! What the containers hold. `workspaceartifactstore` stores nothing itself; its folders show other content:
+//! Resolves the contents of the Blob Storage containers. `workspaceartifactstore` stores nothing itself, and its
+//! folders show other content:
 //!
 //! | folder | shows |
 //! |---|---|
@@ -23,7 +24,7 @@ pub(crate) struct FacadeBlob {
 
 pub(super) enum FacadeContent {
     Stored(Digest),
-    /// The query that names it at `/data-files`.
+    /// A file in a remote datastore, with the query that names it at `/data-files`.
     Remote(String),
     Log(Vec<u8>),
 }
@@ -40,7 +41,8 @@ pub(crate) fn folder_uri(digest: Digest, name: &str) -> String {
     uri(ARTIFACT_STORE, &format!("Folders/{digest}/{name}/"))
 }
 
-/// An address that the SDK can download. Without the name of a folder, the only file of stored content is meant.
+/// Converts `address` to a URI that the SDK can download. If `folder` is `None`, a content address is taken to mean the
+/// only file in its tree.
 pub(crate) async fn resolve_content_uri(
     call: &ArmCall,
     address: &str,
@@ -62,7 +64,8 @@ fn format_tree_address(digest: &str) -> ApiResult<String> {
     Ok(ContentAddress::Tree(digest).to_string())
 }
 
-/// Our address for one that only the facade knows.
+/// Converts an `address` that only the Blob facade understands to a Tidegate address. Returns `None` for other
+/// addresses.
 pub(crate) async fn resolve_own_address(call: &ArmCall, address: &str) -> ApiResult<Option<String>> {
     let account = format!("{}{}", call.origin(), super::account_path(call));
     if let Some((container, path)) = address.strip_prefix(&account).and_then(|rest| rest.split_once('/')) {
@@ -84,7 +87,8 @@ pub(crate) async fn resolve_own_address(call: &ArmCall, address: &str) -> ApiRes
     })
 }
 
-/// The content address of files in the cluster's store, and whether its only file is meant.
+/// Resolves `address` to the content address of its files in the cluster's store. Also returns whether `address` means
+/// the only file in that tree.
 pub(crate) async fn resolve_stored(call: &ArmCall, address: &str) -> ApiResult<(String, bool)> {
     resolve_stored_below(call, address, "").await
 }
@@ -104,7 +108,7 @@ fn query(address: &str, below: &str) -> String {
     format!("path={}&below={}", escape(address), escape(below))
 }
 
-/// The file with this name in the request's container, or the files in the folder with it.
+/// Lists the file `name` in the request's container, or the files in the folder `name`.
 pub(super) async fn list_below(call: &ArmCall, name: &str) -> ApiResult<Vec<FacadeBlob>> {
     let parts: Vec<&str> = name.split('/').collect();
     let top = |depth: usize| format!("{}/", parts[..depth].join("/"));
@@ -137,7 +141,7 @@ pub(super) async fn list_below(call: &ArmCall, name: &str) -> ApiResult<Vec<Faca
     Ok(all)
 }
 
-/// What lies at `name`, if the files at `address` are shown in the folder `top`.
+/// Lists the blobs at or below `name`, given that the files at `address` are shown in the folder `top`.
 async fn list_at(call: &ArmCall, top: &str, address: &str, name: &str) -> ApiResult<Vec<FacadeBlob>> {
     let below = name.strip_prefix(top).unwrap_or_default().trim_matches('/');
     let wanted = DataPathQuery { path: address.to_owned(), below: Some(below.to_owned()) };

@@ -9,15 +9,17 @@ use tidegate_api::SaveAdvice;
 use tidegate_scheduler::duration::span;
 use tidegate_store::RunHistory;
 
-/// Advice is given only once interruptions have cost both this share of a run's work and `COSTLY_MICROS`.
+/// The share of a run's work that interruptions must have cost before advice is given. They must also have cost
+/// `COSTLY_MICROS`.
 const COSTLY_SHARE: f64 = 0.05;
 const COSTLY_MICROS: u64 = 5_000_000;
-/// A pool's rate of interruptions is measured over this many of its latest attempts.
+/// The number of a pool's latest attempts over which its rate of interruptions is measured.
 const POOL_ATTEMPTS: u32 = 10_000;
-/// Agents poll checkpoint files once a second, so they cannot measure a shorter save.
+/// The minimum time that a save is assumed to take. Agents poll checkpoint files once a second, so they cannot measure
+/// a shorter save.
 const MIN_SAVE_SECONDS: f64 = 1.0;
 
-/// How a run has saved, and what interruptions have cost it.
+/// The totals of a run's checkpoint saves, and of the work that it lost to interruptions.
 #[derive(Default)]
 pub(super) struct SavingRecord {
     worked: u64,

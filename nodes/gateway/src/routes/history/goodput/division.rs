@@ -7,7 +7,7 @@ use tidegate_scheduler::stall::SpentTime;
 use tidegate_scheduler::time::WallMicros;
 use tidegate_wire::usage::SaveTimes;
 
-/// The timestamps of an attempt, in order. Those that it has not reached yet are set to the current time.
+/// The timestamps of an attempt, in order. Those that the attempt has not reached yet are set to the current time.
 #[derive(Clone, Copy, Debug, Default)]
 pub(super) struct AttemptMoments {
     pub(super) number: u32,
@@ -61,7 +61,7 @@ impl TimeParts {
         Self { kept, queue, start, lost, stalled, storing }
     }
 
-    /// The mean time per instance; `None` if no time was spent.
+    /// Converts the parts to a view with the mean time per instance. Returns `None` if no time was spent.
     pub(super) fn view(self, instances: u32) -> Option<GoodputView> {
         let total = self.kept + self.queue + self.start + self.lost + self.stalled + self.storing;
         let seconds = |micros: u64| (micros / u64::from(instances)) as f64 / 1e6;
@@ -80,7 +80,8 @@ impl TimeParts {
 
 pub(super) type VisitAttempt<'a> = dyn FnMut(&AttemptMoments, TimeParts) + 'a;
 
-/// Divides attempts that share their checkpoints: those of one element, or of all instances of a distributed run.
+/// Divides the time of `attempts` into the parts of goodput, and calls `visit` for each attempt. The attempts must
+/// share their checkpoints: they are those of one element, or of all instances of a distributed run.
 pub(super) fn divide(attempts: &[AttemptMoments], visit: &mut VisitAttempt<'_>) {
     let mut by_number: BTreeMap<u32, Vec<&AttemptMoments>> = BTreeMap::new();
     for attempt in attempts {

@@ -1,4 +1,5 @@
-//! Gathers the moments of a run's attempts: of ended ones from history, and of the others from the core and the nodes.
+//! Gathers the timestamps of a run's attempts: from history for ended attempts, and from the core and the nodes for the
+//! others.
 
 use super::division::{self, AttemptFate, AttemptMoments, VisitAttempt};
 use crate::app::App;
@@ -15,17 +16,17 @@ use tidegate_scheduler::time::{Millis, WallMicros};
 use tidegate_store::{AttemptRow, EventFilter, RunHistory};
 use tidegate_wire::artifacts::Artifacts;
 
-/// Computes goodput from a snapshot of the cluster's state.
+/// A reader that computes goodput from a snapshot of the cluster's state.
 pub(super) struct GoodputReader {
     pub(super) state: State,
     pub(super) now: WallMicros,
     cluster_now: Millis,
-    /// The phase of each attempt that is on a node, and when it began.
+    /// The phase of each attempt that is on a node, and the time at which that phase started.
     phases: BTreeMap<Fence, (Phase, WallMicros)>,
     controller: Controller,
 }
 
-/// What the events of a run add to its attempts.
+/// The information that a run's events add to the rows of its attempts.
 #[derive(Default)]
 struct GoodputEvents {
     spent: BTreeMap<Fence, SpentTime>,
@@ -49,7 +50,8 @@ impl GoodputEvents {
         Ok(events)
     }
 
-    /// When an element was queued again after an attempt. The time until a manual retry is not queue time.
+    /// Returns the time at which the element was queued again after `attempt`, or `None` if the attempt has not ended.
+    /// The time until a manual retry does not count as queue time.
     fn find_requeue_time(&self, attempt: &AttemptRow) -> Option<WallMicros> {
         let ended = attempt.ended?;
         let retries =
@@ -60,7 +62,7 @@ impl GoodputEvents {
     }
 }
 
-/// How an attempt has ended, as far as its own row tells.
+/// Classifies how an attempt ended, based only on its own `row`.
 pub(super) fn fate(row: &AttemptRow) -> AttemptFate {
     match (row.report.as_ref().map(|report| &report.end), row.reason.as_deref()) {
         (None | Some(End::Succeeded | End::Stopped), None) => AttemptFate::Kept,

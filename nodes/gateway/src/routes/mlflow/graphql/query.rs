@@ -6,7 +6,8 @@ use crate::routes::mlflow::error::invalid;
 use graphql_parser::query::{self, Definition, OperationDefinition, Selection, SelectionSet, TypeCondition};
 use serde_json::{Map, Value};
 
-/// Each type with its fields, which are texts unless they name their type. A `Long` is a number in a text.
+/// The schema, with one line for each type and its fields. A field is a string unless it names its type. A `Long` is a
+/// number inside a string.
 const SCHEMA: &str = "
     Query: test=Test mlflowGetExperiment=MlflowGetExperimentResponse mlflowGetRun=MlflowGetRunResponse \
         mlflowGetMetricHistoryBulkInterval=MlflowGetMetricHistoryBulkIntervalResponse mlflowSearchRuns=MlflowSearchRunsResponse \
@@ -48,19 +49,21 @@ const SCHEMA: &str = "
     MlflowModelVersionTag: key value";
 
 const MAX_LENGTH: usize = 20_000;
-/// Counted with fragments expanded, so a fragment that contains itself ends here too.
+/// The maximum number of selections in a query. They are counted with fragments expanded, so this also stops a fragment
+/// that contains itself.
 const MAX_SELECTIONS: usize = 300;
-/// Each alias can repeat the whole answer.
+/// The maximum number of aliases in a query, because each alias can repeat the whole response.
 const MAX_ALIASES: usize = 10;
-/// Each use of a variable or a fragment copies its values.
+/// The maximum total size of a query's arguments. Each use of a variable or a fragment counts, because it copies the
+/// values.
 const MAX_ARGUMENT_BYTES: usize = 256 << 10;
 
-/// A field that the answer is to have.
+/// A field that a query selects.
 pub(super) struct WantedField {
-    /// Its alias, or else its name.
+    /// The key in the response: the field's alias, or else its name.
     pub(super) key: String,
     pub(super) name: String,
-    /// Its type, or that of its items.
+    /// The field's type, or the type of its items if it is a list.
     pub(super) kind: &'static str,
     pub(super) is_list: bool,
     pub(super) arguments: Map<String, Value>,
@@ -71,7 +74,8 @@ fn fields_of(kind: &str) -> Option<&'static str> {
     SCHEMA.lines().find_map(|line| line.trim_start().strip_prefix(kind)?.strip_prefix(':'))
 }
 
-/// The type of the operation with this name, or of the only one, and the fields that it asks for.
+/// Parses the GraphQL document `text`. Returns the root type and the selected fields of the operation `name`, or of the
+/// only operation.
 pub(super) fn read(
     text: &str,
     name: Option<&str>,
@@ -112,7 +116,8 @@ pub(super) fn read(
     expansion.add(kind, set, &mut wanted).map(|()| (kind, wanted))
 }
 
-/// Adds the size of the result to `bytes`, before anything is copied.
+/// Converts a GraphQL `value` to JSON, substituting `variables`. Adds the size of the result to `bytes`, and checks the
+/// limit before anything is copied.
 fn as_json<'a>(
     value: &query::Value<'a, &'a str>,
     variables: &Map<String, Value>,

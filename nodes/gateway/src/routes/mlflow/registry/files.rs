@@ -1,4 +1,5 @@
-//! Serves the files of versions as artifacts. Their path has the digest of the version's folder, so it outlasts a rename.
+//! Serves the files of model versions as artifacts. Their path contains the digest of the version's folder, so it stays
+//! valid after a rename.
 
 use crate::problem::ApiResult;
 use crate::routes::mlflow::artifacts::send;
@@ -18,14 +19,15 @@ fn own_uri(definition: &ModelDefinition) -> Option<String> {
     folder(definition).map(|folder| format!("mlflow-artifacts:/{folder}"))
 }
 
-/// The source as MLflow's clients can read it. They know no path of Azure ML's, and none of an upload.
+/// Returns the source of a version in a form that MLflow's clients can read. They understand neither Azure ML's paths
+/// nor those of uploads.
 pub(super) fn source(definition: &ModelDefinition) -> String {
     let given = definition.lineage.as_ref().map(|lineage| lineage.source.clone());
     let is_known = |source: &String| definition.path.is_none() || !source.starts_with("azureml:");
     given.filter(is_known).or_else(|| own_uri(definition)).unwrap_or_default()
 }
 
-/// Where MLflow's clients load a version from.
+/// Returns the URI from which MLflow's clients load a version.
 pub(super) fn location(definition: &ModelDefinition) -> String {
     let elsewhere = || definition.lineage.as_ref()?.location.clone();
     own_uri(definition).or_else(elsewhere).unwrap_or_else(|| source(definition))

@@ -20,7 +20,7 @@ use tidegate_store::tracking::{ItemKind, TrackedItem, TrackingRefusal, ValueKind
 /// A run or logged model that a request names.
 struct NamedItem {
     item: TrackedItem,
-    /// Its own id, or that of the run that logged it.
+    /// The item's own id if it is a run, and otherwise the id of the run that logged it.
     run: Option<String>,
 }
 
@@ -53,7 +53,7 @@ pub(super) async fn build_definition(call: &MlflowCall, is_prompt: bool) -> ApiR
     }
 }
 
-/// The source is another version.
+/// Builds the definition of a new version whose source is the existing version `wanted`.
 async fn copy(call: &MlflowCall, given: ModelLineage, wanted: &ModelReference) -> ApiResult<ModelDefinition> {
     let assets = call.assets().await?;
     let model = call.model(&assets, &wanted.name)?;
@@ -74,7 +74,7 @@ async fn copy(call: &MlflowCall, given: ModelLineage, wanted: &ModelReference) -
     Ok(ModelDefinition { lineage: Some(lineage), ..definition })
 }
 
-/// The source is what a run has logged, or is stored elsewhere.
+/// Builds the definition of a new version whose source was logged by a run, or is stored elsewhere.
 async fn resolve_logged(call: &MlflowCall, given: ModelLineage) -> ApiResult<ModelDefinition> {
     let source = given.source.as_str();
     let run = find_item(call, ItemKind::Run, given.run_id.as_deref()).await?;
@@ -144,7 +144,8 @@ fn not_contained(source: &str, field: &str) -> ApiError {
     )
 }
 
-/// The run or logged model with this id, if there is one. One of another workspace is refused.
+/// Looks up the run or logged model `id`, and returns `None` if there is none. Fails if it belongs to another
+/// workspace.
 async fn find_item(call: &MlflowCall, kind: ItemKind, id: Option<&str>) -> ApiResult<Option<NamedItem>> {
     let Some(id) = id else { return Ok(None) };
     let key = run_key(&call.app, &call.workspace, id).await?;
@@ -171,7 +172,7 @@ async fn find_item(call: &MlflowCall, kind: ItemKind, id: Option<&str>) -> ApiRe
     .await
 }
 
-/// The path of a URI without its host, query and fragment, if it has a scheme.
+/// Returns the path of `uri` without its host, query and fragment, or `None` if it has no scheme.
 fn remote_path(uri: &str) -> Option<&str> {
     let (scheme, rest) = uri.split_once(':')?;
     let is_scheme = scheme.starts_with(|c: char| c.is_ascii_alphabetic())
@@ -180,8 +181,8 @@ fn remote_path(uri: &str) -> Option<&str> {
     Some(rest.strip_prefix("//").map_or(rest, |rest| rest.trim_start_matches(|c| c != '/')))
 }
 
-/// Refuses what would make a client that loads the version read other files than those of a model. `holder` is what the
-/// request's `field` names.
+/// Fails if `source` would make a client that loads the version read files other than those of a model. `holder` is the
+/// item that the request's `field` names.
 fn check_form(source: &str, field: &str, holder: Option<&NamedItem>) -> ApiResult<()> {
     let plain = unescape(source).replace("%00", "\0");
     let leaves = plain.contains('\0') || plain.split('/').any(|part| part == "..");

@@ -1,4 +1,4 @@
-//! Models and versions as MLflow shows and searches them.
+//! Renders and searches registered models and their versions as MLflow does.
 
 use super::{PROMPT, is_prompt};
 use crate::app::run_blocking;
@@ -58,7 +58,7 @@ pub(super) fn render_model(name: &str, model: &Asset) -> ApiResult<Value> {
     }))
 }
 
-/// The highest version in each of these stages, or in each stage if there are none.
+/// Renders the highest version in each of the `wanted` stages, or in every stage if `wanted` is empty.
 pub(super) fn render_latest(name: &str, model: &Asset, wanted: &[&str]) -> ApiResult<Vec<Value>> {
     let mut stages = Vec::new();
     for stage in model.versions().iter().map(model::stage) {
@@ -92,7 +92,7 @@ pub(super) fn render_version(name: &str, version: &AssetVersion) -> ApiResult<Va
     }))
 }
 
-/// The values that models and versions both have.
+/// Returns the search value for a `key` that both models and versions have.
 fn value(
     key: &SearchKey,
     name: &str,
@@ -126,7 +126,7 @@ fn version_search_value((name, version): &(&str, &AssetVersion), key: &SearchKey
     }
 }
 
-/// Prompts are found only by a filter that has their tag.
+/// Filters and sorts `all`. Prompts are included only if the filter mentions the prompt tag.
 fn filter_and_sort<T>(
     all: impl Iterator<Item = T>,
     (filter, order): (SearchFilter, SearchOrder),
@@ -161,7 +161,8 @@ fn search(
     }
 }
 
-/// The registry has other words for a wrong size than the rest of MLflow.
+/// Parses the paging fields of a registry search. MLflow's registry has different error messages for an invalid size
+/// than the rest of MLflow.
 fn parse_page(call: &MlflowCall, default: usize, max: usize) -> ApiResult<PageWanted> {
     match call.integer("max_results")? {
         Some(size @ ..=0) => Err(invalid(format!(

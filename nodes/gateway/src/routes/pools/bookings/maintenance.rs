@@ -35,7 +35,7 @@ pub(crate) fn describe_current(state: &State, node: NodeId, now: WallMicros) -> 
     Some(format!("in maintenance{reason} for another {left}"))
 }
 
-/// Returns the commands that end the current maintenance of these nodes. Later windows stay.
+/// Returns the commands that end the current maintenance of `nodes`. Later windows are kept.
 pub(crate) fn plan_end(state: &State, nodes: &[NodeId], now: WallMicros) -> ApiResult<Vec<BookingCommand>> {
     let is_current = |stored: &&StoredBooking| {
         stored.booking.is_maintenance()

@@ -21,7 +21,7 @@ fn reject(key: &str, detail: impl ToString) -> ApiError {
     ApiError::new(422, "bad-booking", "The booking is invalid", detail.to_string()).at(key)
 }
 
-/// Returns the booking that a request asks for, or `None` if the stored one was applied with the same keys.
+/// Builds the booking that `request` describes. Returns `None` if the stored booking was applied with the same keys.
 pub(super) fn build_booking(
     state: &State,
     request: &BookingRequest,
@@ -137,7 +137,8 @@ fn find_pool<'a>(
     Ok(pool)
 }
 
-/// Refers to nodes in a way that outlasts a restart where there is one, because a machine that returns may get new nodes.
+/// Describes `nodes` by their pool or their machines where possible, so that the booking survives a restart. A machine
+/// that returns may get new nodes.
 fn name_durably(state: &State, pool: &Pool, nodes: BTreeSet<NodeId>) -> BookedResources {
     if pool.is_this_machine() {
         return BookedResources::WholePool;

@@ -71,7 +71,8 @@ fn describe_shortage(held: u32, count: u32) -> String {
     format!("only {held} of its {count} GPUs are in service; it takes others as soon as the pool has them")
 }
 
-/// Warns if outages leave too few GPUs for a booking by number, before the planner has chosen any.
+/// Returns a warning if outages leave too few GPUs for a booking of a number of GPUs, before the planner has chosen
+/// any.
 pub(super) fn predict_shortage(state: &State, stored: &StoredBooking, now: WallMicros) -> Option<String> {
     let BookedResources::Gpus { count, model } = &stored.booking.resources else { return None };
     let window = *stored.booking.list_windows_from(now).first()?;
@@ -101,7 +102,7 @@ pub(super) fn predict_shortage(state: &State, stored: &StoredBooking, now: WallM
     (has_outage && available < *count).then(|| describe_shortage(available, *count))
 }
 
-/// Names the booking that holds a GPU now, and its holder.
+/// Describes the booking that currently holds a GPU, and its holder. Returns `None` if the GPU is not booked.
 pub(crate) fn describe_gpu_booking(
     state: &State,
     node: NodeId,

@@ -38,7 +38,7 @@ pub(super) fn list_warnings(
     warnings
 }
 
-/// Returns how many GPUs or vCPUs of the quota's unit a pool can have at most, and 0 for other units.
+/// Returns the maximum number of GPUs or vCPUs, in the quota's unit, that `pool` can have. Returns 0 for other units.
 fn measure_capacity(state: &State, id: PoolId, pool: &Pool, change: &RunQuotaChange) -> u64 {
     let unit = &change.key.scope.unit;
     let measure = |capacity: &Resources| match unit {
@@ -110,7 +110,8 @@ fn warn_unknown_holder(state: &State, key: &RunQuotaKey) -> Option<String> {
     }
 }
 
-/// Compares the guarantees in the scope of `key` with its capacity, and with its limit on all runs together.
+/// Returns warnings from comparing the guarantees in the scope of `key` with its `capacity`, and with its limit on all
+/// runs together.
 fn warn_about_guarantees(key: &RunQuotaKey, accounts: &[RunQuotaAccount], capacity: u64) -> Vec<String> {
     let in_scope = || accounts.iter().filter(|account| account.key.scope == key.scope);
     let guaranteed: u64 = in_scope().filter_map(|account| Some(account.allowance?.nominal)).sum();

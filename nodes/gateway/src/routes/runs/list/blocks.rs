@@ -15,15 +15,16 @@ use tidegate_scheduler::page_map::PageVersion;
 use tidegate_scheduler::state::runs::Run;
 use tidegate_scheduler::time::WallMicros;
 
-/// Larger blocks make fewer groups, but take longer to regroup after a change.
+/// The number of consecutive run ids in a block. Larger blocks make fewer groups, but take longer to regroup after a
+/// change.
 const RUNS_PER_BLOCK: u64 = 1024;
 
-/// The blocks of the latest request, by their first number.
+/// A cache of the blocks that the latest request used, keyed by their first run id.
 #[derive(Default)]
 pub(crate) struct RunBlockCache(Mutex<BTreeMap<RunId, Arc<RunBlock>>>);
 
 impl RunBlockCache {
-    /// The blocks of all runs in this state, newest first.
+    /// Returns the blocks of all runs in `state`, newest first, reusing cached blocks that have not changed.
     pub(super) fn blocks(&self, state: &State) -> Vec<Arc<RunBlock>> {
         let runs = state.runs().by_id();
         let mut cached = locked(&self.0);
@@ -54,7 +55,8 @@ impl RunBlock {
         *self.ids.start()
     }
 
-    /// `state` must be the state for which the cache returned this block.
+    /// Returns the groups of this block, computing them on first use. `state` must be the state for which the cache
+    /// returned this block.
     pub(super) fn groups(&self, state: &State) -> &[AlikeRuns] {
         self.groups.get_or_init(|| {
             let mut groups = BTreeMap::new();
@@ -78,20 +80,20 @@ impl RunBlock {
 
 /// The runs of one block that have the same [`GroupingKey`].
 pub(super) struct AlikeRuns {
-    /// A group has at least one run.
+    /// The runs of the group. Never empty.
     pub(super) ids: Vec<RunId>,
-    /// `None` if the state of each run depends on its attempts or children.
+    /// The state of all runs in the group. `None` if the state of each run depends on its attempts or children.
     pub(super) state: Option<RunState>,
     pub(super) pool: PoolId,
-    /// The bounds of their times of submission.
+    /// The earliest submission time in the group. `latest` is the other bound.
     pub(super) earliest: WallMicros,
     pub(super) latest: WallMicros,
 }
 
-/// What filters read of a run in the state, except for its time of submission.
+/// The fields of a run in the state that filters read, except for its submission time.
 ///
-/// Parents and owners are stored outside the block's pages. That is safe because a run keeps its parent, and an owner is renamed
-/// in all runs at once, which leaves the groups as they are.
+/// Parents and owners are stored outside the block's pages. That is safe because a run keeps its parent, and an owner
+/// is renamed in all runs at once, which leaves the groups as they are.
 #[derive(PartialEq, Eq, PartialOrd, Ord)]
 struct GroupingKey<'a> {
     state: Option<RunState>,

@@ -17,12 +17,12 @@ use tidegate_scheduler::state::runs::Run;
 use tidegate_scheduler::time::WallMicros;
 use tidegate_store::{RunFilter, RunHistory};
 
-/// A filter, applied to a fork of the state. Reading many runs takes time, so do it on a thread that may block.
+/// A filter that is applied to a fork of the state. Reading many runs takes time, so use it on a thread that may block.
 pub(super) struct StateConditions {
     pub(super) state: State,
     pub(super) filter: RunFilter,
     blocks: Vec<Arc<RunBlock>>,
-    /// The pools with the name in the filter, including deleted ones.
+    /// The pools with the name in the filter, including deleted ones. `None` if the filter names no pool.
     pools: Option<BTreeSet<PoolId>>,
     owner: Option<String>,
     team: Option<String>,
@@ -53,7 +53,8 @@ impl StateConditions {
         .await
     }
 
-    /// The name of a deleted pool is found in the history of one of its runs.
+    /// Returns the ids of the pools named `wanted`, including deleted ones. The name of a deleted pool is found in the
+    /// history of one of its runs.
     fn find_pools(&self, history: &RunHistory, wanted: &str) -> ApiResult<BTreeSet<PoolId>> {
         let mut names: BTreeMap<PoolId, String> =
             self.state.pools().map(|(id, pool)| (id, pool.settings.name.clone())).collect();
@@ -66,17 +67,18 @@ impl StateConditions {
         Ok(names.into_iter().filter(|(_, name)| name == wanted).map(|(id, _)| id).collect())
     }
 
-    /// Whether the filter also has conditions that only history can decide.
+    /// Returns `true` if the filter also has conditions that only history can evaluate.
     pub(super) fn needs_history(&self) -> bool {
         self.filter.experiment.is_some() || self.filter.text.is_some() || self.filter.tag.is_some()
     }
 
-    /// The run, if it is in the fork and meets the conditions.
+    /// Returns the run `id` if it is in the fork and meets the conditions.
     pub(super) fn matching(&self, id: RunId) -> Option<&Run> {
         self.in_period(id).filter(|run| self.matches_key(id, run))
     }
 
-    /// The matching runs that can be in one of these states, newest first. An empty list stands for all states.
+    /// Returns the matching runs that can be in one of the `wanted` states, newest first, starting below `before`. An
+    /// empty `wanted` stands for all states.
     pub(super) fn runs(
         &self,
         wanted: &[RunState],
@@ -116,7 +118,7 @@ impl StateConditions {
         counts
     }
 
-    /// The groups whose runs match, except that some of them may be outside the period.
+    /// Returns the groups of `block` whose runs match, except that some of those runs may be outside the period.
     fn groups<'a>(&'a self, block: &'a RunBlock) -> impl Iterator<Item = &'a AlikeRuns> {
         block.groups(&self.state).iter().filter(move |group| {
             let first = group.ids[0];
@@ -126,7 +128,8 @@ impl StateConditions {
         })
     }
 
-    /// One run is checked for its whole group, so this may depend only on the fields of `GroupingKey`.
+    /// Returns `true` if `run` meets the conditions other than the period. One run is checked for its whole group, so
+    /// this must depend only on the fields of `GroupingKey`.
     fn matches_key(&self, id: RunId, run: &Run) -> bool {
         let StateConditions { state, filter, .. } = self;
         let team_of_pool = || state.pool(run.pool)?.settings.team.as_deref();
@@ -137,7 +140,8 @@ impl StateConditions {
             && (self.has_children || !self.is_hidden_child(id))
     }
 
-    /// A child that is not a step can be in another experiment than its parent, so the list of an experiment shows it.
+    /// Returns `true` if the run `id` is a child that lists hide by default. A child that is not a step can be in
+    /// another experiment than its parent, so the list of an experiment shows it.
     fn is_hidden_child(&self, id: RunId) -> bool {
         let trees = self.state.trees();
         trees.parent(id).is_some() && (self.filter.experiment.is_none() || trees.step(id).is_some())

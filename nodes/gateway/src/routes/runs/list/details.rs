@@ -1,4 +1,5 @@
-//! Adds to listed runs what takes longer to find: their commands and costs, and why they wait or have failed.
+//! Adds the details that are slower to compute to listed runs: their commands and costs, and why they wait or have
+//! failed.
 
 use crate::app::{App, run_blocking};
 use crate::caller::Caller;
@@ -14,7 +15,7 @@ use tidegate_scheduler::forecast::{self, Audience, Blocker, IndexedFork};
 use tidegate_scheduler::ids::{RunId, Slot};
 
 const COMMAND_CHARACTERS: usize = 200;
-/// One request finds out for this many runs why they wait, or why they have failed.
+/// The maximum number of runs for which one request determines why they wait or have failed.
 const MAX_EXPLAINED: usize = 100;
 
 pub(super) async fn add(
@@ -87,7 +88,8 @@ pub(super) async fn add_last_errors(app: &App, runs: &mut [(RunId, RunSummary)])
     Ok(())
 }
 
-/// Most runs wait because the nodes are full, so this prefers any other reason, and then the missing resources.
+/// Returns the most informative of `reasons`. Most runs wait because the nodes are full, so any other reason is
+/// preferred, and then a shortage of resources.
 fn choose_main_reason(reasons: &[Blocker]) -> Option<&Blocker> {
     let is_shortage = |reason: &&Blocker| matches!(reason, Blocker::Shortage { .. });
     let is_common = |reason: &&Blocker| {
@@ -97,7 +99,7 @@ fn choose_main_reason(reasons: &[Blocker]) -> Option<&Blocker> {
     uncommon.or_else(|| reasons.iter().find(is_shortage)).or(reasons.first())
 }
 
-/// The start of a job's command, and the literal inputs that this refers to.
+/// Returns the start of the command in the job `body`, and the literal inputs that this text refers to.
 fn read_command(body: &[u8]) -> Option<(String, BTreeMap<String, String>)> {
     let job: Value = serde_json::from_slice(body).ok()?;
     let automl = job["task"].as_str().zip(job["target_column_name"].as_str());

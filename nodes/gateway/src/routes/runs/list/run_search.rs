@@ -17,19 +17,20 @@ use tidegate_scheduler::event::Ending;
 use tidegate_scheduler::ids::RunId;
 use tidegate_store::{HistoryCursor, HistoryPage, RunFilter, RunHistory, RunRow};
 
-/// Placed runs whose state is read from the core at once.
+/// The number of placed runs whose state is read from the core at once.
 const PLACED_AT_ONCE: usize = 10_000;
 
 pub(super) struct RunSearch<'a> {
     app: &'a App,
-    /// An empty list stands for all states.
+    /// The states to search for. An empty list stands for all states.
     states: &'a [RunState],
-    /// Runs with an attempt on a node and parents that have begun, newest first. Only for states of runs that have not ended.
+    /// The runs with an attempt on a node, and the parents that have started, newest first. Filled only when searching
+    /// for states of runs that have not ended.
     placed: Vec<RunId>,
     conditions: Arc<StateConditions>,
 }
 
-/// The runs with an attempt on a node, and the parents that have begun. A run can appear several times.
+/// Returns the runs with an attempt on a node, and the parents that have started. A run can appear several times.
 pub(super) fn find_started_runs(core: &Core) -> Vec<RunId> {
     let state = core.state();
     let has_started =
@@ -58,7 +59,7 @@ impl<'a> RunSearch<'a> {
         Ok(RunSearch { app, states, placed, conditions })
     }
 
-    /// The next rows that can be in one of the requested states.
+    /// Fetches the next page of runs that can be in one of the requested states.
     pub(super) async fn next_rows(
         &self,
         from: Option<HistoryCursor>,
@@ -75,7 +76,7 @@ impl<'a> RunSearch<'a> {
         Ok(merge_pages(placed, self.fetch_other_rows(from, limit).await?, |row| row.run))
     }
 
-    /// Runs that have ended or wait in the queue.
+    /// Fetches the next page of runs that have ended or are queued.
     async fn fetch_other_rows(
         &self,
         from: Option<HistoryCursor>,
@@ -127,12 +128,12 @@ impl<'a> RunSearch<'a> {
     }
 }
 
-/// Whether only runs with an attempt on a node, and parents, can be in this state.
+/// Returns `true` if only parents, and runs with an attempt on a node, can be in `state`.
 fn needs_attempt(state: &RunState) -> bool {
     !state.is_over() && *state != RunState::Queued
 }
 
-/// How runs in this state have ended; `None` if they have not.
+/// Returns the `Ending` that corresponds to `state`, or `None` if runs in that state have not ended.
 fn to_ending(state: &RunState) -> Option<Ending> {
     match state {
         RunState::Completed => Some(Ending::Completed),
@@ -142,8 +143,8 @@ fn to_ending(state: &RunState) -> Option<Ending> {
     }
 }
 
-/// Merges pages of two lists that have no run in common. The result ends where the first of them does, because later runs of
-/// that list are not known yet.
+/// Merges the pages of two lists that have no run in common. The result ends where the page that ends first does,
+/// because the later runs of that list are not known yet.
 fn merge_pages<T>(one: HistoryPage<T>, other: HistoryPage<T>, run: impl Fn(&T) -> RunId) -> HistoryPage<T> {
     let next = [one.next, other.next].into_iter().flatten().max_by_key(|next| next.run());
     let mut items = one.items;

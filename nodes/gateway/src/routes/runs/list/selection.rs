@@ -1,5 +1,5 @@
-//! Finds all runs that fit a filter, to count, sort or change them. It reads them from a fork of the state, and asks history only
-//! for the conditions that the state does not know.
+//! Finds all runs that match a filter, in order to count, sort or change them. It reads them from a fork of the state,
+//! and queries history only for the conditions that the state cannot evaluate.
 
 use super::conditions::StateConditions;
 use super::run_search::find_started_runs;
@@ -57,7 +57,7 @@ pub(crate) struct RunFilterQuery {
 }
 
 impl RunFilterQuery {
-    /// The conditions that history knows, but the states.
+    /// Builds the `RunFilter` with the conditions that history can evaluate, except for the run states.
     pub(super) async fn filter(&self, app: &App) -> ApiResult<RunFilter> {
         let tag = self.tag.as_ref().map(|tag| match tag.split_once('=') {
             Some((key, value)) => (key.to_owned(), Some(value.to_owned())),
@@ -83,7 +83,7 @@ impl RunFilterQuery {
         })
     }
 
-    /// An empty list stands for all states.
+    /// Parses the `state` parameter. An empty list stands for all states.
     pub(crate) fn parse_states(&self) -> ApiResult<Vec<RunState>> {
         let states =
             self.state.iter().flat_map(|text| text.split(',')).map(|name| RunState::from_str(name.trim()));
@@ -94,17 +94,19 @@ impl RunFilterQuery {
         if self.mine { Some(caller.user()) } else { self.owner.as_deref() }
     }
 
-    /// A parent need not have the pool, the name or the tags of its children, so these conditions also search children.
+    /// Returns `true` if child runs are searched too. Filters by pool, name or tag imply that, because a parent need
+    /// not have the pool, the name or the tags of its children.
     pub(super) fn finds_children(&self) -> bool {
         self.children || [&self.pool, &self.text, &self.tag, &self.names].into_iter().any(Option::is_some)
     }
 
-    /// Whether the search for the newest runs is used. Other lists have an offset as their cursor.
+    /// Returns `true` if this filter can use the search for the newest runs. Lists with other filters have an offset as
+    /// their cursor.
     pub(super) fn is_searchable(&self) -> bool {
         self.team.is_none() && self.names.is_none()
     }
 
-    /// Whether it names nothing but a workspace.
+    /// Returns `true` if the query has no condition other than a workspace.
     pub(crate) fn is_empty(&self) -> bool {
         *self == RunFilterQuery { workspace: self.workspace.clone(), ..RunFilterQuery::default() }
     }
@@ -134,12 +136,12 @@ impl SelectedRuns {
         .await
     }
 
-    /// The fork in which the runs are found.
+    /// Returns the fork of the state from which the runs are read.
     pub(crate) fn state(&self) -> &State {
         &self.conditions.state
     }
 
-    /// The runs in one of these states, the newest first. An empty list stands for all states.
+    /// Returns the runs in one of the `wanted` states, newest first. An empty `wanted` stands for all states.
     pub(crate) fn in_states<'a>(
         &'a self,
         wanted: &'a [RunState],
@@ -152,7 +154,7 @@ impl SelectedRuns {
             .filter(move |(_, state)| wanted.is_empty() || wanted.contains(state))
     }
 
-    /// The number of runs in each state that has any.
+    /// Counts the runs by state. States without runs are left out.
     pub(crate) fn counts(&self) -> BTreeMap<RunState, u64> {
         if self.candidates.is_none() {
             return self.conditions.counts(|id, run| self.run_state(id, run));
@@ -169,8 +171,8 @@ impl SelectedRuns {
         run.ending().map(ending_state).or_else(|| self.placed.get(&id).copied()).unwrap_or(waiting)
     }
 
-    /// The first `count` runs in these states by the parameter `sort`. Runs without the value come last, and of equal ones the
-    /// newest comes first.
+    /// Returns the first `count` runs in `states`, in the order that the parameter `sort` gives. Runs without the sort
+    /// value come last, and among equal values the newest run comes first.
     pub(super) fn sort_runs(
         &self,
         history: &RunHistory,
@@ -215,7 +217,7 @@ impl SelectedRuns {
     }
 }
 
-/// Only the core knows the states of runs that have begun.
+/// Returns the states of the runs that have started, which only the core knows.
 fn states_of_placed(core: &Core) -> BTreeMap<RunId, RunState> {
     let placed: HashSet<RunId> = find_started_runs(core).into_iter().collect();
     placed.into_iter().filter_map(|id| Some((id, run_state(core, core.state().run(id)?)))).collect()

@@ -5,7 +5,7 @@ use tidegate_api::{StackFrame, StackGroup, StackProcess, StackThread};
 use tidegate_scheduler::ids::NodeId;
 use tidegate_wire::stacks::{DumpedFrame, DumpedProcess, DumpedThread, StackDump};
 
-/// A process whose main thread is in one of these files only starts or serves the ranks.
+/// The files that mark a helper process. A process whose main thread is in one of them only starts or serves the ranks.
 const HELPER_FILES: [&str; 7] = [
     "torch/distributed/launcher/",
     "torch/utils/data/_utils/worker.py",
@@ -15,12 +15,13 @@ const HELPER_FILES: [&str; 7] = [
     "multiprocessing/resource_tracker.py",
     "tidegate_cluster.py",
 ];
-/// A rank whose innermost call is in one of these probably waits for the others.
+/// The files of collective operations. A rank whose innermost call is in one of them is probably waiting for the other
+/// ranks.
 const COLLECTIVE_FILES: [&str; 5] =
     ["torch/distributed/", "torch/autograd/", "torch/nn/parallel/", "torch/cuda/", "deepspeed/comm/"];
 const LOADER_FILE: &str = "torch/utils/data/dataloader.py";
 const FETCH_FILE: &str = "torch/utils/data/_utils/fetch.py";
-/// A title or a problem names at most this many nodes.
+/// The maximum number of nodes that a title or a problem names.
 const NAMED_NODES: usize = 4;
 
 pub(super) struct InstanceDump {
@@ -44,7 +45,8 @@ fn is_known_helper(process: &DumpedProcess) -> bool {
     })
 }
 
-/// A process with the same rank as its parent has only inherited the rank variables, so it is a helper too.
+/// Returns `true` if `process` is a helper and not a rank. That includes a process with the same rank as its parent,
+/// which has only inherited the rank variables.
 fn is_helper(process: &DumpedProcess, dump: &StackDump) -> bool {
     let is_parent_rank = |parent: &DumpedProcess| {
         parent.pid == process.parent
@@ -54,7 +56,8 @@ fn is_helper(process: &DumpedProcess, dump: &StackDump) -> bool {
     is_known_helper(process) || process.rank.is_some() && dump.processes.iter().any(is_parent_rank)
 }
 
-/// Whether a process is a data loader's worker for which its parent waits. One that is idle is not what holds it up.
+/// Returns `true` if `process` is a data loader's worker that is fetching data while its parent waits. An idle worker
+/// is not what blocks the parent.
 fn is_awaited_worker(process: &DumpedProcess, dump: &StackDump) -> bool {
     let waits_for_data = |parent: &DumpedProcess| {
         parent.pid == process.parent
@@ -143,7 +146,7 @@ fn node_names(mut nodes: Vec<String>) -> String {
     if nodes.len() > NAMED_NODES { format!("{} nodes", nodes.len()) } else { nodes.join(", ") }
 }
 
-/// Each problem once, with the nodes that have it.
+/// Lists each distinct problem in `dumps` once, with the nodes that have it.
 pub(super) fn problems(dumps: &[InstanceDump]) -> Vec<String> {
     let mut nodes: BTreeMap<&str, Vec<String>> = BTreeMap::new();
     for instance in dumps {

@@ -84,7 +84,7 @@ const OF_INSTANCE: FieldTable = &[
     ("releaseQuotaOnStop enableOSPatching", Unless("false", &Same)),
     ("applicationSharingPolicy computeInstanceAuthorizationType", ReadOnly),
 ];
-/// It is read, and never written.
+/// The form of a secret, which is read from a body and never written to one.
 const SECRET: FieldForm = Custom(|_, secret| secret.clone(), |_, _| Value::Null);
 
 const ASSET: FieldTable = &[
@@ -181,7 +181,8 @@ fn read_store(from: &mut FieldReader<'_>, body: &Value) -> Value {
     )
 }
 
-/// The client fails on a type that Azure lacks, even in a list. So such a store has no account, and its type as a tag.
+/// Returns the body of a datastore. The client fails on a type that Azure does not have, even in a list, so such a
+/// store is written without an account, and with its type as a tag.
 fn write_store(to: FieldWriter<'_>, keys: &Value) -> Value {
     if STORES.iter().any(|(kind, _)| text_of(&keys["type"]).eq_ignore_ascii_case(kind)) {
         return to.map(STORE, keys);

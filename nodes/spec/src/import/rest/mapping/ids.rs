@@ -1,7 +1,7 @@
-//! The ids of Azure's resources, and the short references of files.
+//! Converts between the ids of Azure's resources and the short references of files.
 //!
-//! Where a file has a definition inline, a body can only have an id. Clients change a resource by sending back what they got, so such an
-//! id holds the definition itself, and nothing has to be stored for it.
+//! Where a file has a definition inline, a body can only have an id. Clients change a resource by sending back what
+//! they got, so such an id holds the definition itself, and nothing has to be stored for it.
 
 use serde_json::Value;
 use tidegate_wire::ContentAddress;
@@ -12,14 +12,14 @@ use crate::job::compute_name;
 
 const INLINE: &str = "inline-";
 
-/// The definition that an id holds.
+/// Decodes the inline definition that `id` holds, or returns `None` if it holds none.
 pub(super) fn unpack_id(id: &str) -> Option<Value> {
     let hex = id.rsplit(['/', ':']).next()?.strip_prefix(INLINE)?;
     let bytes = (0..hex.len()).step_by(2).map(|at| u8::from_str_radix(hex.get(at..at + 2)?, 16).ok());
     serde_json::from_slice(&bytes.collect::<Option<Vec<u8>>>()?).ok()
 }
 
-/// What follows the workspace in a long id.
+/// Returns the part of a long `id` after the workspace, or `None` if `id` is not a long id.
 fn in_workspace(id: &str) -> Option<&str> {
     let path = id.strip_prefix("azureml:").unwrap_or(id).trim_start_matches('/');
     let path = path.strip_prefix("subscriptions/").or_else(|| path.strip_prefix("locations/"))?;

@@ -16,7 +16,7 @@ pub(super) const JOB: FieldForm = Custom(read_job, write_job);
 const TYPES: &[(&str, FieldTable)] =
     &[("command", COMMAND), ("pipeline", PIPELINE), ("sweep", SWEEP), ("automl", AUTOML), ("spark", SPARK)];
 
-/// What jobs and steps have in common.
+/// The fields that jobs and steps have in common.
 pub(super) const RUN: FieldTable = &[
     ("displayName description", Same),
     ("tags properties", LABELS),
@@ -249,7 +249,7 @@ fn write_job(to: FieldWriter<'_>, keys: &Value) -> Value {
     to.map(table, &keys)
 }
 
-/// A sampler as a map, with a type that Azure ML has.
+/// Returns a sweep's sampling algorithm as a map, with a type that Azure ML has.
 pub(super) fn normalize_sampling(keys: &Value) -> Value {
     let mut map =
         if keys.is_object() { keys.clone() } else { json!({"type": keys.as_str().unwrap_or("random")}) };
@@ -260,7 +260,7 @@ pub(super) fn normalize_sampling(keys: &Value) -> Value {
     map
 }
 
-/// The client fails on a type that Azure ML lacks.
+/// Returns the body of a distribution, or null if Azure ML does not have its type, on which the client would fail.
 fn write_distribution(to: FieldWriter<'_>, keys: &Value) -> Value {
     let is_known = ["mpi", "pytorch", "tensorflow", "ray"]
         .iter()
@@ -306,7 +306,8 @@ fn entry_type(_: FieldWriter<'_>, entry: &Value) -> Value {
     json!(if entry["class_name"].is_null() { "SparkJobPythonEntry" } else { "SparkJobScalaEntry" })
 }
 
-/// The keys of a distribution's arguments, in the order in which a body lists them.
+/// Returns the keys of the arguments of the distribution `kind`, in the order in which a body lists them. Returns
+/// `None` for an unknown kind.
 fn arguments(kind: &str) -> Option<&'static [&'static str]> {
     Some(match kind {
         "choice" => &["values"],
@@ -319,7 +320,8 @@ fn arguments(kind: &str) -> Option<&'static [&'static str]> {
     })
 }
 
-/// The values of a choice may hold distributions again.
+/// Applies `each` to the items of a list or the values of a map, since the values of a choice may contain distributions
+/// again.
 fn inside(value: &Value, each: fn(&Value) -> Value) -> Value {
     match value {
         Value::Array(all) => all.iter().map(each).collect(),

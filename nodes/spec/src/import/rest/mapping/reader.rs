@@ -1,4 +1,4 @@
-//! Follows a table from a body to the keys of a file.
+//! Translates a body into the keys of a file, following a table.
 
 use serde_json::{Map, Value};
 
@@ -13,12 +13,13 @@ use crate::values::snake_case::snake_case;
 pub(super) struct FieldReader<'a> {
     pub(super) resolve: ResolveRest<'a>,
     pub(super) notes: Vec<SpecError>,
-    /// The fields that lead to the one that is being read.
+    /// The path of fields that leads to the one that is being read.
     pub(super) path: Vec<String>,
 }
 
 impl FieldReader<'_> {
-    /// Null is an absent key. A value of another shape than its form, such as an expression, stays as it is.
+    /// Converts `value`, a field of a body, according to `form`. Null means an absent key. A value whose shape does not
+    /// match its form, such as an expression, is returned unchanged.
     pub(super) fn read(&mut self, form: FieldForm, value: &Value) -> Value {
         match (form, value) {
             (FieldForm::ReadOnly, _) | (_, Value::Null) => Value::Null,
@@ -90,7 +91,7 @@ impl FieldReader<'_> {
         self.note(SpecProblem::Unsupported { what, advice: Some(advice) })
     }
 
-    /// Reads a map by the table of the type that one of its fields names.
+    /// Reads the map `body` with the table in `types` that its `field` names. An unknown type is refused with `advice`.
     pub(super) fn read_typed(
         &mut self,
         field: &str,

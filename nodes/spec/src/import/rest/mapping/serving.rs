@@ -127,7 +127,8 @@ const CONFIGURATION: FieldTable = &[
     ("description tags", Same),
 ];
 
-/// A file needs no `type` beside a range.
+/// Returns the body of a deployment's scale settings, or null if there are none. A file that has a range of instances
+/// needs no `type`.
 fn write_scale(to: FieldWriter<'_>, keys: &Value) -> Value {
     let declares_type = ["type", "min_instances", "max_instances"].iter().any(|key| keys.get(key).is_some());
     if declares_type { to.map(SCALE, keys) } else { Value::Null }
@@ -141,7 +142,8 @@ fn collections_mut(collector: &mut Value) -> impl Iterator<Item = &mut Value> {
         .flat_map(|all| all.values_mut())
 }
 
-/// The client repeats the one rate of a file in each collection.
+/// Reads the settings of a data collector. The client repeats the one sampling rate of a file in each collection, so
+/// different rates are refused.
 fn read_collector(from: &mut FieldReader<'_>, body: &Value) -> Value {
     let mut keys = from.map(COLLECTOR, body);
     let mut rates: Vec<Value> =
@@ -163,7 +165,8 @@ fn write_collector(to: FieldWriter<'_>, keys: &Value) -> Value {
     to.map(COLLECTOR, &spread)
 }
 
-/// Each batch of collected requests is a new version, so only the name counts.
+/// Reads the data asset of a collection, and keeps only its name, since each batch of collected requests is a new
+/// version.
 fn read_data(from: &mut FieldReader<'_>, body: &Value) -> Value {
     let short = text_of(&from.read(Id("data"), body));
     json!({"name": short.trim_start_matches("azureml:").split([':', '@']).next()})
@@ -173,7 +176,7 @@ fn read_batch(from: &mut FieldReader<'_>, body: &Value) -> Value {
     from.map(if body["deploymentConfiguration"].is_object() { OF_PIPELINE } else { OF_MODEL }, body)
 }
 
-/// A batch deployment is stored as the job that its file makes.
+/// Returns the body of a batch deployment, which is `stored` as the job that its file is translated to.
 fn write_batch(to: FieldWriter<'_>, stored: &Value) -> Value {
     let job = &stored["job"];
     let task = &job["task"];

@@ -1,4 +1,5 @@
-//! The fields of steps and components. Most are the keys of files already, and the compiler of pipelines names those that it lacks.
+//! The fields of steps and components. Most are already the keys of files, and the pipeline compiler reports those that
+//! it does not support.
 
 use serde_json::{Value, json};
 
@@ -68,7 +69,7 @@ const AUTOML: FieldTable = &[
     ("", With(ANY_STEP)),
 ];
 
-/// The keys of a step for which a body has no field. They travel in the id of its component.
+/// The keys of a step for which a body has no field. They are encoded in the id of the step's component.
 const PACKED: [&str; 7] =
     ["component", "command", "code", "environment", "tidegate", "depends_on", "is_deterministic"];
 
@@ -105,12 +106,14 @@ fn write_step(to: FieldWriter<'_>, keys: &Value) -> Value {
     FieldWriter { is_step: true, ..to }.map(table(keys), &step)
 }
 
-/// The client reads a component as it reads a file, where an id follows `azureml:`.
+/// Returns the id of `value` in `collection`, with the prefix `azureml:`. The client reads a component as it reads a
+/// file, where an id needs that prefix.
 fn reference(to: FieldWriter<'_>, collection: &str, value: &Value) -> Value {
     format!("azureml:{}", to.id(collection, value).trim_start_matches("azureml:")).into()
 }
 
-/// They are a list in JSON. For a step that it has fetched, the client encodes that text several times more.
+/// Decodes the partition keys, which are a list encoded as a JSON string. For a step that it has fetched, the client
+/// encodes that string several more times.
 fn read_partition_keys(_: &mut FieldReader<'_>, body: &Value) -> Value {
     let mut keys = body.clone();
     while let Some(Ok(decoded)) = keys.as_str().map(serde_json::from_str::<Value>) {
@@ -119,14 +122,15 @@ fn read_partition_keys(_: &mut FieldReader<'_>, body: &Value) -> Value {
     keys
 }
 
-/// The client's own hash says nothing about the component.
+/// Reads a component's properties, without the client's own hash, which carries no information about the component.
 fn read_properties(_: &mut FieldReader<'_>, body: &Value) -> Value {
     let mut all = body.clone();
     take(&mut all, "client_component_hash");
     all
 }
 
-/// Data that is not bound comes as Python prints a `dict`, which is YAML too.
+/// Reads a data input of an AutoML step. Data that is not bound arrives as Python prints a `dict`, which is valid YAML
+/// too.
 fn read_table(from: &mut FieldReader<'_>, body: &Value) -> Value {
     let printed =
         body.as_str().filter(|text| text.starts_with('{')).and_then(|text| read_conda_text("", text).ok());

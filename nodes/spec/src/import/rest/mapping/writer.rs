@@ -1,4 +1,4 @@
-//! Follows a table from the keys of a file to the body of an answer.
+//! Translates the keys of a file into the body of a response, following a table.
 
 use serde_json::{Map, Value, json};
 
@@ -11,12 +11,12 @@ use crate::values::snake_case::snake_case;
 #[derive(Clone, Copy)]
 pub(super) struct FieldWriter<'a> {
     pub(super) workspace_id: &'a str,
-    /// The fields of a step are in snake case.
+    /// Whether a step is being written, whose fields are in snake case.
     pub(super) is_step: bool,
 }
 
 impl FieldWriter<'_> {
-    /// Null is an absent field.
+    /// Converts `value`, the value of a key, to a field of a body according to `form`. Null means an absent field.
     pub(super) fn write(self, form: FieldForm, value: &Value) -> Value {
         match (form, value) {
             (FieldForm::Or(default, form), _) => Some(self.write(*form, value))

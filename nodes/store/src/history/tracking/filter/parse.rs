@@ -1,18 +1,18 @@
-//! Reads filters and the keys of orders.
+//! Parses filters and the keys of sort orders.
 
 use super::{Clause, FilterComparator, FilterError, KeyKind, SearchKey, SearchSchema, ValueTest};
 use crate::tracking::RUN_STATES;
 
-/// The most comparisons in a filter. Each is made for every item.
+/// The maximum number of comparisons in a filter. Each is evaluated for every item.
 const MAX_TESTS: usize = 200;
 
-/// The most characters in a pattern. Each may be compared with every character of a value.
+/// The maximum number of characters in a `LIKE` pattern. Each may be compared with every character of a value.
 const MAX_PATTERN: usize = 1000;
 
-/// The most levels of parentheses.
+/// The maximum nesting depth of parentheses.
 const MAX_DEPTH: usize = 20;
 
-/// The spellings of the first part of a key; the usual one comes first.
+/// The accepted spellings of a key's prefix, by kind of key. The usual spelling comes first.
 const ENTITIES: [(KeyKind, &[&str]); 5] = [
     (KeyKind::Attribute, &["attributes", "attribute", "attr", "run"]),
     (KeyKind::Metric, &["metrics", "metric"]),
@@ -21,7 +21,7 @@ const ENTITIES: [(KeyKind, &[&str]); 5] = [
     (KeyKind::Dataset, &["datasets", "dataset"]),
 ];
 
-/// The longer signs come first, so that `<=` is not read as `<`.
+/// The comparison operators. The longer ones come first, so that `<=` is not parsed as `<`.
 const COMPARATORS: [(&str, FilterComparator); 8] = [
     ("<=", FilterComparator::AtMost),
     (">=", FilterComparator::AtLeast),
@@ -35,7 +35,7 @@ const COMPARATORS: [(&str, FilterComparator); 8] = [
 
 type Parsed<T> = Result<T, FilterError>;
 
-/// The text that is left to read.
+/// A parser of filters and sort keys, which holds the text that is left to parse.
 pub(in crate::history::tracking) struct FilterParser<'a> {
     rest: &'a str,
     schema: &'a SearchSchema,
@@ -167,7 +167,8 @@ impl<'a> FilterParser<'a> {
         }
     }
 
-    /// Reads a list of texts, or one of numbers.
+    /// Parses a parenthesised list of texts or, with `may_be_numbers`, of numbers. The resulting test requires a value
+    /// to be in the list if `is_among` is set, and otherwise not to be in it.
     fn list(&mut self, is_among: bool, may_be_numbers: bool) -> Parsed<ValueTest> {
         if !self.sign("(") {
             return Err(self.expected("a list such as ('a', 'b')"));
@@ -206,7 +207,7 @@ impl<'a> FilterParser<'a> {
         }
     }
 
-    /// Reads a value without quotes.
+    /// Consumes and returns an unquoted value.
     fn bare(&mut self) -> &'a str {
         self.take_while(|c| c.is_alphanumeric() || "+-._".contains(c))
     }
@@ -215,7 +216,7 @@ impl<'a> FilterParser<'a> {
         self.parse_quoted("'\"")?.ok_or_else(|| FilterError::NotQuoted(self.describe_next()))
     }
 
-    /// Reads a key such as `status`, `metrics.loss`, ``tags.`a b` `` or `min(metrics.loss)`.
+    /// Parses a key such as `status`, `metrics.loss`, ``tags.`a b` `` or `min(metrics.loss)`.
     pub(in crate::history::tracking) fn parse_key(&mut self) -> Parsed<SearchKey> {
         for (keyword, kind) in [("min", KeyKind::MetricMin), ("max", KeyKind::MetricMax)] {
             let before = self.rest;
@@ -273,7 +274,8 @@ impl<'a> FilterParser<'a> {
         }
     }
 
-    /// Reads a text between two of the same quote. Inside, the quote is doubled or follows a backslash.
+    /// Parses a text that is enclosed in one of the characters of `quotes`. Inside, the quote is escaped by doubling it
+    /// or with a backslash. Returns `None` if no quote comes next.
     fn parse_quoted(&mut self, quotes: &str) -> Parsed<Option<String>> {
         let mut chars = self.rest.trim_start().chars();
         let Some(quote) = chars.next().filter(|first| quotes.contains(*first)) else { return Ok(None) };
@@ -298,7 +300,7 @@ impl<'a> FilterParser<'a> {
         token
     }
 
-    /// Reads this word if it comes next, in any case.
+    /// Consumes the word `wanted` if it comes next, ignoring case, and returns whether it did.
     pub(in crate::history::tracking) fn eat_keyword(&mut self, wanted: &str) -> bool {
         let before = self.rest;
         let is_next = self.take_while(|c| c.is_alphanumeric() || c == '_').eq_ignore_ascii_case(wanted);
@@ -308,7 +310,7 @@ impl<'a> FilterParser<'a> {
         is_next
     }
 
-    /// Reads this sign if it comes next.
+    /// Consumes the symbol `wanted` if it comes next, and returns whether it did.
     pub(in crate::history::tracking) fn sign(&mut self, wanted: &str) -> bool {
         let Some(rest) = self.rest.trim_start().strip_prefix(wanted) else { return false };
         self.rest = rest;

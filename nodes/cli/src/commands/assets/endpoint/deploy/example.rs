@@ -6,7 +6,8 @@ use tidegate_client::Client;
 use tidegate_spec::{EXAMPLE_FILE_BYTES, example_request};
 use tidegate_store::{ContentAddress, FolderTree};
 
-/// A request that an MLflow model takes: the example that was logged with it, or one made from its signature.
+/// Returns a request that the job's MLflow model accepts: the example that was logged with it, or one made from its
+/// signature. Returns `None` if neither is available.
 pub(super) fn example(client: &Client, job: &Value) -> Option<Value> {
     let tree = ContentAddress::parse_tree(job["inputs"]["model"]["path"].as_str()?)?;
     let tree = FolderTree::decode(&list_blob(client, "the model", tree).ok()?).ok()?;

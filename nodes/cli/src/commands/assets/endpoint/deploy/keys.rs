@@ -1,4 +1,4 @@
-//! Lays the options of `tidegate deploy` over the keys that the deployment has had.
+//! Applies the options of `tidegate deploy` on top of the deployment's previous keys.
 
 use super::DeployArgs;
 use crate::commands::assets::endpoint::changes::extract_settings;
@@ -14,10 +14,11 @@ use tidegate_os::env_vars::TIDEGATE_PORT;
 use tidegate_spec::changes;
 
 const CONCURRENCY: &str = "request_settings.max_concurrent_requests_per_instance";
-/// Servers of language models batch their requests, and queue those for which they have no room.
+/// The default number of concurrent requests per instance for a server that is given as a command. Servers of language
+/// models batch their requests, and queue those for which they have no capacity.
 const COMMAND_CONCURRENCY: u32 = 64;
 
-/// Sets a dotted key. Null removes it.
+/// Sets the dotted `key` in `keys` to `value`. A null value removes the key.
 fn set(keys: &mut Value, key: &str, value: Value) -> Result<(), CliError> {
     let is_absent = keys.pointer(&format!("/{}", key.replace('.', "/"))).is_none();
     if value.is_null() && is_absent {
@@ -27,7 +28,7 @@ fn set(keys: &mut Value, key: &str, value: Value) -> Result<(), CliError> {
 }
 
 impl DeployArgs {
-    /// The server's command as a line for a shell, if one was given.
+    /// Returns the server's command as a line for a shell, or `None` if none was given.
     pub(super) fn build_command(&self) -> Result<Option<String>, CliError> {
         let ways = [!self.words.is_empty(), self.command.is_some(), self.script.is_some()];
         if ways.into_iter().filter(|is_given| *is_given).count() > 1 {
@@ -54,7 +55,7 @@ impl DeployArgs {
         Ok(line)
     }
 
-    /// The keys of the deployment, whose stored definition is `before`.
+    /// Builds the keys of the deployment from the options and from `before`, its stored definition if it has one.
     pub(super) fn build_keys(
         &self,
         before: Option<&Value>,
@@ -88,13 +89,13 @@ impl DeployArgs {
         Ok(keys)
     }
 
-    /// Whether any option changes a setting.
+    /// Returns `true` if any option changes a setting.
     pub(super) fn has_settings(&self) -> Result<bool, CliError> {
         let has_list = [&self.env, &self.set, &self.allow_origin].iter().any(|list| !list.is_empty());
         Ok(has_list || self.instances.is_some() || !self.simple_options()?.is_empty())
     }
 
-    /// The given options that stand for one key each.
+    /// Returns the key and the value for each given option that stands for exactly one key.
     fn simple_options(&self) -> Result<Vec<(&'static str, Value)>, CliError> {
         let options = [
             ("code_configuration.code", json!(self.code.as_deref().map(Path::to_string_lossy))),
@@ -167,7 +168,8 @@ fn scale(keys: &mut Value, min: u32, max: u32) -> Result<(), CliError> {
     set(keys, "scale_settings.max_instances", max.into())
 }
 
-/// The first word of a command that is a path or a Python module in this directory, such as `serve.py` or `api.main:app`.
+/// Returns the first token of the command `line` that is a path or a Python module in `folder`, such as `serve.py` or
+/// `api.main:app`.
 fn find_local_path<'a>(line: &'a str, folder: &Path) -> Option<&'a str> {
     let tokens = line.split(|c: char| c.is_whitespace() || "'\"=:;".contains(c));
     tokens.filter(|arg| !arg.is_empty() && !arg.starts_with('/')).find(|arg| {

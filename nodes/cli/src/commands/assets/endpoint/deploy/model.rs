@@ -1,4 +1,4 @@
-//! What the first argument of `tidegate deploy` names.
+//! Interprets the first argument of `tidegate deploy`, which names a model or an endpoint.
 
 use super::if_found;
 use crate::error::CliError;
@@ -13,7 +13,7 @@ pub(super) struct TypedModel {
     name: String,
     /// The model as a deployment file names it.
     pub(super) reference: String,
-    /// It is a name without a version, so it may be only that of the endpoint.
+    /// Whether the argument is a name without a version, and so may be only the name of the endpoint.
     is_bare: bool,
 }
 
@@ -50,8 +50,9 @@ impl TypedModel {
         plain.take(64).collect()
     }
 
-    /// The model to deploy, or `None` if the name is only that of the endpoint. `before` is the deployment so far, and
-    /// `only_adjusts` says that the command line changes its settings but names no script or command.
+    /// Returns the model to deploy, or `None` if the name is only that of the endpoint. `before` is the deployment's
+    /// current definition, and `only_adjusts` is whether the command line changes its settings but names no script or
+    /// command.
     pub(super) fn or_endpoint(
         self,
         before: Option<&Value>,
