@@ -324,7 +324,11 @@ impl SlurmJob {
     }
 
     pub(super) fn format_machines(&self) -> Result<String, ClientError> {
-        Ok(compress_host_list(&self.list_machines()?))
+        // Several instances can share a machine.
+        let mut names = self.list_machines()?;
+        let mut seen = std::collections::BTreeSet::new();
+        names.retain(|name| seen.insert(name.clone()));
+        Ok(compress_host_list(&names))
     }
 
     pub(super) fn count_nodes(&self) -> u32 {

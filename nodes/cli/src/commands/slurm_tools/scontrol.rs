@@ -8,7 +8,7 @@ use super::scancel::refuse_unknown_job;
 use super::sinfo::{find_time, format_names};
 use super::times::{UNLIMITED, format_long, format_time};
 use crate::error::CliError;
-use crate::global_options::{GlobalOptions, is_in_batch_script};
+use crate::global_options::{GlobalOptions, find_calling_run, is_in_batch_script};
 use crate::output::print_line;
 use clap::Args;
 use std::rc::Rc;
@@ -253,6 +253,11 @@ fn describe_machines(cluster: &SlurmCluster, names: &[String]) -> Result<Vec<Vec
         return Ok(machines.iter().map(|machine| describe_machine(machine, &machine.name)).collect());
     }
     let own_name = rustix::system::uname().nodename().to_string_lossy().into_owned();
+    let caller = find_calling_run(&cluster.client);
+    let has_caller = |machine: &SlurmMachine| {
+        let mut runs = machine.nodes.iter().flat_map(|node| &node.runs);
+        caller.is_some() && runs.any(|run| run.split('[').next() == caller.as_deref())
+    };
     let describe = |name: &String| {
         // A script's list of nodes may have addresses, and has the host's name for the nodes of a local pool.
         let is_local = |machine: &&SlurmMachine| {
@@ -262,7 +267,8 @@ fn describe_machines(cluster: &SlurmCluster, names: &[String]) -> Result<Vec<Vec
         };
         let named =
             machines.iter().find(|machine| machine.name == *name || machine.format_address() == *name);
-        let found = named.or_else(|| machines.iter().find(is_local));
+        let of_caller = machines.iter().find(|machine| *name == own_name && has_caller(machine));
+        let found = named.or(of_caller).or_else(|| machines.iter().find(is_local));
         found.map(|machine| describe_machine(machine, name)).ok_or_else(|| refuse_unknown("Node", name))
     };
     names.iter().map(describe).collect()
