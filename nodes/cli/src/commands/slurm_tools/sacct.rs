@@ -12,7 +12,8 @@ use std::rc::Rc;
 use tidegate_client::ClientError;
 use tidegate_os::env_vars::SACCT_FORMAT;
 
-const DEFAULT_FORMAT: &str = "JobID,JobName,Partition,Account,AllocCPUS,State,ExitCode";
+/// Slurm also prints `Account` and `AllocCPUS`, but scripts rely on the positions of these released columns.
+const DEFAULT_FORMAT: &str = "JobID,JobName,Partition,State,ExitCode";
 const BRIEF_FORMAT: &str = "JobID,State,ExitCode";
 const ABSENT: &str = "Unknown";
 /// A job that has ended in the period is found if it was submitted at most this long before the period.

@@ -88,9 +88,9 @@ pub(super) struct SinfoArgs {
     long_format: Option<String>,
     #[arg(short = 'h', long)]
     noheader: bool,
-    /// No pool is hidden anyway
-    #[arg(short = 'a', long = "all")]
-    _all: bool,
+    /// Print the machines of all pools, and not only the pools' names
+    #[arg(short, long)]
+    all: bool,
     /// Machines that differ get separate lines anyway
     #[arg(short = 'e', long = "exact")]
     _exact: bool,
@@ -167,7 +167,16 @@ impl SinfoArgs {
             }
             SinfoArgs { by_node: true, .. } => format!("%{node}N %.6D %.{pool}P %6t"),
             SinfoArgs { long: true, .. } => format!("%{pool}P %.5a %.10l %.6D %.11T %N"),
-            _ => std::env::var(SINFO_FORMAT).unwrap_or_else(|_| format!("%{pool}P %.5a %.10l %.6D %.6t %N")),
+            _ => std::env::var(SINFO_FORMAT).unwrap_or_else(|_| {
+                // Without options, scripts rely on the released list of pools.
+                let is_plain =
+                    [&self.partition, &self.nodes, &self.states].iter().all(|list| list.is_empty());
+                if is_plain && !self.all {
+                    "%P".to_owned()
+                } else {
+                    format!("%{pool}P %.5a %.10l %.6D %.6t %N")
+                }
+            }),
         }
     }
 }

@@ -48,8 +48,14 @@ pub(super) fn print_date() -> Result<(), CliError> {
     print_line(&DISPLAY_ZONE.format_time(to_wall(now())))
 }
 
-/// Parses a time in the user's zone. `now-2hours` lies in the past, and a time of day is today's.
+/// Parses a time of `sacct`. `now-2hours` lies in the past, and a time of day is today's in the user's zone.
+///
+/// `YYYY-MM-DD[THH:MM[:SS]]` is in UTC, because that is its released meaning.
 pub(super) fn parse_time(text: &str) -> Result<u64, LocalTimeError> {
+    let padding = "YYYY-MM-DDT00:00:00Z".get(text.len()..).unwrap_or_default();
+    if let Some(seconds) = to_seconds(Some(&Timestamp(format!("{text}{padding}")))) {
+        return Ok(seconds);
+    }
     let now = now();
     let parse = |text: &str| DISPLAY_ZONE.parse_time(text, to_wall(now)).map(|time| time.0 / 1_000_000);
     match text.strip_prefix("now-") {
@@ -70,8 +76,8 @@ mod tests {
     }
 
     #[test]
-    fn a_printed_time_is_read_back() {
-        assert_eq!(parse_time(&format_time(Some(1_799_999_999), "")), Ok(1_799_999_999));
+    fn a_date_is_read_in_utc() {
+        assert_eq!(parse_time("2027-01-15T08:00"), Ok(1_800_000_000));
         assert!(parse_time("now-1day").unwrap() + DAY <= now() && parse_time("soon").is_err());
     }
 }
