@@ -86,7 +86,7 @@ pub struct State {
     pub(crate) attempts: PageMap<Fence, Attempt>,
     /// The dependencies between runs, each as the run that must end and the run that waits for it.
     pub(crate) dependents: PageMap<(RunId, RunId), ()>,
-    /// Returns the shortages for which providers have refused VMs.
+    /// The shortages for which providers have refused VMs.
     pub(crate) scarce: scarce::ProviderShortages,
     pub(crate) next_controller: u64,
     pub(crate) controllers: PageMap<ControllerId, Controller>,

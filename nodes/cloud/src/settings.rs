@@ -12,7 +12,7 @@ use tidegate_scheduler::time::Millis;
 #[derive(Clone, Debug, Serialize, Deserialize)]
 #[serde(deny_unknown_fields)]
 pub struct AccountSettings {
-    /// Returns the kind of cloud: `ec2`, `azure`, `kubernetes` or `command`.
+    /// `ec2`, `azure`, `kubernetes` or `command`.
     pub(crate) kind: CloudKind,
     /// The cloud's region. It cannot change while the account has VMs.
     pub(crate) region: Option<String>,

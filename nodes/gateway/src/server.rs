@@ -130,7 +130,7 @@ fn url(address: SocketAddr, secure: bool) -> String {
 /// A running gateway. It serves while `server` is polled.
 pub struct Gateway {
     pub address: SocketAddr,
-    /// Returns the URL for clients on this machine.
+    /// The URL for clients on this machine.
     pub url: String,
     /// The server's future, to be spawned or awaited.
     pub server: LocalBoxFuture<'static, io::Result<()>>,
