@@ -37,13 +37,21 @@ struct OtherNodes {
 
 /// Returns `true` if `pool` has more quota available when a node leaves (`goes`) than when it `stays`.
 ///
-/// `on_its_way` is the quota of nodes that are already leaving, in vCPUs. It may be held for other pools, in which case
-/// that much less is available in the quota trees in which those nodes count.
-fn brings_more(pool: &PoolSettings, on_its_way: i64, stays: &NaiveQuota, goes: &NaiveQuota) -> bool {
+/// `max_held` is the number of vCPUs that may be held for other pools while nodes leave. That much less is then
+/// available in the quota trees in which those nodes count.
+fn brings_more(pool: &PoolSettings, max_held: i64, stays: &NaiveQuota, goes: &NaiveQuota) -> bool {
     let [family, all] = stays.available_in(pool);
     let [family_then, all_then] = goes.available_in(pool);
-    let binds = |now: i64, then: i64, other: i64| now < then && now - on_its_way < other;
+    let binds = |now: i64, then: i64, other: i64| now < then && now - max_held < other;
     binds(family, family_then, all_then) || binds(all, all_then, family_then)
+}
+
+/// Returns how many vCPUs may be held for other pools than `to`, while nodes with `on_its_way` vCPUs leave.
+///
+/// The leaving nodes may cover only a part of another pool's node. The free quota for the rest of it is then held too.
+fn find_max_held(state: &State, to: PoolId, on_its_way: i64) -> i64 {
+    let sizes = state.pools().filter(|(id, _)| *id != to).map(|(_, other)| other.capacity().vcpu);
+    if on_its_way > 0 { on_its_way + i64::from(sizes.max().unwrap_or(1)) - 1 } else { 0 }
 }
 
 /// Checks the nodes that are taken for a pool.
@@ -63,12 +71,13 @@ fn judge(state: &State, to: PoolId, taken: &TakenNodes, others: &OtherNodes) -> 
     let going = state.nodes().filter(|(id, _)| !stays(id) && !taken.nodes.contains(id));
     let size = |(_, node): (_, &Node)| Some(i64::from(state.pool(node.pool)?.capacity().vcpu));
     let on_its_way = going.filter_map(size).sum();
+    let max_held = find_max_held(state, to, on_its_way);
     let is_needed = |node: &NodeId, among: &BTreeSet<NodeId>| {
         let mut others = among.clone();
         others.remove(node);
         let with = without(&others);
         let without = without(among);
-        if exact { nodes(&with) < nodes(&without) } else { brings_more(pool, on_its_way, &with, &without) }
+        if exact { nodes(&with) < nodes(&without) } else { brings_more(pool, max_held, &with, &without) }
     };
     // Reclaimed quota comes at once, so a drain does not replace it.
     let reclaimed = &taken.nodes - &taken.fair_share;
