@@ -367,7 +367,7 @@ impl SubmitArgs {
             let workspace = client.workspace_option();
             note(format_args!("the run is held until `tidegate run release {name}{workspace}`"));
         }
-        if job.tidegate.slurm.is_some() && !self.stream && self.shows_hints() {
+        if job.tidegate.slurm.is_some() && !self.stream && !self.is_quiet {
             let logs = format!("tidegate logs -f {}{}", response.name, client.workspace_option());
             note(format_args!("for its output: `{logs}`"));
         }
