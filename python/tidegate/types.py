@@ -346,9 +346,12 @@ class RunSettings(TypedDict):
     begin: NotRequired[Timestamp | None]
     code_times: NotRequired[str | None]
     cross_bookings: NotRequired[bool | None]
+    distinct_machines: NotRequired[bool]
+    exclude_machines: NotRequired[list[str]]
     gpu_memory_mib: NotRequired[int | None]
     keep_files: NotRequired[int | None]
     keep_until: NotRequired[Timestamp | None]
+    machines: NotRequired[list[str]]
     outputs_removed_after: NotRequired[Timestamp | None]
     removed_after: NotRequired[Timestamp | None]
     require: NotRequired[dict[str, str]]
@@ -395,6 +398,7 @@ class AttemptView(TypedDict):
     exit_code: NotRequired[int | None]
     fence: str
     has_stacks: NotRequired[bool]
+    instances: NotRequired[int | None]
     log_may_lack_end: NotRequired[bool]
     max_rss_mib: NotRequired[float | None]
     node: str
@@ -414,6 +418,12 @@ class CostView(TypedDict):
     total: float
     vm_seconds: float
     work: float
+
+
+class InstanceRange(TypedDict):
+    max: int
+    min: int
+    step: int
 
 
 class NeedView(TypedDict):
@@ -439,6 +449,7 @@ class RunDetails(RunSummary, RunSettings):
     expected_seconds: NotRequired[float | None]
     gang: NotRequired[str | None]
     grace_seconds: float
+    instance_range: NotRequired[InstanceRange | None]
     job: Any
     max_concurrent: NotRequired[int | None]
     need: NeedView
