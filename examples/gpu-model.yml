@@ -9,6 +9,7 @@ tidegate:
     gpu: A100,H100
   same_gpu_model: true
   gpu_memory: 80Gi
-  exclude_machines: [flaky] # `machines` would name the only ones to use.
+  machines: [gpu1, gpu2, gpu3] # Only these machines are used.
+  exclude_machines: [gpu3] # This one is not, even if it is listed.
   distinct_machines: true # With several instances, each gets a machine of its own.
   gpu_variable: CUDA_VISIBLE_DEVICES # On AMD GPUs, the other two variables are then unset.
