@@ -44,6 +44,7 @@ pub(crate) use sbatch::SbatchArgs;
 use source::{JobSource, SourceJob};
 pub(crate) use sweep::SweepArgs;
 use tidegate_client::{Client, LogAttempts, RunOutputStream};
+use tidegate_os::env_vars::SLURM_JOB_ID;
 
 use crate::commands::run::names::{NameUse, resolve_name};
 use crate::commands::warnings::{ClusterNames, is_known_team};
@@ -367,7 +368,9 @@ impl SubmitArgs {
             let workspace = client.workspace_option();
             note(format_args!("the run is held until `tidegate run release {name}{workspace}`"));
         }
-        if job.tidegate.slurm.is_some() && !self.stream && !self.is_quiet {
+        // Inside a batch script, the hint would end up in that job's output file.
+        let is_in_script = std::env::var_os(SLURM_JOB_ID).is_some();
+        if job.tidegate.slurm.is_some() && !self.stream && !self.is_quiet && !is_in_script {
             let logs = format!("tidegate logs -f {}{}", response.name, client.workspace_option());
             note(format_args!("for its output: `{logs}`"));
         }
