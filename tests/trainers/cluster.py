@@ -55,9 +55,7 @@ class Cluster:
             json.dumps(body).encode() if body else None,
             headers,
         )
-        with urllib.request.build_opener(urllib.request.ProxyHandler({})).open(
-            request
-        ) as response:
+        with urllib.request.build_opener(urllib.request.ProxyHandler({})).open(request) as response:
             return json.load(response)
 
     def evict(self, node: str, notice_seconds: int) -> None:
@@ -72,11 +70,7 @@ class Cluster:
     def processes_of(self, node: str) -> set[psutil.Process]:
         """The agent of a node, and all its descendants."""
         (settings,) = self.home.glob(f"data/nodes/*/{node}/worker.toml")
-        children = [
-            child
-            for child in self.server.children()
-            if child.status() != psutil.STATUS_ZOMBIE
-        ]
+        children = [child for child in self.server.children() if child.status() != psutil.STATUS_ZOMBIE]
         (agent,) = [child for child in children if str(settings) in child.cmdline()]
         below = agent.children(recursive=True)
         assert len(below) > 1, "the keeper and the training must be below the agent"
@@ -96,9 +90,7 @@ def started(home: Path) -> Iterator[Cluster]:
         "HOME": str(home),
         "PATH": f"{Path(sys.executable).parent}:{os.environ['PATH']}",
     }
-    (home / "server.toml").write_text(
-        f"[[datastores.allow]]\nfolders = ['{home}/shared']\n"
-    )
+    (home / "server.toml").write_text(f"[[datastores.allow]]\nfolders = ['{home}/shared']\n")
     up = [
         PROGRAM,
         "up",
@@ -128,9 +120,7 @@ def load_example(example: str) -> dict[str, Any]:
     """The job of an example, with its program below `disturbed.py`."""
     job = yaml.safe_load((EXAMPLES / f"trainers/{example}.yml").read_text())
     job["code"] = str(EXAMPLES / "trainers" / job["code"])
-    job["command"] = job["command"].replace(
-        " with_", f" {Path(__file__).with_name('disturbed.py')} with_"
-    )
+    job["command"] = job["command"].replace(" with_", f" {Path(__file__).with_name('disturbed.py')} with_")
     return job
 
 
@@ -171,13 +161,8 @@ class Training:
         return self.cluster.request(f"runs/{self.name}")["state"]
 
     def describe(self) -> str:
-        logs = [
-            self.cluster.cli("run", "logs", self.name, "--instance", node, check=False)
-            for node in range(self.nodes)
-        ]
-        return "\n".join(
-            [self.cluster.cli("run", "show", self.name), *(log[-2000:] for log in logs)]
-        )
+        logs = [self.cluster.cli("run", "logs", self.name, "--instance", node, check=False) for node in range(self.nodes)]
+        return "\n".join([self.cluster.cli("run", "show", self.name), *(log[-2000:] for log in logs)])
 
     def wait(self, what: str, condition: Callable[[], bool]) -> None:
         deadline = time.monotonic() + TIMEOUT_SECONDS
@@ -185,9 +170,7 @@ class Training:
             has_ended = self.state() in ("Completed", "Failed")
             if condition():
                 return
-            assert not has_ended and time.monotonic() < deadline, (
-                f"waited in vain for {what}\n{self.describe()}"
-            )
+            assert not has_ended and time.monotonic() < deadline, f"waited in vain for {what}\n{self.describe()}"
             time.sleep(1)
 
     def read_report(self, attempt: int, event: str, rank: int) -> Any:
@@ -210,11 +193,7 @@ class Training:
                 directory,
                 check=False,
             )
-            return {
-                hashlib.sha256(path.read_bytes()).hexdigest()
-                for path in Path(directory).rglob("*")
-                if path.is_file()
-            }
+            return {hashlib.sha256(path.read_bytes()).hexdigest() for path in Path(directory).rglob("*") if path.is_file()}
 
     def outputs(self) -> Path:
         self.wait("its completion", lambda: self.state() == "Completed")

@@ -32,15 +32,8 @@ def report(event: str, value: object) -> None:
 
 def saved_files() -> dict[tuple[Path, int], str]:
     """The digest of each file but the logs, by its path and time."""
-    files = [
-        path
-        for path in CHECKPOINTS.rglob("*")
-        if path.is_file() and "lightning_logs" not in path.parts
-    ]
-    return {
-        (path, path.stat().st_mtime_ns): hashlib.sha256(path.read_bytes()).hexdigest()
-        for path in files
-    }
+    files = [path for path in CHECKPOINTS.rglob("*") if path.is_file() and "lightning_logs" not in path.parts]
+    return {(path, path.stat().st_mtime_ns): hashlib.sha256(path.read_bytes()).hexdigest() for path in files}
 
 
 def pause(digests: list[str], until: str = "go") -> None:
@@ -49,9 +42,7 @@ def pause(digests: list[str], until: str = "go") -> None:
     signal.set_wakeup_fd(writer)
     report("paused", {"node": os.environ["TIDEGATE_NODE"], "digests": digests})
     while not (CONTROL / until).exists():
-        if select.select([signals], [], [], 0.1)[0] and signal.SIGTERM in os.read(
-            signals, 100
-        ):
+        if select.select([signals], [], [], 0.1)[0] and signal.SIGTERM in os.read(signals, 100):
             (CONTROL / until).touch()
     # Trainer acts on the signal after three seconds, in which a tiny model would finish its training.
     for thread in threading.enumerate():
@@ -69,9 +60,7 @@ def hang_in_next_save() -> None:
     """Trainer hangs between two files, torch.distributed.checkpoint before its metadata, and Lightning within its one file."""
 
     def audit(event: str, arguments: tuple) -> None:
-        if event == "open" and str(arguments[0]).endswith(
-            ("trainer_state.json", ".metadata.tmp")
-        ):
+        if event == "open" and str(arguments[0]).endswith(("trainer_state.json", ".metadata.tmp")):
             hang()
         # Lightning copies its file in place when the temporary directory is on another mount.
         if event == "os.rename" and str(arguments[1]).endswith("last.ckpt"):
@@ -101,13 +90,7 @@ class Steps:
         if step == PLAN.get("saved"):
             self.before_save = saved_files()
         if step == PLAN.get("paused"):
-            pause(
-                [
-                    digest
-                    for file, digest in saved_files().items()
-                    if file not in self.before_save
-                ]
-            )
+            pause([digest for file, digest in saved_files().items() if file not in self.before_save])
             if PLAN["in_save"]:
                 hang_in_next_save()
         if step == PLAN.get("awaits_stop"):

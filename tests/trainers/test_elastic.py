@@ -30,10 +30,7 @@ def wait_for_save(training: Training, attempt: int, size: int) -> list[str]:
 
 
 def count_ready_nodes(cluster: Cluster) -> int:
-    return sum(
-        node["state"] in ("idle", "running")
-        for node in cluster.request("nodes?pool=cheap")["items"]
-    )
+    return sum(node["state"] in ("idle", "running") for node in cluster.request("nodes?pool=cheap")["items"])
 
 
 def test_a_training_that_shrinks_and_grows_ends_as_a_steady_one(tmp_path: Path) -> None:
@@ -48,9 +45,7 @@ def test_a_training_that_shrinks_and_grows_ends_as_a_steady_one(tmp_path: Path) 
         limit_pool(cluster, 3)
         cluster.evict(nodes[0], 0)
         # A start from step 0 would give the same weights.
-        assert [elastic.read_report(2, "resumed", rank) for rank in range(2)] == [
-            20
-        ] * 2, elastic.describe()
+        assert [elastic.read_report(2, "resumed", rank) for rank in range(2)] == [20] * 2, elastic.describe()
 
         wait_for_save(elastic, 2, 2)
         limit_pool(cluster, 4)
@@ -62,25 +57,11 @@ def test_a_training_that_shrinks_and_grows_ends_as_a_steady_one(tmp_path: Path) 
             [43] * 4,
         ), elastic.describe()
         found = weights(elastic, "torchrun")
-        assert [
-            attempt["instances"]
-            for attempt in cluster.request("runs/elastic")["attempts"]
-        ] == [4, 2, 4]
+        assert [attempt["instances"] for attempt in cluster.request("runs/elastic")["attempts"]] == [4, 2, 4]
         cluster.cli("run", "download", "elastic", "--checkpoint", "--path", "last")
-        shards = sorted(
-            f"{path.parent.name}/{path.name}"
-            for path in (tmp_path / "last").rglob("*.distcp")
-        )
-        assert shards == [
-            f"step-{step:08}/__{rank}_0.distcp"
-            for step in (110, 120)
-            for rank in range(4)
-        ]
+        shards = sorted(f"{path.parent.name}/{path.name}" for path in (tmp_path / "last").rglob("*.distcp"))
+        assert shards == [f"step-{step:08}/__{rank}_0.distcp" for step in (110, 120) for rank in range(4)]
 
-        steady = Training(
-            cluster, "steady", {**job, "resources": {}, "tidegate": {}}, 2, []
-        )
-        torch.testing.assert_close(
-            found, weights(steady, "torchrun"), rtol=0, atol=1e-7
-        )
+        steady = Training(cluster, "steady", {**job, "resources": {}, "tidegate": {}}, 2, [])
+        torch.testing.assert_close(found, weights(steady, "torchrun"), rtol=0, atol=1e-7)
         assert elastic.best() == steady.best()
