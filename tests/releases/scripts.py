@@ -98,4 +98,8 @@ def record(program: Path, source: Path, page: str, directory: Path) -> None:
 
 def compare(program: Path, script: Path) -> list[str]:
     missing, facts = run_script(program, script)
-    return [f"no longer prints: {line}" for line in missing] + find_breaks(read_facts(script.with_suffix(".txt")), facts)
+    # Deleting a pool takes a moment. In releases too, its runs show its name until then, and a placeholder afterwards.
+    orphans = {fact.subject for fact in facts if fact.statement == 'pool is "(deleted)"'}
+    recorded = read_facts(script.with_suffix(".txt"))
+    recorded -= {fact for fact in recorded if fact.subject in orphans and fact.statement.startswith("pool is ")}
+    return [f"no longer prints: {line}" for line in missing] + find_breaks(recorded, facts)
