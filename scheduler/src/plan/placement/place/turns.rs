@@ -256,7 +256,9 @@ impl<'q> RunGroup<'q> {
         Some(rank)
     }
 
-    /// Passes over one start of the current run, which has this rank, and returns the rank of the run whose turn is next.
+    /// Skips the start that the current run has already had on its claim. `rank` is the rank of that run.
+    ///
+    /// Returns the rank of the next run to place, or `None` if the group has no more runs.
     fn skip_start(&mut self, state: &'q State, rank: Rank) -> Option<Rank> {
         self.count -= 1;
         self.next_element(state, rank.run(), false);
