@@ -437,3 +437,23 @@ fn recent_use_counts_before_runs_are_preempted_for_a_team() {
     ");
     cluster.check();
 }
+
+/// Either gang would have the whole pool, so neither team reaches a smaller share than the other keeps.
+#[test]
+fn equal_gangs_of_two_teams_do_not_preempt_each_other() {
+    let mut cluster = ManualCluster::new();
+    cluster.apply_pool(pool_with_preemption(Preemption::Shares, 4));
+    for team in ["a", "b"] {
+        let gang = Some(Gang { topology: Topology::Any });
+        let scheduling = Scheduling { team: Some(team.into()), gang, ..Scheduling::default() };
+        cluster.submit(Submit { scheduling, ..run(team, 4, Need::WholeNode) });
+        cluster.advance(MINUTE);
+    }
+    for _ in 0..20 {
+        cluster.end_stopped();
+        cluster.advance(Millis::seconds(10));
+    }
+    assert_eq!((placed(&cluster, "default", "a"), placed(&cluster, "default", "b")), (4, 0));
+    assert_eq!(cluster.executions.len(), 4, "no member is stopped");
+    cluster.check();
+}

@@ -11,6 +11,7 @@ use crate::mutants::{self, Mutant};
 use crate::plan::pass::PlanInput;
 use crate::plan::queue::shares::PoolShares;
 use crate::policy::{Band, Preemption};
+use crate::resources::Resources;
 use crate::state::State;
 use crate::state::pools::Pool;
 use crate::state::quota::Ratio;
@@ -53,6 +54,14 @@ pub(crate) fn rank(stake: Stake<'_>, is_guaranteed: bool) -> ClaimRank {
     ClaimRank::from_priority(band, is_guaranteed)
 }
 
+/// Returns the millionths of a node that change hands when `run` starts or stops an attempt with `resources`.
+///
+/// A gang starts and stops as a whole. If only one member counted, two gangs could each appear to have the smaller share,
+/// and would preempt each other in turn.
+fn compute_part(pool: &Pool, run: &Run, resources: Resources) -> i64 {
+    resources.dominant_part(pool.capacity()) as i64 * i64::from(run.members())
+}
+
 /// A waiting run that may take resources from others.
 pub(crate) struct Challenger<'a> {
     state: &'a State,
@@ -70,7 +79,7 @@ pub(crate) struct Challenger<'a> {
 impl<'a> Challenger<'a> {
     pub(crate) fn new(input: &'a PlanInput<'a>, pool: &'a Pool, id: RunId, run: &'a Run) -> Challenger<'a> {
         let (state, shares) = (input.state, PoolShares::new(input, pool));
-        let part = run.need.on(pool.capacity()).dominant_part(pool.capacity()) as i64;
+        let part = compute_part(pool, run, run.need.on(pool.capacity()));
         let share = (pool.settings.policy.preemption == Preemption::Shares)
             .then(|| shares.find_team_share(run.team(), part));
         let band = rank(Stake::Waiting(run), false).band;
@@ -111,7 +120,7 @@ impl<'a> Challenger<'a> {
             _ if mutants::is(Mutant::PreemptEquals) => true,
             _ if band != self.band => band < self.band,
             Some(own_share) if run.team() != self.run.team() => {
-                let part = attempt.resources.dominant_part(self.pool.capacity()) as i64;
+                let part = compute_part(self.pool, run, attempt.resources);
                 self.shares.find_team_share(run.team(), -part) >= own_share
             }
             _ => false,
@@ -131,8 +140,7 @@ impl<'a> Challenger<'a> {
         if is_guaranteed || run.priority > self.run.priority || run.band > self.run.band {
             return false;
         }
-        let capacity = self.pool.capacity();
-        let part = self.run.need.on(capacity).dominant_part(capacity) as i64 * i64::from(self.run.members());
+        let part = compute_part(self.pool, self.run, self.run.need.on(self.pool.capacity()));
         let [team, own_team] = [run.team(), self.run.team()];
         let [user, own_user] = [id, self.id].map(|run| principal::user_of(state.owner(run)));
         match self.pool.settings.order {

@@ -68,8 +68,13 @@ pub(super) fn may_go(
     let size = pool.capacity();
     let [mut others, mut own] =
         [run, waits].map(|run| NaiveShare::of_team(state, quota, pool, run.team(), now));
-    others.has = others.has.saturating_sub(u128::from(attempt.resources.dominant_part(size)) * 1000);
-    own.has += u128::from(waits.need.on(size).dominant_part(size)) * 1000;
+    // A gang starts and stops as a whole, so all of its members count.
+    let [lost, gained] = [(run, attempt.resources), (waits, waits.need.on(size))].map(|(run, resources)| {
+        let members = if runs::is_gang(run) { run.elements.count() } else { 1 };
+        u128::from(resources.dominant_part(size)) * u128::from(members) * 1000
+    });
+    others.has = others.has.saturating_sub(lost);
+    own.has += gained;
     if others.compare(own).is_ge() { Ok(()) } else { Err("its team has no more than its share") }
 }
 
