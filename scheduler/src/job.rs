@@ -123,10 +123,18 @@ pub struct JobSettings {
 
 /// A dependency that can be met while the other run goes on.
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
+#[non_exhaustive]
 pub struct AfterMilestone {
     /// The name of a run of the same workspace.
     pub run: String,
     pub milestone: Milestone,
+}
+
+impl AfterMilestone {
+    /// Creates a dependency that is met when the run named `run` reaches `milestone`.
+    pub fn new(run: impl Into<String>, milestone: Milestone) -> AfterMilestone {
+        AfterMilestone { run: run.into(), milestone }
+    }
 }
 
 /// A point in the life of a run for which another run can wait.

@@ -176,7 +176,7 @@ fn to_milestone(after: &tidegate_spec::After) -> Option<AfterMilestone> {
         Some(on) => Milestone::ElementEnded { element: after.element?, on },
         None => Milestone::Started,
     };
-    Some(AfterMilestone { run: after.run.clone(), milestone })
+    Some(AfterMilestone::new(&after.run, milestone))
 }
 
 fn build_scheduling(job: &CommandJob, serverless: Option<Serverless>) -> Scheduling {

@@ -9,7 +9,7 @@ use tidegate_scheduler::job::{AfterMilestone, DependsOn, Ending, Job, Milestone}
 
 fn build_follower(name: &str, milestone: Milestone) -> Job {
     let mut job = build_job(name, "ann", 0);
-    job.settings.milestones.push(AfterMilestone { run: "array".into(), milestone });
+    job.settings.milestones.push(AfterMilestone::new("array", milestone));
     job
 }
 
