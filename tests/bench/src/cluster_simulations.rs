@@ -27,7 +27,7 @@ const SIMULATIONS: [RegionSimulation; 5] = [
     RegionSimulation { name: "plan_400000_jobs", jobs: 400_000, nodes: 1_000, percent: 70 },
     RegionSimulation { name: "plan_1000000_jobs_10000_nodes", jobs: 1_000_000, nodes: 10_000, percent: 70 },
 ];
-/// Targets of the last simulation. Release 83587b1 took 421 s on the machine of docs/reference/benchmarks.md.
+/// Targets of the last simulation. Release 83587b1 took 421 s on the machine of docs/design/benchmarks.md.
 const SECONDS: f64 = 421.0 / 5.0;
 const GIB: f64 = 2.0;
 /// The nodes of an overloaded cluster, and how much longer ten times the jobs may take there.
