@@ -132,6 +132,15 @@ fn tutorial() -> Result<()> {
     Ok(())
 }
 
+const ELASTIC: &str = "docs/guides/elastic.md";
+
+#[test]
+fn guides_elastic() -> Result<()> {
+    let cluster = TestCluster::up()?;
+    cluster.shift_gang_ports(200)?;
+    follow(&cluster, ELASTIC, &read(ELASTIC)?)
+}
+
 const LAB: &str = "docs/operate/lab.md";
 
 const BOOKINGS: &str = "docs/operate/bookings.md";
@@ -207,7 +216,7 @@ macro_rules! pages {
 
         #[test]
         fn every_page_is_tried() -> Result<()> {
-            let tried = [$($page,)* TUTORIAL, LAB, BOOKINGS, GPUS, clients::AZURE, clients::EC2];
+            let tried = [$($page,)* TUTORIAL, ELASTIC, LAB, BOOKINGS, GPUS, clients::AZURE, clients::EC2];
             let mut untried = pages_with_commands("docs")?;
             untried.retain(|page| !page.starts_with("docs/design/") && !tried.contains(&page.as_str()));
             assert!(untried.is_empty(), "these pages have no test here: {untried:?}");
@@ -221,7 +230,6 @@ pages! {
     guides_checkpoints: "docs/guides/checkpoints.md",
     guides_data: "docs/guides/data.md",
     guides_distributed: "docs/guides/distributed.md",
-    guides_elastic: "docs/guides/elastic.md",
     guides_endpoints: "docs/guides/endpoints.md",
     guides_environments: "docs/guides/environments.md",
     guides_existing_project: "docs/guides/existing-project.md",

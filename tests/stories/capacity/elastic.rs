@@ -34,6 +34,7 @@ fn list_sizes(attempts: &Value) -> Vec<u64> {
 #[test]
 fn an_elastic_run_survives_a_loss_grows_and_gives_instances_back() -> Result<()> {
     let cluster = TestCluster::up()?;
+    cluster.shift_gang_ports(300)?;
     limit_pool(&cluster, 3)?;
     let job = cluster.job(&json!({"command": TRAINING, "compute": "cheap"}).to_string())?;
     cluster.tidegate(["submit", &job, "--name", "train", "--nodes", "1-8"])?.succeeded()?;
