@@ -5,19 +5,20 @@ use crate::run::{Reason, RunState};
 use serde::{Deserialize, Serialize};
 use utoipa::ToSchema;
 
-/// Why a run waits, when it should start, and what would start it sooner.
+/// An explanation of why a run waits, when it is expected to start, and which changes would start it sooner.
 #[derive(Clone, Debug, PartialEq, Serialize, Deserialize, ToSchema)]
 pub struct Explanation {
     /// The run's name.
     pub name: String,
     /// The run's current state.
     pub state: RunState,
-    /// The state as a sentence.
+    /// The run's state, as a sentence.
     pub summary: String,
-    /// The run below this one that holds it up. Reasons, position, estimate and suggestions are then about that run.
+    /// The name of the descendant run that delays this run. If present, the reasons, position, estimate and suggestions
+    /// describe that descendant.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub held_up_by: Option<String>,
-    /// Whether a step was reused, or why not; for a pipeline, why its steps were not.
+    /// Messages that say whether a step was reused, or why not. For a pipeline, they say why its steps were not reused.
     #[serde(default, skip_serializing_if = "Vec::is_empty")]
     pub notes: Vec<String>,
     /// Reasons, queue position, estimate and suggestions.
@@ -30,21 +31,21 @@ pub struct Explanation {
 pub struct Preview {
     /// The pool that the run would be queued in. Empty for a pipeline.
     pub pool: String,
-    /// `true` if the same run was already submitted; submitting it again would add nothing.
+    /// `true` if the same run was already submitted, so that submitting it again would add nothing.
     pub known: bool,
     /// Names of the runs that would be stopped at once to make room for this run. They are queued again.
     #[serde(default)]
     pub stops: Vec<String>,
-    /// What the run would cost; for a pipeline, all steps together.
+    /// The expected cost of the run. For a pipeline, this is the total of all steps.
     pub price: PriceView,
     /// What would happen to each step of a pipeline.
     #[serde(default, skip_serializing_if = "Vec::is_empty")]
     pub steps: Vec<StepPreview>,
-    /// Milliseconds from now until a pipeline would end. If a step that runs has no `takes_ms`, this is the earliest end. Absent
-    /// if no end is in sight; `reasons` then says why.
+    /// The time until a pipeline would end, in milliseconds. If a step that would run has no `takes_ms`, this is the
+    /// earliest possible end. Absent if no end can be predicted, in which case `reasons` says why.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub ends_in_ms: Option<u64>,
-    /// What the submitter should know about the run, such as content that must be uploaded first.
+    /// Warnings for the submitter, such as that content must be uploaded first.
     #[serde(default, skip_serializing_if = "Vec::is_empty")]
     pub warnings: Vec<String>,
     /// Reasons, queue position, estimate and suggestions.
@@ -52,7 +53,7 @@ pub struct Preview {
     pub advice: AdviceView,
 }
 
-/// What is known about a run's wait.
+/// The reasons why a run waits, with its queue position, its estimated start, and suggested changes.
 #[derive(Clone, Debug, Default, PartialEq, Serialize, Deserialize, ToSchema)]
 pub struct AdviceView {
     /// Every reason why elements of the run wait. Empty if none waits.
@@ -60,10 +61,10 @@ pub struct AdviceView {
     /// The run's position in the queue. Absent if the run is not in a queue.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub position: Option<PositionView>,
-    /// When the run should start. Absent if nothing waits.
+    /// The run's estimated start. Absent if no element is waiting.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub estimate: Option<EstimateView>,
-    /// Changes that would start the run. Each was tried on a copy of the cluster. Empty if the run starts
+    /// Changes that would start the run, each of which was simulated on a copy of the cluster. Empty if the run starts
     /// without a change.
     #[serde(default)]
     pub suggestions: Vec<SuggestionView>,
@@ -105,26 +106,26 @@ pub struct EstimateView {
     /// Names of runs of unknown duration. The run starts sooner if one of them ends.
     #[serde(default, skip_serializing_if = "Vec::is_empty")]
     pub depends_on: Vec<String>,
-    /// Why an estimate is missing. The key `why` is `far`, `ends`, `provider` or `never`.
+    /// The reason why an estimate is missing, as an object whose key `why` is `far`, `ends`, `provider` or `never`.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     #[schema(value_type = Option<Object>)]
     pub unsure: Option<serde_json::Value>,
 }
 
-/// Changes that together start a run.
+/// A set of changes that together would start a waiting run.
 #[derive(Clone, Debug, PartialEq, Serialize, Deserialize, ToSchema)]
 pub struct SuggestionView {
     /// The changes as a sentence.
     pub text: String,
-    /// Commands that make the changes. Empty if the run only has to wait, or if you may not run them; `text` then
-    /// says who may.
+    /// The commands that make the changes. Empty if the run only has to wait, or if the caller may not run them, in
+    /// which case `text` says who may.
     pub commands: Vec<String>,
     /// Milliseconds until the run starts after the changes.
     pub starts_in_ms: u64,
-    /// Names of runs that are stopped for it and queued again.
+    /// The names of the runs that the changes would stop and queue again.
     #[serde(default, skip_serializing_if = "Vec::is_empty")]
     pub stops: Vec<String>,
-    /// Names of waiting runs that start later because of it.
+    /// The names of the waiting runs that the changes would delay.
     #[serde(default, skip_serializing_if = "Vec::is_empty")]
     pub delays: Vec<String>,
     /// The changes as objects. The key `change` names the kind of each.
@@ -132,16 +133,16 @@ pub struct SuggestionView {
     pub changes: Vec<serde_json::Value>,
 }
 
-/// What the nodes of a run cost, in US dollars.
+/// The price of a run's nodes, in US dollars.
 #[derive(Clone, Debug, PartialEq, Serialize, Deserialize, ToSchema)]
 pub struct PriceView {
     /// The VM size.
     pub size: String,
-    /// `dedicated` or `low_priority`.
+    /// The tier of the nodes: `dedicated` or `low_priority`.
     pub tier: String,
     /// The largest number of nodes that the run fills at once.
     pub nodes: u32,
-    /// Price of all these nodes for one hour. Absent if the catalogue has no price for the VM size. See
+    /// The price of all of the run's nodes for one hour. Absent if the catalogue has no price for the VM size. See
     /// `is_dedicated_price` for low-priority nodes.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub hourly: Option<f64>,

@@ -10,86 +10,86 @@ use serde::{Deserialize, Serialize};
 use std::collections::BTreeMap;
 use utoipa::ToSchema;
 
-/// A version with its name.
+/// One version of an asset.
 #[derive(Clone, Debug, Default, PartialEq, Eq, Serialize, Deserialize, ToSchema)]
 pub struct AssetView {
-    /// The name that all its versions have.
+    /// The name of the asset, which all its versions share.
     pub name: String,
-    /// The version. It never changes.
+    /// The identifier of the version, which never changes.
     pub version: String,
-    /// The workspace whose jobs can name it.
+    /// The workspace whose jobs can refer to the asset.
     pub workspace: String,
-    /// Whether jobs that name no version get this one.
+    /// Whether this is the version that a job gets if it specifies none.
     pub latest: bool,
-    /// When the version was added.
+    /// The time at which the version was added.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub added_at: Option<Timestamp>,
-    /// What it is. Lists have it only for datastores and data assets.
+    /// The definition of the version. Lists include it only for datastores and data assets.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     #[schema(value_type = Option<Object>)]
     pub definition: Option<serde_json::Value>,
-    /// Other names of this version of a model.
+    /// The aliases that refer to this version of a model. Absent if there are none.
     #[serde(default, skip_serializing_if = "Vec::is_empty")]
     pub aliases: Vec<String>,
-    /// Its stage, if it has one.
+    /// The stage of the version. Absent if it has none.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub stage: Option<String>,
-    /// Its tags. Absent in lists.
+    /// The tags of the version. Absent in lists.
     #[serde(default, skip_serializing_if = "BTreeMap::is_empty")]
     pub tags: BTreeMap<String, String>,
-    /// What it is for. Absent in lists.
+    /// The description of the version. Absent in lists.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub description: Option<String>,
     /// The user who added this version.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub author: Option<String>,
-    /// The owner of the asset. Absent if an earlier release has stored it without one.
+    /// The owner of the asset. Absent if an earlier release stored the asset without one.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub owner: Option<String>,
-    /// The name of the job that has made this version of a model.
+    /// The name of the job that produced this version of a model.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub run: Option<String>,
-    /// The id of the tracked run that has made this version of a model.
+    /// The ID of the tracked run that produced this version of a model.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub run_id: Option<String>,
-    /// The server had no files at the source of this version of a model.
+    /// `true` if the server had no files at the source of this version of a model.
     #[serde(default, skip_serializing_if = "std::ops::Not::not")]
     pub lacks_files: bool,
-    /// It is a prompt, which MLflow stores as a model without files.
+    /// `true` if the asset is a prompt, which MLflow stores as a model without files.
     #[serde(default, skip_serializing_if = "std::ops::Not::not")]
     pub is_prompt: bool,
 }
 
-/// A version to add.
+/// A request to add a version of an asset.
 #[derive(Clone, Debug, Serialize, Deserialize, ToSchema)]
 #[serde(deny_unknown_fields)]
 pub struct AssetPut {
-    /// The version to add. If absent, the next number, or the latest version if it has this definition.
+    /// The version to add. If absent, the next number is used, or the latest version if it has the same definition.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub version: Option<String>,
-    /// What it is, with the content or the addresses of all files.
+    /// The definition of the version, with the content or the addresses of all its files.
     #[schema(value_type = Object)]
     pub definition: serde_json::Value,
 }
 
-/// What a `PUT` would do.
+/// The result of a dry run of a `PUT` request.
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize, ToSchema)]
 pub struct PutPreview {
-    /// What would happen to the pool, or to the version.
+    /// The effect that the request would have on the pool or the version.
     pub effect: PutEffect,
     /// The version that would have the definition. Absent for pools.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub version: Option<String>,
 }
 
-/// How a `PUT` changes what it names.
+/// The effect of a `PUT` request on its target.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, Serialize, Deserialize, ToSchema)]
 #[serde(rename_all = "snake_case")]
 pub enum PutEffect {
-    /// It is new.
+    /// The target is new.
     Created,
-    /// It exists with other settings.
+    /// The target already exists with different settings.
     Changed,
-    /// It exists as it was sent.
+    /// The target already exists with the same settings.
     Unchanged,
 }

@@ -14,16 +14,16 @@ use utoipa::ToSchema;
 #[derive(Clone, Debug, Default, PartialEq, Eq, Serialize, Deserialize, ToSchema)]
 #[serde(deny_unknown_fields)]
 pub struct BookingPut {
-    /// The pool. If absent, it is that of the first machine, or else the default pool.
+    /// The pool to book in. If absent, it is the pool of the first machine, or else the default pool.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub pool: Option<String>,
-    /// The number of GPUs, which the scheduler chooses.
+    /// The number of GPUs to book. The scheduler chooses which ones.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub gpus: Option<u32>,
-    /// The model that those GPUs must have, such as `A100`.
+    /// The model that the booked GPUs must have, such as `A100`.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub gpu_model: Option<String>,
-    /// The names of machines, or of nodes such as `n7`.
+    /// The names of the machines to book, or of nodes such as `n7`.
     #[serde(default, skip_serializing_if = "Vec::is_empty")]
     pub machines: Vec<String>,
     /// Whether every machine of the pool is booked.
@@ -35,27 +35,28 @@ pub struct BookingPut {
     /// The users whose runs may use the booking.
     #[serde(default, skip_serializing_if = "Vec::is_empty")]
     pub users: Vec<String>,
-    /// Whether no run may use the booking.
+    /// Whether the booking is for maintenance, so that no run may use it.
     #[serde(default, skip_serializing_if = "Not::not")]
     pub maintenance: bool,
-    /// When it starts, such as `2027-03-31 18:00`, `friday 09:00` or `now`.
+    /// The start time, such as `2027-03-31 18:00`, `friday 09:00` or `now`.
     pub start: String,
-    /// When it ends. A weekday or a time of day means the first one after the start.
+    /// The end time. A weekday or a time of day means its first occurrence after the start.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub end: Option<String>,
-    /// How long it lasts, such as `4h`.
+    /// The length of the booking, such as `4h`.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub duration: Option<String>,
-    /// The zone of these times, such as `Europe/Berlin`. If absent, a new booking gets that of the request.
+    /// The time zone of the booking's times, such as `Europe/Berlin`. If absent, a new booking uses the request's time
+    /// zone.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub time_zone: Option<String>,
-    /// Whether it repeats every week at the same local time.
+    /// Whether the booking repeats every week at the same local time.
     #[serde(default, skip_serializing_if = "Not::not")]
     pub weekly: bool,
     /// The last date on which a weekly booking may start, such as `2027-06-30`.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub repeat_until: Option<String>,
-    /// What the booking is for.
+    /// The purpose of the booking, as free text.
     #[serde(default, skip_serializing_if = "String::is_empty")]
     pub reason: String,
 }
@@ -73,47 +74,47 @@ impl BookingPut {
     }
 }
 
-/// Machines or GPUs that are kept for a team, for some users or for maintenance.
+/// A booking: machines or GPUs that are set aside for a team, for some users or for maintenance.
 #[derive(Clone, Debug, PartialEq, Serialize, Deserialize, ToSchema)]
 pub struct BookingView {
-    /// The name, which is unique in the workspace.
+    /// The name of the booking, which is unique in the workspace.
     pub name: String,
     /// The workspace that owns the pool.
     pub workspace: String,
     /// The pool that has the booked machines or GPUs.
     pub pool: String,
-    /// Whether it holds now.
+    /// Whether the booking is upcoming, active or ended.
     pub state: BookingState,
-    /// Who holds it, as text, such as `team nlp` or `maintenance`.
+    /// The holder of the booking, as text, such as `team nlp` or `maintenance`.
     pub holder: String,
-    /// What it holds, as text, such as `16 GPUs`.
+    /// The booked resources, as text, such as `16 GPUs`.
     pub resources: String,
-    /// The keys with which it was applied.
+    /// The definition with which the booking was applied.
     pub definition: BookingPut,
-    /// The zone in which its times are read.
+    /// The time zone in which the booking's times are interpreted.
     pub time_zone: String,
     /// The windows that have not ended, up to a year ahead, or the last one if all have ended.
     pub windows: Vec<BookingWindowView>,
-    /// What it holds of each node in its next window. Absent in the response to a change.
+    /// The booked part of each node in the booking's next window. Absent in the response to a change.
     #[serde(default, skip_serializing_if = "Vec::is_empty")]
     pub nodes: Vec<BookedNodeView>,
-    /// The runs that its next window stops, unless they end earlier than expected. Absent in lists.
+    /// The runs that the booking's next window will stop, unless they end earlier than expected. Absent in lists.
     #[serde(default, skip_serializing_if = "Vec::is_empty")]
     pub stops: Vec<DisplacedRunView>,
-    /// Reasons why it may not do what its operator expects.
+    /// Warnings about why the booking may not have the intended effect.
     #[serde(default, skip_serializing_if = "Vec::is_empty")]
     pub warnings: Vec<String>,
 }
 
-/// Whether a booking holds now.
+/// The state of a booking.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, Serialize, Deserialize, ToSchema)]
 #[serde(rename_all = "snake_case")]
 pub enum BookingState {
-    /// Its next window has not started.
+    /// The booking's next window has not started.
     Upcoming,
-    /// It holds now.
+    /// The booking is in effect.
     Active,
-    /// All its windows have passed.
+    /// All windows of the booking have ended.
     Ended,
 }
 
@@ -127,12 +128,12 @@ impl fmt::Display for BookingState {
     }
 }
 
-/// A period in which a booking holds.
+/// A period in which a booking is in effect.
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize, ToSchema)]
 pub struct BookingWindowView {
-    /// When it starts.
+    /// The start of the period.
     pub from: Timestamp,
-    /// When it ends.
+    /// The end of the period.
     pub until: Timestamp,
 }
 
@@ -145,17 +146,17 @@ impl From<&BookingWindow> for BookingWindowView {
     }
 }
 
-/// What a booking holds of one node.
+/// The booked part of one node.
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize, ToSchema)]
 pub struct BookedNodeView {
     /// The name of the node.
     pub node: String,
-    /// The name of its machine, if that joined by itself.
+    /// The name of the node's machine. Absent unless the machine joined with a token.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub machine: Option<String>,
     /// The number of booked GPUs.
     pub gpus: u32,
-    /// Whether all of the node is booked.
+    /// Whether the whole node is booked.
     pub whole: bool,
 }
 
@@ -164,13 +165,13 @@ pub struct BookedNodeView {
 pub struct DisplacedRunView {
     /// The name of the run.
     pub name: String,
-    /// The user who submitted it.
+    /// The user who submitted the run.
     pub owner: String,
-    /// How many of its elements are stopped.
+    /// The number of the run's elements that are stopped.
     pub elements: u32,
 }
 
-/// What applying a booking has done, or would do.
+/// The result of applying a booking, or of a dry run.
 #[derive(Clone, Debug, PartialEq, Serialize, Deserialize, ToSchema)]
 pub struct BookingApplied {
     /// Whether the booking is new, changed or unchanged.
@@ -183,14 +184,14 @@ pub struct BookingApplied {
 /// The current or next maintenance of a node.
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize, ToSchema)]
 pub struct MaintenanceView {
-    /// The name of its booking.
+    /// The name of the maintenance booking.
     pub booking: String,
-    /// When it starts and ends.
+    /// The start and end of the maintenance.
     #[serde(flatten)]
     pub window: BookingWindowView,
 }
 
-/// What a booking has held in one month, and what its holder has used of that.
+/// The resources that a booking set aside in one month, and how much of them its holder used.
 #[derive(Clone, Debug, PartialEq, Serialize, Deserialize, ToSchema)]
 pub struct BookingUsageView {
     /// The month in UTC, such as `2027-03`.
@@ -199,14 +200,14 @@ pub struct BookingUsageView {
     pub workspace: String,
     /// The name of the booking.
     pub booking: String,
-    /// Who held it, as text, such as `team nlp`.
+    /// The holder of the booking, as text, such as `team nlp`.
     pub holder: String,
-    /// The GPU-hours that it has held.
+    /// The number of GPU-hours that were booked.
     pub booked_gpu_hours: f64,
-    /// The part of those that the holder's runs have used.
+    /// The number of booked GPU-hours that the holder's runs used.
     pub used_gpu_hours: f64,
-    /// The vCPU-hours that it has held.
+    /// The number of vCPU-hours that were booked.
     pub booked_vcpu_hours: f64,
-    /// The part of those that the holder's runs have used.
+    /// The number of booked vCPU-hours that the holder's runs used.
     pub used_vcpu_hours: f64,
 }

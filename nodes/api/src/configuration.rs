@@ -5,65 +5,67 @@ use serde::{Deserialize, Serialize};
 use serde_json::Value;
 use utoipa::ToSchema;
 
-/// The cluster's configuration, and where the files of controllers say something else.
+/// The cluster's configuration, and the keys in which controllers' configuration files differ from it.
 #[derive(Clone, Debug, PartialEq, Serialize, Deserialize, ToSchema)]
 pub struct ConfigView {
-    /// All keys, with the values that hold.
+    /// All configuration keys, with their effective values.
     pub items: Vec<ConfigItem>,
-    /// Files that disagree with the cluster, or with each other.
+    /// The keys in which configuration files disagree with the cluster, or with each other.
     pub differences: Vec<ConfigDifference>,
-    /// `workers.lost_after` was lowered, and a machine may still have a lease of so many seconds. No node is given up sooner.
+    /// The length in seconds of a longer lease that a machine may still have because `workers.lost_after` was lowered.
+    /// No node is declared lost sooner. Absent if there is no such lease.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub longer_lease_s: Option<u64>,
 }
 
-/// A key with its value.
+/// A configuration key with its effective value.
 #[derive(Clone, Debug, PartialEq, Serialize, Deserialize, ToSchema)]
 pub struct ConfigItem {
-    /// Such as `retention.days` or `environments.NAME`.
+    /// The key, such as `retention.days` or `environments.NAME`.
     pub key: String,
-    /// A number, a boolean or an object. Passwords in URLs are hidden.
+    /// The value: a number, a boolean or an object. Passwords in URLs are hidden.
     pub value: Value,
     /// Where the value comes from.
     pub source: ConfigSource,
-    /// The controller whose file has given it.
+    /// The ID of the controller whose configuration file supplied the value.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub controller: Option<u64>,
-    /// When the cluster has got it.
+    /// The time at which the cluster received the value.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub changed_at: Option<Timestamp>,
 }
 
-/// Where a value comes from.
+/// The source of a configuration value.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, Serialize, Deserialize, ToSchema)]
 #[serde(rename_all = "snake_case")]
 pub enum ConfigSource {
-    /// Nothing sets the key.
+    /// The key is not set, so it has its default value.
     Default,
-    /// The file of a controller. Without `controller`, each follows its own, because not all are upgraded.
+    /// The value comes from a controller's configuration file. If `controller` is absent, each controller uses its own
+    /// file, because not all of them are upgraded.
     File,
-    /// A user has set it.
+    /// A user set the value.
     Set,
 }
 
-/// A key in which a controller's file disagrees.
+/// A key in which a controller's configuration file disagrees with the cluster or with another file.
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize, ToSchema)]
 pub struct ConfigDifference {
-    /// The key, as in the file.
+    /// The key, as it is spelled in the file.
     pub key: String,
-    /// The controllers whose files are concerned.
+    /// The IDs of the controllers whose files are affected.
     pub controllers: Vec<u64>,
-    /// What differs, for people.
+    /// A human-readable description of the difference.
     pub text: String,
-    /// How to end the difference.
+    /// Advice on how to resolve the difference.
     pub remedy: String,
 }
 
-/// A change of one key.
+/// A request to change one configuration key.
 #[derive(Clone, Debug, Serialize, Deserialize, ToSchema)]
 #[serde(deny_unknown_fields)]
 pub struct ConfigPut {
-    /// Such as `retention.days` or `environments.NAME`.
+    /// The key, such as `retention.days` or `environments.NAME`.
     pub key: String,
     /// The new value; `null` restores the default.
     pub value: Value,

@@ -4,11 +4,12 @@ use serde::{Deserialize, Serialize};
 use std::fmt;
 use utoipa::ToSchema;
 
-/// If a user's request has this header, the answer has it too: the HTTPS URLs of the other controllers, separated by commas.
+/// The header that lists the HTTPS URLs of the other controllers, separated by commas. A response has it if the user's
+/// request does.
 pub const CONTROLLERS_HEADER: &str = "tidegate-controllers";
 
-/// Comes with [`CONTROLLERS_HEADER`] from a restored cluster that has taken over: a number that rises with each restore. A
-/// controller refuses a request that has a higher one than its own.
+/// The header that a restored cluster sends with [`CONTROLLERS_HEADER`] once it has taken over. Its value increases
+/// with each restore. A controller refuses a request whose value is higher than its own.
 pub const RESTORED_HEADER: &str = "tidegate-restored";
 
 /// A controller of the cluster.
@@ -16,7 +17,7 @@ pub const RESTORED_HEADER: &str = "tidegate-restored";
 pub struct ControllerView {
     /// The controller's number. It is never given to another controller.
     pub id: u64,
-    /// `ip:port` at which nodes and other controllers reach it. Empty until the controller has connected once.
+    /// The `ip:port` at which nodes and other controllers reach the controller. Empty until it has connected once.
     pub address: String,
     /// Base URL of the controller's HTTP server. Empty if it has none.
     pub http: String,
@@ -24,14 +25,14 @@ pub struct ControllerView {
     pub role: ControllerRole,
     /// Whether this controller is the leader.
     pub leader: bool,
-    /// Index of the last log entry that the controller is known to have. Absent if the answering controller does
+    /// The index of the last log entry that the controller is known to have. Absent if the responding controller does
     /// not know it.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub matched: Option<u64>,
-    /// Number of log entries that the controller still lacks.
+    /// The number of log entries that the controller is missing.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub lag: Option<u64>,
-    /// Whether the leader has heard from the controller within the last election time-out.
+    /// Whether the leader has received a message from the controller within the last election timeout.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub heard: Option<bool>,
     /// Number of the controller that this one replaces. The old one is removed once this one votes.
@@ -40,7 +41,8 @@ pub struct ControllerView {
     /// The highest machine version that the controller's program supports. 0 until the controller has connected once.
     #[serde(default)]
     pub supports: u32,
-    /// What the controller lacked when the leader last compared the controllers. Absent if it did not answer, and until then.
+    /// The data that the controller was missing when the leader last compared the controllers. Absent before the first
+    /// comparison, and if the controller did not respond.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub missing: Option<MissingData>,
     /// Why a joining controller does not vote yet, or a leaving one is not removed yet.
@@ -48,14 +50,15 @@ pub struct ControllerView {
     pub waiting: Option<String>,
 }
 
-/// What a controller lacks beside log entries.
+/// The data that a controller is missing, other than log entries.
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize, ToSchema)]
 pub struct MissingData {
     /// Number of files (code, inputs, logs, outputs, checkpoints) that are still to be copied from other controllers.
     pub files: u64,
     /// Whether a part of run history is still to be copied.
     pub history: bool,
-    /// Number of files that runs refer to, and that no connected controller has. No change of members waits for them.
+    /// The number of files that runs refer to, but that no connected controller has. Membership changes do not wait for
+    /// these files.
     pub lost_files: u64,
     /// Why files cannot be copied to the controller.
     #[serde(default, skip_serializing_if = "Option::is_none")]
@@ -66,13 +69,13 @@ pub struct MissingData {
 #[derive(Clone, Copy, Debug, PartialEq, Eq, Hash, Serialize, Deserialize, ToSchema)]
 #[serde(rename_all = "snake_case")]
 pub enum ControllerRole {
-    /// Votes in elections.
+    /// The controller votes in elections.
     Voter,
-    /// Receives the log and never votes.
+    /// The controller receives the log, but never votes.
     Learner,
-    /// Was invited and has not caught up yet.
+    /// The controller was invited and has not caught up yet.
     Joining,
-    /// Is being removed.
+    /// The controller is being removed.
     Leaving,
 }
 
@@ -109,25 +112,26 @@ impl Default for Invite {
     }
 }
 
-/// How to drain the cluster.
+/// A request to drain the cluster.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq, Serialize, Deserialize, ToSchema)]
 #[serde(deny_unknown_fields)]
 pub struct Drain {
     /// `true`: stop running attempts now; they are queued again. `false` (default): wait until they end.
     #[serde(default)]
     pub force: bool,
-    /// How long the drain lasts. If absent, it ends when the leader changes or restarts, which suits a shutdown.
+    /// The event that ends the drain. If absent, the drain ends when the leader changes or restarts, which suits a
+    /// shutdown.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub until: Option<DrainEnd>,
 }
 
-/// What ends a drain that outlasts its leader.
+/// The event that ends a drain which persists across changes of leader.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, Serialize, Deserialize, ToSchema)]
 #[serde(rename_all = "snake_case")]
 pub enum DrainEnd {
-    /// `POST /api/v1/resume`, or a restart of the whole cluster.
+    /// The drain ends with `POST /api/v1/resume`, or with a restart of the whole cluster.
     Restart,
-    /// Only `POST /api/v1/resume`.
+    /// The drain ends only with `POST /api/v1/resume`.
     Resume,
 }
 
@@ -136,6 +140,6 @@ pub enum DrainEnd {
 pub struct DrainView {
     /// `true` while the leader starts no new runs.
     pub draining: bool,
-    /// Number of nodes that are still there. `GET /api/v1/status` shows how it falls.
+    /// The number of nodes that remain. Poll `GET /api/v1/status` to follow it.
     pub nodes: u64,
 }

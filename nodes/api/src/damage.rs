@@ -4,65 +4,67 @@ use crate::BlockageSubject;
 use serde::{Deserialize, Serialize};
 use utoipa::ToSchema;
 
-/// The damage that one controller knows of.
+/// The damaged and missing data that one controller has detected.
 #[derive(Clone, Debug, Default, PartialEq, Eq, Serialize, Deserialize, ToSchema)]
 pub struct DamageView {
-    /// What is wrong with its run history, until that is replaced.
+    /// A description of the damage to the controller's run history. Null if there is none, or once the history is
+    /// replaced.
     pub history: Option<String>,
-    /// The damaged file of run history that it has replaced, until an operator deletes that file.
+    /// The damaged run history file that the controller has replaced. Null if there is none, or once an operator
+    /// deletes the file.
     pub replaced_history: Option<String>,
-    /// Why its last scrub has stopped.
+    /// The error that stopped the controller's last scrub. Null if there was none.
     pub scrub_error: Option<String>,
-    /// When a scrub has last read everything, in seconds since 1970.
+    /// The time at which a scrub last read all data, in seconds since the Unix epoch. Null if none has.
     pub scrubbed: Option<i64>,
-    /// The stored files that it lacks, in groups that are not empty.
+    /// The controller's missing and damaged files, in groups. Empty groups are left out.
     pub groups: Vec<DamagedFiles>,
 }
 
-/// Stored files with the same trouble.
+/// A group of stored files that have the same kind of damage and the same repair state.
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize, ToSchema)]
 pub struct DamagedFiles {
-    /// What can be done about them.
+    /// The repair state of the files.
     pub state: RepairState,
-    /// True if they are gone, and false if their content is damaged.
+    /// `true` if the files are missing, and `false` if their content is damaged.
     pub is_missing: bool,
-    /// How many there are.
+    /// The number of files in the group.
     pub count: u64,
-    /// The first hundred.
+    /// The first 100 files of the group.
     pub files: Vec<DamagedFileView>,
 }
 
-/// A stored file that a controller lacks.
+/// A stored file that is missing or damaged on a controller.
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize, ToSchema)]
 pub struct DamagedFileView {
-    /// Its SHA-256 digest, as `sha256sum` prints it.
+    /// The file's SHA-256 digest, as `sha256sum` prints it.
     pub digest: String,
-    /// Up to twenty runs and assets that need it.
+    /// Up to 20 runs and assets that need the file.
     pub needed_by: Vec<BlockageSubject>,
 }
 
-/// How far the repair of a file has come.
+/// The repair state of a missing or damaged file.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord, Serialize, Deserialize, ToSchema)]
 #[serde(rename_all = "snake_case")]
 pub enum RepairState {
-    /// It is needed, and no controller has it.
+    /// The file is needed, and no controller has it.
     Lost,
-    /// Another controller may have it.
+    /// Another controller may have the file.
     Pending,
-    /// No controller has it, but nothing needs it.
+    /// No controller has the file, but nothing needs it.
     Unneeded,
-    /// An operator has acknowledged its loss.
+    /// An operator has acknowledged the loss of the file.
     Acknowledged,
 }
 
-/// Lost files that the cluster is to go on without.
+/// A request to acknowledge lost files, so that the cluster continues without them.
 #[derive(Clone, Debug, Default, PartialEq, Eq, Serialize, Deserialize, ToSchema)]
 #[serde(deny_unknown_fields)]
 pub struct LossAcknowledgement {
-    /// Their SHA-256 digests, as `sha256sum` prints them.
+    /// The SHA-256 digests of the files, as `sha256sum` prints them.
     #[serde(default)]
     pub digests: Vec<String>,
-    /// In place of `digests`: all files that are lost now.
+    /// Whether to acknowledge all files that are currently lost. Use this instead of `digests`.
     #[serde(default)]
     pub all: bool,
 }
@@ -70,6 +72,6 @@ pub struct LossAcknowledgement {
 /// The result of acknowledging losses.
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize, ToSchema)]
 pub struct LossesAcknowledged {
-    /// How many files the request has covered.
+    /// The number of files that the request covered.
     pub files: u64,
 }

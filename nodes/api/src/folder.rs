@@ -10,6 +10,6 @@ pub struct UploadedFolder {
     pub path: String,
     /// Number of files.
     pub files: u64,
-    /// Total size of all files.
+    /// The total size of all files, in bytes.
     pub bytes: u64,
 }

@@ -4,12 +4,12 @@ use serde::{Deserialize, Serialize};
 use std::fmt;
 use utoipa::ToSchema;
 
-/// One GPU of a node. What is not known about it is absent.
+/// One GPU of a node. Fields whose values are unknown are absent.
 #[derive(Clone, Debug, PartialEq, Serialize, Deserialize, ToSchema)]
 pub struct GpuView {
     /// The node that has the GPU.
     pub node: String,
-    /// The name of the node's machine, if it joined by itself.
+    /// The name of the node's machine. Absent unless the machine joined with a token.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub machine: Option<String>,
     /// The pool of the node.
@@ -21,13 +21,13 @@ pub struct GpuView {
     /// The GPU's index in `nvidia-smi`. It differs from `device` if the node offers only some GPUs of its machine.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub index: Option<u32>,
-    /// The driver's identifier.
+    /// The identifier that the driver reports for the GPU.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub uuid: Option<String>,
     /// The model, as the driver, the machine's `gpu` label or the VM size names it.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub model: Option<String>,
-    /// All memory of the GPU in MiB.
+    /// The GPU's total memory, in MiB.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub total_memory_mib: Option<u64>,
     /// The numbers of the node's GPUs to which this one has a direct link, such as NVLink.
@@ -43,7 +43,7 @@ pub struct GpuView {
     pub free: f64,
     /// The runs that hold the GPU, or a fraction of it.
     pub holders: Vec<GpuHolderView>,
-    /// The share of the time in which the GPU was busy, from 0 to 100.
+    /// The percentage of time in which the GPU was busy, from 0 to 100.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub load_percent: Option<u64>,
     /// The GPU memory that all processes use, in MiB.
@@ -77,7 +77,7 @@ pub struct GpuIssueView {
     pub reason: Option<String>,
 }
 
-/// The state of a GPU. If several apply, it has the first of them.
+/// The state of a GPU. If several states apply, the first in this list is reported.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord, Serialize, Deserialize, ToSchema)]
 #[serde(rename_all = "snake_case")]
 pub enum GpuState {
@@ -85,11 +85,11 @@ pub enum GpuState {
     Unhealthy,
     /// An operator has drained the GPU, so it gets no new run.
     Drained,
-    /// A process outside Tidegate uses the GPU. Depending on the pool, it is taken last or not at all.
+    /// A process outside Tidegate uses the GPU. Depending on the pool, the GPU is allocated last or not at all.
     Foreign,
     /// A run holds the GPU, or a fraction of it.
     Busy,
-    /// The node takes no runs at the moment.
+    /// The GPU's node is not accepting runs at the moment.
     Unavailable,
     /// A run can start on the GPU.
     Free,

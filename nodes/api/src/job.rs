@@ -9,7 +9,7 @@ use utoipa::{PartialSchema, ToSchema};
 /// The schemas to which others refer by name.
 type NamedSchemas = Vec<(String, RefOr<Schema>)>;
 
-/// Stands for a job in the schemas of requests.
+/// A marker type that represents a job in the schemas of requests.
 pub(crate) struct Job;
 
 impl PartialSchema for Job {

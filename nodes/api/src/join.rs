@@ -7,7 +7,7 @@ use std::collections::BTreeMap;
 use std::fmt;
 use utoipa::ToSchema;
 
-/// What a join token admits.
+/// The kind of member that a join token admits.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, Serialize, Deserialize, ToSchema)]
 #[serde(rename_all = "snake_case")]
 pub enum Joins {
@@ -26,7 +26,7 @@ impl fmt::Display for Joins {
     }
 }
 
-/// What each node of a pool offers.
+/// The resources that a node offers, or that a machine has.
 #[derive(Clone, Copy, Debug, PartialEq, Serialize, Deserialize, ToSchema)]
 #[serde(deny_unknown_fields)]
 pub struct NodeOffer {
@@ -43,14 +43,14 @@ pub struct NodeOffer {
 #[derive(Clone, Debug, PartialEq, Serialize, Deserialize, ToSchema)]
 #[serde(deny_unknown_fields)]
 pub struct TokenCreate {
-    /// What the token admits.
+    /// The kind of member that the token admits.
     #[serde(rename = "for")]
     pub joins: Joins,
-    /// The pool that machines join. It is made for the first one. Needed for a worker's token.
+    /// The pool that machines join, which is created when the first one joins. Required for a worker's token.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub pool: Option<String>,
-    /// What a node of a new pool offers; a machine that has more is several nodes. If absent, each machine is one node with
-    /// what it has.
+    /// The resources of each node of a new pool. A larger machine is split into several nodes. If absent, each machine
+    /// is one node with all its resources.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub node: Option<NodeOffer>,
     /// `true` (default): a controller votes once it has caught up. `false`: it only receives the log.
@@ -62,7 +62,7 @@ pub struct TokenCreate {
     /// Seconds until the token expires; 3600 if absent.
     #[serde(default = "default_ttl")]
     pub ttl_s: u64,
-    /// How often the token can be used; 1 if absent.
+    /// The number of times that the token can be used; 1 if absent.
     #[serde(default = "default_uses")]
     pub uses: u32,
     /// URLs at which the controllers are reached, if they differ from those in `GET /controllers`.
@@ -82,12 +82,12 @@ fn default_uses() -> u32 {
     1
 }
 
-/// A join token that can be used, without its secret.
+/// A valid join token, without its secret.
 #[derive(Clone, Debug, PartialEq, Serialize, Deserialize, ToSchema)]
 pub struct TokenView {
-    /// The start of the digest of the token's secret.
+    /// The token's ID, which is a prefix of the digest of its secret.
     pub id: String,
-    /// What the token admits.
+    /// The kind of member that the token admits.
     #[serde(rename = "for")]
     pub joins: Joins,
     /// The workspace that owns the pool.
@@ -96,7 +96,7 @@ pub struct TokenView {
     /// The pool that machines join.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub pool: Option<String>,
-    /// What a node offers if the pool is made for the first machine.
+    /// The resources of each node, if the pool is created when the first machine joins.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub node: Option<NodeOffer>,
     /// Number of the controller that the new one replaces. It is removed once the new one votes and has all files.
@@ -105,33 +105,33 @@ pub struct TokenView {
     /// When the token expires.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub expires_at: Option<Timestamp>,
-    /// How often it can still be used.
+    /// The number of times that the token can still be used.
     pub uses: u32,
 }
 
-/// A new join token. It cannot be read again.
+/// A new join token. Its secret cannot be retrieved again.
 #[derive(Clone, Serialize, Deserialize, ToSchema)]
 pub struct CreatedToken {
-    /// The text for `tidegate worker join` or `tidegate controller join`. It is secret until the token has expired.
+    /// The token to pass to `tidegate worker join` or `tidegate controller join`. Keep it secret until it has expired.
     pub token: String,
     /// The token without its secret.
     pub view: TokenView,
     /// The controllers' URLs in the token.
     pub servers: Vec<String>,
-    /// The program for machines without one.
+    /// The download of the `tidegate` program, for machines that do not have it.
     pub program: ProgramView,
 }
 
-/// The program that the controllers run.
+/// The download of the program that the controllers run.
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize, ToSchema)]
 pub struct ProgramView {
-    /// Where it can be downloaded without a token.
+    /// The URL from which the program can be downloaded without a token.
     pub url: String,
     /// SHA-256 of the file, in hexadecimal digits.
     pub sha256: String,
 }
 
-/// A request to join. It needs no client token.
+/// A request by a machine or a controller to join the cluster. It needs no client token.
 #[derive(Clone, Serialize, Deserialize, ToSchema)]
 #[serde(deny_unknown_fields)]
 pub struct JoinRequest {
@@ -142,40 +142,40 @@ pub struct JoinRequest {
     pub machine: Option<MachineRequest>,
 }
 
-/// A machine that asks to join a pool.
+/// A machine that requests to join a pool.
 #[derive(Clone, Debug, PartialEq, Serialize, Deserialize, ToSchema)]
 #[serde(deny_unknown_fields)]
 pub struct MachineRequest {
-    /// Usually the host name.
+    /// The name of the machine, which is usually its host name.
     pub name: String,
     /// A request for a certificate (PKCS #10) in PEM format, signed with the machine's ECDSA key on the curve P-256.
     pub request: String,
-    /// What the machine has.
+    /// The machine's resources.
     pub has: NodeOffer,
-    /// Names with values, such as `gpu` with the GPU model. Runs can require them.
+    /// The machine's labels, such as `gpu` with the GPU model. Runs can require them.
     #[serde(default)]
     pub labels: BTreeMap<String, String>,
-    /// The `accelerator` of an earlier answer, if `has` counts its devices as GPUs.
+    /// The `accelerator` of an earlier response, if `has` counts that accelerator's devices as GPUs.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub accelerator: Option<Value>,
 }
 
-/// What a machine or controller needs as a member.
+/// The response to a join request, with what the machine or controller needs to act as a member.
 #[derive(Clone, Serialize, Deserialize, ToSchema)]
 pub struct JoinAnswer {
-    /// For a machine.
+    /// The membership of the machine. Present only if a machine has joined.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub machine: Option<MachineMember>,
-    /// For a controller.
+    /// The membership of the controller. Present only if a controller has joined.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub controller: Option<ControllerMember>,
-    /// In place of both: the accelerator that the pool names. The token is not used yet; the machine counts these devices, and
-    /// asks again.
+    /// The accelerator that the pool specifies, sent instead of `machine` and `controller`. The token has not been used
+    /// yet: the machine must count these devices and repeat the request.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub accelerator: Option<Value>,
 }
 
-/// The membership of a machine.
+/// The identity, certificates and settings of a machine that has joined.
 #[derive(Clone, Debug, PartialEq, Serialize, Deserialize, ToSchema)]
 pub struct MachineMember {
     /// Name of the cluster, as in its certificates.
@@ -186,15 +186,15 @@ pub struct MachineMember {
     pub workspace: String,
     /// The pool that the machine belongs to.
     pub pool: String,
-    /// What each of its nodes offers.
+    /// The resources that each of the machine's nodes offers.
     pub offers: NodeOffer,
-    /// The nodes that the machine is.
+    /// The nodes into which the machine is divided.
     pub nodes: Vec<MemberNode>,
     /// `ip:port` of each controller, for agents.
     pub controllers: Vec<String>,
     /// URLs of the controllers.
     pub servers: Vec<String>,
-    /// Runs of a machine that is silent for this many seconds are queued again.
+    /// The number of seconds without contact after which the machine's runs are queued again.
     pub lost_after_s: f64,
     /// Settings for the agents, from the controllers' configuration.
     #[serde(default)]
@@ -206,11 +206,11 @@ pub struct MachineMember {
 pub struct MemberNode {
     /// The node's number: 5 for `n5`.
     pub node: u64,
-    /// Its certificate in PEM format.
+    /// The node's certificate, in PEM format.
     pub certificate: String,
 }
 
-/// The membership of a controller.
+/// The credentials of a controller that has joined.
 #[derive(Clone, Serialize, Deserialize, ToSchema)]
 pub struct ControllerMember {
     /// The join bundle, which has the key of the cluster's CA.
@@ -223,13 +223,13 @@ pub struct ControllerMember {
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize, ToSchema)]
 #[serde(deny_unknown_fields)]
 pub struct RenewRequest {
-    /// As in `POST /join`, signed with the same key.
+    /// A certificate signing request as in `POST /join`, signed with the same key.
     pub request: String,
 }
 
-/// The present membership of a machine, with new certificates.
+/// The current membership of a machine, with new certificates.
 #[derive(Clone, Debug, PartialEq, Serialize, Deserialize, ToSchema)]
 pub struct RenewAnswer {
-    /// As in the answer of `POST /join`.
+    /// The membership, as in the response to `POST /join`.
     pub machine: MachineMember,
 }

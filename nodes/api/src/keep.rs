@@ -4,14 +4,15 @@ use crate::times::Timestamp;
 use serde::{Deserialize, Serialize};
 use utoipa::ToSchema;
 
-/// How long to keep a run after its end.
+/// A request to set how long a run is kept after it has ended.
 #[derive(Clone, Debug, Default, PartialEq, Eq, Serialize, Deserialize, ToSchema)]
 #[serde(deny_unknown_fields)]
 pub struct KeepRequest {
-    /// A date (the run is kept to its end, in UTC) or a time in RFC 3339. Absent: the run is kept for ever.
+    /// The time until which the run is kept: a time in RFC 3339, or a date, which means the end of that day in UTC. If
+    /// absent, the run is kept for ever.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub until: Option<String>,
-    /// `true`: remove the run when other runs of its age are removed. Not together with `until`.
+    /// If `true`, the run is removed when other runs of its age are. Cannot be combined with `until`.
     #[serde(default, skip_serializing_if = "std::ops::Not::not")]
     pub no_longer: bool,
 }

@@ -5,8 +5,8 @@ use serde_json::Value;
 use std::collections::BTreeMap;
 use utoipa::ToSchema;
 
-/// A job has a property of this name for each input that is a registered model. The input's name follows, and the value is
-/// `NAME:VERSION`.
+/// The prefix of the property that a job has for each input that is a registered model. The input's name follows the
+/// prefix, and the value is `NAME:VERSION`.
 pub const MODEL_PROPERTY: &str = "tidegate.model.";
 
 /// A version of a model, with the keys of Azure ML's model files. `description`, `tags` and `stage` can change later, and are
@@ -14,63 +14,64 @@ pub const MODEL_PROPERTY: &str = "tidegate.model.";
 #[derive(Clone, Debug, Default, PartialEq, Serialize, Deserialize, ToSchema)]
 #[serde(default, deny_unknown_fields)]
 pub struct ModelDefinition {
-    /// `custom_model`, `mlflow_model` or `triton_model`. By default the first, or the second for a run's directory with `MLmodel`.
+    /// The type of the model: `custom_model`, `mlflow_model` or `triton_model`. The default is `mlflow_model` for a
+    /// run's directory that contains `MLmodel`, and otherwise `custom_model`.
     #[serde(rename = "type", skip_serializing_if = "Option::is_none")]
     pub kind: Option<String>,
-    /// The address of an uploaded directory, `azureml://jobs/RUN/outputs/OUTPUT/paths/PATH`, `runs:/RUN/PATH`, or a logged model as
-    /// `models:/m-ID`. Answers have the address of the version's own copy, or none if MLflow's API has registered files that
-    /// are stored elsewhere.
+    /// The address of an uploaded directory, `azureml://jobs/RUN/outputs/OUTPUT/paths/PATH`, `runs:/RUN/PATH`, or a
+    /// logged model as `models:/m-ID`. In responses, this is the address of the version's own copy, and is absent if
+    /// MLflow's API registered files that are stored elsewhere.
     #[serde(skip_serializing_if = "Option::is_none")]
     pub path: Option<String>,
-    /// The model is the only file of that directory, and jobs get the path of the file.
+    /// `true` if the model is the only file in the directory `path`. Jobs then receive the path of the file.
     #[serde(skip_serializing_if = "std::ops::Not::not")]
     pub is_file: bool,
-    /// What it is for.
+    /// A description of the version.
     #[serde(skip_serializing_if = "Option::is_none")]
     pub description: Option<String>,
-    /// Tags to set. Others stay.
+    /// The tags to set. Other tags are kept.
     #[serde(skip_serializing_if = "BTreeMap::is_empty")]
     #[schema(value_type = Object)]
     pub tags: BTreeMap<String, Value>,
-    /// Such as `Production`.
+    /// The stage of the version, such as `Production`.
     #[serde(skip_serializing_if = "Option::is_none")]
     pub stage: Option<String>,
-    /// Like tags, but they never change.
+    /// Key-value pairs that, unlike tags, never change.
     #[serde(skip_serializing_if = "BTreeMap::is_empty")]
     #[schema(value_type = Object)]
     pub properties: BTreeMap<String, Value>,
-    /// How libraries load it. Tidegate does not read this.
+    /// The flavors that describe how libraries load the model. Tidegate does not read them.
     #[serde(skip_serializing_if = "BTreeMap::is_empty")]
     #[schema(value_type = Object)]
     pub flavors: BTreeMap<String, Value>,
-    /// Only in answers.
+    /// The origin of the version. Present only in responses.
     #[serde(skip_serializing_if = "Option::is_none")]
     pub lineage: Option<ModelLineage>,
 }
 
-/// Where a version comes from. It outlasts the run.
+/// The origin of a version of a model. It is kept after the run is removed.
 #[derive(Clone, Debug, Default, PartialEq, Serialize, Deserialize, ToSchema)]
 #[serde(default)]
 pub struct ModelLineage {
     /// The path that was registered.
     pub source: String,
-    /// Where the files are, if Tidegate has none and the source is another version or a logged model.
+    /// The location of the files, if Tidegate does not store them and the source is another version or a logged model.
     #[serde(skip_serializing_if = "Option::is_none")]
     pub location: Option<String>,
-    /// The name of the run that made the files.
+    /// The name of the run that produced the files.
     #[serde(skip_serializing_if = "Option::is_none")]
     pub run: Option<String>,
-    /// That run's command.
+    /// The command of the run that produced the files.
     #[serde(skip_serializing_if = "Option::is_none")]
     pub command: Option<String>,
-    /// The address of its code, which the version keeps.
+    /// The address of the run's code, which is kept as long as the version.
     #[serde(skip_serializing_if = "Option::is_none")]
     pub code: Option<String>,
-    /// Its inputs, as values or addresses. The version does not keep their content.
+    /// The run's inputs, as values or addresses. The version does not keep their content.
     #[serde(skip_serializing_if = "BTreeMap::is_empty")]
     #[schema(value_type = Object)]
     pub inputs: BTreeMap<String, Value>,
-    /// Its properties, with the git commit and the models among its inputs.
+    /// The run's properties, including the git commit and the models among its inputs.
     #[serde(skip_serializing_if = "BTreeMap::is_empty")]
     #[schema(value_type = Object)]
     pub properties: BTreeMap<String, Value>,
@@ -85,18 +86,18 @@ pub struct ModelLineage {
     pub model_id: Option<String>,
 }
 
-/// Changes of a version of a model. What is absent stays as it is.
+/// A request to change a version of a model. Absent fields are left unchanged.
 #[derive(Clone, Debug, Default, PartialEq, Eq, Serialize, Deserialize, ToSchema)]
 #[serde(default, deny_unknown_fields)]
 pub struct ModelChange {
-    /// Aliases that mean this version from now on.
+    /// The aliases to point at this version.
     pub aliases: Vec<String>,
-    /// Aliases that it loses.
+    /// The aliases to remove from this version.
     pub remove_aliases: Vec<String>,
-    /// `None`, `Staging`, `Production` or `Archived`.
+    /// The new stage: `None`, `Staging`, `Production` or `Archived`.
     pub stage: Option<String>,
-    /// Tags to set. One without a value is removed.
+    /// The tags to set. A tag whose value is null is removed.
     pub tags: BTreeMap<String, Option<String>>,
-    /// What it is for.
+    /// The new description of the version.
     pub description: Option<String>,
 }

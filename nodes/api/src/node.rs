@@ -36,16 +36,18 @@ pub struct NodeView {
     /// Address at which other nodes reach this one.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub address: Option<String>,
-    /// The cloud's id of a rented VM, once it is created.
+    /// The cloud's ID of a rented VM. Absent until the VM is created.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub vm: Option<String>,
-    /// What a rented VM costs an hour in US dollars, as when it was requested. Absent if that is unknown.
+    /// The hourly price of a rented VM in US dollars, at the time when it was requested. Absent if the price is
+    /// unknown.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub hourly_price: Option<f64>,
-    /// Name of the machine, if it joined by itself. A machine can be several nodes.
+    /// The name of the node's machine. Absent unless the machine joined with a token. One machine can have several
+    /// nodes.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub machine: Option<String>,
-    /// Labels of such a machine, such as `gpu` with the model of its GPUs. Runs can require them.
+    /// The labels of the node's machine, such as `gpu` with the model of its GPUs. Runs can require them.
     #[serde(default, skip_serializing_if = "BTreeMap::is_empty")]
     pub labels: BTreeMap<String, String>,
     /// Number of free vCPU.
@@ -79,27 +81,29 @@ pub struct NodeView {
     /// The node's current or next maintenance. During it, the node's state is `drained`.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub maintenance: Option<crate::booking::MaintenanceView>,
-    /// What is in use now. Only while the node's agent is connected.
+    /// The node's current resource usage. Present only while its agent is connected.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub usage: Option<NodeUseView>,
-    /// Version of the node's agent. Only while it is connected.
+    /// The version of the node's agent. Present only while the agent is connected.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub version: Option<String>,
-    /// The evidence, while the node is quarantined because runs fail or stall there far more often than elsewhere.
+    /// The evidence that runs fail or stall on this node far more often than elsewhere. Present only while the node is
+    /// quarantined.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub quarantine: Option<QuarantineView>,
 }
 
-/// Why a node is quarantined. An attempt of a distributed run counts once, and so do the repeated failures of a run.
+/// The evidence for a node's quarantine. An attempt of a distributed run counts once, and so do the repeated failures
+/// of a run.
 #[derive(Clone, Debug, PartialEq, Serialize, Deserialize, ToSchema)]
 pub struct QuarantineView {
     /// Number of attempts that ended on the node, from the earliest incident on.
     pub attempts: u32,
-    /// How many of those failed or stalled.
+    /// The number of `attempts` that failed or stalled.
     pub failures: u32,
     /// Number of recent attempts on the rest of the pool.
     pub attempts_elsewhere: u32,
-    /// How many of those failed or stalled.
+    /// The number of `attempts_elsewhere` that failed or stalled.
     pub failures_elsewhere: u32,
     /// The unrelated runs that failed or stalled on the node, the latest first.
     pub incidents: Vec<IncidentView>,
@@ -117,20 +121,20 @@ pub struct IncidentView {
     pub ended: Option<Timestamp>,
 }
 
-/// Why a node is drained, and how long its runs may go on.
+/// A request to drain a node, with an optional reason and deadline.
 #[derive(Clone, Debug, Default, PartialEq, Eq, Serialize, Deserialize, ToSchema)]
 #[serde(deny_unknown_fields)]
 pub struct NodeDrain {
-    /// Lists and explanations show it. May be empty.
+    /// The reason for the drain, which lists and explanations show. May be empty.
     #[serde(default, skip_serializing_if = "String::is_empty")]
     pub reason: String,
-    /// Seconds after which runs that are still there get a notice, and are queued again without losing a try. If absent,
-    /// they end by themselves.
+    /// The number of seconds after which the remaining runs are notified and queued again, without using up a retry. If
+    /// absent, the runs continue until they end.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub deadline_s: Option<u64>,
 }
 
-/// How to evict a node in a drill.
+/// A request to simulate the eviction of a node.
 #[derive(Clone, Copy, Debug, PartialEq, Serialize, Deserialize, ToSchema)]
 #[serde(deny_unknown_fields)]
 pub struct Eviction {
@@ -148,19 +152,19 @@ fn default_notice() -> f64 {
 #[derive(Clone, Copy, Debug, PartialEq, Eq, Hash, Serialize, Deserialize, ToSchema)]
 #[serde(rename_all = "snake_case")]
 pub enum NodeState {
-    /// Requested from the provider; its quota is reserved.
+    /// The node was requested from the provider, and its quota is reserved.
     Requested,
-    /// The provider is creating it.
+    /// The provider is creating the node.
     Booting,
-    /// Ready, with no run on it.
+    /// The node is ready and has no runs.
     Idle,
-    /// Ready, with at least one run on it.
+    /// The node is ready and has at least one run.
     Running,
     /// The agent has been silent for longer than its lease. No new run is placed on the node.
     Silent,
     /// No new run starts on the node. It is released when its runs have ended or were stopped.
     Draining,
-    /// Broken: it cannot execute runs.
+    /// The node is broken and cannot execute runs.
     Unusable,
     /// The node is being released.
     Leaving,

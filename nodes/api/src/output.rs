@@ -3,26 +3,27 @@
 use serde::{Deserialize, Serialize};
 use utoipa::ToSchema;
 
-/// Outputs of a run or of one element, from the attempt that was accepted as its result unless another was asked for.
+/// The outputs of a run or of one element. They come from the attempt whose result was accepted, unless the request
+/// specifies another.
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize, ToSchema)]
 pub struct OutputList {
     /// The run's name.
     pub run: String,
     /// Index of the element.
     pub element: u32,
-    /// Whether the outputs have the files of all instances or elements, and not only those of `element`.
+    /// Whether the outputs contain the files of all instances or elements, rather than only those of `element`.
     #[serde(default, skip_serializing_if = "std::ops::Not::not")]
     pub combined: bool,
     /// Number of the attempt that the outputs are from. Absent while the element has no result.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub attempt: Option<u32>,
-    /// The other attempts that have stored outputs.
+    /// The numbers of the other attempts that have stored outputs.
     #[serde(default, skip_serializing_if = "Vec::is_empty")]
     pub other_attempts: Vec<u32>,
     /// The outputs. `default` holds the directories `outputs/` and `logs/`; the job names the others.
     pub items: Vec<OutputView>,
-    /// The latest whole checkpoint, with the files of all instances. Its tree also has the file `.tidegate-times`. Files that
-    /// are in a datastore are not in the tree: `.tidegate-record` lists them.
+    /// The latest complete checkpoint, with the files of all instances. Its tree also contains the file
+    /// `.tidegate-times`. Files that are in a datastore are not in the tree, but are listed in `.tidegate-record`.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub checkpoint: Option<OutputView>,
 }

@@ -8,7 +8,7 @@ use utoipa::ToSchema;
 pub struct Page<T> {
     /// The items of this page.
     pub items: Vec<T>,
-    /// Pass this as `cursor` to get the next page. Absent on the last page. Its format may change.
+    /// The value to pass as `cursor` to get the next page. Absent on the last page. Its format may change.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub next_cursor: Option<String>,
 }

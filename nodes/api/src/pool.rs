@@ -14,7 +14,8 @@ pub struct PoolView {
     pub is_default: bool,
     /// The workspace that owns the pool.
     pub workspace: String,
-    /// What makes the pool's nodes: `local`, `static` for machines that join, or the account from which they are rented.
+    /// The provider of the pool's nodes: `local`, `static` for machines that join, or the name of the account from
+    /// which they are rented.
     #[serde(default)]
     pub provider: String,
     /// The team whose quota the pool's nodes use. Absent if they use the quota of the whole workspace.
@@ -44,15 +45,16 @@ pub struct PoolView {
     pub size: String,
     /// VM family, by which quota is counted.
     pub family: String,
-    /// `dedicated` or `low_priority`.
+    /// The tier of the pool's nodes: `dedicated` or `low_priority`.
     pub tier: String,
-    /// Number of vCPU per node; with `machine_sizes`, the most that any has.
+    /// The number of vCPU per node. If `machine_sizes` is present, this is the maximum over all nodes.
     pub vcpu: u32,
-    /// Memory per node in MiB; with `machine_sizes`, the most that any has.
+    /// The memory per node in MiB. If `machine_sizes` is present, this is the maximum over all nodes.
     pub memory_mib: u64,
-    /// Number of GPUs per node; with `machine_sizes`, the most that any has.
+    /// The number of GPUs per node. If `machine_sizes` is present, this is the maximum over all nodes.
     pub gpus: f64,
-    /// Only for a pool in which each machine is one node with what it has: their sizes, the smallest first.
+    /// The sizes of the pool's machines, the smallest first. Present only if each machine is one node with all its
+    /// resources.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub machine_sizes: Option<Vec<MachineSizeView>>,
     /// The pool never shrinks below this number of nodes.
@@ -83,7 +85,7 @@ pub struct PoolView {
     /// Why the pool is drained; may be empty. Absent while runs may start in the pool.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub drained: Option<String>,
-    /// Price, image and spending. Only for a pool of rented VMs.
+    /// The price, image and spending of the pool. Present only for a pool of rented VMs.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub rental: Option<crate::provider::RentalView>,
     /// Settings for the pool's provider, as they were given, the rules `on_stall` and `on_idle_gpus`, `fallback_after`,
@@ -125,30 +127,30 @@ impl PoolView {
 /// The machines of a pool that have the same size.
 #[derive(Clone, Copy, Debug, PartialEq, Serialize, Deserialize, ToSchema)]
 pub struct MachineSizeView {
-    /// Number of such machines.
+    /// The number of machines of this size.
     pub count: u32,
-    /// Number of vCPU of each.
+    /// The number of vCPU per machine.
     pub vcpu: u32,
-    /// Memory of each in MiB.
+    /// The memory per machine, in MiB.
     pub memory_mib: u64,
-    /// Number of GPUs of each.
+    /// The number of GPUs per machine.
     pub gpus: f64,
 }
 
 /// Number of nodes in a pool by state.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq, Serialize, Deserialize, ToSchema)]
 pub struct NodeCounts {
-    /// Requested or booting.
+    /// The number of nodes that are requested or booting.
     pub coming: u32,
-    /// Ready, with no run on them.
+    /// The number of ready nodes without a run.
     pub idle: u32,
-    /// Ready, with at least one run on them.
+    /// The number of ready nodes with at least one run.
     pub running: u32,
-    /// Broken, or silent for longer than their lease.
+    /// The number of nodes that are broken, or have been silent for longer than their lease.
     pub unusable: u32,
-    /// Draining or being released.
+    /// The number of nodes that are draining or being released.
     pub leaving: u32,
-    /// Drained by a client. They are kept, and take no new run until they are resumed.
+    /// The number of nodes that a client has drained. They are kept, and accept no new run until they are resumed.
     #[serde(default)]
     pub drained: u32,
 }
@@ -175,7 +177,7 @@ pub struct SizeView {
     pub memory_mib: u64,
     /// Number of GPUs.
     pub gpus: f64,
-    /// The model of the GPUs, if an account's cloud tells it.
+    /// The model of the GPUs. Absent unless an account's cloud reports it.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub gpu_model: Option<String>,
     /// Price per hour in US dollars. Absent if it is unknown.

@@ -11,17 +11,17 @@ pub struct Problem {
     #[serde(rename = "type")]
     #[schema(value_type = String)]
     pub kind: Box<str>,
-    /// Short text for the kind of problem.
+    /// A short title for the kind of problem.
     #[schema(value_type = String)]
     pub title: Box<str>,
     /// The HTTP status code.
     pub status: u16,
     /// What went wrong in this request, and what to do.
     pub detail: String,
-    /// What to do, if there is advice. `detail` ends with a semicolon and this text.
+    /// Advice on what to do. If present, `detail` ends with a semicolon and this text.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub hint: Option<String>,
-    /// The step that the hint asks for, as an object. The key `kind` names it; later releases add kinds.
+    /// The action that `hint` recommends, as an object whose key `kind` identifies it. Later releases may add kinds.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     #[schema(value_type = Option<Object>)]
     pub action: Option<serde_json::Value>,

@@ -8,22 +8,22 @@ use utoipa::{IntoParams, ToSchema};
 /// An account from which pools rent VMs.
 #[derive(Clone, Debug, PartialEq, Serialize, Deserialize, ToSchema)]
 pub struct ProviderView {
-    /// Its name in the controller's file.
+    /// The name of the account in the controller's configuration file.
     pub name: String,
     /// The kind of cloud and the region, such as `ec2 us-east-1`.
     pub location: String,
-    /// The value of the tag `tidegate-owner` on all that this cluster creates there.
+    /// The value of the tag `tidegate-owner` on all resources that this cluster creates in the account.
     pub owner: String,
     /// Number of VMs that exist or were requested.
     pub vms: u32,
-    /// The most VMs that the account may have.
+    /// The maximum number of VMs that the account may have.
     pub max_vms: u32,
-    /// What the account spends, and may.
+    /// The account's spending and its limits.
     pub spending: SpendingView,
     /// Why the leader cannot list or delete VMs. Absent while it can.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub problem: Option<String>,
-    /// Since when that is so.
+    /// The time since which `problem` has persisted.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub problem_since: Option<Timestamp>,
     /// Seconds since the oldest VM that is still billed was released; 0 if there is none.
@@ -31,49 +31,49 @@ pub struct ProviderView {
     pub longest_deletion_s: u64,
 }
 
-/// What a pool or an account spends, and may.
+/// The spending of a pool or an account, and its limits, in US dollars.
 #[derive(Clone, Copy, Debug, PartialEq, Serialize, Deserialize, ToSchema)]
 pub struct SpendingView {
-    /// The sum of the hourly prices of its VMs.
+    /// The sum of the hourly prices of all VMs of the pool or account.
     pub hourly_cost: f64,
-    /// The limit on that sum.
+    /// The limit on `hourly_cost`. Absent if there is none.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub max_hourly_cost: Option<f64>,
     /// The cost of this calendar month in UTC, so far.
     pub monthly_cost: f64,
-    /// The limit on that cost.
+    /// The limit on `monthly_cost`. Absent if there is none.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub max_monthly_cost: Option<f64>,
-    /// Whether active runs are stopped and held at that limit.
+    /// Whether active runs are stopped and held when `max_monthly_cost` is reached.
     #[serde(default, skip_serializing_if = "std::ops::Not::not")]
     pub stop_at_limit: bool,
 }
 
-/// What only a pool of rented VMs has.
+/// The settings and spending that are specific to a pool of rented VMs.
 #[derive(Clone, Debug, PartialEq, Serialize, Deserialize, ToSchema)]
 pub struct RentalView {
-    /// The price of the next VM with its disk and address. Absent if it is unknown.
+    /// The hourly price of the next VM with its disk and address, in US dollars. Absent if it is unknown.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub hourly_price: Option<f64>,
     /// The image of the next VM; empty for the provider's default.
     pub image: String,
-    /// Why the VM that tried the pool's new image did not join. The pool goes on with its former image.
+    /// The reason why the VM that tested the pool's new image did not join. The pool keeps using its previous image.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub image_failure: Option<String>,
-    /// What the pool spends, and may.
+    /// The pool's spending and its limits.
     pub spending: SpendingView,
-    /// The tags that the pool gives its VMs, beside those of the account.
+    /// The tags that the pool sets on its VMs, in addition to those of the account.
     #[serde(default, skip_serializing_if = "BTreeMap::is_empty")]
     pub tags: BTreeMap<String, String>,
-    /// What the pool's settings may not intend. Only the response to a `PUT` has this.
+    /// Warnings about settings of the pool that may be unintended. Present only in the response to a `PUT`.
     #[serde(default, skip_serializing_if = "Vec::is_empty")]
     pub warnings: Vec<String>,
 }
 
-/// The console of a VM that did not join.
+/// The console output of a VM that did not join.
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize, ToSchema)]
 pub struct BootLogView {
-    /// All that the cloud had of it, up to the last 4 MiB.
+    /// The console output that the cloud returned, limited to the last 4 MiB.
     pub log: String,
 }
 
@@ -82,21 +82,21 @@ pub struct BootLogView {
 pub struct ProviderFinding {
     /// What was checked, such as `credentials` or `quota`.
     pub subject: String,
-    /// `ok`, `warning` or `failed`.
+    /// The result of the check: `ok`, `warning` or `failed`.
     pub result: String,
     /// What was found, and what to do.
     pub text: String,
 }
 
-/// The VMs of another cluster that are to be deleted.
+/// A request to delete the VMs of another cluster.
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize, ToSchema)]
 #[serde(deny_unknown_fields)]
 pub struct ForeignVms {
-    /// The value of their tag `tidegate-owner`, as a check of the account shows it.
+    /// The value of the VMs' tag `tidegate-owner`, as a check of the account shows it.
     pub owner: String,
 }
 
-/// What a report of cost has a row for.
+/// The grouping of the rows in a cost report.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq, Serialize, Deserialize, ToSchema)]
 #[serde(rename_all = "snake_case")]
 pub enum CostGroup {
@@ -105,72 +105,73 @@ pub enum CostGroup {
     Pool,
     /// One row for each account.
     Provider,
-    /// Each team of a workspace.
+    /// One row for each team of a workspace.
     Team,
-    /// Each user. Boots and idle time belong to none.
+    /// One row for each user. Boot time and idle time belong to no user.
     User,
-    /// Each run that is remembered, with its whole cost.
+    /// One row for each run that is still kept, with its total cost.
     Run,
-    /// Each day in UTC.
+    /// One row for each day in UTC.
     Day,
-    /// Each experiment, with the whole cost of its runs that are remembered.
+    /// One row for each experiment, with the total cost of its runs that are still kept.
     Experiment,
 }
 
-/// What a report of cost covers.
+/// The query parameters of a cost report.
 #[derive(Clone, Debug, Default, Deserialize, IntoParams)]
 #[into_params(parameter_in = Query)]
 pub struct CostQuery {
-    /// Only this workspace.
+    /// Limits the report to this workspace.
     pub workspace: Option<String>,
-    /// What each row is; `pool` if absent.
+    /// The grouping of the rows; `pool` if absent.
     #[param(inline)]
     pub by: Option<CostGroup>,
-    /// A year, month or day in UTC, such as `2027-03`; days such as `2027-03-01..2027-03-07`; or `all`. This month if absent.
-    /// Not with `by=run` and `by=experiment`.
+    /// The period to report: a year, month or day in UTC, such as `2027-03`; a range of days, such as
+    /// `2027-03-01..2027-03-07`; or `all`. Defaults to the current month. Cannot be combined with `by=run` or
+    /// `by=experiment`.
     pub period: Option<String>,
-    /// The most rows: 1 to 10000, 100 if absent.
+    /// The maximum number of rows: 1 to 10000, 100 if absent.
     pub limit: Option<usize>,
 }
 
-/// What rented VMs have cost.
+/// A report of the cost of rented VMs.
 #[derive(Clone, Debug, PartialEq, Serialize, Deserialize, ToSchema)]
 pub struct CostReport {
-    /// The year, month or day, or `all`.
+    /// The period that the report covers: a year, month or day, or `all`.
     pub period: String,
-    /// The dearest first; days in their order.
+    /// The rows, starting with the most expensive. Days are in chronological order.
     pub items: Vec<CostRow>,
     /// Number of rows beyond the limit.
     pub omitted: u64,
-    /// The sum of all rows, also of the omitted ones.
+    /// The sum of all rows, including the omitted ones.
     pub total: CostView,
 }
 
-/// One row of a report.
+/// One row of a cost report.
 #[derive(Clone, Debug, PartialEq, Serialize, Deserialize, ToSchema)]
 pub struct CostRow {
     /// The workspace of the pool, team or run.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub workspace: Option<String>,
-    /// The pool, provider, team, user, run or day. Empty for what belongs to no team or user.
+    /// The name of the pool, provider, team, user, run or day. Empty for costs that belong to no team or user.
     pub name: String,
-    /// What it has cost in the period.
+    /// The row's cost in the period.
     pub cost: CostView,
 }
 
-/// An amount of money, by what it paid for.
+/// A cost in US dollars, broken down by what it paid for.
 #[derive(Clone, Copy, Debug, PartialEq, Serialize, Deserialize, ToSchema)]
 pub struct CostView {
-    /// The sum of the four parts.
+    /// The sum of `work`, `lost`, `boot` and `idle`.
     pub total: f64,
-    /// Runs, except for lost work.
+    /// The cost of runs, excluding lost work.
     pub work: f64,
-    /// Work since the last checkpoint of attempts that were evicted, preempted or lost.
+    /// The cost of the work since the last checkpoint of attempts that were evicted, preempted or lost.
     pub lost: f64,
-    /// VMs until they were ready.
+    /// The cost of VMs until they were ready.
     pub boot: f64,
-    /// Capacity of ready VMs that no run had.
+    /// The cost of the capacity of ready VMs that no run held.
     pub idle: f64,
-    /// The time for which VMs were billed. A run counts with its part of a VM.
+    /// The time for which VMs were billed, in seconds. A run counts in proportion to its share of a VM.
     pub vm_seconds: f64,
 }

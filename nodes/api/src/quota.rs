@@ -13,7 +13,7 @@ pub struct QuotaView {
     /// The VM family. Absent for quota over all families.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub family: Option<String>,
-    /// `dedicated` or `low_priority`.
+    /// The tier of the VMs: `dedicated` or `low_priority`.
     pub tier: String,
     /// Region of the VMs.
     pub region: String,
@@ -23,7 +23,7 @@ pub struct QuotaView {
     /// The team of the workspace. Absent for quota of the whole workspace.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub team: Option<String>,
-    /// The most vCPU that the account can ever use. Absent if only the needs of others limit it.
+    /// The maximum number of vCPU that the account can ever use. Absent if only the demand of other accounts limits it.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub limit: Option<u64>,
     /// The allowance that was set. Absent if there is none.
@@ -50,7 +50,7 @@ pub struct QuotaView {
     /// `true` for an allowance of the region `machines` that an earlier release stored. It has no effect until it is set again.
     #[serde(default, skip_serializing_if = "std::ops::Not::not")]
     pub ignored: bool,
-    /// What a limit that was just set leaves unlimited. Absent in lists.
+    /// Warnings about usage that a newly set limit does not restrict. Absent in lists.
     #[serde(default, skip_serializing_if = "Vec::is_empty")]
     pub warnings: Vec<String>,
 }
@@ -81,7 +81,7 @@ fn default_weight() -> u32 {
     1
 }
 
-/// Owns nothing, and borrows with weight 1.
+/// The default allowance owns nothing, and borrows with weight 1.
 impl Default for QuotaAllowance {
     fn default() -> QuotaAllowance {
         QuotaAllowance {
@@ -94,7 +94,7 @@ impl Default for QuotaAllowance {
     }
 }
 
-/// vCPU-hours per calendar period, in UTC.
+/// A limit on the vCPU-hours per calendar period, in UTC.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, Serialize, Deserialize, ToSchema)]
 #[serde(deny_unknown_fields)]
 pub struct QuotaBudget {
@@ -123,7 +123,7 @@ pub struct QuotaPut {
     /// The VM family, as listed by `GET /api/v1/sizes`; case does not matter. Absent: quota over all families.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub family: Option<String>,
-    /// `dedicated` (default) or `low_priority`.
+    /// The tier of the VMs: `dedicated` (default) or `low_priority`.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub tier: Option<String>,
     /// The region; `local` if absent.
@@ -135,10 +135,10 @@ pub struct QuotaPut {
     /// The team of the workspace. Absent: quota of the whole workspace.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub team: Option<String>,
-    /// Upper limit in vCPU, without any vCPU reserved for a workspace or team. Not together with `allowance`.
+    /// The upper limit in vCPU, which reserves no vCPU for the workspace or team. Cannot be combined with `allowance`.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub limit: Option<u64>,
-    /// The full allowance. Not together with `limit`.
+    /// The full allowance. Cannot be combined with `limit`.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub allowance: Option<QuotaAllowance>,
 }

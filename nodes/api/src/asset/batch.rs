@@ -4,11 +4,11 @@ use serde::{Deserialize, Serialize};
 use serde_json::{Map, Value};
 use utoipa::ToSchema;
 
-/// A name under which data is scored by one of its deployments.
+/// A batch endpoint: a name under which one of several deployments scores data.
 #[derive(Clone, Debug, Default, PartialEq, Eq, Serialize, Deserialize, ToSchema)]
 #[serde(deny_unknown_fields)]
 pub struct BatchEndpointDefinition {
-    /// What it is for.
+    /// A description of the endpoint.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub description: Option<String>,
     /// Tags of the endpoint, not of its runs.
@@ -19,7 +19,7 @@ pub struct BatchEndpointDefinition {
     #[serde(default, skip_serializing_if = "Map::is_empty")]
     #[schema(value_type = Object)]
     pub properties: Map<String, Value>,
-    /// What an invocation gets unless it asks for something else.
+    /// The settings that apply to an invocation unless it overrides them.
     #[serde(default)]
     pub defaults: BatchDefaults,
 }
@@ -28,16 +28,17 @@ pub struct BatchEndpointDefinition {
 #[derive(Clone, Debug, Default, PartialEq, Eq, Serialize, Deserialize, ToSchema)]
 #[serde(default, deny_unknown_fields)]
 pub struct BatchDefaults {
-    /// Without it, the endpoint keeps the one that it has. The first deployment becomes the default.
+    /// The name of the default deployment. If absent, the endpoint keeps its current default. The first deployment
+    /// becomes the default.
     #[serde(skip_serializing_if = "Option::is_none")]
     pub deployment_name: Option<String>,
 }
 
-/// A job that lacks only its data. The asset's name is `ENDPOINT.DEPLOYMENT`.
+/// A batch deployment: a job that is complete except for its input data. The asset's name is `ENDPOINT.DEPLOYMENT`.
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize, ToSchema)]
 #[serde(deny_unknown_fields)]
 pub struct BatchDeploymentDefinition {
-    /// What it is for.
+    /// A description of the deployment.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub description: Option<String>,
     /// Tags of the deployment, not of its runs.
@@ -48,22 +49,22 @@ pub struct BatchDeploymentDefinition {
     #[serde(default, skip_serializing_if = "Map::is_empty")]
     #[schema(value_type = Object)]
     pub properties: Map<String, Value>,
-    /// A parallel job without its input `data`, or a pipeline with a `component` and without inputs.
+    /// The job to run: a parallel job without its input `data`, or a pipeline with a `component` and without inputs.
     #[schema(value_type = Object)]
     pub job: Value,
 }
 
-/// A request to score data.
+/// A request to score data with a batch endpoint.
 #[derive(Clone, Debug, Default, PartialEq, Eq, Serialize, Deserialize, ToSchema)]
 #[serde(default, deny_unknown_fields)]
 pub struct BatchInvocation {
-    /// The name of the run. The same invocation under the same name is accepted once.
+    /// The name of the run. Repeating the same invocation with the same name creates no second run.
     #[serde(skip_serializing_if = "Option::is_none")]
     pub name: Option<String>,
-    /// Defaults to that of the endpoint.
+    /// The deployment that scores the data. If absent, the endpoint's default deployment is used.
     #[serde(skip_serializing_if = "Option::is_none")]
     pub deployment: Option<String>,
-    /// As in a job. The deployment of a model has the input `data`.
+    /// The inputs, in the same form as in a job. The deployment of a model has the input `data`.
     #[schema(value_type = Object)]
     pub inputs: Map<String, Value>,
 }

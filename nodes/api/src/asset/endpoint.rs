@@ -5,134 +5,137 @@ use serde::{Deserialize, Serialize};
 use std::collections::BTreeMap;
 use utoipa::ToSchema;
 
-/// The header of a request that chooses a deployment, and of each answer that names it.
+/// The header that selects a deployment in a request, and that names the deployment in each response.
 pub const DEPLOYMENT_HEADER: &str = "azureml-model-deployment";
 /// The tag of a run that is an instance of a deployment.
 pub const DEPLOYMENT_TAG: &str = "tidegate.deployment";
 
-/// An endpoint with its deployments, as the controller that answers sees them.
+/// The status of an online endpoint and its deployments, as the responding controller sees it.
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize, ToSchema)]
 pub struct EndpointStatus {
     /// The name of the endpoint.
     pub name: String,
-    /// The workspace that has it.
+    /// The workspace that owns the endpoint.
     pub workspace: String,
-    /// The user who made it. Only this user and operators change it.
+    /// The user who created the endpoint. Only this user and operators can change it.
     pub owner: String,
     /// The path to which callers send their requests, at any controller.
     pub scoring_path: String,
-    /// Whether callers may have a key. The token of a contributor always works.
+    /// Whether callers may authenticate with a key. The token of a contributor always works.
     pub takes_keys: bool,
-    /// The ids of its keys. A key begins with its id.
+    /// The IDs of the endpoint's keys. Each key starts with its ID.
     pub keys: Vec<String>,
-    /// Percent of the requests by deployment.
+    /// The percentage of requests that each deployment receives, by deployment name.
     pub traffic: BTreeMap<String, u32>,
-    /// Percent of the requests of which a deployment gets a copy.
+    /// The percentage of requests that are copied to each deployment, by deployment name.
     pub mirror_traffic: BTreeMap<String, u32>,
-    /// Its deployments, by name.
+    /// The endpoint's deployments, sorted by name.
     pub deployments: Vec<DeploymentStatus>,
-    /// Names the deployments that this controller cannot read, and therefore neither lists nor serves.
+    /// Warnings about deployments that this controller cannot read, and therefore neither lists nor serves.
     #[serde(default, skip_serializing_if = "Vec::is_empty")]
     pub warnings: Vec<String>,
 }
 
-/// A deployment with its instances.
+/// The status of a deployment and its instances.
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize, ToSchema)]
 pub struct DeploymentStatus {
-    /// Its name within the endpoint.
+    /// The name of the deployment within its endpoint.
     pub name: String,
-    /// What it does now.
+    /// The deployment's current state.
     pub state: DeploymentState,
-    /// The registered model as `NAME:VERSION`, if it has one.
+    /// The registered model, as `NAME:VERSION`. Absent if the deployment has none.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub model: Option<String>,
-    /// The fewest instances.
+    /// The minimum number of instances.
     pub min_instances: u32,
-    /// The most instances.
+    /// The maximum number of instances.
     pub max_instances: u32,
     /// The instances whose runs have not ended, the oldest first.
     pub instances: Vec<InstanceView>,
-    /// The run of the instance that ended last.
+    /// The name of the run of the instance that ended most recently.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub last_run: Option<String>,
-    /// The last failure since it was applied.
+    /// The most recent failure since the deployment was applied. Absent if there was none.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub failure: Option<DeploymentFailure>,
-    /// The data asset with its collected requests.
+    /// The data asset that contains the deployment's collected requests.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub collected_data: Option<String>,
-    /// The requests that this controller has answered since its start.
+    /// The number of requests that this controller has responded to since it started.
     pub requests: u64,
-    /// Those of them with a status of 429, or from 500.
+    /// The number of `requests` whose status was 429, or 500 and above.
     pub errors: u64,
-    /// Their mean time until the answer began, in microseconds.
+    /// The mean time until the response to a request started, in microseconds.
     pub mean_latency_micros: u64,
-    /// The requests that wait at this controller.
+    /// The number of requests that are waiting at this controller.
     pub waiting: u32,
-    /// Why the server has not been able to start or stop its instances for a minute or more, and whether all share a node.
+    /// Warnings that say why the server has been unable to start or stop instances for a minute or more, or that all
+    /// instances share one node.
     #[serde(default, skip_serializing_if = "Vec::is_empty")]
     pub warnings: Vec<String>,
 }
 
-/// What a deployment does.
+/// The state of a deployment.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, Serialize, Deserialize, ToSchema)]
 pub enum DeploymentState {
-    /// Fewer instances are ready than it needs.
+    /// Fewer instances are ready than the deployment needs.
     Starting,
-    /// It serves what was applied last.
+    /// The deployment serves the version that was applied last.
     Ready,
     /// Instances of an earlier version are being replaced.
     Updating,
-    /// It has no instance.
+    /// The deployment has no instances.
     Idle,
-    /// What was applied last does not start. An earlier version serves on, if there is one.
+    /// The version that was applied last does not start. An earlier version keeps serving, if there is one.
     Failed,
-    /// Its last instances finish their requests.
+    /// The deployment is being deleted, and its last instances are finishing their requests.
     Deleting,
 }
 
 /// An instance of a deployment.
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize, ToSchema)]
 pub struct InstanceView {
-    /// The run that it is.
+    /// The name of the instance's run.
     pub run: String,
-    /// `Queued`, `Starting`, `Ready`, `NotResponding` or `Stopping`.
+    /// The instance's state: `Queued`, `Starting`, `Ready`, `NotResponding` or `Stopping`.
     pub state: String,
-    /// Whether it executes what was applied last.
+    /// Whether the instance runs the version that was applied last.
     pub latest: bool,
-    /// The requests that it computes, or that wait for it.
+    /// The number of requests that the instance is processing, or that are waiting for it.
     pub open_requests: u32,
 }
 
-/// Why an instance has not started, or has failed.
+/// The reason why an instance of a deployment failed or did not start.
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize, ToSchema)]
 pub struct DeploymentFailure {
-    /// The run, whose log says more. Absent if it was refused.
+    /// The name of the instance's run, whose log has the details. Absent if the run was refused.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub run: Option<String>,
-    /// What happened, as text for people.
+    /// A human-readable description of the failure.
     pub reason: String,
-    /// When it happened.
+    /// The time of the failure.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub at: Option<Timestamp>,
 }
 
-/// A request with which to try a deployment.
+/// An example request for testing a deployment.
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize, ToSchema)]
 pub struct ExampleRequest {
-    /// The JSON as text. Absent unless the deployment serves an MLflow model that has an input example or a signature.
+    /// The request's JSON body, as a string. Absent unless the deployment serves an MLflow model that has an input
+    /// example or a signature.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub body: Option<String>,
 }
 
-/// A change of an endpoint's traffic. What is absent stays as it is.
+/// A request to change an endpoint's traffic. Absent fields are left unchanged.
 #[derive(Clone, Debug, Default, PartialEq, Eq, Serialize, Deserialize, ToSchema)]
 #[serde(deny_unknown_fields)]
 pub struct TrafficChange {
-    /// Percent by deployment; together 100, or 0.
+    /// The percentage of requests that each deployment receives, by deployment name. The sum must be 100 or 0.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub traffic: Option<BTreeMap<String, u32>>,
-    /// Percent of the requests of which a deployment gets a copy. Its answers are dropped.
+    /// The percentage of requests that are copied to each deployment, by deployment name. Responses to the copies are
+    /// discarded.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub mirror_traffic: Option<BTreeMap<String, u32>>,
 }
@@ -140,8 +143,8 @@ pub struct TrafficChange {
 /// A new key of an endpoint. The server keeps only its digest.
 #[derive(Clone, PartialEq, Eq, Serialize, Deserialize, ToSchema)]
 pub struct EndpointKey {
-    /// Names the key, to revoke it.
+    /// The ID of the key, which is needed to revoke it.
     pub id: String,
-    /// Callers send it as `Authorization: Bearer KEY`.
+    /// The secret key, which callers send as `Authorization: Bearer KEY`.
     pub key: String,
 }

@@ -9,10 +9,10 @@ use utoipa::ToSchema;
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize, ToSchema)]
 #[serde(deny_unknown_fields)]
 pub struct ScheduleDefinition {
-    /// A name for people.
+    /// A human-readable name for the schedule.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub display_name: Option<String>,
-    /// What it is for.
+    /// A description of the schedule.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub description: Option<String>,
     /// Tags of the schedule, not of its runs.
@@ -23,19 +23,20 @@ pub struct ScheduleDefinition {
     #[serde(default, skip_serializing_if = "Map::is_empty")]
     #[schema(value_type = Object)]
     pub properties: Map<String, Value>,
-    /// When it is due: a `cron` or a `recurrence`.
+    /// The trigger that determines when the job is submitted: a `cron` or a `recurrence`.
     #[schema(value_type = Object)]
     pub trigger: Value,
-    /// A job as it is submitted; or `job: azureml:RUN` with keys that override those of that run's job.
+    /// The job to submit, or `job: azureml:RUN` with keys that override those of that run's job.
     #[schema(value_type = Object)]
     pub create_job: Value,
     /// Settings that Azure ML does not have.
     #[serde(default)]
     pub tidegate: ScheduleSettings,
-    /// The user whose runs they are. The server sets it to the user who applies the schedule.
+    /// The user who owns the schedule's runs. The server sets this field to the user who applies the schedule.
     #[serde(default)]
     pub owner: String,
-    /// When that user was created, in microseconds since 1970: a later user of the same name is another one.
+    /// The time at which the owner was created, in microseconds since the Unix epoch. It distinguishes the owner from a
+    /// later user with the same name.
     #[serde(default)]
     pub owner_created: u64,
 }
@@ -44,47 +45,49 @@ pub struct ScheduleDefinition {
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq, Serialize, Deserialize, ToSchema)]
 #[serde(deny_unknown_fields)]
 pub struct ScheduleSettings {
-    /// Submit a run although the last one has not ended.
+    /// Whether to submit a run even if the schedule's previous run has not ended.
     #[serde(default)]
     pub overlap: bool,
 }
 
-/// The coming and the last times of a schedule.
+/// The status of a schedule, with its upcoming and most recent trigger times.
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize, ToSchema)]
 pub struct ScheduleStatus {
     /// The schedule's name.
     pub name: String,
-    /// The workspace of its runs.
+    /// The workspace of the schedule's runs.
     pub workspace: String,
-    /// The user whose runs they are.
+    /// The user who owns the schedule's runs.
     pub owner: String,
-    /// Whether it was paused.
+    /// Whether the schedule is paused.
     pub paused: bool,
-    /// Why its owner cannot submit runs now.
+    /// The reason why the schedule's owner cannot currently submit runs. Null if the owner can.
     pub unusable: Option<String>,
-    /// The next five times in RFC 3339, with the offset of its time zone. Empty while it is paused, and after its end.
+    /// The next five trigger times in RFC 3339, with the offset of the schedule's time zone. Empty while the schedule
+    /// is paused, and after its end.
     pub next_times: Vec<String>,
-    /// The last ten times, the newest first, and the last one with a run.
+    /// The last ten trigger times, the newest first, and the most recent one that submitted a run.
     pub last_times: Vec<ScheduledTime>,
-    /// Why the server has not been able to act on it for a minute or more.
+    /// The reasons why the server has been unable to process the schedule for a minute or more.
     #[serde(default, skip_serializing_if = "Vec::is_empty")]
     pub warnings: Vec<String>,
 }
 
-/// What a schedule has done at one of its times.
+/// The outcome of one trigger time of a schedule.
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize, ToSchema)]
 pub struct ScheduledTime {
     /// The time in RFC 3339, with the offset of the schedule's time zone.
     pub due: String,
-    /// The run that was submitted.
+    /// The name of the run that was submitted. Null if none was.
     pub run: Option<String>,
-    /// Its state, unless it was deleted.
+    /// The state of the run. Null if there is no run, or if it was deleted.
     pub state: Option<RunState>,
-    /// The run is a pipeline whose steps were all taken from earlier runs.
+    /// `true` if the run is a pipeline whose steps were all reused from earlier runs.
     pub reused: bool,
-    /// Why there is no run; it begins with `skipped` or `refused`.
+    /// The reason why no run was submitted, which starts with `skipped` or `refused`. Null if a run was submitted.
     pub reason: Option<String>,
-    /// The times before this one that passed while no controller led or no run could be submitted.
+    /// The number of trigger times before this one that were missed because there was no leader or no run could be
+    /// submitted.
     pub missed: u64,
 }
 
@@ -98,12 +101,12 @@ impl ScheduledTime {
     }
 }
 
-/// The answer to a request that submits the job of a schedule at once.
+/// The response to a request to submit a schedule's job immediately.
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize, ToSchema)]
 pub struct ScheduleTriggered {
     /// The name of the run.
     pub run: String,
-    /// What the run lacks, such as the shell variables of the schedule's owner.
+    /// Warnings about what is missing from the run, such as the shell variables of the schedule's owner.
     #[serde(default, skip_serializing_if = "Vec::is_empty")]
     pub warnings: Vec<String>,
 }

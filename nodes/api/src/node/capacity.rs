@@ -9,16 +9,17 @@ use utoipa::ToSchema;
 pub struct NodeMapGroup {
     pub workspace: String,
     pub pool: String,
-    /// Empty if the provider reports none.
+    /// The domain of the nodes, such as a rack. Empty if the provider reports none.
     pub domain: String,
-    /// Their numbers: 7 for `n7`.
+    /// The number of each node, such as 7 for `n7`.
     pub nodes: Vec<u64>,
     pub states: Vec<NodeState>,
-    /// The largest part of any resource that runs have reserved, from 0 to 100.
+    /// The load of each node: the highest percentage of any resource that runs have reserved, from 0 to 100.
     pub loads: Vec<u8>,
 }
 
-/// Who has the nodes of a pool now. `region`, `family`, `tier`, `workspace` and `team` say which quotas they count against.
+/// The users and teams that currently hold a pool's nodes. `region`, `family`, `tier`, `workspace` and `team` identify
+/// the quotas that the nodes count against.
 #[derive(Clone, Debug, PartialEq, Serialize, Deserialize, ToSchema)]
 pub struct PoolHolders {
     pub workspace: String,
@@ -28,14 +29,14 @@ pub struct PoolHolders {
     pub tier: String,
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub team: Option<String>,
-    /// The vCPU of all its nodes, also of those that boot or are idle.
+    /// The number of vCPU on all nodes of the pool, including those that are booting or idle.
     pub vcpu: u64,
     pub queued_elements: u64,
-    /// The user with the most vCPU first.
+    /// The holders of the pool's resources, starting with the one that has the most vCPU.
     pub holders: Vec<PoolHolder>,
 }
 
-/// What the runs of one user and team have of a pool.
+/// The resources that the runs of one user and team hold in a pool.
 #[derive(Clone, Debug, Default, PartialEq, Serialize, Deserialize, ToSchema)]
 #[schema(as = QuotaHolder)]
 pub struct PoolHolder {
@@ -46,40 +47,40 @@ pub struct PoolHolder {
     pub gpus: f64,
     /// Number of runs on nodes.
     pub run_count: u64,
-    /// The five with the most vCPU.
+    /// The names of up to five runs that hold the most vCPU.
     pub runs: Vec<String>,
 }
 
 /// The planner's answer to a question about the cluster's own history.
 #[derive(Clone, Debug, PartialEq, Serialize, Deserialize, ToSchema)]
 pub struct PlanAnswer {
-    /// The whole answer: nodes, quota, cost and wait.
+    /// The answer as one sentence, with nodes, quota, cost and waiting time.
     pub sentence: String,
-    /// What the sentence rests on, and a reader may not expect.
+    /// The assumptions behind the answer that a reader may not expect.
     pub caveats: Vec<String>,
-    /// The commands that make the change; none if nothing changes.
+    /// The commands that make the recommended change. Empty if no change is needed.
     pub commands: Vec<String>,
-    /// Which wait the curve shows, such as `p90 wait`.
+    /// The statistic of the waiting time that `curve` shows, such as `p90 wait`.
     pub curve_shows: String,
-    /// Cost against wait around the answer, the longest wait first.
+    /// The cost and waiting time of configurations near the answer, starting with the longest wait.
     pub curve: Vec<PlanPoint>,
-    /// All that `tidegate plan` prints, with tables and assumptions.
+    /// The full report that `tidegate plan` prints, with tables and assumptions.
     pub report: String,
 }
 
-/// Nodes that were simulated.
+/// A simulated configuration of nodes, with its cost and waiting time.
 #[derive(Clone, Debug, PartialEq, Serialize, Deserialize, ToSchema)]
 pub struct PlanPoint {
-    /// Such as `6 x D4s_v5`.
+    /// The simulated nodes, such as `6 x D4s_v5`.
     pub what: String,
-    /// In US dollars. Absent if a price is unknown.
+    /// The monthly cost in US dollars. Absent if a price is unknown.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub cost_per_month: Option<f64>,
     pub wait_seconds: f64,
     pub is_answer: bool,
 }
 
-/// What a server gives the process that plans for it, on standard input. That prints a [`PlanReply`].
+/// The request that a server writes to the standard input of its planner process, which then prints a [`PlanReply`].
 #[derive(Serialize, Deserialize)]
 pub struct PlanOrder {
     pub server: String,
@@ -91,7 +92,7 @@ pub struct PlanOrder {
     pub seconds: u64,
 }
 
-/// What that process prints.
+/// The reply that the planner process prints for a `PlanOrder`.
 #[derive(Debug, Serialize, Deserialize)]
 pub enum PlanReply {
     Answer(Box<PlanAnswer>),
